@@ -15,6 +15,10 @@ impl Host for NoCommands {
     fn call(&mut self, _: Args, _: bool) -> Result<Reply, Halt> {
         Ok(Reply::OK)
     }
+
+    fn may_call(&mut self, _: &Args) -> Option<bool> {
+        None
+    }
 }
 
 const BODY: &str = "

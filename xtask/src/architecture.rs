@@ -7,27 +7,39 @@ use serde_json::Value;
 /// Every crate of the workspace and the crates of the workspace it may depend on.
 const EDGES: &[(&str, &[&str])] = &[
     ("stdx", &[]),
-    ("command", &["stdx"]),
+    ("etcd", &[]),
+    // What etcd keeps in a file, and the messages in which it does.
+    ("bolt", &["etcd"]),
+    ("command", &["etcd", "stdx"]),
     ("consensus", &["stdx"]),
     ("storage", &["stdx"]),
-    ("cluster", &["consensus", "command", "stdx"]),
-    ("protocol", &["command", "consensus", "cluster", "stdx"]),
+    ("access", &["command", "stdx"]),
+    ("cluster", &["access", "consensus", "command", "stdx"]),
+    ("protocol", &["access", "etcd", "command", "consensus", "cluster", "stdx"]),
     ("script", &["command", "stdx"]),
-    ("state", &["script", "storage", "command", "stdx"]),
-    ("node", &["cluster", "consensus", "state", "storage", "command", "stdx"]),
-    ("server", &["node", "protocol", "storage", "state", "cluster", "consensus", "command", "stdx"]),
-    ("workload", &["command", "stdx"]),
+    ("state", &["access", "script", "storage", "command", "etcd", "stdx"]),
+    ("node", &["access", "cluster", "consensus", "state", "storage", "command", "etcd", "stdx"]),
+    (
+        "server",
+        &["access", "bolt", "node", "protocol", "storage", "state", "cluster", "consensus", "command", "etcd", "stdx"],
+    ),
+    ("workload", &["command", "etcd", "stdx"]),
     ("sim", &["workload", "node", "protocol", "storage", "state", "cluster", "consensus", "command", "stdx"]),
-    ("polder", &["server", "sim", "stdx"]),
-    ("nemesis", &["workload", "protocol", "command", "stdx"]),
+    // A client of Polder: it speaks the protocol and reads Redis' encodings, and knows nothing of a node.
+    ("import", &["bolt", "protocol", "state", "command", "etcd"]),
+    ("polder", &["server", "sim", "import", "stdx"]),
+    ("nemesis", &["workload", "protocol", "command", "etcd", "stdx"]),
     ("load", &[]),
     ("rust-client", &[]),
     ("xtask", &[]),
 ];
 
 /// Further edges, for tests only, and why.
-const TEST_EDGES: &[(&str, &str, &str)] =
-    &[("state", "workload", "the evaluator is compared with the reference model that judges real clusters")];
+const TEST_EDGES: &[(&str, &str, &str)] = &[
+    ("state", "workload", "the evaluator is compared with the reference model that judges real clusters"),
+    ("import", "storage", "what is imported is answered by the evaluator, over a view in memory"),
+    ("import", "stdx", "the same"),
+];
 
 /// Outside crates that only some may name, and why.
 const OWNERS: &[(&str, &[&str], &str)] = &[
@@ -42,6 +54,7 @@ const OWNERS: &[(&str, &[&str], &str)] = &[
     ),
     ("mlua", &["script"], "scripts are run in one place, behind one sandbox"),
     ("axum", &["server"], "HTTP belongs to the shell"),
+    ("tonic", &["server"], "gRPC belongs to the shell; its messages are crate etcd's"),
     ("rand", &[], "randomness is an input: stdx::Rng"),
 ];
 

@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: what docs/benchmarks.md says, measured again.
+//! `cargo xtask bench`: what docs/benchmarks.md and docs/etcd-benchmarks.md say, measured again.
 
 use crate::setup::{self, Need, Setup};
 use crate::shell::{Outcome, command, execute};
@@ -12,7 +12,7 @@ pub struct Options {
     /// Runs of each side, alternating; the median counts
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=99))]
     runs: u8,
-    /// Print only; leave docs/benchmarks.md as it is, as a run of some rows does anyway
+    /// Print only; leave the documentation as it is, as a run of some of a page's rows does anyway
     #[arg(long)]
     print: bool,
     /// A tenth of the requests and keys, for a look; writes nothing

@@ -18,7 +18,7 @@ pub struct Options {
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     /// Seconds that the simulator gets for each mutant
-    #[arg(long, default_value_t = 120)]
+    #[arg(long, default_value_t = 300)]
     seconds: u64,
     /// The first seed
     #[arg(long, default_value_t = 1)]
@@ -109,16 +109,27 @@ pub fn run(options: &Options) -> Outcome {
         return Err(format!("no mutant's name begins with {:?}", options.names));
     }
     let tree = copy()?;
-    let mut rows = Vec::new();
+    let (mut rows, mut failed) = (Vec::new(), Vec::new());
     let mut most_seeds = 0;
     for mutant in &chosen {
-        let verdict = hunt_mutant(mutant, &tree, options)?;
+        let verdict = match hunt_mutant(mutant, &tree, options) {
+            Ok(verdict) => verdict,
+            Err(why) => {
+                // The others have their turn, and their rows.
+                println!("{:<28} DID NOT RUN: {why}", mutant.name);
+                failed.push(mutant.name.as_str());
+                continue;
+            }
+        };
         match &verdict {
             Verdict::Caught { seed, seeds, milliseconds, what } => {
                 most_seeds = most_seeds.max(*seeds);
                 println!("{:<28} caught by seed {seed} after {milliseconds} ms: {what}", mutant.name);
             }
-            Verdict::Survived { seeds } => println!("{:<28} SURVIVED {seeds} seeds", mutant.name),
+            Verdict::Survived { seeds } => {
+                println!("{:<28} SURVIVED {seeds} seeds", mutant.name);
+                failed.push(mutant.name.as_str());
+            }
         }
         rows.push((*mutant, verdict));
     }
@@ -129,10 +140,8 @@ pub fn run(options: &Options) -> Outcome {
     }
     println!("the core itself passes all {most_seeds} seeds that were needed");
     write_table(&mutants, &rows)?;
-    let survivors: Vec<&str> =
-        rows.iter().filter(|(_, v)| matches!(v, Verdict::Survived { .. })).map(|(m, _)| m.name.as_str()).collect();
-    println!("{} passed, {} failed", rows.len() - survivors.len(), survivors.len());
-    if survivors.is_empty() { Ok(()) } else { Err(format!("not caught: {}", survivors.join(", "))) }
+    println!("{} passed, {} failed", chosen.len() - failed.len(), failed.len());
+    if failed.is_empty() { Ok(()) } else { Err(format!("not caught: {}", failed.join(", "))) }
 }
 
 /// A copy of the workspace in which the core may be broken; its builds are kept between runs.

@@ -1,7 +1,8 @@
 //! What the tests and benchmarks need beyond the workspace, and how it is got: Debian packages, a Python environment, the
 //! tests of Redis. What a machine refuses is remembered with its reason, and the parts that need it are skipped loudly.
 
-use crate::shell::{self, Outcome, command, execute, is_installed, root, runs};
+use crate::shell::{self, Outcome, command, execute, is_installed, output, root, runs};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
@@ -13,7 +14,7 @@ use std::process::{Command, Stdio};
 pub enum Need {
     /// redis-server, redis-cli, redis-benchmark.
     Redis,
-    /// etcd.
+    /// etcd and etcdctl.
     Etcd,
     /// tclsh.
     Tcl,
@@ -23,10 +24,22 @@ pub enum Need {
     Python,
     /// A Python environment with `tests/requirements.txt`.
     PythonClients,
+    /// Node.js with BullMQ.
+    BullMq,
+    /// PostgreSQL, and a Python environment with Patroni.
+    Patroni,
+    /// kube-apiserver, built from Debian's source package.
+    Kubernetes,
+    /// The source archives of redis-py, RQ, django-redis and python-etcd3, for the tests in them.
+    ClientSuites,
+    /// The tests of the Rust crate `etcd-client`, built.
+    EtcdClientSuite,
     /// The tests of Redis 7.0, from Debian's source package.
     RedisSource,
     /// The release build of `polder`.
     Binary,
+    /// The same of an older revision, if there is one to upgrade from.
+    OldBinary,
     /// The example with the Rust crate `redis`.
     RustClient,
     /// The load generator.
@@ -48,6 +61,20 @@ const FAULT_PACKAGES: [(&str, &str); 3] = [
     ("/usr/bin/fiu-ctrl", "fiu-utils"),
 ];
 const REDIS_TREE: &str = "redis-7.0.15";
+/// Python environments: their folders in the cache, and what is in them.
+const CLIENTS: (&str, &str) = ("venv", "tests/requirements.txt");
+const SUITES_CLIENTS: (&str, &str) = ("venv-suites", "tests/suites/requirements.txt");
+/// Whose own tests are run, by the names that `tests/suites/requirements.txt` gives with their versions.
+const SUITES: [&str; 4] = ["redis", "rq", "django-redis", "etcd3"];
+const PATRONI: (&str, &str) = ("venv-patroni", "tests/patroni/requirements.txt");
+/// Where Debian has the programs of each version of PostgreSQL.
+const POSTGRESQL: &str = "/usr/lib/postgresql";
+/// What builds kube-apiserver.
+const KUBERNETES: &str = "tests/kubernetes/build.sh";
+/// The Rust crate whose tests are run, as cargo asks for it.
+const ETCD_CLIENT: &str = "etcd-client = \"=0.21.1\"";
+/// What its build reads besides its own files.
+const PROTOBUF_TYPES: &str = "/usr/include/google/protobuf/descriptor.proto";
 
 /// What was tried, with the outcome.
 #[derive(Default)]
@@ -72,13 +99,19 @@ impl Setup {
             Need::Redis => {
                 self.programs(&["redis-server", "redis-cli", "redis-benchmark"], &["redis-server", "redis-tools"])
             }
-            Need::Etcd => self.programs(&["etcd"], &["etcd-server"]),
+            Need::Etcd => self.programs(&["etcd", "etcdctl"], &["etcd-server", "etcd-client"]),
             Need::Tcl => self.programs(&["tclsh"], &["tcl"]),
             Need::UnicodeData => self.files(&[UNICODE_DATA], &["unicode-data"]),
             Need::Python => find_python().map(drop),
-            Need::PythonClients => python_clients(),
+            Need::PythonClients => environment(CLIENTS),
+            Need::BullMq => self.bullmq(),
+            Need::Patroni => self.patroni(),
+            Need::Kubernetes => self.kubernetes(),
+            Need::ClientSuites => self.client_suites(),
+            Need::EtcdClientSuite => self.etcd_client_suite(),
             Need::RedisSource => redis_source(),
             Need::Binary => execute(&mut shell::cargo("build --release --package polder")),
+            Need::OldBinary => old_binary(),
             // Selected so that it shares what was built for the tests of the workspace.
             Need::RustClient => execute(&mut shell::cargo("build --workspace --bin rust-client")),
             Need::Load => execute(&mut shell::cargo("build --release --package load")),
@@ -106,6 +139,110 @@ impl Setup {
         execute(&mut command("ip", ["netns", "delete", space]))?;
         execute(&mut command("mount", ["-t", "tmpfs", "-o", "size=1m", "polder-nem", &disk]))?;
         execute(&mut command("umount", [&disk]))
+    }
+
+    /// Each suite has a cluster on the usual ports, in a network namespace of its own.
+    fn client_suites(&mut self) -> Outcome {
+        self.programs(&["ip", "unshare"], &["iproute2", "util-linux"])?;
+        if execute(&mut namespace()).is_err() {
+            return Err("this machine allows no network namespaces".to_owned());
+        }
+        environment(SUITES_CLIENTS)?;
+        let list = SUITES_CLIENTS.1;
+        let wanted = fs::read_to_string(root().join(list)).map_err(|e| format!("{list}: {e}"))?;
+        let named = |line: &&str| line.split_once("==").is_some_and(|(name, _)| SUITES.contains(&name));
+        let archives: Vec<&str> = wanted.lines().filter(named).collect();
+        let (folder, stamp) = (cache().join("suites"), archives.join("\n"));
+        if fs::read_to_string(folder.join("versions")).is_ok_and(|have| have == stamp) {
+            return Ok(());
+        }
+        let failed = |e: std::io::Error| format!("{}: {e}", folder.display());
+        if folder.exists() {
+            fs::remove_dir_all(&folder).map_err(failed)?;
+        }
+        fs::create_dir_all(&folder).map_err(failed)?;
+        let python = python_in(SUITES_CLIENTS.0).display().to_string();
+        let options = ["-m", "pip", "download", "--quiet", "--disable-pip-version-check", "--no-deps", "--no-binary"];
+        let mut download = command(&python, options);
+        execute(download.arg(SUITES.join(",")).args(&archives).current_dir(&folder))?;
+        execute(command("sh", ["-c", "for archive in *.tar.gz; do tar xzf \"$archive\"; done"]).current_dir(&folder))?;
+        fs::write(folder.join("versions"), stamp).map_err(failed)
+    }
+
+    fn patroni(&mut self) -> Outcome {
+        let versions = fs::read_dir(POSTGRESQL).into_iter().flatten().flatten();
+        if !versions.into_iter().any(|version| version.path().join("bin/initdb").is_file()) {
+            self.install(&["postgresql"])?;
+        }
+        environment(PATRONI)
+    }
+
+    fn kubernetes(&mut self) -> Outcome {
+        self.programs(&["openssl"], &["openssl"])?;
+        let recipe = fs::read_to_string(root().join(KUBERNETES)).map_err(|e| format!("{KUBERNETES}: {e}"))?;
+        let folder = cache().join("kubernetes");
+        let stamp = folder.join("recipe");
+        if fs::read_to_string(&stamp).is_ok_and(|have| have == recipe) {
+            return Ok(());
+        }
+        self.programs(&["dpkg-source", "make", "rsync"], &["dpkg-dev", "make", "rsync"])?;
+        println!("   building kube-apiserver, for ten minutes");
+        execute(&mut command("sh", [KUBERNETES, &folder.display().to_string()]))?;
+        fs::write(&stamp, recipe).map_err(|e| format!("{}: {e}", stamp.display()))
+    }
+
+    /// Cargo fetches the crate for a package that depends on it; its tests are built from a copy of what was published.
+    fn etcd_client_suite(&mut self) -> Outcome {
+        let folder = cache().join("suites-rust");
+        let failed = |e: std::io::Error| format!("{}: {e}", folder.display());
+        let (fetch, source) = (folder.join("fetch"), folder.join("etcd-client"));
+        if fs::read_to_string(folder.join("version")).is_ok_and(|have| have == ETCD_CLIENT) {
+            return Ok(());
+        }
+        self.files(&["/usr/bin/protoc", PROTOBUF_TYPES], &["protobuf-compiler", "libprotobuf-dev"])?;
+        if folder.exists() {
+            fs::remove_dir_all(&folder).map_err(failed)?;
+        }
+        fs::create_dir_all(&fetch).map_err(failed)?;
+        let manifest = format!(
+            "[package]\nname = \"fetch\"\nedition = \"2021\"\n[lib]\npath = \"lib.rs\"\n[dependencies]\n{ETCD_CLIENT}\n"
+        );
+        fs::write(fetch.join("Cargo.toml"), manifest).map_err(failed)?;
+        fs::write(fetch.join("lib.rs"), "").map_err(failed)?;
+        let metadata = output(shell::cargo("metadata --quiet --format-version 1").current_dir(&fetch))?;
+        let metadata: Value = serde_json::from_str(&metadata).map_err(|e| format!("cargo metadata: {e}"))?;
+        let packages = metadata["packages"].as_array().into_iter().flatten();
+        let found = packages.into_iter().find(|package| package["name"] == "etcd-client");
+        let published = found.and_then(|package| Path::new(package["manifest_path"].as_str()?).parent());
+        let published = published.ok_or("cargo metadata does not say where etcd-client is")?;
+        execute(&mut command("cp", [Path::new("-r"), published, &source]))?;
+        // The versions of the workspace, as far as they are the same crates: then some are built already.
+        fs::copy(root().join("Cargo.lock"), source.join("Cargo.lock")).map_err(failed)?;
+        let mut build = shell::cargo("test --quiet --test client --test namespace --no-run --message-format json");
+        let built = output(build.current_dir(&source).env("CARGO_TARGET_DIR", target()))?;
+        for line in built.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
+            if let (Some(program), Some(name)) = (line["executable"].as_str(), line["target"]["name"].as_str()) {
+                fs::copy(program, folder.join(name)).map_err(failed)?;
+            }
+        }
+        fs::write(folder.join("version"), ETCD_CLIENT).map_err(failed)
+    }
+
+    fn bullmq(&mut self) -> Outcome {
+        self.programs(&["node", "npm"], &["nodejs", "npm"])?;
+        let folder = cache().join("bullmq");
+        let failed = |e: std::io::Error| format!("{}: {e}", folder.display());
+        fs::create_dir_all(&folder).map_err(failed)?;
+        let lock = fs::read_to_string(root().join("tests/bullmq/package-lock.json")).map_err(failed)?;
+        if fs::read_to_string(folder.join("installed")).is_ok_and(|have| have == lock) {
+            return Ok(());
+        }
+        for file in ["package.json", "package-lock.json"] {
+            fs::copy(root().join("tests/bullmq").join(file), folder.join(file)).map_err(failed)?;
+        }
+        let options = ["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"];
+        execute(command("npm", options).current_dir(&folder))?;
+        fs::write(folder.join("installed"), lock).map_err(failed)
     }
 
     fn programs(&mut self, programs: &[&str], packages: &[&str]) -> Outcome {
@@ -148,8 +285,9 @@ pub fn cache() -> PathBuf {
 
 /// The Python that runs the tests: the environment with the clients when it is there, else the machine's.
 pub fn python(needs: &[Need]) -> OsString {
-    if needs.contains(&Need::PythonClients) {
-        return environment_python().into_os_string();
+    let environments = [(Need::ClientSuites, SUITES_CLIENTS), (Need::Patroni, PATRONI), (Need::PythonClients, CLIENTS)];
+    if let Some((_, (folder, _))) = environments.iter().find(|(need, _)| needs.contains(need)) {
+        return python_in(folder).into_os_string();
     }
     find_python().unwrap_or_else(|_| "python3".to_owned()).into()
 }
@@ -163,6 +301,10 @@ pub fn variables() -> Vec<(&'static str, PathBuf)> {
         ("E2E_RUST_CLIENT", target.join("debug/rust-client")),
         ("E2E_LOAD", target.join("release/load")),
         ("E2E_REDIS_SOURCE", cache().join("redis-source").join(REDIS_TREE)),
+        ("E2E_SUITES", cache().join("suites")),
+        ("E2E_SUITES_RUST", cache().join("suites-rust")),
+        ("E2E_BULLMQ", cache().join("bullmq")),
+        ("E2E_KUBERNETES", cache().join("kubernetes")),
         ("E2E_UNICODE_DATA", UNICODE_DATA.into()),
     ]
 }
@@ -191,25 +333,73 @@ fn find_python() -> Outcome<String> {
         .ok_or_else(|| "needs Python 3.11 or newer".to_owned())
 }
 
-fn environment_python() -> PathBuf {
-    cache().join("venv/bin/python")
+fn python_in(environment: &str) -> PathBuf {
+    cache().join(environment).join("bin/python")
 }
 
-fn python_clients() -> Outcome {
-    let wanted = root().join("tests/requirements.txt");
-    let wanted = fs::read_to_string(&wanted).map_err(|e| format!("{}: {e}", wanted.display()))?;
-    let stamp = cache().join("venv/requirements.txt");
+/// Enters a network namespace and leaves it; without root, a user namespace gives the right to.
+fn namespace() -> Command {
+    let options: &[&str] = if is_root() { &["--net", "true"] } else { &["--net", "--map-root-user", "true"] };
+    command("unshare", options)
+}
+
+/// Makes a Python environment with what a list names.
+fn environment((name, list): (&str, &str)) -> Outcome {
+    let wanted = fs::read_to_string(root().join(list)).map_err(|e| format!("{list}: {e}"))?;
+    let stamp = cache().join(name).join("requirements.txt");
     if fs::read_to_string(&stamp).is_ok_and(|have| have == wanted) {
         return Ok(());
     }
-    let folder = cache().join("venv").into_os_string();
+    let folder = cache().join(name).into_os_string();
     execute(&mut command(&find_python()?, [OsString::from("-m"), "venv".into(), "--clear".into(), folder]))?;
-    let python = environment_python().display().to_string();
-    execute(&mut command(
-        &python,
-        ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r", "tests/requirements.txt"],
-    ))?;
+    let python = python_in(name).display().to_string();
+    execute(&mut command(&python, ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r", list]))?;
     fs::write(&stamp, wanted).map_err(|e| format!("{}: {e}", stamp.display()))
+}
+
+/// Builds `polder` as it was at the revision that `E2E_UPGRADE_FROM` names, or else at the latest release before this one.
+/// Where there is neither, nothing is built, and the test says so.
+fn old_binary() -> Outcome {
+    if variable("E2E_OLD_BIN").is_some() {
+        return Ok(());
+    }
+    let folder = cache().join("old");
+    let failed = |e: std::io::Error| format!("{}: {e}", folder.display());
+    let Some(revision) = variable("E2E_UPGRADE_FROM").or_else(latest_release) else {
+        // What was built for another run would be taken for it.
+        return if folder.exists() { fs::remove_dir_all(&folder).map_err(failed) } else { Ok(()) };
+    };
+    let commit = output(&mut command("git", ["rev-parse", "--verify", &format!("{revision}^{{commit}}")]))?;
+    if fs::read_to_string(folder.join("commit")).is_ok_and(|have| have == commit) {
+        return Ok(());
+    }
+    if folder.exists() {
+        fs::remove_dir_all(&folder).map_err(failed)?;
+    }
+    println!("   building {revision}, to upgrade from");
+    fs::create_dir_all(&folder).map_err(failed)?;
+    let source = folder.join("source");
+    let shown = source.display().to_string();
+    // By force: git still knows the worktree of a build that was interrupted.
+    execute(&mut command("git", ["worktree", "add", "--quiet", "--force", "--detach", &shown, commit.trim()]))?;
+    let mut build = shell::cargo("build --release --package polder");
+    // Where everything else is built it would take the place of the program under test.
+    execute(build.current_dir(&source).env("CARGO_TARGET_DIR", source.join("target")))?;
+    fs::copy(source.join("target/release/polder"), folder.join("polder")).map_err(failed)?;
+    execute(&mut command("git", ["worktree", "remove", "--force", &shown]))?;
+    fs::write(folder.join("commit"), commit).map_err(failed)
+}
+
+/// The newest release that this revision comes after.
+fn latest_release() -> Option<String> {
+    let words = ["tag", "--list", "--merged", "HEAD", "--no-contains", "HEAD", "--sort=-creatordate", "v[0-9]*"];
+    let tags = output(&mut command("git", words)).ok()?;
+    tags.lines().next().map(str::to_owned)
+}
+
+/// A variable of the environment that says something.
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 fn redis_source() -> Outcome {

@@ -1,6 +1,7 @@
 //! Running programs from the workspace's root.
 
 use std::ffi::OsStr;
+use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -35,6 +36,43 @@ pub fn execute(command: &mut Command) -> Outcome {
         Ok(status) => Err(format!("`{shown}` failed: {status}")),
         Err(error) => Err(format!("`{shown}` could not be started: {error}")),
     }
+}
+
+/// The same; an error also quotes the lines that begin with one of these marks, each once.
+pub fn execute_quoting(command: &mut Command, marks: &[&str]) -> Outcome {
+    let shown = show(command);
+    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let mut child = child.map_err(|error| format!("`{shown}` could not be started: {error}"))?;
+    let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+    let (said, complained) = std::thread::scope(|scope| {
+        let complained = scope.spawn(|| stderr.map(|from| pass_on(from, std::io::stderr(), marks)).unwrap_or_default());
+        let said = stdout.map(|from| pass_on(from, std::io::stdout(), marks)).unwrap_or_default();
+        (said, complained.join().unwrap_or_default())
+    });
+    match child.wait() {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => {
+            let mut quoted: Vec<String> = said.into_iter().chain(complained).collect();
+            quoted.sort();
+            quoted.dedup();
+            let quoted: String = quoted.iter().map(|line| format!("; {line}")).collect();
+            Err(format!("`{shown}` failed: {status}{quoted}"))
+        }
+        Err(error) => Err(format!("`{shown}` was lost: {error}")),
+    }
+}
+
+/// Copies lines as they come, and returns those that begin with a mark.
+fn pass_on(from: impl Read, mut to: impl Write, marks: &[&str]) -> Vec<String> {
+    let mut quoted = Vec::new();
+    for line in BufReader::new(from).split(b'\n').map_while(Result::ok) {
+        let line = String::from_utf8_lossy(&line);
+        let _ = writeln!(to, "{line}");
+        if marks.iter().any(|mark| line.trim_start().starts_with(mark)) {
+            quoted.push(line.trim().to_owned());
+        }
+    }
+    quoted
 }
 
 /// Runs to the end and returns what it printed.
@@ -80,4 +118,17 @@ fn show(command: &Command) -> String {
     let mut words = vec![command.get_program().to_string_lossy().into_owned()];
     words.extend(command.get_args().map(|word| word.to_string_lossy().into_owned()));
     words.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_names_what_failed() {
+        let script = "echo 'seed 7: lost'; echo '  seed 7: lost' >&2; echo other; exit 3";
+        let why = execute_quoting(&mut command("sh", ["-c", script]), &["seed "]).expect_err("it ends with 3");
+        assert!(why.ends_with("exit status: 3; seed 7: lost"), "{why}");
+        assert_eq!(execute_quoting(&mut command("sh", ["-c", "echo seed 7"]), &["seed "]), Ok(()));
+    }
 }

@@ -6,7 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates that must stay free of the outside world.
-const CORE: &[&str] = &["stdx", "command", "protocol", "cluster", "consensus", "storage", "script", "state", "node"];
+const CORE: &[&str] =
+    &["stdx", "bolt", "command", "access", "protocol", "cluster", "consensus", "storage", "script", "state", "node"];
 
 /// What gives the outside world away, and what to do instead.
 const FORBIDDEN: &[(&str, &str)] = &[

@@ -1,7 +1,7 @@
 //! `cargo xtask test`: every part of the test, or those named.
 
 use crate::setup::{self, Need, Setup};
-use crate::shell::{Outcome, cargo, command, execute, output};
+use crate::shell::{Outcome, cargo, command, execute, execute_quoting, output};
 use crate::summary::{self, Row};
 use crate::verify;
 use clap::Args;
@@ -11,16 +11,19 @@ use std::io;
 use std::path::Path;
 use std::process::Command;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 #[derive(Args)]
 pub struct Options {
-    /// Parts to run, or `e2e` for all of those with real clients; without any, all
+    /// Parts to run, or `e2e` for those with real clients; without any, all but the long ones
     #[arg(value_name = "PART")]
     parts: Vec<String>,
     /// Run the parts with real clients against redis-server instead: shows that they ask for what Redis does
     #[arg(long, value_name = "TARGET", value_parser = ["redis"])]
     against: Option<String>,
+    /// Begin no further part after so many minutes, and end what runs 14 minutes later; both are named
+    #[arg(long, value_name = "N")]
+    minutes: Option<u64>,
     /// Print the parts and end
     #[arg(long)]
     list: bool,
@@ -36,7 +39,7 @@ enum Body {
     Fuzz,
     /// Real processes in network namespaces, with these options of `nemesis`.
     Nemesis(&'static [&'static str]),
-    /// A Python module below `tests/e2e`.
+    /// A Python module below `tests/e2e`, and its words.
     Python(&'static str),
 }
 
@@ -70,17 +73,45 @@ const PARTS: &[Part] = &[
         "start, use, lose a node, stop, start again",
     ),
     e2e("kills", "e2e.kills", &[Need::Python, Need::Binary], "leaders killed and paused under load"),
-    e2e("pressure", "e2e.pressure", &[Need::Python, Need::Binary], "a rolling restart, a disk that stalls"),
+    e2e("pressure", "e2e.pressure", &[Need::Python, Need::Binary], "a rolling restart, disks that stall or are slow"),
     Part {
         beside: true,
         ..e2e("tcl", "e2e.tcl", &[Need::Python, Need::Tcl, Need::RedisSource, Need::Binary], "Redis's own tests")
     },
+    Part {
+        beside: true,
+        ..e2e(
+            "suites",
+            "e2e.suites",
+            &[Need::Python, Need::ClientSuites, Need::Etcd, Need::EtcdClientSuite, Need::Binary],
+            "the own tests of redis-py, RQ, django-redis, python-etcd3 and the Rust crate etcd-client",
+        )
+    },
+    e2e(
+        "suites-all",
+        "e2e.suites all",
+        &[Need::Python, Need::ClientSuites, Need::Etcd, Need::EtcdClientSuite, Need::Binary],
+        "the same with every protocol, and with asyncio",
+    ),
+    e2e(
+        "bullmq",
+        "e2e.bullmq",
+        &[Need::Python, Need::BullMq, Need::Binary],
+        "an application on BullMQ, also while leaders are killed",
+    ),
+    e2e(
+        "queues",
+        "e2e.queues",
+        &[Need::Python, Need::Binary],
+        "lists, streams and scripts as queues while leaders are killed: nothing is lost",
+    ),
     e2e(
         "unicode",
         "e2e.unicode",
         &[Need::Python, Need::Redis, Need::UnicodeData, Need::Binary],
         "UnicodeData.txt through redis-cli --pipe, kill -9 of all nodes",
     ),
+    e2e("access", "e2e.access", &[Need::Python, Need::Binary], "users across nodes, kill -9 of all nodes"),
     e2e(
         "clients",
         "e2e.clients",
@@ -93,6 +124,86 @@ const PARTS: &[Part] = &[
         &[Need::Python, Need::PythonClients, Need::Binary],
         "channels across nodes, a subscriber that does not read",
     ),
+    e2e(
+        "etcd",
+        "e2e.etcd",
+        &[Need::Python, Need::Etcd, Need::Binary],
+        "etcdctl with the answers of etcd, watchers, a lock whose holder pauses",
+    ),
+    e2e(
+        "etcd-perf",
+        "e2e.etcd_perf",
+        &[Need::Python, Need::Etcd, Need::Binary],
+        "etcdctl check perf, for a small and for a medium deployment",
+    ),
+    e2e(
+        "etcd-many",
+        "e2e.etcd_many",
+        &[Need::Python, Need::Etcd, Need::Binary, Need::Load],
+        "10,000 watchers and 100,000 leases on one node: memory, latency, CPU",
+    ),
+    e2e(
+        "patroni",
+        "e2e.patroni",
+        &[Need::Python, Need::Patroni, Need::Namespaces, Need::Binary],
+        "PostgreSQL with Patroni on three machines that fail: never two primaries",
+    ),
+    e2e(
+        "patroni-users",
+        "e2e.patroni users",
+        &[Need::Python, Need::Patroni, Need::Namespaces, Need::Binary],
+        "the same where Polder has users, and Patroni logs in",
+    ),
+    e2e(
+        "kubernetes",
+        "e2e.kubernetes",
+        &[Need::Python, Need::Kubernetes, Need::Binary],
+        "a kube-apiserver on nothing but Polder, whose nodes are restarted: no object is lost",
+    ),
+    e2e(
+        "etcd-snapshot",
+        "e2e.etcd_snapshot",
+        &[Need::Python, Need::Etcd, Need::Binary],
+        "a real etcd started from a snapshot, and snapshots moved into a cluster",
+    ),
+    e2e(
+        "etcd-users",
+        "e2e.etcd_users",
+        &[Need::Python, Need::Etcd, Need::Binary],
+        "etcd's users and roles, and every way around their permissions",
+    ),
+    e2e(
+        "import",
+        "e2e.import_redis",
+        &[Need::Python, Need::PythonClients, Need::Redis, Need::Binary],
+        "a redis-server in use and its RDB file, moved into a cluster",
+    ),
+    e2e(
+        "placement",
+        "e2e.placement",
+        &[Need::Python, Need::Binary],
+        "a node is lost for good, another one drained, a zone fails, under load",
+    ),
+    e2e(
+        "joining",
+        "e2e.joining",
+        &[Need::Python, Need::Binary],
+        "nodes join with tokens; copies of nodes and nodes of other clusters are told to go",
+    ),
+    e2e(
+        "splits",
+        "e2e.splits",
+        &[Need::Python, Need::PythonClients, Need::Binary],
+        "shards are split under redis-py, then every node is killed",
+    ),
+    e2e(
+        "upgrade",
+        "e2e.upgrade",
+        &[Need::Python, Need::Binary, Need::OldBinary],
+        "a rolling upgrade from an older revision, under load",
+    ),
+    e2e("pause", "e2e.pause", &[Need::Python, Need::Binary], "CLIENT PAUSE holds on every node"),
+    e2e("caching", "e2e.caching", &[Need::Python, Need::Binary], "clients that keep copies hear of every change"),
     e2e("bad-input", "e2e.bad_input", &[Need::Python, Need::Binary], "malformed, oversized, foreign, misbehaving"),
     part(
         "nemesis",
@@ -110,12 +221,25 @@ const PARTS: &[Part] = &[
 ];
 
 /// Parts that run only when they are named: they take too long for every run.
-const NAMED_ONLY: &[&str] = &["nemesis-long"];
+const NAMED_ONLY: &[&str] = &[
+    "nemesis-long",
+    "suites-all",
+    "bullmq",
+    "etcd-perf",
+    "etcd-many",
+    "patroni",
+    "patroni-users",
+    "kubernetes",
+    "upgrade",
+];
 
 /// Seconds that the simulator gets for fresh seeds on each of two cores, and that each fuzz target gets.
 const SIMULATION_SECONDS: u32 = 240;
 const SIMULATION_THREADS: u32 = 2;
 const FUZZ_SECONDS: u32 = 10;
+/// How long after the last moment at which a part may begin those with real clients have to be at their end: what hangs is
+/// ended then, and named.
+const LAST_MINUTES: u64 = 14;
 /// Seeds that are run twice, to see that they lead to the same history.
 const SEEDS_RUN_TWICE: u32 = 50;
 
@@ -129,7 +253,13 @@ pub fn run(options: &Options) -> Outcome {
     let mut setup = Setup::default();
     let mut rows = Vec::new();
     let mut beside = Vec::new();
+    let began = Instant::now();
+    let end = options.minutes.map(|minutes| SystemTime::now() + Duration::from_secs(60 * (minutes + LAST_MINUTES)));
     for (at, part) in parts.iter().copied().enumerate() {
+        if let Some(minutes) = options.minutes.filter(|minutes| began.elapsed() >= Duration::from_secs(60 * minutes)) {
+            rows.push((at, Row::skipped(part.name, format!("{minutes} minutes had passed before its turn"))));
+            continue;
+        }
         println!("\n══ {}: {}", part.name, part.about);
         let against = options.against.clone();
         match provide(part, &mut setup, against.as_deref()) {
@@ -138,10 +268,10 @@ pub fn run(options: &Options) -> Outcome {
                 println!("   it runs beside what follows");
                 let printed = setup::cache().join(format!("output-{}.txt", part.name));
                 let path = printed.clone();
-                let body = move || perform(part, &needs, against.as_deref(), Some(&path));
+                let body = move || perform(part, &needs, against.as_deref(), end, Some(&path));
                 beside.push((at, printed, thread::spawn(body)));
             }
-            Ok(needs) => rows.push((at, perform(part, &needs, against.as_deref(), None))),
+            Ok(needs) => rows.push((at, perform(part, &needs, against.as_deref(), end, None))),
         }
     }
     for (at, printed, running) in beside {
@@ -164,8 +294,9 @@ fn choose(names: &[String]) -> Outcome<Vec<&'static Part>> {
     }
     let chosen = |part: &&Part| {
         let is_e2e = matches!(part.body, Body::Python(_));
-        (names.is_empty() && !NAMED_ONLY.contains(&part.name))
-            || names.iter().any(|name| name == part.name || (name == "e2e" && is_e2e))
+        let is_ordinary = !NAMED_ONLY.contains(&part.name);
+        (names.is_empty() && is_ordinary)
+            || names.iter().any(|name| name == part.name || (name == "e2e" && is_e2e && is_ordinary))
     };
     Ok(PARTS.iter().filter(chosen).collect())
 }
@@ -180,7 +311,8 @@ fn provide(part: &Part, setup: &mut Setup, against: Option<&str>) -> Result<Vec<
     for need in &needs {
         if let Err(reason) = setup.provide(*need) {
             // What we build ourselves has to build; only what comes from outside may be refused.
-            return Err(if matches!(need, Need::Binary | Need::RustClient | Need::Load | Need::Nemesis) {
+            let ours = matches!(need, Need::Binary | Need::OldBinary | Need::RustClient | Need::Load | Need::Nemesis);
+            return Err(if ours {
                 Row::of(part.name, Duration::ZERO, Err(reason))
             } else {
                 Row::skipped(part.name, format!("{need:?} is not available: {reason}"))
@@ -190,8 +322,8 @@ fn provide(part: &Part, setup: &mut Setup, against: Option<&str>) -> Result<Vec<
     Ok(needs)
 }
 
-/// Runs a part; what it prints goes to a file, if there is one.
-fn perform(part: &Part, needs: &[Need], against: Option<&str>, printed: Option<&Path>) -> Row {
+/// Runs a part, which has to be at its end by `end`; what it prints goes to a file, if there is one.
+fn perform(part: &Part, needs: &[Need], against: Option<&str>, end: Option<SystemTime>, printed: Option<&Path>) -> Row {
     let began = Instant::now();
     match part.body {
         Body::Verify => {
@@ -203,8 +335,10 @@ fn perform(part: &Part, needs: &[Need], against: Option<&str>, printed: Option<&
         Body::Nemesis(words) => nemesis(part.name, words),
         Body::Python(module) => {
             let program = setup::python(needs).to_string_lossy().into_owned();
-            let mut child = command(&program, ["-u", "-m", module]);
+            let mut child = command(&program, ["-u", "-m"].into_iter().chain(module.split(' ')));
             child.env("E2E_TARGET", against.unwrap_or("polder"));
+            let seconds = end.and_then(|end| end.duration_since(UNIX_EPOCH).ok()).map(|since| since.as_secs());
+            child.envs(seconds.map(|seconds| ("E2E_END", seconds.to_string())));
             match printed.map(|path| redirect(&mut child, path)) {
                 Some(Err(error)) => Row::of(part.name, began.elapsed(), Err(error.to_string())),
                 _ => with_result(part.name, &mut child),
@@ -249,7 +383,8 @@ fn simulation(name: &'static str) -> Row {
         "--speed".to_owned(),
         format!("--seconds {SIMULATION_SECONDS} --threads {SIMULATION_THREADS}"),
     ];
-    let sim = |options: &String| execute(&mut cargo(&format!("run --quiet --release -- sim {options}")));
+    let sim =
+        |options: &String| execute_quoting(&mut cargo(&format!("run --quiet --release -- sim {options}")), &["seed "]);
     let passed = runs.len() as u64;
     let done = runs.iter().try_for_each(sim);
     Row::of(name, began.elapsed(), done.map(|()| passed))

@@ -1,6 +1,7 @@
 //! `cargo xtask verify` and `cargo xtask fix`.
 
-use crate::shell::{Outcome, cargo, execute, runs, step};
+use crate::setup::target;
+use crate::shell::{Outcome, cargo, execute, execute_quoting, runs, step};
 use crate::{architecture, mutants, sources};
 use std::time::Instant;
 
@@ -14,6 +15,7 @@ pub const STEPS: &[Step] = &[
     ("architecture: what sources may name", sources::check),
     ("mutants: each still has its place", mutants::check),
     ("lints", || execute(&mut cargo("clippy --workspace --all-targets --quiet -- -D warnings"))),
+    ("fuzz targets: they compile", fuzz_targets),
     ("documentation", || execute(cargo("doc --no-deps --workspace --quiet").env("RUSTDOCFLAGS", "-D warnings"))),
     ("tests", tests),
 ];
@@ -39,9 +41,22 @@ pub fn fix() -> Outcome {
     step("format", || execute(&mut cargo("fmt --all")))
 }
 
+/// They are outside of the workspace, so nothing else notices when they fall behind. Linking would need a nightly toolchain;
+/// naming a library that is never linked spares building libFuzzer.
+fn fuzz_targets() -> Outcome {
+    if std::env::var_os("CI").is_some() {
+        eprintln!("   the part `fuzz` builds them here");
+        return Ok(());
+    }
+    let target = target().join("fuzz-check");
+    let mut check = cargo("check --quiet --manifest-path fuzz/Cargo.toml --target-dir");
+    execute(check.arg(&target).env("CUSTOM_LIBFUZZER_PATH", target.join("libfuzzer.a")))
+}
+
 fn tests() -> Outcome {
     if runs("cargo-nextest", "--version") {
-        execute(&mut cargo("nextest run --workspace --no-fail-fast --status-level fail"))
+        let marks = ["FAIL [", "TIMEOUT [", "ABORT [", "SIG"];
+        execute_quoting(&mut cargo("nextest run --workspace --no-fail-fast --status-level fail"), &marks)
     } else {
         eprintln!("   cargo-nextest is not installed; `cargo test` runs the same tests, one crate after the other");
         execute(&mut cargo("test --workspace --quiet"))

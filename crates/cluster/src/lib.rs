@@ -3,14 +3,45 @@
 //! Invariants: pure data and pure functions; no I/O, no clock. A `ClusterMap` is a value: nodes replace theirs only by one
 //! with a higher version.
 //!
+//! ```text
+//!   operator, planner, shards' leaders ─ Order ─▶ ClusterMap::after ─▶ the next map, in the system shard ─▶ every node
+//!                      ▲                                                      │
+//!                      └──────── placement::plan ◀── who is silent ───────────┘
+//! ```
+//!
+//! How many nodes there should be is another such function (`scaling`), which a controller outside of the nodes asks; so is
+//! which node may be restarted with a later version (`upgrade`), and who is slow (`vitals`).
+//!
 //! Not here: Raft itself (`consensus`), how frames are encoded (`protocol`), who executes a change (`node`).
 
+mod admission;
+mod identity;
+mod leaving;
+mod level;
 mod map;
 mod message;
+mod order;
+pub mod placement;
+mod refused;
+pub mod scaling;
+mod split;
+#[cfg(test)]
+mod testing;
+mod unknown;
+pub mod upgrade;
+pub mod vitals;
 
-pub use command::{SLOT_COUNT, Slot, hash_tag, slot_of};
+pub use admission::{Admission, Applicant, Invitation, TOKEN_SECRET_BYTES, Token};
+pub use command::{SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
+pub use identity::{CLOCKS_APART_MAX, Doubt, Life, Skew, believe};
+pub use level::{Feature, Level, Rise};
 pub use map::{
-    ClusterMap, Layout, NamespaceId, NamespaceRecord, NodeRecord, SHARDS_DEFAULT, SHARDS_MAX, ShardRecord, SlotRange,
+    ClusterMap, Forming, Layout, NamespaceId, NamespaceRecord, NodeRecord, SHARDS_DEFAULT, SHARDS_MAX, ShardRecord,
     bootstrap,
 };
-pub use message::{Fitness, ForwardedReply, PeerMessage, Publication, Request, SnapshotChunk, SnapshotId, Unblock};
+pub use message::{
+    Changes, Fitness, ForwardedReply, Pause, PeerMessage, Publication, Request, SnapshotChunk, SnapshotId, Unblock,
+};
+pub use order::{NODES_MAX, Order, REPLICAS_MAX, Refusal, carry_out};
+pub use refused::Refused;
+pub use vitals::Vitals;

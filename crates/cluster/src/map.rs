@@ -1,8 +1,13 @@
 //! The cluster map: nodes, namespaces and shards, as one versioned value held in the system shard.
 
-use crate::SLOT_COUNT;
+use crate::admission::{Admission, is_zero};
+use crate::level::{Level, Rise};
+use crate::scaling::Policy;
+use crate::unknown::Unknown;
+use crate::{SLOT_COUNT, SlotRange};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use stdx::{NodeId, ShardId};
 
 /// A node as others reach it. Addresses are `host:port`.
@@ -16,9 +21,47 @@ pub struct NodeRecord {
     pub redis_cluster: String,
     /// Health, readiness and status over HTTP.
     pub http: String,
+    /// etcd's protocol; empty in maps of clusters that were founded without it.
+    #[serde(default)]
+    pub etcd: String,
     /// Failure domain; empty when unknown.
     #[serde(default)]
     pub zone: String,
+    /// The version of the map with which its data directory joined; 0 for a founder's. A directory with a lower one was replaced.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub joined: u64,
+    /// Drawn when the node's engine was created, so that it tells whether the node still knows what it promised in groups that were
+    /// founded since. 0 where that was not heard yet.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub engine: u64,
+}
+
+impl NodeRecord {
+    /// A founder in no known zone, which is reached at these ports of one host: for peers, Redis, Redis Cluster, HTTP and etcd.
+    #[must_use]
+    pub fn at(host: &str, ports: [u16; 5]) -> NodeRecord {
+        let [peer, redis, redis_cluster, http, etcd] = ports.map(|port| format!("{host}:{port}"));
+        NodeRecord { peer, redis, redis_cluster, http, etcd, zone: String::new(), joined: 0, engine: 0 }
+    }
+
+    /// The form in which it travels.
+    #[must_use]
+    pub fn to_json(&self) -> Bytes {
+        serde_json::to_vec(self).expect("strings always have a JSON form").into()
+    }
+
+    /// Reads what `to_json` wrote.
+    ///
+    /// # Errors
+    /// What is wrong with it, in words.
+    pub fn from_json(json: &[u8]) -> Result<NodeRecord, String> {
+        serde_json::from_slice(json).map_err(|e| format!("the record of a node does not decode: {e}"))
+    }
+
+    /// Every address.
+    pub fn addresses(&self) -> impl Iterator<Item = &str> {
+        [&self.peer, &self.redis, &self.redis_cluster, &self.http, &self.etcd].into_iter().map(String::as_str)
+    }
 }
 
 /// Number of a namespace.
@@ -34,6 +77,8 @@ pub enum Layout {
     Sharded,
     /// The cluster's own records.
     System,
+    /// Keyspaces of etcd's kind, each a shard of its own.
+    Coordination,
 }
 
 /// The unit of policy.
@@ -47,13 +92,21 @@ pub struct NamespaceRecord {
     pub replication_factor: u8,
 }
 
-/// An inclusive range of slots, as Redis Cluster writes them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct SlotRange {
-    /// First slot.
-    pub start: u16,
-    /// Last slot.
-    pub end: u16,
+/// The form of a range of slots in the map.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "SlotRange")]
+pub(crate) struct SlotRangeForm {
+    start: u16,
+    end: u16,
+}
+
+/// How a shard comes to be that is to take slots from another one.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Forming {
+    /// The shard that holds the slots until then.
+    pub from: u32,
+    /// The nodes that may found the group, with the numbers of their engines. Each does so once: one that lost its engine has another.
+    pub founders: BTreeMap<u64, u64>,
 }
 
 /// One shard.
@@ -62,11 +115,32 @@ pub struct ShardRecord {
     /// The namespace it belongs to.
     pub namespace: NamespaceId,
     /// Its slots (all of them for an unsharded namespace).
+    #[serde(with = "SlotRangeForm")]
     pub slots: SlotRange,
-    /// The nodes that hold a replica; the first is the preferred leader.
+    /// The nodes that shall hold a replica; the first is the preferred leader.
     pub replicas: Vec<u64>,
-    /// Rises with every change of this record.
+    /// Rises with every change of `replicas`.
     pub epoch: u64,
+    /// Whether other nodes may still belong to the group: until its leader has said that the members are those of `replicas`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moving: bool,
+    /// The members when the move began, while it lasts: without a majority of them nobody can carry it out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub from: Vec<u64>,
+    /// Set while another shard serves its slots.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forming: Option<Forming>,
+    /// It comes of another shard: a replica whose state does not say which slots it holds has not got them yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub split_off: bool,
+}
+
+impl ShardRecord {
+    /// Whether a node with this engine, which holds nothing of the shard, may found its group. Any other one joins it.
+    #[must_use]
+    pub fn may_found(&self, node: NodeId, engine: u64) -> bool {
+        engine != 0 && self.forming.as_ref().is_some_and(|forming| forming.founders.get(&node.0) == Some(&engine))
+    }
 }
 
 /// Everything a node must know to route.
@@ -80,12 +154,72 @@ pub struct ClusterMap {
     pub namespaces: BTreeMap<NamespaceId, NamespaceRecord>,
     /// Shards by number.
     pub shards: BTreeMap<u32, ShardRecord>,
+    /// Nodes that shall hold nothing any more.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub draining: BTreeSet<u64>,
+    /// Whether nothing is moved unless somebody orders it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub placement_paused: bool,
+    /// What the number of nodes follows, if it is not a person.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scaling: Option<Policy>,
+    /// Who may become a node.
+    #[serde(default, skip_serializing_if = "Admission::is_plain")]
+    pub admission: Admission,
+    /// What all nodes can read, and so may be written and said.
+    #[serde(default, skip_serializing_if = "Level::is_first")]
+    pub level: Level,
+    /// Where the level is to rise, until it is there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rise: Option<Rise>,
+    /// The number of the next shard; 0 where none was ever split. No number is used twice, because its nodes may remember it.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub next_shard: u32,
+    /// What a later version wrote and this one has no field for.
+    #[serde(skip)]
+    pub(crate) unknown: Unknown,
 }
 
 impl ClusterMap {
-    /// Shards of a namespace in slot order.
+    /// The form in which it is stored and travels.
+    #[must_use]
+    pub fn to_json(&self) -> Bytes {
+        self.unknown.encode_with(self).expect("numbers, strings and lists always have a JSON form").into()
+    }
+
+    /// Reads what `to_json` wrote, here or in another version: what this one does not know stays in the map.
+    ///
+    /// # Errors
+    /// What is wrong with it, in words.
+    pub fn from_json(json: &[u8]) -> Result<ClusterMap, String> {
+        let (mut map, unknown): (ClusterMap, Unknown) =
+            Unknown::decode(json).map_err(|e| format!("the cluster map does not decode: {e}"))?;
+        map.unknown = unknown;
+        Ok(map)
+    }
+
+    /// Shards that serve a namespace, by number.
     pub fn shards_of(&self, namespace: NamespaceId) -> impl Iterator<Item = (ShardId, &ShardRecord)> {
-        self.shards.iter().filter(move |(_, s)| s.namespace == namespace).map(|(id, s)| (ShardId(*id), s))
+        let serves = move |s: &ShardRecord| s.namespace == namespace && s.forming.is_none();
+        self.shards.iter().filter(move |(_, s)| serves(s)).map(|(id, s)| (ShardId(*id), s))
+    }
+
+    /// The shard that is being formed out of another one.
+    #[must_use]
+    pub fn child_of(&self, shard: ShardId) -> Option<(ShardId, &ShardRecord)> {
+        let is_child = |s: &ShardRecord| s.forming.as_ref().is_some_and(|forming| forming.from == shard.0);
+        self.shards.iter().find(|(_, s)| is_child(s)).map(|(id, s)| (ShardId(*id), s))
+    }
+
+    /// Whether a shard was being formed, and is not to be any more.
+    #[must_use]
+    pub fn has_abandoned(&self, shard: ShardId) -> bool {
+        shard.0 < self.next_shard && !self.shards.contains_key(&shard.0)
+    }
+
+    /// The shards with which the cluster was founded, each with its namespace and its first slot, which stay as they are.
+    pub fn founded(&self) -> impl Iterator<Item = (u32, NamespaceId, u16)> {
+        self.shards.iter().filter(|(_, s)| !s.split_off).map(|(id, s)| (*id, s.namespace, s.slots.start))
     }
 
     /// The namespace with this name.
@@ -108,9 +242,9 @@ pub const SHARDS_DEFAULT: u16 = 16;
 /// The most shards of a namespace: four slots each.
 pub const SHARDS_MAX: u16 = SLOT_COUNT / 4;
 
-/// The map of a new cluster of `nodes`: the system shard, namespace `default` (co-located, one shard) and namespace
-/// `cluster` (sharded over `sharded`, at least one and at most `SHARDS_MAX`), replicas and preferred leaders spread round-robin. A pure function, so that every node
-/// of a statically configured cluster starts from the same map.
+/// The map of a new cluster of `nodes`: the system shard, namespace `default` (co-located, one shard), namespace
+/// `cluster` (sharded over `sharded`, at least one and at most `SHARDS_MAX`) and namespace `coordination` (one keyspace), replicas and preferred leaders spread round-robin. A pure function, so that every node
+/// of a statically configured cluster starts from the same map. Its level is the latest one.
 #[must_use]
 pub fn bootstrap(nodes: BTreeMap<u64, NodeRecord>, sharded: u16) -> ClusterMap {
     let sharded = sharded.clamp(1, SHARDS_MAX);
@@ -121,14 +255,19 @@ pub fn bootstrap(nodes: BTreeMap<u64, NodeRecord>, sharded: u16) -> ClusterMap {
         slots,
         replicas: (0..factor).map(|i| ids[(first + i) % ids.len()]).collect(),
         epoch: 1,
+        moving: false,
+        from: Vec::new(),
+        forming: None,
+        split_off: false,
     };
-    let all = SlotRange { start: 0, end: SLOT_COUNT - 1 };
+    let all = SlotRange::ALL;
     let mut shards = BTreeMap::from([(0, record(0, all, 0)), (1, record(1, all, 0))]);
     let first_slot = |i: u16| (u32::from(i) * u32::from(SLOT_COUNT) / u32::from(sharded)) as u16;
     for i in 0..sharded {
         let slots = SlotRange { start: first_slot(i), end: first_slot(i + 1) - 1 };
         shards.insert(u32::from(i) + 2, record(2, slots, usize::from(i) % ids.len()));
     }
+    shards.insert(u32::from(sharded) + 2, record(3, all, 0));
     let namespace =
         |name: &str, layout| NamespaceRecord { name: name.into(), layout, replication_factor: factor as u8 };
     ClusterMap {
@@ -138,31 +277,27 @@ pub fn bootstrap(nodes: BTreeMap<u64, NodeRecord>, sharded: u16) -> ClusterMap {
             (0, namespace("system", Layout::System)),
             (1, namespace("default", Layout::Colocated)),
             (2, namespace("cluster", Layout::Sharded)),
+            (3, namespace("coordination", Layout::Coordination)),
         ]),
         shards,
+        draining: BTreeSet::new(),
+        placement_paused: false,
+        scaling: None,
+        admission: Admission::default(),
+        level: Level::LATEST,
+        rise: None,
+        next_shard: 0,
+        unknown: Unknown::default(),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::node;
 
     fn nodes(n: u64) -> BTreeMap<u64, NodeRecord> {
-        (1..=n)
-            .map(|i| {
-                let at = |base: u64| format!("127.0.0.1:{}", base + i);
-                (
-                    i,
-                    NodeRecord {
-                        peer: at(1000),
-                        redis: at(2000),
-                        redis_cluster: at(3000),
-                        http: at(4000),
-                        zone: String::new(),
-                    },
-                )
-            })
-            .collect()
+        (1..=n).map(|i| (i, node(i, ""))).collect()
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! What nodes say to each other. The encoding lives in `protocol::peer`.
 
-use crate::NamespaceId;
+use crate::{NamespaceId, Vitals};
+use access::User;
 use bytes::Bytes;
 use command::{Command, Fault, Reply, SessionId, Work};
 use consensus::{Message, SnapshotMeta};
+use std::sync::Arc;
 use stdx::{NodeId, ShardId};
 
 /// Work for a shard, from whichever node the client is connected to.
@@ -21,6 +23,8 @@ pub struct Request {
     pub timeout_ms: u32,
     /// A read that may be answered from applied state without proof of leadership (READONLY connections).
     pub stale_ok: bool,
+    /// Who may what a script in `work` does; `None`: it may everything. The commands themselves were checked where the client is.
+    pub user: Option<Arc<User>>,
     /// What to do.
     pub work: Work,
 }
@@ -94,8 +98,12 @@ pub enum Fitness {
     Fit,
     /// Its disk has no room for entries: it had better lead nothing, and soon it will not follow either.
     Full,
-    /// It had better lead nothing: its disk stalls, or it shuts down.
+    /// It had better lead nothing: it shuts down. Nodes of earlier versions say so whatever their reason is.
     Unfit,
+    /// It had better lead nothing: a write to its log stands still.
+    Stalled,
+    /// Others lead better, where there are any: it is slow, or does not reach everybody.
+    Impaired,
 }
 
 /// A message of pub/sub on its way to those who subscribe. It is delivered at most once and kept nowhere.
@@ -109,6 +117,26 @@ pub struct Publication {
     pub channel: Bytes,
     /// What is said.
     pub payload: Bytes,
+}
+
+/// What was said last about whether commands of clients wait (CLIENT PAUSE).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Pause {
+    /// Of two, the one with the higher stamp was said later.
+    pub stamp: u64,
+    /// Whether those wait, too, that change nothing.
+    pub everything: bool,
+    /// For how many milliseconds from receipt on; 0: nobody waits.
+    pub left_ms: u64,
+}
+
+/// Keys were changed, of which clients may keep copies.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Changes {
+    /// Whose keys.
+    pub namespace: NamespaceId,
+    /// The keys, each with the session that changed it; `None`: any key may have been changed.
+    pub keys: Option<Vec<(Bytes, SessionId)>>,
 }
 
 /// A message between two nodes. Links may lose messages when they break; nothing relies on delivery.
@@ -133,8 +161,14 @@ pub enum PeerMessage {
         full: bool,
         /// Version of the sender's cluster map.
         map_version: u64,
+        /// Version of the users it knows.
+        users_version: u64,
         /// Whether the sender can lead.
         fitness: Fitness,
+        /// For how many microseconds `echo` lay with the sender; `None` from a node that does not say.
+        held_us: Option<u64>,
+        /// What the sender measured lately; `None` from a node that does not say.
+        vitals: Option<Arc<Vitals>>,
     },
     /// "All your replicas of these groups match mine: let us stop ticking until one of us fails or something happens."
     Hibernate {
@@ -148,12 +182,25 @@ pub enum PeerMessage {
         /// The encoded map.
         json: Bytes,
     },
+    /// Asks the receiver for the users it knows.
+    UsersWanted,
+    /// All users, as `access::Users` encodes them.
+    Users {
+        /// The encoded users.
+        encoded: Bytes,
+    },
     /// Work for a shard the receiver is believed to lead.
     Forward {
         /// Chosen by the sender, returned in the answer.
         id: u64,
         /// The work.
         request: Request,
+    },
+    /// A `Forward` as it arrives where its work is not understood: a later version serves more than this one. Whoever sent it is
+    /// to be answered.
+    Strange {
+        /// As in the request.
+        id: u64,
     },
     /// The answer to `Forward`.
     ForwardReply {
@@ -180,6 +227,14 @@ pub enum PeerMessage {
     },
     /// For the subscribers on the receiver.
     Publish(Publication),
+    /// Who waits on the receiver, as on the sender.
+    Pause(Pause),
+    /// Clients of the sender keep copies: from here on it is to hear which keys change where the receiver leads.
+    Listen,
+    /// No client of the sender keeps copies any more.
+    Deaf,
+    /// What a node that listens is told.
+    Changed(Changes),
     /// "You fell behind my log: fetch this snapshot." The Raft message is to be stepped once the data is here.
     SnapshotOffer {
         /// The group.
@@ -187,7 +242,7 @@ pub enum PeerMessage {
         /// The snapshot on the sender.
         id: SnapshotId,
         /// Where it stands.
-        meta: SnapshotMeta,
+        meta: Box<SnapshotMeta>,
         /// The shard's time stamp at `meta.index`, in wall-clock milliseconds.
         stamp_ms: u64,
         /// The Raft message of kind `Snapshot`.

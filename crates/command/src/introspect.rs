@@ -2,7 +2,9 @@
 //! of Redis 7.2. Only served commands are shown: a client that reads the table learns what it may send.
 
 use crate::parse::{error, resolve};
-use crate::{Begin, Category, Command, Find, Flag, KeyFlag, KeyRange, KeySpec, Reply, Spec, glob, lookup, specs};
+use crate::{
+    Begin, COMMAND_COUNT, Category, Command, Find, Flag, KeyFlag, KeyRange, KeySpec, Reply, Spec, glob, lookup, specs,
+};
 use bytes::Bytes;
 use std::borrow::Cow;
 
@@ -13,6 +15,10 @@ pub fn reply(command: &Command) -> Option<Reply> {
     Some(match command.spec.name {
         "command" => Reply::Array(top_level().map(info).collect()),
         "command|count" => Reply::Integer(top_level().count() as i64),
+        // What is said of a command takes up to a thousand times the bytes of its name.
+        "command|info" | "command|docs" if args.len() - 2 > COMMAND_COUNT => {
+            Reply::error("ERR more commands are asked for than there are")
+        }
         "command|info" => command_info(&args[2..]),
         "command|docs" => command_docs(&args[2..]),
         "command|list" => command_list(&args[2..]),
@@ -93,20 +99,11 @@ fn command_get_keys(words: &[Bytes], with_flags: bool) -> Reply {
             uses.iter()
                 .map(|u| {
                     let key = Reply::Bulk(words[u.position].clone());
-                    if with_flags { Reply::Array(vec![key, key_flags(exact_flags(spec, u.flags, words))]) } else { key }
+                    if with_flags { Reply::Array(vec![key, key_flags(u.flags)]) } else { key }
                 })
                 .collect(),
         ),
     }
-}
-
-/// What SET does to its key depends on whether it must return the value before.
-fn exact_flags(spec: &Spec, flags: &'static [KeyFlag], words: &[Bytes]) -> &'static [KeyFlag] {
-    if spec.name != "set" {
-        return flags;
-    }
-    let returns = words.iter().skip(3).any(|w| w.eq_ignore_ascii_case(b"get"));
-    if returns { &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Update] } else { &[KeyFlag::Ow, KeyFlag::Update] }
 }
 
 /// The ten fields of `COMMAND INFO`.

@@ -19,7 +19,7 @@ pub struct KeyUse {
 pub struct InvalidKeys;
 
 impl Command {
-    /// Its keys, in the order of its words; none when they cannot be found.
+    /// Its keys, in the order of its words, as far as they can be found.
     #[must_use]
     pub fn keys(&self) -> Keys<'_> {
         Keys { args: &self.args, positions: self.spec.positions(&self.args) }
@@ -47,8 +47,9 @@ impl Spec {
             return Positions::Range { next: 1, last: 0, step: 1 };
         }
         if self.flags.has(Flag::MovableKeys) || self.keys.iter().any(|k| k.has(KeyFlag::NotKey)) {
-            let uses = self.key_uses(args).unwrap_or_default();
-            return Positions::List { at: 0, list: uses.iter().map(|u| u.position).collect() };
+            // A specification that does not fit hides no key of another: the last word may be a key that is called as an option is.
+            let found = self.keys.iter().filter_map(|spec| self.uses_of(spec, args).ok()).flatten();
+            return Positions::List { at: 0, list: found.map(|u| u.position).collect() };
         }
         let words = args.len() as i64;
         let last = if range.last < 0 { words + i64::from(range.last) } else { i64::from(range.last) };
@@ -62,17 +63,53 @@ impl Spec {
     /// A specification does not fit the words.
     pub fn key_uses(&self, args: &[Bytes]) -> Result<SmallVec<[KeyUse; 4]>, InvalidKeys> {
         let mut uses = SmallVec::new();
-        for spec in self.keys.iter().filter(|k| !k.has(KeyFlag::NotKey)) {
-            let Some(begin) = begin(spec, args)? else {
-                continue;
-            };
-            let (first, last, step) = find(spec, begin, args)?;
-            if last >= args.len() || last < first {
-                return Err(InvalidKeys);
-            }
-            uses.extend((first..=last).step_by(step).map(|position| KeyUse { position, flags: spec.flags }));
+        for spec in self.keys {
+            uses.extend(self.uses_of(spec, args)?);
         }
         Ok(uses)
+    }
+
+    /// What one of its specifications finds.
+    fn uses_of(&self, spec: &KeySpec, args: &[Bytes]) -> Result<SmallVec<[KeyUse; 4]>, InvalidKeys> {
+        let mut uses = SmallVec::new();
+        if spec.has(KeyFlag::NotKey) {
+            return Ok(uses);
+        }
+        let Some(begin) = begin(spec, args)? else { return Ok(uses) };
+        let (first, last, step) = find(spec, begin, args)?;
+        if last >= args.len() || last < first {
+            return Err(InvalidKeys);
+        }
+        let flags = if spec.has(KeyFlag::VariableFlags) { exact_flags(self, spec.flags, args) } else { spec.flags };
+        uses.extend((first..=last).step_by(step).map(|position| KeyUse { position, flags }));
+        uses.extend(given_again(spec, begin, args).map(|position| KeyUse { position, flags }));
+        Ok(uses)
+    }
+}
+
+/// The key of an option that is given more than once: the last one counts, and which that is depends on the other options. So all
+/// of them do.
+fn given_again<'a>(spec: &KeySpec, begin: usize, args: &'a [Bytes]) -> impl Iterator<Item = usize> + 'a {
+    let option = match (spec.begin, spec.find) {
+        (Begin::Keyword { word, start: 0.. }, Find::Range { last: 0, .. }) => Some(word),
+        _ => None,
+    };
+    let is_option = move |i: &usize| option.is_some_and(|word| args[*i].eq_ignore_ascii_case(word.as_bytes()));
+    (begin..args.len().saturating_sub(1)).filter(is_option).map(|i| i + 1)
+}
+
+/// What SET and BITFIELD do to their key depends on the other words.
+fn exact_flags(spec: &Spec, flags: &'static [KeyFlag], words: &[Bytes]) -> &'static [KeyFlag] {
+    let is_get = |word: &Bytes| word.eq_ignore_ascii_case(b"get");
+    match spec.name {
+        "set" if !words.iter().skip(3).any(is_get) => &[KeyFlag::Ow, KeyFlag::Update],
+        "set" => &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Update],
+        // GET, a type and an offset, and again.
+        "bitfield" if words[2..].chunks(3).all(|part| part.len() == 3 && is_get(&part[0])) => {
+            &[KeyFlag::Ro, KeyFlag::Access]
+        }
+        "bitfield" => &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Update],
+        _ => flags,
     }
 }
 
@@ -81,6 +118,9 @@ fn begin(spec: &KeySpec, args: &[Bytes]) -> Result<Option<usize>, InvalidKeys> {
     match spec.begin {
         Begin::Index(index) => Ok(Some(index as usize)),
         Begin::Unknown => Err(InvalidKeys),
+        Begin::Keyword { word: "STREAMS", .. } => {
+            Ok(read_options(args).find(|i| args[*i].eq_ignore_ascii_case(b"streams")).map(|i| i + 1))
+        }
         Begin::Keyword { word, start } => {
             let is_word = |i: &usize| args[*i].eq_ignore_ascii_case(word.as_bytes());
             let found = if start >= 0 {
@@ -92,6 +132,21 @@ fn begin(spec: &KeySpec, args: &[Bytes]) -> Result<Option<usize>, InvalidKeys> {
             Ok(found.map(|i| i + 1))
         }
     }
+}
+
+/// The options of XREAD and XREADGROUP, and how many words each takes. STREAMS takes the rest.
+const READ_OPTIONS: [(&[u8], usize); 5] =
+    [(b"block", 2), (b"count", 2), (b"group", 3), (b"noack", 1), (b"streams", usize::MAX)];
+
+/// The positions of these options. Their values are stepped over: a group or a consumer may be called as an option is.
+pub(crate) fn read_options(args: &[Bytes]) -> impl Iterator<Item = usize> {
+    let mut next = 1;
+    std::iter::from_fn(move || {
+        let (at, word) = (next, args.get(next)?);
+        let (_, width) = READ_OPTIONS.iter().find(|(name, _)| word.eq_ignore_ascii_case(name))?;
+        next = at.saturating_add(*width);
+        Some(at)
+    })
 }
 
 /// First key, last key and the distance between keys.

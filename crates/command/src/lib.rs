@@ -11,8 +11,10 @@
 //! Every protocol parses into a `Command`; everything below works on commands and never sees protocol bytes.
 //!
 //! Invariants: knows no protocol, no shard, no storage; a `Command` names a served row, has the right number of words,
-//! and no key longer than [`MAX_KEY_BYTES`]. Not here: evaluation (crate `state`).
+//! no key longer than [`MAX_KEY_BYTES`], and no pattern longer than [`MAX_PATTERN_BYTES`]. Not here: evaluation (crate `state`).
 
+mod auth;
+mod coordinate;
 pub mod double;
 mod error;
 pub mod glob;
@@ -26,16 +28,18 @@ mod table;
 mod tests;
 mod work;
 
+pub use auth::{Auth, Right};
+pub use coordinate::Coordinate;
 pub use error::{Fault, Retry};
 pub use keys::{InvalidKeys, KeyUse, Keys, Positions};
-pub use parse::Refused;
+pub use parse::{Refused, named};
 pub use reply::Reply;
-pub use slot::{SLOT_COUNT, Slot, hash_tag, slot_of};
+pub use slot::{SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
 pub use table::{
     Arity, Begin, COMMAND_COUNT, Categories, Category, CommandId, Find, Flag, Flags, Group, KeyFlag, KeyRange, KeySpec,
     Spec, lookup, specs,
 };
-pub use work::{SessionId, Work};
+pub use work::{Scope, SessionId, Work};
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -43,6 +47,10 @@ use smallvec::SmallVec;
 /// Longest key, hash field and member of a set, in bytes. The engine keeps the lengths of its own keys, which hold one of these and up
 /// to 40 bytes of prefix, in 16 bits.
 pub const MAX_KEY_BYTES: usize = 65_000;
+
+/// Longest pattern that keys, elements, channels or names are compared with, and longest name of a channel, in bytes: one is compared with many,
+/// and whoever waits for that is not whoever wrote them.
+pub const MAX_PATTERN_BYTES: usize = 8 * 1024;
 
 /// Longest argument, in bytes: a value is proposed, replicated and cached whole.
 pub const MAX_VALUE_BYTES: usize = 64 * 1024 * 1024;
@@ -59,12 +67,13 @@ pub const MAX_INLINE_BYTES: usize = 64 * 1024;
 /// Replies in one another, at most: nodes that pass them on refuse what lies deeper.
 pub const MAX_REPLY_DEPTH: usize = 32;
 
+const _: () = assert!(MAX_PATTERN_BYTES < MAX_KEY_BYTES);
 const _: () = assert!(MAX_KEY_BYTES < MAX_VALUE_BYTES && MAX_VALUE_BYTES < MAX_REQUEST_BYTES);
 
 /// The words of a command, the name first, exactly as the client sent them.
 pub type Args = SmallVec<[Bytes; 4]>;
 
-/// A command whose name is known and served, whose arity is right and whose keys are not too long.
+/// A command whose name is known and served, whose arity is right and whose keys and patterns are not too long.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Command {
     /// Its row in the table; for a subcommand, the subcommand's own.
@@ -95,11 +104,9 @@ impl Command {
     /// Whether it may make its connection wait: a blocking command, unless it is one that has to be asked to.
     #[must_use]
     pub fn may_wait(&self) -> bool {
-        let asks = |word: &Bytes| word.eq_ignore_ascii_case(b"block");
-        let option = |word: &&Bytes| !word.eq_ignore_ascii_case(b"streams");
         match self.spec.group {
             _ if !self.spec.flags.has(Flag::Blocking) => false,
-            Group::Stream => self.args.iter().take_while(option).any(asks),
+            Group::Stream => keys::read_options(&self.args).any(|i| self.args[i].eq_ignore_ascii_case(b"block")),
             _ => true,
         }
     }

@@ -1,7 +1,7 @@
 //! From words to a command, with the errors Redis 7.2 gives.
 
 use crate::table::find_command;
-use crate::{Args, Command, MAX_KEY_BYTES, Reply, Spec};
+use crate::{Args, Command, Group, MAX_KEY_BYTES, MAX_PATTERN_BYTES, Reply, Spec};
 use bytes::Bytes;
 use std::fmt::Write as _;
 
@@ -31,7 +31,7 @@ impl Command {
     ///
     /// # Errors
     /// The reply to send instead: the name or subcommand is unknown or not served, there are too few or too many words,
-    /// or a key is too long. None of them depends on data.
+    /// or a key, a pattern or a channel is too long. None of them depends on data.
     pub fn parse(args: Args) -> Result<Command, Reply> {
         Command::of(resolve(&args)?, args)
     }
@@ -45,10 +45,32 @@ impl Command {
         }
         let command = Command { spec, args };
         // Looking for a long word first spares almost every command the walk over its keys.
-        if command.args.iter().any(|a| a.len() > MAX_KEY_BYTES) && command.keys().any(|k| k.len() > MAX_KEY_BYTES) {
-            return Err(error(format_args!("ERR key exceeds the limit of {MAX_KEY_BYTES} bytes")));
+        if command.args.iter().any(|a| a.len() > MAX_PATTERN_BYTES) {
+            command.check_lengths()?;
         }
         Ok(command)
+    }
+
+    fn check_lengths(&self) -> Result<(), Reply> {
+        if self.keys().any(|k| k.len() > MAX_KEY_BYTES) {
+            return Err(error(format_args!("ERR key exceeds the limit of {MAX_KEY_BYTES} bytes")));
+        }
+        if self.patterns().iter().any(|p| p.len() > MAX_PATTERN_BYTES) {
+            return Err(error(format_args!("ERR pattern or channel exceeds the limit of {MAX_PATTERN_BYTES} bytes")));
+        }
+        Ok(())
+    }
+
+    /// The words among which its patterns and channels are. Cursors, counts and types are no longer than those.
+    fn patterns(&self) -> &[Bytes] {
+        match self.spec.name {
+            "publish" | "spublish" => &self.args[1..2],
+            "hscan" | "sscan" | "zscan" => &self.args[2..],
+            "scan" | "keys" => &self.args[1..],
+            "config|get" | "command|list" | "function|list" => &self.args[2..],
+            _ if self.spec.group == Group::PubSub => &self.args[1..],
+            _ => &[],
+        }
     }
 }
 
@@ -73,6 +95,12 @@ pub(crate) fn resolve(args: &[Bytes]) -> Result<&'static Spec, Reply> {
         },
         _ => Ok(spec),
     }
+}
+
+/// The row that words name, served or not; a subcommand's by the second word.
+#[must_use]
+pub fn named(words: &[Bytes]) -> Option<&'static Spec> {
+    resolve(words).ok()
 }
 
 fn unknown_command(name: &[u8], rest: &[Bytes]) -> Reply {

@@ -7,6 +7,26 @@ pub const SLOT_COUNT: u16 = 16_384;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Slot(pub u16);
 
+/// An inclusive range of slots, as Redis Cluster writes them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SlotRange {
+    /// First slot.
+    pub start: u16,
+    /// Last slot.
+    pub end: u16,
+}
+
+impl SlotRange {
+    /// Every slot.
+    pub const ALL: SlotRange = SlotRange { start: 0, end: SLOT_COUNT - 1 };
+
+    /// Whether the slot is one of them.
+    #[must_use]
+    pub fn contains(self, slot: Slot) -> bool {
+        (self.start..=self.end).contains(&slot.0)
+    }
+}
+
 /// The part of the key that decides its slot: what stands between the first `{` and the first `}` after it, when that
 /// is not empty; otherwise the whole key.
 #[must_use]

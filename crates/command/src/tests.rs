@@ -1,4 +1,4 @@
-use crate::{Args, Command, MAX_KEY_BYTES, Reply, introspect};
+use crate::{Args, Command, MAX_KEY_BYTES, MAX_PATTERN_BYTES, Reply, introspect};
 use bytes::Bytes;
 
 /// The words of `line`, split at blanks.
@@ -27,9 +27,8 @@ fn refusals_read_as_in_redis() {
     check("Object nope key", "ERR unknown subcommand 'nope'. Try OBJECT HELP.");
     check("migrate k v", "ERR Polder does not serve 'MIGRATE' yet");
     check("migrate", "ERR Polder does not serve 'MIGRATE' yet");
-    check("client tracking on", "ERR Polder does not serve 'CLIENT TRACKING' yet");
-    check("acl whoami", "ERR Polder does not serve 'ACL WHOAMI' yet");
-    check("acl nonsense", "ERR Polder does not serve 'ACL' yet");
+    check("script debug yes", "ERR Polder does not serve 'SCRIPT DEBUG' yet");
+    check("acl nonsense", "ERR unknown subcommand 'nonsense'. Try ACL HELP.");
 }
 
 #[test]
@@ -75,6 +74,9 @@ fn keys_are_where_the_table_says() {
     check("ping", &[]);
     check("scan 0", &[]);
     check("lcs a b LEN", &["a", "b"]);
+    // A word that is no option may be called as one is.
+    check("sort a by store", &["a"]);
+    check("georadius a 1 2 3 m store storedist", &["a", "storedist"]);
 }
 
 #[test]
@@ -96,10 +98,45 @@ fn keys_of_movable_commands_follow_the_words() {
     check("zunionstore d 2 a b", Some(&[1, 3, 4]));
     check("xread COUNT 1 STREAMS a b 0 0", Some(&[4, 5]));
     check("xread STREAMS a", None);
+    check("xread BLOCK streams STREAMS a 0", Some(&[4]));
+    check("xreadgroup COUNT 1 GROUP g streams streams a >", Some(&[7]));
+    check("xreadgroup GROUP streams group NOACK block 0 STREAMS streams a > >", Some(&[8, 9]));
     check("georadius k 1 2 3 m STORE d", Some(&[1, 7]));
     check("georadius k 1 2 3 m", Some(&[1]));
     check("migrate h p k 0 10", Some(&[3]));
     check("spublish c m", Some(&[]));
+}
+
+#[test]
+fn a_read_waits_when_its_option_says_so_and_not_a_name() {
+    let check = |line, waits| assert_eq!(parse(line).unwrap().may_wait(), waits, "{line}");
+    check("xreadgroup GROUP g streams BLOCK 0 STREAMS s >", true);
+    check("xreadgroup GROUP block c STREAMS s >", false);
+    check("xread STREAMS block 0", false);
+    check("blpop q 0", true);
+}
+
+#[test]
+fn long_patterns_and_channels_are_refused_and_long_messages_are_not() {
+    let long = "x".repeat(MAX_PATTERN_BYTES + 1);
+    let error = format!("ERR pattern or channel exceeds the limit of {MAX_PATTERN_BYTES} bytes");
+    for line in [
+        "subscribe a X",
+        "psubscribe X",
+        "ssubscribe X",
+        "publish X m",
+        "keys X",
+        "scan 0 match X",
+        "hscan k 0 match X",
+        "config get X",
+        "command list filterby pattern X",
+        "function list libraryname X",
+    ] {
+        assert_eq!(parse(&line.replace('X', &long)), Err(error.clone()), "{line}");
+    }
+    for line in ["publish c X", "spublish c X", "hscan X 0", "set k X"] {
+        assert!(parse(&line.replace('X', &long)).is_ok(), "{line}");
+    }
 }
 
 #[test]
@@ -177,9 +214,18 @@ fn the_whole_table_can_be_asked_for() {
     assert_eq!(ask("command list filterby module x"), Reply::Array(vec![]));
     assert_eq!(ask("command list filterby"), Reply::error("ERR syntax error"));
     let Reply::Array(hashes) = ask("command list filterby aclcat HASH") else { panic!() };
-    assert_eq!(hashes.len(), 16);
+    assert_eq!(hashes.len(), 28);
     let Reply::Map(get) = ask("command docs get nope") else { panic!() };
     assert_eq!(get.len(), 1);
+}
+
+#[test]
+fn nobody_asks_for_more_commands_than_there_are() {
+    let (few, many) = (" get".repeat(crate::COMMAND_COUNT), " get".repeat(crate::COMMAND_COUNT + 1));
+    for line in ["command info", "command docs"] {
+        assert!(!ask(&format!("{line}{few}")).is_error());
+        assert_eq!(ask(&format!("{line}{many}")), Reply::error("ERR more commands are asked for than there are"));
+    }
 }
 
 #[test]
@@ -192,6 +238,12 @@ fn getkeys_answers_or_says_why_not() {
     let flagged = |flags: &[&'static str]| Reply::Array(vec![Reply::Array(vec![bulk("k"), Reply::Set(simple(flags))])]);
     check("command getkeysandflags set k v", flagged(&["OW", "update"]));
     check("command getkeysandflags set k v GET", flagged(&["RW", "access", "update"]));
+    // What a group delivers too often is read from its stream and written to the other, whoever asks for it.
+    let Reply::Array(keys) = ask("command getkeysandflags xgroup setpolicy k g MAXDELIVERIES 1 DEADLETTER d") else {
+        panic!()
+    };
+    let keys: Vec<_> = keys.iter().map(|key| format!("{key:?}")).collect();
+    assert!(keys.len() == 2 && keys.iter().all(|key| key.contains("RW") && key.contains("access")), "{keys:?}");
 }
 
 #[test]

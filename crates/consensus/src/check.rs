@@ -31,8 +31,8 @@ pub(crate) fn check(message: &Message, here: &Here) -> Result<(), StepError> {
     match message.kind {
         MessageKind::Append => check_append(message),
         MessageKind::Snapshot => check_snapshot(message),
-        MessageKind::Joining if message.context.len() != LIFE_BYTES => {
-            Err(StepError::Malformed("a joining replica without the number of its life"))
+        MessageKind::Joining | MessageKind::Leaving | MessageKind::Released if message.context.len() != LIFE_BYTES => {
+            Err(StepError::Malformed("a replica joins or leaves without the number of its life or question"))
         }
         MessageKind::Heartbeat if message.term >= here.term && message.commit > here.last => {
             Err(StepError::LogLost { expected: message.commit, last: here.last })

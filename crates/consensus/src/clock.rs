@@ -107,10 +107,10 @@ impl Clock {
         Duration::from_nanos(self.rng.below(u64::try_from(below.as_nanos()).unwrap_or(u64::MAX)))
     }
 
-    /// A leader was heard: no help for others. Suspicion ends if the leader still speaks a heartbeat after it began; before,
-    /// the message may have been on its way when the leader crashed.
-    pub fn heard_leader(&mut self) {
-        self.guard_for(self.guard);
+    /// A leader was heard: no help for others, for as long as it asks for at least. Suspicion ends if the leader still
+    /// speaks a heartbeat after it began; before, the message may have been on its way when the leader crashed.
+    pub fn heard_leader(&mut self, asked: Duration) {
+        self.guard_for(self.guard.max(asked));
         let (now, guard_until, heartbeat) = (self.now, self.guard_until, self.heartbeat);
         self.suspicion = self.suspicion.take().filter(|s| now < s.since + heartbeat);
         if let Some(s) = &mut self.suspicion {

@@ -3,8 +3,9 @@
 use std::time::Duration;
 use stdx::NodeId;
 
-/// How one group behaves. All members of a group should agree on the times: the safety of the lease depends on every
-/// voter's `vote_guard` being longer than every leader's `lease`.
+/// How one group behaves. The safety of the lease depends on every voter's guard being longer than the leader's
+/// `lease`. Members may be configured differently, while they are restarted one by one with other times for example, so
+/// a leader says how long they have to guard it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// This replica's node. Never zero.
@@ -16,11 +17,13 @@ pub struct Config {
     /// A follower that hears nothing for so long, up to twice as long, campaigns; a leader that hears of no quorum
     /// for so long steps down; a transfer of leadership that takes longer is given up.
     pub election_timeout: Duration,
-    /// For so long after hearing from a leader a replica helps nobody else become leader.
+    /// For so long after hearing from a leader a replica helps nobody else become leader; for longer where the leader
+    /// is configured so.
     pub vote_guard: Duration,
     /// For so long after it sent what a quorum answered, a leader may read without asking again.
     pub lease: Duration,
-    /// Append messages on their way to one peer, before the leader waits for an answer.
+    /// Append messages on their way to one peer, before the leader waits for an answer. A follower that is far behind
+    /// is sent so many at once: where a queue on the way drops some, it rejects the rest, and hardly gets any further.
     pub max_inflight: usize,
     /// Payload bytes of one append message; a larger entry travels alone.
     pub max_message_bytes: u64,
@@ -51,7 +54,7 @@ impl Config {
             election_timeout: Duration::from_secs(1),
             vote_guard: Duration::from_millis(400),
             lease: Duration::from_millis(300),
-            max_inflight: 256,
+            max_inflight: 8,
             max_message_bytes: 1 << 20,
             max_uncommitted_bytes: 132 << 20,
         }

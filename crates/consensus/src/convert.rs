@@ -19,10 +19,10 @@ pub(crate) fn entry_to_raft(entry: Entry) -> eraftpb::Entry {
     out
 }
 
-pub(crate) fn entry_from_raft(entry: &eraftpb::Entry) -> Entry {
+pub(crate) fn entry_from_raft(entry: eraftpb::Entry) -> Entry {
     let (kind, data) = match entry.get_entry_type() {
-        EntryType::EntryNormal => (EntryKind::Normal, entry.data.clone()),
-        EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => (EntryKind::Membership, entry.context.clone()),
+        EntryType::EntryNormal => (EntryKind::Normal, entry.data),
+        EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => (EntryKind::Membership, entry.context),
     };
     Entry { term: entry.term, index: entry.index, kind, data }
 }
@@ -62,7 +62,7 @@ fn kind_to_raft(kind: MessageKind) -> Option<MessageType> {
         MessageKind::RequestPreVote => MessageType::MsgRequestPreVote,
         MessageKind::RequestPreVoteResponse => MessageType::MsgRequestPreVoteResponse,
         MessageKind::TransferLeader => MessageType::MsgTransferLeader,
-        MessageKind::Joining => return None,
+        MessageKind::Joining | MessageKind::Leaving | MessageKind::Released => return None,
     })
 }
 
@@ -102,7 +102,9 @@ pub(crate) fn message_to_raft(message: Message) -> Option<eraftpb::Message> {
     out.index = message.index;
     out.commit = message.commit;
     out.commit_term = message.commit_term;
-    out.set_entries(message.entries.into_iter().map(entry_to_raft).collect::<Vec<_>>().into());
+    if !message.entries.is_empty() {
+        out.set_entries(message.entries.into_iter().map(entry_to_raft).collect::<Vec<_>>().into());
+    }
     if let Some(meta) = &message.snapshot {
         out.set_snapshot(snapshot_to_raft(meta));
     }
@@ -113,7 +115,7 @@ pub(crate) fn message_to_raft(message: Message) -> Option<eraftpb::Message> {
     Some(out)
 }
 
-pub(crate) fn message_from_raft(message: &eraftpb::Message) -> Option<Message> {
+pub(crate) fn message_from_raft(mut message: eraftpb::Message) -> Option<Message> {
     Some(Message {
         kind: kind_from_raft(message.get_msg_type())?,
         from: NodeId(message.from),
@@ -123,12 +125,13 @@ pub(crate) fn message_from_raft(message: &eraftpb::Message) -> Option<Message> {
         index: message.index,
         commit: message.commit,
         commit_term: message.commit_term,
-        entries: message.get_entries().iter().map(entry_from_raft).collect(),
-        snapshot: message.has_snapshot().then(|| snapshot_from_raft(message.get_snapshot())),
+        entries: message.take_entries().into_iter().map(entry_from_raft).collect(),
+        snapshot: message.has_snapshot().then(|| Box::new(snapshot_from_raft(message.get_snapshot()))),
         reject: message.reject,
         reject_hint: message.reject_hint,
-        context: message.context.clone(),
+        context: message.context,
         priority: message.priority,
         sent_at: 0,
+        pair: false,
     })
 }

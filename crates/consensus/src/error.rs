@@ -34,7 +34,7 @@ pub enum StepError {
         /// The last entry that is there.
         last: u64,
     },
-    /// The log could not be read: this replica takes no part until it is rebuilt.
+    /// The log could not be read: this replica takes no part any more.
     #[error("the replica is fenced: {0}")]
     Fenced(LogUnavailable),
 }
@@ -71,6 +71,9 @@ pub enum MembershipError {
     /// The change makes no sense for the membership in force.
     #[error("invalid membership change: {0}")]
     Invalid(String),
+    /// A majority of those who vote, or would vote then, does not answer: retry later.
+    #[error("a majority of the voters, before or after the change, does not answer")]
+    NoMajority,
     /// A snapshot that includes the entry is being installed: stop applying, what was handed out before it is void.
     #[error("a snapshot that includes the entry is being installed")]
     Superseded,
@@ -88,7 +91,7 @@ pub enum GroupError {
     /// What was restored contradicts itself: fence the replica.
     #[error("the restored state is inconsistent: {0}")]
     Inconsistent(String),
-    /// The log could not be read: fence the replica.
+    /// The log could not be read: fence the replica if that is damaged.
     #[error(transparent)]
     Log(#[from] LogUnavailable),
 }

@@ -5,22 +5,24 @@
 //! counts as now), in both halves of a joint membership.
 //!
 //! Why it is safe: a follower that echoed stamp `s` received it after `s`, and from then on helps nobody else become
-//! leader (no vote, no pre-vote, no campaign) for `vote_guard`; after a restart it does not remember, so it stays out for
-//! `vote_guard` from its start. Any quorum that could elect another leader contains one of those followers, also across
-//! one membership change, and at most one is ever unapplied. So nobody else is elected before `s + vote_guard`, and the
-//! lease ends at `s + lease`, earlier by more than clocks drift. Only a transfer of leadership bypasses the guard: from its
-//! start the lease is given up for the rest of the term.
+//! leader (no vote, no pre-vote, no campaign) for `vote_guard`, its own or the leader's, whichever is longer; after a
+//! restart it does not remember, so it stays out for `vote_guard` from its start. Any quorum that could elect another
+//! leader contains one of those followers, also across one membership change, and at most one is ever unapplied. So
+//! nobody else is elected before `s + vote_guard`, and the lease ends at `s + lease`, earlier by more than clocks
+//! drift. Only a transfer of leadership bypasses the guard: from its start the lease is given up for the rest of the
+//! term.
 //!
 //! The stamp is compared with readings of the same clock in the same process only: an answer of the same term can
 //! only go to the process that led that term.
 
+use crate::membership::majority;
 use crate::message::Membership;
-use std::collections::BTreeMap;
 use stdx::{Mono, NodeId};
 
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
-    stamps: BTreeMap<NodeId, Mono>,
+    /// The latest stamp of each peer that echoed one: a handful.
+    stamps: Vec<(NodeId, Mono)>,
     since: Mono,
     revoked: bool,
 }
@@ -28,7 +30,7 @@ pub(crate) struct Lease {
 impl Lease {
     /// Leadership of a new term begins.
     pub fn begin(&mut self, now: Mono) {
-        *self = Lease { stamps: BTreeMap::new(), since: now, revoked: false };
+        *self = Lease { stamps: Vec::new(), since: now, revoked: false };
     }
 
     /// When leadership began.
@@ -41,18 +43,20 @@ impl Lease {
         if sent_at == 0 || sent_at > now.0 {
             return;
         }
-        let stamp = self.stamps.entry(from).or_default();
-        *stamp = (*stamp).max(Mono(sent_at));
+        match self.stamps.iter_mut().find(|(peer, _)| *peer == from) {
+            Some((_, stamp)) => *stamp = (*stamp).max(Mono(sent_at)),
+            None => self.stamps.push((from, Mono(sent_at))),
+        }
     }
 
     /// `peer` does not remember what it echoed.
     pub fn forget(&mut self, peer: NodeId) {
-        self.stamps.remove(&peer);
+        self.stamps.retain(|(known, _)| *known != peer);
     }
 
     /// The latest stamp `peer` echoed.
     pub fn last_echo(&self, peer: NodeId) -> Option<Mono> {
-        self.stamps.get(&peer).copied()
+        self.stamps.iter().find(|(known, _)| *known == peer).map(|(_, stamp)| *stamp)
     }
 
     /// No lease for the rest of this term.
@@ -68,10 +72,9 @@ impl Lease {
     pub fn start(&self, membership: &Membership, leader: NodeId, now: Mono) -> Option<Mono> {
         let heard = |half: &[NodeId]| {
             let stamp = |id: &NodeId| {
-                if *id == leader { Some(now) } else { self.stamps.get(id).copied() }
+                if *id == leader { Some(now) } else { self.last_echo(*id) }
             };
-            let quorum = half.len() / 2 + 1;
-            let enough = |s: &Mono| half.iter().filter_map(stamp).filter(|other| other >= s).count() >= quorum;
+            let enough = |s: &Mono| half.iter().filter_map(stamp).filter(|other| other >= s).count() >= majority(half);
             half.iter().filter_map(stamp).filter(enough).max()
         };
         let incoming = heard(&membership.voters)?;

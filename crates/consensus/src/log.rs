@@ -14,20 +14,26 @@ pub trait OlderEntries {
     /// Consecutive entries from `low` up to before `high`, cut after about `max_bytes` of payload, but at least one.
     ///
     /// # Errors
-    /// When they cannot be read: the replica is fenced.
+    /// When they cannot be read: the replica takes no part any more.
     fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Entry>, LogUnavailable>;
 
     /// The term of the entry at `index`, `None` where there is none.
     ///
     /// # Errors
-    /// When it cannot be read: the replica is fenced.
+    /// When it cannot be read: the replica takes no part any more.
     fn term(&self, index: u64) -> Result<Option<u64>, LogUnavailable>;
 }
 
-/// Durable entries cannot be read: why, in a sentence.
+/// Why durable entries cannot be read, in a sentence.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the log cannot be read: {0}")]
-pub struct LogUnavailable(pub String);
+pub enum LogUnavailable {
+    /// They are damaged or gone: drop the replica and rebuild it from its peers.
+    #[error("the log cannot be read: {0}")]
+    Damaged(String),
+    /// The disk refuses. That may pass, and may come to all replicas at once: nothing may be forgotten for it.
+    #[error("the log cannot be read: {0}")]
+    Io(String),
+}
 
 /// Memory of an entry beyond its payload, about.
 const ENTRY_OVERHEAD: usize = 128;
@@ -164,7 +170,7 @@ impl<L: OlderEntries> Log<L> {
         };
         let consecutive = entries.iter().zip(low..high).all(|(e, index)| e.index == index);
         if entries.is_empty() || entries.len() as u64 > high - low || !consecutive {
-            self.fail(LogUnavailable(format!("entries from {low} to {} are not all there", high - 1)));
+            self.fail(LogUnavailable::Damaged(format!("entries from {low} to {} are not all there", high - 1)));
             return Vec::new();
         }
         entries.into_iter().map(entry_to_raft).collect()
@@ -225,7 +231,7 @@ impl<L: OlderEntries> Storage for Log<L> {
         match self.older.term(index) {
             Ok(Some(term)) => Ok(term),
             Ok(None) => {
-                self.fail(LogUnavailable(format!("entry {index} is not there")));
+                self.fail(LogUnavailable::Damaged(format!("entry {index} is not there")));
                 Ok(0)
             }
             Err(error) => {

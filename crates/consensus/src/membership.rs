@@ -228,6 +228,11 @@ impl Membership {
     }
 }
 
+/// How many of these voters decide.
+pub(crate) fn majority(voters: &[NodeId]) -> usize {
+    voters.len() / 2 + 1
+}
+
 #[cfg(test)]
 mod tests {
     use super::{ChangeKind, MembershipChange, Transition};

@@ -7,7 +7,8 @@ use stdx::codec::{DecodeError, Put, Reader};
 /// What an entry carries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EntryKind {
-    /// Opaque bytes of the state machine; empty for the entry a new leader begins its term with.
+    /// Opaque bytes of the state machine; empty for the group's own: the entry a new leader begins its term with, and the marks
+    /// behind which a replica that lost its disk is rebuilt.
     Normal,
     /// A membership change, in this crate's own encoding.
     Membership,
@@ -122,9 +123,13 @@ pub enum MessageKind {
     /// "I hold nothing of this group: do not count on what I confirmed before, and send me a snapshot." `context` tells this
     /// life of the replica from earlier ones; a `Snapshot` for it carries the same.
     Joining = 12,
+    /// "Nobody speaks to me, and the cluster wants me elsewhere: am I a member still?" `context` names the question.
+    Leaving = 13,
+    /// The leader's answer to `Leaving`: "You are none." `context` as asked.
+    Released = 14,
 }
 
-/// Bytes of the number that tells lives of a joining replica apart.
+/// Bytes of the number that tells lives of a joining replica, or questions of a leaving one, apart.
 pub(crate) const LIFE_BYTES: usize = 8;
 
 /// One message between two replicas of a group.
@@ -148,25 +153,30 @@ pub struct Message {
     pub commit_term: u64,
     /// Entries of an `Append`, consecutive from `index + 1`.
     pub entries: Vec<Entry>,
-    /// Where the snapshot of a `Snapshot` stands.
-    pub snapshot: Option<SnapshotMeta>,
+    /// Where the snapshot of a `Snapshot` stands. Boxed, because every message has room for it and hardly one has one.
+    pub snapshot: Option<Box<SnapshotMeta>>,
     /// Whether a request was refused.
     pub reject: bool,
     /// With a refusal: where the refuser's log may match.
     pub reject_hint: u64,
-    /// A request token that comes back in the answer (read barriers, transfer), or the life of a joining replica.
+    /// A request token that comes back in the answer (read barriers, transfer, leaving), or the life of a joining replica.
     pub context: Bytes,
-    /// The candidate's priority.
+    /// From a candidate: its priority. From a leader: for how many milliseconds the receiver is to help nobody replace
+    /// it, should that be longer than the receiver's own guard.
     pub priority: i64,
     /// The leader's monotonic clock when it sent this, echoed unchanged by the answer: what leases are measured from. 0 = none.
     pub sent_at: u64,
+    /// From a leader or a candidate: whatever the receiver has promised, it has promised with the sender, because the two decide
+    /// together. Said while the receiver may hold nothing.
+    pub pair: bool,
 }
 
 impl Message {
-    /// "I hold nothing of this group."
-    pub(crate) fn joining(from: NodeId, to: NodeId, term: u64, life: Bytes) -> Message {
+    /// A message that says nothing but its term.
+    #[must_use]
+    pub fn new(kind: MessageKind, from: NodeId, to: NodeId, term: u64) -> Message {
         Message {
-            kind: MessageKind::Joining,
+            kind,
             from,
             to,
             term,
@@ -178,9 +188,15 @@ impl Message {
             snapshot: None,
             reject: false,
             reject_hint: 0,
-            context: life,
+            context: Bytes::new(),
             priority: 0,
             sent_at: 0,
+            pair: false,
         }
+    }
+
+    /// A message of a kind that the engine does not know, which says nothing about the log.
+    pub(crate) fn aside(kind: MessageKind, from: NodeId, to: NodeId, term: u64, context: Bytes) -> Message {
+        Message { context, ..Message::new(kind, from, to, term) }
     }
 }

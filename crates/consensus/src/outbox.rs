@@ -3,7 +3,7 @@
 //! | message | claims | leaves when durable |
 //! |---|---|---|
 //! | append, heartbeat, snapshot, timeout-now | "I lead this term" | term and vote |
-//! | heartbeat answer, transfer request, joining | "I am in this term" | term and vote |
+//! | heartbeat answer, transfer request, joining, leaving and its answer | "I am in this term" | term and vote |
 //! | append answer, votes and requests for them | "my log, my vote are so" | everything handed out before |
 //!
 //! So a leader replicates while its own disk still writes, and a follower confirms heartbeats, which carry leases,
@@ -31,6 +31,8 @@ fn claims_only_its_term(kind: MessageKind) -> bool {
         | MessageKind::TimeoutNow
         | MessageKind::HeartbeatResponse
         | MessageKind::Joining
+        | MessageKind::Leaving
+        | MessageKind::Released
         | MessageKind::TransferLeader => true,
         MessageKind::AppendResponse
         | MessageKind::RequestVote
@@ -81,6 +83,9 @@ impl Outbox {
     pub fn durable(&mut self, number: u64) {
         assert!(number <= self.newest, "persist {number} is reported durable, but only {} was handed out", self.newest);
         self.durable = self.durable.max(number);
+        if self.held.is_empty() {
+            return;
+        }
         let later = self.held.split_off(&(self.durable + 1));
         self.released.extend(std::mem::replace(&mut self.held, later).into_values().flatten());
     }
@@ -88,7 +93,7 @@ impl Outbox {
     /// What may leave, by receiver, each receiver's in order.
     pub fn take(&mut self) -> Vec<Message> {
         let mut out = std::mem::take(&mut self.released);
-        for message in std::mem::take(&mut self.fresh) {
+        for message in self.fresh.drain(..) {
             let needs = if claims_only_its_term(message.kind) { self.newest_vote } else { self.newest };
             if needs <= self.durable {
                 out.push(message);

@@ -2,10 +2,9 @@
 //! replicas, or the contradiction between them is named and the replica rebuilt from its peers.
 
 use crate::shared::{Local, RouteTable, ShardHandle};
-use crate::worker::{ReplicaBoot, forget_records};
+use crate::worker::{Placement, ReplicaBoot, forget_records};
 use cluster::{ClusterMap, Layout};
 use consensus::{HardState, Membership, Restored};
-use state::Directory;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId};
@@ -65,12 +64,20 @@ pub fn boot<D: Disk>(
     let mut handles = BTreeMap::new();
     let mut rebuilt = Vec::new();
     create_missing(node, &map, store, origin)?;
+    for replica in store.replicas().iter().filter(|replica| map.has_abandoned(replica.shard())) {
+        store.remove_replica(replica.shard())?;
+    }
+    for (worker, (_, recovered)) in workers.iter_mut().zip(logs) {
+        let abandoned = recovered.groups.keys().filter(|shard| map.has_abandoned(**shard));
+        worker.first.records.extend(abandoned.map(|shard| Record::Remove { shard: *shard }));
+    }
     for (id, record) in &map.shards {
         let shard = ShardId(*id);
         let layout = map.namespaces.get(&record.namespace).map_or(Layout::System, |n| n.layout);
         let worker = worker_of(shard, workers.len());
-        let replica = if map.hosts(node, shard) { store.replica(shard) } else { None };
-        let local = replica.as_ref().map(local).transpose()?;
+        // One that the map places elsewhere may be needed until its group says that it is not.
+        let replica = store.replica(shard);
+        let local = replica.as_ref().map(Local::of).transpose()?;
         let handle = Arc::new(ShardHandle::new(shard, record.namespace, layout, worker, local, now));
         handles.insert(shard, handle.clone());
         let Some(replica) = replica else { continue };
@@ -80,18 +87,11 @@ pub fn boot<D: Disk>(
         rebuilt.extend(reason.map(|why| (shard, why)));
         let boot = &mut workers[worker];
         boot.first.records.extend(first);
-        let preferred_leader = NodeId(record.replicas.first().copied().unwrap_or(node.0));
-        let members = record.replicas.iter().map(|n| NodeId(*n)).collect();
-        boot.replicas.push(ReplicaBoot { handle: handle.clone(), restored, members, preferred_leader });
+        let placement = Placement::of(record);
+        boot.replicas.push(ReplicaBoot { handle: handle.clone(), restored, placement });
         boot.states.push((handle, replica));
     }
     Ok(Boot { table: RouteTable::new(map, handles), workers, rebuilt })
-}
-
-fn local(replica: &Arc<Replica>) -> Result<Local, EngineError> {
-    let directory = Arc::new(Directory::new());
-    directory.load(&replica.read())?;
-    Ok(Local { replica: replica.clone(), directory })
 }
 
 /// Replicas that the map places here and the engine does not know.
@@ -165,8 +165,11 @@ fn restore<D: Disk>(
     if held != Some(applied.term) {
         let (index, term) = (applied.index, applied.term);
         (restored.start, restored.last) = ((index, term), (index, term));
-        restored.hard_state.term = restored.hard_state.term.max(term);
-        return (restored, vec![Record::Start { shard, index, term }], None);
+        // The log may never have heard of that term, and no group starts from a log that begins after its own term.
+        let vote = if hard_state.term < term { 0 } else { hard_state.vote };
+        let state = storage::log::HardState { term: hard_state.term.max(term), vote, commit: index };
+        restored.hard_state = HardState { term: state.term, vote: NodeId(vote), commit: index };
+        return (restored, vec![Record::Start { shard, index, term }, Record::HardState { shard, state }], None);
     }
     (restored, Vec::new(), None)
 }
@@ -185,10 +188,7 @@ mod tests {
 
     /// What node 1 of three makes of these disks.
     fn booted(log: &MemDisk, engine: &MemEngine, origin: Origin) -> Boot {
-        let record = |i: u64| {
-            let at = |port: u64| format!("n{i}:{port}");
-            NodeRecord { peer: at(1), redis: at(2), redis_cluster: at(3), http: at(4), zone: String::new() }
-        };
+        let record = |i: u64| NodeRecord::at(&format!("n{i}"), [1, 2, 3, 4, 5]);
         let map = Arc::new(bootstrap((1..=3).map(|i| (i, record(i))).collect(), SHARDS_DEFAULT));
         let options = LogOptions { identity: 1, ..LogOptions::default() };
         let (mut writer, reader, recovered) = Log::open(log.clone(), options).unwrap();
@@ -203,7 +203,7 @@ mod tests {
     /// The number of replicas that it rebuilds.
     fn rebuilt(log: &MemDisk, engine: &MemEngine, origin: Origin) -> usize {
         let booted = booted(log, engine, origin);
-        assert_eq!(booted.workers[0].replicas.len(), 18);
+        assert_eq!(booted.workers[0].replicas.len(), 19);
         let joining = booted.workers[0].replicas.iter().filter(|r| r.restored == Restored::joining()).count();
         assert_eq!(joining, booted.rebuilt.len(), "what is rebuilt begins as one that knows nothing");
         joining
@@ -214,11 +214,11 @@ mod tests {
         let (log, engine) = (MemDisk::new(), MemEngine::new());
         assert_eq!(rebuilt(&log, &engine, Origin::Founding), 0);
         assert_eq!(rebuilt(&log, &engine, Origin::Existing), 0, "nothing is missing");
-        assert_eq!(rebuilt(&MemDisk::new(), &engine, Origin::Existing), 18, "the logs are gone");
-        assert_eq!(rebuilt(&log, &MemEngine::new(), Origin::Existing), 18, "the state is gone");
+        assert_eq!(rebuilt(&MemDisk::new(), &engine, Origin::Existing), 19, "the logs are gone");
+        assert_eq!(rebuilt(&log, &MemEngine::new(), Origin::Existing), 19, "the state is gone");
         let (log, engine) = (MemDisk::new(), MemEngine::new());
-        assert_eq!(rebuilt(&log, &engine, Origin::Existing), 18, "everything is gone");
-        assert_eq!(rebuilt(&log, &engine, Origin::Existing), 18, "and it ended before it was rebuilt");
+        assert_eq!(rebuilt(&log, &engine, Origin::Existing), 19, "everything is gone");
+        assert_eq!(rebuilt(&log, &engine, Origin::Existing), 19, "and it ended before it was rebuilt");
     }
 
     #[test]
@@ -243,6 +243,7 @@ mod tests {
             let replica = booted.workers[0].replicas.iter().find(|r| r.handle.id == shard).unwrap();
             assert_eq!((replica.restored.start, replica.restored.last), ((4, 2), (4, 2)));
             assert_eq!((replica.restored.applied, replica.restored.hard_state.commit), (4, 4));
+            assert_eq!(replica.restored.hard_state.term, 2, "also at the second start, which has it from the log");
         }
     }
 }

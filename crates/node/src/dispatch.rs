@@ -9,12 +9,17 @@
 //!
 //! The requests of one session to one shard take effect in their order. One that came back is sent again only when the
 //! later ones of its session have come back, too; when one of those was carried out, or may have been, the earlier one
-//! fails, and nothing was written by it.
+//! fails, and nothing was written by it. When the leader changes, what comes behind requests that are at the old one waits
+//! until they are answered or have come back.
+//!
+//! A shard may give slots to another one. What it sends back then follows them, as soon as the cluster map says where to, and nothing
+//! about the same slot is under way to the old one.
 
 use crate::io::Task;
 use crate::shared::Shared;
-use cluster::{ForwardedReply, PeerMessage, Unblock};
-use command::{Command, Fault, Reply, Retry, SessionId, Work};
+use cluster::{ForwardedReply, Layout, PeerMessage, Unblock};
+use command::{Command, Coordinate, Fault, Reply, Retry, Scope, SessionId, Work};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,6 +84,12 @@ fn sequence<R>(task: &Task<R>) -> Sequence {
     (task.request.shard, task.request.session)
 }
 
+/// Whether two requests are about keys of different slots.
+fn is_elsewhere<R>(one: &Task<R>, other: &Task<R>) -> bool {
+    let scopes = (one.request.work.scope(), other.request.work.scope());
+    matches!(scopes, (Scope::Slot(one), Scope::Slot(other)) if one != other)
+}
+
 /// Requests of this node's clients that are not in the hands of a local worker.
 #[derive(Debug)]
 pub struct Dispatcher<R> {
@@ -88,12 +99,16 @@ pub struct Dispatcher<R> {
     parked: BTreeMap<ShardId, VecDeque<Parked<R>>>,
     parked_count: usize,
     forwarded: BTreeMap<u64, Forwarded<R>>,
+    /// At which node those of a sequence are, all of them, and how many.
+    places: BTreeMap<Sequence, (NodeId, usize)>,
     /// Requests under way that may wait, by session.
     blocking: BTreeMap<SessionId, u64>,
     /// Waits at other nodes that nobody here knows any more, to be ended when there is a link.
     orphans: BTreeMap<NodeId, Vec<PeerMessage>>,
     next_id: u64,
     next_order: u64,
+    /// Version of the cluster map by which those that are parked know their shard; 0 when one of them has yet to follow its slot.
+    map_version: u64,
 }
 
 impl<R> Dispatcher<R> {
@@ -108,15 +123,21 @@ impl<R> Dispatcher<R> {
             parked: BTreeMap::new(),
             parked_count: 0,
             forwarded: BTreeMap::new(),
+            places: BTreeMap::new(),
             blocking: BTreeMap::new(),
             orphans: BTreeMap::new(),
             next_id: first_id,
             next_order: 0,
+            map_version: 0,
         }
     }
 
     /// A request from a client of this node.
     pub fn submit(&mut self, task: Task<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+        if let Some(worker) = self.served_here(&task) {
+            out.push(DispatchOutput::Local { worker, task });
+            return;
+        }
         let order = self.order();
         let parked = Parked { order, task, since: now, not_before: now };
         // Requests of a shard leave in the order in which they came.
@@ -125,6 +146,14 @@ impl<R> Dispatcher<R> {
         } else {
             self.route(parked, now, out);
         }
+    }
+
+    /// The worker whose replica answers a request that any replica can.
+    fn served_here(&self, task: &Task<R>) -> Option<usize> {
+        let any_replica = matches!(task.request.work, Work::Coordinate(Coordinate::Events { .. }));
+        let table = any_replica.then(|| self.shared.table())?;
+        let handle = table.shards.get(&task.request.shard)?;
+        (handle.local.is_some() && !handle.fenced()).then_some(handle.worker)
     }
 
     fn order(&mut self) -> u64 {
@@ -201,6 +230,8 @@ impl<R> Dispatcher<R> {
         }
         let under_way = self.blocking.get(&session).and_then(|id| self.forwarded.get(id));
         if let Some(f) = under_way.filter(|f| f.task.is_wait(session, number)) {
+            // It may have followed its slot to another shard.
+            let shard = f.task.request.shard;
             out.push(DispatchOutput::Send(f.to, PeerMessage::Unblock { shard, session, number, how }));
         }
     }
@@ -208,6 +239,12 @@ impl<R> Dispatcher<R> {
     /// A request is not under way any more.
     fn take(&mut self, id: u64) -> Option<Forwarded<R>> {
         let taken = self.forwarded.remove(&id)?;
+        if let Entry::Occupied(mut place) = self.places.entry(sequence(&taken.task)) {
+            place.get_mut().1 -= 1;
+            if place.get().1 == 0 {
+                place.remove();
+            }
+        }
         if taken.task.patience.is_some() {
             self.blocking.remove(&taken.task.request.session);
         }
@@ -217,7 +254,11 @@ impl<R> Dispatcher<R> {
     /// A request was carried out, or may have been: earlier ones of its session that came back must not be any more.
     fn overtaken(&mut self, order: u64, task: &Task<R>, out: &mut Vec<DispatchOutput<R>>) {
         let Some(queue) = self.parked.get_mut(&task.request.shard) else { return };
-        let earlier = |p: &Parked<R>| p.order < order && sequence(&p.task) == sequence(task);
+        let table = self.shared.table();
+        let is_sharded = table.shards.get(&task.request.shard).is_some_and(|s| s.layout == Layout::Sharded);
+        // Slots may part at any time.
+        let is_apart = |p: &Parked<R>| is_sharded && is_elsewhere(&p.task, task);
+        let earlier = |p: &Parked<R>| p.order < order && sequence(&p.task) == sequence(task) && !is_apart(p);
         if !queue.iter().any(earlier) {
             return;
         }
@@ -292,16 +333,26 @@ impl<R> Dispatcher<R> {
             out.push(DispatchOutput::Reply(task.to, how.answer()));
             return;
         }
+        // It may have waited for those before it until nobody wants it any more.
+        if now >= task.deadline {
+            out.push(DispatchOutput::Reply(task.to, Err(Fault::Deadline)));
+            return;
+        }
         let table = self.shared.table();
         let Some(handle) = table.shards.get(&task.request.shard) else {
             out.push(DispatchOutput::Reply(task.to, Err(Fault::NoLeader)));
             return;
         };
+        // Those before it may come back from another node, and must not be overtaken.
+        let place = self.places.get(&sequence(&task)).map(|(node, _)| *node);
+        let is_free = |leader| place.is_none_or(|node| node == leader);
         match handle.leader() {
-            Some(leader) if leader == self.shared.node => {
+            Some(leader) if leader == self.shared.node && is_free(leader) => {
                 out.push(DispatchOutput::Local { worker: handle.worker, task })
             }
-            Some(leader) if self.links.contains(&leader) => self.forward(leader, order, task, now, out),
+            Some(leader) if self.links.contains(&leader) && is_free(leader) => {
+                self.forward(leader, order, task, now, out)
+            }
             None if now.since(handle.leaderless_since()) > self.leader_wait && now.since(since) >= RETRY_DELAY => {
                 out.push(DispatchOutput::Reply(task.to, Err(Fault::NoLeader)));
             }
@@ -320,15 +371,26 @@ impl<R> Dispatcher<R> {
             *waited_ms = u64::try_from(now.since(patience.since).as_millis()).unwrap_or(u64::MAX);
             self.blocking.insert(task.request.session, id);
         }
+        self.places.entry(sequence(&task)).or_insert((to, 0)).1 += 1;
         out.push(DispatchOutput::Send(to, PeerMessage::Forward { id, request: task.request.clone() }));
         self.forwarded.insert(id, Forwarded { order, task, to, waits: false });
     }
 
     /// Keeps a request for later, in order.
-    fn park(&mut self, parked: Parked<R>, out: &mut Vec<DispatchOutput<R>>) {
+    fn park(&mut self, mut parked: Parked<R>, out: &mut Vec<DispatchOutput<R>>) {
         if let Some(how) = parked.task.ended() {
             out.push(DispatchOutput::Reply(parked.task.to, how.answer()));
             return;
+        }
+        let former = sequence(&parked.task);
+        if let Err(fault) = self.shared.table().follow_slots(&mut parked.task.request) {
+            out.push(DispatchOutput::Reply(parked.task.to, Err(fault)));
+            return;
+        }
+        if parked.task.request.shard != former.0 && self.is_accompanied(former, &parked.task) {
+            // It keeps its place among them until it is known what became of them, and is looked at again.
+            parked.task.request.shard = former.0;
+            self.map_version = 0;
         }
         if self.parked_count >= PARKED_MAX {
             out.push(DispatchOutput::Reply(parked.task.to, Err(Fault::Overloaded)));
@@ -338,6 +400,12 @@ impl<R> Dispatcher<R> {
         let queue = self.parked.entry(parked.task.request.shard).or_default();
         let at = queue.iter().rposition(|p| p.order < parked.order).map_or(0, |at| at + 1);
         queue.insert(at, parked);
+    }
+
+    /// Whether others of a sequence are under way whose order with this request matters, whichever shard has its slot.
+    fn is_accompanied(&self, those: Sequence, task: &Task<R>) -> bool {
+        let matters = |f: &Forwarded<R>| sequence(&f.task) == those && !is_elsewhere(&f.task, task);
+        self.places.contains_key(&those) && self.forwarded.values().any(matters)
     }
 
     /// The latest request under way of each sequence.
@@ -356,6 +424,13 @@ impl<R> Dispatcher<R> {
             return;
         }
         let table = self.shared.table();
+        if std::mem::replace(&mut self.map_version, table.map.version) != table.map.version && table.map.next_shard > 0
+        {
+            self.parked_count = 0;
+            for parked in std::mem::take(&mut self.parked).into_values().flatten() {
+                self.park(parked, out);
+            }
+        }
         let latest = self.latest_forwarded();
         for (shard, mut queue) in std::mem::take(&mut self.parked) {
             let reachable = table

@@ -1,8 +1,11 @@
 //! The closed input and output enums of a worker's two machines.
 
 use crate::patience::{Ended, Patience};
+use crate::shared::ShardHandle;
+use crate::worker::{Copied, CopyTask, Placement, ReplicaBoot};
+use access::Users;
 use bytes::Bytes;
-use cluster::{ClusterMap, Fitness, PeerMessage, Request, Unblock};
+use cluster::{Changes, ClusterMap, Fitness, Level, Order, PeerMessage, Publication, Request, Unblock};
 use command::{Command, Fault, Reply, SessionId, Work};
 use consensus::{Entry, Membership, Message, Role, SnapshotMeta};
 use std::sync::Arc;
@@ -136,11 +139,25 @@ pub enum ConsensusInput {
     Fitness(NodeId, Fitness),
     /// Hand one leadership to a node.
     Transfer(ShardId, NodeId),
+    /// This node holds a replica from here on, which waits for a snapshot or founds its group; the state side knows it already.
+    Host(ReplicaBoot),
+    /// The cluster map places a shard anew.
+    Place(ShardId, Placement),
+    /// A shard was never formed, and is not to be: its replica goes.
+    Abandon(ShardId),
     /// The replica's data is damaged: it forgets everything and is rebuilt from a snapshot of its peers.
     Rebuild(ShardId, String),
     /// The log of this worker has no room (true), or has room again. Without room leaderships go to nodes that have some; if
     /// fewer than a majority have, they stay, and writes are refused.
     DiskFull(bool),
+}
+
+impl ConsensusInput {
+    /// Whether it may wait for whatever comes next: that something was applied frees memory and log, and nobody waits for it.
+    #[must_use]
+    pub fn can_wait(&self) -> bool {
+        matches!(self, ConsensusInput::Applied { .. })
+    }
 }
 
 /// What the consensus side wants done.
@@ -152,6 +169,10 @@ pub enum ConsensusOutput {
     Persist(u64, WriteSet),
     /// Tell the state side.
     State(StateEvent),
+    /// Ask the system shard for a change of the cluster map; nobody waits for the answer.
+    Order(Order),
+    /// The log cannot be read, which may pass: the process must end. The next one goes on from the disk.
+    Failed(String),
 }
 
 /// What the consensus side tells the state side.
@@ -220,6 +241,16 @@ pub enum StateEvent {
     Damaged(ShardId, String),
     /// Raft accepted the installed snapshot: the replica continues from it.
     SnapshotAccepted(ShardId, SnapshotMeta),
+    /// The replica is no member of its group any more, and the cluster map does not place it here: it goes.
+    Released(ShardId),
+}
+
+impl StateEvent {
+    /// Whether it may wait for whatever comes next: where a proposal stands matters only once something became of it.
+    #[must_use]
+    pub fn can_wait(&self) -> bool {
+        matches!(self, StateEvent::Proposed { .. })
+    }
 }
 
 /// What the state side is told.
@@ -245,12 +276,22 @@ pub enum StateInput<R> {
     /// The link to a node broke, or it is not heard any more: nobody there is told anything, so nothing is to be taken for its
     /// clients.
     PeerLost(NodeId),
+    /// A node is linked and heard.
+    PeerFound(NodeId),
+    /// A node, possibly this one, became fit to lead, or unfit.
+    Fitness(NodeId, Fitness),
+    /// The cluster has risen to this level.
+    Level(Level),
+    /// This node holds a replica from here on.
+    Host(Arc<ShardHandle>),
     /// A session ended: its watches are dropped.
     SessionClosed(SessionId),
     /// A flush of the engine finished.
     Flushed,
     /// A snapshot message (`SnapshotOffer`, `SnapshotFetch`, `SnapshotData`, `SnapshotGone`, `SnapshotDone`) from a peer.
     Snapshot(NodeId, PeerMessage),
+    /// What became of a `StateOutput::Copy`.
+    Copied(Copied),
     /// Stop accepting work: what is pending is finished.
     Drain,
 }
@@ -266,12 +307,32 @@ pub enum StateOutput<R> {
     Bounce(Task<R>, Option<NodeId>),
     /// Tell the consensus side.
     Consensus(ConsensusInput),
+    /// Tell those who keep copies, on this node and on those that listen.
+    Changed(Changes),
+    /// Tell the subscribers on all nodes.
+    Publish(Publication),
+    /// Tell the subscribers on this node.
+    PublishHere(Publication),
+    /// Tell the leader of a shard, as an order; nobody waits for the answer.
+    Tell(ShardId, Bytes),
+    /// How replicas of a shard differ, this one or others; `None` when all of them were compared and do not.
+    Compared(ShardId, Option<String>),
     /// Send to a peer (snapshot traffic).
     Send(NodeId, PeerMessage),
+    /// Run a task of a snapshot where no client waits for it, then answer `Copied`.
+    Copy(CopyTask),
+    /// By the rules of placement the leader of the system shard changes the map, for this reason: for whoever reads the log.
+    Planned(String),
     /// The system shard applied a new map.
     MapChanged(Arc<ClusterMap>),
-    /// The replica's data is damaged or the engine failed: it is fenced and being rebuilt.
+    /// The system shard applied a change of users: all of them.
+    UsersChanged(Arc<Users>),
+    /// The replica's data is damaged: it is fenced and being rebuilt.
     Fenced(ShardId, String),
+    /// The engine cannot be read or written, which may pass: the process must end. The next one goes on from the disk.
+    Failed(String),
     /// A fenced replica was rebuilt.
     Restored(ShardId),
+    /// The state side has let go of a replica: its data may be removed.
+    Released(ShardId),
 }

@@ -15,21 +15,30 @@
 //!
 //! Not here: sockets, files, threads (`server`), the wire format (`protocol`).
 
+mod backlog;
 mod boot;
 mod dispatch;
 pub mod gateway;
+pub mod hosting;
 pub mod io;
 mod liveness;
 mod patience;
 pub mod pubsub;
 mod shared;
+pub mod tracking;
+mod uses;
+pub mod watch;
 mod worker;
 
 pub use boot::{Boot, Origin, WorkerBoot, boot, worker_of};
 pub use dispatch::{DispatchOutput, Dispatcher};
 pub use io::{ConsensusInput, ConsensusOutput, StateEvent, StateInput, StateOutput, Task};
-pub use liveness::{Liveness, LivenessOutput};
+pub use liveness::{Health, Liveness, LivenessOutput, LogTimes};
 pub use patience::{Ended, Patience};
-pub use shared::{Local, RouteTable, ShardHandle, Shared};
-pub use state::ScriptLimits;
-pub use worker::{ConsensusConfig, ConsensusSide, ReplicaBoot, SWEEP_INTERVAL, StateConfig, StateSide, TransferConfig};
+pub use shared::{Extent, Local, RouteTable, ShardHandle, Shared};
+pub use state::coordination::Limits as CoordinationLimits;
+pub use state::{Backlog, Budget, Policy, ScriptLimits};
+pub use worker::{
+    CHECK, CheckConfig, ConsensusConfig, ConsensusSide, Copied, CopyTask, LOADS, MIDDLE, Placement, ReplicaBoot,
+    SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide, TransferConfig,
+};

@@ -1,9 +1,19 @@
-//! One exchange of liveness per pair of nodes, whatever the number of shards: who is heard, who leads what, and whose
-//! cluster map is newer.
+//! One exchange of liveness per pair of nodes, whatever the number of shards: who is heard, who leads what, whose cluster map and users
+//! are newer, and who is slow.
 
+mod judge;
+mod meter;
+mod vitals;
+
+pub use vitals::{Health, LogTimes};
+
+use crate::gateway::KnownUsers;
 use crate::shared::Shared;
-use cluster::{ClusterMap, Fitness, PeerMessage};
-use std::collections::BTreeMap;
+use access::Users;
+use cluster::{ClusterMap, Fitness, PeerMessage, Vitals};
+use judge::Judge;
+use meter::Meter;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
@@ -22,53 +32,93 @@ pub enum LivenessOutput {
     Heard(NodeId),
     /// A peer has a newer map.
     NewMap(Arc<ClusterMap>),
+    /// A peer knows newer users.
+    NewUsers(Arc<Users>),
     /// Some shard's leader changed as seen from here.
     LeadersChanged,
-    /// A node became fit to lead, or unfit.
+    /// A node, possibly this one, became fit to lead, or unfit.
     Fitness(NodeId, Fitness),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Peer {
     heard_at: Option<Mono>,
-    silent: bool,
+    /// How long nothing came, as far as this process ran: what came while it stood still is read after the next tick.
+    silence: Duration,
+    heard: bool,
     link: bool,
+    /// What it said last, by its clock, and when that was heard.
     their_sent_at: u64,
+    their_sent_heard: Mono,
     told: Vec<(ShardId, u64)>,
-    round_trip: Option<Duration>,
+    /// When the latest of what it answered was sent, and for how long nothing later was answered.
+    answered: u64,
+    unanswered: Duration,
+    round_trips: Meter,
+    vitals: Option<Arc<Vitals>>,
     fitness: Fitness,
+    fitness_since: Mono,
 }
 
 /// The liveness of every other node, as seen from this one.
 #[derive(Debug)]
 pub struct Liveness {
     shared: Arc<Shared>,
+    users: Arc<KnownUsers>,
     timeout: Duration,
     peers: BTreeMap<NodeId, Peer>,
+    ticked_at: Option<Mono>,
     round: u64,
+    syncs: Meter,
+    room_bytes: u64,
+    judge: Judge,
+    /// What the shell says of this node.
+    condition: Fitness,
+    /// Whether others lead better than this node.
+    impaired: bool,
+    /// What follows from both.
     fitness: Fitness,
+    fitness_since: Mono,
 }
 
 impl Liveness {
     /// Watches `peers`; a node is silent when nothing was heard from it for `timeout`.
     #[must_use]
-    pub fn new(shared: Arc<Shared>, peers: impl IntoIterator<Item = NodeId>, timeout: Duration) -> Liveness {
-        let peers = peers
-            .into_iter()
-            .map(|id| {
-                let peer = Peer {
-                    heard_at: None,
-                    silent: true,
-                    link: false,
-                    their_sent_at: 0,
-                    told: Vec::new(),
-                    round_trip: None,
-                    fitness: Fitness::Fit,
-                };
-                (id, peer)
-            })
-            .collect();
-        Liveness { shared, timeout, peers, round: 0, fitness: Fitness::Fit }
+    pub fn new(
+        shared: Arc<Shared>,
+        users: Arc<KnownUsers>,
+        peers: impl IntoIterator<Item = NodeId>,
+        timeout: Duration,
+    ) -> Liveness {
+        let peers = peers.into_iter().map(|id| (id, Peer::default())).collect();
+        Liveness {
+            shared,
+            users,
+            timeout,
+            peers,
+            ticked_at: None,
+            round: 0,
+            syncs: Meter::default(),
+            room_bytes: 0,
+            judge: Judge::default(),
+            condition: Fitness::Fit,
+            impaired: false,
+            fitness: Fitness::Fit,
+            fitness_since: Mono::default(),
+        }
+    }
+
+    /// From here on these are the other nodes. Returns those that are none any more.
+    pub fn meet(&mut self, peers: &BTreeSet<NodeId>, now: Mono) -> Vec<NodeId> {
+        let gone: Vec<NodeId> = self.peers.keys().copied().filter(|id| !peers.contains(id)).collect();
+        for id in &gone {
+            self.peers.remove(id);
+            forget(&self.shared, *id, now);
+        }
+        for id in peers {
+            self.peers.entry(*id).or_default();
+        }
+        gone
     }
 
     /// Time has passed; to be called once per heartbeat interval.
@@ -76,7 +126,13 @@ impl Liveness {
         self.round += 1;
         let leading = self.leading();
         let map_version = self.shared.table().map.version;
+        // A pause of this process says nothing about the others: it counts for half of what makes them silent.
+        let passed = self.ticked_at.replace(now).map_or(Duration::ZERO, |at| now.since(at)).min(self.timeout / 2);
+        let vitals = Arc::new(self.vitals());
+        self.judge_all(&vitals, passed, now, out);
         for (id, peer) in &mut self.peers {
+            peer.silence += passed;
+            peer.unanswered += passed;
             let full = self.round % FULL_EVERY == 1 || peer.told != leading;
             let message = PeerMessage::Liveness {
                 sent_at: now.0,
@@ -84,34 +140,47 @@ impl Liveness {
                 leading: if full { leading.clone() } else { Vec::new() },
                 full,
                 map_version,
+                users_version: self.users.version(),
                 fitness: self.fitness,
+                held_us: Some(vitals::micros(now.since(peer.their_sent_heard))),
+                vitals: Some(vitals.clone()),
             };
             peer.told.clone_from(&leading);
             out.push(LivenessOutput::Send(*id, message));
-            if !peer.silent && peer.heard_at.is_none_or(|at| now.since(at) > self.timeout) {
-                peer.silent = true;
+            if peer.heard && peer.silence > self.timeout {
+                peer.heard = false;
                 forget(&self.shared, *id, now);
                 out.push(LivenessOutput::Silent(*id));
             }
         }
     }
 
-    /// A message of a peer: `Liveness`, `MapWanted` or `Map`; others only count as a sign of life.
+    /// A message of a peer: `Liveness`, or one that asks for the map or the users or brings them; others only count as a sign of life.
     pub fn heard(&mut self, from: NodeId, message: &PeerMessage, now: Mono, out: &mut Vec<LivenessOutput>) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.heard_at = Some(now);
-        if std::mem::take(&mut peer.silent) {
+        peer.silence = Duration::ZERO;
+        if !std::mem::replace(&mut peer.heard, true) {
             out.push(LivenessOutput::Heard(from));
         }
         match message {
-            PeerMessage::Liveness { sent_at, echo, leading, full, map_version, fitness } => {
-                peer.their_sent_at = *sent_at;
+            PeerMessage::Liveness {
+                sent_at,
+                echo,
+                leading,
+                full,
+                map_version,
+                users_version,
+                fitness,
+                held_us,
+                vitals,
+            } => {
+                (peer.their_sent_at, peer.their_sent_heard) = (*sent_at, now);
+                peer.answer(*echo, *held_us, now);
+                peer.vitals.clone_from(vitals);
                 if peer.fitness != *fitness {
-                    peer.fitness = *fitness;
+                    (peer.fitness, peer.fitness_since) = (*fitness, now);
                     out.push(LivenessOutput::Fitness(from, *fitness));
-                }
-                if *echo != 0 {
-                    peer.round_trip = Some(now.since(Mono(*echo)));
                 }
                 if *full {
                     self.learn_leaders(from, leading, now, out);
@@ -119,27 +188,42 @@ impl Liveness {
                 if *map_version > self.shared.table().map.version {
                     out.push(LivenessOutput::Send(from, PeerMessage::MapWanted));
                 }
+                if *users_version > self.users.version() {
+                    out.push(LivenessOutput::Send(from, PeerMessage::UsersWanted));
+                }
             }
             PeerMessage::MapWanted => {
-                if let Ok(json) = serde_json::to_vec(&*self.shared.table().map) {
-                    out.push(LivenessOutput::Send(from, PeerMessage::Map { json: json.into() }));
-                }
+                let json = self.shared.table().map.to_json();
+                out.push(LivenessOutput::Send(from, PeerMessage::Map { json }));
             }
             PeerMessage::Map { json } => {
                 // A map that does not decode comes from a newer version: keep ours.
-                if let Ok(map) = serde_json::from_slice::<ClusterMap>(json)
+                if let Ok(map) = ClusterMap::from_json(json)
                     && map.version > self.shared.table().map.version
                 {
                     out.push(LivenessOutput::NewMap(Arc::new(map)));
+                }
+            }
+            PeerMessage::UsersWanted => {
+                let encoded = self.users.get().encode();
+                out.push(LivenessOutput::Send(from, PeerMessage::Users { encoded }));
+            }
+            PeerMessage::Users { encoded } => {
+                // What does not decode comes from a later version, as above.
+                if let Ok(users) = Users::decode(encoded)
+                    && users.version() > self.users.version()
+                {
+                    out.push(LivenessOutput::NewUsers(Arc::new(users)));
                 }
             }
             _ => {}
         }
     }
 
-    /// Whether this node can lead; told with every message from here on.
-    pub fn set_fitness(&mut self, fitness: Fitness) {
-        self.fitness = fitness;
+    /// Whether this node can lead, as far as it knows by itself; told with every message from here on.
+    pub fn set_condition(&mut self, condition: Fitness, now: Mono, out: &mut Vec<LivenessOutput>) {
+        self.condition = condition;
+        self.update_fitness(now, out);
     }
 
     /// A link to a node stands.
@@ -154,6 +238,8 @@ impl Liveness {
     pub fn link_down(&mut self, node: NodeId, now: Mono) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.link = false;
+            // Whoever is linked next may be another process, on another way.
+            peer.round_trips = Meter::default();
         }
         forget(&self.shared, node, now);
     }
@@ -161,13 +247,21 @@ impl Liveness {
     /// Whether a node is heard and linked; true for this node.
     #[must_use]
     pub fn alive(&self, node: NodeId) -> bool {
-        node == self.shared.node || self.peers.get(&node).is_some_and(|p| p.link && !p.silent)
+        node == self.shared.node || self.peers.get(&node).is_some_and(|p| p.link && p.heard)
     }
 
-    /// The last measured round trip to a node.
+    /// For how long a node has not been heard; `None` while it is. Zero for one that never was.
     #[must_use]
-    pub fn round_trip(&self, node: NodeId) -> Option<Duration> {
-        self.peers.get(&node)?.round_trip
+    pub fn silent_for(&self, node: NodeId, now: Mono) -> Option<Duration> {
+        let heard_at = self.peers.get(&node).and_then(|peer| peer.heard_at);
+        (!self.alive(node)).then(|| heard_at.map_or(Duration::ZERO, |at| now.since(at)))
+    }
+
+    /// Whether the disk of a node is full, as it said itself; false while it is not heard.
+    #[must_use]
+    pub fn is_full(&self, node: NodeId) -> bool {
+        let said = if node == self.shared.node { Some(self.fitness) } else { self.peers.get(&node).map(|p| p.fitness) };
+        said == Some(Fitness::Full) && self.alive(node)
     }
 
     fn leading(&self) -> Vec<(ShardId, u64)> {
@@ -176,11 +270,11 @@ impl Liveness {
         mine.map(|s| (s.id, s.term())).collect()
     }
 
-    /// Shards with a local replica learn their leader from Raft; the others from here.
+    /// Shards with a local replica that takes part learn their leader from Raft; the others from here.
     fn learn_leaders(&self, from: NodeId, leading: &[(ShardId, u64)], now: Mono, out: &mut Vec<LivenessOutput>) {
         let table = self.shared.table();
         let mut changed = false;
-        for handle in table.shards.values().filter(|h| h.local.is_none()) {
+        for handle in table.shards.values().filter(|h| h.local.is_none() || h.fenced()) {
             match leading.iter().find(|(shard, _)| *shard == handle.id) {
                 Some((_, term)) if handle.leader() != Some(from) && *term >= handle.term() => {
                     handle.set_leader(Some(from), *term, now);
@@ -202,3 +296,6 @@ fn forget(shared: &Shared, node: NodeId, now: Mono) {
         handle.forget_leader(node, now);
     }
 }
+
+#[cfg(test)]
+mod tests;

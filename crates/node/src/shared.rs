@@ -1,8 +1,11 @@
 //! What connections share with the workers: where each shard is led, and whether it may be read here.
 
-use cluster::{ClusterMap, Layout, NamespaceId, SLOT_COUNT, Slot};
-use parking_lot::RwLock;
-use state::Directory;
+use crate::backlog::Streams;
+use crate::uses::Uses;
+use cluster::{ClusterMap, Feature, Layout, NamespaceId, Request, SLOT_COUNT, Slot, SlotRange};
+use command::{Command, Fault, Scope, Work};
+use parking_lot::{Mutex, RwLock};
+use state::{Directory, Env};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -11,7 +14,11 @@ use std::sync::atomic::{
     Ordering::{Acquire, Release},
 };
 use stdx::{Mono, NodeId, ShardId, WallMs};
-use storage::Replica;
+use storage::{EngineError, Replica};
+
+/// While a shard's time is ahead of the wall clock, it goes on slower by one part in so many: the wall clock catches
+/// up, and nothing expires early.
+const SLOWER_BY_ONE_IN: u32 = 8;
 
 /// One shard as this node sees it. Written by the worker that owns the local replica (or by liveness messages when there
 /// is none), read by every connection.
@@ -32,9 +39,29 @@ pub struct ShardHandle {
     leaderless_since: AtomicU64,
     lease_until: AtomicU64,
     fenced: AtomicBool,
+    /// Shared with the handles that take the place of this one.
+    heard: Arc<AtomicBool>,
     time_ms: AtomicU64,
+    /// Where a wall clock or a stamp last brought the shard's time, and since when it goes on from there by itself.
+    time_from: Mutex<(u64, Option<Mono>)>,
     applied: AtomicU64,
     committed: AtomicU64,
+    extent: Mutex<Extent>,
+    split_off: AtomicBool,
+    uses: Uses,
+}
+
+/// What the cluster map says of the slots of a shard. Which it holds is for its own log to say.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Extent {
+    /// Those for which everybody asks it, or will once it is formed.
+    pub slots: SlotRange,
+    /// Whether another shard still serves them.
+    pub forming: bool,
+    /// The shard that is being formed out of this one, and the slots that it is to have.
+    pub child: Option<(ShardId, SlotRange)>,
+    /// Whether every node knows what a split is.
+    pub may_split: bool,
 }
 
 /// The local replica of a shard.
@@ -43,6 +70,20 @@ pub struct Local {
     pub replica: Arc<Replica>,
     /// The mapping of database numbers to keyspaces at the applied state.
     pub directory: Arc<Directory>,
+    /// Streams that were written lately.
+    pub streams: Streams,
+}
+
+impl Local {
+    /// A replica with the directory that it holds.
+    ///
+    /// # Errors
+    /// When the engine cannot read.
+    pub fn of(replica: &Arc<Replica>) -> Result<Local, EngineError> {
+        let directory = Arc::new(Directory::new());
+        directory.load(&replica.read())?;
+        Ok(Local { replica: replica.clone(), directory, streams: Streams::default() })
+    }
 }
 
 impl fmt::Debug for Local {
@@ -73,10 +114,45 @@ impl ShardHandle {
             leaderless_since: AtomicU64::new(now.0),
             lease_until: AtomicU64::new(0),
             fenced: AtomicBool::new(false),
+            heard: Arc::default(),
             time_ms: AtomicU64::new(0),
+            time_from: Mutex::default(),
             applied: AtomicU64::new(0),
             committed: AtomicU64::new(0),
+            extent: Mutex::new(Extent { slots: SlotRange::ALL, forming: false, child: None, may_split: false }),
+            split_off: AtomicBool::new(false),
+            uses: Uses::default(),
         }
+    }
+
+    /// What the newest cluster map that is in force here says of its slots.
+    #[must_use]
+    pub fn extent(&self) -> Extent {
+        *self.extent.lock()
+    }
+
+    /// What it is asked here.
+    pub(crate) fn uses(&self) -> &Uses {
+        &self.uses
+    }
+
+    /// The slots that the replica here holds, as its state says; `None` when that is for the cluster map to say.
+    #[must_use]
+    pub fn held(&self) -> Option<SlotRange> {
+        self.local.as_ref().and_then(|local| local.directory.held())
+    }
+
+    /// Whether the shard takes slots over from another one, and the replica here is not so far that it has them.
+    #[must_use]
+    pub fn awaits_slots(&self) -> bool {
+        self.split_off.load(Acquire) && self.local.is_some() && self.held().is_none()
+    }
+
+    /// This handle in the place of another of the same shard, or beside that of another one of the same namespace: that somebody keeps
+    /// copies, said to either, is known to both.
+    #[must_use]
+    pub fn in_place_of(self, old: &ShardHandle) -> ShardHandle {
+        ShardHandle { heard: old.heard.clone(), ..self }
     }
 
     /// Who leads, as far as this node knows.
@@ -118,6 +194,17 @@ impl ShardHandle {
         self.fenced.store(fenced, Release);
     }
 
+    /// Whether somebody keeps copies of keys and is to be told of changes.
+    #[must_use]
+    pub fn heard(&self) -> bool {
+        self.heard.load(Acquire)
+    }
+
+    /// Somebody keeps copies, or nobody does any more.
+    pub fn set_heard(&self, heard: bool) {
+        self.heard.store(heard, Release);
+    }
+
     /// The shard's time at `wall`, in milliseconds since the epoch: never goes back here, whatever the wall clock does,
     /// and not behind `stamp_ms`, the time of the state that is read. A key that was seen to expire stays expired.
     #[must_use]
@@ -125,6 +212,30 @@ impl ShardHandle {
         let now = wall.0.max(stamp_ms);
         let latest = self.time_ms.load(Acquire);
         if now > latest { now.max(self.time_ms.fetch_max(now, Release)) } else { latest }
+    }
+
+    /// Lets the shard's time go on by the monotonic clock; to be called at each tick. A wall clock that was far ahead
+    /// for a moment, here or at an earlier leader, would otherwise stop all expiry until the others have caught up.
+    pub fn pass_time(&self, now: Mono, stamp_ms: u64) {
+        let mut from = self.time_from.lock();
+        let (from_ms, since) = &mut *from;
+        // Since this tick, not the one that found the time moved: that may have been after its `now` was read.
+        let passed = now.since(*since.get_or_insert(now));
+        let due_ms = from_ms.saturating_add((passed - passed / SLOWER_BY_ONE_IN).as_millis() as u64);
+        let latest_ms = self.time_ms(WallMs(due_ms), stamp_ms);
+        if latest_ms > due_ms {
+            *from = (latest_ms, None);
+        }
+    }
+
+    /// The surroundings of a command that is evaluated here, on state stamped `proven_ms`.
+    #[must_use]
+    pub fn env(&self, db: u16, resp: u8, wall: WallMs, proven_ms: u64) -> Env {
+        let layout = match self.layout {
+            Layout::Sharded => state::Layout::Sharded,
+            Layout::Colocated | Layout::System | Layout::Coordination => state::Layout::Colocated,
+        };
+        Env { db, now_ms: self.time_ms(wall, proven_ms), proven_ms, layout, resp3: resp >= 3 }
     }
 
     /// Last applied index here, for status.
@@ -180,13 +291,17 @@ impl ShardHandle {
 pub struct RouteTable {
     /// The map it was made from.
     pub map: Arc<ClusterMap>,
-    /// All shards.
+    /// All shards, those that are being formed among them.
     pub shards: BTreeMap<ShardId, Arc<ShardHandle>>,
     by_slot: BTreeMap<NamespaceId, Vec<Arc<ShardHandle>>>,
+    /// Those that serve a namespace, in slot order.
+    by_namespace: BTreeMap<NamespaceId, Vec<Arc<ShardHandle>>>,
+    /// Those that are being formed.
+    forming: Vec<Arc<ShardHandle>>,
 }
 
 impl RouteTable {
-    /// Builds the table; every shard of `map` must have its handle in `shards`.
+    /// Builds the table; every shard of `map` must have its handle in `shards`, which is told what the map says of its slots.
     #[must_use]
     pub fn new(map: Arc<ClusterMap>, shards: BTreeMap<ShardId, Arc<ShardHandle>>) -> RouteTable {
         let mut by_slot = BTreeMap::new();
@@ -203,7 +318,26 @@ impl RouteTable {
             assert_eq!(slots.len(), usize::from(SLOT_COUNT), "every slot of a sharded namespace has a shard");
             by_slot.insert(*id, slots);
         }
-        RouteTable { map, shards, by_slot }
+        let mut by_namespace: BTreeMap<NamespaceId, Vec<Arc<ShardHandle>>> = BTreeMap::new();
+        let mut forming = Vec::new();
+        for (id, handle) in &shards {
+            // One that the map does not have any more was never formed.
+            if let Some(record) = map.shards.get(&id.0) {
+                let child = map.child_of(*id).map(|(child, record)| (child, record.slots));
+                let (slots, forming) = (record.slots, record.forming.is_some());
+                let may_split = map.level.allows(Feature::Splits);
+                *handle.extent.lock() = Extent { slots, forming, child, may_split };
+                handle.split_off.store(record.split_off, Release);
+            }
+            if handle.extent().forming {
+                forming.push(handle.clone());
+            } else {
+                by_namespace.entry(handle.namespace).or_default().push(handle.clone());
+            }
+        }
+        let first_slot = |handle: &Arc<ShardHandle>| map.shards.get(&handle.id.0).map(|record| record.slots.start);
+        by_namespace.values_mut().for_each(|handles| handles.sort_by_key(first_slot));
+        RouteTable { map, shards, by_slot, by_namespace, forming }
     }
 
     /// The shard of a slot; a namespace that is not sharded has one shard for all of them.
@@ -211,13 +345,57 @@ impl RouteTable {
     pub fn shard(&self, namespace: NamespaceId, slot: Slot) -> Option<&Arc<ShardHandle>> {
         match self.by_slot.get(&namespace) {
             Some(slots) => slots.get(usize::from(slot.0)),
-            None => self.shards.values().find(|s| s.namespace == namespace),
+            None => self.shards_of(namespace).next(),
         }
     }
 
-    /// Shards of a namespace in slot order.
+    /// The shard that has a slot, as far as is known here. That is one that is being formed as soon as its replica here holds the slot:
+    /// the map says so a moment later, on each node at another time, and nodes that differ would send a client to and fro.
+    #[must_use]
+    pub fn holder(&self, namespace: NamespaceId, slot: Slot) -> Option<&Arc<ShardHandle>> {
+        let holds = |shard: &&Arc<ShardHandle>| {
+            shard.namespace == namespace && shard.held().is_some_and(|held| held.contains(slot))
+        };
+        self.forming.iter().find(holds).or_else(|| self.shard(namespace, slot))
+    }
+
+    /// Shards that serve a namespace, in slot order.
     pub fn shards_of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<ShardHandle>> {
-        self.shards.values().filter(move |s| s.namespace == namespace)
+        self.by_namespace.get(&namespace).into_iter().flatten()
+    }
+
+    /// All shards but those that are being formed. Their number rises whenever one gives slots to another.
+    pub fn serving(&self) -> impl Iterator<Item = &Arc<ShardHandle>> {
+        self.by_namespace.values().flatten()
+    }
+
+    /// A command on all keys of a shard. Where shards are split it says which slots it is about, so that none is left out.
+    #[must_use]
+    pub fn on_all_keys(&self, shard: ShardId, command: Command) -> Work {
+        match self.map.shards.get(&shard.0) {
+            Some(record) if self.map.next_shard > 0 => Work::Everywhere { command, slots: record.slots },
+            _ => Work::Single(command),
+        }
+    }
+
+    /// Names the shard in a request that holds what it is about, should the one that it names have given that away.
+    ///
+    /// # Errors
+    /// When it is about all keys of a shard that was split since, or may have been: others would have to be asked, too.
+    pub fn follow_slots(&self, request: &mut Request) -> Result<(), Fault> {
+        let Some(record) = self.map.shards.get(&request.shard.0).filter(|_| self.map.next_shard > 0) else {
+            return Ok(());
+        };
+        match request.work.scope() {
+            Scope::Slot(slot) if !record.slots.contains(slot) => {
+                request.shard = self.shard(record.namespace, slot).map_or(request.shard, |holder| holder.id);
+                Ok(())
+            }
+            Scope::Slots(slots) if slots != record.slots => Err(Fault::NotLeader { leader: None }),
+            // Made before any shard was split: see `on_all_keys`.
+            Scope::Everything if self.by_slot.contains_key(&record.namespace) => Err(Fault::NotLeader { leader: None }),
+            _ => Ok(()),
+        }
     }
 }
 

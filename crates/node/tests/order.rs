@@ -5,7 +5,7 @@
 mod support;
 
 use bytes::Bytes;
-use cluster::{ForwardedReply, PeerMessage, Request, Unblock, bootstrap};
+use cluster::{ClusterMap, ForwardedReply, Layout, Order, PeerMessage, Request, Unblock, bootstrap};
 use command::{Command, Fault, Reply, SessionId, Work};
 use node::{DispatchOutput, Dispatcher, RouteTable, ShardHandle, Shared, Task};
 use std::collections::BTreeMap;
@@ -15,6 +15,9 @@ use stdx::{Mono, NodeId, ShardId};
 use support::{BEGIN, SHARD, records};
 
 const MOVED: Fault = Fault::NotLeader { leader: None };
+/// The shard that has the slot of `a`, and the one that it gives it to.
+const OLD: ShardId = ShardId(17);
+const NEW: ShardId = ShardId(19);
 
 /// A dispatcher on node 1, which is linked to nodes 2 and 3.
 struct Bench {
@@ -53,6 +56,26 @@ impl Bench {
     fn submit(&mut self, name: &'static str, client: u64) {
         let task = task(name, client, self.now);
         self.dispatcher.submit(task, self.now, &mut self.out);
+    }
+
+    /// A request to the shard that has the slot of `a`.
+    fn submit_in_slot(&mut self, name: &'static str) {
+        let mut task = task(name, 1, self.now);
+        task.request.shard = OLD;
+        self.dispatcher.submit(task, self.now, &mut self.out);
+    }
+
+    /// Node 2 leads the old shard, and node 3 the new one.
+    fn split(&mut self) {
+        let table = self.shared.table();
+        let orders = [Order::Split { shard: OLD.0, at: Some(15_400) }, Order::Formed { shard: NEW.0 }];
+        let after = |map: Arc<ClusterMap>, order| Arc::new(map.after(order).unwrap().unwrap());
+        let map = orders.iter().fold(table.map.clone(), after);
+        let handle = ShardHandle::new(NEW, 2, Layout::Sharded, 0, None, self.now);
+        handle.set_leader(Some(NodeId(3)), 1, self.now);
+        let mut shards = table.shards.clone();
+        shards.insert(NEW, Arc::new(handle));
+        self.shared.replace(RouteTable::new(map, shards));
     }
 
     fn submit_wait(&mut self, name: &'static str, client: u64) {
@@ -108,7 +131,7 @@ impl Bench {
     }
 }
 
-const NAMES: [&str; 4] = ["a", "b", "c", "x"];
+const NAMES: [&str; 5] = ["a", "{a}", "b", "c", "x"];
 
 fn name_of(request: &Request) -> &'static str {
     let (Work::Single(command) | Work::Blocking { command, .. }) = &request.work else { panic!("{request:?}") };
@@ -138,6 +161,7 @@ fn task_of(work: Work, name: &'static str, client: u64, now: Mono) -> Task<&'sta
         resp: 2,
         timeout_ms: 5000,
         stale_ok: false,
+        user: None,
         work,
     };
     Task::new(request, now, name)
@@ -181,6 +205,56 @@ fn what_came_back_fails_when_the_fate_of_a_successor_is_unknown() {
     bench.replied("a", ForwardedReply::Failed(MOVED));
     bench.dispatcher.link_down(NodeId(2), bench.now, &mut bench.out);
     assert_eq!(bench.seen(), "a:TRYAGAIN b:UNKNOWNOUTCOME");
+}
+
+/// The old leader gives back what it did not carry out, and the next leader is faster.
+#[test]
+fn nothing_overtakes_requests_that_are_at_the_old_leader() {
+    for (next, place) in [(1, "here"), (3, "3")] {
+        let mut bench = Bench::new();
+        bench.submit("a", 1);
+        assert_eq!(bench.seen(), "a>2");
+        bench.leader(next, 6);
+        bench.submit("b", 1);
+        bench.submit("x", 2);
+        bench.wait(100);
+        assert_eq!(bench.seen(), format!("x>{place}"), "b comes behind a, x behind nothing");
+        bench.replied("a", ForwardedReply::Failed(MOVED));
+        bench.wait(100);
+        assert_eq!(bench.seen(), format!("a>{place} b>{place}"));
+    }
+}
+
+#[test]
+fn what_follows_its_slot_to_another_shard_leaves_no_successor_behind() {
+    for (outcome, at_once, later) in
+        [(ForwardedReply::Done(Reply::OK), "a:TRYAGAIN {a}:done", ""), (ForwardedReply::Failed(MOVED), "", "a>3 {a}>3")]
+    {
+        let mut bench = Bench::new();
+        bench.shared.table().shards[&OLD].set_leader(Some(NodeId(2)), 5, bench.now);
+        ["a", "{a}"].iter().for_each(|name| bench.submit_in_slot(name));
+        assert_eq!(bench.seen(), "a>2 {a}>2");
+        bench.replied("a", ForwardedReply::Failed(MOVED));
+        bench.split();
+        bench.wait(100);
+        assert_eq!(bench.seen(), "", "the old shard may have carried out the second one");
+        bench.replied("{a}", outcome);
+        assert_eq!(bench.seen(), at_once);
+        bench.wait(100);
+        assert_eq!(bench.seen(), later);
+    }
+}
+
+#[test]
+fn what_waited_behind_others_for_too_long_is_not_sent() {
+    let mut bench = Bench::new();
+    bench.submit("a", 1);
+    bench.leader(3, 6);
+    bench.submit("b", 1);
+    bench.wait(5_000);
+    assert_eq!(bench.seen(), "a>2 b:CLUSTERDOWN a:UNKNOWNOUTCOME");
+    bench.wait(100);
+    assert_eq!(bench.seen(), "");
 }
 
 #[test]

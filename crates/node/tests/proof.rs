@@ -6,8 +6,7 @@
 mod support;
 
 use bytes::Bytes;
-use cluster::Request;
-use command::{Command, Reply, SessionId, Work};
+use command::{Command, Fault, Reply};
 use consensus::{Entry, EntryKind, Role};
 use node::{ConsensusInput, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::sync::Arc;
@@ -53,17 +52,7 @@ impl Bench {
     }
 
     fn ask_for(&mut self, name: &'static str, line: &str) -> String {
-        let args = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let request = Request {
-            shard: SHARD,
-            session: SessionId { node: NodeId(1), client: 1 },
-            db: 0,
-            resp: 2,
-            timeout_ms: 5000,
-            stale_ok: false,
-            work: Work::Single(Command::parse(args).unwrap()),
-        };
-        self.tell(StateInput::Tasks(vec![Task::new(request, self.now, name)]))
+        self.tell(StateInput::Tasks(vec![Task::new(support::request(line), self.now, name)]))
     }
 
     /// The oldest open proposal becomes committed.
@@ -81,6 +70,10 @@ impl Bench {
             match output {
                 StateOutput::Reply(to, Ok(Reply::Bulk(value))) => {
                     answered.push(format!("{to}={}", String::from_utf8_lossy(&value)));
+                }
+                StateOutput::Publish(told) | StateOutput::PublishHere(told) => {
+                    let [channel, payload] = [&told.channel, &told.payload].map(|word| String::from_utf8_lossy(word));
+                    answered.push(format!("{channel}<{payload}"));
                 }
                 StateOutput::Reply(to, outcome) => answered.push(format!("{to}={outcome:?}")),
                 StateOutput::Consensus(ConsensusInput::Propose { sequence, entries, .. }) => {
@@ -125,6 +118,21 @@ fn without_a_lease_a_read_of_an_open_write_needs_an_entry_that_was_proposed_afte
     assert_eq!(bench.barriers, 0);
 }
 
+/// Subscribers hear of a change when it is committed and applied, before whoever made it; of one that is refused, never.
+#[test]
+fn events_of_keys_leave_with_the_entry_that_changed_them() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.ask("config set notify-keyspace-events KEA"), "");
+    assert_eq!(bench.commit(), "config set notify-keyspace-events KEA=Ok(Simple(\"OK\"))");
+    assert_eq!(bench.ask("set k 1"), "");
+    assert_eq!(bench.commit(), "__keyspace@0__:k<set __keyevent@0__:set<k set k 1=Ok(Simple(\"OK\"))");
+    assert_eq!(bench.ask("del k"), "");
+    bench.open.clear();
+    let fault = Fault::DiskFull;
+    let refused = StateEvent::Refused { shard: SHARD, sequence: 3, count: 1, fault: fault.clone() };
+    assert_eq!(bench.tell(StateInput::Event(refused)), format!("del k=Err({fault:?})"));
+}
+
 #[test]
 fn without_a_lease_a_read_of_applied_state_needs_a_barrier() {
     let mut bench = Bench::new();
@@ -133,6 +141,20 @@ fn without_a_lease_a_read_of_applied_state_needs_a_barrier() {
     bench.handle.set_lease(NO_LEASE);
     assert_eq!(bench.ask("get k"), "");
     assert_eq!(bench.barriers, 1);
+}
+
+/// Applying waits for whoever reads, and everybody else who reads for that: nodes would fall silent over millions of keys.
+#[test]
+fn only_the_worker_looks_at_every_key() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.ask("set k 1"), "");
+    assert_eq!(bench.commit(), "set k 1=Ok(Simple(\"OK\"))");
+    let read = |line: &str| {
+        let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes()));
+        node::gateway::read(&bench.handle, &Command::parse(words.collect()).unwrap(), 0, 2, false, BEGIN, WALL)
+    };
+    assert_eq!((read("get k"), read("keys *")), (Some(Reply::bulk(b"1")), None));
+    assert_eq!(bench.ask("keys *"), "keys *=Ok(Array([Bulk(b\"k\")]))");
 }
 
 /// What is applied stays in memory until it is flushed: a leader whose engine falls behind lets writes wait.

@@ -1,4 +1,4 @@
-//! A leader whose disk is full: three consensus sides with their logs, messages that arrive at once, and a clock that is
+//! Nodes without room, on the disk or in memory: three consensus sides with their logs, messages that arrive at once, and a clock that is
 //! moved by hand.
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
@@ -7,21 +7,27 @@ use bytes::Bytes;
 use cluster::{Fitness, Layout, PeerMessage};
 use command::Fault;
 use consensus::{Config, Membership, Restored};
-use node::{ConsensusConfig, ConsensusInput, ConsensusOutput, ConsensusSide, ReplicaBoot, ShardHandle, StateEvent};
+use node::{
+    ConsensusConfig, ConsensusInput, ConsensusOutput, ConsensusSide, Local, Placement, ReplicaBoot, ShardHandle,
+    StateEvent,
+};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, ShardId};
-use storage::MemDisk;
 use storage::log::{HardState, Log, LogOptions, LogWriter, Record, WriteSet};
+use storage::{Applied, Batch, MemDisk, MemEngine, Op, Store, StoreOptions};
 
 const SHARD: ShardId = ShardId(1);
 const TICK: Duration = Duration::from_millis(25);
+/// Tables of this size are to be flushed.
+const FLUSH_BYTES: u64 = 64 << 10;
 
 struct Process {
     side: ConsensusSide<MemDisk>,
     writer: LogWriter<MemDisk>,
     handle: Arc<ShardHandle>,
+    store: Store,
     refusals: Vec<Fault>,
     proposed: u64,
     sequence: u64,
@@ -106,13 +112,16 @@ fn process(id: NodeId, rng: &mut Rng, now: Mono) -> Process {
     let state = HardState { term: 1, vote: 0, commit: 1 };
     let founded = vec![Record::Start { shard: SHARD, index: 1, term: 1 }, Record::HardState { shard: SHARD, state }];
     writer.append(&WriteSet { records: founded }).and_then(|()| writer.sync()).unwrap();
-    let handle = Arc::new(ShardHandle::new(SHARD, 0, Layout::Colocated, 0, None, now));
+    let tables = StoreOptions { cache_bytes: 1 << 20, flush_bytes: FLUSH_BYTES, hash_seed: 1 };
+    let store = Store::open(Arc::new(MemEngine::new()), tables).unwrap();
+    let replica = store.create_replica(SHARD, Applied { index: 1, term: 1, ..Applied::default() }).unwrap();
+    let local = Local::of(&replica).unwrap();
+    let handle = Arc::new(ShardHandle::new(SHARD, 0, Layout::Colocated, 0, Some(local), now));
     let restored = Restored::founder(Membership::of_voters((1..=3).map(NodeId)));
     let boot = ReplicaBoot {
         handle: handle.clone(),
         restored,
-        members: (1..=3).map(NodeId).collect(),
-        preferred_leader: NodeId(1),
+        placement: Placement { members: (1..=3).map(NodeId).collect(), epoch: 1, moving: false },
     };
     let config = ConsensusConfig {
         raft: Config::new(id),
@@ -121,7 +130,7 @@ fn process(id: NodeId, rng: &mut Rng, now: Mono) -> Process {
         balance_interval: Duration::from_secs(5),
     };
     let side = ConsensusSide::new(id, config, reader, vec![boot], rng, now).unwrap();
-    Process { side, writer, handle, refusals: Vec::new(), proposed: 0, sequence: 0 }
+    Process { side, writer, handle, store, refusals: Vec::new(), proposed: 0, sequence: 0 }
 }
 
 impl Process {
@@ -143,6 +152,8 @@ impl Process {
                 let applied = entries.last()?.index;
                 Some((at, ConsensusInput::Applied { shard, applied, flushed: (0, 0) }))
             }
+            ConsensusOutput::Order(order) => panic!("nothing moves: {order:?}"),
+            ConsensusOutput::Failed(why) => panic!("{why}"),
             ConsensusOutput::State(StateEvent::Refused { fault, .. }) => {
                 self.refusals.push(fault);
                 None
@@ -170,10 +181,45 @@ fn a_leader_without_room_hands_over_and_leads_again_with_room() {
     nodes.run(Duration::from_secs(20));
     assert_eq!(nodes.leader(), Some(second), "without room it is not preferred");
     nodes.full(0, false);
-    // A group that sleeps moves with its next write.
-    nodes.propose(second);
     nodes.run(Duration::from_secs(6));
     assert_eq!(nodes.leader(), Some(0));
+}
+
+/// A slow node, or one that does not reach everybody, serves until another one can: nothing is refused.
+#[test]
+fn an_impaired_leader_hands_over_while_it_serves_and_leads_again() {
+    let mut nodes = Nodes::new();
+    let everybody = |nodes: &mut Nodes, at: usize, fitness: Fitness| {
+        (0..3).for_each(|other| nodes.tell(other, ConsensusInput::Fitness(id(at), fitness)));
+    };
+    nodes.run(Duration::from_secs(20));
+    everybody(&mut nodes, 1, Fitness::Full);
+    everybody(&mut nodes, 2, Fitness::Unfit);
+    everybody(&mut nodes, 0, Fitness::Impaired);
+    nodes.propose(0);
+    nodes.run(Duration::from_secs(5));
+    assert_eq!(nodes.leader(), Some(0), "nobody is fit");
+    everybody(&mut nodes, 2, Fitness::Fit);
+    nodes.run(Duration::from_millis(500));
+    assert_eq!(nodes.leader(), Some(2), "also when the group slept");
+    assert!(nodes.all[0].refusals.is_empty(), "{:?}", nodes.all[0].refusals);
+    nodes.run(Duration::from_secs(20));
+    assert_eq!(nodes.leader(), Some(2));
+    everybody(&mut nodes, 0, Fitness::Fit);
+    nodes.run(Duration::from_secs(6));
+    assert_eq!(nodes.leader(), Some(0));
+}
+
+#[test]
+fn leadership_that_was_offered_in_vain_is_offered_again() {
+    let mut nodes = Nodes::new();
+    nodes.tell(0, ConsensusInput::StepDown);
+    nodes.run(Duration::from_secs(9));
+    let second = nodes.leader().unwrap();
+    assert_ne!(second, 0, "the preferred one does not campaign, which nobody knows");
+    nodes.tell(0, ConsensusInput::Resume);
+    nodes.run(Duration::from_secs(12));
+    assert_eq!(nodes.leader(), Some(0), "also when nobody writes");
 }
 
 #[test]
@@ -231,4 +277,27 @@ fn a_leader_that_steps_down_prefers_a_node_with_room() {
     nodes.tell(0, ConsensusInput::StepDown);
     nodes.run(Duration::from_millis(200));
     assert_eq!(nodes.leader(), Some(2), "also when the group slept");
+}
+
+/// Leaders stop accepting writes while their tables wait for the engine. A follower has no such say: it takes nothing that would need more
+/// memory, and gets it again after its flush.
+#[test]
+fn replicas_whose_tables_are_full_take_no_data_until_a_flush() {
+    let mut nodes = Nodes::new();
+    let put = Op::Put(Bytes::from_static(b"key"), vec![0; 3 * FLUSH_BYTES as usize].into());
+    for process in &nodes.all {
+        let replica = process.store.replica(SHARD).unwrap();
+        replica.apply(&[Batch { ops: vec![put.clone()] }], Applied { index: 2, ..replica.applied() }).unwrap();
+    }
+    let committed = nodes.all[0].handle.committed();
+    nodes.tell(0, ConsensusInput::StepDown);
+    nodes.run(Duration::from_secs(1));
+    let leader = nodes.leader().unwrap();
+    assert_eq!(nodes.all[leader].handle.committed(), committed + 1, "the first entry of a term needs no memory");
+    nodes.propose(leader);
+    nodes.run(Duration::from_secs(2));
+    assert_eq!((nodes.leader(), nodes.all[leader].handle.committed()), (Some(leader), committed + 1));
+    nodes.all[0].store.flush().unwrap();
+    nodes.run(Duration::from_secs(1));
+    assert_eq!(nodes.all[leader].handle.committed(), committed + 2);
 }

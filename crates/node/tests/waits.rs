@@ -13,8 +13,9 @@ use node::{ConsensusInput, Ended, ShardHandle, StateEvent, StateInput, StateOutp
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::{Mono, NodeId};
-use support::{BEGIN, SHARD, WALL, founded};
+use stdx::{Mono, NodeId, WallMs};
+use storage::{EngineError, MemEngine};
+use support::{BEGIN, SHARD, WALL, founded_on};
 
 struct Bench {
     side: StateSide<char>,
@@ -37,7 +38,11 @@ fn session(client: char) -> SessionId {
 impl Bench {
     /// It leads under a lease, and the first entry of its term is applied.
     fn new() -> Bench {
-        let (side, handle, _) = founded();
+        Bench::on(MemEngine::new())
+    }
+
+    fn on(engine: MemEngine) -> Bench {
+        let (side, handle, _) = founded_on(engine, SHARD);
         let last = handle.applied();
         let (open, back, ended) = (Vec::new(), Vec::new(), BTreeMap::new());
         let mut bench = Bench { side, handle, term: 1, last, sequence: 0, open, now: BEGIN, back, ended };
@@ -75,7 +80,8 @@ impl Bench {
             command => Work::Single(command),
         };
         let session = session(client);
-        let request = Request { shard: SHARD, session, db: 0, resp: 2, timeout_ms: 5000, stale_ok: false, work };
+        let request =
+            Request { shard: SHARD, session, db: 0, resp: 2, timeout_ms: 5000, stale_ok: false, user: None, work };
         self.send(Task::new(request, self.now, client))
     }
 
@@ -127,8 +133,9 @@ impl Bench {
     /// One input, and who was answered what.
     fn tell(&mut self, input: StateInput<char>) -> String {
         let (mut out, mut answered) = (Vec::new(), Vec::new());
-        self.side.handle(input, self.now, WALL, &mut out);
-        self.side.advance(self.now, WALL, &mut out);
+        let wall = WallMs(WALL.0 + self.now.since(BEGIN).as_millis() as u64);
+        self.side.handle(input, self.now, wall, &mut out);
+        self.side.advance(self.now, wall, &mut out);
         for output in out {
             match output {
                 StateOutput::Reply(to, outcome) => answered.push(format!("{to}={}", show(&outcome))),
@@ -149,7 +156,10 @@ impl Bench {
                     let more = self.tell(StateInput::Event(placed));
                     assert_eq!(more, "", "a place in the log answers nobody");
                 }
+                StateOutput::Consensus(ConsensusInput::Rebuild(..)) => answered.push("rebuilt".to_owned()),
                 StateOutput::Consensus(_) => {}
+                StateOutput::Fenced(..) => answered.push("fenced".to_owned()),
+                StateOutput::Failed(_) => answered.push("ended".to_owned()),
                 other => panic!("{other:?}"),
             }
         }
@@ -406,10 +416,75 @@ fn groups_deliver_to_one_and_end_with_their_stream() {
     assert_eq!(bench.done('p', "set s v"), "p=OK b=WRONGTYPE");
 }
 
+/// A group whose policy holds entries back: nothing touches the stream when one is due.
+#[test]
+fn what_is_due_goes_to_who_waited_first() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.done('p', "xgroup create s g $ mkstream"), "p=OK");
+    assert_eq!(bench.done('p', "xgroup setpolicy s g delay 100"), "p=OK");
+    for (client, line) in [
+        ('a', "xreadgroup group g a count 1 block 0 streams s >"),
+        ('b', "xreadgroup group g b count 1 block 0 streams s >"),
+        ('c', "xreadgroup group g c count 1 block 150 streams s >"),
+    ] {
+        assert_eq!(bench.done(client, line), "");
+    }
+    let id = |ms: u64| format!("{}-0", WALL.0 + ms);
+    for ms in [0, 30, 60] {
+        assert_eq!(bench.done('p', &format!("xadd s {} k {ms}", id(ms))), format!("p={}", id(ms)));
+    }
+    assert_eq!(bench.wait(99), "");
+    assert_eq!(bench.wait(1), format!("a=[[s [[{} [k 0]]]]]", id(0)));
+    // Whoever comes when something is due does not take it from who waits.
+    bench.now = bench.now + Duration::from_millis(30);
+    let late = "xreadgroup group g d count 1 block 0 streams s >";
+    assert_eq!(bench.done('d', late), format!("b=[[s [[{} [k 30]]]]]", id(30)));
+    assert_eq!(bench.wait(20), "c=nil", "its time was up before the next was due");
+    // The next leader knows it as well.
+    assert_eq!(bench.role(Role::Follower), "d back");
+    bench.lead();
+    assert_eq!(bench.again(), "");
+    assert_eq!(bench.wait(9), "");
+    assert_eq!(bench.wait(1), format!("d=[[s [[{} [k 60]]]]]", id(60)));
+    // Without the delay there is nothing to wait for.
+    assert_eq!(bench.done('p', &format!("xadd s {} k 1000", id(1000))), format!("p={}", id(1000)));
+    assert_eq!(bench.done('a', "xreadgroup group g a block 0 streams s >"), "");
+    assert_eq!(bench.done('p', "xgroup setpolicy s g"), format!("p=OK a=[[s [[{} [k 1000]]]]]", id(1000)));
+}
+
+/// A claim appends to the dead-letter stream: who waits there is served with it.
+#[test]
+fn a_dead_letter_wakes() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.done('p', "xgroup create s g $ mkstream"), "p=OK");
+    assert_eq!(bench.done('p', "xgroup setpolicy s g maxdeliveries 1 deadletter dead"), "p=OK");
+    assert_eq!(bench.done('p', "xadd s 1-0 k v"), "p=1-0");
+    assert_eq!(bench.done('a', "xreadgroup group g a streams s >"), "a=[[s [[1-0 [k v]]]]]");
+    assert_eq!(bench.done('b', "xread block 0 streams dead $"), "");
+    let served = bench.done('a', "xclaim s g a 0 1-0");
+    assert!(served.starts_with("a=[] b=[[dead [[") && served.contains("[k v deadletter.stream s "), "{served}");
+}
+
 #[test]
 fn a_database_that_is_swapped_in_wakes() {
     let mut bench = Bench::new();
     assert_eq!(bench.done('a', "blpop k 0"), "");
     assert_eq!(bench.done('p', "select 1; rpush k 1"), "p=[OK 1]");
     assert_eq!(bench.done('p', "swapdb 0 1"), "p=OK a=[k 1]");
+}
+
+#[test]
+fn a_request_that_the_engine_cannot_serve_is_given_back() {
+    let errors = [
+        (EngineError::Io("too many open files".into()), "a back ended"),
+        (EngineError::Damaged("a checksum does not match".into()), "a back fenced rebuilt"),
+    ];
+    for (error, expected) in errors {
+        for line in ["GET k", "SET k v", "INCR k", "GET k; SET k v", "BLPOP k 0"] {
+            let engine = MemEngine::new();
+            let mut bench = Bench::on(engine.clone());
+            engine.inject(storage::Fault::Reads(error.clone()));
+            assert_eq!(bench.ask('a', line), expected, "{line}");
+        }
+    }
 }

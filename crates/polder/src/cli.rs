@@ -1,9 +1,11 @@
 //! The command line.
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
+use server::SLOT_COUNT;
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 /// Something failed while running; the message says what.
 pub const EXIT_FAILED: u8 = 1;
@@ -11,12 +13,20 @@ pub const EXIT_FAILED: u8 = 1;
 pub const EXIT_USAGE: u8 = 2;
 /// `status`: the node answers, but a shard has no leader.
 pub const EXIT_NO_LEADER: u8 = 3;
-/// `dev`: a second Ctrl-C cut the clean stop short (128 + SIGINT, as shells count).
+/// `import`: it is done, but something was not moved or differs.
+pub const EXIT_INCOMPLETE: u8 = 4;
+/// `start`: the cluster has forgotten this node; it will not start again with its data.
+pub const EXIT_FORGOTTEN: u8 = 5;
+/// `start` and `join`: the other nodes refuse this one, as it was started.
+pub const EXIT_REFUSED: u8 = 6;
+/// `cluster upgrade`: no node may be restarted at the moment.
+pub const EXIT_NOT_NOW: u8 = 7;
+/// `dev`: a second Ctrl-C cut the clean stop short; `import`: Ctrl-C ended it before its end (128 + SIGINT, as shells count).
 pub const EXIT_INTERRUPTED: u8 = 130;
 
 /// Nodes a development cluster may have: their port ranges must not touch.
 pub const DEV_NODES_MAX: u8 = 9;
-/// Highest base port whose four ranges still fit below 65,536.
+/// Highest base port whose ranges still fit below 65,536.
 const BASE_PORT_MAX: i64 = 65_535 - 3_000 - DEV_NODES_MAX as i64;
 
 /// The version, with the commit where the build was told it (`POLDER_GIT_HASH=… cargo build`); a tarball needs no git.
@@ -36,7 +46,9 @@ pub struct Cli {
 const EXIT_CODES: &str = "Without a command: polder dev.
 
 Exit codes: 0 done, or stopped cleanly · 1 failed while running · 2 mistake in the command line or the configuration, nothing
-was started · 3 status: a shard has no leader · 130 dev: a second Ctrl-C cut the clean stop short";
+was started · 3 status: a shard has no leader · 4 import: something was not moved, or differs · 5 start: the cluster has forgotten
+this node · 6 start, join: the other nodes refuse this one, and say why · 7 cluster upgrade: no node may be restarted at the
+moment · 130 dev: a second Ctrl-C cut the clean stop short; import: Ctrl-C ended it, the same command goes on";
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
@@ -44,8 +56,16 @@ pub enum Command {
     Dev(DevArgs),
     /// Run one node
     Start(StartArgs),
+    /// Run one node that joins a cluster, with a token from `polder cluster token`; the same command starts it again later
+    Join(JoinArgs),
     /// Ask a node how the cluster is
     Status(StatusArgs),
+    /// Move what a Redis or Valkey holds into a cluster, from the live server or from an RDB file; or a snapshot of an etcd
+    Import(ImportArgs),
+    /// See and order where replicas are, and who may join
+    Cluster(ClusterArgs),
+    /// Let the number of nodes follow the load
+    Scale(ScaleArgs),
     /// Run simulated clusters with faults and check what their clients saw
     Sim(SimArgs),
     /// Check a configuration, or print the defaults
@@ -61,6 +81,7 @@ impl Default for Command {
             data: PathBuf::from(DEV_DATA),
             base_port: None,
             shards: None,
+            scale: None,
         })
     }
 }
@@ -79,13 +100,17 @@ pub struct DevArgs {
     /// Where configuration, data and logs of the nodes go
     #[arg(long, value_name = "DIR", default_value = DEV_DATA)]
     pub data: PathBuf,
-    /// Redis port of the first node; node i adds i, the Redis Cluster ports begin 1000 higher, peers 2000, HTTP 3000
+    /// Redis port of the first node; node i adds i, the Redis Cluster ports begin 1000 higher, peers 2000, HTTP 3000, and
+    /// the etcd ports 4000 lower
     /// [default: 6379, or as the data directory was created with]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=BASE_PORT_MAX))]
     pub base_port: Option<u16>,
     /// Shards behind the Redis Cluster ports [default: 16, or as the data directory was created with]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(server::config::SHARDS_MAX)))]
     pub shards: Option<u16>,
+    /// Start and remove nodes as the load wants it, by the scaling policy in this file
+    #[arg(long, value_name = "FILE")]
+    pub scale: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
@@ -105,6 +130,24 @@ pub struct StartArgs {
     /// Die when the process with this number, which must be the parent, dies
     #[arg(long, value_name = "PID", hide = true)]
     pub die_with_parent: Option<i32>,
+    /// Act as an earlier version, which knows levels of a cluster up to this one: to try upgrades with one program
+    #[arg(long, value_name = "LEVEL", hide = true, value_parser = clap::value_parser!(u32).range(1..))]
+    pub knows: Option<u32>,
+}
+
+#[derive(Args, Debug)]
+pub struct JoinArgs {
+    /// Where any member listens for other nodes: HOST or HOST:PORT [default port: 8379]
+    #[arg(value_name = "ADDRESS")]
+    pub address: String,
+    /// What `polder cluster token` printed; better in POLDER_JOIN_TOKEN, where `ps` does not show it
+    #[arg(long, value_name = "TOKEN")]
+    pub token: Option<String>,
+    /// Where the node's data go
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub config: ConfigArgs,
 }
 
 #[derive(Args, Debug)]
@@ -115,6 +158,193 @@ pub struct StatusArgs {
     /// Print the node's JSON as it is
     #[arg(long)]
     pub json: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct ImportArgs {
+    /// redis://user:password@host:port/db, of which only the host is needed, or the path of an RDB file or of what `etcdctl snapshot save` wrote
+    #[arg(value_name = "SOURCE")]
+    pub source: String,
+    /// Nodes of the cluster, as host:port or URL, separated by commas; one is enough. For a snapshot of an etcd: with their etcd
+    /// port
+    #[arg(long, value_name = "ADDR", value_delimiter = ',', default_value = "127.0.0.1:6379", value_parser = address)]
+    pub to: Vec<import::Address>,
+    /// Write so many bytes a second at most, such as 50MB
+    #[arg(long, value_name = "BYTES", value_parser = byte_count)]
+    pub limit: Option<u64>,
+    /// Connections that work side by side
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub connections: u8,
+    /// The cluster may hold keys; those of the source replace them
+    #[arg(long)]
+    pub replace: bool,
+    /// Go on copying what changes in a live source until Ctrl-C, then compare: end the writers first
+    #[arg(long)]
+    pub follow: bool,
+    /// Read everything and say what could not be moved; write nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Where it is kept how far the import has come: the same command goes on there
+    #[arg(long, value_name = "FILE", default_value = "polder-import.json")]
+    pub state: PathBuf,
+}
+
+fn address(text: &str) -> Result<import::Address, String> {
+    import::Address::parse(text).map_err(|e| e.to_string())
+}
+
+fn duration(text: &str) -> Result<Duration, String> {
+    server::config::parse_duration(text).ok_or_else(|| "write a time with its unit, such as 30m".to_owned())
+}
+
+/// `50MB`, `1GB`, `64KiB`: decimal units, or binary ones with an i.
+fn byte_count(text: &str) -> Result<u64, String> {
+    let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let unit = match text[end..].trim().to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "k" | "kb" => 1000,
+        "m" | "mb" => 1000 * 1000,
+        "g" | "gb" => 1000 * 1000 * 1000,
+        "kib" => 1 << 10,
+        "mib" => 1 << 20,
+        "gib" => 1 << 30,
+        _ => 0,
+    };
+    let count = text[..end].parse::<u64>().ok().and_then(|n| n.checked_mul(unit)).filter(|n| *n > 0);
+    count.ok_or_else(|| "write a number of bytes, such as 50MB".to_owned())
+}
+
+#[derive(Args, Debug)]
+pub struct ClusterArgs {
+    /// HTTP address of any node
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379", global = true)]
+    pub http: String,
+    #[command(subcommand)]
+    pub command: ClusterCommand,
+}
+
+#[derive(Subcommand, Debug)]
+pub enum ClusterCommand {
+    /// Say which replicas move and which would be next, with the reasons
+    Plan,
+    /// Move everything away from a node, so that it can be switched off
+    Drain {
+        /// Its number
+        node: u64,
+    },
+    /// Let a node that was to be drained hold replicas again
+    Keep {
+        /// Its number
+        node: u64,
+    },
+    /// Take a node that holds nothing out of the cluster for good
+    Forget {
+        /// Its number
+        node: u64,
+    },
+    /// Say how many replicas each shard has
+    Replicas {
+        /// How many: 1, 3 or 5 for most
+        replicas: u8,
+        /// Only of this namespace [default: all of them]
+        #[arg(long, value_name = "NAME")]
+        namespace: Option<String>,
+    },
+    /// Split a shard of the namespace that is spread over shards, while it is used
+    Split {
+        /// Its number, as `polder status` shows it
+        shard: u32,
+        /// The first slot that goes to the new shard [default: the one that halves the data]
+        #[arg(long, value_name = "SLOT", value_parser = clap::value_parser!(u16).range(1..i64::from(SLOT_COUNT)))]
+        at: Option<u16>,
+    },
+    /// Move nothing unless it is ordered
+    Pause,
+    /// Let the rules place replicas again
+    Resume,
+    /// Compare the replicas of every shard now; what differs is rebuilt from the majority
+    Check,
+    /// Make a token that lets one new node in, once. It is printed here and nowhere else
+    Token {
+        /// For how long it is good, such as 30m
+        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
+        ttl: Duration,
+        /// The number of the new node, whose earlier token ends by this [default: the next free one]
+        #[arg(long, value_name = "N")]
+        node: Option<u64>,
+    },
+    /// Say who may become a node
+    Admission {
+        /// Whoever reaches a node and knows the cluster's name, or only who shows a token
+        mode: AdmissionMode,
+    },
+    /// Say which node to restart next with a new version, and whether now
+    Upgrade(UpgradeArgs),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum AdmissionMode {
+    /// Every node that applies is let in
+    Open,
+    /// A new node needs a token
+    Token,
+}
+
+#[derive(Args, Debug)]
+pub struct UpgradeArgs {
+    /// Wait until a node may be restarted, or nothing is left to restart
+    #[arg(long)]
+    pub wait: bool,
+    /// Let the cluster use what the new version brought; after that no node can go back to the earlier one
+    #[arg(long, conflicts_with = "wait")]
+    pub finish: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct ScaleArgs {
+    #[command(subcommand)]
+    pub command: ScaleCommand,
+}
+
+#[derive(Subcommand, Debug)]
+pub enum ScaleCommand {
+    /// Show the scaling policy of a cluster, or replace it
+    Policy {
+        /// The new one, as JSON; what it leaves out has its default
+        #[arg(value_name = "FILE")]
+        file: Option<PathBuf>,
+        /// HTTP address of any node
+        #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379")]
+        http: String,
+    },
+    /// Replay a synthetic day against a policy: nodes, load and cost; no cluster is needed
+    Simulate {
+        /// The policy, as JSON [default: the defaults of every setting]
+        #[arg(long, value_name = "FILE")]
+        policy: Option<PathBuf>,
+        /// Draw the day as SVG, too
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
+    },
+    /// Follow the policy of a cluster until stopped: decide every few seconds, have nodes started, drain and remove them
+    Run(ScaleRunArgs),
+}
+
+#[derive(Args, Debug)]
+pub struct ScaleRunArgs {
+    /// HTTP address of any node
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379")]
+    pub http: String,
+    /// A shell command that brings the machines to $SCALE_NODES, because of $SCALE_REASON; $SCALE_REMOVE is the node to
+    /// switch off, if one is
+    #[arg(long, value_name = "COMMAND", conflicts_with = "hook", required_unless_present_any = ["hook", "dry_run"])]
+    pub exec: Option<String>,
+    /// A web hook that does the same, http://host:port/path: it gets {"nodes": 4, "reason": "…", "remove": 5}
+    #[arg(long, value_name = "URL", value_parser = crate::scale::Hook::parse)]
+    pub hook: Option<crate::scale::Hook>,
+    /// Only say what would be done, and why
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 #[derive(Args, Debug)]
@@ -221,10 +451,46 @@ mod tests {
     }
 
     #[test]
+    fn import_takes_a_source_and_limits() {
+        let Ok(Command::Import(args)) = parse("import dump.rdb --to n1:6379,n2:6380 --limit 50MB") else {
+            panic!("not import")
+        };
+        assert_eq!((args.to.len(), args.limit, args.connections), (2, Some(50_000_000), 4));
+        assert!(parse("import").is_err());
+        assert!(parse("import x --to rediss://n1").is_err());
+        assert!(parse("import x --limit fast").unwrap_err().contains("50MB"));
+    }
+
+    #[test]
+    fn scaling_needs_somebody_who_acts() {
+        assert!(parse("scale run").unwrap_err().contains("--exec"));
+        assert!(parse("scale run --exec x --hook http://ops/").is_err());
+        assert!(parse("scale run --hook https://ops/").is_err());
+        let Ok(Command::Scale(args)) = parse("scale run --dry-run") else { panic!("not scale") };
+        assert!(matches!(args.command, ScaleCommand::Run(ScaleRunArgs { dry_run: true, exec: None, .. })));
+        assert!(parse("scale simulate --out day.svg").is_ok() && parse("scale policy").is_ok());
+    }
+
+    #[test]
+    fn joining_takes_an_address_and_a_token() {
+        let Ok(Command::Join(args)) = parse("join n1 --token 4.x.y --data-dir d --set listen.redis=127.0.0.1:1") else {
+            panic!("not join")
+        };
+        assert_eq!((args.address.as_str(), args.token.as_deref()), ("n1", Some("4.x.y")));
+        assert!(parse("join").is_err());
+        let Ok(Command::Cluster(args)) = parse("cluster token --ttl 30m") else { panic!("not cluster") };
+        assert!(matches!(args.command, ClusterCommand::Token { ttl, node: None } if ttl == Duration::from_secs(1800)));
+        assert!(parse("cluster token --ttl soon").unwrap_err().contains("30m"));
+        assert!(parse("cluster admission token").is_ok() && parse("cluster admission maybe").is_err());
+    }
+
+    #[test]
     fn config_and_status_parse() {
         assert!(matches!(parse("config check --config x"), Ok(Command::Config(ConfigCommand::Check(_)))));
         assert!(matches!(parse("config print-default"), Ok(Command::Config(ConfigCommand::PrintDefault))));
         assert!(matches!(parse("status --http 127.0.0.1:1"), Ok(Command::Status(StatusArgs { .. }))));
         assert!(parse("stauts").is_err());
+        let Ok(Command::Cluster(args)) = parse("cluster drain 4 --http 127.0.0.1:1") else { panic!("not cluster") };
+        assert_eq!((args.http.as_str(), format!("{:?}", args.command)), ("127.0.0.1:1", "Drain { node: 4 }".into()));
     }
 }

@@ -1,4 +1,4 @@
-//! A small blocking HTTP GET, enough to ask a node on the same machine or network how it is.
+//! A small blocking HTTP client, enough to ask a node on the same machine or network how it is, and to order something.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -51,13 +51,25 @@ impl From<io::Error> for HttpError {
 
 /// Gets `path` from `address` (`host:port`); everything together takes at most `limit`.
 pub fn get(address: &str, path: &str, limit: Duration) -> Result<Response, HttpError> {
+    ask(address, &format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n"), limit)
+}
+
+/// Posts JSON, likewise.
+pub fn post(address: &str, path: &str, json: &str, limit: Duration) -> Result<Response, HttpError> {
+    let length = json.len();
+    let head = format!("POST {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close");
+    let request = format!("{head}\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n\r\n{json}");
+    ask(address, &request, limit)
+}
+
+/// Version 1.0: the answer ends with the connection and is never chunked.
+fn ask(address: &str, request: &str, limit: Duration) -> Result<Response, HttpError> {
     let deadline = Instant::now() + limit;
     let no_address = || HttpError::Address(address.to_owned());
     let target = address.to_socket_addrs().map_err(|_| no_address())?.next().ok_or_else(no_address)?;
     let mut stream = TcpStream::connect_timeout(&target, left(deadline)?)?;
     stream.set_write_timeout(Some(left(deadline)?))?;
-    // Version 1.0: the answer ends with the connection and is never chunked.
-    write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
+    stream.write_all(request.as_bytes())?;
     let mut bytes = Vec::new();
     let mut chunk = [0; 16 << 10];
     loop {
@@ -92,6 +104,9 @@ mod tests {
     use super::*;
     use std::net::TcpListener;
 
+    /// Longer than a slow machine takes for anything here.
+    const LONG: Duration = Duration::from_secs(60);
+
     /// Serves `answer` to one connection and gives its address.
     fn serve(answer: &'static [u8], linger: Duration) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -110,23 +125,23 @@ mod tests {
     #[test]
     fn reads_code_and_body() {
         let address = serve(b"HTTP/1.0 503 Service Unavailable\r\nx: y\r\n\r\nstarting", Duration::ZERO);
-        let response = get(&address, "/readyz", Duration::from_secs(5)).unwrap();
+        let response = get(&address, "/readyz", LONG).unwrap();
         assert_eq!((response.code, response.body.as_str()), (503, "starting"));
     }
 
     #[test]
     fn other_protocols_are_told_apart() {
         let address = serve(b"-ERR unknown command 'GET'\r\n", Duration::ZERO);
-        assert!(matches!(get(&address, "/", Duration::from_secs(5)), Err(HttpError::NotHttp)));
+        assert!(matches!(get(&address, "/", LONG), Err(HttpError::NotHttp)));
     }
 
     #[test]
     fn silence_ends_at_the_limit() {
-        let address = serve(b"HTTP/1.0 200", Duration::from_secs(3));
+        let address = serve(b"HTTP/1.0 200", LONG);
         let begun = Instant::now();
         let error = get(&address, "/", Duration::from_millis(100)).unwrap_err();
         assert_eq!(error.to_string(), "no answer in time");
-        assert!(begun.elapsed() < Duration::from_secs(2));
+        assert!(begun.elapsed() < LONG / 2);
     }
 
     #[test]

@@ -3,7 +3,11 @@
 //! ```text
 //!   polder            = polder dev: a cluster on this machine, one child process per node
 //!   polder start      ─▶ server::config ─▶ server::run: one node
+//!   polder join       ─▶ the same, for a node that comes into a cluster with a token
 //!   polder status     ─▶ GET /status of a node
+//!   polder import     ─▶ import: from a Redis or an RDB file into a cluster
+//!   polder cluster    ─▶ where replicas are to be: plan, drain, pause; who may join; rolling upgrades
+//!   polder scale     ─▶ how many nodes there are to be: a controller outside of them, and a day to try a policy on
 //!   polder sim       histories of simulated clusters, by seed
 //!   polder config     check a file · print the annotated defaults
 //! ```
@@ -14,12 +18,17 @@
 //! Not here: signals of a single node and its drain (`server::run`).
 
 mod cli;
+mod cluster;
 mod dev;
 mod http;
+mod import;
+mod join;
+mod scale;
 mod sim;
 mod start;
 mod status;
 mod table;
+mod upgrade;
 
 use clap::Parser;
 use cli::{Cli, Command, ConfigCommand};
@@ -33,7 +42,11 @@ fn main() -> ExitCode {
     match cli.command.unwrap_or_default() {
         Command::Dev(args) => dev::run(&args),
         Command::Start(args) => start::run(&args),
+        Command::Join(args) => join::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Import(args) => import::run(&args),
+        Command::Cluster(args) => cluster::run(&args),
+        Command::Scale(args) => scale::run(&args),
         Command::Sim(args) => sim::run_sim(&args),
         Command::Config(ConfigCommand::Check(args)) => start::check(&args),
         Command::Config(ConfigCommand::PrintDefault) => {

@@ -1,6 +1,7 @@
 //! `polder sim`: histories of a simulated cluster, one per seed.
 
 use crate::cli::{EXIT_FAILED, SimArgs};
+use rustix::time::{ClockId, clock_gettime};
 use sim::{Outcome, Plan, RUNS_MAX, Story, Summary, regressions, run, shrink};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -130,20 +131,26 @@ fn tell(seed: u64, outcome: Outcome) {
     }
 }
 
+/// What this thread has used of a processor: unlike the time of a clock, it does not depend on what else the machine does.
+fn processor_time() -> Duration {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
+}
+
 /// How fast a cluster without faults is simulated, under a steady load.
 fn speed(args: &SimArgs) -> ExitCode {
     for workloads in SPEED_WORKLOADS {
         let plan = Plan::steady(args.first.unwrap_or(1), u64::from(args.nodes), workloads, SPEED_LASTS);
-        let began = Instant::now();
+        let began = processor_time();
         let outcome = run(&plan);
-        let wall = began.elapsed().as_secs_f64();
+        let used = (processor_time() - began).as_secs_f64();
         let simulated = outcome.simulated.as_secs_f64();
         println!(
-            "{} nodes, {} clients: {simulated:.0} simulated seconds in {wall:.1} s on one core, {:.2} simulated hours per minute, \
+            "{} nodes, {} clients: {simulated:.0} simulated seconds in {used:.1} s of one core, {:.2} simulated hours per minute, \
              {:.0} requests answered per simulated second",
             args.nodes,
             plan.workloads.iter().map(|l| l.clients).sum::<u64>(),
-            simulated / wall / 60.0,
+            simulated / used / 60.0,
             outcome.answered as f64 / simulated
         );
         if let Some(failure) = outcome.failure {

@@ -1,12 +1,16 @@
 //! `polder start` and `polder config check`.
 
-use crate::cli::{ConfigArgs, EXIT_FAILED, EXIT_USAGE, StartArgs, print};
+use crate::cli::{ConfigArgs, EXIT_FAILED, EXIT_FORGOTTEN, EXIT_REFUSED, EXIT_USAGE, StartArgs, print};
 use rustix::process::{Pid, Resource, Rlimit, Signal};
 use server::config::{Config, Sources};
+use server::{Level, StartError};
 use std::process::ExitCode;
 
-/// Files a node has open besides its clients' sockets: log segments, engine files, peer links.
-const FILES_BESIDES_CLIENTS: u64 = 1_000;
+/// Files a node has open besides its clients' sockets and the segments of its logs: the engine keeps up to 900, peers
+/// and HTTP make some 400 connections, links to peers and what is open for a moment take the rest.
+const FILES_BESIDES_CLIENTS: u64 = 2_000;
+/// Where there is no room for all clients, one in so many is left to the etcd port.
+const ETCD_PART: u64 = 8;
 
 /// Runs one node until it is told to stop.
 pub fn run(args: &StartArgs) -> ExitCode {
@@ -16,23 +20,37 @@ pub fn run(args: &StartArgs) -> ExitCode {
         eprintln!("polder: the process that started this node is gone");
         return EXIT_FAILED.into();
     }
-    let mut config = match load(&args.config) {
-        Ok(config) => config,
-        Err(code) => return code,
-    };
-    config.warnings.extend(raise_file_limit(config.limits.max_clients));
+    match load(sources(&args.config)) {
+        Ok(mut config) => {
+            config.knows = args.knows.map_or(config.knows, |level| config.knows.min(Level(level)));
+            serve(config)
+        }
+        Err(code) => code,
+    }
+}
+
+/// Runs one node until it is told to stop.
+pub fn serve(mut config: Config) -> ExitCode {
+    if let Some(open_max) = raise_file_limit() {
+        keep_files_free(&mut config, open_max);
+    }
     match server::run(config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("polder: {error}");
-            EXIT_FAILED.into()
+            let code = match error {
+                StartError::Forgotten => EXIT_FORGOTTEN,
+                StartError::Refused(_) | StartError::Outdated { .. } => EXIT_REFUSED,
+                _ => EXIT_FAILED,
+            };
+            code.into()
         }
     }
 }
 
 /// Checks a configuration and says what is wrong, or what is allowed but worth knowing.
 pub fn check(args: &ConfigArgs) -> ExitCode {
-    let config = match load(args) {
+    let config = match load(sources(args)) {
         Ok(config) => config,
         Err(code) => return code,
     };
@@ -46,11 +64,14 @@ pub fn check(args: &ConfigArgs) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn load(args: &ConfigArgs) -> Result<Config, ExitCode> {
+fn sources(args: &ConfigArgs) -> Sources {
+    Sources { file: args.config.clone(), overrides: args.overrides.clone(), ..Sources::default() }
+}
+
+/// The configuration from these sources and the environment. Its mistakes are printed.
+pub fn load(sources: Sources) -> Result<Config, ExitCode> {
     let environment = std::env::vars_os().filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
-    let sources =
-        Sources { file: args.config.clone(), environment: environment.collect(), overrides: args.overrides.clone() };
-    server::config::load(&sources).map_err(|errors| {
+    server::config::load(&Sources { environment: environment.collect(), ..sources }).map_err(|errors| {
         eprintln!("{errors}");
         EXIT_USAGE.into()
     })
@@ -62,16 +83,53 @@ fn bind_to_parent(parent: i32) -> bool {
     bound && rustix::process::getppid().map(Pid::as_raw_nonzero).is_some_and(|pid| pid.get() == parent)
 }
 
-/// Raises the soft limit of open files to the hard one; a warning if that is too little for `max_clients`.
-fn raise_file_limit(max_clients: usize) -> Option<String> {
+/// Raises the soft limit of open files to the hard one, and returns it if there is one.
+fn raise_file_limit() -> Option<u64> {
     let limit = rustix::process::getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    let open_max = match rustix::process::setrlimit(Resource::Nofile, raised) {
+    match rustix::process::setrlimit(Resource::Nofile, raised) {
         Ok(()) => limit.maximum,
         Err(_) => limit.current,
-    };
-    let wanted = max_clients as u64 + FILES_BESIDES_CLIENTS;
-    open_max.filter(|max| *max < wanted).map(|max| {
-        format!("this process may open {max} files, and limits.max_clients = {max_clients} needs {wanted}: raise the limit (ulimit -Hn)")
-    })
+    }
+}
+
+/// Allows fewer clients where the process may not open files for all of them: the log and the engine must be able to,
+/// whoever comes. Of a very low limit clients get half.
+fn keep_files_free(config: &mut Config, open_max: u64) {
+    let log = &config.limits.log;
+    let segments = config.workers as u64 * (log.max_log_bytes / log.segment_bytes);
+    let kept = FILES_BESIDES_CLIENTS + segments;
+    let room = open_max - kept.min(open_max / 2);
+    let wanted = config.limits.max_clients as u64;
+    let clients = wanted.min(room - room / ETCD_PART);
+    if clients < wanted {
+        config.warnings.push(format!(
+            "this process may open {open_max} files, which is too few for limits.max_clients = {wanted}: \
+             it is taken for {clients}; raise the limit (ulimit -Hn)"
+        ));
+    }
+    // Those of the etcd port wait for their turn, and are not refused.
+    (config.limits.max_clients, config.limits.max_etcd_clients) =
+        (clients as usize, wanted.min(room - clients) as usize);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_leave_files_for_the_data() {
+        let mut config = server::config::load(&Sources::default()).unwrap();
+        (config.workers, config.limits.max_clients) = (2, 10_000);
+        // Two logs of 32 segments each.
+        for (open_max, clients, of_etcd) in
+            [(22_064, 10_000, 10_000), (20_000, 10_000, 7_936), (4_200, 1_869, 267), (1_024, 448, 64)]
+        {
+            let mut config = config.clone();
+            keep_files_free(&mut config, open_max);
+            let limits = &config.limits;
+            assert_eq!((limits.max_clients, limits.max_etcd_clients), (clients, of_etcd));
+            assert_eq!(config.warnings.len(), usize::from(clients < 10_000));
+        }
+    }
 }

@@ -2,7 +2,7 @@
 
 use crate::cli::{EXIT_FAILED, EXIT_NO_LEADER, StatusArgs, print};
 use crate::http;
-use crate::table::{align, row};
+use crate::table::{align, row, span};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -21,6 +21,13 @@ pub struct Status {
     pub cluster: String,
     /// Its version of Polder.
     pub version: String,
+    /// The level of the cluster, and the highest one that the node knows; 0 if it does not say.
+    pub level: u32,
+    pub knows: u32,
+    /// Whether it can serve.
+    pub ready: bool,
+    /// How replicas differed when they were last compared, in words.
+    pub differences: Vec<String>,
     /// The nodes it knows.
     pub nodes: Vec<NodeStatus>,
     /// The shards it knows.
@@ -38,6 +45,35 @@ pub struct NodeStatus {
     pub zone: String,
     /// Heard from lately; absent if the node that answered does not say.
     pub alive: Option<bool>,
+    /// `alive`, or what is wrong with it; empty from an earlier version.
+    pub state: String,
+    /// Why it is in that state.
+    pub evidence: Vec<Evidence>,
+}
+
+/// What is wrong with a node, and how that is known.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Evidence {
+    pub state: String,
+    /// What is seen, in words and figures.
+    pub why: String,
+    /// The nodes that say so; none where the cluster map does.
+    pub by: Vec<u64>,
+    /// For how many seconds.
+    pub seconds: Option<u64>,
+}
+
+impl NodeStatus {
+    /// One line for each thing that is wrong with it.
+    fn explain(&self) -> impl Iterator<Item = String> + '_ {
+        self.evidence.iter().map(move |Evidence { state, why, by, seconds }| {
+            let by: Vec<_> = by.iter().map(|id| format!("n{id}")).collect();
+            let by = if by.is_empty() { "the cluster map".to_owned() } else { by.join(" ") };
+            let time = seconds.map_or_else(String::new, |s| format!(" for {}", span(Duration::from_secs(s))));
+            format!("n{} is {state}: {why}, by {by}{time}", self.id)
+        })
+    }
 }
 
 /// A shard as the node that answered sees it. Indices are of its own replica.
@@ -147,11 +183,12 @@ fn render(status: &Status) -> String {
     ];
     let mut nodes = vec![row([&"node", &"state", &"redis", &"cluster", &"http", &"zone", &"leads"])];
     for n in &status.nodes {
-        let state = match n.alive {
-            _ if n.id == status.node => "answers",
-            Some(true) => "alive",
-            Some(false) => "silent",
-            None => "-",
+        let state = match (n.state.as_str(), n.alive) {
+            ("" | "alive", _) if n.id == status.node => "answers",
+            ("", Some(true)) => "alive",
+            ("", Some(false)) => "silent",
+            ("", None) => "-",
+            (state, _) => state,
         };
         let zone = if n.zone.is_empty() { "-" } else { &n.zone };
         nodes.push(row([
@@ -177,6 +214,12 @@ fn render(status: &Status) -> String {
     lines.extend(align(&shards));
     lines.push(String::new());
     lines.push(summary(status));
+    lines.extend(status.nodes.iter().flat_map(NodeStatus::explain));
+    lines.extend(status.differences.iter().map(|how| format!("REPLICAS DIFFERED: {how}")));
+    if status.level < status.knows {
+        let (level, knows) = (status.level, status.knows);
+        lines.push(format!("An upgrade is not finished (level {level} of {knows}): see `polder cluster upgrade`."));
+    }
     lines.join("\n")
 }
 
@@ -221,7 +264,30 @@ s2     cluster    n2      1     1       1        n1 n2
 s3     cluster    none    1     1       1        n1 n2
 
 3 shards in 2 namespaces, 1 WITHOUT A LEADER; not heard from: n1";
-        assert_eq!(render(&Status::parse(BODY).unwrap()), expected);
+        let mut status = Status::parse(BODY).unwrap();
+        assert_eq!(render(&status), expected);
+        status.differences.push("s3: n1 differed".to_owned());
+        assert_eq!(render(&status), format!("{expected}\nREPLICAS DIFFERED: s3: n1 differed"));
+        (status.level, status.knows) = (1, 2);
+        let unfinished = "An upgrade is not finished (level 1 of 2): see `polder cluster upgrade`.";
+        assert!(render(&status).ends_with(unfinished));
+    }
+
+    #[test]
+    fn says_what_is_wrong_with_a_node_and_who_says_so() {
+        let body = r#"{"node": 1, "nodes": [{"id": 1, "state": "alive", "alive": true},
+            {"id": 2, "state": "slow", "alive": true, "evidence": [
+                {"state": "slow", "why": "a round trip to it takes 80 ms (bound 50)", "by": [1, 3], "seconds": 75},
+                {"state": "draining", "why": "it is to hold nothing, and has 3 replicas (bound 0)"}]}]}"#;
+        let shown = render(&Status::parse(body).unwrap());
+        for line in [
+            "n1    answers ",
+            "n2    slow ",
+            "n2 is slow: a round trip to it takes 80 ms (bound 50), by n1 n3 for 1m 15s",
+            "n2 is draining: it is to hold nothing, and has 3 replicas (bound 0), by the cluster map",
+        ] {
+            assert!(shown.lines().any(|shown| shown.starts_with(line)), "{line}\nis not in\n{shown}");
+        }
     }
 
     #[test]

@@ -10,8 +10,8 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-/// Starting and stopping takes about a second; a loaded machine may take much longer.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Starting and stopping takes about a second, and draining a node some more; a loaded machine may take much longer.
+const PATIENCE: Duration = Duration::from_secs(120);
 
 struct Dev {
     process: Child,
@@ -21,7 +21,13 @@ struct Dev {
 
 impl Dev {
     fn start(dir: &Path, base_port: u16) -> Dev {
-        let process = polder(dir).args(["--base-port", &base_port.to_string()]).stdout(Stdio::null()).spawn().unwrap();
+        Dev::start_with(dir, base_port, &[])
+    }
+
+    fn start_with(dir: &Path, base_port: u16, arguments: &[&str]) -> Dev {
+        let mut command = polder(dir);
+        command.args(["--base-port", &base_port.to_string()]).args(arguments);
+        let process = command.stdout(Stdio::null()).spawn().unwrap();
         let dev = Dev { process, dir: dir.to_owned(), base_port };
         eventually("the cluster takes a write", || dev.ask(0, "SET probe 1").as_deref() == Some("+OK"));
         dev
@@ -42,6 +48,14 @@ impl Dev {
         let mut lines = BufReader::new(stream).lines();
         let first = lines.next()?.ok()?;
         if first.starts_with('$') && first != "$-1" { lines.next()?.ok() } else { Some(first) }
+    }
+
+    /// Gives the first node some work: so many commands in one go.
+    fn busy(&self, commands: usize) {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.base_port)).unwrap();
+        stream.write_all("PING\r\n".repeat(commands).as_bytes()).unwrap();
+        let answered = BufReader::new(stream).lines().map_while(Result::ok).take(commands).count();
+        assert_eq!(answered, commands);
     }
 
     fn stop(mut self, signal: Signal) -> Option<i32> {
@@ -116,10 +130,74 @@ fn a_killed_node_comes_back_and_data_outlives_a_restart() {
     assert!(!nodes.iter().any(|pid| runs(*pid)));
     assert!(!dir.join("dev.json").exists());
 
-    assert!(refused(&dir, &["--nodes", "5"]).contains("holds a cluster of 3 nodes, not 5"));
+    assert!(refused(&dir, &["--nodes", "2"]).contains("holds a cluster of 3 nodes, not 2"));
     let dev = Dev::start(&dir, base_port);
     eventually("the data is there", || dev.ask(2, "GET kept").as_deref() == Some("value"));
     assert_eq!(dev.stop(Signal::INT), Some(0));
+    std::fs::remove_dir_all(&dir).unwrap();
+}
+
+/// Two days of a few seconds each.
+#[test]
+fn nodes_come_by_day_and_leave_by_night() {
+    let (dir, base_port) = place("scale");
+    let policy = dir.with_extension("json");
+    let by_requests = r#"{"nodes_max": 4, "cpu_percent": 0, "memory_percent": 0, "disk_percent": 0,
+                          "requests_per_second": 50, "cool_down_seconds": 5}"#;
+    std::fs::write(&policy, by_requests).unwrap();
+    let dev = Dev::start_with(&dir, base_port, &["--scale", policy.to_str().unwrap()]);
+    for day in 1..=2 {
+        eventually(&format!("a fourth node serves on day {day}"), || {
+            dev.busy(200);
+            dev.ask(3, "GET probe").as_deref() == Some("1")
+        });
+        eventually(&format!("it is gone in night {day}"), || dev.pid(3).is_none());
+        assert_eq!(dev.ask(2, "GET probe").as_deref(), Some("1"), "the others serve");
+    }
+    assert_eq!(dev.stop(Signal::TERM), Some(0));
+    std::fs::remove_file(&policy).unwrap();
+    std::fs::remove_dir_all(&dir).unwrap();
+}
+
+#[test]
+fn a_node_joins_with_an_address_and_a_token() {
+    let (dir, base_port) = place("join");
+    let dev = Dev::start(&dir, base_port);
+    let at = |port: u16, node: u16| format!("127.0.0.1:{}", port + node);
+    let (peer, http) = (base_port + 2000, base_port + 3000);
+    let polder = || Command::new(env!("CARGO_BIN_EXE_polder"));
+    let made = polder().args(["cluster", "token", "--http", &at(http, 1)]).output().unwrap();
+    let token = String::from_utf8(made.stdout).unwrap().trim().to_owned();
+    assert!(token.starts_with("4.dev-"), "{}", String::from_utf8_lossy(&made.stderr));
+
+    let data = dir.with_extension("joined");
+    let join = || {
+        let listeners = [
+            ("redis", base_port),
+            ("redis_cluster", base_port + 1000),
+            ("peer", peer),
+            ("http", http),
+            ("etcd", base_port - 4000),
+        ];
+        let mut command = polder();
+        command.args(["join", &at(peer, 0)]).env("POLDER_JOIN_TOKEN", &token);
+        for (name, port) in listeners {
+            command.args(["--set", &format!("listen.{name}={}", at(port, 3))]);
+        }
+        command
+    };
+    let joined = join().arg("--data-dir").arg(&data).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let joined = Dev { process: joined, dir: data.clone(), base_port };
+    eventually("the new node serves", || joined.ask(3, "SET joined 1").as_deref() == Some("+OK"));
+    assert_eq!(dev.ask(0, "GET joined").as_deref(), Some("1"));
+    drop(joined);
+
+    let second = join().arg("--data-dir").arg(data.join("second")).output().unwrap();
+    let said = String::from_utf8_lossy(&second.stderr).into_owned();
+    assert_eq!(second.status.code(), Some(6), "{said}");
+    assert!(said.contains("this token has let node 4 in already"), "{said}");
+    dev.stop(Signal::TERM);
+    std::fs::remove_dir_all(&data).unwrap();
     std::fs::remove_dir_all(&dir).unwrap();
 }
 

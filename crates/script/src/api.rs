@@ -1,8 +1,11 @@
-//! `redis`: what scripts call besides commands. `redis.call` and `redis.pcall` belong to a run (`interpreter.rs`).
+//! `redis`: what scripts call besides commands. `redis.call`, `redis.pcall` and `redis.acl_check_cmd` belong to a run (`interpreter.rs`).
 
 use crate::failure::{line_table, raise_line, with_code};
+use crate::libs::reading;
+use crate::limits::Meter;
 use crate::{Sha, convert};
 use mlua::{Lua, MultiValue, Result, Table, Value};
+use std::sync::Arc;
 
 /// The release whose scripts run here.
 const VERSION: (&str, u32) = ("7.2.4", 0x0007_0204);
@@ -21,19 +24,18 @@ const NUMBERS: [(&str, u32); 10] = [
     ("REDIS_VERSION_NUM", VERSION.1),
 ];
 
-/// The table without `call` and `pcall`.
-pub(crate) fn table(lua: &Lua) -> Result<Table> {
+/// The table without what belongs to a run.
+pub(crate) fn table(lua: &Lua, meter: &Arc<Meter>) -> Result<Table> {
     let redis = lua.create_table()?;
     redis.raw_set("REDIS_VERSION", VERSION.0)?;
     for (name, value) in NUMBERS {
         redis.raw_set(name, value)?;
     }
-    redis.raw_set("sha1hex", lua.create_function(sha1hex)?)?;
+    redis.raw_set("sha1hex", reading(lua, meter, sha1hex)?)?;
     redis.raw_set("log", lua.create_function(log)?)?;
-    redis.raw_set("error_reply", lua.create_function(error_reply)?)?;
-    redis.raw_set("status_reply", lua.create_function(status_reply)?)?;
+    redis.raw_set("error_reply", reading(lua, meter, error_reply)?)?;
+    redis.raw_set("status_reply", reading(lua, meter, status_reply)?)?;
     redis.raw_set("set_repl", lua.create_function(set_repl)?)?;
-    redis.raw_set("acl_check_cmd", lua.create_function(acl_check_cmd)?)?;
     // Effects are what is replicated, always.
     redis.raw_set("replicate_commands", lua.create_function(|_, _: MultiValue| Ok(true))?)?;
     // There is no debugger: what it would do is nothing.
@@ -102,18 +104,4 @@ fn set_repl(_: &Lua, args: MultiValue) -> Result<()> {
         Some(flags) if (0.0..=3.0).contains(&flags) => Ok(()),
         _ => Err(raise_line("ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.")),
     }
-}
-
-/// Every client may run every command so far, so only its name is checked.
-fn acl_check_cmd(lua: &Lua, args: MultiValue) -> Result<bool> {
-    let words: Vec<_> = args.iter().map(|value| text(lua, value)).collect();
-    let Some(first) = words.first() else {
-        return Err(raise_line("ERR Please specify at least one argument for this redis lib call"));
-    };
-    let spec = first.as_deref().and_then(command::lookup);
-    let known = spec.is_some_and(|spec| match words.get(1) {
-        Some(Some(sub)) if !spec.subcommands().is_empty() => spec.subcommand(sub).is_some(),
-        _ => true,
-    });
-    if known { Ok(true) } else { Err(raise_line("ERR Invalid command passed to redis.acl_check_cmd()")) }
 }

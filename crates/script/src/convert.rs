@@ -139,12 +139,18 @@ impl ToReply {
         Ok(Bytes::copy_from_slice(&text.as_bytes()))
     }
 
+    fn line(&mut self, text: &LuaString) -> Result<String> {
+        let line = one_line(&text.to_string_lossy());
+        self.count(line.len())?;
+        Ok(line)
+    }
+
     fn table(&mut self, table: &Table, depth: usize) -> Result<Reply> {
         if let Value::String(line) = table.raw_get("err")? {
-            return Ok(Reply::Error(one_line(&line.to_string_lossy()).into()));
+            return Ok(Reply::Error(self.line(&line)?.into()));
         }
         if let Value::String(status) = table.raw_get("ok")? {
-            return Ok(Reply::Simple(one_line(&status.to_string_lossy()).into()));
+            return Ok(Reply::Simple(self.line(&status)?.into()));
         }
         match table.raw_get("double")? {
             Value::Number(n) => return Ok(Reply::Double(n)),
@@ -167,7 +173,7 @@ impl ToReply {
             return Ok(Reply::Set(items));
         }
         if let Value::String(digits) = table.raw_get("big_number")? {
-            return Ok(Reply::Bulk(one_line(&digits.to_string_lossy()).into()));
+            return Ok(Reply::Bulk(self.line(&digits)?.into()));
         }
         if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
             && let (Value::String(text), Value::String(format)) =
@@ -208,5 +214,23 @@ pub(crate) fn number(value: &Value) -> Option<f64> {
         Value::Number(n) => Some(*n),
         Value::Integer(n) => Some(*n as f64),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ToReply;
+    use mlua::{Lua, Value};
+
+    #[test]
+    fn a_text_counts_in_whatever_form_it_is_answered() {
+        let lua = Lua::new();
+        let verbatim = "{verbatim_string = {format = 'txt', string = s}}";
+        for text in ["s", "{ok = s}", "{err = s}", "{big_number = s}", verbatim] {
+            let code = format!("local s = ('x'):rep(1000) return {{{text}, {text}, {text}, {text}, {text}}}");
+            let value: Value = lua.load(code).eval().unwrap();
+            let fits = |left| ToReply { resp3: false, left }.reply(&value, 0).is_ok();
+            assert!(fits(6000) && !fits(5000), "{text}");
+        }
     }
 }

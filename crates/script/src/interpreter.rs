@@ -27,6 +27,9 @@ pub trait Host {
     /// # Errors
     /// When the run must end at once.
     fn call(&mut self, words: Args, resp3: bool) -> std::result::Result<Reply, Halt>;
+
+    /// Whether the client that runs the script may run this command itself; `None`: there is no such command.
+    fn may_call(&mut self, words: &Args) -> Option<bool>;
 }
 
 /// The host cannot go on; it knows why.
@@ -73,6 +76,8 @@ pub struct Interpreter {
     /// Callbacks by the digest of their library and their name.
     libraries: Table,
     library_count: usize,
+    /// Memory in use before anything was compiled, bytes.
+    own_bytes: usize,
     /// Memory in use after the last full collection, bytes.
     settled_bytes: usize,
 }
@@ -87,7 +92,7 @@ impl Interpreter {
         let made = sandbox::build(&meter).and_then(|(lua, sandbox)| {
             let (chunks, libraries) = (lua.create_table()?, lua.create_table()?);
             lua.gc_collect()?;
-            let settled_bytes = lua.used_memory();
+            let own_bytes = lua.used_memory();
             Ok(Interpreter {
                 lua,
                 sandbox,
@@ -97,10 +102,19 @@ impl Interpreter {
                 count: 0,
                 libraries,
                 library_count: 0,
-                settled_bytes,
+                own_bytes,
+                settled_bytes: own_bytes,
             })
         });
         made.map_err(|e| format!("ERR the interpreter of scripts could not be made: {}", one_line(&e.to_string())))
+    }
+
+    /// Whether what outlives runs, compiled code and what libraries keep in their variables, takes more than one run may: the
+    /// interpreter is to be dropped then. (Lua collects garbage when memory has doubled; a run that may not take so much would be ended
+    /// for its garbage.)
+    #[must_use]
+    pub fn is_overgrown(&self) -> bool {
+        self.settled_bytes > self.own_bytes + self.limits.memory_bytes
     }
 
     /// Whether the script is compiled.
@@ -255,6 +269,7 @@ impl Interpreter {
         self.lua.scope(|scope| {
             redis.raw_set("call", scope.create_function(|lua, args| call.command(lua, &args, true))?)?;
             redis.raw_set("pcall", scope.create_function(|lua, args| call.command(lua, &args, false))?)?;
+            redis.raw_set("acl_check_cmd", scope.create_function(|_, args| call.may(&args))?)?;
             redis.raw_set("setresp", scope.create_function(|_, args| call.setresp(&args))?)?;
             let (keys, arguments) = (self.list(script.keys)?, self.list(script.arguments)?);
             let (finished, value): (bool, Value) = runner.call((body, keys, arguments))?;
@@ -333,6 +348,13 @@ impl Call<'_> {
             Ok(Reply::Error(line)) if raises => Err(Raised::Line(line.into_owned(), true).into()),
             Ok(reply) => convert::to_lua(lua, reply, self.resp3.get()),
         }
+    }
+
+    fn may(&self, args: &MultiValue) -> Result<bool> {
+        let words = convert::words(args)?;
+        let mut host = self.host.try_borrow_mut().map_err(|_| Error::RecursiveMutCallback)?;
+        let unknown = || crate::failure::raise_line("ERR Invalid command passed to redis.acl_check_cmd()");
+        host.may_call(&words).ok_or_else(unknown)
     }
 
     fn setresp(&self, args: &MultiValue) -> Result<()> {

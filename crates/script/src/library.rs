@@ -10,6 +10,7 @@ use mlua::{Function, Lua, MultiValue, Result, Table, Value};
 pub struct FunctionFlags(u8);
 
 const NO_WRITES: u8 = 0x01;
+const ALLOW_OOM: u8 = 0x02;
 const NO_CLUSTER: u8 = 0x08;
 /// The bits by name, in the order in which FUNCTION LIST shows them. Persisted: none may change.
 const NAMES: [(&str, u8); 5] = [
@@ -41,7 +42,12 @@ impl FunctionFlags {
     /// What they mean for a run.
     #[must_use]
     pub fn of_run(self) -> Flags {
-        Flags { undeclared: false, no_writes: self.0 & NO_WRITES != 0, no_cluster: self.0 & NO_CLUSTER != 0 }
+        Flags {
+            undeclared: false,
+            no_writes: self.0 & NO_WRITES != 0,
+            no_cluster: self.0 & NO_CLUSTER != 0,
+            allow_oom: self.0 & ALLOW_OOM != 0,
+        }
     }
 }
 
@@ -122,6 +128,9 @@ fn split(line: &str) -> Option<Vec<String>> {
     quote.is_none().then_some(words)
 }
 
+/// What the descriptions of a library's functions take together at most, bytes: as much as its code, in which they usually stand.
+const DESCRIPTIONS_BYTES_MAX: usize = 1 << 20;
+
 /// What a library that is being loaded has registered.
 pub(crate) struct Loading {
     pub(crate) functions: Vec<FunctionInfo>,
@@ -162,6 +171,10 @@ fn register(lua: &Lua, args: MultiValue) -> Result<()> {
     }
     if loading.functions.iter().any(|f| f.name.eq_ignore_ascii_case(&info.name)) {
         return refuse("Function already exists in the library");
+    }
+    let described = loading.functions.iter().chain([&info]).filter_map(|f| f.description.as_ref());
+    if described.map(Bytes::len).sum::<usize>() > DESCRIPTIONS_BYTES_MAX {
+        return refuse("the descriptions of the library exceed Polder's limit of 1 MiB");
     }
     loading.callbacks.raw_set(info.name.as_str(), callback)?;
     loading.functions.push(info);

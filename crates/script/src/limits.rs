@@ -1,7 +1,8 @@
 //! What a script may use, and how it is noticed that it uses more.
 
+use crate::failure::Raised;
 use std::fmt;
-use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 use stdx::Mono;
 
@@ -43,6 +44,10 @@ impl fmt::Display for Ended {
 pub(crate) const STRIDE: u32 = 1_000;
 /// What a command counts for, in instructions.
 pub(crate) const CALL_INSTRUCTIONS: u32 = 200;
+/// What a value counts for that a function of ours reads or writes, in instructions.
+const VALUE_INSTRUCTIONS: usize = 10;
+/// Bytes that such a function copies in the time of one instruction.
+const BYTES_PER_INSTRUCTION: usize = 64;
 
 const RUNS: u8 = 0;
 const TOO_LONG: u8 = 1;
@@ -54,6 +59,8 @@ pub(crate) struct Meter {
     clock: Option<(Duration, fn() -> Mono)>,
     left: AtomicI64,
     used: AtomicU64,
+    /// Work that is not spent yet, in instructions, less than a stride.
+    owed: AtomicU32,
     deadline: AtomicU64,
     state: AtomicU8,
 }
@@ -64,6 +71,7 @@ impl Meter {
             clock: limits.time,
             left: AtomicI64::new(0),
             used: AtomicU64::new(0),
+            owed: AtomicU32::new(0),
             deadline: AtomicU64::new(u64::MAX),
             state: AtomicU8::new(RUNS),
         };
@@ -75,6 +83,7 @@ impl Meter {
     pub(crate) fn start(&self, limits: &Limits) {
         self.left.store(i64::try_from(limits.instructions).unwrap_or(i64::MAX), Ordering::Relaxed);
         self.used.store(0, Ordering::Relaxed);
+        self.owed.store(0, Ordering::Relaxed);
         let deadline = self.clock.map_or(u64::MAX, |(limit, clock)| (clock() + limit).0);
         self.deadline.store(deadline, Ordering::Relaxed);
         self.state.store(RUNS, Ordering::Relaxed);
@@ -93,6 +102,19 @@ impl Meter {
             return false;
         }
         true
+    }
+
+    /// Counts what a function that scripts call does with so many values and bytes: the interpreter does not see it.
+    ///
+    /// # Errors
+    /// When the run must end.
+    pub(crate) fn work(&self, values: usize, bytes: usize) -> Result<(), Raised> {
+        let instructions = values.saturating_mul(VALUE_INSTRUCTIONS).saturating_add(bytes / BYTES_PER_INSTRUCTION);
+        let owed = self.owed.load(Ordering::Relaxed).saturating_add(u32::try_from(instructions).unwrap_or(u32::MAX));
+        // One look at the clock serves many values.
+        let is_due = owed >= STRIDE;
+        self.owed.store(if is_due { 0 } else { owed }, Ordering::Relaxed);
+        if is_due && !self.spend(owed) { Err(Raised::Over) } else { Ok(()) }
     }
 
     /// The host wants the run to end.

@@ -6,9 +6,10 @@ local error, getmetatable, loadstring, next, pairs, pcall, rawget, rawset, selec
   type, unpack, xpcall, collectgarbage =
   error, getmetatable, loadstring, next, pairs, pcall, rawget, rawset, select, setfenv, setmetatable, tonumber, tostring,
   type, unpack, xpcall, collectgarbage
-local byte, rep, sub = string.byte, string.rep, string.sub
+local byte, lower, rep, reverse, sub, upper =
+  string.byte, string.lower, string.rep, string.reverse, string.sub, string.upper
 local concat, insert, remove, sort = table.concat, table.insert, table.remove, table.sort
-local huge = math.huge
+local huge, min = math.huge, math.min
 local create, resume = coroutine.create, coroutine.resume
 
 local READONLY = "Attempt to modify a readonly table"
@@ -16,6 +17,13 @@ local READONLY = "Attempt to modify a readonly table"
 local DEPTH_MAX = 32
 -- Values that unpack gives at most, a little less than the interpreter's stack holds.
 local UNPACKED_MAX = 8000
+
+-- The greatest place in a table: the interpreter's library takes a place for a C integer.
+local PLACE_MAX = 2147483647
+-- Elements that are moved, or values that are read, between two looks at the time.
+local MOVED_MAX = 1000
+-- Values that one call counts for at most: it may fail long before it has read so many.
+local COUNTED_MAX = 10000
 
 -- Tables that refuse changes, and what they show.
 local protected = {}
@@ -139,18 +147,48 @@ function shared.unpack(t, i, j)
   return unpack(t, i, j)
 end
 
+-- Moving the elements behind a place takes time that the interpreter does not count.
+local function count_moved(t, place, name)
+  local moved = type(t) == "table" and #t - place or 0
+  -- A table with gaps may seem to have billions of elements: those that it has take 16 bytes each. NaN is no place either.
+  if not (place >= -UNPACKED_MAX and place <= PLACE_MAX) or moved > MOVED_MAX + 64 * collectgarbage("count") then
+    error("bad argument #2 to '" .. name .. "' (position out of bounds)", 3)
+  end
+  if moved > MOVED_MAX then
+    rust.moved(moved)
+  end
+end
+
 function table.insert(t, ...)
   guard(t)
   local place = select("#", ...) > 1 and tonumber((...))
-  if place and place < -UNPACKED_MAX then
-    error("bad argument #2 to 'insert' (position out of bounds)", 2)
+  if place then
+    count_moved(t, place, "insert")
   end
   return insert(t, ...)
 end
 
 function table.remove(t, ...)
   guard(t)
+  local place = tonumber((...))
+  if place then
+    count_moved(t, place, "remove")
+  end
   return remove(t, ...)
+end
+
+-- What one call of the interpreter's own functions reads is counted before: to the interpreter it is one instruction.
+local function count_values(values)
+  if values > MOVED_MAX then
+    rust.moved(min(values, COUNTED_MAX))
+  end
+end
+
+function table.concat(t, separator, i, j)
+  if type(t) == "table" then
+    count_values((tonumber(j) or #t) - (tonumber(i) or 1))
+  end
+  return concat(t, separator, i, j)
 end
 
 local function less(a, b)
@@ -160,16 +198,72 @@ end
 -- Sorting compares with a Lua function in any case, so that it counts as instructions.
 function table.sort(t, before)
   guard(t)
+  if before and rust.is_native(before) then
+    local native = before
+    before = function(a, b)
+      return native(a, b)
+    end
+  end
   return sort(t, before or less)
 end
 
+-- Walks through a table are written here for the same reason.
+function table.foreach(t, f)
+  for key, value in next, t do
+    local result = f(key, value)
+    if result ~= nil then
+      return result
+    end
+  end
+end
+
+function table.foreachi(t, f)
+  for at = 1, #t do
+    local result = f(at, t[at])
+    if result ~= nil then
+      return result
+    end
+  end
+end
+
+function table.maxn(t)
+  local greatest = 0
+  for key in next, t do
+    if type(key) == "number" and key > greatest then
+      greatest = key
+    end
+  end
+  return greatest
+end
+
 -- Strings and code.
+
+-- Eight bytes take as long as one value.
+local function count_text(text, times)
+  count_values(#tostring(text) * times / 8)
+end
 
 function string.rep(s, n)
   if s == "" then
     return s
   end
+  count_text(s, tonumber(n) or 0)
   return rep(s, n)
+end
+
+function string.lower(s)
+  count_text(s, 1)
+  return lower(s)
+end
+
+function string.upper(s)
+  count_text(s, 1)
+  return upper(s)
+end
+
+function string.reverse(s)
+  count_text(s, 1)
+  return reverse(s)
 end
 
 -- A string argument of a function that is written here.
@@ -245,8 +339,11 @@ function string.gsub(text, pattern, by, most)
 end
 
 function shared.loadstring(text, name)
-  if type(text) == "string" and byte(text, 1) == 27 then
-    return nil, "attempt to load bytecode"
+  if type(text) == "string" then
+    if byte(text, 1) == 27 then
+      return nil, "attempt to load bytecode"
+    end
+    count_values(#text)
   end
   local f, why = loadstring(text, name)
   if f then
@@ -269,8 +366,12 @@ function shared.load(read, name)
 end
 
 function shared.collectgarbage(what, ...)
-  if what == nil or what == "collect" or what == "count" then
-    return collectgarbage(what)
+  if what == "count" then
+    return collectgarbage("count")
+  elseif what == nil or what == "collect" then
+    -- It looks at all that there is, some twenty values a KiB.
+    count_values(20 * collectgarbage("count"))
+    return collectgarbage("collect")
   end
   return 0
 end

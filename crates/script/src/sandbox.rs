@@ -30,8 +30,8 @@ pub(crate) struct Sandbox {
 /// An interpreter with everything that scripts find, and nothing else.
 pub(crate) fn build(meter: &Arc<Meter>) -> Result<(Lua, Sandbox)> {
     let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::default())?;
-    let redis = api::table(&lua)?;
-    let rust = functions(&lua)?;
+    let redis = api::table(&lua, meter)?;
+    let rust = functions(&lua, meter)?;
     rust.raw_set("registry", library::registry(&lua, &redis)?)?;
     let libraries = libs::tables(&lua, meter)?;
     libraries.raw_set("redis", &redis)?;
@@ -67,7 +67,7 @@ fn watch(lua: &Lua, meter: &Arc<Meter>, state: Table) -> Result<()> {
 }
 
 /// What `sandbox.lua` calls.
-fn functions(lua: &Lua) -> Result<Table> {
+fn functions(lua: &Lua, meter: &Arc<Meter>) -> Result<Table> {
     let rust = lua.create_table()?;
     rust.raw_set(
         "translate",
@@ -76,6 +76,15 @@ fn functions(lua: &Lua) -> Result<Table> {
         })?,
     )?;
     rust.raw_set("over", lua.create_function(|_, ()| Err::<(), Error>(Raised::Over.into()))?)?;
+    let m = meter.clone();
+    rust.raw_set(
+        "moved",
+        lua.create_function(move |_, elements: f64| m.work(elements as usize, 0).map_err(Error::from))?,
+    )?;
+    rust.raw_set(
+        "is_native",
+        lua.create_function(|_, f: Value| Ok(matches!(&f, Value::Function(f) if f.info().what == "C")))?,
+    )?;
     rust.raw_set("refuse", lua.create_function(|_, text: String| Err::<(), Error>(Raised::Text(text).into()))?)?;
     rust.raw_set(
         "position",

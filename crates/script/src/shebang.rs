@@ -9,6 +9,8 @@ pub struct Flags {
     pub no_writes: bool,
     /// It must not run in a namespace of many shards.
     pub no_cluster: bool,
+    /// It may run, and write, when there is no room.
+    pub allow_oom: bool,
 }
 
 /// The flags in a script's first line, and where the code begins. The end of the line belongs to the code, so that its lines
@@ -36,7 +38,8 @@ pub fn header(body: &[u8]) -> Result<(Flags, usize), String> {
             match flag {
                 "no-writes" => flags.no_writes = true,
                 "no-cluster" => flags.no_cluster = true,
-                "allow-oom" | "allow-stale" | "allow-cross-slot-keys" => {}
+                "allow-oom" => flags.allow_oom = true,
+                "allow-stale" | "allow-cross-slot-keys" => {}
                 _ => return Err(format!("ERR Unexpected flag in script shebang: {flag}")),
             }
         }

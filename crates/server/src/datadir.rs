@@ -3,7 +3,10 @@
 //! ```text
 //!   data_dir/
 //!     LOCK            locked while a process uses the directory
-//!     identity.json   format, cluster, node, number of workers, and how far this directory has come (`Stage`)
+//!     identity.json   format, cluster, node, number of workers, and how far this directory has come (`Stage`). The format is the
+//!                     level of the cluster: only programs that know it start here
+//!     joined.json     the cluster map with which the node joined, if it did: for when the engine holds none
+//!     nodes.json      the nodes of the cluster as they were last known: also for when the engine is damaged
 //!     log-0/ …        a worker's log
 //!     engine/         applied state
 //!     engine.rebuild  why the engine is to be set aside at the next start, if it is
@@ -12,18 +15,23 @@
 
 use crate::config::Config;
 use crate::error::StartError;
-use crate::founding::{Decision, Directories};
-use cluster::{ClusterMap, bootstrap};
+use crate::founding::{Decision, Directories, Joined};
+use crate::hosting::FIRST_MAP;
+use access::Users;
+use cluster::{ClusterMap, Level, NodeRecord, bootstrap};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage::{EngineError, RealDisk, Store};
 
-/// The format written today.
-const FORMAT: u64 = 1;
 /// Name of the identity file.
 const IDENTITY: &str = "identity.json";
+/// Name of the map with which the node joined.
+const JOINED: &str = "joined.json";
+/// Name of the list of nodes.
+const NODES: &str = "nodes.json";
 /// Name of the engine's directory, and the beginning of those of damaged ones.
 const ENGINE: &str = "engine";
 const ENGINE_DAMAGED: &str = "engine.damaged-";
@@ -31,6 +39,10 @@ const ENGINE_DAMAGED: &str = "engine.damaged-";
 const ENGINE_MARK: &str = "engine.rebuild";
 /// Under which name the engine keeps the cluster map.
 const MAP_RECORD: &str = "cluster-map";
+/// Under which name the engine keeps the users.
+const USERS_RECORD: &str = "users";
+/// Under which name the engine keeps its number.
+const ENGINE_RECORD: &str = "engine";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Identity {
@@ -43,10 +55,22 @@ struct Identity {
     /// Drawn when the directory was created; 0 in those that are older than this number.
     #[serde(default)]
     directory: u64,
+    /// Goes into the identity of the logs; 0 in directories that are older than it. Nobody outside this node may know it.
+    #[serde(default)]
+    secret: u64,
     /// The directories that the cluster was founded with, by node.
     #[serde(default)]
     founders: Directories,
+    /// The version of the cluster map with which the directory joined; 0 for a founder's.
+    #[serde(default)]
+    joined: u64,
+    /// How many processes have taken part in the cluster with it.
+    #[serde(default)]
+    lives: u64,
 }
+
+/// The identity as it is written, with what this version does not know.
+type Fields = serde_json::Map<String, serde_json::Value>;
 
 /// How far a data directory has come. It decides what a replica is that the directory does not hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -72,11 +96,11 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens the configured directory, creating it under the number `directory` when there is none.
+    /// Opens the configured directory, creating it under the number `directory`, with a secret that nobody can guess, when there is none.
     ///
     /// # Errors
     /// When it is in use, of another cluster, node or newer format, damaged, or not usable at all.
-    pub fn open(config: &Config, directory: u64) -> Result<DataDir, StartError> {
+    pub fn open(config: &Config, directory: u64, secret: u64) -> Result<DataDir, StartError> {
         let path = config.data_dir.clone();
         let lock = RealDisk::open(&path).map_err(|error| match error.kind() {
             io::ErrorKind::ResourceBusy => StartError::InUse(path.clone()),
@@ -87,13 +111,16 @@ impl DataDir {
             Ok(bytes) => check(&path, &file, &bytes, config)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let identity = Identity {
-                    format: FORMAT,
+                    format: Level::FIRST.0.into(),
                     cluster: config.cluster.clone(),
                     node: config.node.0,
                     workers: config.workers,
                     stage: Stage::Empty,
                     directory,
+                    secret,
                     founders: Directories::new(),
+                    joined: 0,
+                    lives: 0,
                 };
                 write(&path, &identity).map_err(|error| StartError::Directory { path: path.clone(), error })?;
                 identity
@@ -123,17 +150,72 @@ impl DataDir {
         self.identity.directory
     }
 
+    /// The level of the cluster that whatever runs here has to know.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        Level(u32::try_from(self.identity.format).unwrap_or(u32::MAX))
+    }
+
     /// The directories that the cluster was founded with, by node.
     #[must_use]
     pub fn founders(&self) -> &Directories {
         &self.identity.founders
     }
 
-    /// Keeps what was decided about an empty directory: whoever asks from here on is told.
+    /// The nodes that the cluster has, as far as the directory knows: what the configuration lists is where it began. Addresses of the
+    /// configuration count, because they may be newer.
+    ///
+    /// # Errors
+    /// When the list cannot be read.
+    pub fn members(&self, configured: &BTreeMap<u64, NodeRecord>) -> Result<BTreeMap<u64, NodeRecord>, StartError> {
+        let file = self.path.join(NODES);
+        let bytes = match std::fs::read(&file) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(configured.clone()),
+            Err(error) => return Err(StartError::Directory { path: file, error }),
+        };
+        let known: BTreeMap<u64, NodeRecord> =
+            serde_json::from_slice(&bytes).map_err(|e| StartError::Identity { path: file, why: e.to_string() })?;
+        let own = configured.get_key_value(&self.identity.node).map(|(id, record)| (*id, record.clone()));
+        let newest = |(id, record): (u64, NodeRecord)| (id, configured.get(&id).cloned().unwrap_or(record));
+        Ok(known.into_iter().map(newest).chain(own).collect())
+    }
+
+    /// The version of the cluster map with which the directory joined; 0 for a founder's.
+    #[must_use]
+    pub fn joined(&self) -> u64 {
+        self.identity.joined
+    }
+
+    /// The number of this process among all that the directory has had. It counts once it is begun.
+    #[must_use]
+    pub fn life(&self) -> u64 {
+        self.identity.lives + 1
+    }
+
+    /// This process takes part in the cluster from here on: no copy that was made before may do so after it. 0 where that cannot be
+    /// written down: a node with a full disk starts all the same, and is not told from its copies.
+    pub fn begin_life(&mut self) -> u64 {
+        self.identity.lives += 1;
+        match self.write_identity() {
+            Ok(()) => self.identity.lives,
+            Err(error) => {
+                tracing::warn!(%error, "this start could not be counted");
+                0
+            }
+        }
+    }
+
+    /// Keeps what was decided about an empty directory, and for which level of the cluster: whoever asks from here on is told.
     ///
     /// # Errors
     /// When the identity cannot be written.
-    pub fn decided(&mut self, decision: Decision) -> Result<(), StartError> {
+    pub fn decided(&mut self, decision: Decision, joined: &Joined, level: Level) -> Result<(), StartError> {
+        if let Some(map) = &joined.map {
+            let written = write_whole(&self.path.join(JOINED), &map.to_json());
+            written.map_err(|error| StartError::Directory { path: self.path.clone(), error })?;
+        }
+        (self.identity.joined, self.identity.format) = (joined.version, level.0.into());
         (self.identity.stage, self.identity.founders) = match decision {
             Decision::Found(founders) => (Stage::Founding, founders),
             Decision::Join(founders) => (Stage::Member, founders),
@@ -157,10 +239,45 @@ impl DataDir {
         Ok(())
     }
 
+    /// The map of a node whose engine holds none.
+    fn first_map(&self, config: &Config) -> Result<ClusterMap, StartError> {
+        let file = self.path.join(JOINED);
+        match std::fs::read(&file) {
+            Ok(json) => ClusterMap::from_json(&json).map_err(|why| StartError::Identity { path: file, why }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let founders = &self.identity.founders;
+                let founded = |id: &u64| founders.is_empty() || founders.contains_key(id);
+                let mut nodes = config.peers.clone();
+                nodes.retain(|id, _| founded(id));
+                if nodes.is_empty() {
+                    let why = "it is missing, and no founder of the cluster is known".to_owned();
+                    return Err(StartError::Identity { path: file, why });
+                }
+                let mut map = bootstrap(nodes, config.shards);
+                // Where the cluster exists, it may be at a lower level than the directory notes.
+                map.level = if self.stage() == Stage::Founding { self.level() } else { Level::FIRST };
+                Ok(map)
+            }
+            Err(error) => Err(StartError::Directory { path: file, error }),
+        }
+    }
+
     /// Where a worker's log is.
     #[must_use]
     pub fn log(&self, worker: usize) -> PathBuf {
         self.path.join(format!("log-{worker}"))
+    }
+
+    /// A number for the log of one worker, so that a log copied from elsewhere is refused (FNV-1a). The checksums of its records begin with
+    /// it. Files are recycled, and values of clients lie in them: with a number that can be guessed, a client could write records that
+    /// later count as the log's own.
+    #[must_use]
+    pub fn log_identity(&self, worker: usize) -> u64 {
+        const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
+        const PRIME: u64 = 0x0000_0100_0000_01b3;
+        let Identity { cluster, node, secret, .. } = &self.identity;
+        let name = format!("{cluster}/{node}/{worker}");
+        name.bytes().fold(OFFSET ^ secret, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(PRIME))
     }
 
     /// Where the engine is.
@@ -199,7 +316,8 @@ impl DataDir {
             let number = name.to_str().and_then(|n| n.strip_prefix(ENGINE_DAMAGED)).and_then(|n| n.parse::<u64>().ok());
             kept.extend(number);
         }
-        let to = self.path.join(format!("{ENGINE_DAMAGED}{}", kept.iter().max().copied().unwrap_or(0) + 1));
+        let last = kept.iter().max().copied().unwrap_or(0);
+        let to = self.path.join(format!("{ENGINE_DAMAGED}{}", last + 1));
         if self.engine().exists() {
             tracing::error!(
                 why,
@@ -207,6 +325,9 @@ impl DataDir {
                 "the engine is damaged and set aside; this node's replicas are rebuilt from its peers"
             );
             std::fs::rename(self.engine(), &to)?;
+        } else {
+            // An earlier attempt ended behind its renaming: the last one is the engine that this is about.
+            kept.retain(|number| *number != last);
         }
         for number in kept {
             std::fs::remove_dir_all(self.path.join(format!("{ENGINE_DAMAGED}{number}")))?;
@@ -227,8 +348,9 @@ fn check(path: &Path, file: &Path, bytes: &[u8], config: &Config) -> Result<Iden
     }
     let damaged = |why: String| StartError::Identity { path: file.to_path_buf(), why };
     let Format { format } = serde_json::from_slice(bytes).map_err(|e| damaged(e.to_string()))?;
-    if format > FORMAT {
-        return Err(StartError::NewerFormat { path: path.to_path_buf(), found: format, known: FORMAT });
+    let known = u64::from(config.knows.0);
+    if format > known {
+        return Err(StartError::NewerFormat { path: path.to_path_buf(), found: format, known });
     }
     let found: Identity = serde_json::from_slice(bytes).map_err(|e| damaged(e.to_string()))?;
     if found.cluster != config.cluster {
@@ -244,8 +366,30 @@ fn check(path: &Path, file: &Path, bytes: &[u8], config: &Config) -> Result<Iden
     Ok(found)
 }
 
+/// Writes the identity. What else the file says stays: a later version may have run here, and come back.
 fn write(path: &Path, identity: &Identity) -> io::Result<()> {
-    write_whole(&path.join(IDENTITY), &serde_json::to_vec_pretty(identity)?)
+    let file = path.join(IDENTITY);
+    let mut fields = match std::fs::read(&file) {
+        Ok(json) => serde_json::from_slice::<Fields>(&json)?,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Fields::new(),
+        Err(error) => return Err(error),
+    };
+    fields.extend(serde_json::from_value::<Fields>(serde_json::to_value(identity)?)?);
+    write_whole(&file, &serde_json::to_vec_pretty(&fields)?)
+}
+
+/// Notes that whatever starts on a directory has to know a level. What else its identity says stays.
+///
+/// # Errors
+/// Of the file system, or when the identity is damaged.
+pub fn note_level(data_dir: &Path, level: Level) -> io::Result<()> {
+    let file = data_dir.join(IDENTITY);
+    let mut identity: Fields = serde_json::from_slice(&std::fs::read(&file)?)?;
+    if identity.get("format").and_then(serde_json::Value::as_u64).is_some_and(|noted| noted >= u64::from(level.0)) {
+        return Ok(());
+    }
+    identity.insert("format".to_owned(), level.0.into());
+    write_whole(&file, &serde_json::to_vec_pretty(&identity)?)
 }
 
 /// Writes a file durably, so that it is there whole or not at all.
@@ -262,33 +406,31 @@ pub fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
     std::fs::File::open(directory)?.sync_all()
 }
 
-/// A number for the log of one worker, so that a log copied from elsewhere is refused (FNV-1a).
-#[must_use]
-pub fn log_identity(config: &Config, worker: usize) -> u64 {
-    const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-    const PRIME: u64 = 0x0000_0100_0000_01b3;
-    let name = format!("{}/{}/{worker}", config.cluster, config.node.0);
-    name.bytes().fold(OFFSET, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(PRIME))
-}
-
-/// The cluster map to start from: the one last adopted, with the addresses of the configuration, or that of a new cluster.
+/// The cluster map to start from: the one last adopted, that with which the node joined, or that with which the cluster was founded. What
+/// changed since is learned from other nodes.
 ///
 /// # Errors
-/// When the configuration lists other nodes than the map, or the map cannot be read.
-pub fn load_map(store: &Store, config: &Config) -> Result<Arc<ClusterMap>, StartError> {
+/// When the cluster has forgotten this node, or the map cannot be read.
+pub fn load_map(store: &Store, config: &Config, data: &DataDir) -> Result<Arc<ClusterMap>, StartError> {
     let Some(json) = store.get_local(MAP_RECORD)? else {
-        let map = Arc::new(bootstrap(config.peers.clone(), config.shards));
+        let map = data.first_map(config)?;
         save_map(store, &map)?;
-        return Ok(map);
+        return Ok(Arc::new(map));
     };
-    let mut map: ClusterMap = serde_json::from_slice(&json)
-        .map_err(|e| EngineError::Damaged(format!("the cluster map does not decode: {e}")))?;
-    if !map.nodes.keys().eq(config.peers.keys()) {
-        let (found, configured) = (map.nodes.into_keys().collect(), config.peers.keys().copied().collect());
-        return Err(StartError::OtherMembers { found, configured });
+    let map = ClusterMap::from_json(&json).map_err(EngineError::Damaged)?;
+    if map.version > FIRST_MAP && !map.nodes.contains_key(&config.node.0) {
+        return Err(StartError::Forgotten);
     }
-    map.nodes.clone_from(&config.peers);
     Ok(Arc::new(map))
+}
+
+/// Keeps the list of nodes for the next start.
+///
+/// # Errors
+/// Of the file system.
+pub fn save_nodes(data_dir: &Path, nodes: &BTreeMap<u64, NodeRecord>) -> io::Result<()> {
+    let (file, bytes) = (data_dir.join(NODES), serde_json::to_vec_pretty(nodes)?);
+    if std::fs::read(&file).is_ok_and(|known| known == bytes) { Ok(()) } else { write_whole(&file, &bytes) }
 }
 
 /// Keeps a map for the next start.
@@ -296,6 +438,110 @@ pub fn load_map(store: &Store, config: &Config) -> Result<Arc<ClusterMap>, Start
 /// # Errors
 /// Of the engine.
 pub fn save_map(store: &Store, map: &ClusterMap) -> Result<(), EngineError> {
-    let json = serde_json::to_vec(map).map_err(|e| EngineError::Io(e.to_string()))?;
-    store.put_local(MAP_RECORD, json.into())
+    store.put_local(MAP_RECORD, map.to_json())
+}
+
+/// The engine's number: `drawn`, which is not 0, if it is new. One that takes the place of another that was lost has another number.
+///
+/// # Errors
+/// Of the engine.
+pub fn engine_number(store: &Store, drawn: u64) -> Result<u64, EngineError> {
+    let known = store.get_local(ENGINE_RECORD)?.and_then(|text| std::str::from_utf8(&text).ok()?.parse().ok());
+    if let Some(number) = known {
+        return Ok(number);
+    }
+    store.put_local(ENGINE_RECORD, drawn.to_string().into())?;
+    Ok(drawn)
+}
+
+/// The users that were in force last. `None` when this node has never known the cluster's, or lost them with its engine.
+///
+/// # Errors
+/// When they cannot be read: nobody may do what they may not because of that.
+pub fn load_users(store: &Store) -> Result<Option<Users>, StartError> {
+    let Some(encoded) = store.get_local(USERS_RECORD)? else { return Ok(None) };
+    let users = Users::decode(&encoded).map_err(|e| EngineError::Damaged(format!("the users do not decode: {e}")))?;
+    Ok(Some(users))
+}
+
+/// Keeps users for the next start.
+///
+/// # Errors
+/// Of the engine.
+pub fn save_users(store: &Store, users: &Users) -> Result<(), EngineError> {
+    store.put_local(USERS_RECORD, users.encode())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Sources, load};
+
+    fn open(path: &Path, secret: u64) -> DataDir {
+        let data_dir = ("data_dir".to_owned(), path.display().to_string());
+        let sources = Sources { overrides: vec![data_dir], ..Sources::default() };
+        DataDir::open(&load(&sources).unwrap(), 1, secret).unwrap()
+    }
+
+    #[test]
+    fn logs_are_known_by_the_secret_of_their_directory() {
+        let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let identity = open(one.path(), 5).log_identity(0);
+        assert_ne!(identity, open(other.path(), 6).log_identity(0));
+        assert_eq!(identity, open(one.path(), 7).log_identity(0), "drawn once");
+
+        // A directory from before there were secrets.
+        let file = other.path().join(IDENTITY);
+        let mut json: serde_json::Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        json.as_object_mut().unwrap().remove("secret").unwrap();
+        std::fs::write(&file, json.to_string()).unwrap();
+        assert_eq!(open(other.path(), 6).log_identity(0), 0xc948_b829_670d_a524, "FNV-1a of polder/1/0");
+    }
+
+    #[test]
+    fn a_level_is_noted_for_good() {
+        let dir = tempfile::tempdir().unwrap();
+        let known = open(dir.path(), 5);
+        assert_eq!(known.level(), Level::FIRST);
+        drop(known);
+        let file = dir.path().join(IDENTITY);
+        let later = std::fs::read_to_string(&file).unwrap().replacen('{', "{\"later\": 7,", 1);
+        std::fs::write(&file, later).unwrap();
+        for (noted, level) in [(2, 2), (1, 2), (Level::LATEST.0, Level::LATEST.0)] {
+            note_level(dir.path(), Level(noted)).unwrap();
+            let mut known = open(dir.path(), 5);
+            assert_eq!(known.level(), Level(level));
+            assert_ne!(known.begin_life(), 0, "that writes the identity");
+        }
+        assert!(std::fs::read_to_string(&file).unwrap().contains("\"later\": 7"));
+        note_level(dir.path(), Level(Level::LATEST.0 + 1)).unwrap();
+        let data_dir = ("data_dir".to_owned(), dir.path().display().to_string());
+        let sources = Sources { overrides: vec![data_dir], ..Sources::default() };
+        let refused = DataDir::open(&load(&sources).unwrap(), 1, 5).unwrap_err();
+        assert!(refused.to_string().contains("its cluster was upgraded"), "{refused}");
+    }
+
+    #[test]
+    fn the_last_engine_set_aside_is_kept_whenever_the_process_ends() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = open(dir.path(), 5);
+        let set_aside = |contents: &str| {
+            std::fs::create_dir(data.engine()).unwrap();
+            std::fs::write(data.engine().join("contents"), contents).unwrap();
+            data.set_aside_engine("as a test").unwrap();
+        };
+        let kept = || {
+            let all = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
+            let damaged = all.filter(|path| path.display().to_string().contains(ENGINE_DAMAGED));
+            damaged.map(|path| std::fs::read_to_string(path.join("contents")).unwrap()).collect::<Vec<_>>()
+        };
+        set_aside("first");
+        set_aside("second");
+        assert_eq!(kept(), ["second"]);
+        // As after a kill between renaming and forgetting the note.
+        std::fs::write(data.engine_mark(), "as a test").unwrap();
+        data.set_aside_engine("as a test").unwrap();
+        assert_eq!(kept(), ["second"]);
+        assert_eq!(data.marked_engine(), None);
+    }
 }

@@ -1,5 +1,6 @@
 //! Why a node does not start, or had to stop. Each says what the operator can do.
 
+use cluster::Level;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -52,15 +53,25 @@ pub enum StartError {
         /// The configured one.
         expected: u64,
     },
-    /// A later version wrote the data directory.
-    #[error("{} has format {found}, this version reads up to {known}\n    start the version that wrote it, or a later one", .path.display())]
+    /// A later version wrote the data directory, or may have.
+    #[error("{} has format {found}, this version reads up to {known}\n    its cluster was upgraded: start the version that ran here before, or a later one", .path.display())]
     NewerFormat {
         /// The path.
         path: PathBuf,
-        /// Its format.
+        /// Its format: the level of its cluster.
         found: u64,
-        /// The latest format known here.
+        /// The latest one known here.
         known: u64,
+    },
+    /// Nodes of the cluster write and say what this version does not understand.
+    #[error(
+        "the cluster is at level {level}, and this version knows levels up to {knows}\n    start the version that its other nodes run"
+    )]
+    Outdated {
+        /// The level of the cluster.
+        level: Level,
+        /// The highest one known here.
+        knows: Level,
     },
     /// The identity file is not what was written.
     #[error("{} is damaged: {why}\n    restore it from where it was written; or empty the data directory, and the node is rebuilt from its peers", .path.display())]
@@ -70,16 +81,12 @@ pub enum StartError {
         /// What is wrong.
         why: String,
     },
-    /// The configured nodes are not those the cluster was created with.
-    #[error(
-        "the cluster was created with nodes {found:?} and the configuration lists {configured:?}\n    this version cannot change which nodes a cluster has: list the original ones"
-    )]
-    OtherMembers {
-        /// Those in the data directory.
-        found: Vec<u64>,
-        /// Those configured.
-        configured: Vec<u64>,
-    },
+    /// It was removed.
+    #[error("the cluster has forgotten this node\n    give it an empty data_dir to let it join again")]
+    Forgotten,
+    /// Other nodes do not let it take part. They say why, and what to do.
+    #[error("the cluster refuses this node: {0}")]
+    Refused(String),
     /// The log cannot be opened.
     #[error("cannot open the log of worker {worker}: {error}")]
     Log {

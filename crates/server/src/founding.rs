@@ -8,24 +8,35 @@
 //! |---|---|
 //! | one belongs to a cluster founded with this very directory | founds it, too |
 //! | one belongs to a cluster founded with another directory of this node | joins: what it had is rebuilt |
+//! | one belongs to a cluster founded without this node | applies to it, and joins when it is admitted |
 //! | all are empty, twice in a row, with the same directories | founds the cluster with these directories |
 //! | anything else | waits, and says for whom |
 //!
+//! One that is told how to join (`Join`) founds nothing. A node that has data asks, too, before it takes part with it: whether another
+//! process does so already, or has gone on from another copy (`cluster::believe`).
+//!
 //! Why twice: between the two rounds nobody's directory was replaced unnoticed, so whoever founded with an earlier one says so.
 
-use crate::config::Config;
+#[cfg(test)]
+mod tests;
+
+use crate::clock;
+use crate::config::{Config, Join};
 use crate::error::StartError;
+use crate::level;
 use crate::peer::{LinkError, read_hello};
 use bytes::BytesMut;
-use cluster::{ClusterMap, bootstrap};
+use cluster::{ClusterMap, Level, NodeRecord, PeerMessage, Refused};
 use parking_lot::Mutex;
-use protocol::peer::{Hello, Standing};
+use protocol::peer::{Hello, Standing, decode};
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::future::Future;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use stdx::NodeId;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
@@ -36,6 +47,16 @@ const ROUND_PAUSE: Duration = Duration::from_millis(20);
 const ROUND_PAUSE_MAX: Duration = Duration::from_millis(200);
 /// How often a node that waits says for what.
 const SAY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Others may doubt for a moment who a node is: the process before it has died, and they have not noticed. After so many election
+/// timeouts they are right.
+const DOUBT_TIMEOUTS: u32 = 5;
+
+/// For how long a node bears that another one does not believe it. One is enough, whoever else believes it: that one has spoken with another
+/// process of this node, and what was promised there is not known here (`confirm`).
+pub fn doubt_limit(config: &Config) -> Duration {
+    config.raft.election_timeout * DOUBT_TIMEOUTS
+}
 
 /// Data directories by node.
 pub type Directories = BTreeMap<u64, u64>;
@@ -49,65 +70,160 @@ pub enum Decision {
     Join(Directories),
 }
 
+/// What a node that joins begins with; nothing of it where it founds.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Joined {
+    /// The version of the cluster map at that time.
+    pub version: u64,
+    /// That map, with this node in it. Older versions do not give it.
+    pub map: Option<ClusterMap>,
+}
+
 /// What waiting nodes tell over HTTP: the reason of `/readyz`.
 pub type Reason = Arc<Mutex<String>>;
 
-/// Decides for an empty data directory of this number. Answers peers on `listener` meanwhile.
-pub async fn decide(config: &Config, directory: u64, listener: &TcpListener, reason: &Reason) -> Decision {
+/// Decides for an empty data directory of this number, and for which level of the cluster it is. Answers peers on `listener`
+/// meanwhile.
+///
+/// # Errors
+/// `Refused` when the cluster will not let this node in as it was started, `Outdated` when this version does not know its level.
+pub async fn decide(
+    config: &Config,
+    directory: u64,
+    listener: &TcpListener,
+    reason: &Reason,
+) -> Result<(Decision, Joined, Level), StartError> {
     let standing = Standing { directory, ..Standing::default() };
+    // Whoever does not know this node admits it.
+    let (applies, token) = (Some(config.advertise.clone()), config.join.token.clone());
+    let hello = Hello { applies, token, ..introduction(config, standing.clone()) };
+    settle(config, &standing, listener, reason, || consider(config, &hello)).await
+}
+
+/// What a round of questions came to: an end of the wait, or for what the node waits.
+type Round<T, E = StartError> = Result<ControlFlow<T, String>, E>;
+
+/// Goes from round to round until one ends the wait. Answers peers on `listener` meanwhile.
+async fn settle<T, E>(
+    config: &Config,
+    standing: &Standing,
+    listener: &TcpListener,
+    reason: &Reason,
+    mut round: impl AsyncFnMut() -> Round<T, E>,
+) -> Result<T, E> {
     let asking = async {
-        let mut said = Said::default();
-        let mut before = None;
-        let mut pause = ROUND_PAUSE;
+        let (mut said, mut pause) = (Said::default(), ROUND_PAUSE);
         loop {
-            let answers = ask_all(config, &standing).await;
-            match judge(config.node.0, config.peers.keys(), directory, &answers) {
-                Verdict::Decided(decision) => return decision,
-                Verdict::AllEmpty(directories) if before.as_ref() == Some(&directories) => {
-                    return Decision::Found(directories);
-                }
-                Verdict::AllEmpty(directories) => {
-                    before = Some(directories);
-                    continue;
-                }
-                Verdict::Waits(missing) => {
-                    before = None;
-                    said.say(
-                        reason,
-                        &format!("nodes {missing:?} are needed to found the cluster, or to learn that it exists"),
-                    );
-                }
+            match round().await? {
+                ControlFlow::Break(settled) => return Ok(settled),
+                ControlFlow::Continue(why) => said.say(reason, &why),
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(ROUND_PAUSE_MAX);
         }
     };
     tokio::select! {
-        decision = asking => decision,
+        settled = asking => settled,
         never = answer(config, standing.clone(), listener) => match never {},
     }
+}
+
+/// A round for an empty data directory. Where all are empty, it is over when they were so twice.
+async fn consider(config: &Config, hello: &Hello) -> Round<(Decision, Joined, Level)> {
+    let directory = hello.standing.directory;
+    let mut before = None;
+    loop {
+        let heard = ask_all(config, &config.peers, &Hello { wall: clock::wall(), ..hello.clone() }).await;
+        let level = level::of_directory(config.knows, &heard.hellos)?;
+        let (decision, joined) = match judge(config.node.0, config.peers.keys(), directory, &heard.standings()) {
+            Verdict::Decided(Decision::Join(founders)) => match heard.admission(config, &founders) {
+                Ok(joined) => (Decision::Join(founders), joined),
+                Err(Refused { is_final: true, why }) => return Err(StartError::Refused(why)),
+                Err(Refused { why, .. }) => {
+                    return waits(format!("the cluster has not let this node in yet: {why}"));
+                }
+            },
+            Verdict::Decided(decision) => (decision, Joined::default()),
+            Verdict::AllEmpty(_) | Verdict::Waits(_) if config.join != Join::default() => {
+                let troubles = heard.troubles();
+                return waits(format!("no member of the cluster that this node is to join has answered yet{troubles}"));
+            }
+            Verdict::AllEmpty(directories) if before.as_ref() == Some(&directories) => {
+                (Decision::Found(directories), Joined::default())
+            }
+            Verdict::AllEmpty(directories) => {
+                before = Some(directories);
+                continue;
+            }
+            Verdict::Waits(missing) => {
+                let troubles = heard.troubles();
+                return waits(format!(
+                    "nodes {missing:?} are needed to found the cluster, or to learn that it exists{troubles}"
+                ));
+            }
+        };
+        return Ok(ControlFlow::Break((decision, joined, level)));
+    }
+}
+
+fn waits<T, E>(why: impl Into<String>) -> Round<T, E> {
+    Ok(ControlFlow::Continue(why.into()))
+}
+
+/// Waits until nobody doubts that this process, which `hello` introduces, is the node that it says it is.
+///
+/// Its data directory may be an old copy, which lacks what later processes of the node promised. Only those who took a promise are sure to
+/// have spoken with them: the candidate that got a vote, the leader that counted an entry as confirmed. That may be a single node, because
+/// others were away, or have started again since and remember nobody. So no answer stands for another's: not that of one node, though it
+/// is a majority with this one, nor those of a majority of the others. All are asked, and one that knows better is enough.
+///
+/// Nodes that do not answer have no say, or none could start while a machine is gone for good. That costs a start `ASK_LIMIT`, and nothing
+/// where a machine says at once that no node runs there.
+///
+/// # Errors
+/// `Refused` when the doubt lasts.
+pub async fn confirm(
+    config: &Config,
+    hello: &Hello,
+    listener: &TcpListener,
+    reason: &Reason,
+) -> Result<(), StartError> {
+    let (hello, begun) = (Hello { asks_only: true, ..hello.clone() }, Instant::now());
+    let round = async || {
+        let heard = ask_all(config, &config.peers, &hello).await;
+        match heard.refused() {
+            Some(Refused { why, .. }) if begun.elapsed() >= doubt_limit(config) => Err(StartError::Refused(why)),
+            Some(Refused { why, .. }) => waits(why),
+            None => {
+                heard.troubles.iter().for_each(|trouble| tracing::warn!("{trouble}"));
+                Ok(ControlFlow::Break(()))
+            }
+        }
+    };
+    settle(config, &hello.standing, listener, reason, round).await
 }
 
 /// Waits until enough others are whole that this node may lose its state. A damaged engine is set aside only then, so that a fault that befalls all nodes alike leaves their data where it is.
 pub async fn others_whole(config: &Config, standing: Standing, listener: &TcpListener, reason: &Reason) {
-    let asking = async {
-        let mut said = Said::default();
-        while !enough_are_whole(config, &standing).await {
-            said.say(reason, "the engine is damaged; it is rebuilt when enough other nodes are whole");
-            tokio::time::sleep(ROUND_PAUSE_MAX).await;
+    let round = async || -> Round<(), Infallible> {
+        // Which nodes hold what is lost with the engine: all of the others are as good as those that matter.
+        if whole(config, &config.peers, &standing).await.len() + 1 < config.peers.len() {
+            return waits("the engine is damaged; it is rebuilt when enough other nodes are whole");
         }
+        Ok(ControlFlow::Break(()))
     };
-    tokio::select! {
-        () = asking => {}
-        never = answer(config, standing.clone(), listener) => match never {},
-    }
+    let Ok(()) = settle(config, &standing, listener, reason, round).await;
+}
+
+/// Those of `nodes` besides this one that are whole at this moment.
+async fn whole(config: &Config, nodes: &Nodes, standing: &Standing) -> BTreeSet<u64> {
+    let heard = ask_all(config, nodes, &introduction(config, standing.clone())).await;
+    heard.hellos.into_iter().filter(|(_, theirs)| theirs.standing.whole).map(|(id, _)| id).collect()
 }
 
 /// Whether enough others are whole at this moment; never in a cluster of one.
-pub async fn enough_are_whole(config: &Config, standing: &Standing) -> bool {
-    let answers = ask_all(config, standing).await;
-    let whole: BTreeSet<u64> = answers.into_iter().filter(|(_, s)| s.whole).map(|(id, _)| id).collect();
-    can_spare(config.node.0, &bootstrap(config.peers.clone(), config.shards), &whole)
+pub async fn enough_are_whole(config: &Config, map: &ClusterMap, standing: &Standing) -> bool {
+    can_spare(config.node.0, map, &whole(config, &map.nodes, standing).await)
 }
 
 /// Whether each replica of node `me` can be rebuilt from nodes that are whole: a majority without it, or all others.
@@ -147,41 +263,124 @@ fn judge<'a>(me: u64, members: impl Iterator<Item = &'a u64>, directory: u64, an
 /// How the others stand, by node.
 type Answers = BTreeMap<u64, Standing>;
 
-async fn ask_all(config: &Config, standing: &Standing) -> Answers {
+/// Nodes as they are reached.
+type Nodes = BTreeMap<u64, NodeRecord>;
+
+/// What others answered.
+#[derive(Default)]
+struct Heard {
+    hellos: BTreeMap<u64, Hello>,
+    /// The cluster maps of those that count this node as a member.
+    maps: Vec<ClusterMap>,
+    /// What is wrong with answers that count for nothing.
+    troubles: Vec<String>,
+}
+
+impl Heard {
+    fn standings(&self) -> Answers {
+        self.hellos.iter().map(|(id, hello)| (*id, hello.standing.clone())).collect()
+    }
+
+    /// The first refusal; one that is final comes before others.
+    fn refused(&self) -> Option<Refused> {
+        let refused = || self.hellos.values().filter_map(|hello| hello.refused.clone());
+        refused().find(|refused| refused.is_final).or_else(|| refused().next())
+    }
+
+    /// What this node begins with in the cluster of these founders, or why it is not let in.
+    fn admission(&self, config: &Config, founders: &Directories) -> Result<Joined, Refused> {
+        let me = config.node.0;
+        if let Some(map) = self.maps.iter().filter(|map| map.nodes.contains_key(&me)).max_by_key(|map| map.version) {
+            return Ok(Joined { version: map.version, map: Some(map.clone()) });
+        }
+        if let Some(refused) = self.refused() {
+            return Err(refused);
+        }
+        // An older version gives no map. This node then begins with that of the founders, as far as it can make it.
+        let is_member = self.maps.is_empty() && self.hellos.values().any(|theirs| theirs.member);
+        if (is_member || founders.contains_key(&me)) && config.peers.keys().any(|id| founders.contains_key(id)) {
+            let version = self.hellos.values().map(|theirs| theirs.map_version).max().unwrap_or(0);
+            return Ok(Joined { version, map: None });
+        }
+        Err(Refused::for_now("its nodes elect a leader, or their logs say why not"))
+    }
+
+    /// As the end of a sentence.
+    fn troubles(&self) -> String {
+        self.troubles.iter().map(|trouble| format!("; {trouble}")).collect()
+    }
+}
+
+/// Asks these nodes, and where a node that applies was told to, until all have answered or had their time.
+async fn ask_all(config: &Config, nodes: &Nodes, hello: &Hello) -> Heard {
     let mut asking = JoinSet::new();
-    for (id, record) in config.peers.iter().filter(|(id, _)| **id != config.node.0) {
-        let hello = introduction(config, standing.clone());
-        let (id, address) = (NodeId(*id), record.peer.clone());
+    let others = nodes.iter().filter(|(id, _)| **id != config.node.0);
+    let known = others.map(|(id, record)| (Some(NodeId(*id)), record.peer.clone()));
+    let told = config.join.address.iter().filter(|_| hello.applies.is_some()).map(|address| (None, address.clone()));
+    for (id, address) in known.chain(told) {
+        let hello = hello.clone();
         asking.spawn(async move {
             let asked = tokio::time::timeout(ASK_LIMIT, ask(&address, &hello)).await;
-            asked.ok().and_then(Result::ok).filter(|theirs| theirs.node == id && hello.agree(theirs).is_ok())
+            let asked = asked.unwrap_or(Err(LinkError::Silent)).and_then(|(theirs, map)| {
+                hello.agree(&theirs)?;
+                if hello.standing.is_foreign_to(&theirs.standing) {
+                    return Err(LinkError::Foreign);
+                }
+                let is_wanted = id.is_none_or(|id| id == theirs.node);
+                if is_wanted { Ok((theirs, map)) } else { Err(LinkError::OtherNode(theirs.node)) }
+            });
+            // Nodes that are down are named by their numbers.
+            let is_down = |error: &LinkError| matches!(error, LinkError::Io(_) | LinkError::Silent | LinkError::Closed);
+            asked.map_err(|error| (id.is_none() || !is_down(&error)).then(|| format!("{address}: {error}")))
         });
     }
-    let mut answers = Answers::new();
+    let mut heard = Heard::default();
     while let Some(done) = asking.join_next().await {
-        if let Ok(Some(hello)) = done {
-            answers.insert(hello.node.0, hello.standing);
+        match done {
+            Ok(Ok((hello, map))) => {
+                heard.maps.extend(map);
+                heard.hellos.insert(hello.node.0, hello);
+            }
+            Ok(Err(trouble)) => heard.troubles.extend(trouble),
+            Err(_) => {}
         }
     }
-    answers
+    heard
 }
 
 fn introduction(config: &Config, standing: Standing) -> Hello {
     // No life of a process begins with this: it only asks.
-    Hello { standing, asks_only: true, ..Hello::new(config.cluster.clone(), config.node, 0) }
+    Hello { standing, asks_only: true, knows: config.knows, ..Hello::new(config.cluster.clone(), config.node, 0) }
 }
 
-async fn ask(address: &str, hello: &Hello) -> Result<Hello, LinkError> {
+/// Another node's introduction, and its cluster map if it counts this node, which applies, as a member.
+async fn ask(address: &str, hello: &Hello) -> Result<(Hello, Option<ClusterMap>), LinkError> {
     let mut stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     let mut out = Vec::new();
     hello.encode_into(&mut out)?;
     stream.write_all(&out).await?;
-    read_hello(&mut stream, &mut BytesMut::new()).await
+    let mut buffer = BytesMut::new();
+    let theirs = read_hello(&mut stream, &mut buffer).await?;
+    let gives_map = hello.applies.is_some() && theirs.member;
+    let map = if gives_map { read_map(&mut stream, &mut buffer).await } else { None };
+    Ok((theirs, map))
+}
+
+/// The message behind an introduction; an older version ends the connection instead.
+async fn read_map(stream: &mut TcpStream, buffer: &mut BytesMut) -> Option<ClusterMap> {
+    loop {
+        match decode(buffer).ok()? {
+            Some(PeerMessage::Map { json }) => return ClusterMap::from_json(&json).ok(),
+            Some(_) => return None,
+            None if stream.read_buf(buffer).await.ok()? == 0 => return None,
+            None => {}
+        }
+    }
 }
 
 /// Answers whoever connects to the peer port, until the node takes part.
-async fn answer(config: &Config, standing: Standing, listener: &TcpListener) -> std::convert::Infallible {
+async fn answer(config: &Config, standing: Standing, listener: &TcpListener) -> Infallible {
     let hello = introduction(config, standing);
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {
@@ -229,64 +428,5 @@ pub async fn unless_stopped<T>(wait: impl Future<Output = T>, signals: bool) -> 
         done = wait => Ok(done),
         _ = term.recv() => Err(StartError::Stopped),
         _ = int.recv() => Err(StartError::Stopped),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn standing(directory: u64, founders: &[(u64, u64)]) -> Standing {
-        let founders: Directories = founders.iter().copied().collect();
-        Standing { directory, founded: !founders.is_empty(), whole: true, founders }
-    }
-
-    fn check(answers: &[(u64, Standing)], expected: &str) {
-        let answers = answers.iter().cloned().collect();
-        let said = match judge(3, [1, 2, 3].iter(), 33, &answers) {
-            Verdict::Decided(decision) => format!("{decision:?}"),
-            Verdict::AllEmpty(directories) => format!("all empty {directories:?}"),
-            Verdict::Waits(missing) => format!("waits for {missing:?}"),
-        };
-        assert_eq!(said, expected, "{answers:?}");
-    }
-
-    #[test]
-    fn founds_only_with_everybody_or_as_one_of_the_founders() {
-        let founders = [(1, 11), (2, 22), (3, 33)];
-        check(&[], "waits for [1, 2]");
-        check(&[(1, standing(11, &[]))], "waits for [2]");
-        check(&[(1, standing(11, &[])), (2, standing(22, &[]))], "all empty {1: 11, 2: 22, 3: 33}");
-        check(&[(1, standing(11, &founders))], "Found({1: 11, 2: 22, 3: 33})");
-        check(&[(1, standing(11, &founders)), (2, standing(22, &[]))], "Found({1: 11, 2: 22, 3: 33})");
-    }
-
-    #[test]
-    fn spares_its_state_only_where_it_can_be_rebuilt() {
-        let record = cluster::NodeRecord {
-            peer: "h:1".into(),
-            redis: "h:2".into(),
-            redis_cluster: "h:3".into(),
-            http: "h:4".into(),
-            zone: String::new(),
-        };
-        let can = |nodes: u64, whole: &[u64]| {
-            let map = bootstrap((1..=nodes).map(|i| (i, record.clone())).collect(), cluster::SHARDS_DEFAULT);
-            can_spare(1, &map, &whole.iter().copied().collect())
-        };
-        assert!(!can(1, &[]) && !can(2, &[]) && can(2, &[2]));
-        assert!(!can(3, &[2]) && can(3, &[2, 3]));
-        // Three replicas on five nodes: each of the others has one in common with node 1.
-        assert!(!can(5, &[3, 4, 5]) && can(5, &[2, 3, 4, 5]));
-    }
-
-    #[test]
-    fn joins_where_the_cluster_was_founded_with_another_directory() {
-        let founders = [(1, 11), (2, 22), (3, 32)];
-        let join = "Join({1: 11, 2: 22, 3: 32})";
-        check(&[(1, standing(11, &founders))], join);
-        check(&[(2, standing(22, &[])), (1, standing(11, &founders))], join);
-        check(&[(1, standing(11, &[(1, 11), (2, 22), (3, 33)])), (2, standing(22, &founders))], join);
-        check(&[(1, standing(11, &[(1, 11)]))], "Join({1: 11})");
     }
 }

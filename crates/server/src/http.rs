@@ -5,21 +5,47 @@
 //!   GET /readyz   200 when this node can serve, else 503 with one reason a line
 //!   GET /status   the cluster as this node sees it, JSON
 //!   GET /metrics  counters, in the text format of Prometheus
+//!   GET /cluster/map      nodes, shards and policies: `cluster::ClusterMap`, JSON
+//!   GET /cluster/plan     which replicas move, and why
+//!   POST /cluster/orders  a change of the map: `cluster::Order`, JSON
+//!   POST /cluster/tokens  makes a token that lets a new node in
+//!   POST /cluster/check   compares the replicas of all shards
 //! ```
 
+mod check;
+mod groups;
+mod health;
+mod machine;
+mod placement;
+mod tokens;
+
+use crate::clock;
 use crate::founding::Reason;
-use crate::node::Node;
+use crate::node::{Evidence, Node, NodeState};
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Json, Router};
+use hyper::server::conn::http1::Builder;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
 use serde::Serialize;
 use std::fmt::Write as _;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 use stdx::NodeId;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, watch};
+
+/// Connections at a time; further ones wait to be accepted. Whoever asks how a node is asks rarely.
+const CONNECTIONS_MAX: usize = 128;
+/// Pause after a failed accept: the usual cause is that the process has too many files open.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How long the head of the next request may take. Then the connection ends, and its place is free.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Polder's version.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -31,10 +57,13 @@ pub async fn serve(node: Arc<Node>, listener: TcpListener) {
         .route("/readyz", get(ready))
         .route("/status", get(status))
         .route("/metrics", get(metrics))
+        .route("/cluster/map", get(placement::map))
+        .route("/cluster/plan", get(placement::show))
+        .route("/cluster/orders", post(placement::order))
+        .route("/cluster/tokens", post(tokens::make))
+        .route("/cluster/check", post(check::begin))
         .with_state(node);
-    if let Err(error) = axum::serve(listener, app).await {
-        tracing::error!(%error, "HTTP ended");
-    }
+    accept(app, listener).await;
 }
 
 /// Serves while a node waits for others before it takes part.
@@ -43,8 +72,45 @@ pub async fn serve_waiting(reason: Reason, listener: TcpListener) {
         |State(reason): State<Reason>| async move { (StatusCode::SERVICE_UNAVAILABLE, reason.lock().clone() + "\n") };
     let app =
         Router::new().route("/livez", get(|| async { "alive\n" })).route("/readyz", get(ready)).with_state(reason);
-    if let Err(error) = axum::serve(listener, app).await {
-        tracing::error!(%error, "HTTP ended");
+    accept(app, listener).await;
+}
+
+/// Accepts connections until it is dropped. They end with it: whoever serves the port next has other answers.
+async fn accept(app: Router, listener: TcpListener) {
+    let (_serving, served) = watch::channel(());
+    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    loop {
+        let Ok(place) = places.clone().acquire_owned().await else { return };
+        match listener.accept().await {
+            Ok((stream, _)) => {
+                let connection = connection(stream, app.clone(), served.clone());
+                tokio::spawn(async move {
+                    connection.await;
+                    drop(place);
+                });
+            }
+            Err(error) => {
+                tracing::warn!(%error, "an HTTP connection could not be accepted");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn connection(stream: TcpStream, app: Router, mut served: watch::Receiver<()>) {
+    let mut builder = Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(app)));
+    let ended = tokio::select! {
+        ended = connection.as_mut() => ended,
+        // Nothing is ever sent: the sender is gone.
+        _ = served.changed() => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "an HTTP connection ended");
     }
 }
 
@@ -57,7 +123,13 @@ fn reasons(node: &Node) -> Vec<String> {
     reasons.extend(node.fenced().into_iter().map(|(shard, why)| format!("the replica of {shard} is fenced: {why}")));
     reasons.extend(node.engine_damage().map(|why| format!("the engine is damaged and to be rebuilt: {why}")));
     let table = node.shared.table();
-    let leaderless = table.shards.values().filter(|s| s.local.is_some() && s.leader().is_none());
+    if !table.map.nodes.contains_key(&node.id.0) {
+        reasons.push("the cluster map with this node has not arrived yet".to_owned());
+    }
+    if !*node.knows_users.borrow() {
+        reasons.push("the cluster's users are not known yet".to_owned());
+    }
+    let leaderless = table.serving().filter(|s| s.local.is_some() && s.leader().is_none());
     reasons.extend(leaderless.map(|s| format!("{} has no known leader", s.id)));
     reasons
 }
@@ -75,7 +147,13 @@ struct StatusBody {
     node: u64,
     cluster: String,
     version: &'static str,
+    /// The level of the cluster.
+    level: u32,
+    /// The highest level that this node knows.
+    knows: u32,
     ready: bool,
+    /// How replicas differed that were not found equal since.
+    differences: Vec<String>,
     nodes: Vec<NodeBody>,
     shards: Vec<ShardBody>,
 }
@@ -86,9 +164,13 @@ struct NodeBody {
     redis: String,
     redis_cluster: String,
     http: String,
+    etcd: String,
     peer: String,
     zone: String,
     alive: bool,
+    state: NodeState,
+    /// Why it is in that state, if it is not simply alive.
+    evidence: Vec<Evidence>,
 }
 
 #[derive(Serialize)]
@@ -107,17 +189,24 @@ struct ShardBody {
 async fn status(State(node): State<Arc<Node>>) -> Json<StatusBody> {
     let table = node.shared.table();
     let map = &table.map;
-    let nodes = map.nodes.iter().map(|(id, n)| NodeBody {
-        id: *id,
-        redis: n.redis.clone(),
-        redis_cluster: n.redis_cluster.clone(),
-        http: n.http.clone(),
-        peer: n.peer.clone(),
-        zone: n.zone.clone(),
-        alive: node.alive(NodeId(*id)),
+    let now = clock::now();
+    let nodes = map.nodes.iter().map(|(id, n)| {
+        let evidence = node.evidence(NodeId(*id), now);
+        NodeBody {
+            id: *id,
+            redis: n.redis.clone(),
+            redis_cluster: n.redis_cluster.clone(),
+            http: n.http.clone(),
+            etcd: n.etcd.clone(),
+            peer: n.peer.clone(),
+            zone: n.zone.clone(),
+            alive: node.alive(NodeId(*id)),
+            state: NodeState::of(&evidence),
+            evidence,
+        }
     });
     let shards = table.shards.values().filter_map(|s| {
-        let record = map.shards.get(&s.id.0)?;
+        let record = map.shards.get(&s.id.0).filter(|record| record.forming.is_none())?;
         Some(ShardBody {
             id: s.id.0,
             namespace: map.namespaces.get(&s.namespace).map_or_else(String::new, |n| n.name.clone()),
@@ -134,7 +223,10 @@ async fn status(State(node): State<Arc<Node>>) -> Json<StatusBody> {
         node: node.id.0,
         cluster: node.config.cluster.clone(),
         version: VERSION,
+        level: map.level.0,
+        knows: node.config.knows.0,
         ready: reasons(&node).is_empty(),
+        differences: node.differences().into_iter().map(|(shard, how)| format!("{shard}: {how}")).collect(),
         nodes: nodes.collect(),
         shards: shards.collect(),
     })
@@ -143,6 +235,8 @@ async fn status(State(node): State<Arc<Node>>) -> Json<StatusBody> {
 async fn metrics(State(node): State<Arc<Node>>) -> Response {
     let stats = &node.gateway.stats;
     let usage = node.gateway.usage();
+    let data = node.config.data_dir.clone();
+    let machine = tokio::task::spawn_blocking(move || machine::look(&data)).await.unwrap_or_default();
     let mut out = String::new();
     let mut line = |name: &str, kind: &str, help: &str, value: u64| {
         // Writing to a String cannot fail.
@@ -156,9 +250,42 @@ async fn metrics(State(node): State<Arc<Node>>) -> Response {
     line("received_bytes_total", "counter", "Bytes read from clients.", stats.bytes_in.load(Relaxed));
     line("sent_bytes_total", "counter", "Bytes written to clients.", stats.bytes_out.load(Relaxed));
     line("resident_bytes", "gauge", "Resident memory.", usage.resident);
+    line("memory_bytes", "gauge", "Main memory of the machine.", machine.memory);
+    line("cpu_microseconds_total", "counter", "Processor time used.", machine.cpu_us);
+    line("cores", "gauge", "Processors that the node may use.", machine.cores);
+    line("disk_used_bytes", "gauge", "What the data directory takes.", machine.disk_used);
+    line("disk_free_bytes", "gauge", "What is free on its disk.", machine.disk_free);
     line("shards_led", "gauge", "Shards this node leads.", node.leading() as u64);
     line("requests_pending", "gauge", "Requests under way.", node.pending() as u64);
     line("peer_messages_dropped_total", "counter", "Messages to peers thrown away.", node.peers.dropped());
+    line("replicas_fenced", "gauge", "Replicas here that are being rebuilt.", node.fenced().len() as u64);
+    let differing = node.differences().len() as u64;
+    line("shards_differing", "gauge", "Shards whose replicas differed when they were last compared.", differing);
+    let level = node.shared.table().map.level;
+    line("level", "gauge", "Level of the cluster, as this node has it.", level.0.into());
+    line("level_known", "gauge", "Highest level that this node knows.", node.config.knows.0.into());
     line("ready", "gauge", "Whether the node can serve.", u64::from(reasons(&node).is_empty()));
+    health::write(&node, &mut out);
+    groups::write(&node, &mut out);
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], out).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    /// A client that keeps its connection would hear for what the node waited as long as it asks.
+    #[tokio::test]
+    async fn connections_end_with_who_serves_them() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let serving = tokio::spawn(serve_waiting(Reason::default(), listener));
+        client.write_all(b"GET /livez HTTP/1.1\r\nHost: n1\r\n\r\n").await.unwrap();
+        assert!(client.read(&mut [0; 1024]).await.unwrap() > 0);
+        serving.abort();
+        let mut rest = Vec::new();
+        let end = client.read_to_end(&mut rest);
+        tokio::time::timeout(HEAD_TIMEOUT / 2, end).await.expect("the connection ends").unwrap();
+    }
 }

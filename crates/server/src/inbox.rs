@@ -165,7 +165,10 @@ impl<T> Inbox<T> {
 
     /// Ends the thread once it has handled what was sent before.
     pub fn stop(&self) {
-        self.0.change_and_wake(Hurry::Now, |queue| queue.stop = true);
+        self.0.change_and_wake(Hurry::Now, |queue| {
+            queue.stop = true;
+            queue.hurry = Hurry::Now;
+        });
     }
 }
 
@@ -327,6 +330,22 @@ mod tests {
         inbox.send_all(&mut vec![1], Hurry::Later);
         outlet.receive(Duration::from_secs(60), &mut out);
         assert_eq!(out, [1]);
+    }
+
+    #[test]
+    fn a_sleeping_receiver_with_an_empty_queue_stops_at_once() {
+        let (inbox, outlet) = Inbox::<()>::new();
+        let thread = std::thread::spawn(move || {
+            let began = Instant::now();
+            (outlet.receive(Duration::from_secs(60), &mut Vec::new()), began.elapsed())
+        });
+        while !inbox.is_asleep() {
+            std::thread::yield_now();
+        }
+        inbox.stop();
+        let (round, waited) = thread.join().unwrap();
+        assert_eq!(round, Round::Stop);
+        assert!(waited < Duration::from_secs(60), "nobody woke it");
     }
 
     #[test]

@@ -21,9 +21,12 @@ pub mod config;
 mod datadir;
 mod disk;
 mod error;
+mod etcd;
 mod founding;
+mod hosting;
 mod http;
 mod inbox;
+mod level;
 mod mailbox;
 mod node;
 mod peer;
@@ -31,5 +34,7 @@ mod server;
 mod telemetry;
 mod worker;
 
+/// What `GET /cluster/map` answers, and what is decided from it, for programs that steer a cluster from outside.
+pub use cluster::{ClusterMap, Level, Order, SLOT_COUNT, scaling, upgrade};
 pub use error::StartError;
 pub use server::{Server, run};

@@ -56,6 +56,7 @@ pub struct Mailbox {
     inner: Mutex<Inner>,
     closed: AtomicBool,
     finishing: AtomicBool,
+    expelled: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -110,10 +111,27 @@ impl Mailbox {
         self.finishing.load(Relaxed)
     }
 
+    /// Whether nothing more is to be taken up. Asked as `is_finishing`.
+    #[must_use]
+    pub fn is_expelled(&self) -> bool {
+        self.expelled.load(Relaxed)
+    }
+
     /// The next thing to tell the client that it has not asked for.
     #[must_use]
     pub fn next_push(&self) -> Option<Arc<Reply>> {
         self.inner.lock().pushes.pop()
+    }
+
+    /// As `next_push`, unless answers have arrived that were given before: `poll` gives those first, and then says that there is more.
+    #[must_use]
+    pub fn next_push_behind_answers(&self) -> Option<Arc<Reply>> {
+        let mut inner = self.inner.lock();
+        if inner.deliveries.is_empty() {
+            return inner.pushes.pop();
+        }
+        inner.pushed |= !inner.pushes.is_empty();
+        None
     }
 
     /// How many there are.
@@ -161,6 +179,15 @@ impl Closer for MailboxCloser {
 
     fn finish(&self) {
         self.0.finishing.store(true, Relaxed);
+        self.0.wake();
+    }
+
+    fn resume(&self) {
+        self.0.wake();
+    }
+
+    fn expel(&self) {
+        self.0.expelled.store(true, Relaxed);
         self.0.wake();
     }
 
@@ -235,6 +262,13 @@ mod tests {
         assert_eq!(out.len(), 3);
         out.clear();
         assert_eq!(mailbox.poll(&mut cx, &mut out), Poll::Pending);
+        let limits = PushLimits::DEFAULT;
+        wakes.deliver(mailbox.clone(), 3, 0, Ok(Reply::OK));
+        MailboxCloser(mailbox.clone()).push(&Arc::new(Reply::OK), limits, Mono(1));
+        assert_eq!(mailbox.next_push_behind_answers(), None, "the answer was given before");
+        assert_eq!(mailbox.poll(&mut cx, &mut out), Poll::Ready(Mail::Answers));
+        assert_eq!(mailbox.poll(&mut cx, &mut out), Poll::Ready(Mail::Pushes));
+        assert_eq!(mailbox.next_push_behind_answers(), Some(Arc::new(Reply::OK)));
         MailboxCloser(mailbox.clone()).close();
         assert_eq!(mailbox.poll(&mut cx, &mut out), Poll::Ready(Mail::Closed));
     }

@@ -1,86 +1,34 @@
 //! What all threads and tasks of the process share, and the paths between them.
 
+mod damage;
+mod health;
+mod inbox;
+mod users;
+
+pub use health::{Evidence, LogWatch, NodeState};
+pub use inbox::WorkerInbox;
+pub use users::learn_users;
+
 use crate::clock;
 use crate::config::Config;
-use crate::inbox::{Admission, Hurry, Inbox};
 use crate::mailbox::{Answer, Waiter, Wakes};
-use crate::peer::{Outbox, Peers};
-use crate::worker::Step;
-use cluster::{ClusterMap, Fitness, ForwardedReply, PeerMessage, Publication, Request, Unblock};
+use crate::peer::Peers;
+use cluster::{Changes, Fitness, ForwardedReply, Order, Pause, PeerMessage, Publication, Request, Unblock};
 use command::{Command, Fault};
 use node::gateway::{Blocked, Gateway};
-use node::{
-    ConsensusInput, DispatchOutput, Dispatcher, Liveness, LivenessOutput, RouteTable, ShardHandle, Shared, StateInput,
-    Task, worker_of,
-};
+use node::{ConsensusInput, DispatchOutput, Dispatcher, Liveness, LivenessOutput, Shared, StateInput, Task, worker_of};
 use parking_lot::Mutex;
 use protocol::peer::Standing;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{
-    AtomicBool, AtomicU64, AtomicUsize,
+    AtomicBool,
     Ordering::{Acquire, Relaxed, Release},
 };
-use std::sync::{Arc, OnceLock, Weak};
-use stdx::{NodeId, ShardId};
+use std::time::Duration;
+use stdx::{Mono, NodeId, ShardId};
 use storage::Store;
-
-/// Raft messages that may wait for one worker. Beyond it they are dropped, which Raft tolerates as loss.
-const RAFT_QUEUE_MAX: usize = 16_384;
-
-/// The queues of one worker.
-pub struct WorkerInbox {
-    /// To its consensus side.
-    pub consensus: Inbox<ConsensusInput>,
-    /// The consensus side itself, for those who may step it.
-    consensus_stage: OnceLock<Weak<dyn Step>>,
-    /// To its state thread.
-    pub state: Inbox<StateInput<Waiter>>,
-    /// Tasks queued for the state thread.
-    pub tasks: Admission,
-    /// Raft messages queued for the consensus side.
-    pub raft: Admission,
-    /// Tasks and proposals of the state thread whose answer is due.
-    pub unanswered: AtomicUsize,
-    /// When the log writer began the write and sync that is going on, on the monotonic clock; 0 while none is.
-    pub writing_since: AtomicU64,
-    /// Whether the disk of the log has no room.
-    pub full: AtomicBool,
-    /// Whether the disk of the log stalls.
-    pub stalled: AtomicBool,
-}
-
-impl WorkerInbox {
-    /// The queues of a worker, whose threads receive from the other ends.
-    #[must_use]
-    pub fn new(consensus: Inbox<ConsensusInput>, state: Inbox<StateInput<Waiter>>, worker_queue: usize) -> WorkerInbox {
-        WorkerInbox {
-            consensus,
-            consensus_stage: OnceLock::new(),
-            state,
-            tasks: Admission::new(worker_queue),
-            raft: Admission::new(RAFT_QUEUE_MAX),
-            unanswered: AtomicUsize::new(0),
-            writing_since: AtomicU64::new(0),
-            full: AtomicBool::new(false),
-            stalled: AtomicBool::new(false),
-        }
-    }
-
-    /// Says where the consensus side is.
-    pub fn set_consensus_stage(&self, stage: Weak<dyn Step>) {
-        // There is one for the life of the process.
-        let _ = self.consensus_stage.set(stage);
-    }
-
-    /// Sends something to the consensus side and, where that sleeps, does its work. The caller holds no lock.
-    pub fn bring_consensus(&self, inputs: &mut Vec<ConsensusInput>, hurry: Hurry) {
-        if self.consensus.hand_over(inputs, hurry)
-            && let Some(stage) = self.consensus_stage.get().and_then(Weak::upgrade)
-        {
-            stage.step();
-        }
-    }
-}
+use tokio::sync::watch;
 
 /// The process.
 pub struct Node {
@@ -100,8 +48,16 @@ pub struct Node {
     liveness: Mutex<Liveness>,
     /// Requests of peers under way here, by node and connection there.
     forwarded: Mutex<BTreeMap<(NodeId, u64), u32>>,
-    fenced: Mutex<BTreeMap<ShardId, String>>,
-    store: Store,
+    /// Nodes whose clients keep copies of keys.
+    listeners: Mutex<BTreeSet<NodeId>>,
+    pub(crate) fenced: Mutex<BTreeMap<ShardId, String>>,
+    /// How replicas differed when they were last compared, by shard.
+    differences: Mutex<BTreeMap<ShardId, String>>,
+    /// Replicas that are new here and wait for a snapshot.
+    pub(crate) arriving: Mutex<BTreeSet<ShardId>>,
+    /// Held while a cluster map is taken over.
+    pub(crate) adopting: Mutex<()>,
+    pub(crate) store: Store,
     /// How this node's data directory stands, as far as that does not change.
     standing: Standing,
     engine_damage: Mutex<Option<String>>,
@@ -110,6 +66,12 @@ pub struct Node {
     stopping: AtomicBool,
     end: Mutex<Option<End>>,
     stop: tokio::sync::Notify,
+    /// Whether this node has known the cluster's users: before that it accepts no client of the Redis ports.
+    pub(crate) knows_users: watch::Sender<bool>,
+    /// Held while users are saved.
+    keeping_users: Mutex<()>,
+    /// Another node fell silent, or this one is cut off: it may miss what the cluster decides.
+    pub(crate) silence: tokio::sync::Notify,
 }
 
 /// Why a node ends without being told to.
@@ -119,6 +81,10 @@ pub enum End {
     Failed(String),
     /// Its engine is damaged: it begins again without.
     EngineDamaged,
+    /// The cluster has no such node any more.
+    Forgotten,
+    /// Others do not believe that this process is the node that it says it is, for this reason.
+    Refused(String),
 }
 
 impl Node {
@@ -134,10 +100,9 @@ impl Node {
         standing: Standing,
         first_request: u64,
     ) -> Node {
-        let others = config.peers.keys().map(|id| NodeId(*id)).filter(|id| *id != config.node);
         // A node that was not heard for as long as an election takes is not waited for.
-        let liveness = Liveness::new(shared.clone(), others, config.raft.election_timeout);
-        Node {
+        let liveness = Liveness::new(shared.clone(), gateway.users.clone(), [], config.raft.election_timeout);
+        let node = Node {
             id: config.node,
             dispatcher: Mutex::new(Dispatcher::new(shared.clone(), config.timeouts.leader_wait, first_request)),
             liveness: Mutex::new(liveness),
@@ -147,7 +112,11 @@ impl Node {
             workers,
             peers,
             forwarded: Mutex::default(),
+            listeners: Mutex::default(),
             fenced: Mutex::default(),
+            differences: Mutex::default(),
+            arriving: Mutex::default(),
+            adopting: Mutex::default(),
             store,
             standing,
             engine_damage: Mutex::default(),
@@ -156,6 +125,34 @@ impl Node {
             stopping: AtomicBool::new(false),
             end: Mutex::default(),
             stop: tokio::sync::Notify::new(),
+            knows_users: watch::Sender::new(false),
+            keeping_users: Mutex::default(),
+            silence: tokio::sync::Notify::new(),
+        };
+        node.meet();
+        node
+    }
+
+    /// Speaks with the other nodes of the cluster map from here on, and with nobody else.
+    pub fn meet(&self) {
+        let others = self.others();
+        let gone = self.liveness.lock().meet(&others, clock::now());
+        // What they said of their disks is not true of whoever takes their number.
+        gone.into_iter().for_each(|id| self.tell_fitness(id, Fitness::Fit));
+        self.peers.meet(&others);
+    }
+
+    /// The other nodes of the cluster.
+    #[must_use]
+    pub fn others(&self) -> BTreeSet<NodeId> {
+        self.shared.table().map.nodes.keys().map(|id| NodeId(*id)).filter(|id| *id != self.id).collect()
+    }
+
+    /// Corrects how others reach this node, if the cluster knows it differently.
+    pub fn correct_addresses(&self, wakes: &mut Wakes) {
+        let record = &self.config.advertise;
+        if self.shared.table().map.nodes.get(&self.id.0).is_some_and(|known| known != record) {
+            self.suggest(&Order::Admit { node: self.id.0, record: record.clone() }, wakes);
         }
     }
 
@@ -212,8 +209,63 @@ impl Node {
         }
     }
 
+    /// Clients of this node were told to wait, or to go on: so are those of all others.
+    pub fn tell_pause(&self) {
+        if let Some(pause) = self.gateway.pauses.latest(clock::now()) {
+            tracing::info!(?pause, "clients of all nodes are paused, or not any more");
+            self.peers.send_to_all(&PeerMessage::Pause(pause));
+        }
+    }
+
+    /// Another node says which clients wait.
+    pub fn adopt_pause(&self, pause: Pause) {
+        if self.gateway.adopt_pause(pause, clock::now()) {
+            tracing::info!(?pause, "another node paused clients, or let them go on");
+        }
+    }
+
+    /// Keys were changed on a shard that is led here. Other nodes hear of it behind the replies of this round.
+    pub fn changed(&self, changes: &Changes, wakes: &mut Wakes) {
+        self.gateway.tracker.changed(changes, self.gateway.voice(clock::now()));
+        let listeners = self.listeners.lock();
+        for id in &*listeners {
+            wakes.send(*id, PeerMessage::Changed(changes.clone()));
+        }
+        if listeners.is_empty() {
+            self.gateway.tracker.while_idle(|| self.set_heard(false));
+        }
+    }
+
+    /// Another node says which keys changed. It is told when nobody here wants to know; a client that begins to says so behind that.
+    pub fn heard_of(&self, from: NodeId, changes: &Changes) {
+        self.gateway.tracker.changed(changes, self.gateway.voice(clock::now()));
+        self.gateway.tracker.while_idle(|| self.peers.send(from, PeerMessage::Deaf));
+    }
+
+    /// Clients of another node keep copies, or none does any more.
+    pub fn set_listener(&self, id: NodeId, listens: bool) {
+        let mut listeners = self.listeners.lock();
+        if !listens {
+            listeners.remove(&id);
+            return;
+        }
+        listeners.insert(id);
+        drop(listeners);
+        self.set_heard(true);
+    }
+
+    fn set_heard(&self, heard: bool) {
+        self.shared.table().shards.values().for_each(|shard| shard.set_heard(heard));
+    }
+
+    /// This node may have missed that keys changed: what its clients keep is not to be trusted.
+    pub fn forget_copies(&self) {
+        self.gateway.tracker.forget(self.gateway.voice(clock::now()));
+    }
+
     /// Some shard's leader became known or was lost.
     pub fn leaders_changed(&self, wakes: &mut Wakes) {
+        self.forget_copies();
         self.gateway.shed_channels(&self.shared.table(), clock::now());
         self.dispatch(wakes, |dispatcher, out| dispatcher.leaders_changed(clock::now(), out));
     }
@@ -299,15 +351,21 @@ impl Node {
 
     /// Ends the wait of a connection, wherever its request is.
     pub fn unblock(&self, blocked: &Blocked, how: Unblock, wakes: &mut Wakes) {
-        let Blocked { session, shard, number, .. } = *blocked;
+        let Blocked { session, number, .. } = *blocked;
         blocked.end(how);
-        self.worker(shard).state.send(StateInput::Unblock { shard, session, number, how });
-        self.dispatch(wakes, |dispatcher, out| dispatcher.unblock(shard, session, number, how, out));
+        for shard in blocked.places(&self.shared.table()) {
+            self.worker(shard).state.send(StateInput::Unblock { shard, session, number, how });
+            self.dispatch(wakes, |dispatcher, out| dispatcher.unblock(shard, session, number, how, out));
+        }
     }
 
     /// Nothing is to be taken for clients of a node that cannot be told.
     fn peer_lost(&self, id: NodeId) {
         self.workers.iter().for_each(|w| w.state.send(StateInput::PeerLost(id)));
+    }
+
+    fn peer_found(&self, id: NodeId) {
+        self.workers.iter().for_each(|w| w.state.send(StateInput::PeerFound(id)));
     }
 
     /// Whether a connection of a peer has requests under way here.
@@ -336,6 +394,7 @@ impl Node {
             match output {
                 LivenessOutput::Send(to, message) => wakes.send(to, message),
                 LivenessOutput::Silent(id) => {
+                    self.silence.notify_one();
                     suspects = true;
                     leaders = true;
                     self.tell_consensus(|| ConsensusInput::Silent(id));
@@ -347,12 +406,17 @@ impl Node {
                 LivenessOutput::Heard(id) => {
                     suspects = true;
                     self.tell_consensus(|| ConsensusInput::LinkUp(id));
-                    if self.peers.outbox(id).is_some_and(Outbox::is_up) {
+                    self.peer_found(id);
+                    if self.peers.is_up(id) {
                         self.dispatch(wakes, |dispatcher, out| dispatcher.link_up(id, clock::now(), out));
                     }
                 }
                 LivenessOutput::NewMap(map) => self.adopt_map(&map),
-                LivenessOutput::Fitness(id, fitness) => self.tell_consensus(|| ConsensusInput::Fitness(id, fitness)),
+                LivenessOutput::NewUsers(users) => self.adopt_users(&users),
+                LivenessOutput::Fitness(id, fitness) => {
+                    self.note_fitness(id, fitness);
+                    self.tell_fitness(id, fitness);
+                }
                 LivenessOutput::LeadersChanged => leaders = true,
             }
         }
@@ -364,16 +428,36 @@ impl Node {
         }
     }
 
-    /// Whether this node can lead.
+    /// Whether this node can lead, as far as it knows by itself.
     #[must_use]
-    pub fn fitness(&self) -> Fitness {
+    pub fn condition(&self) -> Fitness {
         if self.workers.iter().any(|w| w.full.load(Relaxed)) {
             Fitness::Full
-        } else if self.draining() || self.workers.iter().any(|w| w.stalled.load(Relaxed)) {
+        } else if self.draining() {
             Fitness::Unfit
+        } else if self.workers.iter().any(|w| w.stalled.load(Relaxed)) {
+            Fitness::Stalled
         } else {
             Fitness::Fit
         }
+    }
+
+    /// Tells every worker whether a node, possibly this one, can lead.
+    pub fn tell_fitness(&self, id: NodeId, fitness: Fitness) {
+        self.tell_consensus(|| ConsensusInput::Fitness(id, fitness));
+        self.workers.iter().for_each(|w| w.state.send(StateInput::Fitness(id, fitness)));
+    }
+
+    /// Whether the disk of a node is full, as it said itself; false while it is not heard.
+    #[must_use]
+    pub fn is_full(&self, id: NodeId) -> bool {
+        self.liveness.lock().is_full(id)
+    }
+
+    /// For how long a node has not been heard; `None` while it is.
+    #[must_use]
+    pub fn silent_for(&self, id: NodeId, now: Mono) -> Option<Duration> {
+        self.liveness.lock().silent_for(id, now)
     }
 
     /// Whether a node is heard.
@@ -383,9 +467,9 @@ impl Node {
     }
 
     fn publish_suspects(&self) {
+        let mut suspects = self.others();
         let liveness = self.liveness.lock();
-        let suspects: BTreeSet<NodeId> =
-            self.config.peers.keys().map(|id| NodeId(*id)).filter(|id| !liveness.alive(*id)).collect();
+        suspects.retain(|id| !liveness.alive(*id));
         drop(liveness);
         self.gateway.set_suspects(suspects);
     }
@@ -393,6 +477,14 @@ impl Node {
     /// A link to a peer came up: messages can be sent.
     pub fn link_up(&self, id: NodeId) {
         let mut wakes = Wakes::default();
+        self.peer_found(id);
+        if let Some(pause) = self.gateway.pauses.latest(clock::now()) {
+            self.peers.send(id, PeerMessage::Pause(pause));
+        }
+        // Before any request of a client that keeps copies.
+        if self.gateway.tracker.counts().clients > 0 {
+            self.peers.send(id, PeerMessage::Listen);
+        }
         self.liveness(&mut wakes, |liveness, _| liveness.link_up(id));
         self.dispatch(&mut wakes, |dispatcher, out| dispatcher.link_up(id, clock::now(), out));
         wakes.finish(&self.peers);
@@ -406,6 +498,7 @@ impl Node {
         self.liveness(&mut wakes, |liveness, _| liveness.link_down(id, now));
         self.tell_consensus(|| ConsensusInput::LinkDown(id));
         self.peer_lost(id);
+        self.forget_copies();
         self.dispatch(&mut wakes, |dispatcher, out| dispatcher.link_down(id, now, out));
         wakes.finish(&self.peers);
         self.publish_suspects();
@@ -418,74 +511,13 @@ impl Node {
         }
     }
 
-    /// Takes over a newer map. With static membership shards and replicas stay what they are; addresses may change.
-    pub fn adopt_map(&self, map: &Arc<ClusterMap>) {
-        let table = self.shared.table();
-        if map.version == table.map.version && !map.shards.keys().eq(table.map.shards.keys()) {
-            // It was founded here and elsewhere with different settings: what this node serves is not the cluster's.
-            let (theirs, ours) = (map.shards.len(), table.map.shards.len());
-            self.fail(format!(
-                "the cluster was founded with {theirs} shards and this node with {ours}: give all nodes the same \
-                 namespaces.cluster.shards, and this one an empty data_dir"
-            ));
-            return;
-        }
-        if map.version <= table.map.version {
-            return;
-        }
-        if !map.shards.keys().eq(table.map.shards.keys()) || !map.nodes.keys().eq(table.map.nodes.keys()) {
-            tracing::warn!(
-                version = map.version,
-                "a cluster map with other nodes or shards is not served by this version"
-            );
-            return;
-        }
-        let shards: BTreeMap<ShardId, Arc<ShardHandle>> = table.shards.clone();
-        if let Err(error) = crate::datadir::save_map(&self.store, map) {
-            tracing::warn!(%error, "the cluster map could not be saved; it will be learned again");
-        }
-        tracing::info!(version = map.version, "cluster map adopted");
-        self.shared.replace(RouteTable::new(map.clone(), shards));
-    }
-
-    /// Records that a replica here cannot be used.
-    pub fn fence(&self, shard: ShardId, why: String) {
-        tracing::error!(%shard, why, "replica fenced: it is rebuilt from its peers");
-        self.fenced.lock().insert(shard, why);
-    }
-
-    /// A fenced replica was rebuilt from its peers.
-    pub fn restored(&self, shard: ShardId) {
-        tracing::info!(%shard, "replica rebuilt");
-        self.fenced.lock().remove(&shard);
-    }
-
-    /// Replicas that cannot be used, and why.
-    #[must_use]
-    pub fn fenced(&self) -> BTreeMap<ShardId, String> {
-        self.fenced.lock().clone()
-    }
-
-    /// The engine found that its data is damaged.
-    pub fn engine_damaged(&self, why: String) {
-        let mut damage = self.engine_damage.lock();
-        if damage.is_none() {
-            tracing::error!(why, "the engine is damaged: its state is rebuilt when enough other nodes are whole");
-            *damage = Some(why);
-        }
-    }
-
-    /// What the engine found damaged, if anything.
-    #[must_use]
-    pub fn engine_damage(&self) -> Option<String> {
-        self.engine_damage.lock().clone()
-    }
-
     /// How this node stands, for others.
     #[must_use]
     pub fn standing(&self) -> Standing {
-        let whole = self.fenced.lock().is_empty() && self.engine_damage.lock().is_none();
-        Standing { whole, ..self.standing.clone() }
+        let whole =
+            self.fenced.lock().is_empty() && self.arriving.lock().is_empty() && self.engine_damage.lock().is_none();
+        let level = self.shared.table().map.required().max(self.standing.level);
+        Standing { whole, level, ..self.standing.clone() }
     }
 
     /// Whether the node is being shut down.

@@ -2,19 +2,22 @@
 
 mod assembly;
 
+pub(crate) use assembly::fill_secret;
+
 use crate::clock;
 use crate::config::Config;
-use crate::datadir::write_whole;
+use crate::datadir::{DataDir, write_whole};
 use crate::error::StartError;
 use crate::founding;
 use crate::mailbox::Wakes;
-use crate::node::{End, Node};
+use crate::node::{End, LogWatch, Node};
 use crate::telemetry;
 use crate::worker::FlushThread;
 use ::cluster::Fitness;
 use ::node::{ConsensusInput, StateInput};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -64,7 +67,22 @@ pub fn run(config: Config) -> Result<(), StartError> {
                 return Ok(());
             }
             // Nothing that is in memory may be trusted to be durable: no drain, no flush; the peers take over.
-            Some(End::Failed(why)) => return Err(StartError::Failed(why)),
+            Some(End::Failed(why)) => {
+                if let Some(damage) = server.store.engine().damage() {
+                    // The next process would fail as soon as it meets it.
+                    server.node.engine_damaged(damage);
+                    server.runtime.block_on(mark_engine(&server.node, &server.data.engine_mark()));
+                }
+                return Err(StartError::Failed(why));
+            }
+            Some(End::Forgotten) => {
+                server.stop();
+                return Err(StartError::Forgotten);
+            }
+            Some(End::Refused(why)) => {
+                server.stop();
+                return Err(StartError::Refused(why));
+            }
             Some(End::EngineDamaged) => {
                 tracing::warn!("draining, to begin again without the damaged engine");
                 server.stop();
@@ -80,13 +98,24 @@ const ENGINE_INTERVAL: Duration = Duration::from_millis(500);
 async fn watch_engine(node: Arc<Node>, mark: PathBuf) {
     loop {
         tokio::time::sleep(ENGINE_INTERVAL).await;
-        let Some(why) = node.engine_damage() else { continue };
-        if !founding::enough_are_whole(&node.config, &node.standing()).await {
-            continue;
+        if mark_engine(&node, &mark).await {
+            return node.end(End::EngineDamaged);
         }
-        match write_whole(&mark, why.as_bytes()) {
-            Ok(()) => return node.end(End::EngineDamaged),
-            Err(error) => tracing::error!(%error, "it could not be noted that the engine is damaged"),
+    }
+}
+
+/// Notes for the next start that the engine is to be set aside, if it is damaged and enough others are whole. Returns
+/// whether that is so.
+async fn mark_engine(node: &Node, mark: &Path) -> bool {
+    let Some(why) = node.engine_damage() else { return false };
+    if !founding::enough_are_whole(&node.config, &node.shared.table().map, &node.standing()).await {
+        return false;
+    }
+    match write_whole(mark, why.as_bytes()) {
+        Ok(()) => true,
+        Err(error) => {
+            tracing::error!(%error, "it could not be noted that the engine is damaged");
+            false
         }
     }
 }
@@ -97,12 +126,13 @@ pub struct Server {
     runtime: Runtime,
     store: Store,
     workers: Vec<Threads>,
+    copier: JoinHandle<()>,
     flush: Flusher,
     /// Ends the listeners for clients.
     stop_clients: watch::Sender<bool>,
     /// Ends the listener for peers.
     stop_peers: watch::Sender<bool>,
-    _data: crate::datadir::DataDir,
+    data: DataDir,
 }
 
 /// The threads of one worker.
@@ -142,7 +172,7 @@ impl Server {
         let deadline = Instant::now() + self.node.config.timeouts.drain;
         self.node.begin_drain();
         self.stop_clients.send_replace(true);
-        if self.node.config.peers.len() > 1 {
+        if !self.node.others().is_empty() {
             self.node.tell_consensus(|| ConsensusInput::StepDown);
             wait(deadline, || self.node.leading() == 0);
         }
@@ -160,6 +190,8 @@ impl Server {
             let _ = threads.consensus.join();
             let _ = threads.log.join();
         }
+        // It ended with the last state thread.
+        let _ = self.copier.join();
         drop(self.flush.stop);
         let _ = self.flush.thread.join();
         self.stop_peers.send_replace(true);
@@ -183,28 +215,35 @@ async fn keep_time(node: Arc<Node>) {
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let mut heartbeat_at = clock::now();
     let mut usage_at = clock::now();
-    let mut fitness = Fitness::Fit;
+    let mut condition = Fitness::Fit;
+    let mut logs = LogWatch::default();
     loop {
         tick.tick().await;
         let now = clock::now();
         let mut wakes = Wakes::default();
         node.tick_dispatcher(&mut wakes);
-        if fitness != node.fitness() {
-            fitness = node.fitness();
+        if condition != node.condition() {
+            condition = node.condition();
             // Peers hear of it at once.
             heartbeat_at = now;
-            node.liveness(&mut wakes, |liveness, _| liveness.set_fitness(fitness));
-            node.tell_consensus(|| ConsensusInput::Fitness(node.id, fitness));
+            node.liveness(&mut wakes, |liveness, out| liveness.set_condition(condition, now, out));
         }
         if now >= heartbeat_at {
             heartbeat_at = now + node.config.raft.heartbeat;
-            node.liveness(&mut wakes, |liveness, out| liveness.tick(now, out));
+            let times = logs.look(&node.workers, now);
+            let mut probe = false;
+            node.liveness(&mut wakes, |liveness, out| {
+                probe = liveness.observe(times);
+                liveness.tick(now, out);
+            });
+            node.workers.iter().for_each(|worker| worker.probe.store(probe, Relaxed));
         }
-        wakes.finish(&node.peers);
         if now >= usage_at {
             usage_at = now + USAGE_INTERVAL;
             node.gateway.set_usage(telemetry::usage());
+            node.correct_addresses(&mut wakes);
         }
+        wakes.finish(&node.peers);
     }
 }
 

@@ -6,6 +6,7 @@ mod harness;
 
 use harness::{Client, Cluster, eventually, http, show};
 use std::io::{Read as _, Write as _};
+use std::net::Shutdown;
 use std::time::Duration;
 
 /// Commands and replies, a pair a line.
@@ -48,9 +49,16 @@ fn commands_are_answered() {
     assert!(c.say("INFO keyspace").contains("db0:keys=2"));
     let (code, body) = http(cluster.ports[0].http, "/status");
     let status: serde_json::Value = serde_json::from_str(&body).unwrap();
-    assert_eq!((code, status["shards"].as_array().unwrap().len()), (200, 18));
+    assert_eq!((code, status["shards"].as_array().unwrap().len()), (200, 19));
     assert_eq!(http(cluster.ports[0].http, "/livez").0, 200);
-    assert!(http(cluster.ports[0].http, "/metrics").1.contains("polder_commands_total"));
+    check(
+        &mut c,
+        &[("XGROUP CREATE jobs g $ MKSTREAM", "+OK"), ("XADD jobs 1-1 f v", "1-1"), ("XADD jobs 1-2 f v", "1-2")],
+    );
+    let metrics = http(cluster.ports[0].http, "/metrics").1;
+    assert!(metrics.contains("polder_commands_total"));
+    let group = r#"{namespace="default",db="0",stream="jobs",group="g"}"#;
+    assert!(metrics.contains(&format!("\npolder_stream_group_lag{group} 2\n")), "{metrics}");
 }
 
 #[test]
@@ -157,6 +165,37 @@ fn clients_can_be_killed_and_can_quit() {
 }
 
 #[test]
+fn a_client_that_says_no_more_hears_the_rest() {
+    let cluster = Cluster::start(1, &[]);
+    let mut c = cluster.client(0);
+    c.send("SET a 1\nINCR a\nGET a");
+    c.stream.shutdown(Shutdown::Write).unwrap();
+    let heard: Vec<String> = std::iter::from_fn(|| c.next()).map(|reply| show(&reply)).collect();
+    assert_eq!(heard, ["+OK", ":2", "2"]);
+    // Most of these wait until the replies before them were read.
+    let mut c = cluster.client(0);
+    assert_eq!(c.say(&format!("SET big {}", "x".repeat(100_000))), "+OK");
+    c.send(&"GET big\n".repeat(300));
+    c.stream.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(std::iter::from_fn(|| c.next()).count(), 300);
+}
+
+/// Who loses its power or its route says nothing: the system has to ask now and then.
+#[test]
+fn a_client_that_vanishes_is_looked_for() {
+    let cluster = Cluster::start(1, &[]);
+    let c = cluster.client(0);
+    let (there, here) = (cluster.ports[0].redis, c.stream.local_addr().unwrap().port());
+    // The node's end of the connection, which stands; a timer of the kind 02 belongs to keepalive.
+    let end = format!("0100007F:{there:04X} 0100007F:{here:04X} 01 ");
+    eventually("the node's end has a timer", || {
+        let connections = std::fs::read_to_string("/proc/net/tcp").unwrap();
+        let found = connections.lines().find(|line| line.contains(&end));
+        found.is_some_and(|line| line.split_whitespace().nth(5).is_some_and(|timer| timer.starts_with("02:")))
+    });
+}
+
+#[test]
 fn a_client_that_does_not_read_holds_little_and_harms_nobody() {
     let cluster = Cluster::start(1, &[]);
     let mut writer = cluster.client(0);
@@ -222,10 +261,11 @@ fn a_foreign_data_directory_is_refused() {
     cluster.stop_node(0);
     let identity = cluster.dir.path().join("n1/identity.json");
     let good = std::fs::read_to_string(&identity).unwrap();
+    let known = server::Level::LATEST;
     let cases = [
         (good.replace("\"test\"", "\"other\""), "holds data of cluster \"other\""),
         (good.replace("\"node\": 1", "\"node\": 7"), "holds data of node 7"),
-        (good.replace("\"format\": 1", "\"format\": 9"), "has format 9, this version reads up to 1"),
+        (good.replace(&format!("\"format\": {known}"), "\"format\": 99"), "has format 99, this version reads up to"),
         ("{".to_owned(), "is damaged"),
     ];
     for (text, expected) in cases {

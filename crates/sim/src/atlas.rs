@@ -1,11 +1,11 @@
 //! The fault atlas: which faults may happen now, so that whatever was acknowledged stays recoverable and every violation is a
 //! bug.
 //!
-//! Faults that keep what was synced (kills, torn writes, cuts, pauses, clocks, full and slow disks, failed writes and
-//! fsyncs) may happen to any nodes at any time: the promise covers them. Faults that destroy what was synced happen to
-//! one node at a time, and only while each other node runs and is whole, and each other replica of the node's shards
-//! holds durably whatever is known to be committed. So until the node is rebuilt, each entry that was acknowledged is on
-//! every other replica, or will be on a majority without it.
+//! Faults that keep what was synced (kills, torn writes, cuts, pauses, clocks, full and slow disks, failed reads,
+//! writes and fsyncs) may happen to any nodes at any time: the promise covers them. Faults that destroy what was synced
+//! happen to one node at a time, and only while each other node runs and is whole, and each other replica of the node's
+//! shards holds durably whatever is known to be committed. So until the node is rebuilt, each entry that was
+//! acknowledged is on every other replica, or will be on a majority without it.
 //!
 //! Damage to a log at rest is judged more strictly, because a rotten last round cannot be told from one that was torn:
 //! the replica may come back without entries (or a vote) that it had promised, and be none the wiser. So the node must
@@ -36,7 +36,8 @@ pub fn may_destroy(
     nodes: &[NodeView],
     invariants: &Invariants,
 ) -> bool {
-    if nodes.iter().any(|n| n.id != victim && !n.well) {
+    // While a shard moves, its members are not those of the map.
+    if nodes.iter().any(|n| n.id != victim && !n.well) || map.shards.values().any(|record| record.moving) {
         return false;
     }
     map.shards.iter().filter(|(_, record)| record.replicas.contains(&victim.0)).all(|(id, record)| {

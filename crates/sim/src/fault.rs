@@ -82,11 +82,29 @@ pub enum Kind {
     Drift,
     /// A wall clock jumped.
     ClockStep,
+    /// A replica moved to another node.
+    Move,
+    /// A new node took part.
+    Join,
+    /// A token was refused to a second data directory.
+    TokenUsed,
+    /// A node was forgotten, and ended.
+    Forget,
+    /// A node went on with a later program.
+    Upgrade,
+    /// A node went on with an earlier program.
+    Downgrade,
+    /// An earlier program was not let near data of a cluster that it may not understand.
+    Outdated,
+    /// The cluster rose to another level.
+    Rise,
+    /// A shard was split.
+    Split,
 }
 
 impl Kind {
     /// All of them, in the order of reports.
-    pub const ALL: [Kind; 37] = [
+    pub const ALL: [Kind; 46] = [
         Kind::Loss,
         Kind::Delay,
         Kind::Duplication,
@@ -124,6 +142,15 @@ impl Kind {
         Kind::Skew,
         Kind::Drift,
         Kind::ClockStep,
+        Kind::Move,
+        Kind::Join,
+        Kind::TokenUsed,
+        Kind::Forget,
+        Kind::Upgrade,
+        Kind::Downgrade,
+        Kind::Outdated,
+        Kind::Rise,
+        Kind::Split,
     ];
 
     /// Its name in reports.
@@ -167,11 +194,20 @@ impl Kind {
             Kind::Skew => "wall clock skew",
             Kind::Drift => "monotonic clock drift",
             Kind::ClockStep => "wall clock step",
+            Kind::Move => "replica moved",
+            Kind::Join => "node joined",
+            Kind::TokenUsed => "used token refused",
+            Kind::Forget => "node forgotten",
+            Kind::Upgrade => "node upgraded",
+            Kind::Downgrade => "node back at an earlier version",
+            Kind::Outdated => "earlier version refused",
+            Kind::Rise => "level raised",
+            Kind::Split => "shard split",
         }
     }
 
     /// What a seed may draw as an event of its schedule; the others follow from rates, shape or other faults.
-    pub const SCHEDULED: [Kind; 28] = [
+    pub const SCHEDULED: [Kind; 30] = [
         Kind::Partition,
         Kind::PartialPartition,
         Kind::OneWayCut,
@@ -200,12 +236,14 @@ impl Kind {
         Kind::EngineError,
         Kind::EngineDamage,
         Kind::ClockStep,
+        Kind::Move,
+        Kind::Split,
     ];
 
     /// Destroys data on one node: the atlas decides whether it may happen.
     #[must_use]
     pub fn destroys(self) -> bool {
-        matches!(self, Kind::Rot | Kind::Misdirected | Kind::DiskLost | Kind::ReadError | Kind::EngineDamage)
+        matches!(self, Kind::Rot | Kind::Misdirected | Kind::DiskLost | Kind::EngineDamage)
     }
 }
 

@@ -27,6 +27,7 @@ mod regressions;
 mod run;
 mod shrink;
 mod story;
+mod upkeep;
 mod world;
 
 pub use batch::{SEEDS_FOR_ALL_KINDS, Summary};
@@ -36,4 +37,5 @@ pub use regressions::{Regression, parse_seed, regressions};
 pub use run::{Failure, Outcome, run, run_seed};
 pub use shrink::{RUNS_MAX, Shrunk, shrink};
 pub use story::Story;
+pub use upkeep::{Chore, Upkeep, Work};
 pub use world::Note;

@@ -38,7 +38,7 @@ pub struct Arrival {
     /// On which connection.
     pub generation: u64,
     /// What arrives.
-    pub message: PeerMessage,
+    pub message: Box<PeerMessage>,
 }
 
 /// Cuts, delays and chance.
@@ -65,10 +65,10 @@ impl Network {
 
     /// When a message sent now arrives: nowhere, once or twice. Links are TCP: what is not idempotent comes at most once, in
     /// order, without gaps; chance only delays it, and a cut loses it with all that follows on the connection.
-    pub fn send(&mut self, from: NodeId, to: NodeId, message: PeerMessage, now: Mono) -> Vec<Arrival> {
+    pub fn send(&mut self, from: NodeId, to: NodeId, message: Box<PeerMessage>, now: Mono) -> [Option<Arrival>; 2] {
         let link = self.links.entry((from, to)).or_default();
         let stream = matches!(
-            message,
+            *message,
             PeerMessage::Forward { .. }
                 | PeerMessage::ForwardReply { .. }
                 | PeerMessage::SessionClosed { .. }
@@ -78,21 +78,22 @@ impl Network {
         if link.cuts > 0 || (stream && link.torn) {
             link.torn = true;
             self.counts.hit(Kind::CutOff);
-            return Vec::new();
+            return [None, None];
         }
         let lost = self.rng.one_in(self.rates.lose_one_in);
         self.counts.add(Kind::Loss, u64::from(lost));
         if lost && !stream {
-            return Vec::new();
+            return [None, None];
         }
         let Some(message) = through_the_wire(message, self.frame_bytes_max, !stream) else {
             self.counts.hit(Kind::SizeLimit);
-            return Vec::new();
+            return [None, None];
         };
         let twice = !stream && self.rng.one_in(self.rates.duplicate_one_in);
         self.counts.add(Kind::Duplication, u64::from(twice));
-        let mut arrivals = Vec::with_capacity(1);
-        for _ in 0..1 + usize::from(twice) {
+        let copy = twice.then(|| message.clone());
+        [Some(message), copy].map(|message| {
+            let message = message?;
             let late = self.rng.one_in(self.rates.delay_one_in);
             self.counts.add(Kind::Delay, u64::from(late));
             let limit = if late { self.rates.delay_max.as_nanos() as u64 } else { DELAY_USUAL_NS };
@@ -108,9 +109,8 @@ impl Network {
                 }
             }
             link.last_arrival = link.last_arrival.max(at);
-            arrivals.push(Arrival { at, generation: link.generation, message: message.clone() });
-        }
-        arrivals
+            Some(Arrival { at, generation: link.generation, message })
+        })
     }
 
     /// Whether what was sent on this connection still arrives.
@@ -168,7 +168,7 @@ impl Network {
 }
 
 /// With a limit, messages travel as the bytes of their frames; what is larger is refused if it may be.
-fn through_the_wire(message: PeerMessage, bytes_max: usize, may_refuse: bool) -> Option<PeerMessage> {
+fn through_the_wire(message: Box<PeerMessage>, bytes_max: usize, may_refuse: bool) -> Option<Box<PeerMessage>> {
     if bytes_max == 0 {
         return Some(message);
     }
@@ -179,7 +179,7 @@ fn through_the_wire(message: PeerMessage, bytes_max: usize, may_refuse: bool) ->
     }
     let mut bytes = BytesMut::from(bytes.as_slice());
     match protocol::peer::decode(&mut bytes) {
-        Ok(Some(decoded)) => Some(decoded),
+        Ok(Some(decoded)) => Some(Box::new(decoded)),
         other => panic!("a frame of {message:?} was read as {other:?}"),
     }
 }

@@ -2,6 +2,7 @@
 //! that shrinking can leave something out and everything else stays as it was.
 
 use crate::fault::{Fault, Kind};
+use crate::upkeep::Upkeep;
 use cluster::SHARDS_DEFAULT;
 use std::fmt;
 use std::time::Duration;
@@ -35,6 +36,8 @@ pub struct Plan {
     pub patience: Duration,
     /// Clients of each workload, and the seed it is drawn from.
     pub workloads: Vec<Load>,
+    /// What operators do meanwhile, if they do anything.
+    pub upkeep: Upkeep,
 }
 
 /// One workload of a plan.
@@ -57,7 +60,8 @@ pub struct Shape {
     pub shards: u16,
     /// Bytes of applied state at which a node flushes; small, so that flushes and truncation happen.
     pub flush_bytes: u64,
-    /// Log bytes kept for followers that lag; small, so that snapshots happen.
+    /// Log bytes kept of a shard for followers that lag, more where few replicas share a log; small, so that snapshots
+    /// happen.
     pub log_bytes_kept: u64,
     /// Bytes of a log segment; small, so that many are filled, freed and recycled.
     pub segment_bytes: u32,
@@ -71,6 +75,14 @@ pub struct Shape {
     pub skew_ms_max: u64,
     /// How wrong the rate of each monotonic clock is, up to so many parts in a million.
     pub drift_ppm_max: u64,
+    /// A node that is silent for so long is replaced.
+    pub repair_after: Duration,
+    /// Whether replicas are compared in the background.
+    pub check: bool,
+    /// Shards that hold more bytes are split; 0: none are.
+    pub split_above: u64,
+    /// A new shard that takes nothing for so long is given up.
+    pub split_patience: Duration,
 }
 
 /// Chance.
@@ -97,7 +109,7 @@ impl Plan {
     #[must_use]
     pub fn draw(seed: u64) -> Plan {
         let mut rng = Rng::new(seed);
-        let shape = Shape::draw(&mut rng.fork());
+        let mut shape = Shape::draw(&mut rng.fork());
         let rates = Rates::draw(&mut rng.fork());
         let faulty = Duration::from_millis(rng.range(5_000, 30_000));
         let mut draw = rng.fork();
@@ -105,9 +117,14 @@ impl Plan {
         let workloads = (0..loads)
             .map(|_| Load { seed: draw.next_u64(), clients: draw.range(2, 10).div_ceil(loads) + 1 })
             .collect();
-        let faults = schedule(&shape, faulty, &mut rng.fork());
+        let mut faults = schedule(&shape, faulty, &mut rng.fork());
         let patience = Duration::from_millis(PATIENCE_MS[rng.below(PATIENCE_MS.len() as u64) as usize]);
-        Plan { seed, shape, rates, faults, faulty, patience, workloads }
+        // A check wakes groups, and hides whoever fell asleep too early.
+        shape.check = rng.one_in(2);
+        let upkeep = Upkeep::draw(seed, shape.nodes, faulty);
+        faults.extend(upkeep.troubles(seed, faulty));
+        faults.sort_by_key(|fault| fault.at);
+        Plan { seed, shape, rates, faults, faulty, patience, workloads, upkeep }
     }
 
     /// The farthest that any wall clock is ever from true time.
@@ -125,6 +142,7 @@ impl Plan {
         plan.shape = Shape { nodes, workers: 2, ..Shape::usual() };
         plan.rates = Rates::calm();
         plan.faults.clear();
+        plan.upkeep = Upkeep::default();
         plan.faulty = lasts;
         plan.patience = Duration::from_millis(PATIENCE_MS[0]);
         plan.workloads = (0..workloads).map(|i| Load { seed: seed.wrapping_add(i), clients: 4 }).collect();
@@ -146,6 +164,10 @@ impl Shape {
             frame_bytes_max: 0,
             skew_ms_max: 0,
             drift_ppm_max: 0,
+            repair_after: Duration::from_secs(30),
+            check: true,
+            split_above: 0,
+            split_patience: Duration::from_secs(8),
         }
     }
 
@@ -163,6 +185,12 @@ impl Shape {
             frame_bytes_max: pick(rng, &[0, 0, 0, 4_000, 64_000]) as usize,
             skew_ms_max: pick(rng, &[0, 1_000, 10_000]),
             drift_ppm_max: pick(rng, &[0, 100, 500]),
+            // Short enough that a node which comes back finds others in its place.
+            repair_after: Duration::from_secs(pick(rng, &[2, 5, 30])),
+            check: false,
+            split_above: pick(rng, &[0, 0, 0, 30_000]),
+            // Hardly longer than it takes to found a shard, so that some splits are given up.
+            split_patience: Duration::from_secs(pick(rng, &[2, 8])),
         }
     }
 }
@@ -245,6 +273,6 @@ impl fmt::Display for Plan {
         for fault in &self.faults {
             writeln!(f, "  {:>8.3} s  {fault}", fault.at.as_secs_f64())?;
         }
-        Ok(())
+        write!(f, "{}", self.upkeep)
     }
 }

@@ -14,6 +14,10 @@ use workload::Operation;
 const SETTLE_MAX: Duration = Duration::from_secs(30);
 /// Then within so long what is open is answered, and all concluding requests are.
 const CONCLUDE_MAX: Duration = Duration::from_secs(60);
+/// Then within so long operators have done what they wanted to: nodes that leave are emptied first.
+const UPKEEP_MAX: Duration = Duration::from_secs(240);
+/// Then within so long every replica is where it belongs: a few move at a time.
+const PLACE_MAX: Duration = Duration::from_secs(90);
 /// Then within so long all replicas stand at the same index.
 const CATCH_UP_MAX: Duration = Duration::from_secs(20);
 /// How often it is looked whether a phase is over.
@@ -73,6 +77,8 @@ pub struct Outcome {
     pub snapshots: u64,
     /// Replicas rebuilt.
     pub rebuilt: u64,
+    /// Splits of shards that were given up.
+    pub unsplit: u64,
     /// Requests by workload.
     pub requests: BTreeMap<&'static str, u64>,
     /// Histories of a workload that no search decided: no failure, and no proof either.
@@ -113,6 +119,7 @@ pub fn run(plan: &Plan) -> Outcome {
         counts: world.counts(),
         snapshots: world.transfers.0,
         rebuilt: world.transfers.1,
+        unsplit: world.splits().1,
         notes: std::mem::take(&mut world.notes),
         ..Outcome::default()
     };
@@ -148,8 +155,10 @@ fn phases(world: &mut World) -> Result<(), Failure> {
     world.stop_clients();
     let open = |w: &World| (w.busy() > 0).then(|| format!("{} requests are not answered", w.busy()));
     wait(world, CONCLUDE_MAX, open)?;
+    wait(world, UPKEEP_MAX, |w| w.undone())?;
     world.conclude();
     wait(world, CONCLUDE_MAX, open)?;
+    wait(world, PLACE_MAX, |w| w.misplaced())?;
     wait(world, CATCH_UP_MAX, |w| w.lagging())?;
     world.checkpoint();
     broken(world)
@@ -176,6 +185,7 @@ fn broken(world: &World) -> Result<(), Failure> {
 mod tests {
     use super::*;
     use crate::fault::Kind;
+    use crate::upkeep::Upkeep;
 
     #[test]
     fn same_seed_same_history() {
@@ -193,6 +203,7 @@ mod tests {
             let mut plan = Plan::draw(seed);
             plan.faulty = Duration::from_secs(5);
             plan.faults.retain(|f| matches!(f.kind, Kind::ClockStep | Kind::SlowDisk | Kind::SlowEngine));
+            plan.upkeep = Upkeep::default();
             let outcome = run(&plan);
             assert_eq!(outcome.failure, None, "seed {seed}");
             answered += outcome.answered;

@@ -52,6 +52,12 @@ impl Shrinker {
             self.attempt(|plan| plan.faults.retain(|fault| fault.kind != kind));
         }
         self.drop_faults();
+        for chore in self.best.upkeep.chores.clone() {
+            self.attempt(|plan| {
+                plan.upkeep.chores.retain(|other| *other != chore);
+                plan.upkeep.fit(plan.shape.nodes);
+            });
+        }
         self.attempt(|plan| plan.rates.lose_one_in = 0);
         self.attempt(|plan| plan.rates.duplicate_one_in = 0);
         self.attempt(|plan| plan.rates.delay_one_in = 0);
@@ -61,10 +67,12 @@ impl Shrinker {
         self.attempt(|plan| plan.shape.frame_bytes_max = 0);
         self.attempt(|plan| plan.shape.append_bytes = 1 << 20);
         self.attempt(|plan| plan.shape.workers = 1);
+        self.attempt(|plan| plan.shape.repair_after = Duration::from_secs(30));
         for nodes in [1, 2, 3, 5] {
             if nodes < self.best.shape.nodes {
                 self.attempt(|plan| {
                     plan.shape.nodes = nodes;
+                    plan.upkeep.fit(nodes);
                     plan.faults.retain(|fault| fault.node.0 <= nodes && fault.peer.0 <= nodes);
                 });
             }

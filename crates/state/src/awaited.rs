@@ -54,8 +54,8 @@ impl Awaited {
         }
     }
 
-    /// The key was changed: written, removed or replaced.
-    pub(crate) fn touch(&mut self, db: u16, key: &[u8]) {
+    /// The key was changed: written, removed or replaced; or something that it holds is due.
+    pub fn touch(&mut self, db: u16, key: &[u8]) {
         let Some((key, _)) = self.keys.get(&db).and_then(|keys| keys.get_key_value(key)) else { return };
         if self.queued.insert((db, key.clone())) {
             self.touched.push_back((db, key.clone()));

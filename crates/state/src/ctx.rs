@@ -3,12 +3,16 @@
 
 use crate::directory::Directory;
 use crate::env::{Env, Layout};
-use crate::records::{self, Flags, Head, KeyBuf, Name, Record, Type};
+use crate::eviction::{self, Accesses};
+use crate::notifications::Event;
+use crate::records::{self, Flags, Head, KeyBuf, Kind, Name, Record, Type};
 use crate::reply::{Outcome, Stop, WRONG_TYPE, fail};
 use crate::scripting::Scripts;
+use crate::split;
 use crate::txn::{Txn, decode_number};
 use crate::wait::Wait;
 use bytes::Bytes;
+use command::{Slot, SlotRange};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -32,6 +36,10 @@ pub(crate) struct Ctx<'a> {
     pub(crate) unproven: Cell<bool>,
     /// What a blocking command that found nothing waits for.
     pub(crate) wait: Option<Wait>,
+    /// Whether the keys that it looks up count as used.
+    pub(crate) touches: bool,
+    /// The namespace has no room, and nothing makes any: what needs room is refused in scripts, too.
+    pub(crate) full: bool,
 }
 
 pub(crate) enum Access<'a> {
@@ -115,20 +123,48 @@ impl Ctx<'_> {
         Ok(Name::new(db, self.keyspace(db)?, user))
     }
 
-    /// Whether a key has expired, for a reply that says so.
-    pub(crate) fn is_gone(&self, record: &Record) -> bool {
-        let gone = record.expired(self.env.now_ms);
-        if gone && !record.expired(self.env.proven_ms) {
+    /// The slots that the shard holds; `None` for all in which it has anything. What it gave away may wait for deletion still.
+    pub(crate) fn held(&self) -> Outcome<Option<SlotRange>> {
+        match (&self.access, self.env.layout) {
+            (_, Layout::Colocated) => Ok(None),
+            (Access::Read { directory, .. }, Layout::Sharded) => Ok(directory.held()),
+            (Access::Write(txn), Layout::Sharded) => Ok(split::held(txn)?),
+        }
+    }
+
+    /// Where the keys of a keyspace lie from a SCAN position on, in slots that the shard holds.
+    pub(crate) fn keys_from(&self, keyspace: u32, position: u64) -> Outcome<(KeyBuf, KeyBuf)> {
+        let (start, end) = records::meta_range(keyspace, position);
+        let end = match self.held()? {
+            Some(held) => records::meta_range(keyspace, u64::from(held.end + 1) << 32).0,
+            None => end,
+        };
+        Ok((start.min(end.clone()), end))
+    }
+
+    /// Whether a time is past, for a reply that says so.
+    pub(crate) fn is_past(&self, at_ms: u64) -> bool {
+        let past = self.env.now_ms > at_ms;
+        if past && self.env.proven_ms <= at_ms {
             self.unproven.set(true);
         }
-        gone
+        past
+    }
+
+    /// Whether a key has expired, for a reply that says so.
+    pub(crate) fn is_gone(&self, record: &Record) -> bool {
+        record.head.gone_ms().is_some_and(|at| self.is_past(at))
     }
 
     /// The record of a key as a reader sees it: expired keys are hidden.
     pub(crate) fn read(&self, name: &Name) -> Outcome<Option<Record>> {
         let Some(value) = self.get(name.record())? else { return Ok(None) };
         let record = Record::decode(&value)?;
-        Ok((!self.is_gone(&record)).then_some(record))
+        if self.is_gone(&record) {
+            return Ok(None);
+        }
+        self.note_use(name);
+        Ok(Some(record))
     }
 
     /// The record of a key for a command that may write it: the remains of an expired key are removed first.
@@ -136,10 +172,25 @@ impl Ctx<'_> {
         let Some(value) = self.get(name.record())? else { return Ok(None) };
         let record = Record::decode(&value)?;
         if !record.expired(self.env.now_ms) {
+            self.note_use(name);
             return Ok(Some(record));
         }
         self.remove_expired(name, &record)?;
         Ok(None)
+    }
+
+    /// When keys were last used, as far as this node knows.
+    pub(crate) fn accesses(&self) -> &Accesses {
+        match &self.access {
+            Access::Read { directory, .. } => directory.accesses(),
+            Access::Write(txn) => &txn.overlay.accesses,
+        }
+    }
+
+    fn note_use(&self, name: &Name) {
+        if self.touches {
+            self.accesses().note(name.keyspace(), records::meta_position(name.record()) as u32, self.env.now_ms);
+        }
     }
 
     fn counted_slot(&self, name: &Name) -> Option<u16> {
@@ -157,11 +208,15 @@ impl Ctx<'_> {
     /// Writes a key whose sub-records, if any, stay its own.
     pub(crate) fn update(&mut self, name: &Name, old: Option<&Record>, head: Head, body: &[&[u8]]) -> Outcome<()> {
         let slot = self.counted_slot(name);
+        if old.is_none() {
+            self.note_use(name);
+        }
         let txn = self.txn()?;
         if old.is_none() {
             txn.adjust(name.keyspace(), slot, 1)?;
+            txn.notify(Event::NEW, name.db(), name.user())?;
         }
-        index_expiry(txn, name, old.and_then(|r| r.head.expire_ms), head.expire_ms);
+        index_expiry(txn, name, old.and_then(|r| r.head.due_ms()), head.due_ms());
         // Key and value share one allocation: both live exactly as long as the overlay and the batch need them.
         let key_len = name.record().len();
         let mut buf = Vec::with_capacity(key_len + HEAD_BYTES_MAX + body.iter().map(|b| b.len()).sum::<usize>());
@@ -174,14 +229,36 @@ impl Ctx<'_> {
         Ok(())
     }
 
+    /// Writes a sub-record. Key and value share one allocation, as in `update`.
+    pub(crate) fn put_part(&mut self, mut key: KeyBuf, value: &[u8]) -> Outcome<()> {
+        let key_len = key.len();
+        key.extend_from_slice(value);
+        let mut key = Bytes::from_owner(key);
+        let value = key.split_off(key_len);
+        self.txn()?.put(key, value);
+        Ok(())
+    }
+
     /// Tells watchers that a key changed which is otherwise written in sub-records alone.
     pub(crate) fn touch(&mut self, name: &Name) -> Outcome<()> {
         self.txn()?.touch(name.db(), name.user());
         Ok(())
     }
 
-    /// Removes a key and everything of it.
+    /// Tells subscribers what happened to a key.
+    pub(crate) fn notify(&mut self, event: Event, name: &Name) -> Outcome<()> {
+        Ok(self.txn()?.notify(event, name.db(), name.user())?)
+    }
+
+    /// Deletes a key and everything of it.
     pub(crate) fn remove(&mut self, name: &Name, record: &Record) -> Outcome<()> {
+        self.discard(name, record)?;
+        self.detach(name, record)?;
+        self.notify(Event::generic("del"), name)
+    }
+
+    /// Removes a key and everything of it; what subscribers are told is the caller's: a copy lives on, or it made room.
+    pub(crate) fn vacate(&mut self, name: &Name, record: &Record) -> Outcome<()> {
         self.discard(name, record)?;
         self.detach(name, record)
     }
@@ -198,20 +275,21 @@ impl Ctx<'_> {
         self.discard(name, record)?;
         self.erase(name, record)?;
         self.txn()?.touch_expired(name.db(), name.user());
-        Ok(())
+        self.notify(Event::EXPIRED, name)
     }
 
     fn erase(&mut self, name: &Name, record: &Record) -> Outcome<()> {
         let slot = self.counted_slot(name);
         let txn = self.txn()?;
         txn.adjust(name.keyspace(), slot, -1)?;
-        index_expiry(txn, name, record.head.expire_ms, None);
+        index_expiry(txn, name, record.head.due_ms(), None);
         txn.delete(Bytes::copy_from_slice(name.record()));
         Ok(())
     }
 
     fn discard(&mut self, name: &Name, record: &Record) -> Outcome<()> {
         if let Some(home) = record.home()? {
+            eviction::discarded(self, name, record)?;
             let prefix = records::sub_prefix(name.keyspace(), home.slot, home.version);
             self.txn()?.put_garbage(records::garbage_collection(&prefix));
         }
@@ -224,7 +302,8 @@ impl Ctx<'_> {
         if self.env.layout == Layout::Colocated {
             return self.count(keyspace, None);
         }
-        let (start, end) = records::count_range(keyspace);
+        let held = self.held()?.unwrap_or(SlotRange::ALL);
+        let (start, end) = records::slots_range(Kind::Count, keyspace, held);
         let mut slots = BTreeMap::new();
         let mut bad = None;
         self.scan(&start, &end, &mut |key, value| {
@@ -238,7 +317,7 @@ impl Ctx<'_> {
             return Err(Stop::Engine(e));
         }
         if let Access::Write(txn) = &self.access {
-            slots.extend(txn.known_counts(keyspace));
+            slots.extend(txn.known_counts(keyspace).filter(|(slot, _)| held.contains(Slot(*slot))));
         }
         Ok(slots.values().sum())
     }
@@ -255,8 +334,8 @@ impl Ctx<'_> {
     }
 }
 
-/// The longest head of a META value: tag and expiry, bytes.
-const HEAD_BYTES_MAX: usize = 9;
+/// The longest head of a META value: tag, expiry and times of fields, bytes.
+const HEAD_BYTES_MAX: usize = 25;
 
 /// Moves a key's record in the expiry index.
 fn index_expiry(txn: &mut Txn<'_>, name: &Name, old: Option<u64>, fresh: Option<u64>) {
@@ -297,7 +376,7 @@ pub(crate) fn typed(record: Record, kind: Type) -> Outcome<Record> {
 
 /// The head of a plain string.
 pub(crate) fn string_head(expire_ms: Option<u64>) -> Head {
-    Head { kind: Type::String, flags: Flags::NONE, expire_ms }
+    Head::new(Type::String, Flags::NONE, expire_ms)
 }
 
 /// A key copied for keeping.

@@ -1,8 +1,12 @@
-//! Which keyspace a database uses, for readers: a read must not pay a second lookup for it.
+//! Which keyspace a database uses, and which slots the shard holds, for readers: a read must not pay a second lookup for it.
 
+use crate::eviction::Accesses;
 use crate::records::{directory_key, directory_range};
+use crate::split;
 use bytes::Bytes;
+use command::SlotRange;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use storage::{Batch, EngineError, Op, View};
 
@@ -10,15 +14,25 @@ use storage::{Batch, EngineError, Op, View};
 pub const DATABASES: u16 = 16;
 
 /// The applied mapping from database to keyspace of one shard. Kept beside the replica: loaded when it opens or
-/// installs a snapshot, and shown every batch while it is applied, under the same lock that keeps readers out.
+/// installs a snapshot, and shown every batch while it is applied. Both happen under the lock that keeps readers out.
 #[derive(Debug)]
 pub struct Directory {
     keyspaces: [AtomicU32; DATABASES as usize],
+    /// The first slot that the shard holds and the last one, 16 bits each, or `UNSPLIT`.
+    held: AtomicU32,
+    accesses: Arc<Accesses>,
+}
+
+/// What no range of slots is.
+const UNSPLIT: u32 = u32::MAX;
+
+fn pack(held: Option<SlotRange>) -> u32 {
+    held.map_or(UNSPLIT, |held| u32::from(held.start) << 16 | u32::from(held.end))
 }
 
 impl Default for Directory {
     fn default() -> Directory {
-        Directory { keyspaces: initial().map(AtomicU32::new) }
+        Directory { keyspaces: initial().map(AtomicU32::new), held: AtomicU32::new(UNSPLIT), accesses: Arc::default() }
     }
 }
 
@@ -39,22 +53,52 @@ impl Directory {
     /// # Errors
     /// When the engine cannot read, or a record is malformed.
     pub fn load(&self, view: &dyn View) -> Result<(), EngineError> {
-        for (cell, keyspace) in self.keyspaces.iter().zip(read_directory(view)?) {
-            cell.store(keyspace, Ordering::Release);
-        }
+        let replace = self.prepare(view)?;
+        replace();
         Ok(())
+    }
+
+    /// Reads what `view` holds. The mapping is replaced with it when the function that this returns is called, which cannot fail
+    /// and takes no time.
+    ///
+    /// # Errors
+    /// As `load`.
+    pub fn prepare<'a>(&'a self, view: &dyn View) -> Result<impl FnOnce() + use<'a>, EngineError> {
+        let (keyspaces, held) = (read_directory(view)?, pack(split::held(view)?));
+        Ok(move || {
+            for (cell, keyspace) in self.keyspaces.iter().zip(keyspaces) {
+                cell.store(keyspace, Ordering::Release);
+            }
+            self.held.store(held, Ordering::Release);
+        })
     }
 
     /// Takes over what a batch that is being applied says about the mapping.
     pub fn observe(&self, batch: &Batch) {
         for op in &batch.ops {
-            if let Op::Put(key, value) = op
-                && let Some((db, keyspace)) = decode(key, value)
+            let Op::Put(key, value) = op else { continue };
+            if let Some((db, keyspace)) = decode(key, value)
                 && let Some(cell) = self.keyspaces.get(db)
             {
                 cell.store(keyspace, Ordering::Release);
             }
+            if let Some(held) = split::held_after(key, value) {
+                self.held.store(pack(Some(held)), Ordering::Release);
+            }
         }
+    }
+
+    /// The slots that the shard holds; `None` when that is what the cluster map says, because it was never split.
+    #[must_use]
+    pub fn held(&self) -> Option<SlotRange> {
+        let held = self.held.load(Ordering::Acquire);
+        (held != UNSPLIT).then_some(SlotRange { start: (held >> 16) as u16, end: held as u16 })
+    }
+
+    /// Where readers note which keys they use, for `Overlay::sharing`.
+    #[must_use]
+    pub fn accesses(&self) -> &Arc<Accesses> {
+        &self.accesses
     }
 
     /// The keyspace of `db`.
@@ -63,15 +107,15 @@ impl Directory {
     }
 }
 
-/// The mapping in `view`.
+/// The mapping in `view`. Records of databases that do not exist mean nothing: a shard must not become unreadable by them.
 pub(crate) fn read_directory(view: &dyn View) -> Result<[u32; DATABASES as usize], EngineError> {
     let mut out = initial();
     let (start, end) = directory_range();
     let mut bad = false;
     view.scan(&start, &end, &mut |key, value| {
         match decode(key, value) {
-            Some((db, keyspace)) if db < out.len() => out[db] = keyspace,
-            _ => bad = true,
+            Some((db, keyspace)) => out.get_mut(db).into_iter().for_each(|cell| *cell = keyspace),
+            None => bad = true,
         }
         ControlFlow::Continue(())
     })?;

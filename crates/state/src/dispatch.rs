@@ -1,9 +1,10 @@
 //! From a command to the function that evaluates it.
 
 use crate::ctx::{Ctx, EFFECTS_LIMIT_BYTES};
+use crate::directory::DATABASES;
 use crate::parse::{REPLY_ELEMENT_BYTES, ReplyMeter};
-use crate::reply::{Outcome, REPLY_TOO_LARGE, Stop, fail_with};
-use crate::{bits, geo, hashes, hyperloglog, keys, lists, scripting, sets, streams, strings, zsets};
+use crate::reply::{BAD_DB, Outcome, Stop, fail, fail_with};
+use crate::{bits, geo, hashes, hyperloglog, keys, lists, scripting, sets, streams, strings, users, zsets};
 use command::{COMMAND_COUNT, Command, Reply, specs};
 use std::sync::LazyLock;
 
@@ -20,25 +21,32 @@ pub(crate) struct Row {
     pub(crate) writes: bool,
     /// Whether only a leader evaluates it, even if it writes nothing.
     pub(crate) led: bool,
+    /// Whether the keys that it looks up do not count as used.
+    pub(crate) quiet: bool,
     pub(crate) run: Run,
 }
 
 /// A command that only reads.
 pub(crate) const fn reads(name: &'static str, run: Run) -> Row {
-    Row { name, writes: false, led: false, run }
+    Row { name, writes: false, led: false, quiet: false, run }
 }
 
 /// A command that may write.
 pub(crate) const fn writes(name: &'static str, run: Run) -> Row {
-    Row { name, writes: true, led: false, run }
+    Row { name, writes: true, led: false, quiet: false, run }
 }
 
 /// A command that may write, whatever the table says, and needs what only a leader has.
 pub(crate) const fn led(name: &'static str, run: Run) -> Row {
-    Row { name, writes: true, led: true, run }
+    Row { name, writes: true, led: true, quiet: false, run }
 }
 
-static ROWS: [&[Row]; 13] = [
+/// As `reads`, for a question about a key that is no use of it.
+pub(crate) const fn asks(name: &'static str, run: Run) -> Row {
+    Row { name, writes: false, led: false, quiet: true, run }
+}
+
+static ROWS: [&[Row]; 14] = [
     keys::ROWS,
     strings::ROWS,
     bits::ROWS,
@@ -52,6 +60,7 @@ static ROWS: [&[Row]; 13] = [
     streams::GROUP_ROWS,
     scripting::ROWS,
     scripting::FUNCTION_ROWS,
+    users::ROWS,
 ];
 
 /// Rows by the number of their command: a dispatch is one array access.
@@ -68,33 +77,59 @@ pub(crate) fn find(cmd: &Command) -> Option<&'static Row> {
     BY_ID.get(cmd.id().index()).and_then(Option::as_ref)
 }
 
-/// Evaluates one command.
+/// Evaluates one command. Its database came with the request: what is written into one that does not exist would be lost.
 pub(crate) fn run(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
+    if ctx.env.db >= DATABASES {
+        return fail(BAD_DB);
+    }
     match find(cmd) {
-        Some(row) => (row.run)(ctx, cmd),
+        Some(row) => {
+            ctx.touches = !row.quiet;
+            (row.run)(ctx, cmd)
+        }
         None => fail_with(format!("ERR Polder does not serve '{}' on a shard", cmd.name())),
     }
 }
 
-const TRANSACTION_TOO_LARGE: &str = "ERR the effects of the transaction exceed 64 MiB; this command was not run";
+const EFFECTS_TOO_LARGE: &str =
+    "ERR the effects of the transaction exceed Polder's limit of 64 MiB; nothing was written";
+const REPLIES_TOO_LARGE: &str =
+    "ERR the replies of the transaction exceed Polder's limit of 256 MiB; nothing was written";
 
-/// Evaluates the commands of one EXEC and gives their replies in order. Commands behind [`EFFECTS_LIMIT_BYTES`] are not
-/// run. All replies together have the limit of one:
-/// what does not fit is replaced by an error, though its command took effect.
+/// Evaluates the commands of one EXEC and gives their replies in order. When all of them together exceed what one command
+/// may write or answer, none has happened: whoever took something with the first must not lose it by the last.
 pub(crate) fn run_all(ctx: &mut Ctx<'_>, commands: &[Command]) -> Outcome {
+    // One command alone keeps to its own limits, and what only reads leaves nothing to take back.
+    if commands.len() < 2 || !commands.iter().any(|cmd| find(cmd).is_some_and(|row| row.writes)) {
+        return run_each(ctx, commands);
+    }
+    ctx.txn()?.save();
+    let outcome = run_each(ctx, commands);
+    let txn = ctx.txn()?;
+    if outcome.is_ok() {
+        txn.keep()
+    } else {
+        txn.undo()
+    }
+    outcome
+}
+
+fn run_each(ctx: &mut Ctx<'_>, commands: &[Command]) -> Outcome {
     let mut meter = ReplyMeter::default();
     let mut replies = Vec::with_capacity(commands.len());
     for cmd in commands {
         if ctx.effects_bytes() > EFFECTS_LIMIT_BYTES {
-            replies.push(Reply::error(TRANSACTION_TOO_LARGE));
-            continue;
+            return fail(EFFECTS_TOO_LARGE);
         }
+        // An error of one command is its reply, and undoes nothing.
         let reply = match run(ctx, cmd) {
             Ok(reply) | Err(Stop::Reply(reply)) => reply,
             Err(engine) => return Err(engine),
         };
-        let fits = meter.fits(weight(&reply));
-        replies.push(if fits { reply } else { Reply::error(REPLY_TOO_LARGE) });
+        if commands.len() > 1 && !meter.fits(weight(&reply)) {
+            return fail(REPLIES_TOO_LARGE);
+        }
+        replies.push(reply);
     }
     Ok(Reply::Array(replies))
 }
@@ -102,8 +137,11 @@ pub(crate) fn run_all(ctx: &mut Ctx<'_>, commands: &[Command]) -> Outcome {
 /// What a reply takes, bytes.
 fn weight(reply: &Reply) -> usize {
     match reply {
-        Reply::Bulk(b) => b.len(),
-        Reply::Array(items) | Reply::Set(items) => items.iter().map(|r| weight(r) + REPLY_ELEMENT_BYTES).sum(),
+        Reply::Bulk(b) | Reply::Verbatim(_, b) => b.len(),
+        Reply::Simple(s) | Reply::Error(s) => s.len(),
+        Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
+            items.iter().map(|r| weight(r) + REPLY_ELEMENT_BYTES).sum()
+        }
         Reply::Map(pairs) => pairs.iter().map(|(k, v)| weight(k) + weight(v) + 2 * REPLY_ELEMENT_BYTES).sum(),
         _ => 0,
     }
@@ -111,8 +149,9 @@ fn weight(reply: &Reply) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{BY_ID, ROWS};
-    use command::specs;
+    use super::{BY_ID, ROWS, weight};
+    use bytes::Bytes;
+    use command::{Reply, specs};
 
     #[test]
     fn every_row_names_a_served_command_and_agrees_about_writing() {
@@ -125,5 +164,16 @@ mod tests {
         }
         let found = BY_ID.iter().flatten().count();
         assert_eq!(found, ROWS.iter().map(|r| r.len()).sum::<usize>());
+    }
+
+    /// A script may answer with a long text in any form.
+    #[test]
+    fn a_text_weighs_the_same_in_every_form() {
+        let text = "x".repeat(1000);
+        let bytes = Bytes::from(text.clone());
+        let lines = [Reply::Simple(text.clone().into()), Reply::Error(text.into())];
+        for reply in lines.into_iter().chain([Reply::Verbatim(*b"txt", bytes.clone()), Reply::Bulk(bytes)]) {
+            assert_eq!(weight(&reply), 1000, "{reply:?}");
+        }
     }
 }

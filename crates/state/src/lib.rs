@@ -18,12 +18,16 @@
 //! Not here: who may run a command, sessions and MULTI's queue (crate `node`), the table of commands (crate
 //! `command`), when an entry is committed. The bytes of every record are drawn in docs/internals/keyspace-layout.md.
 
+pub mod coordination;
 pub mod rdb;
 pub mod records;
+pub mod split;
 
 mod awaited;
 mod directory;
+mod notifications;
 mod overlay;
+mod touched;
 mod watches;
 
 mod ctx;
@@ -36,6 +40,7 @@ mod wait;
 
 mod bits;
 mod dispatch;
+mod eviction;
 mod geo;
 mod hashes;
 mod hyperloglog;
@@ -46,6 +51,7 @@ mod scripting;
 mod sets;
 mod streams;
 mod strings;
+mod users;
 mod zsets;
 
 mod decimal;
@@ -56,11 +62,16 @@ mod reply;
 pub use awaited::Awaited;
 pub use directory::{DATABASES, Directory};
 pub use env::{Env, Layout};
+pub use eviction::{Accesses, Budget, OUT_OF_MEMORY, Policy};
+pub use notifications::{Notice, Notified, Origin};
 pub use overlay::{Merged, Overlay};
 pub use parse::REPLY_LIMIT_BYTES;
 pub use proposal::{Evaluated, Leading, ProposalBuilder, Transaction};
-pub use read::{evaluate_read, serves};
+pub use read::{declares_no_writes, evaluate_read, serves};
 pub use scripting::{ScriptLimits, Scripts};
+pub use streams::{Backlog, backlogs, stream_written};
 pub use sweep::{Collected, Expired};
+pub use touched::ChangedKeys;
+pub use users::USERS_KEY;
 pub use wait::Wait;
 pub use watches::{Outcome as WatchOutcome, TooManyWatched, Watches};

@@ -1,6 +1,8 @@
 //! Reading arguments as strictly as Redis does, and the limits of values and replies.
 
 use crate::reply::{NOT_FLOAT, NOT_IN_LONG, NOT_INTEGER, Outcome, fail};
+use bytes::Bytes;
+use std::collections::BTreeSet;
 
 /// The largest reply that one command may build, bytes of its parts: what a node's memory can bear a few times.
 pub const REPLY_LIMIT_BYTES: usize = 256 << 20;
@@ -71,6 +73,12 @@ pub(crate) fn ranged(word: &[u8], min: i64, max: i64, otherwise: &'static str) -
 /// Whether a word is the option `name`, in any case.
 pub(crate) fn is(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
+}
+
+/// Each key once, in the order of first mention: for whom one that is named again changes nothing.
+pub(crate) fn distinct(keys: &[Bytes]) -> impl Iterator<Item = &Bytes> {
+    let mut seen = BTreeSet::new();
+    keys.iter().filter(move |key| seen.insert(*key))
 }
 
 /// Adds up what a reply costs and stops at the limit.

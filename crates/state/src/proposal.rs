@@ -4,10 +4,13 @@ use crate::awaited::Awaited;
 use crate::ctx::{Access, Ctx};
 use crate::dispatch;
 use crate::env::Env;
+use crate::eviction;
+use crate::notifications::Notice;
 use crate::overlay::Overlay;
-use crate::records::Type;
+use crate::records::{Flags, Record, Type};
 use crate::reply::Stop;
 use crate::scripting::Scripts;
+use crate::touched::{ChangedKeys, Touched};
 use crate::txn::{Draft, Txn};
 use crate::wait::Wait;
 use crate::watches::Watches;
@@ -74,7 +77,7 @@ impl ProposalBuilder {
         ProposalBuilder { draft: Draft::new(sequence) }
     }
 
-    /// Whether there is nothing to propose: nothing was changed, and no time is to be proven.
+    /// Whether there is nothing to propose: nothing was changed, nothing is to be told, and no time is to be proven.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.draft.is_empty()
@@ -91,12 +94,41 @@ impl ProposalBuilder {
         self.draft.size()
     }
 
+    /// It also notes which keys it changes.
+    #[must_use]
+    pub fn noting_changes(mut self) -> ProposalBuilder {
+        self.draft.touched = Some(Touched::new());
+        self
+    }
+
+    /// What follows is done on behalf of a session.
+    pub fn on_behalf_of(&mut self, session: SessionId) {
+        if let Some(touched) = &mut self.draft.touched {
+            touched.by = session;
+        }
+    }
+
+    /// Takes the keys that it changes; `None` when that was not noted: then any key may be changed.
+    #[must_use]
+    pub fn take_changes(&mut self) -> ChangedKeys {
+        self.draft.touched.take().and_then(|touched| touched.keys)
+    }
+
+    /// Takes what is to be told when the entry is applied, in order.
+    #[must_use]
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.draft.notices)
+    }
+
     /// Evaluates one command.
     ///
     /// # Errors
     /// When the engine cannot read; the replica is then to be fenced and the builder dropped.
     pub fn evaluate(&mut self, on: &mut Leading<'_>, env: Env, cmd: &Command) -> Result<Evaluated, EngineError> {
-        let evaluated = self.run(on, env, |ctx| dispatch::run(ctx, cmd))?;
+        let evaluated = self.run(on, env, |ctx| {
+            eviction::admit(ctx, cmd)?;
+            dispatch::run(ctx, cmd)
+        })?;
         // A script does not wait, whatever it calls.
         let wait = evaluated.wait.filter(|_| cmd.spec.flags.has(Flag::Blocking));
         Ok(Evaluated { wait, ..evaluated })
@@ -108,7 +140,10 @@ impl ProposalBuilder {
     /// # Errors
     /// As `evaluate`.
     pub fn execute(&mut self, on: &mut Leading<'_>, env: Env, txn: Transaction<'_>) -> Result<Evaluated, EngineError> {
-        let evaluated = self.run(on, env, |ctx| dispatch::run_all(ctx, txn.commands))?;
+        let evaluated = self.run(on, env, |ctx| {
+            eviction::admit_all(ctx, txn.commands)?;
+            dispatch::run_all(ctx, txn.commands)
+        })?;
         Ok(Evaluated { wait: None, ..evaluated })
     }
 
@@ -126,6 +161,27 @@ impl ProposalBuilder {
         Ok(kind)
     }
 
+    /// Replaces one of the shard's own records by what `change` makes of it; `None` leaves it as it is, and an error is the line of the reply.
+    ///
+    /// # Errors
+    /// As `evaluate`.
+    pub fn amend(
+        &mut self,
+        on: &mut Leading<'_>,
+        env: Env,
+        key: &'static [u8],
+        change: impl FnOnce(Option<&[u8]>) -> Result<Option<Bytes>, String>,
+    ) -> Result<Evaluated, EngineError> {
+        self.run(on, env, |ctx| {
+            match change(ctx.get(key)?.as_deref()) {
+                Ok(None) => {}
+                Ok(Some(record)) => ctx.txn()?.put(Bytes::from_static(key), record),
+                Err(line) => return Ok(Reply::Error(line.into())),
+            }
+            Ok(Reply::OK)
+        })
+    }
+
     /// Files a session's watch on `keys`. The reply must wait for `observed`: a read that follows it must not see less
     /// than what the watch starts from.
     ///
@@ -141,10 +197,12 @@ impl ProposalBuilder {
         self.run(on, env, |ctx| {
             for key in keys {
                 let name = ctx.name(key)?;
-                let expire_ms = match ctx.get(name.record())? {
-                    Some(v) => crate::records::Record::decode(&v)?.head.expire_ms,
-                    None => None,
-                };
+                let record = ctx.get(name.record())?.map(|value| Record::decode(&value)).transpose()?;
+                if record.as_ref().is_some_and(|record| record.head.flags.has(Flags::SPILLED)) {
+                    // What is under way may change its sub-records alone.
+                    ctx.txn()?.observe_all();
+                }
+                let expire_ms = record.and_then(|record| record.head.gone_ms());
                 if let Err(refused) = ctx.txn()?.watches.add(session, env.db, key, expire_ms, env.now_ms) {
                     return Ok(Reply::Error(refused.to_string().into()));
                 }
@@ -175,7 +233,7 @@ impl ProposalBuilder {
         work: impl FnOnce(&mut Ctx<'_>) -> Result<Reply, Stop>,
     ) -> Result<Evaluated, EngineError> {
         let before = self.draft.writes;
-        let txn = Txn {
+        let mut txn = Txn {
             base: on.base,
             overlay: on.overlay,
             watches: on.watches,
@@ -183,9 +241,19 @@ impl ProposalBuilder {
             draft: &mut self.draft,
             observed: Cell::new(None),
         };
+        // Changes are weighed from the first one on.
+        txn.budget()?;
         let access = Access::Write(txn);
-        let mut ctx =
-            Ctx { env, rng: on.rng, access, scripts: Some(on.scripts), unproven: Cell::new(false), wait: None };
+        let mut ctx = Ctx {
+            env,
+            rng: on.rng,
+            access,
+            scripts: Some(on.scripts),
+            unproven: Cell::new(false),
+            wait: None,
+            touches: false,
+            full: false,
+        };
         let reply = match work(&mut ctx) {
             Ok(reply) | Err(Stop::Reply(reply)) => reply,
             Err(Stop::Engine(e)) => return Err(e),

@@ -3,8 +3,9 @@
 use crate::ctx::{Access, Ctx};
 use crate::directory::Directory;
 use crate::dispatch;
-use crate::env::Env;
+use crate::env::{Env, Layout};
 use crate::reply::Stop;
+use crate::scripting;
 use command::{Command, Reply};
 use std::cell::Cell;
 use stdx::Rng;
@@ -30,10 +31,30 @@ pub fn evaluate_read(
     if dispatch::find(cmd).is_some_and(|row| row.led) {
         return Ok(None);
     }
-    let access = Access::Read { view, directory };
-    let mut ctx = Ctx { env, rng, access, scripts: None, unproven: Cell::new(false), wait: None };
+    let mut ctx = reader(view, directory, env, rng);
     match dispatch::run(&mut ctx, cmd) {
         Ok(reply) | Err(Stop::Reply(reply)) => Ok((!ctx.unproven.get() && ctx.wait.is_none()).then_some(reply)),
+        Err(Stop::Engine(e)) => Err(e),
+    }
+}
+
+/// What a command that only reads works on.
+pub(crate) fn reader<'a>(view: &'a dyn View, directory: &'a Directory, env: Env, rng: &'a mut Rng) -> Ctx<'a> {
+    let access = Access::Read { view, directory };
+    Ctx { env, rng, access, scripts: None, unproven: Cell::new(false), wait: None, touches: false, full: false }
+}
+
+/// Whether the script or function that a command runs says of itself that it does not write. One that `view` does not know says
+/// nothing.
+///
+/// # Errors
+/// When the engine cannot read.
+pub fn declares_no_writes(cmd: &Command, view: &dyn View, directory: &Directory) -> Result<bool, EngineError> {
+    // What a script says depends on nothing around it.
+    let env = Env { db: 0, now_ms: 0, proven_ms: 0, layout: Layout::Colocated, resp3: false };
+    match scripting::declares_no_writes(&reader(view, directory, env, &mut Rng::new(0)), cmd) {
+        Ok(says) => Ok(says),
+        Err(Stop::Reply(_)) => Ok(false),
         Err(Stop::Engine(e)) => Err(e),
     }
 }

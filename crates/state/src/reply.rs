@@ -63,4 +63,6 @@ pub(crate) const INCREMENT_NOT_FINITE: &str = "ERR increment would produce NaN o
 pub(crate) const STRING_TOO_LONG: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 pub(crate) const EFFECTS_TOO_LARGE: &str =
     "ERR the effects of this command would exceed Polder's limit of 64 MiB; change less at once";
+pub(crate) const OPERANDS_TOO_LARGE: &str =
+    "ERR the operands of this command exceed Polder's limit of 256 MiB; name fewer keys";
 pub(crate) const REPLY_TOO_LARGE: &str = "ERR the reply would exceed Polder's limit of 256 MiB; read it in parts";

@@ -3,9 +3,12 @@
 
 use crate::ctx::{Ctx, owned};
 use crate::env::Env;
+use crate::eviction;
+use crate::hashes;
 use crate::proposal::{Leading, ProposalBuilder};
-use crate::records::{self, Garbage, Name, Record, expiry_key};
+use crate::records::{self, Garbage, KeyBuf, Kind, Name, Record, expiry_key};
 use crate::reply::{Outcome, Stop};
+use crate::split;
 use bytes::Bytes;
 use command::Reply;
 use std::ops::ControlFlow;
@@ -14,7 +17,7 @@ use storage::EngineError;
 /// What a step of expiry did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Expired {
-    /// Expiry records dealt with, at most the number asked for.
+    /// Keys and fields deleted, and expiry records of flushed keys: at most the number asked for.
     pub removed: usize,
     /// When the next key expires, milliseconds since the epoch; in the past when more is due; `None`: nothing expires.
     pub next_due_ms: Option<u64>,
@@ -30,7 +33,7 @@ pub struct Collected {
 }
 
 impl ProposalBuilder {
-    /// Proposes the deletion of at most `max` keys that have expired.
+    /// Proposes the deletion of at most `max` keys and fields that have expired.
     ///
     /// # Errors
     /// When the engine cannot read.
@@ -43,7 +46,7 @@ impl ProposalBuilder {
         Ok(done)
     }
 
-    /// Proposes the deletion of about `max` records of garbage.
+    /// Proposes the deletion of about `max` records of garbage. When there is none, keys make room in a namespace that holds too much.
     ///
     /// # Errors
     /// When the engine cannot read.
@@ -63,41 +66,59 @@ fn expire_due(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Expired> {
     let start = if start.is_empty() { owned(&records::expiry_start(0)) } else { start };
     let now_ms = ctx.env.now_ms;
     let mut due: Vec<Bytes> = Vec::new();
-    let mut next = None;
+    let mut next = owned(&end);
     ctx.scan(&start, &end, &mut |key, _| {
         let at = records::locator_of_expiry(key).map_or(0, |(at, _)| at);
         if at < now_ms && due.len() < max {
             due.push(Bytes::copy_from_slice(key));
             return ControlFlow::Continue(());
         }
-        next = Some((at, Bytes::copy_from_slice(key)));
+        next = Bytes::copy_from_slice(key);
         ControlFlow::Break(())
     })?;
-    ctx.txn()?.overlay.numbers.expiry_head = next.as_ref().map_or_else(|| owned(&end), |(_, key)| key.clone());
-    for key in &due {
-        expire_one(ctx, key)?;
+    ctx.txn()?.overlay.numbers.expiry_head = next;
+    let mut removed = 0;
+    for key in due {
+        if removed < max {
+            removed += expire_one(ctx, &key, max - removed)?;
+        }
+        // Other keys, or other fields of this one, are left for the next step.
+        if ctx.get(&key)?.is_some() {
+            let head = &mut ctx.txn()?.overlay.numbers.expiry_head;
+            *head = key.min(head.clone());
+        }
     }
-    Ok(Expired { removed: due.len(), next_due_ms: next.map(|(at, _)| at) })
+    let head = ctx.txn()?.overlay.numbers.expiry_head.clone();
+    let next_due_ms = records::locator_of_expiry(&head).map(|(at, _)| at);
+    Ok(Expired { removed, next_due_ms })
 }
 
-fn expire_one(ctx: &mut Ctx<'_>, index: &Bytes) -> Outcome<()> {
+/// Deletes what is due of one key: the key, or at most `max` fields of a hash. Gives how many they were.
+fn expire_one(ctx: &mut Ctx<'_>, index: &Bytes, max: usize) -> Outcome<usize> {
     if let Some((at, locator)) = records::locator_of_expiry(index)
         && let Some(name) = living(ctx, locator)?
         && let Some(value) = ctx.get(name.record())?
     {
         let record = Record::decode(&value)?;
-        if record.head.expire_ms == Some(at) {
-            return ctx.remove_expired(&name, &record);
+        if record.head.due_ms() == Some(at) {
+            if !record.expired(ctx.env.now_ms) {
+                return hashes::remove_overdue(ctx, name, record, max);
+            }
+            ctx.remove_expired(&name, &record)?;
+            return Ok(1);
         }
     }
-    // The key is of a flushed database, whose records background deletion removes.
+    // The key is of a flushed database or in a slot that was given away: background deletion removes it.
     ctx.txn()?.delete(index.clone());
-    Ok(())
+    Ok(1)
 }
 
-/// The name behind a locator, when its keyspace still belongs to a database.
-fn living(ctx: &mut Ctx<'_>, locator: &[u8]) -> Outcome<Option<Name>> {
+/// The name behind a locator, when its keyspace still belongs to a database, and its slot to the shard.
+pub(crate) fn living(ctx: &mut Ctx<'_>, locator: &[u8]) -> Outcome<Option<Name>> {
     let name = records::meta_of_locator(0, locator);
+    if !split::holds(ctx.held()?, &name) {
+        return Ok(None);
+    }
     for db in 0..crate::DATABASES {
         if ctx.keyspace(db)? == name.keyspace() {
             return Ok(Some(records::meta_of_locator(db, locator)));
@@ -109,24 +130,53 @@ fn living(ctx: &mut Ctx<'_>, locator: &[u8]) -> Outcome<Option<Name>> {
 fn collect(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Collected> {
     let mut removed = 0;
     while removed < max {
-        let Some((task, end)) = next_task(ctx)? else { return Ok(Collected { removed, more: false }) };
-        let step = match Garbage::of_key(&task) {
+        let Some((task, value)) = next_task(ctx)? else {
+            let done = eviction::step(ctx, max - removed)?;
+            return Ok(Collected { removed: removed + done, more: done > 0 });
+        };
+        let left = max - removed;
+        let (step, rest) = match Garbage::of_key(&task) {
             Some(Garbage::Collection(prefix)) => {
-                sweep(ctx, &prefix, &records::successor(&prefix), max - removed, false)?
+                let end = Bytes::copy_from_slice(&records::successor(&prefix));
+                let step = sweep(ctx, &prefix, &end, left, false)?;
+                let rest = step.reached.as_ref().map(|reached| (records::garbage_span(reached), end));
+                (step, rest)
             }
-            Some(Garbage::Span(start)) => sweep(ctx, &start, &end, max - removed, false)?,
-            Some(Garbage::Keyspace(keyspace)) => sweep_keyspace(ctx, keyspace, max - removed)?,
+            Some(Garbage::Span(start)) => {
+                let step = sweep(ctx, &start, &value, left, false)?;
+                let rest = step.reached.as_ref().map(|reached| (records::garbage_span(reached), value));
+                (step, rest)
+            }
+            Some(Garbage::Keyspace(keyspace)) => {
+                let ranges =
+                    [records::meta_range(keyspace, 0), records::sub_range(keyspace), records::count_range(keyspace)];
+                let step = sweep_ranges(ctx, &ranges, &value, left)?;
+                let rest = step.reached.as_ref().map(|reached| (task.clone(), reached.clone()));
+                (step, rest)
+            }
+            Some(Garbage::Slots(keyspace, slots)) => {
+                let ranges =
+                    [Kind::Meta, Kind::Sub, Kind::Count].map(|kind| records::slots_range(kind, keyspace, slots));
+                let step = sweep_ranges(ctx, &ranges, &value, left)?;
+                let rest = step.reached.as_ref().map(|reached| (task.clone(), reached.clone()));
+                (step, rest)
+            }
             None => return Err(Stop::Engine(records::damaged("a garbage record does not decode"))),
         };
         // The task itself counts, so that a thousand empty ones are as bounded as one large one.
-        removed += step.records + usize::from(step.finished);
-        if step.finished {
-            let txn = ctx.txn()?;
-            txn.overlay.numbers.garbage_at = Bytes::new();
-            txn.delete(task);
+        removed += step.records + usize::from(rest.is_none());
+        let txn = ctx.txn()?;
+        txn.delete(task);
+        if let Some((task, value)) = rest {
+            txn.put_garbage_until(task, value);
         }
     }
     Ok(Collected { removed, more: true })
+}
+
+/// Whether something waits for background deletion.
+pub(crate) fn has_garbage(ctx: &mut Ctx<'_>) -> Outcome<bool> {
+    Ok(next_task(ctx)?.is_some())
 }
 
 /// The first garbage record, and its value.
@@ -147,69 +197,64 @@ fn next_task(ctx: &mut Ctx<'_>) -> Outcome<Option<(Bytes, Bytes)>> {
 /// What one range delete did.
 struct Step {
     records: usize,
-    /// Whether the range is empty.
-    finished: bool,
+    /// Where more may be; `None` when the range is empty. It is kept in the garbage record, so that neither the next step nor the
+    /// next leader reads over what was just deleted.
+    reached: Option<Bytes>,
 }
 
-fn sweep_keyspace(ctx: &mut Ctx<'_>, keyspace: u32, max: usize) -> Outcome<Step> {
-    let mut swept = 0;
-    for (range, indexed) in [
-        (records::meta_range(keyspace, 0), true),
-        (records::sub_range(keyspace), false),
-        (records::count_range(keyspace), false),
-    ] {
-        let step = sweep(ctx, &range.0, &range.1, max - swept, indexed)?;
-        swept += step.records;
-        if !step.finished || swept == max {
-            return Ok(Step { records: swept, finished: false });
+/// Deletes what lies in these ranges, of which the first has keys that may expire.
+fn sweep_ranges(ctx: &mut Ctx<'_>, ranges: &[(KeyBuf, KeyBuf); 3], reached: &[u8], max: usize) -> Outcome<Step> {
+    let begun = ranges.iter().position(|(start, end)| &start[..] <= reached && reached <= &end[..]);
+    let mut records = 0;
+    for (at, (start, end)) in ranges.iter().enumerate().skip(begun.unwrap_or(0)) {
+        let from = if begun == Some(at) { reached } else { start };
+        let step = sweep(ctx, from, end, max - records, at == 0)?;
+        records += step.records;
+        if step.reached.is_some() {
+            return Ok(Step { records, ..step });
         }
     }
-    Ok(Step { records: swept, finished: true })
+    Ok(Step { records, reached: None })
 }
 
-/// Deletes the first `max` records of a range with one range delete; with `indexed`, their expiry records too. The
-/// place where it stops is kept, so that the next step does not read over what was just deleted.
+/// Deletes the first `max` records of a range with one range delete; with `indexed`, their expiry records too.
 fn sweep(ctx: &mut Ctx<'_>, start: &[u8], end: &[u8], max: usize, indexed: bool) -> Outcome<Step> {
-    let at = ctx.txn()?.overlay.numbers.garbage_at.clone();
-    let from = if at.as_ref() > start && at.as_ref() <= end { at } else { Bytes::copy_from_slice(start) };
     let mut records = 0;
-    let mut last = Bytes::new();
+    let mut reached = None;
     let mut index: Vec<Bytes> = Vec::new();
     let mut bad = None;
-    ctx.scan(&from, end, &mut |key, value| {
+    let budget = ctx.txn()?.budget()?.clone();
+    let mut counted = 0;
+    ctx.scan(start, end, &mut |key, value| {
+        if records == max {
+            reached = Some(Bytes::copy_from_slice(key));
+            return ControlFlow::Break(());
+        }
         records += 1;
+        if budget.counts(key) {
+            counted += (key.len() + value.len()) as u64;
+        }
         if indexed {
             match Record::decode(value) {
-                Ok(r) => index.extend(r.head.expire_ms.map(|at| owned(&expiry_key(at, &key[1..])))),
+                Ok(r) => index.extend(r.head.due_ms().map(|at| owned(&expiry_key(at, &key[1..])))),
                 Err(e) => bad = Some(e),
             }
         }
-        if records < max {
-            return ControlFlow::Continue(());
-        }
-        last = Bytes::copy_from_slice(key);
-        ControlFlow::Break(())
+        ControlFlow::Continue(())
     })?;
     if let Some(e) = bad {
         return Err(Stop::Engine(e));
     }
-    let finished = last.is_empty();
-    let stop = if finished { Bytes::copy_from_slice(end) } else { after(&last) };
     let txn = ctx.txn()?;
     if records > 0 {
-        txn.delete_range(from, stop.clone());
+        let stop = reached.clone().unwrap_or_else(|| Bytes::copy_from_slice(end));
+        txn.delete_range(Bytes::copy_from_slice(start), stop);
     }
     for key in index {
         txn.delete(key);
     }
-    txn.overlay.numbers.garbage_at = stop;
-    Ok(Step { records, finished })
-}
-
-/// The smallest key greater than `key`.
-fn after(key: &Bytes) -> Bytes {
-    let mut out = Vec::with_capacity(key.len() + 1);
-    out.extend_from_slice(key);
-    out.push(0);
-    out.into()
+    if counted > 0 {
+        txn.change_budget()?.swept(counted);
+    }
+    Ok(Step { records, reached })
 }

@@ -2,8 +2,11 @@
 
 use crate::awaited::Awaited;
 use crate::directory::read_directory;
+use crate::eviction::BUDGET_KEY;
+use crate::notifications::{Event, Notice, Notified};
 use crate::overlay::{Hit, Merged, Overlay};
 use crate::records::{self, FIRST_FLUSH_KEYSPACE, System};
+use crate::touched::Touched;
 use crate::watches::Watches;
 use bytes::Bytes;
 use std::cell::Cell;
@@ -24,9 +27,16 @@ pub(crate) struct Draft {
     counts: BTreeSet<(u32, Option<u16>)>,
     version: bool,
     keyspace: bool,
+    /// What is told when the entry is applied.
+    pub(crate) notices: Vec<Notice>,
+    /// The budget changed.
+    pub(crate) budget: bool,
+    /// Which keys it changes, if anybody keeps copies of some.
+    pub(crate) touched: Option<Touched>,
     /// The entry is wanted for its stamp, also without changes.
     pub(crate) proves_time: bool,
-    saved: Option<Saved>,
+    /// The latest last.
+    saved: Vec<Saved>,
 }
 
 /// The batch at a savepoint.
@@ -36,6 +46,7 @@ struct Saved {
     size: usize,
     sealed: usize,
     writes: u64,
+    notices: usize,
     counts: BTreeSet<(u32, Option<u16>)>,
 }
 
@@ -48,7 +59,7 @@ impl Draft {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.batch.is_empty() && !self.proves_time
+        self.batch.is_empty() && !self.proves_time && self.notices.is_empty()
     }
 
     pub(crate) fn size(&self) -> usize {
@@ -58,6 +69,12 @@ impl Draft {
     fn push(&mut self, op: Op) {
         self.size += cost(&op);
         self.batch.ops.push(op);
+    }
+
+    /// Adds what is to be told. It counts as if it were logged, so that the messages of an entry are bounded as its changes are.
+    fn tell(&mut self, notice: Notice) {
+        self.size += OP_OVERHEAD + notice.channel.len() + notice.payload.len();
+        self.notices.push(notice);
     }
 
     /// Puts a change where an earlier one of the same key stands: a counter that is incremented a hundred times in one
@@ -94,12 +111,59 @@ impl Txn<'_> {
     pub(crate) fn touch(&mut self, db: u16, key: &[u8]) {
         self.watches.touch(db, key);
         self.awaited.touch(db, key);
+        self.note(key);
     }
 
     /// The remains of an expired key were removed.
     pub(crate) fn touch_expired(&mut self, db: u16, key: &[u8]) {
         self.watches.touch_expired(db, key);
         self.awaited.touch(db, key);
+        self.note(key);
+    }
+
+    /// Any key of a database may change: those who wait for some and those who keep copies are concerned.
+    pub(crate) fn touch_all(&mut self, db: u16) {
+        self.awaited.touch_all(db);
+        if let Some(touched) = &mut self.draft.touched {
+            touched.note_all();
+        }
+    }
+
+    fn note(&mut self, key: &[u8]) {
+        if let Some(touched) = &mut self.draft.touched {
+            touched.note(key);
+        }
+    }
+
+    /// Something happened to a key, of which subscribers are told if they are to be.
+    pub(crate) fn notify(&mut self, event: Event, db: u16, key: &[u8]) -> Result<(), EngineError> {
+        let notified = self.notified()?;
+        if notified.tells(event.class) {
+            notified.notices(event, db, key).for_each(|notice| self.draft.tell(notice));
+        }
+        Ok(())
+    }
+
+    /// A script publishes something, which is told when the entry is applied, even if that changes nothing.
+    pub(crate) fn publish(&mut self, notice: Notice) {
+        self.draft.writes += 1;
+        self.draft.tell(notice);
+    }
+
+    /// Which events are told.
+    pub(crate) fn notified(&mut self) -> Result<Notified, EngineError> {
+        if let Some(known) = self.overlay.numbers.notified {
+            return Ok(known);
+        }
+        let known = Notified::read(self.base)?;
+        self.overlay.numbers.notified = Some(known);
+        Ok(known)
+    }
+
+    /// Tells other events from here on.
+    pub(crate) fn set_notified(&mut self, notified: Notified) {
+        self.put_number(&records::system_key(System::Notifications), notified.0);
+        self.overlay.numbers.notified = Some(notified);
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
@@ -112,6 +176,11 @@ impl Txn<'_> {
         }
     }
 
+    /// Everything proposed counts as observed.
+    pub(crate) fn observe_all(&self) {
+        self.observed.set(self.observed.get().max(self.overlay.newest()));
+    }
+
     /// Everything proposed counts as observed: a scan depends on what is absent, too.
     pub(crate) fn scan(
         &self,
@@ -119,7 +188,7 @@ impl Txn<'_> {
         end: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), EngineError> {
-        self.observed.set(self.observed.get().max(self.overlay.newest()));
+        self.observe_all();
         Merged::new(self.base, self.overlay).scan(start, end, visit)
     }
 
@@ -130,16 +199,17 @@ impl Txn<'_> {
         end: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), EngineError> {
-        self.observed.set(self.observed.get().max(self.overlay.newest()));
+        self.observe_all();
         Merged::new(self.base, self.overlay).scan_reverse(start, end, visit)
     }
 
-    /// From here on changes can be taken back, with `undo`, or become the entry's, with `keep`.
+    /// From here on changes can be taken back, with `undo`, or stay, with `keep`. Both are about the latest savepoint.
     pub(crate) fn save(&mut self) {
         let draft = &mut *self.draft;
         let ops = draft.batch.ops.len();
-        let counts = draft.counts.clone();
-        draft.saved = Some(Saved { ops, size: draft.size, sealed: draft.sealed, writes: draft.writes, counts });
+        let counts = std::mem::take(&mut draft.counts);
+        let notices = draft.notices.len();
+        draft.saved.push(Saved { ops, size: draft.size, sealed: draft.sealed, writes: draft.writes, notices, counts });
         // What was written before is not replaced in place, so that it is still there.
         draft.sealed = ops;
         self.overlay.save(ops);
@@ -147,20 +217,41 @@ impl Txn<'_> {
 
     /// What was changed since `save` stays.
     pub(crate) fn keep(&mut self) {
+        if let Some(saved) = self.draft.saved.pop() {
+            let fresh = std::mem::replace(&mut self.draft.counts, saved.counts);
+            self.draft.counts.extend(fresh);
+            if self.draft.sealed == saved.ops {
+                self.draft.sealed = saved.sealed;
+                self.fold();
+            }
+        }
         self.overlay.keep();
-        if let Some(saved) = self.draft.saved.take()
-            && self.draft.sealed == saved.ops
-        {
-            self.draft.sealed = saved.sealed;
+    }
+
+    /// Puts changes since the latest savepoint where earlier ones of the same keys stand, as `write` does without one. No range delete
+    /// lies between them, so the order of the others does not matter: the last one takes the place that becomes free.
+    fn fold(&mut self) {
+        let draft = &mut *self.draft;
+        for (key, earlier) in self.overlay.superseded(draft.sequence, draft.sealed) {
+            let Some(place) = self.overlay.renumber(&key, earlier) else { continue };
+            let op = draft.batch.ops.swap_remove(place);
+            draft.size -= cost(&op);
+            draft.replace(earlier, &op);
+            if let Some(Op::Put(moved, _) | Op::Delete(moved)) = draft.batch.ops.get(place) {
+                self.overlay.renumber(moved, place);
+            }
         }
     }
 
     /// Everything is as it was at `save`, except that sessions which watch keys changed since will find them changed.
     pub(crate) fn undo(&mut self) {
         self.overlay.undo();
+        // Nobody waits for changes that will never be applied.
+        self.observed.set(self.observed.get().min(self.overlay.newest()));
         let draft = &mut *self.draft;
-        if let Some(saved) = draft.saved.take() {
+        if let Some(saved) = draft.saved.pop() {
             draft.batch.ops.truncate(saved.ops);
+            draft.notices.truncate(saved.notices);
             (draft.size, draft.sealed, draft.writes, draft.counts) =
                 (saved.size, saved.sealed, saved.writes, saved.counts);
         }
@@ -175,6 +266,7 @@ impl Txn<'_> {
     }
 
     fn write(&mut self, key: Bytes, value: Option<Bytes>, op: Op) {
+        self.weigh(&key, value.as_ref());
         let draft = &mut *self.draft;
         draft.writes += 1;
         let next = draft.batch.ops.len();
@@ -254,12 +346,11 @@ impl Txn<'_> {
         self.put_garbage_until(records::garbage_span(start), end);
     }
 
-    fn put_garbage_until(&mut self, key: Bytes, end: Bytes) {
+    /// Asks for what a garbage record's key and value say.
+    pub(crate) fn put_garbage_until(&mut self, key: Bytes, end: Bytes) {
         let head = &mut self.overlay.numbers.garbage_head;
         if key < *head {
-            // What was being deleted is no longer first, so the place reached in it is forgotten.
             *head = key.clone();
-            self.overlay.numbers.garbage_at = Bytes::new();
         }
         self.put(key, end);
     }
@@ -281,7 +372,7 @@ impl Txn<'_> {
 
     /// How many keys a keyspace, or one slot of it, holds.
     pub(crate) fn count(&mut self, keyspace: u32, slot: Option<u16>) -> Result<u64, EngineError> {
-        self.observed.set(self.observed.get().max(self.overlay.newest()));
+        self.observe_all();
         if let Some(n) = self.overlay.numbers.counts.get(&(keyspace, slot)) {
             return Ok(*n);
         }
@@ -322,7 +413,11 @@ impl Txn<'_> {
         if let Some(k) = self.overlay.numbers.next_keyspace.filter(|_| self.draft.keyspace) {
             self.put_number(&records::system_key(System::NextKeyspace), u64::from(k));
         }
-        (self.draft.version, self.draft.keyspace) = (false, false);
+        if let Some(budget) = self.overlay.numbers.budget.as_ref().filter(|_| self.draft.budget) {
+            let record = budget.encode();
+            self.put(Bytes::from_static(&BUDGET_KEY), record);
+        }
+        (self.draft.version, self.draft.keyspace, self.draft.budget) = (false, false, false);
     }
 
     fn put_number(&mut self, key: &[u8], n: u64) {
@@ -334,8 +429,35 @@ impl Txn<'_> {
     }
 }
 
+impl View for Txn<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Txn::get(self, key)
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), EngineError> {
+        Txn::scan(self, start, end, visit)
+    }
+
+    fn scan_reverse(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), EngineError> {
+        Txn::scan_reverse(self, start, end, visit)
+    }
+}
+
 /// Reads one of the shard's numbers.
 pub(crate) fn decode_number(value: &[u8]) -> Result<u64, EngineError> {
     let bytes: [u8; 8] = value.try_into().map_err(|_| records::damaged("a number is not eight bytes long"))?;
     Ok(u64::from_be_bytes(bytes))
 }
+
+#[cfg(test)]
+mod tests;

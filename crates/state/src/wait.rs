@@ -8,7 +8,8 @@ use bytes::Bytes;
 use command::Command;
 use std::time::Duration;
 
-/// The outcome of a blocking command that found nothing: it is to be evaluated again when one of its keys was touched.
+/// The outcome of a blocking command that found nothing: it is to be evaluated again when one of its keys was touched, or
+/// when something is due.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Wait {
     /// The keys, in the order of the arguments, as the client sent them.
@@ -17,6 +18,8 @@ pub struct Wait {
     pub kind: Type,
     /// Whether it is to be evaluated also when a key is gone or holds another type: its group went with the stream.
     pub ends_without_key: bool,
+    /// When something is due that is there and was held back, milliseconds since the epoch: it is to be evaluated again then, too.
+    pub due_ms: Option<u64>,
     /// How long after the client asked; `None` for ever.
     pub timeout: Option<Duration>,
     /// The command to evaluate instead of the one that was sent, where that is relative to the time of the call.
@@ -26,7 +29,7 @@ pub struct Wait {
 impl Wait {
     /// A wait for a value of `kind` under any of `keys`.
     pub(crate) fn for_any(keys: &[Bytes], kind: Type, timeout: Option<Duration>) -> Wait {
-        Wait { keys: keys.to_vec(), kind, ends_without_key: false, timeout, again: None }
+        Wait { keys: keys.to_vec(), kind, ends_without_key: false, due_ms: None, timeout, again: None }
     }
 }
 

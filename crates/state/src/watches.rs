@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use command::SessionId;
 use std::collections::BTreeMap;
+use stdx::NodeId;
 
 /// Keys that one session may watch in one shard, so that one client cannot fill the table.
 const SESSION_LIMIT: usize = 16_384;
@@ -90,6 +91,13 @@ impl Watches {
         self.keys.retain(|_, keys| !keys.is_empty());
     }
 
+    /// Forgets what the sessions of a node watch: it is gone, and cannot say which of them ended. A session that lives on aborts.
+    pub fn forget_node(&mut self, node: NodeId) {
+        let theirs = self.sessions.range(SessionId { node, client: 0 }..);
+        let theirs: Vec<SessionId> = theirs.map(|(session, _)| *session).take_while(|s| s.node == node).collect();
+        theirs.into_iter().for_each(|session| self.unwatch(session));
+    }
+
     /// Ends what `session` watches and says whether any of it changed; keys that expired meanwhile count as changed.
     pub fn take(&mut self, session: SessionId, now_ms: u64) -> Outcome {
         let Some(s) = self.sessions.get(&session) else { return Outcome::Unknown };
@@ -121,8 +129,10 @@ impl Watches {
             Some(at) if now_ms > at => Watched::Gone,
             Some(at) => Watched::Expires(at),
         };
+        // The client's word would keep the whole buffer in which it came.
+        let key = Bytes::copy_from_slice(key);
         s.keys.insert((db, key.clone()), watched);
-        self.keys.entry(db).or_default().entry(key.clone()).or_default().push(session);
+        self.keys.entry(db).or_default().entry(key).or_default().push(session);
         self.total += 1;
         Ok(())
     }
@@ -210,6 +220,26 @@ mod tests {
         w.touch_expired(0, b"k");
         w.touch(0, b"k");
         assert_eq!(w.take(A, 12), Outcome::Dirty);
+    }
+
+    #[test]
+    fn a_watch_does_not_keep_the_request_that_it_came_with() {
+        let request = Bytes::from(vec![b'k'; 1000]);
+        let mut w = Watches::new();
+        w.add(A, 0, &request.slice(..1), None, 5).unwrap();
+        assert!(request.is_unique());
+        w.touch(0, b"k");
+        assert_eq!(w.take(A, 5), Outcome::Dirty);
+    }
+
+    #[test]
+    fn what_a_lost_node_watched_is_forgotten() {
+        let mut w = watching(None, 5);
+        let other = SessionId { node: NodeId(2), client: 0 };
+        w.add(other, 0, &K, None, 5).unwrap();
+        w.forget_node(A.node);
+        assert_eq!((w.take(A, 5), w.total), (Outcome::Unknown, 1));
+        assert_eq!(w.take(other, 5), Outcome::Clean);
     }
 
     #[test]

@@ -4,12 +4,14 @@
 
 mod support;
 
+use bytes::Bytes;
 use command::Reply;
 use proptest::prelude::*;
 use proptest::sample::select;
 use state::Layout;
-use support::model::Model;
+use state::records::{Kind, Part};
 use support::{Pace, START_MS, Shard, command, integrity};
+use workload::model::Model;
 
 type Words = Vec<Vec<u8>>;
 
@@ -368,6 +370,44 @@ fn ranks_of_a_large_sorted_set_are_exact() {
     integrity::check(&shard.base, Layout::Colocated);
 }
 
+/// A sorted set of several blocks, and how to run a line of words on it.
+fn blocks() -> (Shard, impl Fn(&mut Shard, &[&str]) -> Reply) {
+    let run = |shard: &mut Shard, words: &[&str]| shard.run(&command(words).unwrap());
+    let mut shard = Shard::new(Layout::Colocated, Pace { group: 3, lag: 1 }, 5);
+    for n in 0..500 {
+        run(&mut shard, &["ZADD", "z", &n.to_string(), &format!("m{n}")]);
+    }
+    (shard, run)
+}
+
+/// What the leader knows of a sorted set's blocks is what their records say, also after a script that left nothing.
+#[test]
+fn a_script_that_is_taken_back_leaves_the_counts_of_a_sorted_set() {
+    let (mut shard, run) = blocks();
+    let script = "for n = 1, 50 do redis.call('zadd', 'z', 250, 's' .. n) end while true do end";
+    assert!(matches!(run(&mut shard, &["EVAL", script, "0"]), Reply::Error(_)));
+    assert_eq!(run(&mut shard, &["ZADD", "z", "250", "new"]), Reply::Integer(1));
+    shard.settle();
+    integrity::check(&shard.base, Layout::Colocated);
+}
+
+#[test]
+fn a_sorted_set_without_sections_is_read_and_gets_them() {
+    let (mut shard, run) = blocks();
+    shard.settle();
+    for view in [&mut shard.base, &mut shard.follower] {
+        let before = view.0.len();
+        view.0.retain(|key, _| key[0] != Kind::Sub as u8 || key[15] != Part::Section as u8);
+        assert!(view.0.len() < before);
+    }
+    shard.failover();
+    assert_eq!(run(&mut shard, &["ZRANK", "z", "m300"]), Reply::Integer(300));
+    assert_eq!(run(&mut shard, &["ZRANGE", "z", "300", "300"]), Reply::Array(vec![Reply::bulk(b"m300")]));
+    assert_eq!(run(&mut shard, &["ZREM", "z", "m200"]), Reply::Integer(1));
+    shard.settle();
+    integrity::check(&shard.base, Layout::Colocated);
+}
+
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         60 => run().prop_map(Step::Run),
@@ -392,6 +432,10 @@ proptest! {
         seed in any::<u64>(),
     ) {
         let mut shard = Shard::new(Layout::Colocated, Pace { group, lag }, seed);
+        if seed % 2 == 1 {
+            // A limit that is never reached: the size of the data is counted with every change.
+            shard.run(&command(&["CONFIG", "SET", "maxmemory", "1000000000000"]).unwrap());
+        }
         let mut model = Model::at(START_MS as i64);
         for step in &steps {
             play(&mut shard, &mut model, step);
@@ -404,14 +448,14 @@ fn play(shard: &mut Shard, model: &mut Model, step: &Step) {
     match step {
         Step::Run(words) if words[0] == b"SPOP" => pop(shard, model, words),
         Step::Run(words) => {
-            let expected = model.run(words);
+            let expected = ask(model, words);
             let answer = sorted(shard.run(&command(words).unwrap()));
             assert_eq!(answer, expected, "{}", show(words));
             shard.env.db = model.db as u16;
         }
         Step::Exec(all) => {
             let db = model.db;
-            let expected: Vec<Reply> = all.iter().map(|words| model.run(words)).collect();
+            let expected: Vec<Reply> = all.iter().map(|words| ask(model, words)).collect();
             model.db = db;
             let commands: Vec<_> = all.iter().map(|words| command(words).unwrap()).collect();
             let Reply::Array(answers) = shard.execute(&commands) else { panic!("EXEC answers an array") };
@@ -432,10 +476,16 @@ fn play(shard: &mut Shard, model: &mut Model, step: &Step) {
     }
 }
 
+/// What the model answers.
+fn ask(model: &mut Model, words: &[Vec<u8>]) -> Reply {
+    let words: Vec<Bytes> = words.iter().map(|w| Bytes::copy_from_slice(w)).collect();
+    model.run(&words).unwrap_or_else(|| panic!("the model does not know {words:?}"))
+}
+
 /// Chance decides what SPOP takes: whatever it was, it was there, each once, and is gone.
 fn pop(shard: &mut Shard, model: &mut Model, words: &Words) {
     let [_, key, count] = words.as_slice() else { panic!("SPOP has a key and a count") };
-    let held = model.run(&[word("SCARD"), key.clone()]);
+    let held = ask(model, &[word("SCARD"), key.clone()]);
     let answer = shard.run(&command(words).unwrap());
     let Reply::Integer(held) = held else { return assert_eq!(answer, held) };
     let Reply::Set(taken) = answer else { panic!("{answer:?} is not a set") };
@@ -444,26 +494,26 @@ fn pop(shard: &mut Shard, model: &mut Model, words: &Words) {
     if !taken.is_empty() {
         let members = taken.iter().map(|m| if let Reply::Bulk(b) = m { b.to_vec() } else { panic!("{m:?}") });
         let remove: Words = [word("SREM"), key.clone()].into_iter().chain(members).collect();
-        assert_eq!(model.run(&remove), Reply::Integer(taken.len() as i64), "{}", show(words));
+        assert_eq!(ask(model, &remove), Reply::Integer(taken.len() as i64), "{}", show(words));
     }
 }
 
 fn walk(shard: &mut Shard, model: &mut Model, count: usize) {
-    model.run(&[word("EXISTS")]);
+    ask(model, &[word("EXISTS")]);
     let mut keys = step_through(shard, &[b"SCAN"], count);
     keys.sort();
-    assert_eq!(keys, model.keys());
+    assert!(keys.iter().eq(model.keys().iter()), "{keys:?}");
     for key in &keys {
-        let kind = model.run(&[word("TYPE"), key.clone()]);
+        let kind = ask(model, &[word("TYPE"), key.clone()]);
         if kind == Reply::Simple("set".into()) {
             let found = step_through(shard, &[b"SSCAN", key], count);
             let members = found.iter().map(|m| Reply::bulk(m)).collect();
-            assert_eq!(sorted(Reply::Set(members)), model.run(&[word("SMEMBERS"), key.clone()]));
+            assert_eq!(sorted(Reply::Set(members)), ask(model, &[word("SMEMBERS"), key.clone()]));
         }
         if kind == Reply::Simple("zset".into()) {
             let mut found = step_through(shard, &[b"ZSCAN", key], count);
             let mut members: Words = found.drain(..).step_by(2).collect();
-            let listed = model.run(&[word("ZRANGE"), key.clone(), word(0), word(-1)]);
+            let listed = ask(model, &[word("ZRANGE"), key.clone(), word(0), word(-1)]);
             let Reply::Array(mut listed) = listed else { panic!("a range is an array") };
             listed.sort_by_key(|m| format!("{m:?}"));
             members.sort();
@@ -472,7 +522,7 @@ fn walk(shard: &mut Shard, model: &mut Model, count: usize) {
         if kind != Reply::Simple("hash".into()) {
             continue;
         }
-        let Reply::Map(expected) = model.run(&[word("HGETALL"), key.clone()]) else { panic!("a hash is a map") };
+        let Reply::Map(expected) = ask(model, &[word("HGETALL"), key.clone()]) else { panic!("a hash is a map") };
         let found = step_through(shard, &[b"HSCAN", key], count);
         let pairs = found.chunks(2).map(|p| (Reply::bulk(&p[0]), Reply::bulk(&p[1]))).collect();
         assert_eq!(sorted(Reply::Map(pairs)), Reply::Map(expected));
@@ -514,22 +564,21 @@ fn finish(shard: &mut Shard, model: &mut Model) {
     for db in 0..2 {
         (model.db, shard.env.db) = (db, db as u16);
         let size = shard.run(&command(&["DBSIZE"]).unwrap());
-        assert_eq!(size, model.run(&[word("DBSIZE")]), "expired keys are gone, so the count is what is seen");
+        assert_eq!(size, ask(model, &[word("DBSIZE")]), "expired keys are gone, so the count is what is seen");
         walk(shard, model, 2);
     }
 }
 
+/// Fields and members in the order in which the model lists them.
 fn sorted(reply: Reply) -> Reply {
+    let name = |item: &Reply| if let Reply::Bulk(b) = item { b.clone() } else { panic!("{item:?} is not a string") };
     match reply {
         Reply::Map(mut pairs) => {
-            pairs.sort_by_key(|p| format!("{p:?}"));
+            pairs.sort_by_key(|(field, _)| name(field));
             Reply::Map(pairs)
         }
         Reply::Set(mut items) => {
-            items.sort_by(|a, b| match (a, b) {
-                (Reply::Bulk(a), Reply::Bulk(b)) => a.cmp(b),
-                _ => panic!("members are strings"),
-            });
+            items.sort_by_key(name);
             Reply::Set(items)
         }
         other => other,

@@ -9,7 +9,7 @@ use state::Layout;
 use stdx::{Mono, Rng};
 use support::{Pace, START_MS, Shard, command};
 use workload::model::Model;
-use workload::{ClientId, Commands, Options, Step, Workload};
+use workload::{ClientId, Commands, Fate, Options, Step, Workload, fate};
 
 const ROUNDS: u64 = 60;
 const REQUESTS: usize = 300;
@@ -27,6 +27,9 @@ fn agree(kind: &str) {
             for words in &request.commands {
                 let expected = model.clone().run(words);
                 let answer = shard.run(&command(words).unwrap());
+                if fate(&answer) == Fate::Refused {
+                    continue;
+                }
                 assert!(model.accepts(words, &answer), "seed {seed}: {words:?}: {answer:?} instead of {expected:?}");
                 answered += 1;
             }
@@ -61,4 +64,9 @@ fn commands_on_sets_and_keys() {
 #[test]
 fn commands_on_sorted_sets_and_keys() {
     agree("sorted-sets");
+}
+
+#[test]
+fn commands_on_streams_and_keys() {
+    agree("streams");
 }

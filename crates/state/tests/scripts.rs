@@ -1,7 +1,7 @@
 //! Runs every file of tests/scripts: a line is a command, the indented line after it what it must answer.
 //!
 //! Lines that begin with `!` steer: `advance MS` the clock, `expire` and `collect` until nothing is left, `failover`,
-//! `db N`, `resp 2|3`, `watch CLIENT KEY…`, `take CLIENT`, `multi` … `exec`; `sharded` on the first line chooses the layout.
+//! `db N`, `resp 2|3`, `user RULES` for whom scripts run, `watch CLIENT KEY…`, `take CLIENT`, `multi` … `exec`; `sharded` on the first line chooses the layout.
 //! Each file runs at several paces of the log, which may not change any answer. `POLDER_BLESS=1` writes what happened at the first
 //! pace into the files.
 
@@ -11,7 +11,7 @@ mod support;
 
 use bytes::Bytes;
 use command::Reply;
-use state::Layout;
+use state::{Layout, Origin};
 use std::path::Path;
 use stdx::Rng;
 use support::{Pace, START_MS, Shard, command, integrity, text};
@@ -100,6 +100,10 @@ fn steer(shard: &mut Shard, order: &str, queue: &mut Option<Vec<command::Command
             shard.env.resp3 = number(1) == 3;
             None
         }
+        "user" => {
+            shard.act_for(&words[1..]);
+            None
+        }
         "failover" => {
             shard.failover();
             None
@@ -150,6 +154,52 @@ fn lost_proposals_leave_no_trace() {
 }
 
 #[test]
+fn what_a_script_publishes_waits_for_its_effects() {
+    let mut shard = Shard::new(Layout::Colocated, Pace { group: 1, lag: 0 }, 1);
+    let mut run = |line: &str| {
+        let done = shard.evaluate(&command(&text::words(line)).unwrap());
+        let heard = std::mem::take(&mut shard.notices).into_iter().map(|n| (n.channel, n.payload, n.origin));
+        (text::show(&done.reply), done.effects, heard.collect::<Vec<_>>())
+    };
+    let message = |origin| vec![(Bytes::from_static(b"news"), Bytes::from_static(b"x"), origin)];
+    assert_eq!(
+        run("EVAL \"return redis.call('publish', 'news', 'x')\" 0"),
+        ("0".into(), true, message(Origin::Publish))
+    );
+    let sharded = run("EVAL \"redis.call('spublish', 'news', 'x') return redis.call('nothing')\" 0");
+    assert_eq!((sharded.1, sharded.2), (true, message(Origin::ShardPublish)));
+    // What is undone is not told.
+    let endless = run("EVAL \"redis.call('publish', 'news', 'x') while true do end\" 0");
+    assert_eq!(endless.2, Vec::new(), "{}", endless.0);
+}
+
+#[test]
+fn a_script_says_that_it_does_not_write() {
+    let mut shard = Shard::new(Layout::Colocated, Pace { group: 1, lag: 0 }, 1);
+    let cmd = |line: &str| command(&text::words(line)).unwrap();
+    let library =
+        "#!lua name=l\\nredis.register_function{function_name='r', callback=function() end, flags={'no-writes'}}";
+    shard.run(&cmd(&format!("FUNCTION LOAD \"{library}\\nredis.register_function('w', function() end)\"")));
+    let Reply::Bulk(reads) = shard.run(&cmd("SCRIPT LOAD \"#!lua flags=no-writes\\nreturn 1\"")) else {
+        panic!("a digest")
+    };
+    let Reply::Bulk(writes) = shard.run(&cmd("SCRIPT LOAD \"return 1\"")) else { panic!("a digest") };
+    shard.settle();
+    let check = |line: &str, expected: bool| {
+        let says = state::declares_no_writes(&cmd(line), &shard.base, &shard.directory).unwrap();
+        assert_eq!(says, expected, "{line}");
+    };
+    check("EVAL \"#!lua flags=no-writes\\nreturn 1\" 0", true);
+    check("EVAL \"#!lua\\nreturn 1\" 0", false);
+    check(&format!("EVALSHA {} 0", String::from_utf8_lossy(&reads)), true);
+    check(&format!("EVALSHA {} 0", String::from_utf8_lossy(&writes)), false);
+    check("EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0", false);
+    check("FCALL R 0", true);
+    check("FCALL w 0", false);
+    check("FCALL nothing 0", false);
+}
+
+#[test]
 fn a_reply_names_what_it_depends_on() {
     let mut shard = Shard::new(Layout::Colocated, Pace { group: 1, lag: usize::MAX }, 1);
     let cmd = |line: &str| command(&text::words(line)).unwrap();
@@ -193,8 +243,14 @@ fn one_key_changed_often_is_logged_once() {
         shard.run(&command(&["INCR", "n"]).unwrap());
     }
     assert_eq!(shard.last_batch().unwrap().ops.len(), 2, "the counter and the count of keys");
+    let twice = ["INCR", "INCR"].map(|name| command(&[name, "n"]).unwrap());
+    for _ in 0..50 {
+        shard.execute(&twice);
+        shard.run(&twice[0]);
+    }
+    assert_eq!(shard.last_batch().unwrap().ops.len(), 1, "the counter, in transactions, too");
     shard.settle();
-    assert_eq!(shard.run(&command(&["GET", "n"]).unwrap()), Reply::bulk(b"100"));
+    assert_eq!(shard.run(&command(&["GET", "n"]).unwrap()), Reply::bulk(b"250"));
 }
 
 #[test]
@@ -312,4 +368,24 @@ fn a_deep_stream_costs_no_more_than_a_short_one() {
         while shard.collect(100_000).more {}
         depth += 10;
     }
+}
+
+#[test]
+fn dead_letters_go_as_one_entry_has_room() {
+    let mut shard = Shard::new(Layout::Colocated, Pace { group: 1, lag: 0 }, 1);
+    let run = |shard: &mut Shard, line: &str| shard.run(&command(&text::words(line)).unwrap());
+    run(&mut shard, "XGROUP CREATE s g 0 MKSTREAM");
+    run(&mut shard, "XGROUP SETPOLICY s g MAXDELIVERIES 1 DEADLETTER dead");
+    for n in 1..=5 {
+        run(&mut shard, &format!("XADD s {n} f \"x\"*{}", 16 << 20));
+    }
+    run(&mut shard, "XREADGROUP GROUP g me STREAMS s >");
+    for (dead, pending) in [(4, 1), (5, 0)] {
+        assert_eq!(text::show(&run(&mut shard, "XAUTOCLAIM s g me 0 0")), "[\"0-0\" [] []]");
+        assert_eq!(run(&mut shard, "XLEN dead"), Reply::Integer(dead));
+        let Reply::Array(left) = run(&mut shard, "XPENDING s g - + 10") else { panic!() };
+        assert_eq!(left.len(), pending, "what has no room stays pending");
+    }
+    shard.settle();
+    integrity::check(&shard.base, Layout::Colocated);
 }

@@ -12,6 +12,8 @@ use stdx::Rng;
 
 /// What a disk writes as a whole or not at all.
 pub const SECTOR_BYTES: usize = 512;
+/// Copies of sectors kept for the next writes of a file, so that they need not be allocated again.
+const SPARE_MAX: usize = 16;
 /// What an unlimited disk reports as free: more than any test writes.
 const UNLIMITED_BYTES: u64 = 1 << 50;
 
@@ -51,6 +53,8 @@ struct Data {
     unsynced: BTreeMap<usize, Option<Sector>>,
     durable_length: usize,
     handles: u32,
+    /// Room for the next ones.
+    spare: Vec<Sector>,
     /// The same of sectors whose sync failed: as on a real disk, later syncs succeed and do not write them.
     abandoned: BTreeMap<usize, Option<Sector>>,
 }
@@ -300,14 +304,15 @@ impl Data {
     /// Remembers what the sectors of this range hold before they change.
     fn remember(&mut self, range: Range<usize>) {
         for sector in range.start / SECTOR_BYTES..range.end.div_ceil(SECTOR_BYTES) {
-            let (bytes, start) = (&self.bytes, sector * SECTOR_BYTES);
+            let (bytes, spare, start) = (&self.bytes, &mut self.spare, sector * SECTOR_BYTES);
             if let Some(before) = self.abandoned.remove(&sector) {
                 self.unsynced.insert(sector, before);
             }
             self.unsynced.entry(sector).or_insert_with(|| {
                 let held = bytes.get(start..(start + SECTOR_BYTES).min(bytes.len()))?;
-                let mut copy = Box::new([0; SECTOR_BYTES]);
+                let mut copy = spare.pop().unwrap_or_else(|| Box::new([0; SECTOR_BYTES]));
                 copy[..held.len()].copy_from_slice(held);
+                copy[held.len()..].fill(0);
                 Some(copy)
             });
         }
@@ -323,7 +328,8 @@ impl Data {
     }
 
     fn sync(&mut self) {
-        self.unsynced.clear();
+        let held = std::mem::take(&mut self.unsynced).into_values().flatten();
+        self.spare.extend(held.take(SPARE_MAX.saturating_sub(self.spare.len())));
         self.durable_length = self.bytes.len();
     }
 

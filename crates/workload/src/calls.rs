@@ -15,9 +15,6 @@ pub(crate) enum Answer<'a> {
     Unknown,
 }
 
-/// Commands that say how many keys follow.
-const KEYS_BEHIND_A_COUNT: [&[u8]; 2] = [b"LMPOP", b"SINTERCARD"];
-
 /// One command of an operation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call<'a> {
@@ -39,8 +36,13 @@ impl<'a> Call<'a> {
 
     /// The first key; empty when the command has none.
     pub(crate) fn key(&self) -> &'a [u8] {
-        let at = if KEYS_BEHIND_A_COUNT.contains(&self.name()) { 2 } else { 1 };
-        self.words.get(at).map_or(b"", |w| w)
+        let first = command::named(self.words).and_then(|spec| spec.positions(self.words).next());
+        first.and_then(|at| self.words.get(at)).map_or(b"", |w| w)
+    }
+
+    /// Whether it may have added an entry to a stream under an ID that nobody was told.
+    pub(crate) fn hides_an_id(&self) -> bool {
+        self.answer == Answer::Unknown && self.name() == b"XADD" && self.words.iter().any(|w| w == "*")
     }
 
     /// The answer, if it is known.

@@ -14,6 +14,7 @@ mod append;
 mod bank;
 mod calls;
 mod commands;
+pub mod coordination;
 mod counter;
 mod expiry;
 mod fate;
@@ -34,6 +35,7 @@ mod testing;
 pub use append::Append;
 pub use bank::Bank;
 pub use commands::Commands;
+pub use coordination::Coordination;
 pub use counter::Counter;
 pub use expiry::Expiry;
 pub use fate::{Fate, fate, is_settled};
@@ -84,7 +86,7 @@ pub trait Workload: Send {
     fn check(&self, history: &[Operation]) -> Result<(), Violation>;
 }
 
-/// The workloads, by name.
+/// The workloads that speak the Redis protocol, by name. [`Coordination`] does not.
 #[must_use]
 pub fn names() -> &'static [&'static str] {
     &[
@@ -97,6 +99,7 @@ pub fn names() -> &'static [&'static str] {
         "lists",
         "sets",
         "sorted-sets",
+        "streams",
         "bank",
         "expiry",
         "scan",
@@ -113,7 +116,9 @@ pub fn by_name(name: &str, options: &Options, seed: u64) -> Option<Box<dyn Workl
         "register" => Box::new(Register::new(options, seed)),
         "append" => Box::new(Append::new(options, seed)),
         "set" => Box::new(Set::new(options, seed)),
-        "strings" | "hashes" | "lists" | "sets" | "sorted-sets" => Box::new(Commands::named(name, options, seed)?),
+        "strings" | "hashes" | "lists" | "sets" | "sorted-sets" | "streams" => {
+            Box::new(Commands::named(name, options, seed)?)
+        }
         "bank" => Box::new(Bank::new(options, seed)),
         "expiry" => Box::new(Expiry::new(options, seed)),
         "scan" => Box::new(Scan::new(options, seed)),

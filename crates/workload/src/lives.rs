@@ -116,6 +116,13 @@ impl Lives {
         over
     }
 
+    /// Ends the life of the key with this name, if that is in use.
+    pub(crate) fn leave(&mut self, name: &[u8]) {
+        if let Some(n) = self.by_name.get(name).copied() {
+            self.renew(n);
+        }
+    }
+
     /// Ends the life of a key.
     pub(crate) fn renew(&mut self, n: usize) {
         let generation = self.current[n].generation + 1;

@@ -1,12 +1,14 @@
-//! Put and transactions over etcd's gRPC API, written by hand: a request is two or three protobuf fields, and a generated
-//! client would cost more than the request. The messages are those of etcd's `rpc.proto`:
+//! etcd's gRPC API, as far as it is measured. The messages are those of its `rpc.proto`:
 //!
 //! ```text
-//!   PutRequest { bytes key = 1; bytes value = 2; }
-//!   TxnRequest { repeated RequestOp success = 2; }      RequestOp { PutRequest request_put = 2; }
+//!   RangeRequest { bytes key = 1; bool serializable = 7; }
+//!   PutRequest   { bytes key = 1; bytes value = 2; }
+//!   TxnRequest   { repeated Compare compare = 1; repeated RequestOp success = 2; }
+//!   Compare      { CompareResult result = 1; bytes key = 3; int64 version = 4; }      RequestOp { PutRequest request_put = 2; }
 //! ```
 
 use crate::keys::Keys;
+use crate::wire::{bytes, frame, number};
 use crate::{Failure, Measured};
 use bytes::Bytes;
 use h2::client::SendRequest;
@@ -15,49 +17,91 @@ use std::ops::Range;
 use std::time::Instant;
 use tokio::net::TcpStream;
 
-const PUT: &str = "/etcdserverpb.KV/Put";
-const TXN: &str = "/etcdserverpb.KV/Txn";
+const GREATER: i64 = 1;
+/// What a server may send before it is read, as in clients built on tonic. With h2's own default of 64 KiB a connection ends itself when
+/// some hundred watchers are told something at once.
+const STREAM_WINDOW_BYTES: u32 = 2 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 5 << 20;
 
-async fn connect(port: u16) -> Result<SendRequest<Bytes>, Failure> {
+/// What a client does again and again.
+#[derive(Clone, Copy)]
+pub enum Operation {
+    /// Writes a key.
+    Put,
+    /// Writes a key if a condition holds, and it does.
+    Txn,
+    /// Reads a key, from whoever is asked if it may be old.
+    Get {
+        /// Whether it may be old.
+        serializable: bool,
+    },
+}
+
+impl Operation {
+    /// The method, and a request for a key drawn at random.
+    fn draw(self, keys: &mut Keys) -> (&'static str, Vec<u8>) {
+        let key = keys.draw();
+        match self {
+            Operation::Put => ("KV/Put", put(&key, &keys.value())),
+            Operation::Txn => {
+                let (mut compare, mut message) = (Vec::new(), Vec::new());
+                number(&mut compare, 1, GREATER);
+                bytes(&mut compare, 3, key.as_bytes());
+                number(&mut compare, 4, -1);
+                bytes(&mut message, 1, &compare);
+                bytes(&mut message, 2, &put_in_txn(&key, &keys.value()));
+                ("KV/Txn", message)
+            }
+            Operation::Get { serializable } => {
+                let mut message = Vec::new();
+                bytes(&mut message, 1, key.as_bytes());
+                if serializable {
+                    number(&mut message, 7, 1);
+                }
+                ("KV/Range", message)
+            }
+        }
+    }
+}
+
+/// A connection, which any number of clients may share.
+pub async fn connect(port: u16) -> Result<SendRequest<Bytes>, Failure> {
     let stream = TcpStream::connect(("127.0.0.1", port)).await?;
     stream.set_nodelay(true)?;
-    let (client, connection) = h2::client::handshake(stream).await?;
+    let mut settings = h2::client::Builder::new();
+    settings.initial_window_size(STREAM_WINDOW_BYTES).initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+    let (client, connection) = settings.handshake(stream).await?;
     // The connection's own task ends with the connection; its error reaches the request that waits.
     tokio::task::spawn_local(async move { drop(connection.await) });
     Ok(client)
 }
 
-/// Appends a length-delimited protobuf field.
-fn field(out: &mut Vec<u8>, number: u8, bytes: &[u8]) {
-    out.push(number << 3 | 2);
-    let mut length = bytes.len();
-    while length >= 0x80 {
-        out.push(length as u8 | 0x80);
-        length >>= 7;
-    }
-    out.push(length as u8);
-    out.extend_from_slice(bytes);
-}
-
-fn put(key: &str, value: &[u8]) -> Vec<u8> {
+/// A PutRequest.
+pub fn put(key: &str, value: &[u8]) -> Vec<u8> {
     let mut message = Vec::with_capacity(key.len() + value.len() + 8);
-    field(&mut message, 1, key.as_bytes());
-    field(&mut message, 2, value);
+    bytes(&mut message, 1, key.as_bytes());
+    bytes(&mut message, 2, value);
     message
 }
 
+fn put_in_txn(key: &str, value: &[u8]) -> Vec<u8> {
+    let mut operation = Vec::new();
+    bytes(&mut operation, 2, &put(key, value));
+    operation
+}
+
+/// The head of a call of `Service/Method`.
+pub fn head(method: &str) -> Result<Request<()>, Failure> {
+    let request = Request::post(format!("http://127.0.0.1/etcdserverpb.{method}"));
+    Ok(request.header("content-type", "application/grpc").header("te", "trailers").body(())?)
+}
+
 /// One unary call; the reply's content does not matter, its status does.
-async fn call(client: &mut SendRequest<Bytes>, path: &str, message: &[u8]) -> Result<(), Failure> {
-    let mut frame = vec![0];
-    frame.extend_from_slice(&u32::try_from(message.len())?.to_be_bytes());
-    frame.extend_from_slice(message);
-    let request = Request::post(format!("http://127.0.0.1{path}"))
-        .header("content-type", "application/grpc")
-        .header("te", "trailers")
-        .body(())?;
+pub async fn call(client: &mut SendRequest<Bytes>, method: &str, message: &[u8]) -> Result<(), Failure> {
+    let request = head(method)?;
     std::future::poll_fn(|cx| client.poll_ready(cx)).await?;
     let (response, mut body) = client.send_request(request, false)?;
-    body.send_data(frame.into(), true)?;
+    body.send_data(frame(message).into(), true)?;
     let mut reply = response.await?.into_body();
     while let Some(data) = reply.data().await {
         let length = data?.len();
@@ -70,13 +114,17 @@ async fn call(client: &mut SendRequest<Bytes>, path: &str, message: &[u8]) -> Re
     }
 }
 
-/// Puts keys drawn at random until the measured time is over.
-pub async fn put_until(port: u16, mut keys: Keys, measured: &Measured) -> Result<(), Failure> {
-    let mut client = connect(port).await?;
+/// Repeats an operation until the measured time is over.
+pub async fn repeat(
+    mut client: SendRequest<Bytes>,
+    operation: Operation,
+    mut keys: Keys,
+    measured: &Measured,
+) -> Result<(), Failure> {
     loop {
-        let message = put(&keys.draw(), &keys.value());
+        let (method, message) = operation.draw(&mut keys);
         let began = Instant::now();
-        call(&mut client, PUT, &message).await?;
+        call(&mut client, method, &message).await?;
         if !measured.count(began) {
             return Ok(());
         }
@@ -90,12 +138,10 @@ pub async fn fill(port: u16, mut keys: Keys, range: Range<u64>, batch: u64) -> R
     while next < range.end {
         let end = range.end.min(next + batch);
         let mut message = Vec::new();
-        for number in next..end {
-            let mut operation = Vec::new();
-            field(&mut operation, 2, &put(&Keys::name(number), &keys.value()));
-            field(&mut message, 2, &operation);
+        for key in next..end {
+            bytes(&mut message, 2, &put_in_txn(&Keys::name(key), &keys.value()));
         }
-        call(&mut client, TXN, &message).await?;
+        call(&mut client, "KV/Txn", &message).await?;
         next = end;
     }
     Ok(())

@@ -16,12 +16,14 @@ pub const REDIS: u16 = 6379;
 pub const REDIS_CLUSTER: u16 = 7379;
 const PEER: u16 = 8379;
 const HTTP: u16 = 9379;
+/// etcd's API.
+pub const ETCD: u16 = 2379;
 
 /// Size of a node's disk, in MiB: room for the log, the engine and its merges, and little enough to be filled at once.
 const DISK_MIB: u32 = 192;
 
 /// How long the cluster may take to be whole once everything has healed: elections, replay, and snapshots of all shards.
-pub const WHOLE_LIMIT: Duration = Duration::from_secs(60);
+pub const WHOLE_LIMIT: Duration = Duration::from_secs(120);
 
 /// What a node needs to know beyond its number.
 pub struct Plan<'a> {
@@ -187,7 +189,7 @@ fn configuration(index: usize, size: usize, disk: &Path, workers: u32) -> String
     let mut text = format!(
         "node = {}\ncluster = \"nemesis\"\ndata_dir = \"{}\"\nprotected_mode = false\nworkers = {workers}\nio_threads = 2\n\n\
          [listen]\nredis = \"{host}:{REDIS}\"\nredis_cluster = \"{host}:{REDIS_CLUSTER}\"\n\
-         peer = \"{host}:{PEER}\"\nhttp = \"{host}:{HTTP}\"\n\n\
+         peer = \"{host}:{PEER}\"\nhttp = \"{host}:{HTTP}\"\netcd = \"{host}:{ETCD}\"\n\n\
          [limits.log]\nsegment = \"1MiB\"\nmax = \"8MiB\"\nreserve = \"8MiB\"\n\n[limits.memory]\nactive_table = \"2MiB\"\n\n",
         index + 1,
         data.display(),

@@ -1,9 +1,10 @@
 //! One connection to one node, and the client that owns some: it finds the node of a slot as Redis Cluster's clients do.
 
 use crate::cluster::{REDIS, REDIS_CLUSTER};
+use crate::gateway::Gateway;
 use crate::net::address;
 use bytes::{Bytes, BytesMut};
-use command::{Args, Command, Reply, Slot, slot_of};
+use command::{Args, Command, Coordinate, Reply, Slot, slot_of};
 use protocol::resp::{ReplyDecoder, encode_request};
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -13,7 +14,7 @@ use std::time::{Duration, Instant};
 use workload::{Fate, Namespace, Outcome, Request, fate};
 
 /// How long a connection may take to come about: a node that is paused or cut off does not answer.
-const CONNECT_LIMIT: Duration = Duration::from_millis(500);
+pub const CONNECT_LIMIT: Duration = Duration::from_millis(500);
 
 /// How often one request follows `MOVED` before its client takes that for the answer: leaders may change meanwhile.
 const REDIRECTS_MAX: usize = 6;
@@ -96,6 +97,8 @@ pub struct Client {
     slots: BTreeMap<Slot, usize>,
     /// The namespace of the last request: the next is likely to go there too.
     last: Namespace,
+    /// The node that is asked for the coordination keyspace, and the number of the connection as others are counted.
+    gateway: Option<(Gateway, u64)>,
     /// The node on whose connection a `WATCH` stands: requests go there and nowhere else until it has ended.
     watching: Option<usize>,
 }
@@ -105,13 +108,14 @@ impl Client {
     pub fn new(nodes: usize, preferred: usize) -> Client {
         let preferred = preferred % nodes;
         let (sharded, slots) = (BTreeMap::new(), BTreeMap::new());
-        Client { nodes, preferred, plain: None, sharded, slots, last: Namespace::Plain, watching: None }
+        Client { nodes, preferred, plain: None, sharded, slots, last: Namespace::Plain, gateway: None, watching: None }
     }
 
     /// Closes all connections; the next goes to the next node.
     pub fn reconnect(&mut self) {
         self.plain = None;
         self.sharded.clear();
+        self.gateway = None;
         self.watching = None;
         self.preferred = (self.preferred + 1) % self.nodes;
     }
@@ -146,6 +150,9 @@ impl Client {
     /// Sends a request and waits for its answer until `deadline`. After an unknown outcome all connections are new; a node
     /// that refuses is left for another one, unless a watch stands there.
     pub fn send(&mut self, request: &Request, deadline: Instant) -> Ended {
+        if let Some(work) = request.commands.first().and_then(|words| workload::coordination::request(words)) {
+            return self.coordinate(&work, deadline);
+        }
         self.last = request.namespace;
         let slot = match request.namespace {
             Namespace::Cluster => slot_of_request(request),
@@ -178,6 +185,22 @@ impl Client {
         }
         self.reconnect();
         Ended { outcome: Outcome::Lost, node, connection }
+    }
+
+    /// Asks for the coordination keyspace.
+    fn coordinate(&mut self, work: &Coordinate, deadline: Instant) -> Ended {
+        let node = self.preferred;
+        let begin = || (Gateway::new(node), CONNECTIONS.fetch_add(1, Ordering::Relaxed));
+        let (gateway, connection) = self.gateway.get_or_insert_with(begin);
+        let (connection, answer) = (*connection, gateway.ask(work, deadline));
+        let outcome = match answer {
+            Ok(message) => Outcome::Answered(vec![Reply::Bulk(message)]),
+            Err(_) => {
+                self.reconnect();
+                Outcome::Lost
+            }
+        };
+        Ended { outcome, node: node as u64 + 1, connection }
     }
 
     /// Looks for the leader of a slot elsewhere.

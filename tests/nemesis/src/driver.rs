@@ -19,8 +19,10 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long a client that reaches no node, or was refused by one, waits before it tries again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long the conclusion may take for each request: the cluster is whole.
-const CONCLUSION_LIMIT: Duration = Duration::from_secs(20);
+/// How long the conclusion may take for each request, and how long one attempt at it: the cluster is whole, but a slow machine
+/// may be asked for a whole history.
+const CONCLUSION_LIMIT: Duration = Duration::from_secs(60);
+const ATTEMPT_LIMIT: Duration = Duration::from_secs(15);
 
 /// The clock of a run: its histories and its faults are told in it.
 #[derive(Clone, Copy, Debug)]
@@ -129,7 +131,7 @@ impl Driver {
         for words in &request.commands {
             let alone = Request { namespace: request.namespace, commands: vec![words.clone()] };
             loop {
-                let Ended { outcome, node, connection } = client.send(&alone, Instant::now() + ANSWER_LIMITS[0]);
+                let Ended { outcome, node, connection } = client.send(&alone, Instant::now() + ATTEMPT_LIMIT);
                 at = (node, connection);
                 match outcome {
                     Outcome::Answered(reply) if reply.iter().all(|r| fate(r) == Fate::Done) => {

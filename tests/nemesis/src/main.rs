@@ -4,7 +4,7 @@
 //! ```text
 //!   schedule (seed) ─▶ run ─▶ faults ─▶ cluster ─▶ node: process, signals, disk, preloaded libraries
 //!                       │        └────▶ net: namespaces, bridge, rules
-//!                       └─▶ driver: client threads ─▶ connection ═ Redis protocol ═▶ nodes
+//!                       └─▶ driver: client threads ─▶ connection ═ Redis' protocol, etcd's ═▶ nodes
 //!                              └─▶ histories ─▶ Workload::check ─▶ report
 //! ```
 //!
@@ -17,6 +17,7 @@ mod cluster;
 mod connection;
 mod driver;
 mod faults;
+mod gateway;
 mod http;
 mod net;
 mod node;

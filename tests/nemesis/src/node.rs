@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long a node that was told to stop may take: `timeouts.drain` is 10 s, and the disk may be slow.
-const STOP_LIMIT: Duration = Duration::from_secs(20);
+const STOP_LIMIT: Duration = Duration::from_secs(40);
 
 /// Bytes of a log that are shown.
 const LOG_END_BYTES: usize = 3000;

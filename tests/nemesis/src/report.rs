@@ -3,6 +3,7 @@
 use crate::connection::parse;
 use crate::driver::Subject;
 use bytes::Bytes;
+use command::Coordinate;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use stdx::Mono;
@@ -110,8 +111,11 @@ fn acknowledged_writes(history: &[Operation]) -> Vec<Mono> {
 }
 
 fn is_write(operation: &Operation) -> bool {
-    // The table's row decides, not its parser: a transaction's commands come one by one.
-    operation.request.commands.iter().any(|words| parse(words).is_some_and(|command| command.is_write()))
+    operation.request.commands.iter().any(|words| match workload::coordination::request(words) {
+        Some(work) => matches!(work, Coordinate::Put(_) | Coordinate::DeleteRange(_) | Coordinate::Txn(_)),
+        // The table's row decides, not its parser: a transaction's commands come one by one.
+        None => parse(words).is_some_and(|command| command.is_write()),
+    })
 }
 
 /// The longest time between two times that touches `from..to`, counted from `from` at the earliest.

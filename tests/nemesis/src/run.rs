@@ -26,6 +26,9 @@ const AFTERWARDS: Duration = Duration::from_secs(5);
 /// Farthest that wall clocks are off: within the first a checker can still tell what has expired, the second is plain wrong.
 const CLOCK_ERRORS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(86_400)];
 
+/// The workload that speaks etcd's protocol.
+const COORDINATION: &str = "coordination";
+
 /// Nodes of every other run.
 const NODES_OF_LARGE_RUNS: usize = 5;
 
@@ -70,7 +73,7 @@ fn wanted(options: &Options, kind: &Kind) -> bool {
 /// The workloads of a run: all of the crate that are wanted, each on keys of its own in both namespaces.
 fn workloads(options: &Options, clock_error: Duration, rng: &mut Rng) -> Vec<Box<dyn Workload>> {
     let named = |name: &&&str| options.workloads.is_empty() || options.workloads.iter().any(|n| n == **name);
-    let make = |name: &&'static str| {
+    let mut make = |name: &'static str| {
         let options = workload::Options {
             clients: options.clients,
             keys: options.keys,
@@ -79,9 +82,14 @@ fn workloads(options: &Options, clock_error: Duration, rng: &mut Rng) -> Vec<Box
             think: Duration::from_millis(options.pace_ms),
             clock_error,
         };
-        workload::by_name(name, &options, rng.next_u64())
+        let seed = rng.next_u64();
+        match name {
+            COORDINATION => Some(Box::new(workload::Coordination::new(&options, seed)) as Box<dyn Workload>),
+            name => workload::by_name(name, &options, seed),
+        }
     };
-    workload::names().iter().filter(named).filter_map(make).collect()
+    let names = workload::names().iter().chain(&[COORDINATION]);
+    names.filter(named).filter_map(|name| make(name)).collect()
 }
 
 struct Run<'a> {

@@ -88,7 +88,7 @@ pub struct Spec {
     pub group: Group,
     /// Its access categories.
     pub categories: Categories,
-    /// The Redis release that introduced it.
+    /// The Redis release that introduced it; Polder's, for one that Redis does not have.
     pub since: &'static str,
     /// The words it takes after its name; empty for none, or where the row is only planned.
     pub syntax: &'static str,

@@ -1,5 +1,6 @@
 //! Inputs that make time and the protocol advance, and the outputs they lead to.
 
+use super::leave::Leave;
 use super::{Group, RECENT_BYTES, Role};
 use crate::check::{Here, check};
 use crate::convert::{entry_from_raft, hard_state_from_raft, message_to_raft, snapshot_from_raft};
@@ -8,10 +9,14 @@ use crate::log::OlderEntries;
 use crate::message::{Message, MessageKind};
 use crate::ready::{Persist, Ready};
 use raft::eraftpb::{self, MessageType};
+use std::time::Duration;
 use stdx::{Mono, NodeId};
 
 /// Entries decided and not applied with which a replica may still campaign.
 const BACKLOG_MAX: u64 = 1 << 14;
+
+/// No leader is protected for longer because it asks for it, in milliseconds.
+const GUARD_ASKED_MAX: i64 = 60_000;
 
 impl<L: OlderEntries> Group<L> {
     /// Time has passed: campaigns, heartbeats, gives up. Call it at any rate; the configured tick is a good one.
@@ -106,14 +111,27 @@ impl<L: OlderEntries> Group<L> {
         let here = Here { id: self.config.id, term: self.term(), is_leader: self.is_leader(), last: self.last_index() };
         check(&message, &here)?;
         self.wake(now);
-        if message.kind == MessageKind::Joining {
-            self.heard_newcomer(&message);
-            return Ok(());
+        match message.kind {
+            MessageKind::Joining => {
+                self.heard_newcomer(&message);
+                return Ok(());
+            }
+            MessageKind::Leaving => {
+                self.heard_leaving(message);
+                return Ok(());
+            }
+            MessageKind::Released => {
+                self.heard_released(&message);
+                return Ok(());
+            }
+            MessageKind::Append | MessageKind::Heartbeat | MessageKind::Snapshot => self.leave = Leave::Stays,
+            _ => {}
         }
         if self.ignores(&message) {
             return Ok(());
         }
-        let (kind, from, term, sent_at) = (message.kind, message.from, message.term, message.sent_at);
+        let (kind, from, term) = (message.kind, message.from, message.term);
+        let (sent_at, pair, asked) = (message.sent_at, message.pair, guard_asked(&message));
         if kind == MessageKind::RequestPreVoteResponse && message.reject && term < self.term() {
             // The engine drops refusals from lower terms, and with them the news of what is decided. A replica that needs the
             // vote of one with a lower term and a longer log, which is no voter any more, would wait for ever.
@@ -131,9 +149,9 @@ impl<L: OlderEntries> Group<L> {
             MessageKind::Append | MessageKind::Heartbeat | MessageKind::Snapshot
                 if of_this_term && self.leader() == Some(from) =>
             {
-                self.clock.heard_leader();
+                self.clock.heard_leader(asked);
                 self.echo(mark, from, sent_at);
-                self.after_leader_spoke(from, mark);
+                self.after_leader_spoke(from, pair, mark);
             }
             MessageKind::AppendResponse | MessageKind::HeartbeatResponse if of_this_term && self.is_leader() => {
                 self.lease.echoed(from, sent_at, self.clock.now);
@@ -141,7 +159,7 @@ impl<L: OlderEntries> Group<L> {
             _ => {}
         }
         if kind == MessageKind::Snapshot {
-            self.refresh_membership();
+            self.refresh_membership(self.commit_index());
         }
         Ok(())
     }
@@ -269,12 +287,14 @@ impl<L: OlderEntries> Group<L> {
             return None;
         }
         (ready.barriers, ready.barriers_lost) = self.barriers.take_results();
+        self.answer_leaving(&mut ready.barriers, &mut ready.barriers_lost);
         ready.messages = self.outbox.take();
+        let guard = whole_millis(self.config.vote_guard);
         for message in &mut ready.messages {
             let is_leaders =
                 matches!(message.kind, MessageKind::Append | MessageKind::Heartbeat | MessageKind::Snapshot);
             if is_leaders && message.sent_at == 0 {
-                message.sent_at = self.clock.now.0;
+                (message.sent_at, message.priority) = (self.clock.now.0, guard);
             }
         }
         self.check_invariants();
@@ -286,8 +306,8 @@ impl<L: OlderEntries> Group<L> {
         for state in ready.take_read_states() {
             self.barriers.complete(&state.request_ctx, state.index);
         }
-        out.persist = self.take_persist(&ready);
-        out.committed = ready.take_committed_entries().iter().map(entry_from_raft).collect();
+        out.persist = self.take_persist(&mut ready);
+        out.committed = ready.take_committed_entries().into_iter().map(entry_from_raft).collect();
         if let Some(last) = out.committed.last() {
             self.emitted = last.index;
         }
@@ -299,7 +319,7 @@ impl<L: OlderEntries> Group<L> {
     }
 
     /// What must become durable. A bare advance of the commit index need not: it is learned again.
-    fn take_persist(&mut self, ready: &raft::Ready) -> Option<Persist> {
+    fn take_persist(&mut self, ready: &mut raft::Ready) -> Option<Persist> {
         let install = (!ready.snapshot().is_empty()).then(|| snapshot_from_raft(ready.snapshot()));
         let state = hard_state_from_raft(&self.raw.raft.hard_state());
         let changes_vote = (state.term, state.vote) != (self.saved.term, self.saved.vote);
@@ -316,7 +336,7 @@ impl<L: OlderEntries> Group<L> {
         self.outbox.handed_out(number, changes_vote);
         let hard_state = (state != self.saved).then_some(state);
         self.saved = state;
-        let entries = ready.entries().iter().map(entry_from_raft).collect();
+        let entries = ready.take_entries().into_iter().map(entry_from_raft).collect();
         Some(Persist { number, entries, hard_state, install })
     }
 
@@ -360,4 +380,14 @@ impl<L: OlderEntries> Group<L> {
             Role::PreCandidate | Role::Candidate => false,
         }
     }
+}
+
+/// For how long a leader wants to be protected.
+fn guard_asked(message: &Message) -> Duration {
+    Duration::from_millis(u64::try_from(message.priority.min(GUARD_ASKED_MAX)).unwrap_or(0))
+}
+
+/// A time in milliseconds, never less than it is.
+fn whole_millis(time: Duration) -> i64 {
+    i64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX)
 }

@@ -4,7 +4,7 @@ use super::Group;
 use crate::barrier::Barrier;
 use crate::error::{MembershipError, ProposeError};
 use crate::log::OlderEntries;
-use crate::membership::{ChangeKind, MembershipChange};
+use crate::membership::{ChangeKind, MembershipChange, majority};
 use crate::message::{Entry, Membership, SnapshotMeta};
 use crate::ready::Position;
 use bytes::Bytes;
@@ -13,6 +13,9 @@ use raft::eraftpb::{self, ConfChangeV2, EntryType, MessageType};
 use raft::{Changer, SnapshotStatus};
 use stdx::{Mono, NodeId};
 
+/// Whoever answered none of so many heartbeats is not counted on for a change of membership.
+const HEARTBEATS_MISSED_MAX: u32 = 4;
+
 impl<L: OlderEntries> Group<L> {
     /// Appends an entry. It is sent with the next `ready`, together with all others proposed until then.
     ///
@@ -20,16 +23,16 @@ impl<L: OlderEntries> Group<L> {
     /// Nothing was appended; see each variant for what to do.
     ///
     /// # Panics
-    /// On empty data, which marks the entry a leader begins its term with.
+    /// On empty data: entries without are the group's own.
     pub fn propose(&mut self, data: Bytes) -> Result<Position, ProposeError> {
-        assert!(!data.is_empty(), "an entry without data marks the beginning of a term");
+        assert!(!data.is_empty(), "entries without data are the group's own");
         if data.len() as u64 > self.config.max_uncommitted_bytes {
             return Err(ProposeError::TooLarge);
         }
         self.append(RaftEntry { data, ..RaftEntry::default() })
     }
 
-    fn append(&mut self, entry: RaftEntry) -> Result<Position, ProposeError> {
+    pub(super) fn append(&mut self, entry: RaftEntry) -> Result<Position, ProposeError> {
         self.check_leading()?;
         if self.raw.raft.lead_transferee.is_some() || self.resign_at.is_some() {
             return Err(ProposeError::TransferInProgress);
@@ -61,6 +64,10 @@ impl<L: OlderEntries> Group<L> {
             return Err(MembershipError::Invalid(format!("{stranger} must follow as a learner before it may vote")));
         }
         self.try_change(&change.to_raft()).map_err(|e| MembershipError::Invalid(e.to_string()))?;
+        self.wake(self.clock.now);
+        if !self.is_backed(&change) {
+            return Err(MembershipError::NoMajority);
+        }
         let mut entry = RaftEntry::default();
         entry.set_entry_type(EntryType::EntryConfChangeV2);
         entry.context = change.encode();
@@ -75,6 +82,25 @@ impl<L: OlderEntries> Group<L> {
         let knows = |id: NodeId| self.raw.raft.prs().get(id.0).is_some_and(|p| p.matched > 0);
         let mut votes = change.changes.iter().filter(|(kind, _)| *kind == ChangeKind::Voter);
         votes.find(|(_, id)| !self.membership.is_voter(*id) && !knows(*id)).map(|(_, id)| *id)
+    }
+
+    /// Whether majorities answered lately, of those who vote and of those who vote after the change: without the first it would stay
+    /// undecided, without the second everything after it.
+    fn is_backed(&self, change: &MembershipChange) -> bool {
+        let answered = |id: &NodeId| {
+            // One that is being rebuilt answers, but confirms nothing.
+            let holds = self.raw.raft.prs().get(id.0).is_some_and(|p| p.matched > 0);
+            let heard = self.lease.last_echo(*id).filter(|_| holds);
+            *id == self.config.id
+                || heard.is_some_and(|at| self.clock.now.since(at) < self.config.heartbeat * HEARTBEATS_MISSED_MAX)
+        };
+        let backed = |voters: &[NodeId]| voters.iter().filter(|id| answered(id)).count() >= majority(voters);
+        let mut voters = self.membership.voters.clone();
+        for (kind, id) in &change.changes {
+            voters.retain(|voter| voter != id);
+            voters.extend((*kind == ChangeKind::Voter).then_some(*id));
+        }
+        backed(&self.membership.voters) && backed(&voters)
     }
 
     /// Whether the change can be applied to the membership in force.
@@ -104,7 +130,7 @@ impl<L: OlderEntries> Group<L> {
         }
         self.run(|raw| raw.apply_conf_change(&change.to_raft()))
             .map_err(|e| MembershipError::Invalid(e.to_string()))?;
-        self.refresh_membership();
+        self.refresh_membership(entry.index);
         if self.is_leader() && !self.membership.is_voter(self.config.id) {
             self.leave_leadership();
         }

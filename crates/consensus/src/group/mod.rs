@@ -5,18 +5,20 @@
 
 mod drive;
 mod lead;
+mod leave;
 mod rejoin;
 mod settle;
 
-use crate::barrier::Barriers;
+use crate::barrier::{Barrier, Barriers};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::error::GroupError;
 use crate::lease::Lease;
 use crate::log::{Log, LogUnavailable, OlderEntries};
-use crate::message::{EntryKind, HardState, Membership};
+use crate::message::{EntryKind, HardState, Membership, Message};
 use crate::outbox::Outbox;
 use crate::ready::Restored;
+use leave::Leave;
 use raft::{ProgressState, RawNode, StateRole};
 use rejoin::{Newcomer, Rejoined};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -73,6 +75,8 @@ pub struct Group<L: OlderEntries> {
     outbox: Outbox,
     barriers: Barriers,
     membership: Membership,
+    /// An entry from which on it is in force.
+    membership_since: u64,
     /// The hard state as last handed out to be persisted.
     saved: HardState,
     /// Role, term and leader as last told by a `Ready`.
@@ -96,6 +100,9 @@ pub struct Group<L: OlderEntries> {
     /// As leader: members that said that they hold nothing, and those of them that `ready` has not told yet.
     rejoined: BTreeMap<NodeId, Rejoined>,
     rejoined_news: Vec<NodeId>,
+    leave: Leave,
+    /// As leader: who asked whether they may go, by the barrier that proves that this replica leads.
+    questions: BTreeMap<Barrier, Message>,
     /// Who should lead when it can.
     preferred: Option<NodeId>,
     /// Nodes that had better not lead.
@@ -107,7 +114,7 @@ impl<L: OlderEntries> Group<L> {
     /// Starts a replica from what was found on disk. `now` is this process's clock, `rng` its own generator.
     ///
     /// # Errors
-    /// When the configuration is unusable, or what was restored contradicts itself or cannot be read: then fence the replica.
+    /// When the configuration is unusable, or what was restored contradicts itself or cannot be read.
     pub fn new(config: &Config, restored: Restored, older: L, mut rng: Rng, now: Mono) -> Result<Group<L>, GroupError> {
         config.validate()?;
         let restored = checked(restored)?;
@@ -125,6 +132,7 @@ impl<L: OlderEntries> Group<L> {
             outbox: Outbox::default(),
             barriers: Barriers::default(),
             membership: restored.membership,
+            membership_since: restored.applied,
             saved: restored.hard_state,
             told: (Role::Follower, restored.hard_state.term, None),
             emitted: restored.applied,
@@ -138,6 +146,8 @@ impl<L: OlderEntries> Group<L> {
             newcomer,
             rejoined: BTreeMap::new(),
             rejoined_news: Vec::new(),
+            leave: Leave::Stays,
+            questions: BTreeMap::new(),
             preferred: None,
             unfit: BTreeSet::new(),
             asleep: false,
@@ -234,7 +244,7 @@ impl<L: OlderEntries> Group<L> {
         self.membership.members().into_iter().filter(|id| *id != self.config.id).collect()
     }
 
-    /// Why this replica takes no part any more: its log could not be read. Drop it and rebuild it from its peers.
+    /// Why this replica takes no part any more: its log could not be read. Rebuild the replica only if that is damaged.
     #[must_use]
     pub fn fault(&self) -> Option<LogUnavailable> {
         self.raw.store().fault()
@@ -308,11 +318,12 @@ impl<L: OlderEntries> Group<L> {
         if self.applied_index() < self.own_first {
             return None;
         }
-        self.lease_end()
+        if self.is_leader() { self.granted_until() } else { None }
     }
 
-    fn lease_end(&self) -> Option<Mono> {
-        if !self.is_leader() || self.lease.is_revoked() {
+    /// Until when the lease of the latest term that this replica led holds.
+    fn granted_until(&self) -> Option<Mono> {
+        if self.lease.is_revoked() {
             return None;
         }
         Some(self.lease.start(&self.membership, self.config.id, self.clock.now)? + self.config.lease)
@@ -425,7 +436,7 @@ fn needs_guard<L: OlderEntries>(id: NodeId, restored: &Restored, older: &L) -> R
     while next <= restored.last.0 {
         let entries = older.entries(next, restored.last.0 + 1, SCAN_BYTES)?;
         let Some(last) = entries.last() else {
-            return Err(LogUnavailable(format!("entry {next} is not there")));
+            return Err(LogUnavailable::Damaged(format!("entry {next} is not there")));
         };
         if entries.iter().any(|e| e.kind == EntryKind::Membership) {
             return Ok(true);

@@ -2,26 +2,30 @@
 //!
 //! ```text
 //!   newcomer                                  leader
-//!      │ Joining(life) ─────────────────────▶ counts nothing that it confirmed before
-//!      │                heartbeats ─────────▶ a majority without the newcomer answers: nobody was elected meanwhile
-//!      │                                      everything that was decided before is applied
+//!      │ Joining(life) ─────────────────────▶ counts nothing that it confirmed before, and appends a mark: an empty entry
+//!      │                       the mark ────▶ a majority without the newcomer has it, and everything up to it is applied;
+//!      │                                      or all of the others answer, and what was decided is applied
 //!      ◀───────────────────── Snapshot(life)  from then on the newcomer is a replica like any other
 //! ```
 //!
-//! Why it is safe. Let the newcomer have confirmed an entry in its earlier life, so that the entry was decided, or voted for a leader.
-//! Every majority with the newcomer shares a replica with every majority without it. So the leader that such a majority confirms after
-//! the newcomer's loss is the latest that was elected with its vote, and holds every entry that was decided with its help; an entry of
-//! the leader's own term is decided, so all of these are among what is decided by then, and the snapshot includes that. Until it is installed
-//! the newcomer neither votes nor answers. The number of its life, drawn at each start, tells apart snapshots and answers that were on
-//! their way when it lost its memory. Not covered is a vote of the earlier life that arrives after all of this: it was sent over
-//! a connection that ended with that life.
+//! Why it is safe. What the newcomer confirmed in its earlier life was confirmed by a majority with it, and every such majority shares a
+//! replica with the majority that has the mark. So no entry that was decided with its help is missing in front of the mark, and the
+//! snapshot includes all of them. A candidate of a later term that still counts on a vote of the earlier life, given or on its way, needs
+//! the vote of somebody who has the mark, and does not get it: its own log ends before. Until the snapshot is installed the newcomer neither votes
+//! nor answers. The number of its life, drawn at each start, tells apart snapshots and answers that were on their way when it lost its memory.
+//!
+//! **Of two voters** nothing can be decided without the newcomer, and whatever it promised, it promised with the other one. That one says so
+//! in its messages (`Message::pair`), as only it knows the membership; then the newcomer votes for it and keeps it in office.
 
-use super::Group;
+use super::{Group, SCAN_BYTES};
 use crate::config::Config;
 use crate::log::OlderEntries;
+use crate::membership::majority;
 use crate::message::{Message, MessageKind};
+use crate::ready::Position;
 use bytes::Bytes;
-use raft::ProgressState;
+use raft::eraftpb::{Entry, EntryType};
+use raft::{GetEntriesContext, ProgressState};
 use stdx::{Mono, NodeId, Rng};
 
 /// What a replica that holds nothing knows of itself.
@@ -31,15 +35,13 @@ pub(super) struct Newcomer {
     life: Bytes,
     /// Who may be told.
     others: Vec<NodeId>,
-    /// There is only one other member: whatever was promised, it was promised with that one.
-    with_one: bool,
     told_at: Option<Mono>,
 }
 
 impl Newcomer {
     pub fn new(rng: &mut Rng) -> Newcomer {
         let life = Bytes::copy_from_slice(&rng.next_u64().to_be_bytes());
-        Newcomer { life, others: Vec::new(), with_one: false, told_at: None }
+        Newcomer { life, others: Vec::new(), told_at: None }
     }
 }
 
@@ -49,8 +51,10 @@ pub(super) struct Rejoined {
     life: Bytes,
     /// When it said so: what it answers to earlier messages is from an earlier life.
     since: Mono,
-    /// What was decided then, an entry of the leader's own term included: its snapshot must hold this.
-    target: u64,
+    /// What was decided then, an entry of the leader's own term included.
+    decided: u64,
+    /// The empty entry that was appended then.
+    mark: u64,
 }
 
 impl<L: OlderEntries> Group<L> {
@@ -66,7 +70,6 @@ impl<L: OlderEntries> Group<L> {
         let me = self.config.id;
         if let Some(newcomer) = &mut self.newcomer {
             newcomer.others = members.iter().copied().filter(|id| *id != me).collect();
-            newcomer.with_one = newcomer.others.len() == 1;
         }
     }
 
@@ -80,7 +83,7 @@ impl<L: OlderEntries> Group<L> {
         }
         newcomer.told_at = Some(now);
         for to in &newcomer.others {
-            self.outbox.push(Message::joining(from, *to, term, newcomer.life.clone()));
+            self.outbox.push(Message::aside(MessageKind::Joining, from, *to, term, newcomer.life.clone()));
         }
     }
 
@@ -89,15 +92,15 @@ impl<L: OlderEntries> Group<L> {
         let Some(newcomer) = &self.newcomer else { return false };
         match message.kind {
             // It does not remember what it promised.
-            MessageKind::RequestVote | MessageKind::RequestPreVote => !newcomer.with_one,
+            MessageKind::RequestVote | MessageKind::RequestPreVote => !message.pair,
             // A snapshot that was meant for an earlier life says nothing about what this one may have forgotten.
             MessageKind::Snapshot => message.context != newcomer.life,
             _ => false,
         }
     }
 
-    /// After a message of the leader: what a newcomer would answer counts for nothing, so it is not sent.
-    pub(super) fn after_leader_spoke(&mut self, from: NodeId, mark: usize) {
+    /// After a message of the leader: what a newcomer would answer counts for nothing, so it is not sent, unless they are a pair.
+    pub(super) fn after_leader_spoke(&mut self, from: NodeId, pair: bool, mark: usize) {
         let installs = self.raw.raft.raft_log.unstable_snapshot().is_some();
         let Some(newcomer) = &mut self.newcomer else { return };
         if installs {
@@ -108,7 +111,7 @@ impl<L: OlderEntries> Group<L> {
             }
             return;
         }
-        if !newcomer.with_one {
+        if !pair {
             self.outbox.forget_since(mark);
         }
         if !newcomer.others.contains(&from) {
@@ -126,11 +129,11 @@ impl<L: OlderEntries> Group<L> {
         if self.rejoined.get(&from).is_some_and(|r| r.life == message.context) {
             return;
         }
-        // Of two members, whatever the newcomer promised was promised with this one. And an entry of the own term might never be
-        // decided without it.
-        let alone = self.peers() == [from];
-        let target = if alone { self.commit_index() } else { self.commit_index().max(self.own_first) };
-        self.rejoined.insert(from, Rejoined { life: message.context.clone(), since: self.clock.now, target });
+        // While leadership is handed over nothing can be appended: the newcomer will say it again.
+        let Ok(Position { index: mark, .. }) = self.append(Entry::default()) else { return };
+        // Without the newcomer an entry of the own term might never be decided.
+        let decided = self.commit_index().max(if self.decides_without(from) { self.own_first } else { 0 });
+        self.rejoined.insert(from, Rejoined { life: message.context.clone(), since: self.clock.now, decided, mark });
         self.rejoined_news.push(from);
         self.snapshots_asked.remove(&from);
         self.raw.mut_store().withdraw(from);
@@ -142,8 +145,48 @@ impl<L: OlderEntries> Group<L> {
             progress.next_idx = 1;
             progress.recent_active = false;
         }
-        // Asks the others at once.
-        self.run(|raw| raw.ping());
+    }
+
+    /// Whether the others can be a majority, of both halves of a joint membership.
+    fn decides_without(&self, id: NodeId) -> bool {
+        let members = &self.membership;
+        [&members.voters, &members.voters_outgoing].into_iter().all(|half| {
+            let others = half.iter().filter(|v| **v != id).count();
+            others == half.len() || others >= majority(half)
+        })
+    }
+
+    /// Whether `other` can have promised nothing but what it promised with this replica: one half of the membership is the two of them, and
+    /// no entry changes that, decided or not.
+    pub(super) fn is_pair_with(&self, other: NodeId) -> bool {
+        let members = &self.membership;
+        let pair = |half: &[NodeId]| half.len() == 2 && half.contains(&other) && half.contains(&self.config.id);
+        (pair(&members.voters) || pair(&members.voters_outgoing)) && !self.membership_may_change()
+    }
+
+    /// Whether an entry that is not applied here changes the membership, or cannot be read.
+    fn membership_may_change(&self) -> bool {
+        let log = &self.raw.raft.raft_log;
+        let (mut next, last) = (log.applied + 1, log.last_index());
+        while next <= last {
+            let entries = log.slice(next, last + 1, SCAN_BYTES, GetEntriesContext::empty(false)).unwrap_or_default();
+            let Some(end) = entries.last() else { return true };
+            if entries.iter().any(|entry| entry.get_entry_type() != EntryType::EntryNormal) {
+                return true;
+            }
+            next = end.index + 1;
+        }
+        false
+    }
+
+    /// Whoever is no member any more begins anew with the engine when it is made one again: what it said of itself has to be heard
+    /// again then. When it said so stays known, for answers of an earlier life may be under way still.
+    pub(super) fn forget_lives_of_removed(&mut self) {
+        for (id, rejoined) in &mut self.rejoined {
+            if self.raw.raft.prs().get(id.0).is_none() {
+                rejoined.life = Bytes::new();
+            }
+        }
     }
 
     /// Whether an answer was given by an earlier life of a member that rejoined. One of a later term confirms nothing: it says
@@ -174,22 +217,24 @@ impl<L: OlderEntries> Group<L> {
 
     /// Whether what `id` may have promised in an earlier life is covered by this leader's state.
     pub(super) fn may_rejoin(&self, id: NodeId) -> bool {
-        let Some(rejoined) = self.rejoined.get(&id) else { return true };
-        let answered =
-            |v: &NodeId| *v == self.config.id || self.lease.last_echo(*v).is_some_and(|at| at >= rejoined.since);
-        let confirmed = |half: &[NodeId]| {
-            let others = half.iter().filter(|v| **v != id);
-            // All of the others are as good as a majority: nobody is left who could know better.
-            let enough = (half.len() / 2 + 1).min(others.clone().count());
-            others.filter(|v| answered(v)).count() >= enough
-        };
-        let members = &self.membership;
-        self.applied_index() >= rejoined.target && confirmed(&members.voters) && confirmed(&members.voters_outgoing)
+        self.includes_promises(id, self.applied_index())
     }
 
     /// Whether a snapshot at `index` includes what `id` may have promised in an earlier life.
     pub(super) fn includes_promises(&self, id: NodeId, index: u64) -> bool {
-        self.rejoined.get(&id).is_none_or(|r| index >= r.target)
+        let Some(rejoined) = self.rejoined.get(&id) else { return true };
+        let halves = [&self.membership.voters, &self.membership.voters_outgoing];
+        let others = |half: &[NodeId]| half.iter().copied().filter(|v| *v != id).collect::<Vec<_>>();
+        // Whoever answers in this term is no candidate of a later one: when all do, nobody is left who could count on an old vote. So a
+        // replica that cannot take entries at the moment keeps nobody from being rebuilt.
+        let answers =
+            |v: &NodeId| *v == self.config.id || self.lease.last_echo(*v).is_some_and(|at| at >= rejoined.since);
+        if halves.iter().all(|half| others(half).iter().all(answers)) {
+            return index >= rejoined.decided;
+        }
+        let has_mark = |v: &&NodeId| self.raw.raft.prs().get(v.0).is_some_and(|p| p.matched >= rejoined.mark);
+        let marked = |half: &[NodeId]| others(half).iter().filter(has_mark).count() >= majority(half);
+        index >= rejoined.mark && halves.iter().all(|half| half.is_empty() || marked(half))
     }
 
     /// The number of the life for which a snapshot is meant.

@@ -5,30 +5,23 @@ use crate::convert::message_from_raft;
 use crate::log::{Log, OlderEntries};
 use crate::message::{Membership, MessageKind};
 use raft::RawNode;
-use stdx::Mono;
 
 /// The engine restarts its election timer by setting the elapsed ticks to zero. As it never ticks, any other value means
 /// that it did not; and this one makes it believe that its own, coarser vote guard has expired.
 pub(super) const ENGINE_ELECTION_TICKS: usize = 2;
 
-struct Before {
-    role: Role,
-    term: u64,
-    lease_end: Option<Mono>,
-}
-
 impl<L: OlderEntries> Group<L> {
     /// Calls the engine, and draws the consequences.
     pub(super) fn run<R>(&mut self, call: impl FnOnce(&mut RawNode<Log<L>>) -> R) -> R {
-        let before = Before { role: self.engine_role(), term: self.term(), lease_end: self.lease_end() };
+        let before = (self.engine_role(), self.term());
         self.raw.raft.election_elapsed = ENGINE_ELECTION_TICKS;
         let result = call(&mut self.raw);
         self.collect_messages();
         if self.raw.raft.election_elapsed == 0 {
             self.clock.restart_wait();
         }
-        if (before.role, before.term) != (self.engine_role(), self.term()) {
-            self.changed_role(&before);
+        if before != (self.engine_role(), self.term()) {
+            self.changed_role(before.0);
         }
         if self.raw.raft.lead_transferee.is_some() {
             self.lease.revoke();
@@ -37,11 +30,11 @@ impl<L: OlderEntries> Group<L> {
         result
     }
 
-    fn changed_role(&mut self, before: &Before) {
+    fn changed_role(&mut self, before: Role) {
         self.clock.draw_timeout();
-        if before.role == Role::Leader {
+        if before == Role::Leader {
             // Reads may still be served under the old lease by whoever has not seen the change.
-            if let Some(end) = before.lease_end {
+            if let Some(end) = self.granted_until() {
                 self.clock.guard_at_least_until(end);
             }
             self.barriers.lose_all();
@@ -64,8 +57,12 @@ impl<L: OlderEntries> Group<L> {
     }
 
     fn collect_messages(&mut self) {
-        for message in std::mem::take(&mut self.raw.raft.msgs) {
-            let Some(mut message) = message_from_raft(&message) else {
+        if self.raw.raft.msgs.is_empty() {
+            return;
+        }
+        let mut messages = std::mem::take(&mut self.raw.raft.msgs);
+        for message in messages.drain(..) {
+            let Some(mut message) = message_from_raft(message) else {
                 continue;
             };
             if message.kind == MessageKind::Snapshot {
@@ -73,12 +70,26 @@ impl<L: OlderEntries> Group<L> {
                 self.raw.mut_store().withdraw(message.to);
                 self.snapshots_asked.remove(&message.to);
             }
+            message.pair = match message.kind {
+                MessageKind::RequestVote | MessageKind::RequestPreVote => self.is_pair_with(message.to),
+                // Whoever has confirmed something holds something.
+                MessageKind::Append | MessageKind::Heartbeat => {
+                    let is_silent = self.raw.raft.prs().get(message.to.0).is_some_and(|p| p.matched == 0);
+                    is_silent && self.is_pair_with(message.to)
+                }
+                _ => false,
+            };
             self.outbox.push(message);
         }
+        // The engine fills it again.
+        self.raw.raft.msgs = messages;
     }
 
-    pub(super) fn refresh_membership(&mut self) {
+    /// The membership is another one from entry `index` on.
+    pub(super) fn refresh_membership(&mut self, index: u64) {
+        self.membership_since = index;
         self.membership = Membership::from_raft(&self.raw.raft.prs().conf().to_conf_state());
+        self.forget_lives_of_removed();
     }
 
     /// Also in release: a group that violates one of these must not answer anybody.

@@ -28,6 +28,8 @@ pub struct Cluster {
     pub weather: Weather,
     pub cut: BTreeSet<(u64, u64)>,
     pub dropped_kinds: BTreeSet<u8>,
+    /// Sender, receiver and kind of messages that are held back.
+    pub held: BTreeSet<(u64, u64, u8)>,
     pub rng: Rng,
     /// Disk writes take up to so long.
     pub write_max: Duration,
@@ -35,6 +37,7 @@ pub struct Cluster {
     pub apply_max: usize,
     pub trace: u64,
     mail: BTreeMap<(Mono, u64), Envelope>,
+    kept: Vec<Envelope>,
     inbox: BTreeMap<u64, Vec<Envelope>>,
     sent: u64,
 }
@@ -57,6 +60,8 @@ impl Cluster {
             weather: Weather::default(),
             cut: BTreeSet::new(),
             dropped_kinds: BTreeSet::new(),
+            held: BTreeSet::new(),
+            kept: Vec::new(),
             rng: Rng::new(seed),
             write_max: Duration::from_millis(1),
             apply_max: usize::MAX,
@@ -202,7 +207,9 @@ impl Cluster {
             let Some(replica) = self.replicas.get(&to) else {
                 continue;
             };
-            if self.cut.contains(&(from, to)) || replica.group.is_none() {
+            if self.held.contains(&(from, to, envelope.message.kind as u8)) {
+                self.kept.push(envelope);
+            } else if self.cut.contains(&(from, to)) || replica.group.is_none() {
                 self.checker.count("dropped");
                 self.snapshot_outcome(&envelope.message, false);
             } else if replica.paused {
@@ -217,6 +224,14 @@ impl Cluster {
                     self.receive(envelope);
                 }
             }
+        }
+    }
+
+    /// What was held back arrives now.
+    pub fn release(&mut self) {
+        self.held.clear();
+        for envelope in std::mem::take(&mut self.kept) {
+            self.receive(envelope);
         }
     }
 

@@ -47,7 +47,7 @@ impl OlderEntries for Disk {
     fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Entry>, LogUnavailable> {
         let disk = self.0.borrow();
         if disk.broken {
-            return Err(LogUnavailable("the disk is broken".into()));
+            return Err(LogUnavailable::Io("the disk is broken".into()));
         }
         let mut bytes = 0;
         let mut out = Vec::new();
@@ -63,7 +63,7 @@ impl OlderEntries for Disk {
 
     fn term(&self, index: u64) -> Result<Option<u64>, LogUnavailable> {
         let disk = self.0.borrow();
-        if disk.broken { Err(LogUnavailable("the disk is broken".into())) } else { Ok(disk.term(index)) }
+        if disk.broken { Err(LogUnavailable::Io("the disk is broken".into())) } else { Ok(disk.term(index)) }
     }
 }
 

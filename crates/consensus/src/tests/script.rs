@@ -77,6 +77,10 @@ impl Story {
                 let happened = self.cluster.checker.counts.contains_key(what);
                 writeln!(out, "{what}: {}", if happened { "yes" } else { "no" }).unwrap();
             }
+            ["hold", word, _, _] => {
+                self.cluster.held.insert((nodes[0], nodes[1], kind(word) as u8));
+            }
+            ["release"] => self.cluster.release(),
             ["drop", kinds @ ..] => self.cluster.dropped_kinds = kinds.iter().map(|k| kind(k) as u8).collect(),
             _ => self.act(words, &nodes, &mut out),
         }
@@ -104,6 +108,12 @@ impl Story {
             ("crash", [id]) => cluster.crash(*id),
             ("restart", [id]) => cluster.start(*id),
             ("wipe", [id]) => cluster.wipe(*id),
+            // It knows of these members only.
+            ("wipe", [id, known @ ..]) => {
+                cluster.wipe(*id);
+                let known: Vec<NodeId> = known.iter().copied().map(NodeId).collect();
+                cluster.replica(*id).group.as_mut().expect("it runs").introduce(&known);
+            }
             ("pause", [id]) => cluster.replica(*id).paused = true,
             ("resume", [id]) => cluster.replica(*id).paused = false,
             ("stall-disk", [id]) => cluster.replica(*id).disk_stalled = true,
@@ -115,6 +125,15 @@ impl Story {
             }
             ("flush", [id]) => cluster.replica(*id).flush(),
             ("compact", [id]) => cluster.replica(*id).compact(),
+            ("ask-release", [id]) => {
+                let (now, others) = (cluster.time(*id), cluster.ids().into_iter().map(NodeId).collect::<Vec<_>>());
+                cluster.replica(*id).group.as_mut().expect("it runs").ask_release(&others, now);
+                cluster.collect(*id);
+            }
+            ("released", [id]) => {
+                let released = cluster.replica(*id).group.as_ref().is_some_and(|g| g.is_released());
+                writeln!(out, "n{id} {}", if released { "may go" } else { "stays" }).unwrap();
+            }
             ("fault", [id]) => {
                 let fault = cluster.replica(*id).group.as_ref().and_then(|g| g.fault());
                 writeln!(out, "n{id}: {}", fault.map_or("sound".to_string(), |f| f.to_string())).unwrap();
@@ -219,6 +238,8 @@ fn kind(name: &str) -> MessageKind {
         "append-response" => MessageKind::AppendResponse,
         "heartbeat" => MessageKind::Heartbeat,
         "heartbeat-response" => MessageKind::HeartbeatResponse,
+        "released" => MessageKind::Released,
+        "snapshot" => MessageKind::Snapshot,
         "vote" => MessageKind::RequestVote,
         "timeout-now" => MessageKind::TimeoutNow,
         other => panic!("unknown kind of message: {other}"),

@@ -21,23 +21,7 @@ fn group(membership: Membership) -> Group<Disk> {
 }
 
 fn message(kind: MessageKind, term: u64) -> Message {
-    Message {
-        kind,
-        from: NodeId(2),
-        to: ID,
-        term,
-        log_term: 0,
-        index: 0,
-        commit: 0,
-        commit_term: 0,
-        entries: Vec::new(),
-        snapshot: None,
-        reject: false,
-        reject_hint: 0,
-        context: Bytes::new(),
-        priority: 0,
-        sent_at: 0,
-    }
+    Message::new(kind, NodeId(2), ID, term)
 }
 
 fn entry(index: u64, term: u64) -> Entry {
@@ -126,7 +110,7 @@ fn contradictions_in_what_was_restored_are_errors() {
 #[test]
 fn malformed_messages_are_errors_and_change_nothing() {
     let mut group = group(voters(&[1, 2, 3]));
-    let meta = |index, term, membership| Some(SnapshotMeta { index, term, membership });
+    let meta = |index, term, membership| Some(Box::new(SnapshotMeta { index, term, membership }));
     let undecodable = Entry { kind: EntryKind::Membership, data: Bytes::from_static(&[9]), ..entry(2, 2) };
     let bad = [
         message(MessageKind::Heartbeat, 0),
@@ -188,11 +172,14 @@ fn messages_of_every_kind_and_term_are_survived() {
                 commit: number(&mut rng),
                 commit_term: number(&mut rng),
                 entries,
-                snapshot: rng.one_in(2).then(|| SnapshotMeta { index: 3, term: 2, membership: voters(&[1, 2]) }),
+                snapshot: rng
+                    .one_in(2)
+                    .then(|| Box::new(SnapshotMeta { index: 3, term: 2, membership: voters(&[1, 2]) })),
                 reject: rng.one_in(2),
                 reject_hint: number(&mut rng),
                 context: if rng.one_in(3) { Bytes::from_static(b"CampaignTransfer") } else { Bytes::new() },
                 sent_at: number(&mut rng),
+                pair: rng.one_in(2),
                 ..message(kind, number(&mut rng))
             };
             let _ = group.step(random, now);
@@ -296,4 +283,31 @@ fn a_crash_that_is_noticed_costs_little_more_than_the_vote_guard() {
     times.sort_unstable();
     println!("median {} ms, worst {} ms", times[30], times[59]);
     assert!(times[30] <= 430 && times[59] <= 500, "{times:?}");
+}
+
+/// Nodes are restarted one by one with longer times: the lease of the first one outlasts what the others guard by
+/// themselves.
+#[test]
+fn a_lease_that_is_longer_than_the_guard_of_others_is_protected() {
+    let mut cluster = Cluster::new(3, 0, Config::new(ID), 1);
+    cluster.run(Duration::from_millis(500));
+    let old = cluster.leader().unwrap();
+    let first = cluster.ids().into_iter().find(|id| *id != old).unwrap();
+    (cluster.config.lease, cluster.config.vote_guard) = (Duration::from_millis(900), Duration::from_secs(1));
+    cluster.crash(first);
+    cluster.start(first);
+    cluster.run(Duration::from_millis(500));
+    let now = cluster.time(old);
+    cluster.replica(old).group.as_mut().unwrap().transfer_leader(NodeId(first), now);
+    cluster.run(Duration::from_millis(500));
+    assert_eq!(cluster.leases().iter().map(|(id, _)| *id).collect::<Vec<_>>(), [first]);
+
+    for other in cluster.ids().into_iter().filter(|id| *id != first) {
+        cluster.cut.extend([(first, other), (other, first)]);
+        let now = cluster.time(other);
+        cluster.replica(other).group.as_mut().unwrap().suspect_leader(now);
+    }
+    // Two leases at once end the test.
+    cluster.run(Duration::from_secs(3));
+    assert!(cluster.leader().is_some_and(|leader| leader != first));
 }

@@ -1,6 +1,7 @@
 //! What is to be done about a command, and how answers of shards become the reply to the client.
 
 use super::observe::Call;
+use super::pause::Held;
 use bytes::Bytes;
 use cluster::Request;
 use command::{Command, Fault, Reply};
@@ -14,6 +15,8 @@ pub enum Action {
     Dispatch(Request, Finish),
     /// Carry out on several shards; the reply is `finish` of all answers, in this order.
     Fan(Vec<Request>, Finish),
+    /// A pause goes on: the same words are to be given again later, and none behind them before.
+    Hold(Held),
 }
 
 /// A command that is carried out when the replies to all commands before it are on their way: what it tells others, or is told
@@ -60,6 +63,8 @@ pub enum Finish {
     Concat,
     /// The first answer that is not null.
     FirstValue,
+    /// Settings by name, some of which the only answer knows better.
+    Settings(Vec<(Reply, Reply)>),
     /// An array of integers, each the least that any answer has in its place.
     Everywhere,
     /// This reply when all succeeded.
@@ -87,6 +92,7 @@ impl Finish {
             Finish::Plain => replies.pop().unwrap_or(Reply::Null),
             Finish::Exec(local) => weave(local, replies.pop().unwrap_or(Reply::NullArray)),
             Finish::Scan { next } => scan_page(next, replies.pop().unwrap_or(Reply::Null)),
+            Finish::Settings(own) => Reply::Map(corrected(own, replies.pop())),
             Finish::Sum => Reply::Integer(replies.iter().map(|r| if let Reply::Integer(n) = r { *n } else { 0 }).sum()),
             Finish::Concat => Reply::Array(
                 replies.into_iter().flat_map(|r| if let Reply::Array(items) = r { items } else { vec![r] }).collect(),
@@ -96,6 +102,16 @@ impl Finish {
             Finish::Succeeded(reply) | Finish::Always(reply) => reply,
         }
     }
+}
+
+fn corrected(mut own: Vec<(Reply, Reply)>, answer: Option<Reply>) -> Vec<(Reply, Reply)> {
+    let Some(Reply::Map(better)) = answer else { return own };
+    for (name, value) in &mut own {
+        if let Some((_, known)) = better.iter().find(|(other, _)| other == name) {
+            value.clone_from(known);
+        }
+    }
+    own
 }
 
 fn least(a: Reply, b: Reply) -> Reply {

@@ -1,6 +1,8 @@
 //! The connections of this node: who they are and what they do, for CLIENT LIST, INFO and KILL.
 
 use crate::pubsub::PushLimits;
+use access::{DEFAULT_USER, User};
+use bytes::Bytes;
 use cluster::Unblock;
 use command::Reply;
 use parking_lot::Mutex;
@@ -13,12 +15,16 @@ use stdx::Mono;
 
 /// Ends a connection from outside. The shell implements it: wake the task, close the socket.
 pub trait Closer: Send + Sync {
-    /// The client was killed: its connection is to be closed without further replies.
+    /// The client was killed: its connection is to be closed without further replies. May be said again.
     fn close(&self);
     /// The node ends: what was asked is answered, what comes after is refused, then the connection is closed.
     fn finish(&self);
+    /// Something was said about pauses: a connection whose command waits for the end of one looks again.
+    fn resume(&self);
     /// This wait of the connection is to end, if it still waits.
     fn unblock(&self, number: u64, how: Unblock);
+    /// The user is gone, or may no longer hear what it hears: what was asked is answered, and nothing more is taken up.
+    fn expel(&self);
     /// The client is told this without having asked. Beyond `limits` of what it has not read, it is closed instead.
     fn push(&self, message: &Arc<Reply>, limits: PushLimits, now: Mono);
 }
@@ -38,14 +44,18 @@ pub struct Profile {
     pub resp: u8,
     /// Commands queued by MULTI; `None` outside a transaction.
     pub multi: Option<usize>,
-    /// Keys watched.
-    pub watching: usize,
     /// READONLY.
     pub readonly: bool,
     /// CLIENT NO-EVICT.
     pub no_evict: bool,
     /// CLIENT NO-TOUCH.
     pub no_touch: bool,
+    /// Who it is; `None` before its first command.
+    pub user: Option<Arc<User>>,
+    /// CLIENT TRACKING: who is told in its place, 0 for nobody; `None` while it is off.
+    pub redirect: Option<u64>,
+    /// CLIENT TRACKING BCAST.
+    pub broadcasts: bool,
 }
 
 /// What the shell saw last.
@@ -68,8 +78,12 @@ pub struct Client {
     /// When it connected.
     pub since: Mono,
     killed: AtomicBool,
+    /// It takes nothing more, though its last replies may be on their way still.
+    left: AtomicBool,
     /// The wait it is in; 0 while it is in none.
     blocked: AtomicU64,
+    /// A command of it waits for the end of a pause.
+    held: AtomicBool,
     /// How many channels, patterns and shard channels it subscribes to.
     subscriptions: [AtomicUsize; 3],
     /// MONITOR.
@@ -86,6 +100,16 @@ impl Client {
         self.killed.load(Relaxed)
     }
 
+    /// Whether the connection can be told anything.
+    pub(crate) fn listens(&self) -> bool {
+        !self.left.load(Relaxed)
+    }
+
+    /// The connection takes nothing more.
+    pub(super) fn leave(&self) {
+        self.left.store(true, Relaxed);
+    }
+
     /// Records what the connection did last and how many bytes it holds in each direction.
     pub fn touch(&self, at: Mono, command: &'static str, input: usize, output: usize) {
         *self.activity.lock() = Activity { at, command, input, output };
@@ -99,6 +123,16 @@ impl Client {
     /// Records the wait the connection is in, if any.
     pub fn set_blocked(&self, number: Option<u64>) {
         self.blocked.store(number.unwrap_or(0), Relaxed);
+    }
+
+    /// Records whether a command of the connection waits for the end of a pause.
+    pub fn set_held(&self, held: bool) {
+        self.held.store(held, Relaxed);
+    }
+
+    /// Which protocol it speaks.
+    pub(crate) fn resp(&self) -> u8 {
+        self.profile.lock().resp
     }
 
     /// Tells it something without its having asked.
@@ -124,22 +158,34 @@ impl Client {
         self.monitoring.load(Relaxed)
     }
 
-    fn is_subscribed(&self) -> bool {
+    /// Who it is, once it has sent a command.
+    pub(super) fn user(&self) -> Option<Arc<User>> {
+        self.profile.lock().user.clone()
+    }
+
+    /// Ends it when it has been answered. It is not listed from here on.
+    pub(super) fn expel(&self) {
+        if !self.killed.swap(true, Relaxed) {
+            self.closer.expel();
+        }
+    }
+
+    pub(super) fn is_subscribed(&self) -> bool {
         self.subscriptions() != [0; 3]
     }
 
     fn is_blocked(&self) -> bool {
-        self.blocked.load(Relaxed) > 0
+        self.blocked.load(Relaxed) > 0 || self.held.load(Relaxed)
     }
 
     fn kind(&self) -> ClientKind {
         if self.is_subscribed() { ClientKind::PubSub } else { ClientKind::Normal }
     }
 
+    /// Closes it. One that was expelled, too: it may never read what it is to be answered first.
     fn kill(&self) {
-        if !self.killed.swap(true, Relaxed) {
-            self.closer.close();
-        }
+        self.killed.store(true, Relaxed);
+        self.closer.close();
     }
 
     /// Seconds since the connection did anything.
@@ -163,6 +209,8 @@ impl Client {
             (p.readonly, 'r'),
             (p.no_evict, 'e'),
             (p.no_touch, 'T'),
+            (p.redirect.is_some(), 't'),
+            (p.broadcasts, 'B'),
         ] {
             if set {
                 flags.push(flag);
@@ -176,9 +224,9 @@ impl Client {
         // Writing to a String cannot fail.
         let _ = write!(
             line,
-            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={sub} psub={psub} ssub={ssub} multi={multi} watch={} \
-             qbuf={} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={} oll=0 omem={} tot-mem={} events=r cmd={} \
-             user=default redir=-1 resp={} lib-name={} lib-ver={}",
+            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={sub} psub={psub} ssub={ssub} multi={multi} qbuf={} \
+             qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={} oll=0 omem={} tot-mem={} events=r cmd={} \
+             user={} redir={} resp={} lib-name={} lib-ver={}",
             self.id,
             self.addr,
             self.laddr,
@@ -186,12 +234,13 @@ impl Client {
             now.since(self.since).as_secs(),
             now.since(a.at).as_secs(),
             p.db,
-            p.watching,
             a.input,
             a.output,
             a.output,
             a.input + a.output,
             if a.command.is_empty() { "NULL" } else { a.command },
+            String::from_utf8_lossy(p.user.as_ref().map_or(DEFAULT_USER, |user| &user.name)),
+            p.redirect.map_or(-1, |id| i64::try_from(id).unwrap_or(i64::MAX)),
             p.resp,
             p.lib_name,
             p.lib_version,
@@ -230,13 +279,18 @@ pub struct Filter {
     pub max_age_s: Option<u64>,
     /// Of this kind.
     pub kind: Option<ClientKind>,
+    /// Of this user.
+    pub user: Option<Bytes>,
     /// Leave this connection out.
     pub except: Option<u64>,
 }
 
 impl Filter {
     fn matches(&self, c: &Client, now: Mono) -> bool {
-        self.kind.is_none_or(|kind| kind == c.kind())
+        let is_user = |name: &Bytes| c.user().map_or(name == DEFAULT_USER, |user| user.name == *name);
+        !c.killed()
+            && self.kind.is_none_or(|kind| kind == c.kind())
+            && self.user.as_ref().is_none_or(is_user)
             && self.ids.as_ref().is_none_or(|ids| ids.contains(&c.id))
             && self.addr.as_ref().is_none_or(|a| *a == c.addr)
             && self.laddr.as_ref().is_none_or(|a| *a == c.laddr)
@@ -286,7 +340,9 @@ impl Clients {
             laddr,
             since: now,
             killed: AtomicBool::new(false),
+            left: AtomicBool::new(false),
             blocked: AtomicU64::new(0),
+            held: AtomicBool::new(false),
             subscriptions: Default::default(),
             monitoring: AtomicBool::new(false),
             profile: Mutex::new(Profile { resp: 2, ..Profile::default() }),
@@ -330,6 +386,11 @@ impl Clients {
         self.len() == 0
     }
 
+    /// All of them.
+    pub(super) fn all(&self) -> Vec<Arc<Client>> {
+        self.live.lock().values().cloned().collect()
+    }
+
     /// The connections that `filter` selects, oldest first.
     #[must_use]
     pub fn select(&self, filter: &Filter, now: Mono) -> Vec<Arc<Client>> {
@@ -358,7 +419,12 @@ impl Clients {
         })
     }
 
-    /// How many connections wait for what a blocking command did not find.
+    /// Lets those look again whose command waits for the end of a pause.
+    pub(super) fn resume(&self) {
+        self.live.lock().values().filter(|client| client.held.load(Relaxed)).for_each(|client| client.closer.resume());
+    }
+
+    /// How many connections wait for what a blocking command did not find, or for the end of a pause.
     #[must_use]
     pub fn blocked(&self) -> usize {
         self.live.lock().values().filter(|client| client.is_blocked()).count()

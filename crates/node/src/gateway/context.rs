@@ -1,11 +1,15 @@
 //! What every session of a node shares, and what one call is told.
 
+use super::access::{AccessLog, KnownUsers};
 use super::clients::Clients;
 use super::observe::{LatencyEvents, Monitors, SlowLog, Stats};
+use super::pause::Pauses;
 use super::settings::Settings;
 use crate::RouteTable;
 use crate::pubsub::Hub;
-use cluster::{Layout, Publication, slot_of};
+use crate::tracking::{Tracker, Voice};
+use access::Users;
+use cluster::{Layout, Pause, Publication, slot_of};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,6 +34,8 @@ pub struct Facts {
     pub config_file: String,
     /// Bytes of main memory of the machine.
     pub memory_total: u64,
+    /// Fills a buffer with random bytes that nobody can guess, for ACL GENPASS; false when it cannot.
+    pub secret: Option<fn(&mut [u8]) -> bool>,
 }
 
 /// What the shell measures now and then.
@@ -56,10 +62,18 @@ pub struct Gateway {
     pub clients: Clients,
     /// CONFIG.
     pub settings: Settings,
+    /// Who may do what.
+    pub users: Arc<KnownUsers>,
+    /// ACL LOG.
+    pub access_log: AccessLog,
     /// INFO.
     pub stats: Stats,
     /// Who hears what is published.
     pub hub: Hub,
+    /// Who keeps copies of keys.
+    pub tracker: Tracker,
+    /// CLIENT PAUSE.
+    pub pauses: Pauses,
     /// SLOWLOG.
     pub slow_log: SlowLog,
     /// LATENCY.
@@ -77,12 +91,13 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// A gateway with no connections.
+    /// A gateway with no connections. `users` are those that were in force when the process ended.
     #[must_use]
     pub fn new(
         node: NodeId,
         facts: Facts,
         settings: Settings,
+        users: Users,
         started: Mono,
         request_timeout_ms: u32,
         leader_wait_ms: u32,
@@ -93,8 +108,12 @@ impl Gateway {
             facts,
             clients,
             settings,
+            users: Arc::new(KnownUsers::new(users)),
+            access_log: AccessLog::default(),
             stats: Stats::default(),
             hub: Hub::default(),
+            tracker: Tracker::default(),
+            pauses: Pauses::default(),
             slow_log: SlowLog::default(),
             latency: LatencyEvents::default(),
             monitors: Monitors::default(),
@@ -111,11 +130,26 @@ impl Gateway {
         self.hub.publish(what, self.settings.push_limits(), now)
     }
 
+    /// Another node says who waits; whether that is news.
+    pub fn adopt_pause(&self, pause: Pause, now: Mono) -> bool {
+        let is_news = self.pauses.adopt(pause, now);
+        if is_news {
+            self.clients.resume();
+        }
+        is_news
+    }
+
+    /// What telling clients takes.
+    #[must_use]
+    pub fn voice(&self, now: Mono) -> Voice<'_> {
+        Voice { node: self.node, clients: &self.clients, limits: self.settings.push_limits(), now }
+    }
+
     /// Ends subscriptions to shard channels whose slots are led elsewhere, as `table` knows.
     pub fn shed_channels(&self, table: &RouteTable, now: Mono) {
         for (namespace, record) in &table.map.namespaces {
             if record.layout == Layout::Sharded {
-                let leader = |name: &[u8]| table.shard(*namespace, slot_of(name)).and_then(|shard| shard.leader());
+                let leader = |name: &[u8]| table.holder(*namespace, slot_of(name)).and_then(|shard| shard.leader());
                 let elsewhere = |name: &[u8]| leader(name).is_some_and(|leader| leader != self.node);
                 self.hub.shed(*namespace, elsewhere, self.settings.push_limits(), now);
             }

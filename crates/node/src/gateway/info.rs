@@ -7,6 +7,7 @@ use crate::pubsub::Kind;
 use bytes::Bytes;
 use cluster::{Layout, Slot};
 use command::{Command, Reply, specs};
+use state::Budget;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -56,9 +57,9 @@ fn section(name: &str, port: Port, cx: Context<'_>, out: &mut String) {
     match name {
         "server" => server(port, cx, out),
         "clients" => clients(cx, out),
-        "memory" => memory(cx, out),
-        "persistence" => persistence(out),
-        "stats" => stats(cx, out),
+        "memory" => memory(port, cx, out),
+        "persistence" => persistence(cx, out),
+        "stats" => stats(port, cx, out),
         "replication" => replication(out),
         "cpu" => cpu(cx, out),
         "commandstats" => command_stats(cx, out),
@@ -94,6 +95,7 @@ fn server(port: Port, cx: Context<'_>, out: &mut String) {
             ("polder_version", &facts.version),
             ("polder_node", &cx.gateway.node.0),
             ("polder_map_version", &cx.table.map.version),
+            ("polder_users_version", &cx.gateway.users.version()),
             ("os", &facts.os),
             ("arch_bits", &usize::BITS),
             ("process_id", &facts.pid),
@@ -120,26 +122,39 @@ fn clients(cx: Context<'_>, out: &mut String) {
             ("cluster_connections", &0),
             ("maxclients", &max),
             ("blocked_clients", &blocked),
-            ("tracking_clients", &0),
+            ("tracking_clients", &cx.gateway.tracker.counts().clients),
         ],
         out,
     );
 }
 
-fn memory(cx: Context<'_>, out: &mut String) {
+/// What the namespace behind a port may hold, and what its replicas here do, as applied.
+fn budgets(port: Port, cx: Context<'_>) -> Vec<Budget> {
+    let layout = if port == Port::Cluster { Layout::Sharded } else { Layout::Colocated };
+    let local = cx.table.serving().filter(|s| s.layout == layout).filter_map(|s| s.local.as_ref());
+    local.filter_map(|local| Budget::read(&local.replica.read()).ok()).collect()
+}
+
+/// `used_memory` is what `maxmemory` limits: the size of the data where there is a limit, else what the process takes.
+fn memory(port: Port, cx: Context<'_>, out: &mut String) {
     let usage = cx.gateway.usage();
+    let budgets = budgets(port, cx);
+    let limit = budgets.first().map_or(0, |b| b.limit);
+    let policy = budgets.first().map_or("noeviction", |b| b.policy.name());
+    let used = if limit > 0 { budgets.iter().map(Budget::size).sum() } else { usage.resident };
     title(
         "Memory",
         &[
-            ("used_memory", &usage.resident),
-            ("used_memory_human", &human(usage.resident)),
+            ("used_memory", &used),
+            ("used_memory_human", &human(used)),
             ("used_memory_rss", &usage.resident),
             ("used_memory_rss_human", &human(usage.resident)),
             ("used_memory_peak", &usage.resident_peak),
             ("used_memory_peak_human", &human(usage.resident_peak)),
             ("total_system_memory", &cx.gateway.facts.memory_total),
-            ("maxmemory", &cx.gateway.settings.value("maxmemory")),
-            ("maxmemory_policy", &cx.gateway.settings.value("maxmemory-policy")),
+            ("maxmemory", &limit),
+            ("maxmemory_human", &human(limit)),
+            ("maxmemory_policy", &policy),
         ],
         out,
     );
@@ -156,24 +171,32 @@ fn human(bytes: u64) -> String {
     format!("{value:.2}T")
 }
 
-fn persistence(out: &mut String) {
+/// Every acknowledged write is on disk, so the last save was just now and holds all.
+fn persistence(cx: Context<'_>, out: &mut String) {
     title(
         "Persistence",
         &[
             ("loading", &0),
+            ("rdb_changes_since_last_save", &0),
             ("rdb_bgsave_in_progress", &0),
+            ("rdb_last_save_time", &(cx.wall.0 / 1000)),
+            ("rdb_last_bgsave_status", &"ok"),
             ("aof_enabled", &1),
             ("aof_rewrite_in_progress", &0),
+            ("aof_last_bgrewrite_status", &"ok"),
             ("aof_last_write_status", &"ok"),
         ],
         out,
     );
 }
 
-fn stats(cx: Context<'_>, out: &mut String) {
+fn stats(port: Port, cx: Context<'_>, out: &mut String) {
+    let evicted: u64 = budgets(port, cx).iter().map(|b| b.evicted).sum();
     let s = &cx.gateway.stats;
     let get = |c: &AtomicU64| c.load(Relaxed);
+    let denied = |reason| cx.gateway.access_log.denied(reason);
     let namespaces = || cx.table.map.namespaces.keys();
+    let tracked = cx.gateway.tracker.counts();
     let count = |kind| namespaces().map(|namespace| cx.gateway.hub.count(kind, *namespace)).sum::<usize>();
     title(
         "Stats",
@@ -184,11 +207,18 @@ fn stats(cx: Context<'_>, out: &mut String) {
             ("total_net_output_bytes", &get(&s.bytes_out)),
             ("rejected_connections", &get(&s.rejected_connections)),
             ("total_error_replies", &get(&s.errors)),
+            ("acl_access_denied_auth", &denied("auth")),
+            ("acl_access_denied_cmd", &denied("command")),
+            ("acl_access_denied_key", &denied("key")),
+            ("acl_access_denied_channel", &denied("channel")),
             ("polder_local_reads", &get(&s.local_reads)),
-            ("evicted_keys", &0),
+            ("evicted_keys", &evicted),
             ("pubsub_channels", &count(Kind::Channel)),
             ("pubsub_patterns", &count(Kind::Pattern)),
             ("pubsubshard_channels", &count(Kind::Shard)),
+            ("tracking_total_keys", &tracked.keys),
+            ("tracking_total_items", &tracked.items),
+            ("tracking_total_prefixes", &tracked.prefixes),
         ],
         out,
     );
@@ -259,7 +289,7 @@ fn keyspace(port: Port, cx: Context<'_>, out: &mut String) {
         }
     };
     let layout = if port == Port::Cluster { Layout::Sharded } else { Layout::Colocated };
-    let shards = || cx.table.shards.values().filter(|s| s.layout == layout);
+    let shards = || cx.table.serving().filter(|s| s.layout == layout);
     if port == Port::Cluster {
         let led = shards().filter(|s| s.leader() == Some(cx.gateway.node));
         line(0, led.filter_map(|s| keys(s, 0)).sum());

@@ -17,6 +17,7 @@
 //!
 //! Not here: reading and writing sockets (`server`), evaluating commands on data (`state`).
 
+mod access;
 mod action;
 mod clients;
 mod cluster_view;
@@ -24,6 +25,7 @@ mod commands;
 mod context;
 mod info;
 mod observe;
+mod pause;
 mod pipeline;
 mod queue;
 mod route;
@@ -33,10 +35,12 @@ mod settings;
 mod tests;
 mod turns;
 
+pub use access::{AccessLog, KnownUsers};
 pub use action::{Action, Finish, Outcome, Turn};
 pub use clients::{Client, ClientKind, Clients, Closer, Filter, Profile};
 pub use context::{Context, Facts, Gateway, Usage};
 pub use observe::{Call, LatencyEvents, Monitors, SlowLog, Stats, Tally};
+pub use pause::{Held, Pauses};
 pub use pipeline::{Answer, Blocked, Delivered, Pipeline, Way};
 pub use route::read;
 pub use session::{Port, Session};

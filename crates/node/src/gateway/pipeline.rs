@@ -6,10 +6,14 @@ use crate::io::Task;
 use crate::patience::Ended;
 use crate::shared::RouteTable;
 use cluster::{Request, Unblock};
-use command::{Fault, Reply, Retry, SessionId, Work};
+use command::{Fault, Reply, Retry, Scope, SessionId, Work};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use stdx::{NodeId, ShardId};
+
+/// Messages that may wait behind replies; more stay in the connection's mailbox, which is bounded by their size.
+const FOLLOWERS_MAX: usize = 1024;
 
 /// What comes back for a request.
 pub type Answer = Result<Reply, Fault>;
@@ -59,10 +63,14 @@ pub struct Pipeline<M> {
     first: u64,
     entries: VecDeque<Entry<M>>,
     ways: SmallVec<[UnderWay; 2]>,
+    /// Shards were split since the first of those under way was sent.
+    regrouped: bool,
     reads: usize,
     /// Bytes of replies that wait for earlier ones.
     ready_bytes: usize,
     blocked: Option<Blocked>,
+    /// What the client is told behind replies: before the command of which number it leaves.
+    followers: VecDeque<(u64, Arc<Reply>)>,
 }
 
 /// A command that may wait, under way: until it is answered its connection takes up no other.
@@ -71,10 +79,12 @@ pub struct Blocked {
     slot: u64,
     /// Whose it is.
     pub session: SessionId,
-    /// Where it waits.
+    /// The shard that it was sent to.
     pub shard: ShardId,
     /// Which of the session's waits it is.
     pub number: u64,
+    /// What it waits for.
+    scope: Scope,
     ended: Ended,
 }
 
@@ -83,6 +93,16 @@ impl Blocked {
     /// told, for the case that it rests with one of them.
     pub fn end(&self, how: Unblock) {
         self.ended.set(how);
+    }
+
+    /// Where it may wait: at the shard that it was sent to, or at the one that has its slot by now.
+    pub fn places(&self, table: &RouteTable) -> impl Iterator<Item = ShardId> + use<> {
+        let namespace = table.shards.get(&self.shard).map(|shard| shard.namespace);
+        let holder = match (namespace, self.scope) {
+            (Some(namespace), Scope::Slot(slot)) => table.shard(namespace, slot).map(|holder| holder.id),
+            _ => None,
+        };
+        std::iter::once(self.shard).chain(holder.filter(|holder| *holder != self.shard))
     }
 }
 
@@ -105,7 +125,16 @@ struct UnderWay {
 
 impl<M> Default for Pipeline<M> {
     fn default() -> Pipeline<M> {
-        Pipeline { first: 0, entries: VecDeque::new(), ways: SmallVec::new(), reads: 0, ready_bytes: 0, blocked: None }
+        Pipeline {
+            first: 0,
+            entries: VecDeque::new(),
+            ways: SmallVec::new(),
+            regrouped: false,
+            reads: 0,
+            ready_bytes: 0,
+            blocked: None,
+            followers: VecDeque::new(),
+        }
     }
 }
 
@@ -133,6 +162,24 @@ impl<M> Pipeline<M> {
         let direct = handle.leader() == Some(node) || request.stale_ok;
         let here = if direct { Way::Local(handle.worker) } else { Way::Dispatched };
         self.ways.iter().find(|w| w.shard == request.shard).map_or(here, |w| w.way)
+    }
+
+    /// Notes that another table is in force for this connection.
+    pub fn sees(&mut self, old: &RouteTable, new: &RouteTable) {
+        self.regrouped |= !self.ways.is_empty() && old.serving().count() != new.serving().count();
+    }
+
+    /// Whether requests are under way that went otherwise than they would go now, because this node began or ceased
+    /// to lead their shard. A worker that leads no more gives back what it did not carry out, and what is sent before
+    /// those are answered could overtake them: straight to the worker if this node leads again, or through the
+    /// dispatcher, which does not know what is in the worker's hands. So could what is sent to a shard that took over slots.
+    #[must_use]
+    pub fn is_stranded(&self, table: &RouteTable, node: NodeId) -> bool {
+        if self.regrouped && !self.ways.is_empty() {
+            return true;
+        }
+        let led_here = |shard: &ShardId| table.shards.get(shard).is_some_and(|handle| handle.leader() == Some(node));
+        self.ways.iter().any(|w| matches!(w.way, Way::Local(_)) != led_here(&w.shard))
     }
 
     /// Reads whose reply has not left: each may be large, so few may wait at once.
@@ -177,7 +224,8 @@ impl<M> Pipeline<M> {
     pub fn may_block<R>(&mut self, slot: u64, task: &Task<R>) {
         if let (Some(patience), Work::Blocking { number, .. }) = (&task.patience, &task.request.work) {
             let (session, shard, ended) = (task.request.session, task.request.shard, patience.ended.clone());
-            self.blocked = Some(Blocked { slot, session, shard, number: *number, ended });
+            let scope = task.request.work.scope();
+            self.blocked = Some(Blocked { slot, session, shard, number: *number, scope, ended });
         }
     }
 
@@ -198,6 +246,7 @@ impl<M> Pipeline<M> {
     }
 
     fn sent(&mut self, shard: ShardId, way: Way) {
+        self.regrouped &= !self.ways.is_empty();
         match self.ways.iter_mut().find(|w| w.shard == shard) {
             Some(under_way) => under_way.count += 1,
             None => self.ways.push(UnderWay { shard, way, count: 1 }),
@@ -246,6 +295,29 @@ impl<M> Pipeline<M> {
         Some(Delivered { reply, manner, refused })
     }
 
+    /// Lets a message leave behind the replies that are due; it is given back when none is, but perhaps one that waits for its
+    /// command to find something.
+    pub fn follow(&mut self, message: Arc<Reply>) -> Option<Arc<Reply>> {
+        let behind = self.first + self.entries.len() as u64 - u64::from(self.blocked.is_some());
+        if behind == self.first {
+            return Some(message);
+        }
+        self.followers.push_back((behind, message));
+        None
+    }
+
+    /// Whether it takes another such message.
+    #[must_use]
+    pub fn may_follow(&self) -> bool {
+        self.followers.len() < FOLLOWERS_MAX
+    }
+
+    /// The next such message, when the replies before it have left.
+    pub fn next_follower(&mut self) -> Option<Arc<Reply>> {
+        let (behind, _) = self.followers.front()?;
+        if *behind <= self.first { self.followers.pop_front().map(|(_, message)| message) } else { None }
+    }
+
     /// The next reply in order, if it is there, with what is to be carried out first.
     pub fn pop(&mut self) -> Option<(Reply, Vec<Turn>, M)> {
         if !self.is_ready() {
@@ -277,7 +349,11 @@ fn answered(ways: &mut SmallVec<[UnderWay; 2]>, shard: ShardId) {
 mod tests {
     use super::*;
     use crate::gateway::Port;
+    use crate::shared::ShardHandle;
+    use cluster::{ClusterMap, Layout};
     use command::SessionId;
+    use std::collections::BTreeMap;
+    use stdx::Mono;
 
     const PLAIN: () = ();
 
@@ -312,5 +388,24 @@ mod tests {
         deliver(&mut p, &mut session, 99, 0, 5);
         assert_eq!(p.pop().map(|(r, ..)| r), Some(Reply::Integer(34)));
         assert!(p.is_empty() && p.ways.is_empty() && p.ready_bytes() == 0);
+    }
+
+    #[test]
+    fn what_would_go_another_way_now_is_not_followed_until_it_is_answered() {
+        let (here, there, shard) = (NodeId(1), NodeId(2), ShardId(1));
+        let handle = Arc::new(ShardHandle::new(shard, 1, Layout::Colocated, 0, None, Mono(0)));
+        let table = RouteTable::new(Arc::new(ClusterMap::default()), BTreeMap::from([(shard, handle.clone())]));
+        let mut session = Session::new(SessionId::default(), Port::Plain);
+        for (way, led_here) in [(Way::Local(0), true), (Way::Dispatched, false)] {
+            let mut p = Pipeline::<()>::default();
+            let slot = p.asked(shard, Finish::Plain, way, false, PLAIN);
+            for leader in [None, Some(here), Some(there)] {
+                handle.set_leader(leader, 1, Mono(0));
+                let strands = (leader == Some(here)) != led_here;
+                assert_eq!(p.is_stranded(&table, here), strands, "{way:?}, then {leader:?} leads");
+            }
+            p.deliver(slot, 0, Ok(Reply::OK), &mut session);
+            assert!(!p.is_stranded(&table, here), "nothing is under way");
+        }
     }
 }

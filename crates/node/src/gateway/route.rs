@@ -6,10 +6,10 @@ use super::session::{Port, Session};
 use crate::RouteTable;
 use crate::shared::ShardHandle;
 use cluster::{Layout, Slot, slot_of};
-use command::{Command, Group, Reply, Work};
+use command::{Command, Group, Reply, Scope, Work};
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::{Mono, NodeId, WallMs};
+use stdx::{Mono, NodeId, ShardId, WallMs};
 
 /// Where a command goes.
 #[derive(Clone, Copy, Debug)]
@@ -50,9 +50,12 @@ impl Session {
         if keys.any(|key| slot_of(key) != slot) {
             return Err(cross_slot());
         }
-        let shard = cx.table.shard(self.namespace, slot).ok_or_else(not_served)?;
-        // Scripts run on leaders alone.
-        let stale = self.profile.readonly && command.spec.is_readonly() && command.spec.group != Group::Scripting;
+        let shard = self.holder(slot, cx).ok_or_else(not_served)?;
+        // Scripts run on leaders alone. What a client keeps must not be older than what it was told.
+        let stale = self.profile.readonly
+            && self.tracking.is_none()
+            && command.spec.is_readonly()
+            && command.spec.group != Group::Scripting;
         if stale && shard.local.is_some() {
             return Ok(Routed { shard, slot: Some(slot), stale });
         }
@@ -64,6 +67,15 @@ impl Session {
             None => {}
         }
         Ok(Routed { shard, slot: Some(slot), stale: false })
+    }
+
+    /// The shard to ask for a slot. While requests of this connection are under way to the one that gave the slot away, and none to the
+    /// next one, others go there, too: they follow the slot behind those, and overtake none.
+    fn holder<'a>(&self, slot: Slot, cx: Context<'a>) -> Option<&'a Arc<ShardHandle>> {
+        let former = cx.table.shard(self.namespace, slot)?;
+        let holder = cx.table.holder(self.namespace, slot)?;
+        let would_overtake = self.under_way(former.id) > 0 && self.under_way(holder.id) == 0;
+        Some(if would_overtake { former } else { holder })
     }
 
     /// Whether the shard channels that a command names may be used here: on the cluster port they share a slot that this node
@@ -83,7 +95,7 @@ impl Session {
         if names.iter().any(|name| slot_of(name) != slot) {
             return Err(cross_slot());
         }
-        match cx.table.shard(self.namespace, slot).and_then(|shard| shard.leader()) {
+        match cx.table.holder(self.namespace, slot).and_then(|shard| shard.leader()) {
             Some(leader) if leader == cx.gateway.node => Ok(()),
             Some(leader) => Err(moved(cx.table, slot, leader)),
             None => Err(not_served()),
@@ -124,7 +136,8 @@ impl Session {
         if led.is_empty() {
             return Action::Reply(finish.apply(Vec::new()));
         }
-        let requests = led.iter().map(|s| self.request(s.id, Work::Single(command.clone()), false, cx)).collect();
+        let work = |shard: ShardId| cx.table.on_all_keys(shard, command.clone());
+        let requests = led.iter().map(|s| self.request(s.id, work(s.id), false, cx)).collect();
         Action::Fan(requests, finish)
     }
 
@@ -158,7 +171,8 @@ impl Session {
             command.args[1] = (start << 32).to_string().into();
         }
         let next = rest.next().and_then(|s| slots(s)).map(|(start, _)| start << 32);
-        Action::Dispatch(self.request(shard.id, Work::Single(command), false, cx), Finish::Scan { next })
+        let work = cx.table.on_all_keys(shard.id, command);
+        Action::Dispatch(self.request(shard.id, work, false, cx), Finish::Scan { next })
     }
 }
 
@@ -171,7 +185,7 @@ fn moved(table: &RouteTable, slot: Slot, leader: NodeId) -> Reply {
 }
 
 /// Answers a read-only command from the local replica's applied state; `None` when that is not allowed here and at
-/// `now` (no replica, no valid lease), or the replica cannot be read: then the worker has to decide.
+/// `now` (no replica, no valid lease), would take long, or the replica cannot be read: then the worker has to decide.
 ///
 /// `now` must have been read from the clock after the request arrived: whatever was acknowledged before is applied
 /// here, as long as the lease excludes other leaders at `now`. With `stale` the lease is not asked for.
@@ -185,8 +199,15 @@ pub fn read(
     now: Mono,
     wall: WallMs,
 ) -> Option<Reply> {
-    if handle.fenced() || (!stale && !handle.lease_valid(now)) {
+    // Applying waits for whoever reads, and other readers, connections and links among them, wait for that. What looks at every key is
+    // for the worker, which applies and so keeps nobody from reading.
+    let takes_long = command.spec.name == "keys";
+    if takes_long || handle.fenced() || (!stale && !handle.lease_valid(now)) {
         return None;
     }
-    super::commands::evaluate(handle, command, db, resp, wall, now.0)
+    let reply = super::commands::evaluate(handle, command, db, resp, wall, now.0)?;
+    // Whoever asks for everything without saying of which slots does not know that the shard was split, and would miss what it gave away.
+    // Asked after reading: what was given away before that is known by now.
+    let leaves_out = handle.held().is_some() && command.scope() == Scope::Everything;
+    (!leaves_out).then_some(reply)
 }

@@ -1,12 +1,16 @@
 //! One connection: its protocol state, and what each of its commands leads to.
 
+use super::access::Login;
 use super::action::{Action, Finish, Outcome, Turn};
 use super::clients::Profile;
+use super::commands::Tracking;
 use super::context::Context;
 use super::observe::{Call, Lap, Tally};
+use super::pause::Held;
 use super::queue::Queue;
+use crate::RouteTable;
 use crate::pubsub::Subscriber;
-use cluster::{Layout, NamespaceId, Request, Slot};
+use cluster::{Layout, NamespaceId, Request, Slot, SlotRange};
 use command::{Args, Command, Flag, Group, SessionId, Work};
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -47,19 +51,25 @@ pub struct Session {
     pub(super) namespace: NamespaceId,
     pub(super) profile: Profile,
     pub(super) profile_changed: bool,
+    /// Who the client is; `None` before its first command.
+    pub(super) login: Option<Login>,
     pub(super) reply_mode: ReplyMode,
     pub(super) queue: Option<Queue>,
     pub(super) watching: Option<Watching>,
-    /// Shards on which a watch was ever asked for: they are told when the connection ends.
-    pub(super) touched: SmallVec<[ShardId; 2]>,
+    /// The slots of each shard on which a watch was ever asked for: who has them is told when the connection ends.
+    pub(super) touched: SmallVec<[SlotRange; 2]>,
     pub(super) close: bool,
     pub(super) mute: bool,
     /// What it subscribes to, once it has subscribed to anything.
     pub(super) subscriber: Option<Arc<Subscriber>>,
+    /// CLIENT TRACKING, while it is on.
+    pub(super) tracking: Option<Tracking>,
     /// Commands of the one that is being run that wait for their turn.
     pub(super) turns: Vec<Turn>,
     /// What the next commands mean depends on turns that are to be taken.
-    pub(super) paused: bool,
+    pub(super) unsettled: bool,
+    /// Bytes of what the gateway itself has answered to commands of the latest transaction.
+    pub(super) answered_bytes: usize,
     /// Commands so far that may have waited.
     waits: u64,
     /// Requests under way.
@@ -91,6 +101,7 @@ impl Session {
             namespace: namespace_of(port),
             profile: Profile { resp: 2, ..Profile::default() },
             profile_changed: true,
+            login: None,
             reply_mode: ReplyMode::On,
             queue: None,
             watching: None,
@@ -98,8 +109,10 @@ impl Session {
             close: false,
             mute: false,
             subscriber: None,
+            tracking: None,
             turns: Vec::new(),
-            paused: false,
+            unsettled: false,
+            answered_bytes: 0,
             waits: 0,
             outstanding: SmallVec::new(),
             tally: Tally::default(),
@@ -148,15 +161,22 @@ impl Session {
         self.outstanding.iter().find(|(s, _)| *s == shard).map_or(0, |(_, n)| *n)
     }
 
-    /// Shards that may hold watches of this connection, to be told when it ends.
+    /// Shards that may hold watches of this connection, to be told when it ends: those that were asked for one, and those that took
+    /// slots over from them.
     #[must_use]
-    pub fn watched_shards(&self) -> &[ShardId] {
-        &self.touched
+    pub fn watched_shards(&self, table: &RouteTable) -> Vec<ShardId> {
+        if self.touched.is_empty() {
+            return Vec::new();
+        }
+        let is_touched = |slots: SlotRange| self.touched.iter().any(|t| t.start <= slots.end && slots.start <= t.end);
+        let ours = table.shards.values().filter(|shard| shard.namespace == self.namespace);
+        ours.filter(|shard| is_touched(shard.extent().slots)).map(|shard| shard.id).collect()
     }
 
     /// What the words of one command lead to.
     pub fn command(&mut self, args: Args, cx: Context<'_>) -> Outcome {
-        self.mute = match self.reply_mode {
+        let reply_mode = self.reply_mode;
+        self.mute = match reply_mode {
             ReplyMode::On => false,
             ReplyMode::Off => true,
             ReplyMode::SkipNext => {
@@ -174,24 +194,35 @@ impl Session {
         };
         let clock = match &action {
             Action::Reply(reply) => self.answered_here(reply, cx),
+            Action::Hold(_) => {
+                // As if it had not been said yet.
+                self.reply_mode = reply_mode;
+                return Outcome { action, call: None, clock: false, turns: Vec::new(), mute: false, close: false };
+            }
             _ => false,
         };
+        self.forget_choice();
         let (call, turns) = (self.call.take(), std::mem::take(&mut self.turns));
         Outcome { action, call, clock, turns, mute: self.mute, close: self.close }
     }
 
     /// Whether no further command may be taken up before the turns that earlier ones wait for were taken.
     #[must_use]
-    pub fn is_paused(&self) -> bool {
-        self.paused
+    pub fn is_unsettled(&self) -> bool {
+        self.unsettled
     }
 
     fn run(&mut self, command: Command, cx: Context<'_>) -> Action {
         let spec = command.spec;
-        if let Err(reply) = self.check_mode(spec) {
+        if let Err(reply) = self.admit(&command, cx).and_then(|()| self.check_mode(spec)) {
             self.turned_away(Some(spec), cx);
             self.spoil();
             return Action::Reply(reply);
+        }
+        if let Some(pause) = cx.gateway.pauses.in_force(cx.now)
+            && self.waits_for(pause, &command, cx)
+        {
+            return Action::Hold(Held::new(command.args, pause, cx.now));
         }
         self.taken_up(&command, cx);
         if self.queue.is_some() && !runs_inside_multi(spec.name) {
@@ -202,6 +233,7 @@ impl Session {
             By::AllShards => self.everywhere(command, cx),
             By::Transactions => self.transaction(command, cx),
             By::Turn => self.in_turn(None, command),
+            By::System => self.change_users(command, cx),
             By::Gateway => self.local(&command, cx),
         }
     }
@@ -215,6 +247,7 @@ impl Session {
                 return Action::Reply(reply);
             }
         };
+        self.note_reads(&command, cx);
         let stale_ok = routed.stale;
         if command.spec.is_readonly()
             && self.under_way(routed.shard.id) == 0
@@ -251,6 +284,7 @@ impl Session {
             resp: self.profile.resp,
             timeout_ms: cx.gateway.request_timeout_ms,
             stale_ok,
+            user: self.acts_as(&work),
             work,
         }
     }
@@ -281,6 +315,8 @@ pub(super) enum By {
     Transactions,
     /// The gateway, when the replies before it are on their way.
     Turn,
+    /// The system shard, on whose answer the commands behind it depend.
+    System,
     /// The gateway.
     Gateway,
 }
@@ -295,6 +331,9 @@ impl By {
 pub(super) fn served_by(spec: &command::Spec) -> By {
     if spec.name.ends_with("|help") {
         return By::Gateway;
+    }
+    if matches!(spec.name, "client|tracking" | "client|pause" | "client|unpause") {
+        return By::Turn;
     }
     match spec.group {
         Group::Connection | Group::Cluster => By::Gateway,
@@ -312,6 +351,7 @@ pub(super) fn served_by(spec: &command::Spec) -> By {
             "dbsize" | "flushall" | "flushdb" => By::AllShards,
             "memory|usage" | "swapdb" => By::Shard,
             "monitor" => By::Turn,
+            "acl|setuser" | "acl|deluser" => By::System,
             _ => By::Gateway,
         },
         Group::Generic if spec.flags.has(Flag::TouchesArbitraryKeys) || !spec.has_keys() => match spec.name {

@@ -27,9 +27,14 @@ struct Parameter {
     default: &'static str,
 }
 
-/// The defaults of `slowlog-log-slower-than`, in microseconds, and `slowlog-max-len`.
+/// The parameters that the shards of a namespace keep.
+pub(super) const SHARED: [&str; 4] = ["maxmemory", "maxmemory-policy", "maxmemory-samples", "notify-keyspace-events"];
+
+/// The defaults of `slowlog-log-slower-than`, in microseconds, and of `slowlog-max-len` and `acllog-max-len`.
 const SLOWER_THAN_US: i64 = 10_000;
 const SLOW_LOG_LEN: u64 = 128;
+/// The default of `tracking-table-max-keys`.
+const TRACKED_KEYS: u64 = 1_000_000;
 
 /// The values of all parameters on this node.
 #[derive(Debug)]
@@ -42,15 +47,19 @@ pub struct Settings {
     push_limits: RwLock<PushLimits>,
     slower_than_us: AtomicI64,
     slow_log_len: AtomicU64,
+    access_log_len: AtomicU64,
     latency_threshold_ms: AtomicU64,
     tracks_latency: AtomicBool,
+    tracked_keys: AtomicU64,
 }
 
-/// What CONFIG SET changed that the shell must act on.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+/// What CONFIG SET changed that others must act on.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Changed {
     /// `maxclients`.
     pub max_clients: Option<usize>,
+    /// Parameters that are not kept here, with their values: see `SHARED`.
+    pub shared: Vec<(&'static str, String)>,
 }
 
 impl Settings {
@@ -72,8 +81,10 @@ impl Settings {
             push_limits: RwLock::new(PushLimits::DEFAULT),
             slower_than_us: AtomicI64::new(SLOWER_THAN_US),
             slow_log_len: AtomicU64::new(SLOW_LOG_LEN),
+            access_log_len: AtomicU64::new(SLOW_LOG_LEN),
             latency_threshold_ms: AtomicU64::new(0),
             tracks_latency: AtomicBool::new(true),
+            tracked_keys: AtomicU64::new(TRACKED_KEYS),
         }
     }
 
@@ -122,10 +133,22 @@ impl Settings {
         usize::try_from(self.slow_log_len.load(Relaxed)).unwrap_or(usize::MAX)
     }
 
+    /// Entries that ACL LOG keeps.
+    #[must_use]
+    pub fn access_log_len(&self) -> usize {
+        usize::try_from(self.access_log_len.load(Relaxed)).unwrap_or(usize::MAX)
+    }
+
     /// From how many milliseconds on LATENCY notes an event; `None` when it notes none.
     #[must_use]
     pub fn latency_threshold_ms(&self) -> Option<u64> {
         Some(self.latency_threshold_ms.load(Relaxed)).filter(|ms| *ms > 0)
+    }
+
+    /// Keys that are noted for clients that keep copies; 0 for no limit.
+    #[must_use]
+    pub fn tracked_keys(&self) -> usize {
+        usize::try_from(self.tracked_keys.load(Relaxed)).unwrap_or(usize::MAX)
     }
 
     /// Whether the times of each command are counted.
@@ -200,10 +223,16 @@ impl Settings {
                     self.max_clients.store(number(), Relaxed);
                     changed.max_clients = Some(self.max_clients());
                 }
+                name if SHARED.contains(&name) => {
+                    changed.shared.push((name, value));
+                    continue;
+                }
                 "slowlog-log-slower-than" => self.slower_than_us.store(value.parse().unwrap_or(-1), Relaxed),
                 "slowlog-max-len" => self.slow_log_len.store(number(), Relaxed),
+                "acllog-max-len" => self.access_log_len.store(number(), Relaxed),
                 "latency-monitor-threshold" => self.latency_threshold_ms.store(number(), Relaxed),
                 "latency-tracking" => self.tracks_latency.store(value == "yes", Relaxed),
+                "tracking-table-max-keys" => self.tracked_keys.store(number(), Relaxed),
                 "timeout" => self.timeout_s.store(number(), Relaxed),
                 "proto-max-bulk-len" => self.bulk_limit.store(number().min(command::MAX_VALUE_BYTES as u64), Relaxed),
                 "client-output-buffer-limit" => {

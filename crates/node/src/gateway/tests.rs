@@ -1,12 +1,14 @@
 //! Scripts: a line `> words` is a command of the client, the lines after it are what becomes of it. `@` lines change
 //! the world: `@cluster` and `@plain` open a connection, `@as N` goes on with the connection that was opened as the N-th, `@close`
-//! ends the present one, `@lead SHARD NODE` tells who leads, `@done SHARD` answers one request under way, `@later MS` passes time.
+//! ends the present one, `@lead SHARD NODE` tells who leads, `@done SHARD` answers one request under way, `@later MS` passes time,
+//! `@user NAME RULES` is ACL SETUSER on another node, and `@nouser NAME` ACL DELUSER.
 //! A line `N< ` is what a connection is told without having asked, `all< ` what other nodes are told. `POLDER_BLESS=1` writes what
 //! happened into the files.
 
 use super::*;
 use crate::pubsub::PushLimits;
 use crate::shared::{RouteTable, ShardHandle};
+use ::access::Users;
 use ::cluster::{Layout, NodeRecord, Request, SHARDS_DEFAULT, bootstrap};
 use bytes::Bytes;
 use command::{Args, Reply, SessionId, Work};
@@ -24,6 +26,14 @@ struct Ear(usize, Told);
 
 impl Closer for Ear {
     fn finish(&self) {}
+
+    fn resume(&self) {
+        self.1.lock().push((self.0, Arc::new(Reply::Simple("looks again".into()))));
+    }
+
+    fn expel(&self) {
+        self.1.lock().push((self.0, Arc::new(Reply::Simple("expelled".into()))));
+    }
 
     fn close(&self) {}
 
@@ -45,19 +55,8 @@ struct World {
 
 impl World {
     fn new() -> World {
-        let nodes = (1..=3)
-            .map(|i| {
-                let at = |base: u64| format!("127.0.0.1:{}", base + i);
-                let record = NodeRecord {
-                    peer: at(1000),
-                    redis: at(6378),
-                    redis_cluster: at(7378),
-                    http: at(8000),
-                    zone: String::new(),
-                };
-                (i, record)
-            })
-            .collect();
+        let ports = |i: u16| [1000, 6378, 7378, 8000, 2378].map(|base| base + i);
+        let nodes = (1..=3).map(|i| (i.into(), NodeRecord::at("127.0.0.1", ports(i)))).collect();
         let map = Arc::new(bootstrap(nodes, SHARDS_DEFAULT));
         let now = Mono(1_000_000_000);
         let shards: BTreeMap<_, _> = map
@@ -72,7 +71,7 @@ impl World {
             .collect();
         let facts = Facts { version: "0.1.0", port: 6379, cluster_port: 7379, ..Facts::default() };
         let settings = Settings::new(12, 1 << 20, "127.0.0.1", 6379);
-        let gateway = Gateway::new(NodeId(1), facts, settings, now, 5000, 1000);
+        let gateway = Gateway::new(NodeId(1), facts, settings, Users::default(), now, 5000, 1000);
         let mut world = World {
             gateway,
             table: Arc::new(RouteTable::new(map, shards)),
@@ -105,6 +104,17 @@ impl World {
                 self.gateway.shed_channels(&self.table, self.now);
             }
             "@as" => self.at = number(1) as usize - 1,
+            "@user" | "@nouser" => {
+                let names: Vec<_> = words[1..].iter().map(|w| Bytes::copy_from_slice(w.as_bytes())).collect();
+                let mut users = (*self.gateway.users.get()).clone();
+                let done = if words[0] == "@user" {
+                    users.set(&names[0], &names[1..])
+                } else {
+                    users.delete(&names).map(drop)
+                };
+                done.expect("the rules in the script are valid");
+                assert!(self.gateway.adopt_users(&Arc::new(users)));
+            }
             "@close" => self.sessions[self.at].leave(&self.gateway),
             "@done" => self.sessions[self.at].answered(ShardId(number(1) as u32)),
             "@later" => self.now = self.now + Duration::from_millis(number(1)),
@@ -131,6 +141,11 @@ impl World {
             Action::Dispatch(request, finish) => {
                 session.sent(request.shard);
                 format!("-> {} finish {finish:?}", request_line(&request))
+            }
+            Action::Hold(held) => {
+                let client = self.gateway.clients.get(session.id.client);
+                client.expect("it is connected").set_held(true);
+                format!("waits for {} ms", held.until.since(self.now).as_millis())
             }
             Action::Fan(requests, finish) => {
                 let lines: Vec<_> = requests.iter().map(request_line).collect();
@@ -161,11 +176,14 @@ fn request_line(r: &Request) -> String {
     let work = match &r.work {
         Work::Single(command) => words(command),
         Work::Blocking { command, number, .. } => format!("wait {number} {}", words(command)),
+        Work::Everywhere { command, slots } => format!("{}-{} {}", slots.start, slots.end, words(command)),
         Work::Transaction { commands, watched } => {
             format!("transaction watched={watched} {}", commands.iter().map(words).collect::<Vec<_>>().join("; "))
         }
         Work::Watch { keys, .. } => format!("watch {} keys", keys.len()),
         Work::Unwatch => "unwatch".into(),
+        Work::Coordinate(request) => format!("{request:?}"),
+        Work::Order(_) => "order".into(),
     };
     format!("{} db{}{} [{work}]", r.shard, r.db, if r.stale_ok { " stale" } else { "" })
 }
@@ -228,8 +246,29 @@ fn clients() {
 }
 
 #[test]
+fn pause() {
+    check("pause");
+}
+
+#[test]
+fn access() {
+    check("access");
+}
+
+#[test]
 fn transactions() {
     check("transactions");
+}
+
+#[test]
+fn a_transaction_of_empty_words_has_a_limit() {
+    let mut world = World::new();
+    world.say("MULTI");
+    let empty = format!("DEL{}", " \"\"".repeat(1_000_000));
+    let said = [(); 4].map(|()| world.say(&empty));
+    assert!(said[2].starts_with("-ERR transaction exceeds the limit"), "{}", said[2]);
+    assert_eq!([&said[0], &said[1], &said[3]], ["+QUEUED"; 3], "the last one is not kept");
+    assert!(world.say("EXEC").starts_with("-EXECABORT"));
 }
 
 #[test]

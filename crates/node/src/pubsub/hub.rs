@@ -5,12 +5,15 @@ use bytes::Bytes;
 use cluster::{NamespaceId, Publication};
 use command::{Reply, glob};
 use parking_lot::RwLock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use stdx::Mono;
 
 /// Subscriptions that one connection may hold, about 150 bytes each.
 pub const SUBSCRIPTIONS_MAX: usize = 100_000;
+
+/// Bytes of all patterns that one connection may hold: the name of every message is compared with each of them.
+const PATTERN_BYTES_MAX: usize = 1024 * 1024;
 
 /// Bytes of a word up to which it is copied out of the buffer it arrived in.
 const OWN_BYTES_MAX: usize = 32 * 1024;
@@ -46,7 +49,8 @@ impl Hub {
     pub fn subscribe(&self, subscriber: &Arc<Subscriber>, kind: Kind, name: &Bytes) -> bool {
         let name = own(name);
         let mut topics = self.topics.write();
-        if subscriber.client.subscriptions().iter().sum::<usize>() >= SUBSCRIPTIONS_MAX {
+        let more_patterns = kind == Kind::Pattern && subscriber.pattern_bytes() + name.len() > PATTERN_BYTES_MAX;
+        if more_patterns || subscriber.client.subscriptions().iter().sum::<usize>() >= SUBSCRIPTIONS_MAX {
             return false;
         }
         if subscriber.add(kind, &name) {
@@ -117,6 +121,15 @@ impl Hub {
                 subscriber.client.push(&Arc::new(message), limits, now);
             }
         }
+    }
+
+    /// Clients that hear something which they may not. `may` is asked for each subscription: by client, by name, and whether that is a
+    /// pattern.
+    #[must_use]
+    pub fn overhearing(&self, may: impl Fn(u64, &[u8], bool) -> bool) -> BTreeSet<u64> {
+        let topics = self.topics.read();
+        let held = topics.iter().flat_map(|(topic, subscribers)| subscribers.keys().map(move |id| (*id, topic)));
+        held.filter(|(id, topic)| !may(*id, &topic.name, topic.kind == Kind::Pattern)).map(|(id, _)| id).collect()
     }
 
     /// Names with subscribers on this node.

@@ -6,6 +6,7 @@ use cluster::NamespaceId;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// What a subscription is to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -31,13 +32,14 @@ pub struct Subscriber {
     /// The namespace whose channels it hears.
     pub namespace: NamespaceId,
     held: Mutex<[BTreeSet<Bytes>; 3]>,
+    pattern_bytes: AtomicUsize,
 }
 
 impl Subscriber {
     /// A connection without subscriptions.
     #[must_use]
     pub fn new(client: Arc<Client>, namespace: NamespaceId) -> Subscriber {
-        Subscriber { client, namespace, held: Mutex::default() }
+        Subscriber { client, namespace, held: Mutex::default(), pattern_bytes: AtomicUsize::new(0) }
     }
 
     /// The count that replies name: channels and patterns together, or shard channels.
@@ -53,6 +55,11 @@ impl Subscriber {
         self.client.subscriptions() != [0; 3]
     }
 
+    /// Bytes of all patterns that it hears.
+    pub(super) fn pattern_bytes(&self) -> usize {
+        self.pattern_bytes.load(Relaxed)
+    }
+
     /// What it hears of a kind.
     #[must_use]
     pub fn names(&self, kind: Kind) -> Vec<Bytes> {
@@ -63,6 +70,9 @@ impl Subscriber {
     pub(super) fn add(&self, kind: Kind, name: &Bytes) -> bool {
         let mut held = self.held.lock();
         let added = held[kind as usize].insert(name.clone());
+        if added && kind == Kind::Pattern {
+            self.pattern_bytes.fetch_add(name.len(), Relaxed);
+        }
         self.client.set_subscriptions([held[0].len(), held[1].len(), held[2].len()]);
         added
     }
@@ -71,6 +81,9 @@ impl Subscriber {
     pub(super) fn remove(&self, kind: Kind, name: &Bytes) -> bool {
         let mut held = self.held.lock();
         let removed = held[kind as usize].remove(name);
+        if removed && kind == Kind::Pattern {
+            self.pattern_bytes.fetch_sub(name.len(), Relaxed);
+        }
         self.client.set_subscriptions([held[0].len(), held[1].len(), held[2].len()]);
         removed
     }

@@ -1,24 +1,30 @@
 //! Steps every Raft group of a worker. Everything that became ready in one round shares one write set and so one fsync:
 //! group commit across groups.
 
+mod catch_up;
 mod effects;
+mod members;
 mod rebuild;
 
+pub use members::Placement;
 pub use rebuild::forget_records;
 
 use crate::io::{ConsensusInput, ConsensusOutput, StateEvent};
 use crate::shared::ShardHandle;
 use crate::worker::log_view::ShardLog;
 use bytes::Bytes;
+use catch_up::CatchUp;
 use cluster::{Fitness, PeerMessage};
 use command::Fault;
-use consensus::{Barrier, Config, Group, HardState, Message, ProposeError, Restored, Role, StepError};
+use consensus::{
+    Barrier, Config, Entry, EntryKind, Group, HardState, Message, ProposeError, Restored, Role, StepError,
+};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, ShardId};
 use storage::Disk;
-use storage::log::{LogReader, WriteSet};
+use storage::log::{LogReader, Record, WriteSet};
 
 /// How the consensus side behaves.
 #[derive(Clone, Debug)]
@@ -27,7 +33,8 @@ pub struct ConsensusConfig {
     pub raft: Config,
     /// A group without traffic for so long stops ticking.
     pub hibernate_after: Duration,
-    /// Entries below what the engine holds are kept for followers that lag, up to so many bytes a shard.
+    /// Entries below what the engine holds are kept for followers that lag, up to so many bytes of all shards together.
+    /// Each replica that is here has the same part of it.
     pub log_bytes_kept: u64,
     /// How often a leadership that the cluster map prefers elsewhere is offered to that node; zero never.
     pub balance_interval: Duration,
@@ -35,6 +42,10 @@ pub struct ConsensusConfig {
 
 /// Entries of one shard on their way to the disk, in bytes, beyond which no more are taken from a leader.
 const UNWRITTEN_BYTES_MAX: u64 = 64 << 20;
+/// The time between two offers of leadership grows up to 2^n times.
+const OFFERS_DOUBLED: u32 = 6;
+/// A preferred node that could not lead when it was looked at so often in a row is not waited for. Once may be a pause of this process.
+const MISSED_MAX: u32 = 2;
 
 /// A replica as found or created at start.
 #[derive(Debug)]
@@ -43,17 +54,18 @@ pub struct ReplicaBoot {
     pub handle: Arc<ShardHandle>,
     /// Its Raft state.
     pub restored: Restored,
-    /// The nodes that hold its replicas, this one included.
-    pub members: Vec<NodeId>,
-    /// The node that should lead it when it can.
-    pub preferred_leader: NodeId,
+    /// Where the shard's replicas shall be.
+    pub placement: Placement,
 }
 
 struct Slot<D: Disk> {
     group: Group<ShardLog<D>>,
     handle: Arc<ShardHandle>,
-    members: Vec<NodeId>,
-    preferred_leader: NodeId,
+    placement: Placement,
+    /// When something was last done about the placement.
+    pursued_at: Mono,
+    /// When it began to lead, or to lead by this placement.
+    led_since: Mono,
     /// Persist numbers in order, whether each is durable, and its bytes. The group must hear of them in order.
     persisting: VecDeque<(u64, bool, u64)>,
     /// The latest hard state, and what of it was last written.
@@ -70,11 +82,14 @@ struct Slot<D: Disk> {
     hibernating: bool,
     balanced_at: Mono,
     snapshots: BTreeSet<NodeId>,
+    /// As leader: followers for which the log keeps what comes behind their snapshots.
+    catching_up: BTreeMap<NodeId, CatchUp>,
     /// Bytes of entries under way to the log.
     unwritten: u64,
-    /// Whether leadership was offered to the preferred node in this reign: once is enough, because a transfer that is
-    /// tried in vain costs the lease of the term.
-    offered: bool,
+    /// How often leadership was offered to the preferred node in this reign.
+    offers: u32,
+    /// How often in a row it could not have taken it.
+    missed: u32,
     /// When leadership was last handed to a node with room on its disk.
     evaded_at: Mono,
     /// The newest epoch of which a proposal was refused; 0 for none.
@@ -95,16 +110,23 @@ pub struct ConsensusSide<D: Disk> {
     node: NodeId,
     config: ConsensusConfig,
     log: LogReader<D>,
+    /// What the log keeps of a shard while followers catch up behind a snapshot; 0 while none does.
+    log_bytes_lent: u64,
     slots: BTreeMap<ShardId, Slot<D>>,
     touched: BTreeSet<ShardId>,
     in_flight: VecDeque<(u64, Vec<(ShardId, u64)>)>,
     next_ticket: u64,
-    /// Shards whose log is to be removed in the next write set.
-    wiped: BTreeSet<ShardId>,
+    /// How the logs of shards begin anew with the next write set, and those whose replica goes.
+    begun: BTreeMap<ShardId, Vec<Record>>,
+    removed: BTreeSet<ShardId>,
     /// For groups that are started anew.
     rng: Rng,
     disk_full: bool,
     resigned: bool,
+    /// The process ends: nothing is done any more.
+    failed: bool,
+    /// Others lead better than this node, which goes on where there is nobody else.
+    impaired: bool,
     /// Nodes that had better not lead, and those of them whose disk is full.
     unfit: BTreeSet<NodeId>,
     full: BTreeSet<NodeId>,
@@ -127,14 +149,18 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             node,
             config,
             log,
+            log_bytes_lent: 0,
             slots: BTreeMap::new(),
             touched: BTreeSet::new(),
             in_flight: VecDeque::new(),
             next_ticket: 1,
-            wiped: BTreeSet::new(),
+            begun: BTreeMap::new(),
+            removed: BTreeSet::new(),
             rng: rng.fork(),
             disk_full: false,
             resigned: false,
+            failed: false,
+            impaired: false,
             unfit: BTreeSet::new(),
             full: BTreeSet::new(),
         };
@@ -150,15 +176,18 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         let (start, applied, written) = (boot.restored.start, boot.restored.applied, boot.restored.hard_state);
         let mut group = Group::new(&self.config.raft, boot.restored, older, self.rng.fork(), now)
             .map_err(|e| format!("{shard}: {e}"))?;
-        group.introduce(&boot.members);
-        group.prefer(boot.preferred_leader);
+        group.introduce(&boot.placement.members);
+        if let Some(first) = boot.placement.members.first() {
+            group.prefer(*first);
+        }
         group.avoid(&self.unfit);
         let slot = Slot {
             role: (group.role(), group.term(), group.leader()),
             group,
             handle: boot.handle,
-            members: boot.members,
-            preferred_leader: boot.preferred_leader,
+            placement: boot.placement,
+            pursued_at: now,
+            led_since: now,
             persisting: VecDeque::new(),
             hard_state: written,
             written,
@@ -171,8 +200,10 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             hibernating: false,
             balanced_at: now,
             snapshots: BTreeSet::new(),
+            catching_up: BTreeMap::new(),
             unwritten: 0,
-            offered: false,
+            offers: 0,
+            missed: 0,
             evaded_at: Mono(0),
             refused_epoch: 0,
             damage: None,
@@ -184,6 +215,9 @@ impl<D: Disk + Clone> ConsensusSide<D> {
 
     /// The only door in. Effects of the groups appear at the next `advance`.
     pub fn handle(&mut self, input: ConsensusInput, now: Mono, out: &mut Vec<ConsensusOutput>) {
+        if self.failed {
+            return;
+        }
         match input {
             ConsensusInput::Tick => self.tick(now, out),
             ConsensusInput::Raft(shard, message) => self.raft(shard, message, now, out),
@@ -191,7 +225,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             // Silence of the whole node is evidence, too: all its groups elect at once, in order of rank, instead of each by
             // the luck of its own timeout.
             ConsensusInput::Silent(node) => self.for_led_by(node, now, |slot| slot.group.suspect_leader(now)),
-            ConsensusInput::LinkUp(_) => {}
+            ConsensusInput::LinkUp(node) => self.hand_back_to(node, now),
             ConsensusInput::Hibernate(from, shards) => self.hibernate(from, &shards),
             ConsensusInput::Propose { shard, epoch, sequence, term, entries } => {
                 self.propose(shard, epoch, sequence, term, entries, now, out);
@@ -199,7 +233,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             ConsensusInput::Persisted(ticket) => self.persisted(ticket, now),
             ConsensusInput::Applied { shard, applied, flushed } => self.applied(shard, applied, flushed),
             ConsensusInput::Barrier { shard, token } => self.barrier(shard, token, now, out),
-            ConsensusInput::SnapshotTaken { shard, to, meta } => self.snapshot_taken(shard, to, meta),
+            ConsensusInput::SnapshotTaken { shard, to, meta } => self.snapshot_taken(shard, to, meta, now),
             ConsensusInput::SnapshotInstalled { shard, message } => self.raft(shard, message, now, out),
             ConsensusInput::SnapshotReported { shard, to, installed } => {
                 self.snapshot_reported(shard, to, installed, now)
@@ -208,9 +242,14 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             ConsensusInput::Resume => self.resume(),
             ConsensusInput::Transfer(shard, to) => self.with(shard, now, |slot| slot.group.transfer_leader(to, now)),
             ConsensusInput::Rebuild(shard, why) => self.rebuild(shard, why, now, out),
+            ConsensusInput::Host(boot) => self.host(boot, now, out),
+            ConsensusInput::Place(shard, placement) => self.place(shard, placement, now),
+            ConsensusInput::Abandon(shard) => self.dismiss(shard, now, out),
             ConsensusInput::Fitness(node, fitness) => self.fitness(node, fitness, now),
             ConsensusInput::DiskFull(full) => {
                 self.disk_full = full;
+                // Groups that sleep give what they can of their logs, too.
+                self.touched.extend(self.slots.keys());
                 self.find_room(now);
             }
         }
@@ -218,16 +257,21 @@ impl<D: Disk + Clone> ConsensusSide<D> {
 
     /// Collects what the groups want done since the last round. To be called after a run of `handle`.
     pub fn advance(&mut self, now: Mono, out: &mut Vec<ConsensusOutput>) {
-        let wiped = std::mem::take(&mut self.wiped);
-        let mut set = WriteSet { records: wiped.into_iter().flat_map(forget_records).collect() };
+        if self.failed {
+            return;
+        }
+        let removed = std::mem::take(&mut self.removed).into_iter().map(|shard| Record::Remove { shard });
+        let begun = std::mem::take(&mut self.begun).into_values().flatten();
+        let mut set = WriteSet { records: removed.chain(begun).collect() };
         let mut numbers = Vec::new();
         let mut faults = Vec::new();
+        let bytes_kept = self.config.log_bytes_kept / self.slots.len().max(1) as u64;
         for shard in std::mem::take(&mut self.touched) {
             let Some(slot) = self.slots.get_mut(&shard) else { continue };
             while let Some(ready) = slot.group.ready(now) {
                 slot.take(self.node, ready, &mut set, &mut numbers, now, out);
             }
-            slot.compact(&self.log, self.config.log_bytes_kept, &mut set);
+            slot.compact(&self.log, bytes_kept, self.log_bytes_lent, self.disk_full, &mut set);
             slot.publish(now, out);
             let damage = slot.damage.take().or_else(|| slot.group.fault().map(|fault| fault.to_string()));
             faults.extend(damage.map(|why| (shard, why)));
@@ -273,11 +317,16 @@ impl<D: Disk + Clone> ConsensusSide<D> {
                 continue;
             }
             slot.group.tick(now);
+            slot.watch_catch_up(now);
             self.touched.insert(*shard);
             if slot.group.role() != Role::Leader {
                 continue;
             }
-            if slot.group.can_hibernate()
+            slot.pursue(self.node, now, out);
+            let stands_in = !self.resigned && slot.hand_back(self.node, self.config.balance_interval, now);
+            if !stands_in
+                && slot.group.can_hibernate()
+                && slot.is_placed()
                 && now.since(slot.active_at) >= self.config.hibernate_after
                 && slot.barriers.is_empty()
             {
@@ -287,16 +336,9 @@ impl<D: Disk + Clone> ConsensusSide<D> {
                     asleep.entry(peer).or_default().push((*shard, slot.group.term(), slot.group.last_index()));
                 }
             }
-            let interval = self.config.balance_interval;
-            let elsewhere = slot.preferred_leader != self.node && !interval.is_zero() && !slot.offered;
-            if elsewhere && !self.resigned && now.since(slot.balanced_at) >= interval {
-                slot.balanced_at = now;
-                if slot.group.is_caught_up(slot.preferred_leader) {
-                    slot.offered = true;
-                    slot.group.transfer_leader(slot.preferred_leader, now);
-                }
-            }
         }
+        self.lend_log();
+        self.let_go(now, out);
         self.find_room(now);
         out.extend(asleep.into_iter().map(|(to, shards)| ConsensusOutput::Send(to, PeerMessage::Hibernate { shards })));
     }
@@ -304,8 +346,10 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     fn raft(&mut self, shard: ShardId, message: Message, now: Mono, out: &mut Vec<ConsensusOutput>) {
         let mut damage = None;
         self.with(shard, now, |slot| {
-            // A log that does not keep up must not be fed: the leader sends it again.
-            if !message.entries.is_empty() && slot.unwritten > UNWRITTEN_BYTES_MAX {
+            // A log or an engine that does not keep up must not be fed: the leader sends it again.
+            if !message.entries.is_empty() && slot.unwritten > UNWRITTEN_BYTES_MAX
+                || message.entries.iter().any(fills_tables) && slot.is_overfull()
+            {
                 return;
             }
             // Heartbeats are no activity: they must not keep a group awake.
@@ -442,21 +486,46 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     fn fitness(&mut self, node: NodeId, fitness: Fitness, now: Mono) {
         let put = |set: &mut BTreeSet<NodeId>, holds: bool| if holds { set.insert(node) } else { set.remove(&node) };
         put(&mut self.full, fitness == Fitness::Full);
+        if node == self.node {
+            self.impaired = fitness == Fitness::Impaired;
+        }
         if put(&mut self.unfit, fitness != Fitness::Fit) {
             self.slots.values_mut().for_each(|slot| slot.group.avoid(&self.unfit));
+        }
+        if fitness == Fitness::Fit {
+            self.hand_back_to(node, now);
         }
         self.find_room(now);
     }
 
-    /// Without room on the disk, hands leaderships to nodes that have some.
+    /// A node can lead again: what this one leads in its place goes back to it, also where nobody writes.
+    fn hand_back_to(&mut self, node: NodeId, now: Mono) {
+        for (shard, slot) in &mut self.slots {
+            if slot.group.role() == Role::Leader && slot.placement.members.first() == Some(&node) && node != self.node {
+                slot.missed = 0;
+                slot.wake(now);
+                self.touched.insert(*shard);
+            }
+        }
+    }
+
+    /// Hands leaderships to nodes that lead better: without room on the disk to those that have some, and from an impaired node to those
+    /// that are fit.
     fn find_room(&mut self, now: Mono) {
-        if !self.disk_full {
+        if !self.disk_full && !self.impaired {
             return;
         }
         for (shard, slot) in &mut self.slots {
-            if slot.group.role() == Role::Leader && slot.majority_has_room(self.node, true, &self.full) {
+            let leaves = if self.disk_full {
+                slot.majority_has_room(self.node, true, &self.full)
+            } else {
+                slot.group.membership().voters.iter().any(|voter| !self.unfit.contains(voter))
+            };
+            if slot.group.role() == Role::Leader && leaves {
                 slot.wake(now);
-                slot.evade(&self.config.raft, now);
+                if self.disk_full || slot.has_successor() {
+                    slot.evade(&self.config.raft, now);
+                }
                 self.touched.insert(*shard);
             }
         }
@@ -466,6 +535,12 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         self.resigned = false;
         self.slots.values_mut().for_each(|slot| slot.group.allow_campaign());
     }
+}
+
+/// Whether applying an entry takes memory until a flush. The first entry of a term does not, nor does a new membership: with full disks,
+/// too, a leader can begin to serve reads, and a node with room can take the place of one without.
+fn fills_tables(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Normal && !entry.data.is_empty()
 }
 
 fn fault_of(error: &ProposeError) -> Fault {
@@ -492,6 +567,11 @@ impl<D: Disk + Clone> Slot<D> {
         }
     }
 
+    /// Whether applied state waits for the engine beyond what this node may keep in memory.
+    fn is_overfull(&self) -> bool {
+        self.handle.local.as_ref().is_some_and(|local| local.replica.must_refuse())
+    }
+
     /// Whether an entry fits onto the disks of a majority, as far as is known. Refused in time, none has to wait for room with
     /// its outcome open.
     fn majority_has_room(&self, node: NodeId, disk_full: bool, full: &BTreeSet<NodeId>) -> bool {
@@ -509,6 +589,34 @@ impl<D: Disk + Clone> Slot<D> {
             self.evaded_at = now;
             self.group.transfer_leader(to, now);
         }
+    }
+
+    /// Whether a fit node could take over without letting clients wait until it has caught up.
+    fn has_successor(&self) -> bool {
+        self.group.fit_transferee().is_some_and(|to| self.group.is_caught_up(to))
+    }
+
+    /// As leader, offers leadership to the node that the cluster map prefers, when that can take it. An offer in vain costs the lease of the
+    /// term and holds up writes for an election timeout, so the time between two doubles. Returns whether that node is waited for: the group
+    /// must not fall asleep before.
+    fn hand_back(&mut self, node: NodeId, interval: Duration, now: Mono) -> bool {
+        let Some(preferred) = self.placement.members.first().copied().filter(|first| *first != node) else {
+            return false;
+        };
+        if interval.is_zero() {
+            return false;
+        }
+        if now.since(self.balanced_at) >= interval * (1 << self.offers.min(OFFERS_DOUBLED)) {
+            self.balanced_at = now;
+            if self.group.is_caught_up(preferred) {
+                self.missed = 0;
+                self.offers += 1;
+                self.group.transfer_leader(preferred, now);
+            } else {
+                self.missed += 1;
+            }
+        }
+        self.missed < MISSED_MAX
     }
 
     fn wake(&mut self, now: Mono) {

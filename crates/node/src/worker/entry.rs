@@ -6,8 +6,8 @@
 //!  │version │ proposer u64   │ sequence u64   │ stamp_ms u64   │ batch …      │
 //!  └────────┴────────────────┴────────────────┴────────────────┴──────────────┘
 //! ```
-//! Integers are little-endian; the batch is encoded as `storage::Batch` documents. Empty bytes are the entry a leader
-//! begins its term with.
+//! Integers are little-endian; the batch is encoded as `storage::Batch` documents. Empty bytes are entries
+//! of Raft's own.
 
 use bytes::Bytes;
 use stdx::codec::{DecodeError, Put, Reader};

@@ -3,7 +3,7 @@
 use consensus::{Entry, EntryKind, LogUnavailable, OlderEntries};
 use stdx::ShardId;
 use storage::Disk;
-use storage::log::{LogEntry, LogReader};
+use storage::log::{LogEntry, LogError, LogReader};
 
 /// Reads durable entries of one shard.
 pub struct ShardLog<D: Disk> {
@@ -20,13 +20,20 @@ impl<D: Disk> ShardLog<D> {
 
 impl<D: Disk> OlderEntries for ShardLog<D> {
     fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Entry>, LogUnavailable> {
-        let entries =
-            self.reader.entries(self.shard, low, high, max_bytes).map_err(|e| LogUnavailable(e.to_string()))?;
+        let entries = self.reader.entries(self.shard, low, high, max_bytes).map_err(unavailable)?;
         entries.into_iter().map(entry_from_log).collect()
     }
 
     fn term(&self, index: u64) -> Result<Option<u64>, LogUnavailable> {
-        self.reader.term(self.shard, index).map_err(|e| LogUnavailable(e.to_string()))
+        self.reader.term(self.shard, index).map_err(unavailable)
+    }
+}
+
+/// Only what does not verify is damaged.
+fn unavailable(error: LogError) -> LogUnavailable {
+    match error {
+        LogError::Damaged(_) => LogUnavailable::Damaged(error.to_string()),
+        _ => LogUnavailable::Io(error.to_string()),
     }
 }
 
@@ -47,7 +54,7 @@ fn entry_from_log(entry: LogEntry) -> Result<Entry, LogUnavailable> {
     let kind = match entry.kind {
         NORMAL => EntryKind::Normal,
         MEMBERSHIP => EntryKind::Membership,
-        _ => return Err(LogUnavailable(format!("entry {} has an unknown kind {}", entry.index, entry.kind))),
+        _ => return Err(LogUnavailable::Damaged(format!("entry {} has an unknown kind {}", entry.index, entry.kind))),
     };
     Ok(Entry { term: entry.term, index: entry.index, kind, data: entry.data })
 }

@@ -7,5 +7,8 @@ mod log_view;
 mod state_side;
 
 pub use consensus_side::forget_records;
-pub use consensus_side::{ConsensusConfig, ConsensusSide, ReplicaBoot};
-pub use state_side::{SWEEP_INTERVAL, StateConfig, StateSide, TransferConfig};
+pub use consensus_side::{ConsensusConfig, ConsensusSide, Placement, ReplicaBoot};
+pub use state_side::{
+    CHECK, CheckConfig, Copied, CopyTask, LOADS, MIDDLE, SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide,
+    TransferConfig,
+};

@@ -2,7 +2,7 @@
 
 use super::layout::NodePlan;
 use super::tail::Tail;
-use crate::cli::EXIT_USAGE;
+use crate::cli::{EXIT_FORGOTTEN, EXIT_USAGE};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};
 use std::io;
@@ -84,6 +84,8 @@ pub struct Node {
     pub tail: Tail,
     /// How often it was started again.
     pub restarts: u32,
+    /// The cluster has this node no more.
+    pub forgotten: bool,
     state: State,
     backoff: Backoff,
     executable: PathBuf,
@@ -93,7 +95,15 @@ impl Node {
     /// A node that is not started yet.
     pub fn new(plan: NodePlan, executable: PathBuf) -> Node {
         let tail = Tail::at_end(&plan.log());
-        Node { plan, tail, restarts: 0, state: State::Stopped, backoff: Backoff::default(), executable }
+        Node {
+            plan,
+            tail,
+            restarts: 0,
+            forgotten: false,
+            state: State::Stopped,
+            backoff: Backoff::default(),
+            executable,
+        }
     }
 
     /// Starts the process. Must be called from the main thread: the kernel takes the end of the starting *thread* for the
@@ -117,13 +127,24 @@ impl Node {
         Ok(())
     }
 
-    /// Notices a death: the node then waits for its restart, or stays down if `restart` is false or it refused its configuration.
+    /// Starts a node that the cluster has forgotten as a new one, without its data. As `start`, from the main thread.
+    pub fn start_anew(&mut self) -> io::Result<()> {
+        match fs::remove_dir_all(self.plan.data()) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => self.start()?,
+        }
+        self.forgotten = false;
+        Ok(())
+    }
+
+    /// Notices a death: the node then waits for its restart, or stays down if `restart` is false, or starting it would end alike.
     pub fn reap(&mut self, restart: bool) -> Option<Death> {
         let State::Running { process, since } = &mut self.state else { return None };
         let status = process.try_wait().ok()??;
         let lived = since.elapsed();
+        self.forgotten = status.code() == Some(EXIT_FORGOTTEN.into());
         // Whoever refuses its configuration refuses it again.
-        let restart = restart && status.code() != Some(EXIT_USAGE.into());
+        let restart = restart && !self.forgotten && status.code() != Some(EXIT_USAGE.into());
         let wait = restart.then(|| self.backoff.after(lived));
         self.state = wait.map_or(State::Stopped, |wait| State::Waiting { until: Instant::now() + wait });
         Some(Death { how: describe(status), code: status.code(), lived, wait })
@@ -228,7 +249,7 @@ mod tests {
     fn node(name: &str, executable: &str) -> Node {
         let dir = std::env::temp_dir().join(format!("polder-child-{}-{name}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
-        let plan = NodePlan { id: 1, redis: 1, redis_cluster: 2, peer: 3, http: 4, dir };
+        let plan = NodePlan { id: 1, redis: 1, redis_cluster: 2, peer: 3, http: 4, etcd: 5, dir };
         Node::new(plan, executable.into())
     }
 
@@ -236,17 +257,19 @@ mod tests {
     fn a_death_is_noticed_and_waits() {
         let mut node = node("death", "/bin/false");
         node.start().unwrap();
-        let death = loop {
+        let (looked, death) = loop {
+            let looked = Instant::now();
             if let Some(death) = node.reap(true) {
-                break death;
+                break (looked, death);
             }
             std::thread::sleep(Duration::from_millis(5));
         };
         assert_eq!(death.code, Some(1));
         assert_eq!(death.wait, Some(RESTART_DELAY_MIN));
-        assert!(!node.restart_if_due().unwrap());
-        std::thread::sleep(RESTART_DELAY_MIN);
-        assert!(node.restart_if_due().unwrap());
+        while !node.restart_if_due().unwrap() {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        assert!(looked.elapsed() >= RESTART_DELAY_MIN, "it did not wait");
         assert_eq!(node.restarts, 1);
         fs::remove_dir_all(&node.plan.dir).unwrap();
     }

@@ -11,7 +11,7 @@
 //! ```
 
 use super::DevError;
-use crate::cli::DevArgs;
+use crate::cli::{DEV_NODES_MAX, DevArgs};
 use serde::{Deserialize, Serialize};
 use std::collections::hash_map::RandomState;
 use std::fs::{self, File, TryLockError};
@@ -28,6 +28,10 @@ const NODES_DEFAULT: u8 = 3;
 const BASE_PORT_DEFAULT: u16 = 6379;
 /// Distance between the ranges of ports: redis, redis cluster, peers, HTTP.
 const PORT_RANGE: u16 = 1000;
+/// From the Redis port down to the etcd port: between the usual ones, 6379 and 2379.
+const ETCD_BELOW: u16 = 4000;
+/// Ports below this one belong to the system.
+const PORT_MIN: u16 = 1024;
 
 /// How the cluster in a directory was created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,6 +74,7 @@ pub struct NodePlan {
     pub redis_cluster: u16,
     pub peer: u16,
     pub http: u16,
+    pub etcd: u16,
     pub dir: PathBuf,
 }
 
@@ -83,13 +88,20 @@ impl NodePlan {
             redis_cluster: port(1),
             peer: port(2),
             http: port(3),
+            etcd: etcd_port(base_port) + u16::from(index),
             dir: dir.join(format!("n{id}")),
         }
     }
 
     /// Each port with what it is for.
-    pub fn ports(&self) -> [(&'static str, u16); 4] {
-        [("redis", self.redis), ("redis cluster", self.redis_cluster), ("peers", self.peer), ("http", self.http)]
+    pub fn ports(&self) -> [(&'static str, u16); 5] {
+        [
+            ("redis", self.redis),
+            ("redis cluster", self.redis_cluster),
+            ("peers", self.peer),
+            ("http", self.http),
+            ("etcd", self.etcd),
+        ]
     }
 
     /// The node's configuration file.
@@ -97,9 +109,22 @@ impl NodePlan {
         self.dir.join("polder.toml")
     }
 
+    /// What the node stores.
+    pub fn data(&self) -> PathBuf {
+        self.dir.join("data")
+    }
+
     /// What the node wrote to standard error.
     pub fn log(&self) -> PathBuf {
         self.dir.join("log.txt")
+    }
+}
+
+/// The etcd port of the first node: 4000 below the Redis port, or above the other ranges where there is no room below.
+fn etcd_port(base_port: u16) -> u16 {
+    match base_port.checked_sub(ETCD_BELOW) {
+        Some(port) if port >= PORT_MIN => port,
+        _ => base_port + 4 * PORT_RANGE,
     }
 }
 
@@ -139,6 +164,26 @@ impl Layout {
         self.marker.base_port
     }
 
+    /// Every port that the cluster would have with another base port.
+    pub fn ports_at(&self, base_port: u16) -> Vec<u16> {
+        let nodes = (0..self.marker.nodes).map(|i| NodePlan::new(&self.dir, base_port, i));
+        nodes.flat_map(|node| node.ports()).map(|(_, port)| port).collect()
+    }
+
+    /// Adds a node to a cluster that runs, and writes its files. The others learn of it when it joins.
+    pub fn add_node(&mut self) -> Result<NodePlan, DevError> {
+        if self.marker.nodes >= DEV_NODES_MAX {
+            return Err(DevError::usage(format!("a development cluster has {DEV_NODES_MAX} nodes at most")));
+        }
+        let node = NodePlan::new(&self.dir, self.marker.base_port, self.marker.nodes);
+        self.marker.nodes += 1;
+        self.nodes.push(node.clone());
+        // What is in the directory belongs to the cluster that runs.
+        self.fresh = false;
+        self.prepare()?;
+        Ok(node)
+    }
+
     /// With `--fresh` empties the directory; then writes the marker and every node's directory and configuration.
     pub fn prepare(&self) -> Result<(), DevError> {
         let failed = |path: &Path, error| DevError::failed(format!("{}: cannot be written: {error}", path.display()));
@@ -164,7 +209,7 @@ impl Layout {
              workers = {workers}\nio_threads = {io_threads}\n\n[log]\nformat = \"human\"\n\n[namespaces.cluster]\nshards = {}\n\n[listen]\n",
             node.id,
             self.cluster(),
-            node.dir.join("data"),
+            node.data(),
             self.marker.shards,
         );
         text.push_str(&endpoints(node));
@@ -179,7 +224,7 @@ impl Layout {
         let nodes = self.nodes.iter().zip(pids).map(|(node, pid)| {
             serde_json::json!({
                 "id": node.id, "pid": pid, "redis": local(node.redis), "redis_cluster": local(node.redis_cluster),
-                "peer": local(node.peer), "http": local(node.http), "dir": node.dir, "config": node.config(), "log": node.log(),
+                "peer": local(node.peer), "http": local(node.http), "etcd": local(node.etcd), "dir": node.dir, "config": node.config(), "log": node.log(),
             })
         });
         let nodes: Vec<_> = nodes.collect();
@@ -195,9 +240,9 @@ impl Layout {
 }
 
 fn endpoints(node: &NodePlan) -> String {
-    let (redis, cluster, peer, http) =
-        (local(node.redis), local(node.redis_cluster), local(node.peer), local(node.http));
-    format!("redis = {redis:?}\nredis_cluster = {cluster:?}\npeer = {peer:?}\nhttp = {http:?}\n")
+    let (redis, cluster, peer) = (local(node.redis), local(node.redis_cluster), local(node.peer));
+    let (http, etcd) = (local(node.http), local(node.etcd));
+    format!("redis = {redis:?}\nredis_cluster = {cluster:?}\npeer = {peer:?}\nhttp = {http:?}\netcd = {etcd:?}\n")
 }
 
 impl Marker {
@@ -213,16 +258,16 @@ impl Marker {
         }
     }
 
-    /// What was created stays; flags may repeat it, not change it.
+    /// What was created stays, but nodes may be added; other flags may repeat it, not change it.
     fn agree(self, args: &DevArgs, shown: &str) -> Result<Marker, DevError> {
         let begin_anew =
             format!("begin anew with --fresh (deletes the data in {shown}), or choose another directory with --data");
-        if let Some(nodes) = args.nodes.filter(|n| *n != self.nodes) {
+        if let Some(nodes) = args.nodes.filter(|n| *n < self.nodes) {
             let created = self.nodes;
-            let what = format!(
-                "{shown} holds a cluster of {created} nodes, not {nodes}; adding and removing nodes comes later"
-            );
-            return Err(DevError::usage(format!("{what}\n    leave --nodes out, or {begin_anew}")));
+            let what = format!("{shown} holds a cluster of {created} nodes, not {nodes}");
+            let leave =
+                "take nodes out of the running cluster with `polder cluster drain N` and `polder cluster forget N`";
+            return Err(DevError::usage(format!("{what}\n    {leave}, or {begin_anew}")));
         }
         if let Some(base_port) = args.base_port.filter(|p| *p != self.base_port) {
             let created = self.base_port;
@@ -237,7 +282,8 @@ impl Marker {
                 format!("{shown} holds a cluster of {created} shards, not {shards}; splitting shards comes later");
             return Err(DevError::usage(format!("{what}\n    leave --shards out, or {begin_anew}")));
         }
-        Ok(self)
+        // New nodes join the others by themselves.
+        Ok(Marker { nodes: args.nodes.unwrap_or(self.nodes), ..self })
     }
 }
 
@@ -331,7 +377,7 @@ mod tests {
         }
 
         fn open(&self, nodes: Option<u8>, fresh: bool, base_port: Option<u16>) -> Result<Layout, String> {
-            Layout::open(&DevArgs { nodes, fresh, data: self.0.clone(), base_port, shards: None })
+            Layout::open(&DevArgs { nodes, fresh, data: self.0.clone(), base_port, shards: None, scale: None })
                 .map_err(|e| e.to_string())
         }
     }
@@ -356,8 +402,9 @@ mod tests {
         let layout = dir.open(Some(9), false, None).unwrap();
         let ports: std::collections::BTreeSet<_> =
             layout.nodes.iter().flat_map(|n| n.ports()).map(|(_, p)| p).collect();
-        assert_eq!(ports.len(), 36);
-        assert_eq!(layout.nodes[2].ports().map(|(_, p)| p), [6381, 7381, 8381, 9381]);
+        assert_eq!(ports.len(), 45);
+        assert_eq!(layout.nodes[2].ports().map(|(_, p)| p), [6381, 7381, 8381, 9381, 2381]);
+        assert_eq!((etcd_port(16379), etcd_port(4500), etcd_port(1)), (12379, 8500, 4001));
     }
 
     #[test]
@@ -369,6 +416,7 @@ mod tests {
         assert!(again.has_data);
         drop(again);
         assert!(dir.open(Some(3), false, None).unwrap_err().contains("holds a cluster of 5 nodes, not 3"));
+        assert_eq!(dir.open(Some(7), false, None).unwrap().nodes.len(), 7);
         assert!(dir.open(None, false, Some(6379)).unwrap_err().contains("whose first port is 16379, not 6379"));
         let anew = dir.make(None, true, None);
         assert_eq!((anew.nodes.len(), anew.base_port()), (3, 6379));
@@ -388,6 +436,20 @@ mod tests {
         dir.make(None, true, None);
         assert!(dir.0.join("notes.txt").exists());
         assert!(!dir.0.join("n1/old").exists());
+    }
+
+    #[test]
+    fn a_node_is_added_beside_the_others() {
+        let dir = Dir::new("add");
+        let mut layout = dir.make(None, true, None);
+        fs::write(dir.0.join("n1/kept"), "data").unwrap();
+        let node = layout.add_node().unwrap();
+        assert_eq!((node.id, node.redis, layout.nodes.len()), (4, 6382, 4));
+        assert!(node.config().is_file() && dir.0.join("n1/kept").exists());
+        (5..=9).for_each(|_| drop(layout.add_node().unwrap()));
+        assert!(layout.add_node().unwrap_err().to_string().contains("9 nodes at most"));
+        drop(layout);
+        assert_eq!(dir.open(None, false, None).unwrap().nodes.len(), 9);
     }
 
     #[test]

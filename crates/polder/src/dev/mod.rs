@@ -5,6 +5,7 @@
 //!   ports  ── are they free, and if not, who has them
 //!   child  ── one process: start, death, backoff        tail  ── its log file
 //!   probe  ── one thread per node: /readyz and /status
+//!   scaler ── with `--scale`: a controller that says how many nodes shall run
 //!   supervisor ── one loop on the main thread over all of them and the signals ─▶ screen
 //! ```
 //!
@@ -14,6 +15,7 @@ mod child;
 mod layout;
 mod ports;
 mod probe;
+mod scaler;
 mod screen;
 mod supervisor;
 mod tail;
@@ -62,6 +64,8 @@ pub fn run(args: &DevArgs) -> ExitCode {
 }
 
 fn try_run(args: &DevArgs) -> Result<u8, DevError> {
+    let policy = args.scale.as_deref().map(crate::scale::read_policy).transpose();
+    let policy = policy.map_err(|failure| DevError { message: failure.message, code: failure.code })?;
     let layout = Layout::open(args)?;
     let taken = ports::taken_for_good(&layout.nodes);
     if !taken.is_empty() {
@@ -71,5 +75,5 @@ fn try_run(args: &DevArgs) -> Result<u8, DevError> {
     // On this thread alone: nodes must be started from the thread that lives as long as the process.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|e| DevError::failed(format!("signals and timers are not available: {e}")))?;
-    runtime.block_on(async { Ok(Supervisor::begin(layout)?.run().await) })
+    runtime.block_on(async { Ok(Supervisor::begin(layout, policy)?.run().await) })
 }

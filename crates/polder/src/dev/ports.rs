@@ -69,9 +69,9 @@ pub fn explain(layout: &Layout, taken: &[Taken]) -> String {
 
 /// A base port at which every port of the cluster is free.
 fn free_base(layout: &Layout) -> Option<u16> {
-    let offsets: Vec<u16> = layout.nodes.iter().flat_map(|n| n.ports()).map(|(_, p)| p - layout.base_port()).collect();
     let candidates = [16_379, 26_379, 36_379, 46_379, 56_379];
-    candidates.into_iter().find(|base| *base != layout.base_port() && offsets.iter().all(|o| is_free(base + o)))
+    let is_free = |base: u16| layout.ports_at(base).into_iter().all(is_free);
+    candidates.into_iter().find(|base| *base != layout.base_port() && is_free(*base))
 }
 
 fn is_free(port: u16) -> bool {
@@ -128,7 +128,8 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         let me = format!("(pid {})", std::process::id());
         assert!(owner(port).is_some_and(|o| o.contains(&me)));
-        let node = NodePlan { id: 1, redis: port, redis_cluster: 0, peer: 0, http: 0, dir: Default::default() };
+        let node =
+            NodePlan { id: 1, redis: port, redis_cluster: 0, peer: 0, http: 0, etcd: 0, dir: Default::default() };
         let taken = taken(&[node]);
         assert_eq!(taken.len(), 1);
         assert_eq!(taken[0].purpose, "redis of n1");

@@ -2,12 +2,17 @@
 
 use super::DevError;
 use super::child::{Death, Node};
-use super::layout::Layout;
+use super::layout::{Layout, local};
 use super::probe::{Health, Probe};
+use super::scaler;
 use super::screen::Screen;
 use super::view;
 use crate::cli::{EXIT_FAILED, EXIT_INTERRUPTED, EXIT_USAGE};
+use crate::scale::News;
 use rustix::process::Signal;
+use server::scaling::Policy;
+use std::path::PathBuf;
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
 
@@ -16,7 +21,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// How often the live block is redrawn.
 const REDRAW: Duration = Duration::from_secs(1);
 /// Nodes that are asked to stop drain for up to 10 s (`timeouts.drain`); after this they are killed.
-const STOP_LIMIT: Duration = Duration::from_secs(15);
+const STOP_LIMIT: Duration = Duration::from_secs(30);
 /// Log lines shown of a node that a signal killed.
 const KILLED_LINES: usize = 2;
 /// A killed process is gone in milliseconds unless the disk holds it; then it is left to the system.
@@ -59,6 +64,9 @@ pub struct Supervisor {
     probes: Vec<Probe>,
     screen: Screen,
     signals: Signals,
+    executable: PathBuf,
+    /// What the autoscaler wants, if there is one.
+    scaler: Option<Receiver<News>>,
     begun: Instant,
     drawn: Option<Instant>,
     /// The cluster was announced as ready.
@@ -67,8 +75,8 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// Starts every node.
-    pub fn begin(layout: Layout) -> Result<Supervisor, DevError> {
+    /// Starts every node, and with a policy the autoscaler.
+    pub fn begin(layout: Layout, policy: Option<Policy>) -> Result<Supervisor, DevError> {
         let failed = |what: String| move |e: std::io::Error| DevError::failed(format!("{what}: {e}"));
         let signals = Signals::listen().map_err(failed("signals cannot be caught".into()))?;
         let executable = std::env::current_exe().map_err(failed("the own executable is not known".into()))?;
@@ -82,9 +90,22 @@ impl Supervisor {
         }
         let mut screen = Screen::new();
         screen.say(&view::greeting(&layout));
-        let begun = Instant::now();
-        let supervisor =
-            Supervisor { layout, nodes, probes, screen, signals, begun, drawn: None, announced: false, hinted: false };
+        // The first node never leaves.
+        let first = layout.nodes.first().map(|node| local(node.http)).unwrap_or_default();
+        let scaler = policy.map(|policy| scaler::begin(first, policy)).transpose();
+        let supervisor = Supervisor {
+            layout,
+            nodes,
+            probes,
+            screen,
+            signals,
+            executable,
+            scaler: scaler.map_err(failed("a thread cannot be started".into()))?,
+            begun: Instant::now(),
+            drawn: None,
+            announced: false,
+            hinted: false,
+        };
         supervisor.write_endpoints()?;
         Ok(supervisor)
     }
@@ -101,6 +122,7 @@ impl Supervisor {
             if self.look_after_nodes() {
                 return self.stop(EXIT_USAGE).await;
             }
+            self.hear_scaler();
             self.announce();
             if self.drawn.is_none_or(|at| at.elapsed() >= REDRAW) {
                 self.draw();
@@ -117,7 +139,7 @@ impl Supervisor {
             let node = &mut self.nodes[i];
             if let Some(death) = node.reap(true) {
                 changed = true;
-                refused |= death.wait.is_none();
+                refused |= death.code == Some(EXIT_USAGE.into());
                 self.report(i, &death);
             }
             let node = &mut self.nodes[i];
@@ -141,6 +163,46 @@ impl Supervisor {
         refused
     }
 
+    /// Shows what the autoscaler decides, and starts the nodes that it wants. Those that it removes end by themselves.
+    fn hear_scaler(&mut self) {
+        let news: Vec<News> = self.scaler.iter().flat_map(Receiver::try_iter).collect();
+        for news in news {
+            let said = match news {
+                News::Say(text) => Ok(text),
+                News::Nodes(wanted) => self.grow(wanted),
+            };
+            self.screen.say(&said.unwrap_or_else(|error| format!("warning: {error}")));
+            self.drawn = None;
+        }
+    }
+
+    /// Starts nodes until there are so many: in the place of those that were forgotten, then further ones. What it did, in words.
+    fn grow(&mut self, wanted: usize) -> Result<String, DevError> {
+        let failed = |e: std::io::Error| DevError::failed(format!("a node cannot be started: {e}"));
+        let there = self.nodes.iter().filter(|node| !node.forgotten).count();
+        let mut started = Vec::new();
+        for _ in there..wanted {
+            if let Some(i) = self.nodes.iter().position(|node| node.forgotten) {
+                self.nodes[i].start_anew().map_err(failed)?;
+                self.probes[i].reset();
+                started.push(format!("n{}", self.nodes[i].plan.id));
+            } else {
+                let mut node = Node::new(self.layout.add_node()?, self.executable.clone());
+                let probe = Probe::begin(&node.plan).map_err(failed)?;
+                node.start().map_err(failed)?;
+                started.push(format!("n{}", node.plan.id));
+                self.nodes.push(node);
+                self.probes.push(probe);
+            }
+        }
+        self.write_endpoints()?;
+        Ok(if started.is_empty() {
+            format!("{there} nodes run already")
+        } else {
+            format!("{} started", started.join(", "))
+        })
+    }
+
     fn show_log(&mut self, i: usize) {
         let node = &mut self.nodes[i];
         let id = node.plan.id;
@@ -156,6 +218,7 @@ impl Supervisor {
         let lived = crate::table::span(death.lived);
         let next = match death.wait {
             Some(wait) => format!("it is started again in {} ms", wait.as_millis()),
+            None if node.forgotten => "the cluster has forgotten it, so it stays down".to_owned(),
             None => "its configuration is refused".to_owned(),
         };
         let mut text = format!("n{} died after {lived}: {}; {next}", node.plan.id, death.how);
@@ -174,7 +237,7 @@ impl Supervisor {
             return;
         }
         let seen: Vec<_> = self.probes.iter().map(Probe::seen).collect();
-        let ready = seen.iter().all(|s| s.health == Health::Ready);
+        let ready = self.nodes.iter().zip(&seen).all(|(node, s)| node.forgotten || s.health == Health::Ready);
         let led = view::cluster(&seen).is_some_and(|s| !s.shards.is_empty() && s.leaderless() == 0);
         if ready && (led || elapsed >= LEADER_PATIENCE) {
             self.announced = true;

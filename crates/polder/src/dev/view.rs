@@ -62,6 +62,7 @@ fn state(node: &Node, health: Health) -> String {
         n => format!(", restarted {n}×"),
     };
     let now = match (node.pid(), health) {
+        _ if node.forgotten => "forgotten",
         (None, _) => "down",
         (_, Health::Starting) => "starting",
         (_, Health::Ready) => "ready",
@@ -86,6 +87,7 @@ fn commands(layout: &Layout) -> Vec<String> {
     align(&[
         row([&format!("redis-cli -p {}", first.redis), &"any keys together, on any node"]),
         row([&format!("redis-cli -c -p {}", first.redis_cluster), &"sharded, Redis Cluster protocol"]),
+        row([&format!("etcdctl --endpoints {} get --prefix ''", local(first.etcd)), &"coordination: etcd's protocol"]),
         row([&format!("{polder} status --http {}", local(first.http)), &"every shard and its leader"]),
     ])
 }

@@ -1,8 +1,9 @@
 //! The envelope of a message: header, checksum, compression.
 
-use super::hello::PROTOCOL_VERSION;
+use super::hello::{OLDEST_VERSION, PROTOCOL_VERSION};
 use bytes::{Buf, Bytes, BytesMut};
 use command::MAX_REQUEST_BYTES;
+use std::ops::RangeInclusive;
 use stdx::codec::DecodeError;
 use stdx::crc::{crc32c, crc32c_append};
 
@@ -12,8 +13,12 @@ pub const MAX_BODY_BYTES: usize = MAX_REQUEST_BYTES + SLACK_BYTES;
 /// Room for the fields around a request: lengths of its words, session, shard.
 const SLACK_BYTES: usize = 8 * 1024 * 1024;
 
-/// Bodies up to this many bytes are sent as they are: compressing them would cost more than the wire.
+/// Bodies up to this many bytes are sent as they are, also over a slow link: most messages of a calm cluster.
 const COMPRESS_ABOVE_BYTES: usize = 4 * 1024;
+
+/// Of a body that is much longer, so many bytes are compressed for a try: values that are compressed already, or random, cost
+/// several times as much to compress as to send.
+const SAMPLE_BYTES: usize = 8 * 1024;
 
 /// Bytes before the body.
 pub(super) const HEADER_BYTES: usize = 16;
@@ -81,9 +86,19 @@ pub enum FrameError {
     },
 }
 
+/// How a link copes with what is sent over it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Link {
+    /// It takes bytes faster than they could be compressed: they are sent as they are.
+    Fast,
+    /// Bytes wait for it: there are to be fewer of them.
+    Slow,
+}
+
 /// A frame whose checksum holds.
 #[derive(Debug)]
 pub(super) struct Frame {
+    pub(super) version: u8,
     pub(super) kind: u8,
     pub(super) body: Bytes,
 }
@@ -96,6 +111,7 @@ pub(super) fn encode_frame(
     out: &mut Vec<u8>,
     version: u8,
     kind: u8,
+    link: Link,
     write: impl FnOnce(&mut Vec<u8>),
 ) -> Result<(), FrameError> {
     let start = out.len();
@@ -108,7 +124,7 @@ pub(super) fn encode_frame(
         out.truncate(start);
         return Err(FrameError::TooLarge(plain));
     }
-    if plain > COMPRESS_ABOVE_BYTES && compress(out, body) {
+    if link == Link::Slow && plain > COMPRESS_ABOVE_BYTES && compress(out, body) {
         out[start + 4] = FLAG_COMPRESSED;
     }
     let length = (out.len() - body) as u32;
@@ -118,38 +134,48 @@ pub(super) fn encode_frame(
     Ok(())
 }
 
-/// Replaces the body at `body` by its compressed form if that saves at least an eighth.
+/// Replaces the body at `body` by its compressed form if that is worth it.
 fn compress(out: &mut Vec<u8>, body: usize) -> bool {
     let plain = out.len() - body;
-    let mut packed = vec![0; lz4_flex::block::get_maximum_output_size(plain)];
-    match lz4_flex::block::compress_into(&out[body..], &mut packed) {
-        Ok(size) if size + 4 <= plain - plain / 8 => {
-            out.truncate(body);
-            out.extend_from_slice(&(plain as u32).to_le_bytes());
-            out.extend_from_slice(&packed[..size]);
-            true
-        }
-        _ => false,
+    if plain > 4 * SAMPLE_BYTES && packed(&out[body..body + SAMPLE_BYTES]).is_none() {
+        return false;
     }
+    let Some(packed) = packed(&out[body..]) else { return false };
+    out.truncate(body);
+    out.extend_from_slice(&(plain as u32).to_le_bytes());
+    out.extend_from_slice(&packed);
+    true
+}
+
+/// The compressed form, if it saves at least an eighth.
+fn packed(plain: &[u8]) -> Option<Vec<u8>> {
+    let mut packed = vec![0; lz4_flex::block::get_maximum_output_size(plain.len())];
+    let size = lz4_flex::block::compress_into(plain, &mut packed).ok()?;
+    packed.truncate(size);
+    (size + 4 <= plain.len() - plain.len() / 8).then_some(packed)
 }
 
 /// The next frame of `buffer`, whose bytes are taken out; `None` when more bytes are needed.
 ///
 /// # Errors
-/// The bytes are no frame, of a version other than `version`, damaged, or longer than `limit`.
-pub(super) fn decode_frame(buffer: &mut BytesMut, version: u8, limit: usize) -> Result<Option<Frame>, FrameError> {
+/// The bytes are no frame, of a version other than `versions`, damaged, or longer than `limit`.
+pub(super) fn decode_frame(
+    buffer: &mut BytesMut,
+    versions: RangeInclusive<u8>,
+    limit: usize,
+) -> Result<Option<Frame>, FrameError> {
     let seen = buffer.len().min(MAGIC.len());
     if buffer[..seen] != MAGIC[..seen] {
         return Err(FrameError::Garbage);
     }
     let Some(header) = buffer.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
-    let [_, _, theirs, kind, flags, reserved @ .., l0, l1, l2, l3, c0, c1, c2, c3] = *header;
-    if theirs != version {
+    let [_, _, version, kind, flags, reserved @ .., l0, l1, l2, l3, c0, c1, c2, c3] = *header;
+    if !versions.contains(&version) {
         return Err(FrameError::OtherVersion {
-            theirs_min: theirs,
-            theirs_max: theirs,
-            ours_min: version,
-            ours_max: version,
+            theirs_min: version,
+            theirs_max: version,
+            ours_min: *versions.start(),
+            ours_max: *versions.end(),
         });
     }
     if flags & !FLAG_COMPRESSED != 0 || reserved != [0; 3] {
@@ -169,7 +195,7 @@ pub(super) fn decode_frame(buffer: &mut BytesMut, version: u8, limit: usize) -> 
     buffer.advance(HEADER_BYTES);
     let body = buffer.split_to(length).freeze();
     let body = if flags & FLAG_COMPRESSED == 0 { body } else { decompress(&body, limit)? };
-    Ok(Some(Frame { kind, body }))
+    Ok(Some(Frame { version, kind, body }))
 }
 
 fn decompress(body: &[u8], limit: usize) -> Result<Bytes, FrameError> {
@@ -199,5 +225,5 @@ pub fn bytes_wanted(buffer: &BytesMut) -> usize {
 
 /// The versions that this build can speak, for an error.
 pub(super) fn other_version(theirs_min: u8, theirs_max: u8) -> FrameError {
-    FrameError::OtherVersion { theirs_min, theirs_max, ours_min: PROTOCOL_VERSION, ours_max: PROTOCOL_VERSION }
+    FrameError::OtherVersion { theirs_min, theirs_max, ours_min: OLDEST_VERSION, ours_max: PROTOCOL_VERSION }
 }

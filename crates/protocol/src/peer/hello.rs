@@ -1,13 +1,19 @@
 //! The first frame in each direction: who speaks, of which cluster, in which versions.
 
-use super::frame::{Frame, FrameError, decode_frame, encode_frame, other_version};
+use super::frame::{Frame, FrameError, Link, decode_frame, encode_frame, other_version};
 use bytes::BytesMut;
+use cluster::{Level, Life, NodeRecord, Refused, Token};
 use std::collections::BTreeMap;
-use stdx::NodeId;
 use stdx::codec::{DecodeError, Put, Reader};
+use stdx::{NodeId, WallMs};
 
-/// The version of the protocol between nodes that this build speaks. It rises with any change of a body's encoding.
-pub const PROTOCOL_VERSION: u8 = 1;
+/// The latest version of the protocol between nodes that this build speaks. It rises when a body gets fields that a peer can do
+/// without, which `encode_for` then leaves out for earlier versions. What every node has to understand needs a level of the cluster
+/// instead (`cluster::Feature`).
+pub const PROTOCOL_VERSION: u8 = 2;
+
+/// The earliest that it speaks, with nodes that know no later one.
+pub(super) const OLDEST_VERSION: u8 = 1;
 
 /// Longest name of a cluster, in bytes.
 pub const MAX_CLUSTER_ID_BYTES: usize = 256;
@@ -23,7 +29,17 @@ const MAX_FOUNDERS: usize = 128;
 
 /// Longest body of a Hello, in bytes, with room for fields that later versions may add.
 const MAX_HELLO_BYTES: usize = 4096;
-const _: () = assert!(MAX_HELLO_BYTES >= 1024 + 16 * MAX_FOUNDERS, "the founders of the largest cluster fit");
+const _: () = assert!(
+    MAX_HELLO_BYTES >= 1024 + 16 * MAX_FOUNDERS + MAX_REFUSAL_BYTES,
+    "the founders of the largest cluster fit, and why a node is refused"
+);
+
+/// Longest reason for a refusal, in bytes; the rest of it is cut off.
+const MAX_REFUSAL_BYTES: usize = 512;
+
+/// How a refusal is marked.
+const REFUSED_FOR_NOW: u8 = 1;
+const REFUSED_FOR_GOOD: u8 = 2;
 
 const FOUNDED: u8 = 1;
 const WHOLE: u8 = 2;
@@ -41,6 +57,17 @@ pub struct Standing {
     pub whole: bool,
     /// The directories that the cluster was founded with, by node, as far as the sender knows.
     pub founders: BTreeMap<u64, u64>,
+    /// The level of the cluster that a node has to know which joins it.
+    pub level: Level,
+}
+
+impl Standing {
+    /// Whether both belong to clusters, which were founded apart: they may have the same name all the same.
+    #[must_use]
+    pub fn is_foreign_to(&self, other: &Standing) -> bool {
+        let knows = |standing: &Standing| standing.founded && !standing.founders.is_empty();
+        knows(self) && knows(other) && self.founders != other.founders
+    }
 }
 
 /// Begins the body of a Hello: the two bytes of the frame alone could be an accident. The line end catches links that
@@ -64,6 +91,24 @@ pub struct Hello {
     pub standing: Standing,
     /// Only the answer is wanted: the sender closes the connection after it, and says nothing by that.
     pub asks_only: bool,
+    /// How others reach the sender, which asks to become a node of the cluster.
+    pub applies: Option<NodeRecord>,
+    /// Whether the one that this answers is a node of the cluster, by the sender's cluster map.
+    pub member: bool,
+    /// The version of that map; 0 where there is none yet.
+    pub map_version: u64,
+    /// With `boot` and the directory, which process of the node this is (`Life`).
+    pub joined: u64,
+    /// As above.
+    pub life: u64,
+    /// The sender's wall clock; 0 where it is not said.
+    pub wall: WallMs,
+    /// What lets the sender in, which applies.
+    pub token: Option<Token>,
+    /// Why the one that this answers is not spoken with.
+    pub refused: Option<Refused>,
+    /// The highest level of a cluster that the sender knows.
+    pub knows: Level,
 }
 
 impl Hello {
@@ -72,14 +117,40 @@ impl Hello {
     pub fn new(cluster: String, node: NodeId, boot: u64) -> Hello {
         let standing = Standing::default();
         Hello {
-            min_version: PROTOCOL_VERSION,
+            min_version: OLDEST_VERSION,
             max_version: PROTOCOL_VERSION,
             cluster,
             node,
             boot,
             standing,
             asks_only: false,
+            applies: None,
+            member: false,
+            map_version: 0,
+            joined: 0,
+            life: 0,
+            wall: WallMs(0),
+            token: None,
+            refused: None,
+            knows: Level::LATEST,
         }
+    }
+
+    /// Which process of the node speaks.
+    #[must_use]
+    pub fn life(&self) -> Life {
+        Life { boot: self.boot, directory: self.standing.directory, joined: self.joined, number: self.life }
+    }
+
+    /// Whether there is anything to say in the fields from `joined` to `refused`.
+    fn tells_life(&self) -> bool {
+        let Hello { joined, life, wall, token, refused, .. } = self;
+        *joined != 0 || *life != 0 || wall.0 != 0 || token.is_some() || refused.is_some()
+    }
+
+    /// The same for the levels, which are the last fields.
+    fn tells_levels(&self) -> bool {
+        !(self.knows.is_first() && self.standing.level.is_first())
     }
 
     /// Appends the frame to `out`.
@@ -93,14 +164,14 @@ impl Hello {
         if self.standing.founders.len() > MAX_FOUNDERS {
             return Err(FrameError::TooLarge(self.standing.founders.len()));
         }
-        encode_frame(out, HELLO_VERSION, HELLO_KIND, |body| {
+        encode_frame(out, HELLO_VERSION, HELLO_KIND, Link::Slow, |body| {
             body.extend_from_slice(SIGNATURE);
             body.put_u8(self.min_version);
             body.put_u8(self.max_version);
             body.put_u64(self.node.0);
             body.put_u64(self.boot);
             body.put_bytes(self.cluster.as_bytes());
-            let Standing { directory, founded, whole, founders } = &self.standing;
+            let Standing { directory, founded, whole, founders, level } = &self.standing;
             let flag = |set: bool, bit: u8| if set { bit } else { 0 };
             body.put_u8(flag(*founded, FOUNDED) | flag(*whole, WHOLE) | flag(self.asks_only, ASKS_ONLY));
             body.put_u64(*directory);
@@ -108,6 +179,24 @@ impl Hello {
             for (node, directory) in founders {
                 body.put_u64(*node);
                 body.put_u64(*directory);
+            }
+            // Earlier versions read up to here.
+            if self.applies.is_some() || self.map_version > 0 || self.tells_life() || self.tells_levels() {
+                body.put_bytes(&self.applies.as_ref().map(NodeRecord::to_json).unwrap_or_default());
+                body.put_u8(u8::from(self.member));
+                body.put_u64(self.map_version);
+            }
+            // And others up to here.
+            if self.tells_life() || self.tells_levels() {
+                body.put_u64(self.joined);
+                body.put_u64(self.life);
+                body.put_u64(self.wall.0);
+                body.put_bytes(self.token.as_ref().map(Token::to_string).unwrap_or_default().as_bytes());
+                put_refusal(body, self.refused.as_ref());
+            }
+            if self.tells_levels() {
+                body.put_u32(self.knows.0);
+                body.put_u32(level.0);
             }
         })
     }
@@ -117,7 +206,10 @@ impl Hello {
     /// # Errors
     /// The peer is no node of Polder, or its first frame is no Hello.
     pub fn decode(buffer: &mut BytesMut) -> Result<Option<Hello>, FrameError> {
-        let Some(Frame { kind, body }) = decode_frame(buffer, HELLO_VERSION, MAX_HELLO_BYTES)? else { return Ok(None) };
+        let Some(Frame { kind, body, .. }) = decode_frame(buffer, HELLO_VERSION..=HELLO_VERSION, MAX_HELLO_BYTES)?
+        else {
+            return Ok(None);
+        };
         if kind != HELLO_KIND {
             return Err(FrameError::UnexpectedKind(kind));
         }
@@ -144,6 +236,32 @@ impl Hello {
     }
 }
 
+fn put_refusal(body: &mut Vec<u8>, refused: Option<&Refused>) {
+    let Some(Refused { is_final, why }) = refused else { return body.put_u8(0) };
+    body.put_u8(if *is_final { REFUSED_FOR_GOOD } else { REFUSED_FOR_NOW });
+    let end = (0..=MAX_REFUSAL_BYTES).rev().find(|end| why.is_char_boundary(*end)).unwrap_or(0);
+    body.put_bytes(&why.as_bytes()[..end]);
+}
+
+fn read_refusal(r: &mut Reader) -> Result<Option<Refused>, DecodeError> {
+    let mark = r.u8()?;
+    if mark == 0 {
+        return Ok(None);
+    }
+    // It is for logs and terminals.
+    let why = String::from_utf8_lossy(&r.bytes()?).replace(|c: char| c.is_control(), " ");
+    Ok(Some(Refused { is_final: mark == REFUSED_FOR_GOOD, why }))
+}
+
+fn read_token(r: &mut Reader) -> Result<Option<Token>, DecodeError> {
+    let text = r.bytes()?;
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let token = std::str::from_utf8(&text).ok().and_then(Token::parse);
+    token.map(Some).ok_or(DecodeError::Malformed("token"))
+}
+
 /// The fields after the signature. Bytes behind them are allowed: a later version may say more.
 fn read_fields(r: &mut Reader) -> Result<Hello, DecodeError> {
     let (min_version, max_version) = (r.u8()?, r.u8()?);
@@ -166,6 +284,24 @@ fn read_fields(r: &mut Reader) -> Result<Hello, DecodeError> {
         return Err(DecodeError::Malformed("too many founders"));
     }
     let founders = (0..count).map(|_| Ok((r.u64()?, r.u64()?))).collect::<Result<_, DecodeError>>()?;
-    let standing = Standing { directory, founded: flags & FOUNDED != 0, whole: flags & WHOLE != 0, founders };
-    Ok(Hello { min_version, max_version, cluster, node, boot, standing, asks_only: flags & ASKS_ONLY != 0 })
+    let (founded, whole) = (flags & FOUNDED != 0, flags & WHOLE != 0);
+    let standing = Standing { directory, founded, whole, founders, level: Level::FIRST };
+    let mut hello =
+        Hello { min_version, max_version, standing, knows: Level::FIRST, ..Hello::new(cluster, node, boot) };
+    hello.asks_only = flags & ASKS_ONLY != 0;
+    if r.remaining() > 0 {
+        let record = r.bytes()?;
+        let malformed = |_| DecodeError::Malformed("record of a node");
+        hello.applies = (!record.is_empty()).then(|| NodeRecord::from_json(&record)).transpose().map_err(malformed)?;
+        hello.member = r.u8()? != 0;
+        hello.map_version = r.u64()?;
+    }
+    if r.remaining() > 0 {
+        (hello.joined, hello.life, hello.wall) = (r.u64()?, r.u64()?, WallMs(r.u64()?));
+        (hello.token, hello.refused) = (read_token(r)?, read_refusal(r)?);
+    }
+    if r.remaining() > 0 {
+        (hello.knows, hello.standing.level) = (Level(r.u32()?), Level(r.u32()?));
+    }
+    Ok(hello)
 }

@@ -1,12 +1,16 @@
 //! Messages as frames.
 
-use super::frame::{Frame, FrameError, MAX_BODY_BYTES, decode_frame, encode_frame};
-use super::hello::PROTOCOL_VERSION;
+use super::frame::{Frame, FrameError, Link, MAX_BODY_BYTES, decode_frame, encode_frame};
+use super::hello::{OLDEST_VERSION, PROTOCOL_VERSION};
 use super::wire::Wire;
 use bytes::{Bytes, BytesMut};
-use cluster::{Fitness, ForwardedReply, PeerMessage, Publication, Request, SnapshotChunk, SnapshotId, Unblock};
+use cluster::{
+    Changes, Fitness, ForwardedReply, Pause, PeerMessage, Publication, Request, SnapshotChunk, SnapshotId, Unblock,
+    Vitals,
+};
 use command::SessionId;
 use consensus::{Message, SnapshotMeta};
+use std::sync::Arc;
 use stdx::codec::{DecodeError, Put, Reader};
 use stdx::{NodeId, ShardId};
 
@@ -27,14 +31,34 @@ mod tag {
     pub(super) const SNAPSHOT_DONE: u8 = 13;
     pub(super) const UNBLOCK: u8 = 14;
     pub(super) const PUBLISH: u8 = 15;
+    pub(super) const USERS_WANTED: u8 = 16;
+    pub(super) const USERS: u8 = 17;
+    pub(super) const LISTEN: u8 = 18;
+    pub(super) const DEAF: u8 = 19;
+    pub(super) const CHANGED: u8 = 20;
+    pub(super) const PAUSE: u8 = 21;
 }
+
+/// The version that added what a node measures to its sign of life, and two reasons for not leading. Every other body is as in the
+/// first version, and says so.
+const WITH_VITALS: u8 = 2;
 
 /// Appends the frame of `message` to `out`; frames may follow each other in one buffer.
 ///
 /// # Errors
 /// `TooLarge`: the message cannot be sent at all. `out` is then as before.
 pub fn encode_into(out: &mut Vec<u8>, message: &PeerMessage) -> Result<(), FrameError> {
-    encode_frame(out, PROTOCOL_VERSION, kind(message), |body| put_body(message, body))
+    encode_for(out, message, PROTOCOL_VERSION, Link::Slow)
+}
+
+/// The same for a peer with which `spoken` was agreed: what that version does not know is left out. Large messages are compressed for a slow
+/// link only.
+///
+/// # Errors
+/// As for `encode_into`.
+pub fn encode_for(out: &mut Vec<u8>, message: &PeerMessage, spoken: u8, link: Link) -> Result<(), FrameError> {
+    let version = if matches!(message, PeerMessage::Liveness { .. }) { spoken } else { OLDEST_VERSION };
+    encode_frame(out, version, kind(message), link, |body| put_body(message, version, body))
 }
 
 /// The next message of `buffer`, whose bytes are taken out; `None` when more bytes are needed.
@@ -42,9 +66,10 @@ pub fn encode_into(out: &mut Vec<u8>, message: &PeerMessage) -> Result<(), Frame
 /// # Errors
 /// The link has lost its place and is to be closed.
 pub fn decode(buffer: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError> {
-    let Some(Frame { kind, body }) = decode_frame(buffer, PROTOCOL_VERSION, MAX_BODY_BYTES)? else { return Ok(None) };
+    let versions = OLDEST_VERSION..=PROTOCOL_VERSION;
+    let Some(Frame { version, kind, body }) = decode_frame(buffer, versions, MAX_BODY_BYTES)? else { return Ok(None) };
     let mut r = Reader::new(body);
-    let message = take_body(kind, &mut r).map_err(|error| FrameError::Malformed { kind, error })?;
+    let message = take_body(kind, version, &mut r).map_err(|error| FrameError::Malformed { kind, error })?;
     let Some(message) = message else { return Err(FrameError::UnexpectedKind(kind)) };
     r.finish().map_err(|error| FrameError::Malformed { kind, error })?;
     Ok(Some(message))
@@ -57,7 +82,7 @@ fn kind(message: &PeerMessage) -> u8 {
         PeerMessage::Hibernate { .. } => tag::HIBERNATE,
         PeerMessage::MapWanted => tag::MAP_WANTED,
         PeerMessage::Map { .. } => tag::MAP,
-        PeerMessage::Forward { .. } => tag::FORWARD,
+        PeerMessage::Forward { .. } | PeerMessage::Strange { .. } => tag::FORWARD,
         PeerMessage::ForwardReply { .. } => tag::FORWARD_REPLY,
         PeerMessage::SessionClosed { .. } => tag::SESSION_CLOSED,
         PeerMessage::SnapshotOffer { .. } => tag::SNAPSHOT_OFFER,
@@ -67,30 +92,57 @@ fn kind(message: &PeerMessage) -> u8 {
         PeerMessage::SnapshotDone { .. } => tag::SNAPSHOT_DONE,
         PeerMessage::Unblock { .. } => tag::UNBLOCK,
         PeerMessage::Publish(_) => tag::PUBLISH,
+        PeerMessage::UsersWanted => tag::USERS_WANTED,
+        PeerMessage::Users { .. } => tag::USERS,
+        PeerMessage::Listen => tag::LISTEN,
+        PeerMessage::Deaf => tag::DEAF,
+        PeerMessage::Changed(_) => tag::CHANGED,
+        PeerMessage::Pause(_) => tag::PAUSE,
     }
 }
 
-fn put_body(message: &PeerMessage, out: &mut Vec<u8>) {
+fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
     match message {
         PeerMessage::Raft { shard, message } => {
             shard.put(out);
             message.put(out);
         }
-        PeerMessage::Liveness { sent_at, echo, leading, full, map_version, fitness } => {
+        PeerMessage::Liveness {
+            sent_at,
+            echo,
+            leading,
+            full,
+            map_version,
+            users_version,
+            fitness,
+            held_us,
+            vitals,
+        } => {
             sent_at.put(out);
             echo.put(out);
             leading.put(out);
             full.put(out);
             map_version.put(out);
+            users_version.put(out);
+            if version < WITH_VITALS {
+                match fitness {
+                    Fitness::Stalled | Fitness::Impaired => Fitness::Unfit.put(out),
+                    known => known.put(out),
+                }
+                return;
+            }
             fitness.put(out);
+            held_us.put(out);
+            vitals.put(out);
         }
         PeerMessage::Hibernate { shards } => shards.put(out),
-        PeerMessage::MapWanted => {}
-        PeerMessage::Map { json } => json.put(out),
+        PeerMessage::MapWanted | PeerMessage::UsersWanted | PeerMessage::Listen | PeerMessage::Deaf => {}
+        PeerMessage::Map { json: bytes } | PeerMessage::Users { encoded: bytes } => bytes.put(out),
         PeerMessage::Forward { id, request } => {
             id.put(out);
             request.put(out);
         }
+        PeerMessage::Strange { id } => id.put(out),
         PeerMessage::ForwardReply { id, outcome } => {
             id.put(out);
             outcome.put(out);
@@ -122,11 +174,21 @@ fn put_body(message: &PeerMessage, out: &mut Vec<u8>) {
             how.put(out);
         }
         PeerMessage::Publish(publication) => publication.put(out),
+        PeerMessage::Changed(changes) => {
+            changes.namespace.put(out);
+            changes.keys.put(out);
+        }
+        PeerMessage::Pause(Pause { stamp, everything, left_ms }) => {
+            stamp.put(out);
+            everything.put(out);
+            left_ms.put(out);
+        }
     }
 }
 
 /// The message of a body; `None` for a kind that does not exist.
-fn take_body(kind: u8, r: &mut Reader) -> Result<Option<PeerMessage>, DecodeError> {
+fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage>, DecodeError> {
+    let has_vitals = version >= WITH_VITALS;
     Ok(Some(match kind {
         tag::RAFT => PeerMessage::Raft { shard: ShardId::read(r)?, message: Message::read(r)? },
         tag::LIVENESS => PeerMessage::Liveness {
@@ -135,17 +197,22 @@ fn take_body(kind: u8, r: &mut Reader) -> Result<Option<PeerMessage>, DecodeErro
             leading: Vec::read(r)?,
             full: bool::read(r)?,
             map_version: u64::read(r)?,
+            users_version: u64::read(r)?,
             fitness: Fitness::read(r)?,
+            held_us: if has_vitals { Option::read(r)? } else { None },
+            vitals: if has_vitals { Option::read(r)? } else { None },
         },
         tag::HIBERNATE => PeerMessage::Hibernate { shards: Vec::read(r)? },
         tag::MAP_WANTED => PeerMessage::MapWanted,
         tag::MAP => PeerMessage::Map { json: Bytes::read(r)? },
-        tag::FORWARD => PeerMessage::Forward { id: u64::read(r)?, request: Request::read(r)? },
+        tag::USERS_WANTED => PeerMessage::UsersWanted,
+        tag::USERS => PeerMessage::Users { encoded: Bytes::read(r)? },
+        tag::FORWARD => forwarded(r)?,
         tag::FORWARD_REPLY => PeerMessage::ForwardReply { id: u64::read(r)?, outcome: ForwardedReply::read(r)? },
         tag::SESSION_CLOSED => PeerMessage::SessionClosed { session: SessionId::read(r)? },
         tag::SNAPSHOT_OFFER => {
             let (shard, id, stamp_ms) = Wire::read(r)?;
-            let (meta, message) = (SnapshotMeta::read(r)?, Message::read(r)?);
+            let (meta, message) = (Box::new(SnapshotMeta::read(r)?), Message::read(r)?);
             PeerMessage::SnapshotOffer { shard, id: SnapshotId(id), meta, stamp_ms, message }
         }
         tag::SNAPSHOT_FETCH => {
@@ -171,8 +238,44 @@ fn take_body(kind: u8, r: &mut Reader) -> Result<Option<PeerMessage>, DecodeErro
             PeerMessage::Unblock { shard, number, session: SessionId::read(r)?, how: Unblock::read(r)? }
         }
         tag::PUBLISH => PeerMessage::Publish(Publication::read(r)?),
+        tag::LISTEN => PeerMessage::Listen,
+        tag::DEAF => PeerMessage::Deaf,
+        tag::CHANGED => PeerMessage::Changed(Changes { namespace: u32::read(r)?, keys: Option::read(r)? }),
+        tag::PAUSE => {
+            PeerMessage::Pause(Pause { stamp: u64::read(r)?, everything: bool::read(r)?, left_ms: u64::read(r)? })
+        }
         _ => return Ok(None),
     }))
+}
+
+impl Wire for Arc<Vitals> {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.sync_us.put(out);
+        self.room_bytes.put(out);
+        out.put_varint(self.reaches.len() as u64);
+        for (node, us) in &self.reaches {
+            node.put(out);
+            us.put(out);
+        }
+    }
+
+    fn read(r: &mut Reader) -> Result<Arc<Vitals>, DecodeError> {
+        let (sync_us, room_bytes) = (Option::read(r)?, u64::read(r)?);
+        let reaches: Vec<(NodeId, Option<u64>)> = Vec::read(r)?;
+        Ok(Arc::new(Vitals { sync_us, room_bytes, reaches: reaches.into_iter().collect() }))
+    }
+}
+
+/// Forwarded work, or that there is some which only a later version understands. The checksum holds, so it is no damage.
+fn forwarded(r: &mut Reader) -> Result<PeerMessage, DecodeError> {
+    let id = u64::read(r)?;
+    if let Ok(request) = Request::read(r)
+        && r.remaining() == 0
+    {
+        return Ok(PeerMessage::Forward { id, request });
+    }
+    r.take(r.remaining())?;
+    Ok(PeerMessage::Strange { id })
 }
 
 impl Wire for Publication {

@@ -8,6 +8,7 @@ use stdx::codec::{DecodeError, Put, Reader};
 
 const REJECT: u8 = 1;
 const HAS_SNAPSHOT: u8 = 2;
+const PAIR: u8 = 4;
 
 const ENTRY_NORMAL: u8 = 1;
 const ENTRY_MEMBERSHIP: u8 = 2;
@@ -15,7 +16,8 @@ const ENTRY_MEMBERSHIP: u8 = 2;
 impl Wire for Message {
     fn put(&self, out: &mut Vec<u8>) {
         out.put_u8(self.kind as u8);
-        out.put_u8(if self.reject { REJECT } else { 0 } | if self.snapshot.is_some() { HAS_SNAPSHOT } else { 0 });
+        let flags = [(self.reject, REJECT), (self.snapshot.is_some(), HAS_SNAPSHOT), (self.pair, PAIR)];
+        out.put_u8(flags.into_iter().filter(|(set, _)| *set).map(|(_, flag)| flag).sum());
         self.from.put(out);
         self.to.put(out);
         for number in [self.term, self.log_term, self.index, self.commit, self.commit_term, self.reject_hint] {
@@ -33,7 +35,7 @@ impl Wire for Message {
     fn read(r: &mut Reader) -> Result<Message, DecodeError> {
         let kind = message_kind(r.u8()?)?;
         let flags = r.u8()?;
-        if flags & !(REJECT | HAS_SNAPSHOT) != 0 {
+        if flags & !(REJECT | HAS_SNAPSHOT | PAIR) != 0 {
             return Err(DecodeError::Malformed("flags of a Raft message"));
         }
         Ok(Message {
@@ -49,16 +51,17 @@ impl Wire for Message {
             reject_hint: r.varint()?,
             priority: i64::read(r)?,
             sent_at: r.varint()?,
+            pair: flags & PAIR != 0,
             context: Bytes::read(r)?,
             entries: Vec::read(r)?,
-            snapshot: if flags & HAS_SNAPSHOT != 0 { Some(SnapshotMeta::read(r)?) } else { None },
+            snapshot: if flags & HAS_SNAPSHOT != 0 { Some(Box::new(SnapshotMeta::read(r)?)) } else { None },
         })
     }
 }
 
 /// The kind whose wire tag is its value in `consensus`.
 fn message_kind(tag: u8) -> Result<MessageKind, DecodeError> {
-    const KINDS: [MessageKind; 12] = [
+    const KINDS: [MessageKind; 14] = [
         MessageKind::Append,
         MessageKind::AppendResponse,
         MessageKind::RequestVote,
@@ -71,6 +74,8 @@ fn message_kind(tag: u8) -> Result<MessageKind, DecodeError> {
         MessageKind::RequestPreVoteResponse,
         MessageKind::TransferLeader,
         MessageKind::Joining,
+        MessageKind::Leaving,
+        MessageKind::Released,
     ];
     KINDS.into_iter().find(|k| *k as u8 == tag).ok_or(DecodeError::Malformed("kind of a Raft message"))
 }

@@ -1,12 +1,22 @@
 use super::frame::{FrameError, HEADER_BYTES, MAX_BODY_BYTES};
-use super::{Hello, MAX_CLUSTER_ID_BYTES, PROTOCOL_VERSION, Standing, bytes_wanted, decode, encode_into};
+use super::hello::OLDEST_VERSION;
+use super::{
+    Hello, Link, MAX_CLUSTER_ID_BYTES, PROTOCOL_VERSION, Standing, bytes_wanted, decode, encode_for, encode_into,
+};
+use access::User;
 use bytes::{Bytes, BytesMut};
-use cluster::{Fitness, ForwardedReply, PeerMessage, Publication, Request, SnapshotChunk, SnapshotId, Unblock};
-use command::{Command, Fault, Reply, SessionId, Work};
+use cluster::{
+    Changes, Fitness, ForwardedReply, Level, Pause, PeerMessage, Publication, Refused, Request, SnapshotChunk,
+    SnapshotId, TOKEN_SECRET_BYTES, Token, Unblock, Vitals,
+};
+use command::{Auth, Command, Coordinate, Fault, Reply, Right, SessionId, SlotRange, Work};
 use consensus::{Entry, EntryKind, Membership, Message, MessageKind, SnapshotMeta};
+use etcd::authpb::Permission;
+use etcd::etcdserverpb::{PutRequest, RangeRequest};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use stdx::{NodeId, ShardId};
+use std::sync::Arc;
+use stdx::{NodeId, ShardId, WallMs};
 
 fn frame(message: &PeerMessage) -> Vec<u8> {
     let mut out = Vec::new();
@@ -55,10 +65,11 @@ fn raft_message() -> Message {
         context: Bytes::from_static(b"c"),
         priority: -1,
         sent_at: 1_000_000,
+        pair: false,
     }
 }
 
-fn meta() -> SnapshotMeta {
+fn meta() -> Box<SnapshotMeta> {
     let membership = Membership {
         voters: vec![NodeId(1), NodeId(2)],
         learners: vec![NodeId(3)],
@@ -66,13 +77,24 @@ fn meta() -> SnapshotMeta {
         learners_next: vec![NodeId(4)],
         auto_leave: true,
     };
-    SnapshotMeta { index: 10, term: 2, membership }
+    Box::new(SnapshotMeta { index: 10, term: 2, membership })
+}
+
+fn vitals(sync_us: u64) -> Arc<Vitals> {
+    let reaches = [(NodeId(2), Some(400)), (NodeId(3), None)].into();
+    Arc::new(Vitals { sync_us: Some(sync_us), room_bytes: 1 << 25, reaches })
 }
 
 fn forward(work: Work) -> PeerMessage {
     let session = SessionId { node: NodeId(2), client: 77 };
-    let request = Request { shard: ShardId(5), session, db: 3, resp: 2, timeout_ms: 1500, stale_ok: false, work };
+    let request =
+        Request { shard: ShardId(5), session, db: 3, resp: 2, timeout_ms: 1500, stale_ok: false, user: None, work };
     PeerMessage::Forward { id: 9, request }
+}
+
+fn forward_for(user: User) -> PeerMessage {
+    let PeerMessage::Forward { id, request } = forward(Work::Single(command("EVAL s 0"))) else { unreachable!() };
+    PeerMessage::Forward { id, request: Request { user: Some(Arc::new(user)), ..request } }
 }
 
 fn answer(outcome: ForwardedReply) -> PeerMessage {
@@ -98,7 +120,13 @@ fn samples() -> Vec<PeerMessage> {
         PeerMessage::Raft { shard, message: raft_message() },
         PeerMessage::Raft {
             shard,
-            message: Message { kind: MessageKind::Snapshot, snapshot: Some(meta()), reject: true, ..raft_message() },
+            message: Message {
+                kind: MessageKind::Snapshot,
+                snapshot: Some(meta()),
+                reject: true,
+                pair: true,
+                ..raft_message()
+            },
         },
         PeerMessage::Liveness {
             sent_at: 1 << 40,
@@ -106,12 +134,18 @@ fn samples() -> Vec<PeerMessage> {
             leading: vec![(ShardId(0), 3), (ShardId(200), 4)],
             full: true,
             map_version: 12,
+            users_version: 13,
             fitness: Fitness::Full,
+            held_us: Some(300),
+            vitals: Some(vitals(900)),
         },
         PeerMessage::Hibernate { shards: vec![(ShardId(1), 2, 3)] },
         PeerMessage::MapWanted,
         PeerMessage::Map { json: Bytes::from_static(b"{}") },
+        PeerMessage::UsersWanted,
+        PeerMessage::Users { encoded: Bytes::from_static(b"u") },
         forward(Work::Single(command("SET k v"))),
+        forward_for(User::new(Bytes::from_static(b"u"), 3)),
         forward(Work::Transaction { commands: vec![command("GET k"), command("client id")], watched: true }),
         forward(Work::Watch { keys: vec![Bytes::from_static(b"k")], continues: true }),
         forward(Work::Unwatch),
@@ -143,8 +177,59 @@ fn samples() -> Vec<PeerMessage> {
         let (channel, payload) = (Bytes::from_static(b"news"), Bytes::from_static(b"x"));
         all.push(PeerMessage::Publish(Publication { namespace: 2, sharded, channel, payload }));
     }
+    let key = (Bytes::from_static(b"k"), session);
+    all.extend([PeerMessage::Listen, PeerMessage::Deaf]);
+    all.push(PeerMessage::Pause(Pause { stamp: 300, everything: true, left_ms: 1_000 }));
+    for keys in [None, Some(vec![key])] {
+        all.push(PeerMessage::Changed(Changes { namespace: 1, keys }));
+    }
     all.extend(every_fault().into_iter().map(|f| answer(ForwardedReply::Failed(f))));
+    all.extend(coordination().into_iter().map(|request| forward(Work::Coordinate(request))));
+    all.push(forward(Work::Everywhere { command: command("DBSIZE"), slots: SlotRange { start: 5, end: 300 } }));
     all
+}
+
+fn coordination() -> Vec<Coordinate> {
+    let (key, value) = (Bytes::from_static(b"k"), Bytes::from_static(b"v"));
+    let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
+    let mut all = vec![
+        Coordinate::Put(PutRequest { key, value, ..PutRequest::default() }),
+        Coordinate::Range { request: range, page_bytes: 4096 },
+        Coordinate::LeaseRenew(-1),
+        Coordinate::Events { after: 5, max_bytes: 1000, wait_ms: 300 },
+        Coordinate::As { token: Bytes::from_static(b"t"), work: Box::new(Coordinate::LeaseLeases) },
+    ];
+    all.extend(auth().into_iter().map(Coordinate::Auth));
+    all
+}
+
+fn auth() -> Vec<Auth> {
+    let (name, role, hash) = ("u".to_owned(), "r".to_owned(), "h".to_owned());
+    let (key, range_end) = (Bytes::from_static(b"a"), Bytes::from_static(b"b"));
+    let permission = Permission { perm_type: 2, key: key.clone(), range_end: range_end.clone() };
+    vec![
+        Auth::Enable { secret: Bytes::from_static(b"s") },
+        Auth::Disable,
+        Auth::Status,
+        Auth::Credentials(name.clone()),
+        Auth::Login { name: name.clone(), hash: hash.clone(), issued_s: 300 },
+        Auth::Check(Right::User),
+        Auth::Check(Right::Root),
+        Auth::Check(Right::Watch { key: key.clone(), range_end: range_end.clone() }),
+        Auth::UserAdd { name: name.clone(), hash: Some(hash.clone()) },
+        Auth::UserDelete(name.clone()),
+        Auth::UserGet(name.clone()),
+        Auth::UserList,
+        Auth::UserChangePassword { name: name.clone(), hash },
+        Auth::UserGrantRole { name: name.clone(), role: role.clone() },
+        Auth::UserRevokeRole { name, role: role.clone() },
+        Auth::RoleAdd(role.clone()),
+        Auth::RoleDelete(role.clone()),
+        Auth::RoleGet(role.clone()),
+        Auth::RoleList,
+        Auth::RoleGrantPermission { role: role.clone(), permission },
+        Auth::RoleRevokePermission { role, key, range_end },
+    ]
 }
 
 fn every_fault() -> Vec<Fault> {
@@ -176,6 +261,30 @@ fn golden_bytes_of_every_message() {
         assert_eq!(Some(found.as_str()), expected.get(i).copied(), "line {} of golden.txt: {message:?}", i + 1);
     }
     assert_eq!(expected.len(), found.len());
+}
+
+/// A node of the first version reads no byte that it does not know: a link on which it met one would end.
+#[test]
+fn an_earlier_version_is_told_what_it_knows() {
+    let hello = |min_version, max_version| Hello { min_version, max_version, ..hello("blue", (1, 1)) };
+    let ours = Hello::new("blue".into(), NodeId(1), 1);
+    assert_eq!((ours.agree(&hello(1, 1)), ours.agree(&hello(1, 2))), (Ok(1), Ok(2)));
+    let mut sign = samples().swap_remove(2);
+    let mut told = |fitness: Fitness| {
+        let PeerMessage::Liveness { fitness: said, .. } = &mut sign else { unreachable!("the third sample") };
+        *said = fitness;
+        let mut out = Vec::new();
+        encode_for(&mut out, &sign, 1, Link::Fast).unwrap();
+        out
+    };
+    let full = "9e50010200000000110000003a0e6e7080808080802007020003c80104010c0d01";
+    assert_eq!(hex(&told(Fitness::Full)), full);
+    assert_eq!(told(Fitness::Impaired).last(), Some(&2), "it had better not lead");
+    let Ok(Some(PeerMessage::Liveness { held_us: None, vitals: None, users_version: 13, .. })) =
+        decode(&mut BytesMut::from(&told(Fitness::Fit)[..]))
+    else {
+        panic!("what an earlier version says is understood");
+    };
 }
 
 #[test]
@@ -218,12 +327,7 @@ fn garbage_and_lies_are_refused_before_they_cost_anything() {
     };
     check(
         &altered(2, &[9]),
-        FrameError::OtherVersion {
-            theirs_min: 9,
-            theirs_max: 9,
-            ours_min: PROTOCOL_VERSION,
-            ours_max: PROTOCOL_VERSION,
-        },
+        FrameError::OtherVersion { theirs_min: 9, theirs_max: 9, ours_min: OLDEST_VERSION, ours_max: PROTOCOL_VERSION },
     );
     check(&altered(4, &[2]), FrameError::Garbage);
     check(&altered(5, &[1]), FrameError::Garbage);
@@ -258,16 +362,33 @@ fn malformed_bodies_are_errors() {
     assert_eq!(malformed(1, &[0, 77]), "malformed value: kind of a Raft message");
     let deep = [&[9, 1][..], &[7, 1].repeat(40), &[5]].concat();
     assert_eq!(malformed(7, &deep), "malformed value: reply is nested too deeply");
-    let nonsense = [&[9, 5, 2, 77, 3, 2, 0, 0, 1, 1, 4][..], b"NOPE"].concat();
-    assert_eq!(malformed(6, &nonsense), "malformed value: command that this node does not serve");
+    assert_eq!(malformed(6, &[0xff]), "input ends inside a value");
 }
 
 #[test]
-fn large_bodies_are_compressed_when_it_helps() {
+fn work_of_a_later_version_does_not_end_the_link() {
+    let good = frame(&forward(Work::Single(command("GET k"))));
+    let later = [&[9, 5, 2, 77, 3, 2, 0, 0, 0, 1, 1, 4][..], b"NOPE"].concat();
+    let longer = [&good[HEADER_BYTES..], &[1]].concat();
+    for body in [&later, &longer] {
+        let stream = [&sealed(6, 0, body)[..], &good].concat();
+        let expected = [PeerMessage::Strange { id: 9 }, forward(Work::Single(command("GET k")))];
+        assert_eq!(text(messages(&stream, 7).unwrap()), text(expected));
+    }
+    let strange = PeerMessage::Strange { id: 9 };
+    assert_eq!(text(messages(&frame(&strange), 7).unwrap()), text([strange]));
+}
+
+#[test]
+fn large_bodies_are_compressed_for_slow_links_when_it_helps() {
     let json = Bytes::from(vec![b'x'; 100_000]);
     let small = frame(&PeerMessage::Map { json: json.clone() });
     assert!(small.len() < 2000 && small[4] == 1);
-    assert_eq!(text(messages(&small, 100).unwrap()), text(vec![PeerMessage::Map { json }]));
+    assert_eq!(text(messages(&small, 100).unwrap()), text(vec![PeerMessage::Map { json: json.clone() }]));
+    let mut plain = Vec::new();
+    encode_for(&mut plain, &PeerMessage::Map { json: json.clone() }, PROTOCOL_VERSION, Link::Fast).unwrap();
+    assert!(plain.len() > 100_000 && plain[4] == 0);
+    assert_eq!(text(messages(&plain, 4096).unwrap()), text(vec![PeerMessage::Map { json }]));
     let mut rng = stdx::Rng::new(1);
     let noise = PeerMessage::Map { json: (0..100_000).map(|_| rng.next_u64() as u8).collect() };
     assert_eq!(frame(&noise)[4], 0);
@@ -294,7 +415,9 @@ fn a_message_too_large_to_send_leaves_the_buffer_alone() {
 fn hello(cluster: &str, versions: (u8, u8)) -> Hello {
     let mut hello = Hello::new(cluster.into(), NodeId(3), 99);
     (hello.min_version, hello.max_version) = versions;
-    hello.standing = Standing { directory: 7, founded: true, whole: true, founders: [(3, 7), (4, 8)].into() };
+    let founders = [(3, 7), (4, 8)].into();
+    hello.standing = Standing { directory: 7, founded: true, whole: true, founders, level: Level::FIRST };
+    hello.knows = Level::FIRST;
     hello
 }
 
@@ -319,6 +442,71 @@ fn hello_introduces_and_refuses() {
 }
 
 #[test]
+fn hello_applies_and_is_answered() {
+    let addresses = br#"{"peer":"h:1","redis":"h:2","redis_cluster":"h:3","http":"h:4","etcd":"h:5","zone":"a"}"#;
+    let record = cluster::NodeRecord::from_json(addresses).unwrap();
+    let token = Token::new(3, "blue", [7; TOKEN_SECRET_BYTES]);
+    let refused = |is_final| Some(Refused { is_final, why: "no".into() });
+    let plain = hello("blue", (1, 2));
+    let all = [
+        Hello { applies: Some(record.clone()), ..plain.clone() },
+        Hello { member: true, map_version: 7, ..plain.clone() },
+        Hello { applies: Some(record), token: Some(token), wall: WallMs(9), ..plain.clone() },
+        Hello { joined: 4, life: 5, ..plain.clone() },
+        Hello { joined: 4, life: 5, knows: Level(2), ..plain.clone() },
+        Hello { member: true, map_version: 7, refused: refused(false), ..plain.clone() },
+        Hello { refused: refused(true), ..plain },
+    ];
+    for ours in all {
+        assert_eq!(decoded(&ours), ours);
+    }
+}
+
+fn decoded(hello: &Hello) -> Hello {
+    let mut out = Vec::new();
+    hello.encode_into(&mut out).unwrap();
+    Hello::decode(&mut BytesMut::from(&out[..])).unwrap().unwrap()
+}
+
+/// Whatever the largest cluster says to a node that it refuses fits, and cannot write to a terminal what it likes.
+#[test]
+fn a_refusal_is_cut_and_cleaned() {
+    let mut ours = hello("x".repeat(MAX_CLUSTER_ID_BYTES).as_str(), (1, 2));
+    ours.standing.founders = (1..=128).map(|node| (node, u64::MAX)).collect();
+    let why = format!("\x1b[2J\n{}", "é".repeat(5000));
+    let theirs = decoded(&Hello { refused: Some(Refused { is_final: true, why }), ..ours });
+    let why = theirs.refused.unwrap().why;
+    assert!(why.starts_with(" [2J é") && why.ends_with('é') && why.len() > 500 && why.len() <= 512, "{why}");
+}
+
+#[test]
+fn clusters_of_one_name_are_told_apart_by_who_founded_them() {
+    let standing = |founders: &[(u64, u64)]| Standing {
+        founded: true,
+        founders: founders.iter().copied().collect(),
+        ..Standing::default()
+    };
+    let (ours, theirs) = (standing(&[(1, 11), (2, 22)]), standing(&[(1, 11), (2, 23)]));
+    assert!(ours.is_foreign_to(&theirs) && theirs.is_foreign_to(&ours) && !ours.is_foreign_to(&ours));
+    let older = standing(&[]);
+    assert!(!ours.is_foreign_to(&older) && !older.is_foreign_to(&ours), "it does not know");
+    assert!(!ours.is_foreign_to(&Standing::default()), "one that belongs to none yet");
+}
+
+#[test]
+fn hello_tells_of_levels() {
+    for (knows, level) in [(2, 1), (2, 2), (1, 3)].map(|(knows, level)| (Level(knows), Level(level))) {
+        let mut ours = Hello { knows, ..hello("blue", (1, 2)) };
+        ours.standing.level = level;
+        let mut out = Vec::new();
+        ours.encode_into(&mut out).unwrap();
+        let [knows, level] = [knows, level].map(|l| format!("0{}000000", l.0));
+        assert!(hex(&out).ends_with(&format!("{knows}{level}")), "{}", hex(&out));
+        assert_eq!(Hello::decode(&mut BytesMut::from(&out[..])), Ok(Some(ours)));
+    }
+}
+
+#[test]
 fn a_link_that_begins_otherwise_is_refused() {
     let check = |bytes: &[u8], error| assert_eq!(Hello::decode(&mut BytesMut::from(bytes)), Err(error));
     check(b"GET / HTTP/1.1\r\n", FrameError::Garbage);
@@ -338,19 +526,18 @@ fn any_bytes() -> impl Strategy<Value = Bytes> {
 prop_compose! {
     fn any_raft()(
         kind in proptest::sample::select(vec![MessageKind::Append, MessageKind::HeartbeatResponse, MessageKind::TransferLeader]),
-        numbers in any::<[u64; 9]>(), reject in any::<bool>(), priority in any::<i64>(), context in any_bytes(),
+        numbers in any::<[u64; 9]>(), reject in any::<bool>(), pair in any::<bool>(), priority in any::<i64>(), context in any_bytes(),
         entries in vec((any::<u64>(), any::<u64>(), any::<bool>(), any_bytes()), 0..5),
         voters in proptest::option::of(vec(any::<u64>().prop_map(NodeId), 0..4)),
     ) -> Message {
         let [from, to, term, log_term, index, commit, commit_term, reject_hint, sent_at] = numbers;
         let kind_of = |m: bool| if m { EntryKind::Membership } else { EntryKind::Normal };
         let entries = entries.into_iter().map(|(term, index, m, data)| Entry { term, index, kind: kind_of(m), data });
-        let snapshot = voters.map(|voters| SnapshotMeta {
-            index, term, membership: Membership { voters, ..Membership::default() },
-        });
+        let membership = |voters| Membership { voters, ..Membership::default() };
+        let snapshot = voters.map(|voters| Box::new(SnapshotMeta { index, term, membership: membership(voters) }));
         Message {
             kind, from: NodeId(from), to: NodeId(to), term, log_term, index, commit, commit_term,
-            entries: entries.collect(), snapshot, reject, reject_hint, context, priority, sent_at,
+            entries: entries.collect(), snapshot, reject, reject_hint, context, priority, sent_at, pair,
         }
     }
 }
@@ -359,14 +546,17 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
     let shard = || any::<u32>().prop_map(ShardId);
     prop_oneof![
         (shard(), any_raft()).prop_map(|(shard, message)| PeerMessage::Raft { shard, message }),
-        (any::<u64>(), any::<u64>(), vec((shard(), any::<u64>()), 0..9), (any::<bool>(), 0..3_usize), any::<u64>())
+        (any::<u64>(), any::<u64>(), vec((shard(), any::<u64>()), 0..9), (any::<bool>(), 0..5_usize), any::<u64>())
             .prop_map(|(sent_at, echo, leading, (full, fitness), map_version)| PeerMessage::Liveness {
                 sent_at,
                 echo,
                 leading,
                 full,
                 map_version,
-                fitness: [Fitness::Fit, Fitness::Full, Fitness::Unfit][fitness],
+                users_version: sent_at,
+                fitness: [Fitness::Fit, Fitness::Full, Fitness::Unfit, Fitness::Stalled, Fitness::Impaired][fitness],
+                held_us: full.then_some(echo),
+                vitals: full.then(|| vitals(sent_at)),
             }),
         vec((shard(), any::<u64>(), any::<u64>()), 0..9).prop_map(|shards| PeerMessage::Hibernate { shards }),
         (any::<u64>(), any_bytes(), any_bytes()).prop_map(|(id, key, value)| {

@@ -82,6 +82,8 @@ impl Wire for Fitness {
             Fitness::Fit => 0,
             Fitness::Full => 1,
             Fitness::Unfit => 2,
+            Fitness::Stalled => 3,
+            Fitness::Impaired => 4,
         });
     }
     fn read(r: &mut Reader) -> Result<Fitness, DecodeError> {
@@ -89,6 +91,8 @@ impl Wire for Fitness {
             0 => Ok(Fitness::Fit),
             1 => Ok(Fitness::Full),
             2 => Ok(Fitness::Unfit),
+            3 => Ok(Fitness::Stalled),
+            4 => Ok(Fitness::Impaired),
             _ => Err(DecodeError::Malformed("fitness")),
         }
     }

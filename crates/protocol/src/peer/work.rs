@@ -1,9 +1,11 @@
 //! Work that one node forwards to another.
 
 use super::wire::{Wire, put_list, take_count};
+use access::User;
 use bytes::Bytes;
 use cluster::Request;
-use command::{Args, Command, MAX_ARGUMENTS, SessionId, Work};
+use command::{Args, Command, Coordinate, MAX_ARGUMENTS, SessionId, SlotRange, Work};
+use std::sync::Arc;
 use stdx::codec::{DecodeError, Put, Reader};
 use stdx::{NodeId, ShardId};
 
@@ -12,6 +14,10 @@ const TRANSACTION: u8 = 2;
 const WATCH: u8 = 3;
 const UNWATCH: u8 = 4;
 const BLOCKING: u8 = 5;
+const COORDINATE: u8 = 6;
+const ORDER: u8 = 7;
+/// Sent only where a shard was ever split, which needs nodes that know it.
+const EVERYWHERE: u8 = 8;
 
 impl Wire for Request {
     fn put(&self, out: &mut Vec<u8>) {
@@ -21,6 +27,7 @@ impl Wire for Request {
         self.resp.put(out);
         self.timeout_ms.put(out);
         self.stale_ok.put(out);
+        self.user.put(out);
         self.work.put(out);
     }
 
@@ -32,8 +39,19 @@ impl Wire for Request {
             resp: u8::read(r)?,
             timeout_ms: u32::read(r)?,
             stale_ok: bool::read(r)?,
+            user: Option::read(r)?,
             work: Work::read(r)?,
         })
+    }
+}
+
+impl Wire for Arc<User> {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.encode(out);
+    }
+
+    fn read(r: &mut Reader) -> Result<Arc<User>, DecodeError> {
+        User::decode(r).map(Arc::new)
     }
 }
 
@@ -55,6 +73,11 @@ impl Wire for Work {
                 out.put_u8(SINGLE);
                 command.put(out);
             }
+            Work::Everywhere { command, slots } => {
+                out.put_u8(EVERYWHERE);
+                (slots.start, slots.end).put(out);
+                command.put(out);
+            }
             Work::Transaction { commands, watched } => {
                 out.put_u8(TRANSACTION);
                 watched.put(out);
@@ -71,6 +94,14 @@ impl Wire for Work {
                 (*number, *waited_ms).put(out);
                 command.put(out);
             }
+            Work::Coordinate(request) => {
+                out.put_u8(COORDINATE);
+                request.put(out);
+            }
+            Work::Order(json) => {
+                out.put_u8(ORDER);
+                json.put(out);
+            }
         }
     }
 
@@ -83,6 +114,12 @@ impl Wire for Work {
             BLOCKING => {
                 let (number, waited_ms) = Wire::read(r)?;
                 Work::Blocking { command: Command::read(r)?, number, waited_ms }
+            }
+            COORDINATE => Work::Coordinate(Coordinate::read(r)?),
+            ORDER => Work::Order(Bytes::read(r)?),
+            EVERYWHERE => {
+                let (start, end) = Wire::read(r)?;
+                Work::Everywhere { slots: SlotRange { start, end }, command: Command::read(r)? }
             }
             _ => return Err(DecodeError::Malformed("kind of work")),
         })

@@ -13,6 +13,10 @@ const INLINE_SPANS: usize = 8;
 /// Places kept allocated between requests; a request with more words gives its memory back.
 const KEPT_SPANS: usize = 1024;
 
+/// Words of a request, and bytes of each, while the client has not said who it is: enough to say so.
+const STRANGER_WORDS: usize = 10;
+const STRANGER_WORD_BYTES: usize = 16 * 1024;
+
 /// Digits read without looking for the end of the line first: enough for every length below the limits.
 const FAST_DIGITS: usize = 10;
 
@@ -36,6 +40,8 @@ pub struct Decoder {
     scanned: usize,
     /// The longest word, when that is less than the longest value.
     word_max: Option<usize>,
+    /// Whether the client has yet to say who it is.
+    stranger: bool,
     /// Where the words are: begin and end.
     spans: SmallVec<[(u32, u32); INLINE_SPANS]>,
 }
@@ -50,6 +56,11 @@ impl Decoder {
     /// Lets words be at most so long, in bytes, and never longer than the longest value.
     pub fn limit_words(&mut self, bytes: usize) {
         self.word_max = Some(bytes);
+    }
+
+    /// Says whether the client has yet to say who it is: then it gets little room.
+    pub fn distrust(&mut self, stranger: bool) {
+        self.stranger = stranger;
     }
 
     /// The next request of `buffer`, whose bytes are taken out; `None` when more bytes are needed. Empty requests are
@@ -74,6 +85,9 @@ impl Decoder {
                             .ok()
                             .filter(|n| *n <= MAX_ARGUMENTS)
                             .ok_or(ProtocolError::InvalidMultibulkLength)?;
+                        if self.stranger && self.missing > STRANGER_WORDS {
+                            return Err(ProtocolError::StrangersMultibulkLength);
+                        }
                     }
                     Some(_) => match self.inline(buffer)? {
                         Some(args) if args.is_empty() => continue,
@@ -120,6 +134,9 @@ impl Decoder {
                         .ok()
                         .filter(|n| *n <= self.word_max.unwrap_or(MAX_VALUE_BYTES).min(MAX_VALUE_BYTES))
                         .ok_or(ProtocolError::InvalidBulkLength)?;
+                    if self.stranger && length > STRANGER_WORD_BYTES {
+                        return Err(ProtocolError::StrangersBulkLength);
+                    }
                     if self.at + length + 2 > MAX_REQUEST_BYTES {
                         return Err(ProtocolError::RequestTooBig);
                     }

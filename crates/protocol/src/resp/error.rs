@@ -12,6 +12,12 @@ pub enum ProtocolError {
     /// The length of a word is no number, negative or above the limit.
     #[error("invalid bulk length")]
     InvalidBulkLength,
+    /// As above, from a client that has yet to say who it is.
+    #[error("unauthenticated multibulk length")]
+    StrangersMultibulkLength,
+    /// As above, from a client that has yet to say who it is.
+    #[error("unauthenticated bulk length")]
+    StrangersBulkLength,
     /// A word does not begin with its length.
     #[error("expected '$', got '{}'", printable(*.0))]
     ExpectedBulk(u8),

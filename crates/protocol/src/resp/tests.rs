@@ -51,6 +51,19 @@ fn requests_arrive_whole_in_pieces_and_pipelined() {
 }
 
 #[test]
+fn who_has_not_said_who_it_is_gets_little_room() {
+    let check = |stream: &[u8], expected: Result<usize, ProtocolError>| {
+        let mut decoder = Decoder::new();
+        decoder.distrust(true);
+        let found = decoder.decode(&mut BytesMut::from(stream)).map(|words| words.map_or(0, |words| words.len()));
+        assert_eq!(found, expected);
+    };
+    check(b"*2\r\n$4\r\nAUTH\r\n$1\r\nx\r\n", Ok(2));
+    check(b"*11\r\n", Err(ProtocolError::StrangersMultibulkLength));
+    check(b"*1\r\n$16385\r\n", Err(ProtocolError::StrangersBulkLength));
+}
+
+#[test]
 fn errors_read_as_in_redis() {
     let check = |stream: &str, error: &str| {
         assert_eq!(error_of(stream.as_bytes()), format!("ERR Protocol error: {error}"), "{stream:?}");

@@ -22,6 +22,13 @@ impl Host for Echo {
             _ => Reply::OK,
         })
     }
+
+    fn may_call(&mut self, words: &Args) -> Option<bool> {
+        match words[0].as_ref() {
+            b"unknown" => None,
+            word => Some(word != b"denied"),
+        }
+    }
 }
 
 pub(crate) const SMALL: Limits = Limits { instructions: 5_000_000, memory_bytes: 4 << 20, time: None };

@@ -183,6 +183,13 @@ fn a_script_is_ended_at_its_limits() {
         "loadstring('while true do end')()",
         "return ('a'):rep(1e5):find(('.-'):rep(50) .. 'b')",
         "return ('a'):rep(1e5):gsub(('a*'):rep(9) .. 'b', 'x')",
+        // What functions of ours do: the interpreter counts one call of each.
+        "return ('x'):rep(1e4):gsub('', ('%0'):rep(1e5))",
+        "local t = {} for i = 1, 15 do t = {t, t, t, t, t} end return cjson.encode(t)",
+        "local t = {} for i = 1, 15 do t = {t, t, t, t, t} end return cmsgpack.pack(t)",
+        "local t = {[1e6] = 1} for i = 1, 1e4 do t[i] = i end while true do pcall(cjson.encode, t) end",
+        "local s = ('x'):rep(1e6) while true do redis.sha1hex(s) end",
+        "local t = {} for i = 1, 1e4 do t[i] = i end while true do table.insert(t, 1, table.remove(t, 1)) end",
     ] {
         assert_eq!(run(body, &[]), time, "{body}");
     }
@@ -202,6 +209,47 @@ fn a_script_is_ended_at_its_limits() {
 }
 
 #[test]
+fn a_text_costs_what_is_read_of_it() {
+    // Steps through a text of a million bytes.
+    for step in [
+        "n, at = struct.unpack('B', s, at)",
+        "n, at = struct.unpack('s', s, at)",
+        "at, n = cmsgpack.unpack_one(s, at)",
+        "at, n = cmsgpack.unpack_limit(s, 1, at)",
+        "at = s:find('\\1', at + 1, true)",
+    ] {
+        let body = format!("local s, at, n = ('\\1\\0'):rep(5e5), 1 for i = 1, 2e4 do {step} end return 'done'");
+        check(&body, "done");
+    }
+    for step in [
+        "pcall(struct.unpack, 's', s)",
+        "struct.unpack('c100000', s)",
+        "struct.pack('s', s)",
+        "struct.size(spaces)",
+        "cmsgpack.unpack(packed)",
+        "s:find('y', 1, true)",
+        // Lua's own.
+        "s:lower()",
+        "s:upper()",
+        "s:reverse()",
+        "s:rep(2)",
+        "table.concat(t)",
+        "table.sort(t, redis.debug)",
+        "table.foreach(t, redis.debug)",
+        "table.foreachi(t, redis.debug)",
+        "table.maxn(t)",
+        "loadstring(spaces)",
+        "collectgarbage()",
+    ] {
+        let body = format!(
+            "local s, spaces = ('x'):rep(1e5), (' '):rep(1e5) local packed = cmsgpack.pack(s) \
+             local t = {{}} for i = 1, 2000 do t[i] = i end for i = 1, 1e4 do {step} end return 'done'"
+        );
+        assert_eq!(run(&body, &[]), Ran::Ended(Ended::Time), "{step}");
+    }
+}
+
+#[test]
 fn depth_is_bounded() {
     check(
         "local function f() return f() + 1 end return f()",
@@ -216,11 +264,21 @@ fn depth_is_bounded() {
         "return unpack({}, 1, 1e8)",
         "return unpack({}, -2147483648, 2147483647)",
         "table.insert({}, -2147483648, 1)",
+        "table.insert({}, 2147483648, 1)",
+        "table.insert({}, 0 / 0, 1)",
+        "table.remove({}, 4294967297)",
         "local s = ('('):rep(300) return loadstring('return ' .. s .. '1' .. (')'):rep(300))",
     ] {
         let ran = run(body, &[]);
         assert!(matches!(ran, Ran::Reply(_) | Ran::Ended(Ended::Memory)), "{body}: {ran:?}");
     }
+    // It seems to have 671,088,640 elements.
+    let gaps =
+        "local t, i = {1, 2, 3, 4}, 5 for n = 1, 70 do t['k' .. n] = 1 end while i < 2^30 do t[i] = 1 i = i * 2 end";
+    check(
+        &format!("{gaps} table.insert(t, 1, 0)"),
+        "-ERR user_script:1: bad argument #2 to 'insert' (position out of bounds) script: SHA, on @user_script:1.",
+    );
 }
 
 #[test]
@@ -229,6 +287,7 @@ fn patterns_are_those_of_lua() {
     check("return ('key = value'):gsub('(%w+) = (%w+)', '%2 = %1')", "value = key");
     check("return ('abc'):gsub('', '-')", "-a-b-c-");
     check("return ('abc'):gsub('%w', '%0%0', 2)", "aabbc");
+    check("return ('abc'):gsub('()b', '<%1%%%a>')", "a<2%a>c");
     check("return ('hello'):gsub('l', {l = 'L'})", "heLLo");
     check("return ('hello'):gsub('(h)(e)', function(a, b) return b .. a end)", "ehllo");
     check("return ('hello'):gsub('', function() return '.' end)", ".h.e.l.l.o.");
@@ -257,6 +316,8 @@ fn patterns_are_those_of_lua() {
     check("return ('x'):match('(x')", "unfinished capture");
     check("return ('x'):match('x)')", "invalid pattern capture");
     check("local s = ('x'):gsub('x', '%2')", "invalid capture index");
+    // It is refused before the template's end is reached.
+    check("local s = ('x'):rep(1e5):gsub('.*', ('%0'):rep(2000) .. '%2')", "resulting string too large");
     check("local s = ('x'):gsub('x', function() return {} end)", "invalid replacement value (a table)");
     check("return ('x'):rep(300):match(('x?'):rep(300) .. 'y')", "pattern too complex");
     check("return string.find()", "bad argument #1 to 'find' (string expected, got no value)");
@@ -312,6 +373,9 @@ fn a_library_registers_functions_and_nothing_else() {
     }
     let twice = "redis.register_function('a', function() end) redis.register_function('A', function() end)";
     check(twice, Err(&registering("Function already exists in the library")));
+    let wordy = "local d = ('x'):rep(6e5) for i = 1, 2 do \
+                 redis.register_function{function_name='f' .. i, callback=function() end, description=d} end";
+    check(wordy, Err(&registering("the descriptions of the library exceed Polder's limit of 1 MiB")));
     check("while 1 do end", Err("Error registering functions: FUNCTION LOAD timeout"));
 }
 

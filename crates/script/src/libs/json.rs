@@ -3,8 +3,10 @@
 mod decode;
 mod encode;
 
+use super::reading;
 use crate::convert::number;
 use crate::failure::raise;
+use crate::limits::Meter;
 use mlua::{LightUserData, Lua, LuaString, MultiValue, Result, Table, Value};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -71,26 +73,26 @@ pub(crate) fn reset(lua: &Lua) {
 }
 
 /// The table.
-pub(super) fn table(lua: &Lua) -> Result<Table> {
+pub(super) fn table(lua: &Lua, meter: &Arc<Meter>) -> Result<Table> {
     let json = lua.create_table()?;
     let shared = Shared::default();
     lua.set_app_data(shared.clone());
     json.raw_set("_NAME", "cjson")?;
     json.raw_set("_VERSION", "2.1.0")?;
     json.raw_set("null", LightUserData(std::ptr::null_mut()))?;
-    let settings = shared.clone();
+    let (settings, m) = (shared.clone(), meter.clone());
     json.raw_set(
         "encode",
         lua.create_function(move |lua, args: MultiValue| {
             one(lua, &args)?;
-            let text = encode::text(lua, args.front().unwrap_or(&Value::Nil), &settings.get())?;
+            let text = encode::text(lua, args.front().unwrap_or(&Value::Nil), &settings.get(), &m)?;
             lua.create_string(text)
         })?,
     )?;
     let settings = shared.clone();
     json.raw_set(
         "decode",
-        lua.create_function(move |lua, args: MultiValue| {
+        reading(lua, meter, move |lua, args| {
             one(lua, &args)?;
             let text = text_argument(lua, &args, "decode")?;
             decode::value(lua, &text.as_bytes(), &settings.get())

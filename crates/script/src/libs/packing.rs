@@ -3,14 +3,20 @@
 use super::json::text_argument;
 use crate::convert::number;
 use crate::failure::raise;
+use crate::limits::Meter;
+use memchr::memchr;
 use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
+use std::sync::Arc;
 
 /// The table.
-pub(super) fn table(lua: &Lua) -> Result<Table> {
+pub(super) fn table(lua: &Lua, meter: &Arc<Meter>) -> Result<Table> {
     let packing = lua.create_table()?;
-    packing.raw_set("pack", lua.create_function(pack)?)?;
-    packing.raw_set("unpack", lua.create_function(unpack)?)?;
-    packing.raw_set("size", lua.create_function(size)?)?;
+    let m = meter.clone();
+    packing.raw_set("pack", lua.create_function(move |lua, args: MultiValue| pack(lua, &args, &m))?)?;
+    let m = meter.clone();
+    packing.raw_set("unpack", lua.create_function(move |lua, args: MultiValue| unpack(lua, &args, &m))?)?;
+    let m = meter.clone();
+    packing.raw_set("size", lua.create_function(move |lua, args: MultiValue| size(lua, &args, &m))?)?;
     Ok(packing)
 }
 
@@ -66,8 +72,10 @@ struct Format<'a> {
 }
 
 impl<'a> Format<'a> {
-    fn new(lua: &'a Lua, text: &'a [u8]) -> Format<'a> {
-        Format { lua, text, little: cfg!(target_endian = "little"), align: 1 }
+    /// Each byte may stand for a value, and counts towards the run's time as one.
+    fn new(lua: &'a Lua, text: &'a [u8], meter: &Meter) -> Result<Format<'a>> {
+        meter.work(text.len(), 0)?;
+        Ok(Format { lua, text, little: cfg!(target_endian = "little"), align: 1 })
     }
 
     /// Digits, or `otherwise` where there are none.
@@ -145,10 +153,10 @@ impl<'a> Format<'a> {
     }
 }
 
-fn size(lua: &Lua, args: MultiValue) -> Result<usize> {
-    let text = text_argument(lua, &args, "size")?;
+fn size(lua: &Lua, args: &MultiValue, meter: &Meter) -> Result<usize> {
+    let text = text_argument(lua, args, "size")?;
     let text = text.as_bytes();
-    let mut format = Format::new(lua, &text);
+    let mut format = Format::new(lua, &text, meter)?;
     let mut total = 0usize;
     while let Some(item) = format.next()? {
         let bytes = match item {
@@ -164,10 +172,10 @@ fn size(lua: &Lua, args: MultiValue) -> Result<usize> {
     Ok(total)
 }
 
-fn pack(lua: &Lua, args: MultiValue) -> Result<LuaString> {
-    let text = text_argument(lua, &args, "pack")?;
+fn pack(lua: &Lua, args: &MultiValue, meter: &Meter) -> Result<LuaString> {
+    let text = text_argument(lua, args, "pack")?;
     let text = text.as_bytes();
-    let mut format = Format::new(lua, &text);
+    let mut format = Format::new(lua, &text, meter)?;
     let mut out = Vec::new();
     let mut at = 1;
     while let Some(item) = format.next()? {
@@ -180,12 +188,12 @@ fn pack(lua: &Lua, args: MultiValue) -> Result<LuaString> {
                 out.push(0);
                 continue;
             }
-            Item::Integer { bytes, .. } => put(&mut out, integer(argument(lua, &args, at)?), bytes, format.little),
+            Item::Integer { bytes, .. } => put(&mut out, integer(argument(lua, args, at)?), bytes, format.little),
             Item::Float => {
-                let bytes = (argument(lua, &args, at)? as f32).to_le_bytes();
+                let bytes = (argument(lua, args, at)? as f32).to_le_bytes();
                 put_bytes(&mut out, &bytes, format.little);
             }
-            Item::Double => put_bytes(&mut out, &argument(lua, &args, at)?.to_le_bytes(), format.little),
+            Item::Double => put_bytes(&mut out, &argument(lua, args, at)?.to_le_bytes(), format.little),
             Item::Bytes(_) | Item::Text => {
                 let value = args.get(at).cloned().unwrap_or(Value::Nil);
                 let Some(value) = lua.coerce_string(value)? else {
@@ -196,6 +204,7 @@ fn pack(lua: &Lua, args: MultiValue) -> Result<LuaString> {
                 if bytes.len() < wanted {
                     return Err(raise(lua, &format!("bad argument #{} to 'pack' (string too short)", at + 1)));
                 }
+                meter.work(0, wanted)?;
                 out.extend_from_slice(&bytes[..wanted]);
                 if item == Item::Text {
                     out.push(0);
@@ -230,8 +239,9 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8], little: bool) {
     if little { out.extend_from_slice(bytes) } else { out.extend(bytes.iter().rev()) }
 }
 
-fn unpack(lua: &Lua, args: MultiValue) -> Result<MultiValue> {
-    let text = text_argument(lua, &args, "unpack")?;
+/// The values in the second argument from the place in the third on: scripts walk through long texts, so what is not read costs nothing.
+fn unpack(lua: &Lua, args: &MultiValue, meter: &Meter) -> Result<MultiValue> {
+    let text = text_argument(lua, args, "unpack")?;
     let text = text.as_bytes();
     let Some(data) = args.get(1).cloned().map(|value| lua.coerce_string(value)).transpose()?.flatten() else {
         return Err(raise(lua, "bad argument #2 to 'unpack' (string expected)"));
@@ -242,7 +252,7 @@ fn unpack(lua: &Lua, args: MultiValue) -> Result<MultiValue> {
         return Err(raise(lua, "bad argument #3 to 'unpack' (offset must be 1 or greater)"));
     }
     let mut at = start as usize - 1;
-    let mut format = Format::new(lua, &text);
+    let mut format = Format::new(lua, &text, meter)?;
     let mut values = MultiValue::new();
     let short = || raise(lua, "bad argument #2 to 'unpack' (data string too short)");
     while let Some(item) = format.next()? {
@@ -252,7 +262,11 @@ fn unpack(lua: &Lua, args: MultiValue) -> Result<MultiValue> {
         at = at.checked_add(format.padding(item, at)).ok_or_else(short)?;
         let rest = data.get(at..).ok_or_else(short)?;
         let taken = match item {
-            Item::Text => rest.iter().position(|b| *b == 0).ok_or_else(|| raise(lua, "unfinished string in data"))?,
+            Item::Text => {
+                let end = memchr(0, rest);
+                meter.work(0, end.unwrap_or(rest.len()))?;
+                end.ok_or_else(|| raise(lua, "unfinished string in data"))?
+            }
             Item::Bytes(0) => match values.pop_back().as_ref().and_then(number) {
                 Some(n) if n >= 0.0 => n as usize,
                 _ => return Err(raise(lua, "format 'c0' needs a previous size")),
@@ -260,14 +274,15 @@ fn unpack(lua: &Lua, args: MultiValue) -> Result<MultiValue> {
             other => other.bytes().unwrap_or(0),
         };
         let bytes = rest.get(..taken).ok_or_else(short)?;
+        meter.work(0, taken)?;
         at += taken + usize::from(item == Item::Text);
         let low_first = || bytes.iter().rev().copied().collect::<Vec<u8>>();
-        let ordered = if format.little { bytes.to_vec() } else { low_first() };
+        let ordered = || if format.little { bytes.to_vec() } else { low_first() };
         values.push_back(match item {
             Item::Padding => continue,
-            Item::Integer { signed, .. } => Value::Number(read(&ordered, signed)),
-            Item::Float => Value::Number(f64::from(f32::from_le_bytes(ordered.try_into().unwrap_or_default()))),
-            Item::Double => Value::Number(f64::from_le_bytes(ordered.try_into().unwrap_or_default())),
+            Item::Integer { signed, .. } => Value::Number(read(&ordered(), signed)),
+            Item::Float => Value::Number(f64::from(f32::from_le_bytes(ordered().try_into().unwrap_or_default()))),
+            Item::Double => Value::Number(f64::from_le_bytes(ordered().try_into().unwrap_or_default())),
             Item::Bytes(_) | Item::Text => Value::String(lua.create_string(bytes)?),
         });
     }

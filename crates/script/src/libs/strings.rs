@@ -5,7 +5,7 @@ use super::pattern::{Capture, Failure, Match, Matcher};
 use crate::convert::number;
 use crate::failure::{Raised, raise};
 use crate::limits::Meter;
-use memchr::memmem;
+use memchr::{memchr, memmem};
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 use std::sync::Arc;
 
@@ -38,6 +38,24 @@ pub(crate) fn install(lua: &Lua, meter: &Arc<Meter>, rust: &Table) -> Result<()>
         "replace",
         lua.create_function(move |lua, args: MultiValue| Search::new(lua, &args, "gsub")?.replace(&m))?,
     )
+}
+
+/// What `gsub` makes: a short template may stand for much, so each piece is looked at before it is written.
+struct Output<'a> {
+    lua: &'a Lua,
+    meter: &'a Meter,
+    bytes: Vec<u8>,
+}
+
+impl Output<'_> {
+    fn push(&mut self, piece: &[u8]) -> Result<()> {
+        self.meter.work(1, piece.len())?;
+        if self.bytes.len() + piece.len() > super::OUTPUT_BYTES_MAX {
+            return Err(raise(self.lua, "resulting string too large"));
+        }
+        self.bytes.extend_from_slice(piece);
+        Ok(())
+    }
 }
 
 struct Search<'a> {
@@ -105,8 +123,10 @@ impl<'a> Search<'a> {
         let plain = self.args.get(3).is_some_and(|v| !matches!(v, Value::Nil | Value::Boolean(false)));
         let found = if plain || !self.pattern.as_bytes().iter().any(|b| SPECIAL.contains(b)) {
             let (text, pattern) = (self.text.as_bytes(), self.pattern.as_bytes());
-            let at = memmem::find(&text[from..], &pattern).map(|at| from + at);
-            at.map(|start| Match { start, end: start + pattern.len(), captures: Vec::new() })
+            let at = memmem::find(&text[from..], &pattern);
+            // What lies behind a match was not read.
+            meter.work(1, at.unwrap_or(text.len() - from) + pattern.len())?;
+            at.map(|at| Match { start: from + at, end: from + at + pattern.len(), captures: Vec::new() })
         } else {
             self.first(from, meter)?
         };
@@ -139,39 +159,33 @@ impl<'a> Search<'a> {
         let most = self.args.get(3).and_then(number).map_or(usize::MAX, |n| n as usize);
         let (text, pattern, template) = (self.text.as_bytes(), self.pattern.as_bytes(), template.as_bytes());
         let mut matcher = Matcher::new(&text, &pattern, meter);
-        let mut out = Vec::new();
+        let mut out = Output { lua: self.lua, meter, bytes: Vec::new() };
         let (mut at, mut count) = (0, 0);
         while count < most {
             let found = matcher.search(at).map_err(|failure| self.refuse(failure))?;
             let Some(found) = found else { break };
             count += 1;
-            out.extend_from_slice(&text[at..found.start]);
+            out.push(&text[at..found.start])?;
             self.fill(&mut out, &template, &found, &text)?;
-            if out.len() > super::OUTPUT_BYTES_MAX {
-                return Err(raise(self.lua, "resulting string too large"));
-            }
             at = found.end;
             if found.end == found.start {
                 // After an empty match the search goes on one further.
-                out.extend(text.get(at));
+                out.push(text.get(at..=at).unwrap_or_default())?;
                 at += 1;
             }
             if at > text.len() || pattern.first() == Some(&b'^') {
                 break;
             }
         }
-        out.extend_from_slice(text.get(at..).unwrap_or_default());
-        Ok((self.lua.create_string(out)?, count))
+        out.push(text.get(at..).unwrap_or_default())?;
+        Ok((self.lua.create_string(out.bytes)?, count))
     }
 
-    fn fill(&self, out: &mut Vec<u8>, template: &[u8], found: &Match, text: &[u8]) -> Result<()> {
-        let mut rest = template.iter();
-        while let Some(byte) = rest.next() {
-            if *byte != b'%' {
-                out.push(*byte);
-                continue;
-            }
-            match rest.next() {
+    fn fill(&self, out: &mut Output<'_>, template: &[u8], found: &Match, text: &[u8]) -> Result<()> {
+        let mut rest = template;
+        while let Some(mark) = memchr(b'%', rest) {
+            out.push(&rest[..mark])?;
+            match rest.get(mark + 1) {
                 Some(digit @ b'0'..=b'9') => {
                     let at = usize::from(digit - b'0');
                     let capture = match (at, found.captures.get(at.wrapping_sub(1))) {
@@ -181,16 +195,15 @@ impl<'a> Search<'a> {
                         (_, None) => return Err(raise(self.lua, "invalid capture index")),
                     };
                     match capture {
-                        Capture::Text(start, end) => out.extend_from_slice(&text[start..end]),
-                        Capture::Open(at) | Capture::Position(at) => {
-                            out.extend_from_slice((at + 1).to_string().as_bytes())
-                        }
+                        Capture::Text(start, end) => out.push(&text[start..end])?,
+                        Capture::Open(at) | Capture::Position(at) => out.push((at + 1).to_string().as_bytes())?,
                     }
                 }
-                Some(other) => out.push(*other),
-                None => out.push(0),
+                Some(other) => out.push(&[*other])?,
+                None => out.push(&[0])?,
             }
+            rest = rest.get(mark + 2..).unwrap_or_default();
         }
-        Ok(())
+        out.push(rest)
     }
 }

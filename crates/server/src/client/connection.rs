@@ -8,6 +8,7 @@
 //! shrink. A client that does not read at all holds at most that much, and is closed when nothing moved for a while
 //! (`Sweeper`).
 
+mod held;
 mod output;
 
 use crate::clock;
@@ -16,6 +17,7 @@ use crate::node::Node;
 use bytes::BytesMut;
 use cluster::{PeerMessage, Request, Unblock};
 use command::{Args, Fault, SessionId};
+use held::Waiting;
 use node::gateway::{Action, Call, Client, Context, Finish, Outcome, Pipeline, Port, Session, Way};
 use node::{RouteTable, StateInput, Task};
 use protocol::resp::{Decoder, Version};
@@ -35,7 +37,9 @@ use tokio::net::TcpStream;
 const READ_BYTES: usize = 64 * 1024;
 /// Reads of one connection that may be under way to shards: their replies may be large, and wait here for their turn.
 const READS_UNDER_WAY_MAX: usize = 64;
-/// Encoded replies at which no further command is taken up and no further answer encoded until some were written.
+/// Encoded replies at which no further command is taken up and no further answer encoded until some were written. So many
+/// may wait for earlier ones, too, before no further command is taken up: what is answered here may be much longer than
+/// what was asked.
 const OUTPUT_PAUSE_BYTES: usize = 256 * 1024;
 /// Bytes that a connection may send ahead while a command of it waits. It is read only to notice its end.
 const INPUT_AHEAD_BYTES: usize = 64 * 1024;
@@ -59,11 +63,15 @@ enum Event {
     Answers,
     /// There is something to tell the client that it has not asked for.
     Pushes,
+    /// The command that waits for the end of a pause is to be looked at again.
+    Resumed,
     /// CLIENT UNBLOCK for this wait.
     Unblock(u64, Unblock),
     Writable,
     /// The node ends.
     Finish,
+    /// The client may not be here any more.
+    Expelled,
     /// The client had time to hear that the node ends.
     GraceOver,
     Closed,
@@ -117,6 +125,8 @@ pub struct Connection {
     local: Vec<Vec<Task<Waiter>>>,
     elsewhere: Vec<Task<Waiter>>,
     last_command: &'static str,
+    /// A command that waits for the end of a pause; those behind it wait in the input.
+    waiting: Option<Waiting>,
     /// Whether something may be in the mailbox that the client has not asked for.
     addressed: bool,
     /// The wait as the registry knows it.
@@ -158,6 +168,7 @@ impl Connection {
             deliveries: Vec::new(),
             elsewhere: Vec::new(),
             last_command: "",
+            waiting: None,
             addressed: false,
             blocked: None,
             closing: false,
@@ -191,16 +202,26 @@ impl Connection {
             };
             match event {
                 Event::Closed => return End::Killed,
-                Event::Bytes(0) => return End::Orderly,
+                // Nobody is there any more who waits.
+                Event::Bytes(0) if self.waits() => return End::Orderly,
+                // The client has said all, and may still listen: it hears what became of it.
+                Event::Bytes(0) => self.closing = true,
                 Event::Bytes(n) => self.received += n as u64,
                 Event::Answers => self.take_answers(),
                 Event::Unblock(number, how) => self.end_wait(Some(number), how),
                 Event::Pushes => self.addressed = true,
+                Event::Resumed => self.resume(),
                 Event::Writable => {}
                 Event::Finish => {
                     self.finishing = true;
                     self.end_wait(None, Unblock::Forced);
+                    self.resume();
                     self.grace = Some(Box::pin(tokio::time::sleep(FINISH_GRACE)));
+                }
+                Event::Expelled => {
+                    self.closing = true;
+                    self.end_wait(None, Unblock::Forced);
+                    self.session.leave(&self.node.gateway);
                 }
                 Event::GraceOver => {
                     self.grace = None;
@@ -214,11 +235,15 @@ impl Connection {
                 self.encode_pushes();
                 // Whoever reads a reply finds that the wait is over.
                 self.publish_wait();
+                // Commands may have stayed in the input for want of room, and nothing else wakes the task for them.
+                // They are taken up before more is read: behind the end of what the client says, none is.
+                let had_no_room = !self.may_encode();
                 if self.write().is_err() {
                     return End::Failed;
                 }
-                let has_more = self.pipeline.is_ready() || self.addressed;
-                if !ran && (!self.output.is_empty() || !has_more) {
+                let has_room_again = had_no_room && self.may_encode();
+                let has_more = self.pipeline.is_ready() || (self.addressed && self.pipeline.may_follow());
+                if !ran && !has_room_again && (!self.output.is_empty() || !has_more) {
                     break;
                 }
             }
@@ -249,6 +274,12 @@ impl Connection {
         }
         if !self.finishing && self.mailbox.is_finishing() {
             return Poll::Ready(Ok(Event::Finish));
+        }
+        if !self.closing && self.mailbox.is_expelled() {
+            return Poll::Ready(Ok(Event::Expelled));
+        }
+        if self.poll_waiting(cx) {
+            return Poll::Ready(Ok(Event::Resumed));
         }
         if self.grace.as_mut().is_some_and(|grace| grace.as_mut().poll(cx).is_ready()) {
             return Poll::Ready(Ok(Event::GraceOver));
@@ -285,11 +316,14 @@ impl Connection {
     /// Whether another command may be taken up.
     fn may_take(&self) -> bool {
         !self.closing
-            && (self.pipeline.is_empty() || !self.session.is_paused())
+            && self.waiting.is_none()
+            && (self.pipeline.is_empty() || !self.session.is_unsettled())
             && self.pipeline.blocked().is_none()
             && self.pipeline.len() < self.node.config.limits.connection_queue
             && self.pipeline.reads() < READS_UNDER_WAY_MAX
             && self.may_encode()
+            && self.pipeline.ready_bytes() < OUTPUT_PAUSE_BYTES
+            && !self.pipeline.is_stranded(&self.table, self.node.id)
     }
 
     fn may_encode(&self) -> bool {
@@ -298,8 +332,12 @@ impl Connection {
 
     /// A closing connection is read no more; one at its limits is read later.
     fn may_read(&self) -> bool {
-        let waits = !self.closing && self.pipeline.blocked().is_some() && self.input.len() < INPUT_AHEAD_BYTES;
-        waits || self.may_take()
+        (self.waits() && !self.closing && self.input.len() < INPUT_AHEAD_BYTES) || self.may_take()
+    }
+
+    /// Whether a command waits: for what it did not find, or for the end of a pause.
+    fn waits(&self) -> bool {
+        self.pipeline.blocked().is_some() || self.waiting.is_some()
     }
 
     /// Takes up commands from the input; whether there was any.
@@ -307,15 +345,11 @@ impl Connection {
         if self.input.is_empty() || !self.may_take() {
             return false;
         }
-        // The clock is read after the bytes arrived: a lease that holds at this time covers every read among them.
-        let (now, wall) = (clock::now(), clock::wall());
-        if self.table_version != self.node.shared.version() {
-            self.table_version = self.node.shared.version();
-            self.table = self.node.shared.table();
-        }
+        let (now, wall) = self.look_around();
         self.decoder.limit_words(self.node.gateway.settings.bulk_limit());
         let mut any = false;
         while self.may_take() {
+            self.decoder.distrust(self.session.is_stranger(&self.node.gateway));
             match self.decoder.decode(&mut self.input) {
                 Ok(None) => break,
                 Ok(Some(args)) => {
@@ -335,6 +369,18 @@ impl Connection {
         self.lap(wall);
         self.submit();
         any
+    }
+
+    /// The time, and where everything is. The clock is read after the bytes arrived: a lease that holds at this time covers every
+    /// read among them.
+    fn look_around(&mut self) -> (Mono, WallMs) {
+        if self.table_version != self.node.shared.version() {
+            self.table_version = self.node.shared.version();
+            let table = self.node.shared.table();
+            self.pipeline.sees(&self.table, &table);
+            self.table = table;
+        }
+        (clock::now(), clock::wall())
     }
 
     /// The commands answered since the clock was read last shared the time since then.
@@ -369,6 +415,7 @@ impl Connection {
         let manner = Manner { version: self.version(), mute, call };
         match action {
             Action::Reply(reply) => return self.reply(reply, turns, manner),
+            Action::Hold(held) => return self.hold(held, now),
             Action::Dispatch(request, finish) => self.dispatch(request, finish, manner, now),
             Action::Fan(requests, finish) => self.fan(requests, finish, manner, now),
         }
@@ -446,9 +493,7 @@ impl Connection {
         if self.sent > 0 {
             stats.bytes_out.fetch_add(std::mem::take(&mut self.sent), Relaxed);
         }
-        if let Some(profile) = self.session.changed_profile() {
-            self.client.publish(profile);
-        }
+        self.publish_profile();
         self.client.touch(clock::now(), self.last_command, self.input.len(), self.output.len() - self.written);
     }
 
@@ -462,6 +507,12 @@ impl Connection {
             while matches!(self.stream.read(&mut scratch).await, Ok(n) if n > 0) {}
         };
         let _ = tokio::time::timeout(LINGER, discard).await;
+    }
+
+    fn publish_profile(&mut self) {
+        if let Some(profile) = self.session.changed_profile() {
+            self.client.publish(profile);
+        }
     }
 
     fn publish_wait(&mut self) {
@@ -483,13 +534,14 @@ impl Connection {
 
     fn forget_watches(&self) {
         let session = SessionId { node: self.node.id, client: self.client.id };
-        for shard in self.session.watched_shards() {
-            let leader = self.table.shards.get(shard).and_then(|h| h.leader());
+        let table = self.node.shared.table();
+        for shard in self.session.watched_shards(&table) {
+            let leader = table.shards.get(&shard).and_then(|h| h.leader());
             match leader {
                 Some(leader) if leader != self.node.id => {
                     self.node.peers.send(leader, PeerMessage::SessionClosed { session })
                 }
-                _ => self.node.worker(*shard).state.send(StateInput::SessionClosed(session)),
+                _ => self.node.worker(shard).state.send(StateInput::SessionClosed(session)),
             }
         }
     }

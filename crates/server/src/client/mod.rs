@@ -24,6 +24,12 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// A client that left replies unread for so long is closed.
 const WRITE_STALL_MAX: Duration = Duration::from_secs(60);
 
+/// The reply to a client of another machine while nobody has to say who they are.
+const PROTECTED: Reply = Reply::error(
+    "DENIED Polder is in protected mode: the default user has no password, so only clients on the same machine are served. \
+     Set one there with ACL SETUSER default resetpass >password, or set protected_mode = false if the network is trusted",
+);
+
 /// Accepts connections of one port until `stop` says so.
 pub async fn listen(node: Arc<Node>, listener: TcpListener, port: Port, mut stop: watch::Receiver<bool>) {
     loop {
@@ -51,6 +57,11 @@ fn accept(node: &Arc<Node>, stream: TcpStream, from: SocketAddr, port: Port) {
     stats.connections.fetch_add(1, Relaxed);
     // Replies are written whole: waiting for more to send would only delay them.
     if stream.set_nodelay(true).is_err() {
+        return;
+    }
+    let elsewhere = !from.ip().to_canonical().is_loopback();
+    if elsewhere && node.config.protected_mode && node.gateway.users.are_open() {
+        tokio::spawn(refuse(stream, PROTECTED));
         return;
     }
     let here = stream.local_addr().map_or_else(|_| String::new(), |a| a.to_string());

@@ -7,7 +7,6 @@ use super::typed::{Typed, record_of};
 use super::{Config, Listen};
 use cluster::NodeRecord;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::Path;
 
 /// More initial nodes than this are a mistake: each talks to every other.
@@ -22,12 +21,14 @@ pub(super) fn check(written: &Values, errors: &mut ConfigErrors) -> Option<Confi
         redis: typed.address("listen.redis"),
         redis_cluster: typed.address("listen.redis_cluster"),
         http: typed.address("listen.http"),
+        etcd: typed.address("listen.etcd"),
     };
     let peers = read_peers(written, &listen, errors);
     let config = typed.assemble(listen, peers);
     if !written.incomplete {
         check_addresses(&typed, &config, &mut warnings, errors);
         check_peers(&typed, &config, &mut warnings, errors);
+        check_token(&typed, &config, errors);
         check_times(&typed, &config, errors);
         check_sizes(&typed, &config, errors);
         check_data_dir(&typed, &config.data_dir, errors);
@@ -43,7 +44,7 @@ fn read_peers(written: &Values, listen: &Listen, errors: &mut ConfigErrors) -> B
         let mut missing = Vec::new();
         let mut endpoint = |name: &'static str, port: u16| match (fields.get(name), fields.get("host")) {
             (Some(Written { text, origin }), _) => {
-                if !text.is_empty() && !is_endpoint(text) {
+                if !text.is_empty() && !settings::is_endpoint(text) {
                     let what = format!("`peers.{id}.{name}`: {text:?} is not an address others can connect to");
                     errors.push(origin, what, "write host:port, such as \"10.0.0.2:8379\" or \"node2.example:8379\"");
                 }
@@ -53,6 +54,8 @@ fn read_peers(written: &Values, listen: &Listen, errors: &mut ConfigErrors) -> B
                 format!("[{}]:{port}", host.text.trim_matches(['[', ']']))
             }
             (None, Some(host)) => format!("{}:{port}", host.text),
+            // A list from before there was this protocol goes on to be one.
+            (None, None) if name == "etcd" => String::new(),
             (None, None) => {
                 missing.push(name);
                 String::new()
@@ -63,7 +66,10 @@ fn read_peers(written: &Values, listen: &Listen, errors: &mut ConfigErrors) -> B
             redis_cluster: endpoint("redis_cluster", listen.redis_cluster.port()),
             peer: endpoint("peer", listen.peer.port()),
             http: endpoint("http", listen.http.port()),
+            etcd: endpoint("etcd", listen.etcd.port()),
             zone: fields.get("zone").map(|w| w.text.clone()).unwrap_or_default(),
+            joined: 0,
+            engine: 0,
         };
         if !missing.is_empty() && !written.incomplete {
             let what = format!("[peers.{id}] does not say {}", missing.join(", "));
@@ -78,21 +84,8 @@ fn read_peers(written: &Values, listen: &Listen, errors: &mut ConfigErrors) -> B
     peers
 }
 
-/// Whether `text` is `host:port` with a host that means something on another machine.
-fn is_endpoint(text: &str) -> bool {
-    if let Ok(address) = text.parse::<SocketAddr>() {
-        return address.port() != 0 && !address.ip().is_unspecified();
-    }
-    let Some((host, port)) = text.rsplit_once(':') else {
-        return false;
-    };
-    let host_ok =
-        !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_'));
-    host_ok && port.parse::<u16>().is_ok_and(|p| p != 0)
-}
-
 fn check_addresses(typed: &Typed<'_>, config: &Config, warnings: &mut Vec<String>, errors: &mut ConfigErrors) {
-    let keys = ["listen.redis", "listen.redis_cluster", "listen.peer", "listen.http"];
+    let keys = ["listen.redis", "listen.redis_cluster", "listen.peer", "listen.http", "listen.etcd"];
     for (i, a) in keys.iter().enumerate() {
         for b in &keys[i + 1..] {
             let (x, y) = (typed.address(a), typed.address(b));
@@ -108,11 +101,10 @@ fn check_addresses(typed: &Typed<'_>, config: &Config, warnings: &mut Vec<String
     }
     let open: Vec<_> = keys.iter().filter(|k| typed.usable(&[k]) && !typed.address(k).ip().is_loopback()).collect();
     if typed.flag("protected_mode") && typed.usable(&["protected_mode"]) {
-        for key in open {
-            let what = format!(
-                "`{key}` = {} can be reached from other machines, and nobody must authenticate",
-                typed.address(key)
-            );
+        // Redis' clients have users; who speaks to the other ports need not say who it is.
+        for key in open.into_iter().filter(|key| !matches!(**key, "listen.redis" | "listen.redis_cluster")) {
+            let what =
+                format!("`{key}` = {} can be reached from other machines, and has no passwords", typed.address(key));
             let remedy = "listen on 127.0.0.1, or set protected_mode = false if every machine that reaches it may read and write everything";
             errors.push(&typed.origin(key), what, remedy);
         }
@@ -120,7 +112,7 @@ fn check_addresses(typed: &Typed<'_>, config: &Config, warnings: &mut Vec<String
         let open: Vec<_> = open.iter().map(|k| typed.address(k).to_string()).collect();
         let open = open.join(", ");
         warnings.push(format!(
-            "protected mode is off: whoever reaches {open} can read, change and delete everything without a password"
+            "protected mode is off: whoever reaches {open} can read, change and delete everything, clients as long as the default user has no password"
         ));
     }
     let wildcard = keys.iter().find(|k| typed.address(k).ip().is_unspecified());
@@ -158,6 +150,7 @@ fn check_peers(typed: &Typed<'_>, config: &Config, warnings: &mut Vec<String>, e
             ("redis_cluster", &record.redis_cluster),
             ("peer", &record.peer),
             ("http", &record.http),
+            ("etcd", &record.etcd),
         ];
         for (name, address) in fields {
             let Some(other) = users.insert(address, format!("peers.{id}.{name}")) else {
@@ -175,6 +168,21 @@ fn check_peers(typed: &Typed<'_>, config: &Config, warnings: &mut Vec<String>, e
     }
     if config.peers.len() == 2 {
         warnings.push("a cluster of two nodes stops when either of them stops: use one, or three and more".into());
+    }
+}
+
+/// A token is for one node of one cluster.
+fn check_token(typed: &Typed<'_>, config: &Config, errors: &mut ConfigErrors) {
+    let Some(token) = &config.join.token else { return };
+    let mut differs = |key: &str, what: String, remedy: String| errors.push(&typed.origin(key), what, remedy);
+    let (node, cluster) = (config.node.0, &config.cluster);
+    if typed.usable(&["node"]) && token.node != node {
+        let what = format!("`node` is {node}, and `join.token` is for node {}", token.node);
+        differs("node", what, format!("leave `node` out, or make another token: `polder cluster token --node {node}`"));
+    }
+    if typed.usable(&["cluster"]) && token.cluster != *cluster {
+        let what = format!("`cluster` is {cluster:?}, and `join.token` is for {:?}", token.cluster);
+        differs("cluster", what, "leave `cluster` out, or make a token on a node of that cluster".to_owned());
     }
 }
 

@@ -28,9 +28,12 @@ mod typed;
 pub use cluster::{SHARDS_DEFAULT, SHARDS_MAX};
 pub use error::{ConfigError, ConfigErrors, Origin};
 pub use reference::{annotated_default, markdown};
+pub use settings::parse_duration;
 pub use source::Sources;
 
-use cluster::NodeRecord;
+use cluster::placement::Rules;
+use cluster::{Level, NamespaceId, NodeRecord, Token};
+use node::Budget;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -44,8 +47,12 @@ pub struct Config {
     pub node: NodeId,
     /// Name of the cluster: nodes and data directories of another one are refused.
     pub cluster: String,
+    /// How this node comes into a cluster that exists.
+    pub join: Join,
     /// Where the log and the engine live. Writable, or it can be created.
     pub data_dir: PathBuf,
+    /// Clients of other machines are served only once the default user has a password.
+    pub protected_mode: bool,
     /// Addresses this node listens on; all different.
     pub listen: Listen,
     /// How others reach this node: its own record in `peers`.
@@ -56,8 +63,18 @@ pub struct Config {
     pub zone: String,
     /// Shards of namespace `cluster` of a new cluster; one that exists keeps its own.
     pub shards: u16,
+    /// What a shard of a namespace may hold until CONFIG SET says something else.
+    pub budgets: BTreeMap<NamespaceId, Budget>,
+    /// What namespace `coordination` may hold, history included.
+    pub coordination_quota_bytes: u64,
     /// Timing of consensus.
     pub raft: Raft,
+    /// Where replicas go when nodes come, go and fail.
+    pub placement: Rules,
+    /// What this node receives per second at most for replicas that are made anew here, in bytes.
+    pub copy_bytes_per_second: u64,
+    /// How often the replicas of each shard are compared; zero: only when somebody asks for it.
+    pub check_every: Duration,
     /// Workers: each owns some replicas and one log. At least one.
     pub workers: usize,
     /// Threads for connections, peer links and HTTP. At least one.
@@ -68,8 +85,20 @@ pub struct Config {
     pub timeouts: Timeouts,
     /// What is logged, and how.
     pub log: Logging,
+    /// The highest level of a cluster that this node knows. No setting: it is the program's, unless a test has it act as an
+    /// earlier one.
+    pub knows: Level,
     /// Things that are allowed but that the operator should know; to be logged at start.
     pub warnings: Vec<String>,
+}
+
+/// How a node with an empty data directory comes into a cluster. One that is told anything of this founds none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Join {
+    /// Where a member listens for other nodes, besides those in `peers`.
+    pub address: Option<String>,
+    /// What lets this node in.
+    pub token: Option<Token>,
 }
 
 /// Addresses a node listens on.
@@ -83,6 +112,8 @@ pub struct Listen {
     pub redis_cluster: SocketAddr,
     /// Health, status and metrics.
     pub http: SocketAddr,
+    /// etcd's protocol, namespace `coordination`.
+    pub etcd: SocketAddr,
 }
 
 /// Timing of consensus: `tick ≤ heartbeat < lease / 2`, `lease < 0.9 × vote_guard`, `vote_guard < election_timeout`.
@@ -105,6 +136,8 @@ pub struct Raft {
 pub struct Limits {
     /// Client connections, both ports together; one more is answered with an error and closed.
     pub max_clients: usize,
+    /// Connections to the etcd port: as many, unless the process may not open a file for each.
+    pub max_etcd_clients: usize,
     /// Bytes of replies a client may leave unread; then it is disconnected.
     pub client_output_buffer_bytes: usize,
     /// Commands of one connection in progress; then it is not read until one finishes.
@@ -135,7 +168,7 @@ pub struct ScriptLimits {
 pub struct Memory {
     /// Applied and not yet flushed; when it is reached, a flush begins.
     pub active_table_bytes: usize,
-    /// Hot values in front of the engine.
+    /// What was read lately, in front of the engine: three quarters for values, a quarter for ranges of keys.
     pub cache_bytes: usize,
     /// Blocks cached by the engine.
     pub block_cache_bytes: usize,
@@ -161,6 +194,8 @@ pub struct Timeouts {
     pub leader_wait: Duration,
     /// At shutdown, handing leaderships over and finishing requests.
     pub drain: Duration,
+    /// How long a login to the coordination namespace lasts.
+    pub token: Duration,
 }
 
 /// What is logged on standard error, and how.

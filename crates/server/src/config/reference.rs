@@ -25,7 +25,8 @@ pub fn annotated_default() -> String {
     }
     comment(
         &mut out,
-        "The initial nodes, this one included, the same list on each. Without a list: a cluster of this node alone.",
+        "The initial nodes, this one included, the same list on each. Without a list: a cluster of this node alone. A node that joins later \
+         lists some of the others and itself.",
     );
     line(&mut out, "# [peers.1]");
     for (field, doc) in PEER_FIELDS {
@@ -35,6 +36,7 @@ pub fn annotated_default() -> String {
             "redis_cluster" => "10.0.0.1:7379",
             "peer" => "10.0.0.1:8379",
             "http" => "10.0.0.1:9379",
+            "etcd" => "10.0.0.1:2379",
             _ => "",
         };
         line(&mut out, &format!("# {field} = \"{example}\"  # {doc}"));

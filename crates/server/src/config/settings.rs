@@ -1,6 +1,7 @@
 //! The table of settings, and what each kind of value looks like.
 
 use super::LogFormat;
+use cluster::Token;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ pub(super) enum Kind {
     Count { min: u64, max: u64 },
     /// A whole number, or `auto`.
     CountOrAuto { min: u64, max: u64 },
-    /// A number with a unit: ms, s, m.
+    /// A number with a unit: ms, s, m, h.
     Duration { min: Duration, max: Duration },
     /// A number with a unit: B, KiB, MiB, GiB.
     Size { min: u64, max: u64 },
@@ -39,6 +40,10 @@ pub(super) enum Kind {
     NameOrEmpty,
     /// One of these words.
     OneOf(&'static [&'static str]),
+    /// `host:port`, or empty.
+    EndpointOrEmpty,
+    /// What `polder cluster token` printed, or empty.
+    TokenOrEmpty,
 }
 
 /// A value of the right shape.
@@ -64,6 +69,18 @@ const NAME_LEN_MAX: usize = 64;
 const THREADS_MAX: u64 = 1024;
 /// The shortest election timeout that survives the pauses of an ordinary machine.
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(300);
+
+/// The policies of Redis for `maxmemory`.
+const POLICIES: &[&str] = &[
+    "noeviction",
+    "allkeys-lru",
+    "allkeys-lfu",
+    "allkeys-random",
+    "volatile-lru",
+    "volatile-lfu",
+    "volatile-random",
+    "volatile-ttl",
+];
 
 const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -93,11 +110,15 @@ pub(super) const SETTINGS: &[Setting] = &[
     row("zone", Kind::NameOrEmpty, "",
         "Failure domain of this node (rack, availability zone); replicas are spread over zones."),
     row("protected_mode", Kind::Bool, "true",
-        "While nobody must authenticate, refuse to listen on anything but loopback. Set to false only in a network where every machine may read and write everything."),
+        "Serve clients of other machines only once the default user has a password, and refuse to listen for anything else beyond loopback. Set to false only in a network where every machine may read and write everything."),
     row("workers", Kind::CountOrAuto { min: 1, max: THREADS_MAX }, "auto",
         "Workers; each owns some shards and one log. auto: one for two cores."),
     row("io_threads", Kind::CountOrAuto { min: 1, max: THREADS_MAX }, "auto",
         "Threads for connections, peer links and HTTP. auto: one for each core."),
+    row("join.address", Kind::EndpointOrEmpty, "",
+        "Where any member of the cluster listens for other nodes: a node that joins needs no list of peers then. Looked at while data_dir is empty."),
+    row("join.token", Kind::TokenOrEmpty, "",
+        "What `polder cluster token` printed. It lets this node in, once, and says its number and its cluster where `node` and `cluster` do not. It need not stand in a file: POLDER_JOIN_TOKEN."),
     row("listen.redis", Kind::Address, "127.0.0.1:6379",
         "Redis protocol: namespace `default`, any keys together, SELECT 0 to 15."),
     row("listen.redis_cluster", Kind::Address, "127.0.0.1:7379",
@@ -105,9 +126,21 @@ pub(super) const SETTINGS: &[Setting] = &[
     row("listen.peer", Kind::Address, "127.0.0.1:8379",
         "Other nodes of the cluster."),
     row("listen.http", Kind::Address, "127.0.0.1:9379",
-        "HTTP: /livez, /readyz, /status, /metrics."),
+        "HTTP: /livez, /readyz, /status, /metrics; and, without a password, what `polder cluster` asks and orders."),
+    row("listen.etcd", Kind::Address, "127.0.0.1:2379",
+        "etcd's protocol: gRPC and JSON, namespace `coordination`."),
     row("namespaces.cluster.shards", Kind::Count { min: 1, max: cluster::SHARDS_MAX as u64 }, "16",
         "Shards of namespace `cluster`, each with a leader of its own. Counts when the cluster is founded, and is the same on every node; later it changes nothing."),
+    row("namespaces.cluster.maxmemory", size(0, 1024 * GIB), "0B",
+        "What namespace `cluster` may hold, keys and values together. 0: no limit. Counts until CONFIG SET maxmemory says something else, and is the same on every node."),
+    row("namespaces.cluster.maxmemory_policy", Kind::OneOf(POLICIES), "noeviction",
+        "Which keys make room when it is full. With noeviction none do, and writes are refused."),
+    row("namespaces.coordination.quota", size(MIB, 1024 * GIB), "100GiB",
+        "What namespace `coordination` may hold, history included. When it is reached, writes are refused, but deletions and compaction go on, until there is room again. The same on every node."),
+    row("namespaces.default.maxmemory", size(0, 1024 * GIB), "0B",
+        "What namespace `default` may hold. Otherwise as for `cluster`."),
+    row("namespaces.default.maxmemory_policy", Kind::OneOf(POLICIES), "noeviction",
+        "Which keys make room when it is full."),
     row("raft.tick", duration(ms(5), ms(1_000)), "50ms",
         "How often the groups look at the clock. At most the heartbeat."),
     row("raft.heartbeat", duration(ms(20), ms(10_000)), "100ms",
@@ -118,8 +151,20 @@ pub(super) const SETTINGS: &[Setting] = &[
         "How long after hearing from its leader a follower helps nobody to replace it, even when the connection to it broke. A crash costs about this long. Shorter than election_timeout."),
     row("raft.election_timeout", duration(ELECTION_TIMEOUT_MIN, ms(60_000)), "1s",
         "How long a follower bears silence before it stands for election. At least 300ms."),
+    row("placement.repair_after", duration(ms(1_000), ms(24 * 3_600_000)), "30s",
+        "How long a node may be silent before its replicas are made anew on others, where there are any. Longer than a restart takes."),
+    row("placement.moves", Kind::Count { min: 0, max: 1_000 }, "2",
+        "Shards that move from node to node at a time. 0: none moves or is split, unless somebody orders it."),
+    row("placement.bandwidth", size(MIB, 1024 * GIB), "256MiB",
+        "What a node receives per second at most for replicas that are made anew on it. Less leaves more of the network and the disks to clients, and a node that died is replaced later."),
+    row("placement.split_above", size(0, 1024 * GIB), "0B",
+        "A shard of namespace `cluster` that holds more is split, while it is used; less than 256MiB counts as that. 0: none is for that. The same on every node."),
+    row("placement.split_above_rate", Kind::Count { min: 0, max: 100_000_000 }, "0",
+        "One that answers more requests in a second, over a minute, is split so that either half has its share. 0: none is for that. The same on every node."),
+    row("placement.check_every", duration(ms(0), ms(365 * 24 * 3_600_000)), "24h",
+        "How often the replicas of each shard are compared in the background. A damaged one is rebuilt from the majority. 0: only on `polder cluster check`."),
     row("limits.max_clients", Kind::Count { min: 1, max: 1_000_000 }, "10000",
-        "Client connections, both Redis ports together. One more is answered with an error and closed."),
+        "Client connections, both Redis ports together. One more is answered with an error and closed. As many again may come to the etcd port; further ones wait. Fewer where the process may not open a file for each."),
     row("limits.client_output_buffer", size(MIB, 16 * GIB), "128MiB",
         "Replies a client may leave unread; then it is disconnected. Room for the largest value, twice."),
     row("limits.connection_queue", Kind::Count { min: 1, max: 1_000_000 }, "1024",
@@ -135,7 +180,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     row("limits.memory.active_table", size(MIB, 64 * GIB), "16MiB",
         "Changes applied and not yet flushed to the engine; when this is reached, a flush begins. Also bounds what is replayed after a crash."),
     row("limits.memory.cache", size(0, 1024 * GIB), "32MiB",
-        "Hot values in front of the engine."),
+        "What was read lately, in front of the engine: three quarters for values, a quarter for ranges of keys."),
     row("limits.memory.block_cache", size(MIB, 1024 * GIB), "32MiB",
         "Blocks cached by the engine."),
     row("limits.log.segment", size(MIB, GIB), "16MiB",
@@ -150,6 +195,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         "How long a command waits for a leader to be elected before an error says that there is none. Shorter than timeouts.request."),
     row("timeouts.drain", duration(ms(0), ms(600_000)), "10s",
         "At shutdown: handing leaderships over and finishing requests. Then the rest is cut."),
+    row("timeouts.token", duration(ms(1_000), ms(365 * 24 * 3_600_000)), "720h",
+        "How long a login to the coordination namespace lasts, from when it was made."),
     row("log.format", Kind::OneOf(&["auto", "human", "json"]), "auto",
         "Form of the log lines on standard error. auto: human on a terminal, json otherwise."),
     row("log.level", Kind::OneOf(&["error", "warn", "info", "debug", "trace"]), "info",
@@ -158,11 +205,12 @@ pub(super) const SETTINGS: &[Setting] = &[
 
 /// The fields of a `[peers.N]` table, with their meaning.
 pub(super) const PEER_FIELDS: &[(&str, &str)] = &[
-    ("host", "shorthand: this host with the ports of the [listen] table, for each of the four below that is not given"),
+    ("host", "shorthand: this host with the ports of the [listen] table, for each of the five below that is not given"),
     ("redis", "host:port of the Redis protocol"),
     ("redis_cluster", "host:port of the Redis Cluster protocol"),
     ("peer", "host:port for other nodes"),
     ("http", "host:port of HTTP"),
+    ("etcd", "host:port of etcd's protocol"),
     ("zone", "failure domain"),
 ];
 
@@ -218,8 +266,18 @@ impl Kind {
             Kind::Path if text.is_empty() => wrong("empty"),
             Kind::Name if text.is_empty() => wrong("empty"),
             Kind::Name | Kind::NameOrEmpty if !is_name(text) => wrong("not a name"),
+            Kind::EndpointOrEmpty if !text.is_empty() && !is_endpoint(text) => wrong("no address to connect to"),
+            // A secret, even if a letter of it is missing.
+            Kind::TokenOrEmpty if !text.is_empty() && !is_token(text) => {
+                Err(("this is no token".to_owned(), format!("write {}", self.describe())))
+            }
             Kind::OneOf(words) if !words.contains(&text) => wrong("none of the choices"),
-            Kind::Path | Kind::Name | Kind::NameOrEmpty | Kind::OneOf(_) => Ok(Value::Text(text.to_owned())),
+            Kind::Path
+            | Kind::Name
+            | Kind::NameOrEmpty
+            | Kind::OneOf(_)
+            | Kind::EndpointOrEmpty
+            | Kind::TokenOrEmpty => Ok(Value::Text(text.to_owned())),
         }
     }
 
@@ -231,7 +289,7 @@ impl Kind {
             Kind::CountOrAuto { min, max } => format!("\"auto\" or a number from {min} to {max}"),
             Kind::Duration { min, max } => {
                 format!(
-                    "a duration with its unit (ms, s, m) from \"{}\" to \"{}\"",
+                    "a duration with its unit (ms, s, m, h) from \"{}\" to \"{}\"",
                     show_duration(min),
                     show_duration(max)
                 )
@@ -248,6 +306,8 @@ impl Kind {
                 format!("at most {NAME_LEN_MAX} lower-case letters, digits, '-', '_' or '.'")
             }
             Kind::OneOf(words) => format!("one of \"{}\"", words.join("\", \"")),
+            Kind::EndpointOrEmpty => "host:port, such as \"10.0.0.1:8379\", or nothing".into(),
+            Kind::TokenOrEmpty => "what `polder cluster token` printed, or nothing".into(),
         }
     }
 
@@ -267,6 +327,23 @@ pub(super) fn is_name(text: &str) -> bool {
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.'))
 }
 
+/// Whether `text` is `host:port` with a host that means something on another machine.
+pub(super) fn is_endpoint(text: &str) -> bool {
+    if let Ok(address) = text.parse::<SocketAddr>() {
+        return address.port() != 0 && !address.ip().is_unspecified();
+    }
+    let Some((host, port)) = text.rsplit_once(':') else {
+        return false;
+    };
+    let host_ok =
+        !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_'));
+    host_ok && port.parse::<u16>().is_ok_and(|p| p != 0)
+}
+
+fn is_token(text: &str) -> bool {
+    Token::parse(text).is_some_and(|token| is_name(&token.cluster))
+}
+
 /// Splits `64MiB` into 64 and `MiB`; a space may stand between them.
 fn number_and_unit(text: &str) -> Option<(u64, &str)> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
@@ -274,12 +351,15 @@ fn number_and_unit(text: &str) -> Option<(u64, &str)> {
     Some((number.parse().ok()?, unit.trim_start()))
 }
 
-fn parse_duration(text: &str) -> Option<Duration> {
+/// Reads a duration with its unit, such as `30m`; `None` when that is none.
+#[must_use]
+pub fn parse_duration(text: &str) -> Option<Duration> {
     let (n, unit) = number_and_unit(text)?;
     let unit_ms = match unit {
         "ms" => 1,
         "s" => 1_000,
         "m" => 60_000,
+        "h" => 3_600_000,
         _ if n == 0 && unit.is_empty() => 1,
         _ => return None,
     };
@@ -302,6 +382,7 @@ fn parse_size(text: &str) -> Option<u64> {
 /// A duration as one writes it in the file.
 pub(super) fn show_duration(d: Duration) -> String {
     match d.as_millis() {
+        n if n > 0 && n % 3_600_000 == 0 => format!("{}h", n / 3_600_000),
         n if n > 0 && n % 60_000 == 0 => format!("{}m", n / 60_000),
         n if n > 0 && n % 1_000 == 0 => format!("{}s", n / 1_000),
         n => format!("{n}ms"),

@@ -20,6 +20,8 @@ pub struct Sources {
     pub environment: Vec<(String, String)>,
     /// `key=value` overrides of the command line, in order.
     pub overrides: Vec<(String, String)>,
+    /// Settings that hold where nothing of the above says otherwise, in place of the defaults.
+    pub assumed: Vec<(&'static str, String)>,
 }
 
 /// A value as it was written.
@@ -54,6 +56,9 @@ enum Target {
 /// Reads every source; later ones override.
 pub(super) fn gather(sources: &Sources, errors: &mut ConfigErrors) -> Values {
     let mut values = Values::default();
+    for (key, text) in &sources.assumed {
+        values.put(Target::Setting(key), text.clone(), Origin::Default);
+    }
     if let Some(path) = &sources.file {
         read_file(path, &mut values, errors);
     }

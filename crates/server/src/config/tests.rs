@@ -11,7 +11,8 @@ fn load_text(toml: &str, environment: &[(&str, &str)], overrides: &[(&str, &str)
     let path = dir.join("polder.toml");
     std::fs::write(&path, toml).unwrap();
     let owned = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
-    let sources = Sources { file: Some(path), environment: owned(environment), overrides: owned(overrides) };
+    let (environment, overrides) = (owned(environment), owned(overrides));
+    let sources = Sources { file: Some(path), environment, overrides, ..Sources::default() };
     let result = load(&sources).map_err(|e| e.to_string().replace(&format!("{}/", dir.display()), ""));
     std::fs::remove_dir_all(&dir).unwrap();
     result
@@ -38,6 +39,17 @@ fn defaults_are_valid() {
     assert_eq!(config.limits.memory.active_table_bytes, 16 << 20);
     assert!(config.workers >= 1 && config.io_threads >= 1);
     assert!(config.warnings.is_empty());
+}
+
+/// One node may lead all shards, and a follower may be behind in all of them.
+#[test]
+fn appends_in_flight_fit_into_the_queue_to_a_peer() {
+    /// Shards besides those of the sharded namespace.
+    const OTHERS: u64 = 3;
+    let config = load(&Sources::default()).unwrap();
+    let raft = consensus::Config::new(config.node);
+    let in_flight = raft.max_inflight as u64 * raft.max_message_bytes;
+    assert!((u64::from(config.shards) + OTHERS) * in_flight <= config.limits.peer_queue_bytes as u64);
 }
 
 #[test]
@@ -91,7 +103,7 @@ polder.toml:3: `data_dir`: /proc/version is not a directory
 polder.toml:6: `listen.redis`: "127.0.0.1" is not an IP address with a port
     write an IP address and a port, such as "127.0.0.1:6379" or "[::1]:6379"
 polder.toml:9: `raft.election_timeout`: "100ms" is below the least that is allowed
-    write a duration with its unit (ms, s, m) from "300ms" to "1m"
+    write a duration with its unit (ms, s, m, h) from "300ms" to "1m"
 polder.toml:12: `limits.client_output_buffer`: "64" is not understood
     write a size with its unit (B, KiB, MiB, GiB) from "1MiB" to "16GiB"
 5 configuration errors
@@ -130,16 +142,18 @@ polder.toml:8: `limits.log.reserve` (64MiB) is less than 2 segments of 256MiB: t
 #[test]
 fn protected_mode_refuses_the_network() {
     check(
-        "[listen]\nredis = \"10.1.2.3:6379\"",
+        "[listen]\npeer = \"10.1.2.3:8379\"",
         r#"
-polder.toml:2: `listen.redis` = 10.1.2.3:6379 can be reached from other machines, and nobody must authenticate
+polder.toml:2: `listen.peer` = 10.1.2.3:8379 can be reached from other machines, and has no passwords
     listen on 127.0.0.1, or set protected_mode = false if every machine that reaches it may read and write everything
 1 configuration error
 "#,
     );
+    let clients = accept("[listen]\nredis = \"10.1.2.3:6379\"");
+    assert!(clients.protected_mode && clients.warnings.is_empty(), "clients have passwords");
     let open = accept("protected_mode = false\n[listen]\nredis = \"10.1.2.3:6379\"");
     assert_eq!(open.warnings.len(), 1, "{:?}", open.warnings);
-    assert!(open.warnings[0].contains("without a password"));
+    assert!(open.warnings[0].contains("the default user has no password"));
 }
 
 #[test]
@@ -254,6 +268,46 @@ fn an_orchestrators_variables_are_not_ours() {
     let config = load_text("", &[("POLDER_SERVICE_HOST", "10.0.0.1"), ("POLDER_RAFT_TIC", "1s")], &[]).unwrap();
     assert_eq!(config.warnings.len(), 1);
     assert!(config.warnings[0].contains("did you mean POLDER_RAFT_TICK?"), "{:?}", config.warnings);
+}
+
+#[test]
+fn a_token_says_who_a_node_is() {
+    let token = format!("7.orders.{}", "0a".repeat(20));
+    let config = load_text("", &[("POLDER_JOIN_TOKEN", &token)], &[]).unwrap();
+    assert_eq!((config.node.0, config.cluster.as_str(), config.peers.len()), (7, "orders", 1));
+    assert!(config.join.token.is_some() && config.join.address.is_none());
+    assert!(!format!("{config:?}").contains("0a0a"), "the secret is not for logs");
+    assert!(load_text("node = 7\ncluster = \"orders\"", &[("POLDER_JOIN_TOKEN", &token)], &[]).is_ok());
+    check(
+        &format!("node = 4\ncluster = \"blue\"\n[join]\ntoken = \"{token}\""),
+        r#"
+polder.toml:1: `node` is 4, and `join.token` is for node 7
+    leave `node` out, or make another token: `polder cluster token --node 4`
+polder.toml:2: `cluster` is "blue", and `join.token` is for "orders"
+    leave `cluster` out, or make a token on a node of that cluster
+2 configuration errors
+"#,
+    );
+    check(
+        "[join]\naddress = \"10.0.0.1\"\ntoken = \"7.orders.0a\"",
+        r#"
+polder.toml:2: `join.address`: "10.0.0.1" is no address to connect to
+    write host:port, such as "10.0.0.1:8379", or nothing
+polder.toml:3: `join.token`: this is no token
+    write what `polder cluster token` printed, or nothing
+2 configuration errors
+"#,
+    );
+}
+
+#[test]
+fn what_is_assumed_gives_way_to_what_is_written() {
+    let assumed = vec![("protected_mode", "false".to_owned()), ("listen.peer", "10.0.0.4:8379".to_owned())];
+    let written = vec![("listen.peer".to_owned(), "10.0.0.4:8400".to_owned())];
+    let config = load(&Sources { assumed: assumed.clone(), ..Sources::default() }).unwrap();
+    assert_eq!((config.protected_mode, config.advertise.peer.as_str()), (false, "10.0.0.4:8379"));
+    let config = load(&Sources { assumed, overrides: written, ..Sources::default() }).unwrap();
+    assert_eq!(config.advertise.peer, "10.0.0.4:8400");
 }
 
 #[test]

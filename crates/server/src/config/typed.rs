@@ -3,13 +3,18 @@
 use super::error::{ConfigErrors, Origin};
 use super::settings::{self, SETTINGS, Value};
 use super::source::{Values, Written};
-use super::{Config, Limits, Listen, LogLimits, Logging, Memory, Raft, ScriptLimits, Timeouts};
-use cluster::NodeRecord;
+use super::{Config, Join, Limits, Listen, LogLimits, Logging, Memory, Raft, ScriptLimits, Timeouts};
+use cluster::placement::Rules;
+use cluster::{Level, NamespaceId, NodeRecord, Token};
+use node::{Budget, Policy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use stdx::NodeId;
+
+/// Of less than so many bytes the engine says too roughly where they are.
+const SPLIT_ABOVE_MIN: u64 = 256 << 20;
 
 /// Typed values by key. A setting that was rejected carries its default, and is marked so that no relation complains about it.
 pub(super) struct Typed<'a> {
@@ -90,7 +95,11 @@ impl<'a> Typed<'a> {
 
     pub fn assemble(&self, listen: Listen, mut peers: BTreeMap<u64, NodeRecord>) -> Config {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let node = self.number("node");
+        let token = Token::parse(&self.text("join.token"));
+        // Whoever has a token knows by it who he is.
+        let told = |key: &str| token.as_ref().filter(|_| !self.is_written(key));
+        let node = told("node").map_or_else(|| self.number("node"), |token| token.node);
+        let cluster = told("cluster").map_or_else(|| self.text("cluster"), |token| token.cluster.clone());
         let zone = self.text("zone");
         let advertise = record_of(&listen, &zone);
         if peers.is_empty() {
@@ -100,14 +109,18 @@ impl<'a> Typed<'a> {
             own.zone.clone_from(&zone);
         }
         Config {
+            protected_mode: self.flag("protected_mode"),
             node: NodeId(node),
-            cluster: self.text("cluster"),
+            cluster,
+            join: Join { address: Some(self.text("join.address")).filter(|address| !address.is_empty()), token },
             data_dir: PathBuf::from(self.text("data_dir")),
             listen,
             advertise,
             peers,
             zone,
             shards: u16::try_from(self.number("namespaces.cluster.shards")).unwrap_or(cluster::SHARDS_MAX),
+            budgets: self.budgets(),
+            coordination_quota_bytes: self.number("namespaces.coordination.quota"),
             raft: Raft {
                 tick: self.duration("raft.tick"),
                 heartbeat: self.duration("raft.heartbeat"),
@@ -118,22 +131,49 @@ impl<'a> Typed<'a> {
             workers: self.count_or("workers", (cores / 2).max(1)),
             io_threads: self.count_or("io_threads", cores),
             limits: self.limits(),
+            placement: Rules {
+                repair_after: self.duration("placement.repair_after"),
+                moves_max: self.number("placement.moves") as usize,
+                split_above: match self.number("placement.split_above") {
+                    0 => 0,
+                    bytes => bytes.max(SPLIT_ABOVE_MIN),
+                },
+                split_above_rate: self.number("placement.split_above_rate"),
+            },
+            copy_bytes_per_second: self.number("placement.bandwidth"),
+            check_every: self.duration("placement.check_every"),
             timeouts: Timeouts {
                 request: self.duration("timeouts.request"),
                 leader_wait: self.duration("timeouts.leader_wait"),
                 drain: self.duration("timeouts.drain"),
+                token: self.duration("timeouts.token"),
             },
             log: Logging {
                 format: settings::log_format(&self.text("log.format")),
                 level: self.text("log.level").parse().unwrap_or(tracing::Level::INFO),
             },
+            knows: Level::LATEST,
             warnings: Vec::new(),
         }
+    }
+
+    /// By the numbers of the namespaces, for those that have a limit.
+    fn budgets(&self) -> BTreeMap<NamespaceId, Budget> {
+        let shards = u16::try_from(self.number("namespaces.cluster.shards")).unwrap_or(cluster::SHARDS_MAX);
+        [(1, "namespaces.default", 1), (2, "namespaces.cluster", shards)]
+            .into_iter()
+            .filter_map(|(id, name, shards)| {
+                let limit = Some(self.number(&format!("{name}.maxmemory"))).filter(|bytes| *bytes > 0)?;
+                let policy = Policy::named(self.text(&format!("{name}.maxmemory_policy")).as_bytes())?;
+                Some((id, Budget::new(limit, shards, policy)))
+            })
+            .collect()
     }
 
     fn limits(&self) -> Limits {
         Limits {
             max_clients: self.count("limits.max_clients"),
+            max_etcd_clients: self.count("limits.max_clients"),
             client_output_buffer_bytes: self.count("limits.client_output_buffer"),
             connection_queue: self.count("limits.connection_queue"),
             worker_queue: self.count("limits.worker_queue"),
@@ -163,6 +203,9 @@ pub(super) fn record_of(listen: &Listen, zone: &str) -> NodeRecord {
         redis: listen.redis.to_string(),
         redis_cluster: listen.redis_cluster.to_string(),
         http: listen.http.to_string(),
+        etcd: listen.etcd.to_string(),
         zone: zone.to_owned(),
+        joined: 0,
+        engine: 0,
     }
 }

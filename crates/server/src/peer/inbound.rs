@@ -1,17 +1,22 @@
 //! The connections that peers make to this node: what they say is decoded and routed.
 
+use super::admit::{Verdict, judge};
 use super::route::Router;
-use super::{LinkError, Refusals, read_hello};
+use super::{LinkError, Refusals, read_hello, warn_of_clock};
 use crate::client::told;
+use crate::clock;
 use crate::node::Node;
 use bytes::BytesMut;
-use protocol::peer::{Hello, bytes_wanted, decode};
+use cluster::{Life, PeerMessage};
+use parking_lot::Mutex;
+use protocol::peer::{Hello, bytes_wanted, decode, encode_into};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 /// Pause after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -23,9 +28,28 @@ const READ_BYTES: usize = 128 * 1024;
 /// Room reserved at once for a large frame.
 const RESERVE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// The connection of each peer. It makes one at a time: with the next one the earlier has ended, though this end may not have noticed.
+#[derive(Default)]
+struct Latest(Mutex<BTreeMap<NodeId, (Life, oneshot::Sender<()>)>>);
+
+impl Latest {
+    /// A peer made a connection: what is returned completes when it makes another one. Also says whether an earlier one still stood.
+    fn replace(&self, peer: NodeId, life: Life) -> (oneshot::Receiver<()>, bool) {
+        let (replaced, is_replaced) = oneshot::channel();
+        let earlier = self.0.lock().insert(peer, (life, replaced));
+        (is_replaced, earlier.is_some_and(|(_, earlier)| !earlier.is_closed()))
+    }
+
+    /// The process that made the last connection of a peer, and whether that still stands.
+    fn of(&self, peer: NodeId) -> Option<(Life, bool)> {
+        self.0.lock().get(&peer).map(|(life, replaced)| (*life, !replaced.is_closed()))
+    }
+}
+
 /// Accepts peers until `stop` says so.
 pub async fn listen(node: Arc<Node>, listener: TcpListener, hello: Hello, mut stop: watch::Receiver<bool>) {
     let refusals = Arc::new(Refusals::default());
+    let latest = Arc::new(Latest::default());
     let places = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS_MAX));
     loop {
         let accepted = tokio::select! {
@@ -37,9 +61,9 @@ pub async fn listen(node: Arc<Node>, listener: TcpListener, hello: Hello, mut st
             continue;
         };
         let Ok(place) = places.clone().try_acquire_owned() else { continue };
-        let (node, hello, refusals) = (node.clone(), hello.clone(), refusals.clone());
+        let (node, hello, refusals, latest) = (node.clone(), hello.clone(), refusals.clone(), latest.clone());
         tokio::spawn(async move {
-            if let Err(error) = serve(&node, stream, &hello).await
+            if let Err(error) = serve(&node, stream, &hello, &latest).await
                 && refusals.may_log()
             {
                 tracing::warn!(%from, %error, "a connection to the peer port was closed");
@@ -50,22 +74,51 @@ pub async fn listen(node: Arc<Node>, listener: TcpListener, hello: Hello, mut st
 }
 
 /// Serves one connection. `Ok` when it stood and then ended in an ordinary way.
-async fn serve(node: &Arc<Node>, mut stream: TcpStream, hello: &Hello) -> Result<(), LinkError> {
+async fn serve(node: &Arc<Node>, mut stream: TcpStream, hello: &Hello, latest: &Latest) -> Result<(), LinkError> {
     stream.set_nodelay(true)?;
     let mut buffer = BytesMut::new();
     let theirs = read_hello(&mut stream, &mut buffer).await?;
+    let is_of_us = hello.agree(&theirs).is_ok();
+    let is_foreign = node.standing().is_foreign_to(&theirs.standing);
+    let Verdict { member, refused } = match node.keeps_up(&theirs) {
+        _ if !is_of_us => Verdict::default(),
+        _ if is_foreign => Verdict::doubted(false, LinkError::Foreign),
+        Err(outdated) => Verdict::doubted(false, outdated),
+        Ok(()) => judge(node, &theirs, latest.of(theirs.node)).await,
+    };
     let mut out = Vec::new();
-    Hello { standing: node.standing(), ..hello.clone() }.encode_into(&mut out)?;
+    let map = node.shared.table().map.clone();
+    // A node of another cluster must not take this one's map for a later one of its own, which has forgotten it.
+    let map_version = if is_foreign { 0 } else { map.version };
+    // Read behind the map: whoever is given that hears of its level here.
+    let standing = node.standing();
+    let (wall, why) = (clock::wall(), refused.as_ref().map(|refused| refused.why.clone()));
+    Hello { standing, member, map_version, wall, refused, ..hello.clone() }.encode_into(&mut out)?;
+    if member && why.is_none() && theirs.applies.is_some() {
+        encode_into(&mut out, &PeerMessage::Map { json: map.to_json() })?;
+    }
     stream.write_all(&out).await?;
     hello.agree(&theirs)?;
+    if let Some(why) = why {
+        return Err(LinkError::Refused(why));
+    }
     if theirs.asks_only {
         return Ok(());
     }
-    let known = node.shared.table().map.nodes.contains_key(&theirs.node.0) && theirs.node != node.id;
-    if !known {
+    if !member {
         return Err(LinkError::OtherNode(theirs.node));
     }
-    let end = receive(node, stream, theirs.node, buffer).await;
+    warn_of_clock(&theirs);
+    let (is_replaced, earlier_stood) = latest.replace(theirs.node, theirs.life());
+    if earlier_stood {
+        broken(node, theirs.node);
+    }
+    // What changed while there was no connection was not told here.
+    node.forget_copies();
+    let end = tokio::select! {
+        end = receive(node, stream, theirs.node, buffer) => end,
+        _ = is_replaced => return Ok(()),
+    };
     broken(node, theirs.node);
     match end {
         LinkError::Io(_) | LinkError::Closed => Ok(()),
@@ -102,7 +155,7 @@ async fn receive(node: &Arc<Node>, mut stream: TcpStream, from: NodeId, mut buff
 /// Answers that were on their way here are lost, even if this node's own link to the peer still stands.
 fn broken(node: &Node, peer: NodeId) {
     node.link_down(peer);
-    if node.peers.outbox(peer).is_some_and(super::Outbox::is_up) {
+    if node.peers.is_up(peer) {
         node.link_up(peer);
     }
 }

@@ -4,17 +4,19 @@
 //! Both ends introduce themselves first; whoever is of another cluster, speaks no common version, or speaks garbage is
 //! disconnected with one line in the log, not more often than `Refusals` allows.
 
+mod admit;
 mod dial;
 mod inbound;
 mod outbox;
 mod route;
 
-pub use dial::dial;
+pub use dial::keep_links;
 pub use inbound::listen;
-pub use outbox::{Outbox, Peers};
+pub use outbox::Peers;
 
 use crate::clock;
 use bytes::BytesMut;
+use cluster::{Level, Skew};
 use parking_lot::Mutex;
 use protocol::peer::{FrameError, Hello};
 use std::io;
@@ -39,6 +41,14 @@ pub enum LinkError {
     /// The other end is not who it should be.
     #[error("the node that answered is {0}")]
     OtherNode(stdx::NodeId),
+    /// The other end belongs to another cluster that has the same name.
+    #[error(
+        "the other end belongs to another cluster of the same name: correct the addresses, or give one of the two clusters a name of its own"
+    )]
+    Foreign,
+    /// A node is not believed, or not let in.
+    #[error("refused: {0}")]
+    Refused(String),
     /// It did not introduce itself in time.
     #[error("the other end did not introduce itself")]
     Silent,
@@ -48,6 +58,21 @@ pub enum LinkError {
     /// The other end waits for others before it takes part.
     #[error("the node does not take part yet")]
     NotYet,
+    /// The cluster has no such node any more.
+    #[error("the node belongs to the cluster no more")]
+    Forgotten,
+    /// It would meet what it cannot read.
+    #[error(
+        "{node} runs a version that knows levels up to {knows}, and the cluster is at level {level}: start a later one there"
+    )]
+    Outdated {
+        /// The node.
+        node: stdx::NodeId,
+        /// The highest level that it knows.
+        knows: Level,
+        /// The cluster's.
+        level: Level,
+    },
     /// Nothing could be written for a long time.
     #[error("the link is stuck")]
     Stuck,
@@ -66,6 +91,16 @@ pub async fn read_hello(stream: &mut (impl AsyncRead + Unpin), buffer: &mut Byte
         }
     };
     tokio::time::timeout(HELLO_LIMIT, read).await.unwrap_or(Err(LinkError::Silent))
+}
+
+/// Says so when the other end's wall clock or this one's is set wrong. The other end does the same, with the link in the other direction.
+fn warn_of_clock(theirs: &Hello) {
+    if let Some(skew) = Skew::between(clock::wall(), theirs.wall) {
+        tracing::warn!(
+            "the wall clock of {} is {skew} this node's: synchronise both machines; keys expire by the clock of whoever leads",
+            theirs.node
+        );
+    }
 }
 
 /// Keeps a misconfigured or hostile peer from filling the log.

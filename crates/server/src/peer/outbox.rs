@@ -6,18 +6,21 @@
 //! | entries | Raft's appends and what belongs to snapshots | the oldest go: Raft sends them again |
 //! | requests | forwarded requests and their answers | a request is refused; an answer that is large becomes a fault |
 //! | news | messages of pub/sub | the oldest go: they are delivered at most once |
+//! | changes | keys that changed, for clients that keep copies | all of them give way to one that says that any key may have |
 //! | chunks | data of snapshots | the oldest go: the receiver asks again |
 //!
 //! Each lane holds at most the configured bytes. Every batch takes from all of them, so that none starves.
 
-use cluster::{ForwardedReply, PeerMessage};
+use cluster::{Changes, ForwardedReply, PeerMessage};
 use command::{Fault, Work};
 use consensus::MessageKind;
-use parking_lot::Mutex;
-use std::collections::{BTreeMap, VecDeque};
+use parking_lot::{Mutex, RwLock};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll, Waker};
 use stdx::NodeId;
+use tokio::sync::Notify;
 
 /// Bytes a message takes besides its payload, roughly: for the bound only.
 const MESSAGE_OVERHEAD: usize = 64;
@@ -31,23 +34,29 @@ enum Lane {
     Entries,
     Requests,
     News,
+    Changes,
     Chunks,
 }
 
 /// In the order in which a batch takes from them, with the bytes it takes: together large enough to spread the cost of a
 /// system call, small enough to stay in the cache and to keep no sign waiting.
-const LANES: [(Lane, usize); 5] = [
+const LANES: [(Lane, usize); 6] = [
     (Lane::Signs, 64 * 1024),
     (Lane::Entries, 256 * 1024),
     (Lane::Requests, 128 * 1024),
     (Lane::News, 128 * 1024),
+    (Lane::Changes, 128 * 1024),
     (Lane::Chunks, 1),
 ];
 
 impl Lane {
     fn of(message: &PeerMessage) -> Lane {
         match message {
-            PeerMessage::Liveness { .. } | PeerMessage::MapWanted | PeerMessage::Map { .. } => Lane::Signs,
+            PeerMessage::Liveness { .. }
+            | PeerMessage::MapWanted
+            | PeerMessage::Map { .. }
+            | PeerMessage::UsersWanted
+            | PeerMessage::Users { .. } => Lane::Signs,
             // Appends keep their order; everything else of Raft may overtake them.
             PeerMessage::Raft { message, .. } => match message.kind {
                 MessageKind::Append | MessageKind::Snapshot => Lane::Entries,
@@ -59,10 +68,15 @@ impl Lane {
             | PeerMessage::SnapshotGone { .. }
             | PeerMessage::SnapshotDone { .. } => Lane::Entries,
             PeerMessage::Forward { .. }
+            | PeerMessage::Strange { .. }
             | PeerMessage::ForwardReply { .. }
             | PeerMessage::SessionClosed { .. }
+            | PeerMessage::Pause(_)
+            | PeerMessage::Listen
+            | PeerMessage::Deaf
             | PeerMessage::Unblock { .. } => Lane::Requests,
             PeerMessage::Publish(_) => Lane::News,
+            PeerMessage::Changed(_) => Lane::Changes,
             PeerMessage::SnapshotData { .. } => Lane::Chunks,
         }
     }
@@ -81,6 +95,7 @@ struct Queue {
     lanes: [Messages; LANES.len()],
     waker: Option<Waker>,
     up: bool,
+    closed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -107,6 +122,9 @@ impl Outbox {
             let messages = &mut queue.lanes[lane as usize];
             if lane == Lane::Requests {
                 refused.extend(messages.push_request(message, self.limit));
+            } else if lane == Lane::Changes {
+                messages.push(message);
+                self.dropped.fetch_add(messages.merge_changes(self.limit), Relaxed);
             } else {
                 messages.push(message);
                 self.dropped.fetch_add(messages.shed(self.limit), Relaxed);
@@ -120,13 +138,13 @@ impl Outbox {
         refused
     }
 
-    /// Moves a batch into `out`; without any, the task is woken later.
+    /// Moves a batch into `out`; without any, the task is woken later. Ready with nothing once the peer is none any more.
     pub fn poll(&self, cx: &mut Context<'_>, out: &mut Vec<PeerMessage>) -> Poll<()> {
         let mut queue = self.queue.lock();
         for (lane, share) in LANES {
             queue.lanes[lane as usize].take(share, out);
         }
-        if !out.is_empty() {
+        if !out.is_empty() || queue.closed {
             return Poll::Ready(());
         }
         match &mut queue.waker {
@@ -139,8 +157,23 @@ impl Outbox {
     /// Opens or closes the queue; what is in it belongs to the link before.
     pub fn set_up(&self, up: bool) {
         let mut queue = self.queue.lock();
-        queue.up = up;
+        queue.up = up && !queue.closed;
         queue.lanes = Default::default();
+    }
+
+    /// The peer is none any more: its link ends when it has what was sent before.
+    fn close(&self) {
+        let mut queue = self.queue.lock();
+        (queue.up, queue.closed) = (false, true);
+        if let Some(waker) = queue.waker.take() {
+            waker.wake();
+        }
+    }
+
+    /// Whether the peer is none any more.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.queue.lock().closed
     }
 
     /// Whether a link stands.
@@ -187,6 +220,21 @@ impl Messages {
         dropped
     }
 
+    /// Makes room by saying less exactly what changed. Returns how many messages that took the place of.
+    fn merge_changes(&mut self, limit: usize) -> u64 {
+        if self.bytes <= limit {
+            return 0;
+        }
+        let merged = std::mem::take(self);
+        let namespace = |message: &PeerMessage| match message {
+            PeerMessage::Changed(changes) => Some(changes.namespace),
+            _ => None,
+        };
+        let namespaces: BTreeSet<_> = merged.queue.iter().filter_map(namespace).collect();
+        namespaces.into_iter().for_each(|namespace| self.push(PeerMessage::Changed(Changes { namespace, keys: None })));
+        merged.queue.len() as u64
+    }
+
     /// Queues a request, or returns its number; an answer is always queued, if need be as a fault.
     fn push_request(&mut self, message: PeerMessage, limit: usize) -> Option<u64> {
         let size = size(&message);
@@ -211,31 +259,66 @@ fn size(message: &PeerMessage) -> usize {
             message.entries.iter().map(|e| e.data.len() + MESSAGE_OVERHEAD).sum()
         }
         PeerMessage::Forward { request, .. } => match &request.work {
-            Work::Single(command) | Work::Blocking { command, .. } => command.size_bytes(),
+            Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
+                command.size_bytes()
+            }
             Work::Transaction { commands, .. } => commands.iter().map(command::Command::size_bytes).sum(),
             Work::Watch { keys, .. } => keys.iter().map(bytes::Bytes::len).sum(),
+            Work::Order(json) => json.len(),
             Work::Unwatch => 0,
+            Work::Coordinate(request) => request.size_bytes(),
         },
         PeerMessage::ForwardReply { outcome: ForwardedReply::Done(reply), .. } => reply.size_bytes(),
         PeerMessage::SnapshotData { chunk, .. } => chunk.pairs.iter().map(|(k, v)| k.len() + v.len()).sum(),
-        PeerMessage::Map { json } => json.len(),
+        PeerMessage::Map { json: bytes } | PeerMessage::Users { encoded: bytes } => bytes.len(),
         PeerMessage::Publish(publication) => publication.channel.len() + publication.payload.len(),
+        PeerMessage::Changed(changes) => changes.keys.iter().flatten().map(|(key, _)| key.len() + 16).sum(),
         _ => 0,
     };
     payload + MESSAGE_OVERHEAD
 }
 
-/// The queues of all peers.
+/// The queues of all peers, which come and go with the nodes of the cluster.
 #[derive(Debug, Default)]
 pub struct Peers {
-    outboxes: BTreeMap<NodeId, Outbox>,
+    outboxes: RwLock<BTreeMap<NodeId, Arc<Outbox>>>,
+    limit: usize,
+    changed: Notify,
 }
 
 impl Peers {
-    /// A queue for each of `ids`, of which each lane holds at most `limit` bytes.
+    /// Queues of which each lane holds at most `limit` bytes. There are no peers yet.
     #[must_use]
-    pub fn new(ids: impl Iterator<Item = NodeId>, limit: usize) -> Peers {
-        Peers { outboxes: ids.map(|id| (id, Outbox::new(limit))).collect() }
+    pub fn new(limit: usize) -> Peers {
+        Peers { limit, ..Peers::default() }
+    }
+
+    /// From here on these are the peers.
+    pub fn meet(&self, ids: &BTreeSet<NodeId>) {
+        let mut outboxes = self.outboxes.write();
+        outboxes.retain(|id, outbox| {
+            let stays = ids.contains(id);
+            if !stays {
+                outbox.close();
+            }
+            stays
+        });
+        for id in ids {
+            outboxes.entry(*id).or_insert_with(|| Arc::new(Outbox::new(self.limit)));
+        }
+        drop(outboxes);
+        self.changed.notify_one();
+    }
+
+    /// Completes once the peers changed since the last time.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// The queues there are.
+    #[must_use]
+    pub fn outboxes(&self) -> BTreeMap<NodeId, Arc<Outbox>> {
+        self.outboxes.read().clone()
     }
 
     /// Sends one message that is no forwarded request; without a link it is dropped.
@@ -246,7 +329,7 @@ impl Peers {
     /// Sends everything in `messages`, in order within each lane, and leaves it empty. Returns the numbers of forwarded
     /// requests for which there was no room.
     pub fn send_all(&self, to: NodeId, messages: &mut Vec<PeerMessage>) -> Vec<u64> {
-        match self.outboxes.get(&to) {
+        match self.outboxes.read().get(&to) {
             Some(outbox) if !messages.is_empty() => outbox.send(messages.drain(..)),
             _ => {
                 messages.clear();
@@ -257,7 +340,7 @@ impl Peers {
 
     /// Sends a message to every peer to which a link stands.
     pub fn send_to_all(&self, message: &PeerMessage) {
-        self.outboxes.values().filter(|outbox| outbox.is_up()).for_each(|outbox| {
+        self.outboxes.read().values().filter(|outbox| outbox.is_up()).for_each(|outbox| {
             outbox.send(std::iter::once(message.clone()));
         });
     }
@@ -265,13 +348,13 @@ impl Peers {
     /// Messages that were thrown away, all peers together.
     #[must_use]
     pub fn dropped(&self) -> u64 {
-        self.outboxes.values().map(Outbox::dropped).sum()
+        self.outboxes.read().values().map(|outbox| outbox.dropped()).sum()
     }
 
-    /// The queue of one peer.
+    /// Whether a link to a peer stands.
     #[must_use]
-    pub fn outbox(&self, id: NodeId) -> Option<&Outbox> {
-        self.outboxes.get(&id)
+    pub fn is_up(&self, id: NodeId) -> bool {
+        self.outboxes.read().get(&id).is_some_and(|outbox| outbox.is_up())
     }
 }
 
@@ -287,30 +370,30 @@ mod tests {
 
     const TO: NodeId = NodeId(2);
 
+    fn peers(limit: usize) -> Peers {
+        let peers = Peers::new(limit);
+        peers.meet(&BTreeSet::from([TO]));
+        peers
+    }
+
     fn sign() -> PeerMessage {
         let fitness = Fitness::Fit;
-        PeerMessage::Liveness { sent_at: 1, echo: 0, leading: Vec::new(), full: true, map_version: 1, fitness }
+        PeerMessage::Liveness {
+            sent_at: 1,
+            echo: 0,
+            leading: Vec::new(),
+            full: true,
+            map_version: 1,
+            users_version: 0,
+            fitness,
+            held_us: None,
+            vitals: None,
+        }
     }
 
     fn append(bytes: usize) -> PeerMessage {
         let entry = Entry { index: 1, term: 1, kind: EntryKind::Normal, data: vec![0; bytes].into() };
-        let message = Message {
-            kind: MessageKind::Append,
-            from: NodeId(1),
-            to: TO,
-            term: 1,
-            log_term: 1,
-            index: 0,
-            commit: 0,
-            commit_term: 1,
-            entries: vec![entry],
-            snapshot: None,
-            reject: false,
-            reject_hint: 0,
-            context: Bytes::new(),
-            priority: 0,
-            sent_at: 0,
-        };
+        let message = Message { entries: vec![entry], ..Message::new(MessageKind::Append, NodeId(1), TO, 1) };
         PeerMessage::Raft { shard: ShardId(1), message }
     }
 
@@ -323,6 +406,7 @@ mod tests {
             resp: 2,
             timeout_ms: 1,
             stale_ok: false,
+            user: None,
             work: Work::Single(Command::parse(words.into_iter().collect()).unwrap()),
         };
         PeerMessage::Forward { id, request }
@@ -339,8 +423,8 @@ mod tests {
 
     /// Sends to a peer whose link stands, and takes one batch: what it holds, one letter for each, and what was refused.
     fn check(limit: usize, mut messages: Vec<PeerMessage>) -> (String, Vec<u64>, u64) {
-        let peers = Peers::new([TO].into_iter(), limit);
-        let outbox = peers.outbox(TO).unwrap();
+        let peers = peers(limit);
+        let outbox = peers.outboxes()[&TO].clone();
         outbox.set_up(true);
         let refused = peers.send_all(TO, &mut messages);
         let mut out = Vec::new();
@@ -360,9 +444,9 @@ mod tests {
 
     #[test]
     fn without_a_link_nothing_is_kept() {
-        let peers = Peers::new([TO].into_iter(), 10_000);
+        let peers = peers(10_000);
         peers.send(TO, sign());
-        let outbox = peers.outbox(TO).unwrap();
+        let outbox = peers.outboxes()[&TO].clone();
         assert_eq!(outbox.dropped(), 1);
         outbox.set_up(true);
         let mut out = Vec::new();
@@ -388,6 +472,22 @@ mod tests {
     fn a_full_lane_of_entries_sheds_the_oldest() {
         let (batch, _, dropped) = check(3_000, vec![append(900), append(900), append(900), append(900), sign()]);
         assert_eq!((batch.as_str(), dropped), ("lrr", 2));
+    }
+
+    #[test]
+    fn changes_without_room_say_that_anything_may_have_changed() {
+        let change = |key: &str| {
+            let keys = Some(vec![(Bytes::copy_from_slice(key.as_bytes()), SessionId::default())]);
+            PeerMessage::Changed(Changes { namespace: 1, keys })
+        };
+        let peers = peers(300);
+        let outbox = peers.outboxes()[&TO].clone();
+        outbox.set_up(true);
+        peers.send_all(TO, &mut ["a", "b", "c", "d", "e"].map(change).into());
+        let mut out = Vec::new();
+        assert!(outbox.poll(&mut Context::from_waker(Waker::noop()), &mut out).is_ready());
+        let told: Vec<_> = out.iter().map(|m| matches!(m, PeerMessage::Changed(c) if c.keys.is_none())).collect();
+        assert_eq!((told, outbox.dropped()), (vec![true, false], 4));
     }
 
     #[test]

@@ -5,10 +5,14 @@ use crate::inbox::Hurry;
 use crate::mailbox::{Waiter, Wakes};
 use crate::node::Node;
 use cluster::{ForwardedReply, PeerMessage, Request};
-use command::{Fault, Work};
+use command::{Fault, Reply, Work};
 use node::{ConsensusInput, RouteTable, StateInput, Task, worker_of};
 use std::sync::Arc;
 use stdx::{NodeId, ShardId};
+
+/// What a client is told whose request came through a node of a later version.
+const STRANGE: &str = "ERR the shard's leader runs an earlier version, which does not serve this; nothing was written, \
+                       ask again when all nodes are upgraded";
 
 /// Collects a batch of one peer's messages.
 pub struct Router {
@@ -49,6 +53,10 @@ impl Router {
             }
             PeerMessage::Hibernate { shards } => self.hibernate(shards),
             PeerMessage::Forward { id, request } => self.forward(id, request),
+            PeerMessage::Strange { id } => {
+                let outcome = ForwardedReply::Done(Reply::error(STRANGE));
+                self.wakes.send(self.from, PeerMessage::ForwardReply { id, outcome });
+            }
             PeerMessage::ForwardReply { id, outcome } => self.replies.push((id, outcome)),
             PeerMessage::Unblock { shard, session, number, how } => {
                 self.batch(shard).unblocks.push(StateInput::Unblock { shard, session, number, how });
@@ -61,7 +69,15 @@ impl Router {
             PeerMessage::Publish(publication) => {
                 self.node.gateway.publish(&publication, clock::now());
             }
-            PeerMessage::Liveness { .. } | PeerMessage::MapWanted | PeerMessage::Map { .. } => self.liveness(&message),
+            PeerMessage::Pause(pause) => self.node.adopt_pause(pause),
+            PeerMessage::Listen => self.node.set_listener(self.from, true),
+            PeerMessage::Deaf => self.node.set_listener(self.from, false),
+            PeerMessage::Changed(changes) => self.node.heard_of(self.from, &changes),
+            PeerMessage::Liveness { .. }
+            | PeerMessage::MapWanted
+            | PeerMessage::Map { .. }
+            | PeerMessage::UsersWanted
+            | PeerMessage::Users { .. } => self.liveness(&message),
             PeerMessage::SnapshotOffer { shard, .. }
             | PeerMessage::SnapshotFetch { shard, .. }
             | PeerMessage::SnapshotData { shard, .. }

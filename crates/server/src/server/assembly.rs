@@ -4,30 +4,36 @@ use super::{Server, Threads, keep_time, start_flusher, watch_engine};
 use crate::client;
 use crate::clock;
 use crate::config::Config;
-use crate::datadir::{DataDir, Stage, load_map, log_identity};
+use crate::datadir::{DataDir, Stage, engine_number, load_map, load_users, save_nodes};
 use crate::disk::SharedDisk;
 use crate::error::StartError;
-use crate::founding::{Reason, decide, others_whole, unless_stopped};
+use crate::etcd;
+use crate::founding::{Reason, confirm, decide, others_whole, unless_stopped};
 use crate::http;
 use crate::inbox::{Inbox, Outlet};
+use crate::level::keep_promises;
 use crate::mailbox::Waiter;
-use crate::node::{Node, WorkerInbox};
+use crate::node::{Node, WorkerInbox, learn_users};
 use crate::peer::{self, Peers};
 use crate::telemetry;
-use crate::worker::{ConsensusMachine, ConsensusStage, LogThread, StateThread, Step, spawn};
+use crate::worker::{
+    ConsensusMachine, ConsensusStage, CopyQueue, CopyThread, HEADROOM_MIN_BYTES, LogThread, StateThread, Step, spawn,
+};
 use ::node::gateway::{Facts, Gateway, Port, Settings};
 use ::node::{
-    Boot, ConsensusConfig, ConsensusInput, ConsensusSide, Origin, SWEEP_INTERVAL, ScriptLimits, Shared, StateConfig,
-    StateInput, StateSide, TransferConfig, WorkerBoot, boot,
+    Boot, CheckConfig, ConsensusConfig, ConsensusInput, ConsensusSide, CoordinationLimits, Origin, SWEEP_INTERVAL,
+    ScriptLimits, Shared, SplitConfig, StateConfig, StateInput, StateSide, TransferConfig, WorkerBoot, boot,
 };
+use access::Users;
 use protocol::peer::{Hello, Standing};
+use rustix::rand::GetRandomFlags;
 use std::future::Future;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
-use stdx::{NodeId, Rng};
+use stdx::Rng;
 use storage::log::{Log, LogOptions, LogReader, LogWriter, Preparer, Recovered};
 use storage::{EngineError, FjallEngine, FjallOptions, Store, StoreOptions};
 use tokio::net::{TcpListener, TcpSocket};
@@ -45,6 +51,7 @@ struct Listeners {
     redis: TcpListener,
     redis_cluster: TcpListener,
     http: TcpListener,
+    etcd: TcpListener,
 }
 
 /// The log of one worker.
@@ -68,17 +75,27 @@ pub(super) fn start(mut config: Config, signals: bool) -> Result<Server, StartEr
         .enable_all()
         .build()?;
     let entrance = Entrance::open(&runtime, &config, signals)?;
-    let mut data = DataDir::open(&config, entropy() >> 1)?;
+    let mut data = DataDir::open(&config, entropy() >> 1, secret()?)?;
     config.workers = data.workers;
+    config.peers = data.members(&config.peers)?;
+    let mut hello = Hello { knows: config.knows, ..Hello::new(config.cluster.clone(), config.node, entropy()) };
+    let reason = Reason::default();
     if data.stage() == Stage::Empty {
         let directory = data.directory();
-        let reason = Reason::default();
-        let decision = entrance.wait(&reason, decide(&config, directory, &entrance.peer, &reason))?;
-        tracing::info!(?decision, "the data directory is empty");
-        data.decided(decision)?;
+        let (decision, joined, level) =
+            entrance.wait(&reason, decide(&config, directory, &entrance.peer, &reason))??;
+        tracing::info!(?decision, %level, "the data directory is empty");
+        data.decided(decision, &joined, level)?;
+    } else {
+        (hello.standing, hello.joined, hello.life) = (standing(&data), data.joined(), data.life());
+        entrance.wait(&reason, confirm(&config, &hello, &entrance.peer, &reason))??;
     }
+    config.advertise.joined = data.joined();
+    (hello.joined, hello.life) = (data.joined(), data.begin_life());
     let (mut logs, recovered) = open_logs(&config, &data)?;
     let (store, booted) = open_state(&config, &data, &recovered, &entrance)?;
+    // Whole numbers of JSON are exact up to 53 bits.
+    config.advertise.engine = engine_number(&store, secret()? >> 11 | 1)?;
     let Boot { table, workers: boots, rebuilt } = booted;
     for (worker, (boot, log)) in boots.iter().zip(&mut logs).enumerate() {
         if !boot.first.records.is_empty() {
@@ -87,39 +104,53 @@ pub(super) fn start(mut config: Config, signals: bool) -> Result<Server, StartEr
         }
     }
     data.begin_membership()?;
+    if table.map.nodes.contains_key(&config.node.0) {
+        save_nodes(&config.data_dir, &table.map.nodes)?;
+    }
     let listeners = runtime.block_on(listen(&config, entrance))?;
     let shared = Arc::new(Shared::new(config.node, table));
-    let gateway = Arc::new(gateway(&config));
-    let others: Vec<NodeId> = config.peers.keys().map(|id| NodeId(*id)).filter(|id| *id != config.node).collect();
-    let peers = Peers::new(others.iter().copied(), config.limits.peer_queue_bytes);
+    let users = load_users(&store)?;
+    let knows_users = users.is_some();
+    let gateway = Arc::new(gateway(&config, users.unwrap_or_default()));
+    gateway.users.doubt(gateway.started);
+    let peers = Peers::new(config.limits.peer_queue_bytes);
     let (inboxes, queues): (Vec<_>, Vec<_>) = (0..config.workers).map(|_| queues(config.limits.worker_queue)).unzip();
     let standing = standing(&data);
     let node = Arc::new(Node::new(config, shared, gateway, inboxes, peers, store.clone(), standing, entropy() >> 1));
+    node.knows_users.send_replace(knows_users);
     rebuilt.into_iter().for_each(|(shard, why)| node.fence(shard, why));
     let mut preparers = Vec::new();
     let mut workers = Vec::new();
+    let (copies, queue) = mpsc::channel();
+    let copier = CopyThread { node: node.clone(), queue };
+    let copier = spawn("copy".into(), move || copier.run())?;
     for (worker, ((boot, queues), log)) in boots.into_iter().zip(queues).zip(logs).enumerate() {
         preparers.push(log.preparer);
-        workers.push(start_worker(&node, worker, boot, queues, log.writer, log.reader)?);
+        workers.push(start_worker(&node, worker, boot, queues, log.writer, log.reader, copies.clone())?);
     }
+    drop(copies);
     let flush = start_flusher(&node, &store, preparers)?;
     let (stop_clients, clients_stopped) = watch::channel(false);
     let (stop_peers, peers_stopped) = watch::channel(false);
-    start_tasks(&runtime, &node, listeners, &others, clients_stopped, peers_stopped);
+    runtime.spawn(learn_users(node.clone()));
+    start_tasks(&runtime, &node, hello, listeners, clients_stopped, peers_stopped);
     runtime.spawn(watch_engine(node.clone(), data.engine_mark()));
     tracing::info!(
         node = node.id.0,
         redis = %node.config.listen.redis,
         redis_cluster = %node.config.listen.redis_cluster,
         http = %node.config.listen.http,
+        etcd = %node.config.listen.etcd,
         peer = %node.config.listen.peer,
         "listening"
     );
-    Ok(Server { node, runtime, store, workers, flush, stop_clients, stop_peers, _data: data })
+    Ok(Server { node, runtime, store, workers, copier, flush, stop_clients, stop_peers, data })
 }
 
 /// Connections that may wait to be accepted: a storm of clients after a failover must not run into the kernel's retries.
 const BACKLOG: u32 = 4096;
+/// A connection on which nothing came for so long is asked whether its other end is there. CONFIG GET tcp-keepalive says the same.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(300);
 
 /// The listeners that are there before a node takes part: others ask how it stands, and operators for what it waits.
 struct Entrance<'a> {
@@ -158,6 +189,7 @@ async fn listen(config: &Config, entrance: Entrance<'_>) -> Result<Listeners, St
         redis: listen_on(config.listen.redis, "the Redis protocol")?,
         redis_cluster: listen_on(config.listen.redis_cluster, "the Redis Cluster protocol")?,
         http: entrance.http,
+        etcd: listen_on(config.listen.etcd, "etcd's protocol")?,
     })
 }
 
@@ -169,6 +201,9 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // A node that restarts must not wait for the connections of its predecessor to be forgotten.
     socket.set_reuseaddr(true)?;
+    // Every connection that is accepted inherits it: an end that vanished without a word would hold its place for ever.
+    socket.set_keepalive(true)?;
+    rustix::net::sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
@@ -183,7 +218,7 @@ fn open_logs(config: &Config, data: &DataDir) -> Result<(Vec<WorkerLog>, Vec<Fou
         let path = data.log(worker);
         let disk = SharedDisk::open(&path).map_err(|error| StartError::Directory { path, error })?;
         let options = LogOptions {
-            identity: log_identity(config, worker),
+            identity: data.log_identity(worker),
             segment_bytes: u32::try_from(config.limits.log.segment_bytes).unwrap_or(storage::log::SEGMENT_BYTES_MAX),
             reserve_bytes: config.limits.log.reserve_bytes,
             ..LogOptions::default()
@@ -202,7 +237,8 @@ fn open_logs(config: &Config, data: &DataDir) -> Result<(Vec<WorkerLog>, Vec<Fou
 /// How this node stands for others, as far as its data directory says.
 fn standing(data: &DataDir) -> Standing {
     let founded = data.stage() != Stage::Empty;
-    Standing { directory: data.directory(), founded, whole: false, founders: data.founders().clone() }
+    let (directory, founders, level) = (data.directory(), data.founders().clone(), data.level());
+    Standing { directory, founded, whole: false, founders, level }
 }
 
 /// Opens the state and brings it together with the logs. A damaged engine is set aside for an empty one when enough others
@@ -235,7 +271,7 @@ fn try_open_state(
     recovered: &[(LogReader<SharedDisk>, Recovered)],
 ) -> Result<(Store, Boot), StartError> {
     let store = open_store(config, data)?;
-    let map = load_map(&store, config)?;
+    let map = load_map(&store, config, data)?;
     let origin = match data.stage() {
         Stage::Founding => Origin::Founding,
         Stage::Empty | Stage::Member => Origin::Existing,
@@ -250,7 +286,8 @@ fn open_store(config: &Config, data: &DataDir) -> Result<Store, StartError> {
     let options = FjallOptions {
         block_cache_bytes: memory.block_cache_bytes as u64,
         reserve_bytes: reserve / 2,
-        compaction_reserve_bytes: reserve,
+        // Before the logs are short of room, and until they have enough again.
+        scarce_bytes: reserve.saturating_add(4 * HEADROOM_MIN_BYTES),
         ..FjallOptions::default()
     };
     let engine = FjallEngine::open(&data.engine(), &options)?;
@@ -262,7 +299,7 @@ fn open_store(config: &Config, data: &DataDir) -> Result<Store, StartError> {
     Ok(Store::open(Arc::new(engine), options)?)
 }
 
-fn gateway(config: &Config) -> Gateway {
+fn gateway(config: &Config, users: Users) -> Gateway {
     let facts = Facts {
         version: http::VERSION,
         os: std::fs::read_to_string("/proc/sys/kernel/osrelease")
@@ -273,6 +310,7 @@ fn gateway(config: &Config) -> Gateway {
         cluster_port: config.listen.redis_cluster.port(),
         config_file: String::new(),
         memory_total: telemetry::memory_total(),
+        secret: Some(fill_secret),
     };
     let limits = &config.limits;
     let bind = config.listen.redis.ip().to_string();
@@ -282,10 +320,23 @@ fn gateway(config: &Config) -> Gateway {
         config.node,
         facts,
         settings,
+        users,
         clock::now(),
         ms(config.timeouts.request),
         ms(config.timeouts.leader_wait),
     )
+}
+
+/// Fills `bytes` with what nobody can guess.
+pub(crate) fn fill_secret(bytes: &mut [u8]) -> bool {
+    let length = bytes.len();
+    rustix::rand::getrandom(bytes, GetRandomFlags::empty()).is_ok_and(|filled| filled == length)
+}
+
+fn secret() -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    let filled = fill_secret(&mut bytes);
+    filled.then(|| u64::from_le_bytes(bytes)).ok_or_else(|| io::Error::other("the system gives no random numbers"))
 }
 
 /// Bits that differ from process to process: for seeds, not for secrets.
@@ -306,9 +357,10 @@ fn start_worker(
     queues: Queues,
     writer: LogWriter<SharedDisk>,
     reader: LogReader<SharedDisk>,
+    copies: CopyQueue,
 ) -> Result<Threads, StartError> {
     let mut rng = Rng::new(entropy());
-    let consensus = consensus_config(&node.config, boot.replicas.len());
+    let consensus = consensus_config(&node.config);
     let side = ConsensusSide::new(node.id, consensus, reader, boot.replicas, &mut rng, clock::now())
         .map_err(StartError::Consensus)?;
     let (log, log_queue) = Inbox::new();
@@ -319,7 +371,7 @@ fn start_worker(
     let stage: Weak<dyn Step> = Arc::downgrade(&consensus) as Weak<dyn Step>;
     node.workers[worker].set_consensus_stage(stage);
     let config = StateConfig {
-        transfer: TransferConfig::default(),
+        transfer: transfer_config(&node.config),
         sweep_interval: SWEEP_INTERVAL,
         nodes: node.config.peers.clone(),
         shards: node.config.shards,
@@ -328,9 +380,18 @@ fn start_worker(
             time: Some((node.config.limits.script.time, clock::now)),
             ..ScriptLimits::DEFAULT
         },
+        coordination: CoordinationLimits {
+            quota_bytes: node.config.coordination_quota_bytes,
+            ..CoordinationLimits::default()
+        },
+        budgets: node.config.budgets.clone(),
+        placement: node.config.placement,
+        check: CheckConfig { interval: node.config.check_every, ..CheckConfig::default() },
+        split: SplitConfig::default(),
+        level: node.shared.table().map.level,
     };
     let side = StateSide::new(node.id, config, boot.states, rng);
-    let state = StateThread { node: node.clone(), worker, side, queue: queues.state };
+    let state = StateThread { node: node.clone(), worker, side, queue: queues.state, copies };
     let log = LogThread { node: node.clone(), worker, writer, queue: log_queue };
     Ok(Threads {
         state: spawn(format!("state-{worker}"), move || state.run())?,
@@ -339,7 +400,7 @@ fn start_worker(
     })
 }
 
-fn consensus_config(config: &Config, replicas: usize) -> ConsensusConfig {
+fn consensus_config(config: &Config) -> ConsensusConfig {
     let raft = consensus::Config {
         tick: config.raft.tick,
         heartbeat: config.raft.heartbeat,
@@ -348,27 +409,37 @@ fn consensus_config(config: &Config, replicas: usize) -> ConsensusConfig {
         lease: config.raft.lease,
         ..consensus::Config::new(config.node)
     };
-    // What is kept for replicas that lag is half of the log at most, however many shards there are.
-    let log_bytes_kept = config.limits.log.max_log_bytes / 2 / replicas.max(1) as u64;
+    // What is kept for replicas that lag is half of the log at most.
+    let log_bytes_kept = config.limits.log.max_log_bytes / 2;
     ConsensusConfig { raft, hibernate_after: HIBERNATE_AFTER, log_bytes_kept, balance_interval: BALANCE_INTERVAL }
+}
+
+fn transfer_config(config: &Config) -> TransferConfig {
+    let bytes_per_second = config.copy_bytes_per_second / config.workers.max(1) as u64;
+    TransferConfig { bytes_per_second, ..TransferConfig::default() }
 }
 
 fn start_tasks(
     runtime: &Runtime,
     node: &Arc<Node>,
+    hello: Hello,
     listeners: Listeners,
-    others: &[NodeId],
     clients_stopped: watch::Receiver<bool>,
     peers_stopped: watch::Receiver<bool>,
 ) {
-    let hello = Hello::new(node.config.cluster.clone(), node.id, entropy());
-    for peer in others {
-        runtime.spawn(peer::dial(node.clone(), *peer, hello.clone(), Rng::new(entropy())));
-    }
+    runtime.spawn(peer::keep_links(node.clone(), hello.clone(), Rng::new(entropy())));
     runtime.spawn(peer::listen(node.clone(), listeners.peer, hello, peers_stopped));
-    runtime.spawn(client::listen(node.clone(), listeners.redis, Port::Plain, clients_stopped.clone()));
-    runtime.spawn(client::listen(node.clone(), listeners.redis_cluster, Port::Cluster, clients_stopped));
+    for (listener, port) in [(listeners.redis, Port::Plain), (listeners.redis_cluster, Port::Cluster)] {
+        let (node, mut knows_users, stopped) = (node.clone(), node.knows_users.subscribe(), clients_stopped.clone());
+        runtime.spawn(async move {
+            // Until then clients wait to be accepted: nobody knows what they may do.
+            client::told(&mut knows_users).await;
+            client::listen(node, listener, port, stopped).await;
+        });
+    }
+    runtime.spawn(etcd::serve(node.clone(), listeners.etcd, clients_stopped));
     runtime.spawn(client::sweep(node.clone()));
     runtime.spawn(http::serve(node.clone(), listeners.http));
     runtime.spawn(keep_time(node.clone()));
+    runtime.spawn(keep_promises(node.clone()));
 }

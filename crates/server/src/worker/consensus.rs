@@ -15,7 +15,7 @@ use storage::log::WriteSet;
 
 /// A write or sync of the log that takes longer means a disk that stalls: leaderships are better held by others. Longer than
 /// an ordinary disk ever takes, shorter than a request's time-out.
-const STALL_LIMIT: Duration = Duration::from_secs(2);
+pub const STALL_LIMIT: Duration = Duration::from_secs(2);
 /// A disk that did not stall for so long is trusted again.
 const STALL_RECOVERY: Duration = Duration::from_secs(5);
 
@@ -138,12 +138,14 @@ impl Effects {
             match output {
                 ConsensusOutput::Send(to, message) => self.wakes.send(to, message),
                 ConsensusOutput::Persist(ticket, set) => self.persist.push((ticket, set)),
+                ConsensusOutput::Order(order) => node.suggest(&order, &mut self.wakes),
+                ConsensusOutput::Failed(why) => node.fail(why),
                 ConsensusOutput::State(event) => {
                     if let StateEvent::Role { shard, role, term, leader } = &event {
                         tracing::debug!(%shard, ?role, term, ?leader, "role");
                         leaders = true;
                     }
-                    self.hurry |= !matches!(event, StateEvent::Proposed { .. });
+                    self.hurry |= !event.can_wait();
                     self.state.push(StateInput::Event(event));
                 }
             }
@@ -151,7 +153,6 @@ impl Effects {
         let wrote = !self.persist.is_empty();
         log.send_all(&mut self.persist, Hurry::Now);
         self.wakes.finish(&node.peers);
-        // Where a proposal stands matters only once something became of it.
         let hurry = if std::mem::take(&mut self.hurry) { Hurry::Now } else { Hurry::Later };
         node.workers[worker].state.send_all(&mut self.state, hurry);
         if leaders {

@@ -4,6 +4,7 @@
 use crate::node::Node;
 use node::StateInput;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use storage::log::{LogError, Preparer};
@@ -13,13 +14,15 @@ use storage::{Disk, Store};
 const INTERVAL: Duration = Duration::from_millis(50);
 /// Applied state is written at the latest after so long, so that the log can be freed and a restart has little to replay.
 const FLUSH_AGE_MAX: Duration = Duration::from_secs(30);
+/// The same while a log is too large, or its disk has no room.
+const FLUSH_AGE_PRESSED: Duration = Duration::from_secs(1);
 /// Pause after a failed flush.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// Keys removed in one step of garbage collection.
 const GARBAGE_KEYS: usize = 4_096;
 
 /// What the thread owns.
-pub struct FlushThread<D> {
+pub struct FlushThread<D: Disk> {
     /// The process.
     pub node: Arc<Node>,
     /// Applied state.
@@ -37,7 +40,8 @@ impl<D: Disk> FlushThread<D> {
         loop {
             let stop = !matches!(self.stop.recv_timeout(INTERVAL), Err(RecvTimeoutError::Timeout));
             let bytes = self.store.memory_bytes();
-            if stop || self.store.needs_flush() || (bytes > 0 && flushed.elapsed() > FLUSH_AGE_MAX) {
+            let age_max = if self.is_pressed() { FLUSH_AGE_PRESSED } else { FLUSH_AGE_MAX };
+            if stop || self.store.needs_flush() || (bytes > 0 && flushed.elapsed() > age_max) {
                 self.flush();
                 flushed = Instant::now();
             }
@@ -53,6 +57,13 @@ impl<D: Disk> FlushThread<D> {
                 Err(error) => tracing::warn!(%error, "garbage could not be removed"),
             }
         }
+    }
+
+    /// Whether the logs need room that only a flush gives: keys written again and again fill them, and no table.
+    fn is_pressed(&self) -> bool {
+        let bytes_max = self.node.config.limits.log.max_log_bytes;
+        self.node.workers.iter().any(|worker| worker.full.load(Relaxed))
+            || self.preparers.iter().any(|preparer| preparer.reader().live_bytes() > bytes_max)
     }
 
     fn flush(&self) {

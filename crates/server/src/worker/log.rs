@@ -4,22 +4,26 @@ use crate::clock;
 use crate::inbox::{Hurry, Outlet, Round};
 use crate::node::Node;
 use node::ConsensusInput;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use stdx::ShardId;
 use storage::Disk;
-use storage::log::{LogError, LogWriter, Record, WriteSet};
+use storage::log::{Damage, LogError, LogWriter, Record, WriteSet};
 
 /// Payload after which a round takes no further write set, in bytes: bounds its memory and how long its first one waits.
 const ROUND_BYTES_TARGET: usize = 64 * 1024 * 1024;
 /// How long the thread waits for work before it looks for segments to free.
 const IDLE: Duration = Duration::from_millis(200);
-/// How often segments to free are looked for under load, in rounds.
+/// How often segments to free are looked for under load: after so many rounds or bytes, sooner without room.
 const RECLAIM_ROUNDS: u64 = 512;
+const RECLAIM_BYTES: usize = 64 * 1024 * 1024;
+const RECLAIM_BYTES_FULL: usize = 8 * 1024 * 1024;
 /// Pause before a write that found no room is tried again.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
 /// Room for entries below which proposals are refused, before the log itself has to refuse.
-const HEADROOM_MIN_BYTES: u64 = 32 * 1024 * 1024;
+pub const HEADROOM_MIN_BYTES: u64 = 32 * 1024 * 1024;
 
 /// What the thread owns.
 pub struct LogThread<D: Disk> {
@@ -43,30 +47,38 @@ impl<D: Disk> LogThread<D> {
 
     fn write_all(&mut self) -> Result<(), LogError> {
         let mut full = false;
-        let mut rounds: u64 = 0;
+        // Since segments to free were looked for.
+        let (mut rounds, mut written) = (0, 0);
         let mut marked = true;
         let mut queued = Vec::new();
+        let mut waiting: VecDeque<Batch> = VecDeque::new();
         loop {
-            let stop = self.queue.receive(IDLE, &mut queued) == Round::Stop;
-            let idle = queued.is_empty();
-            for Batch { set, tickets, .. } in batches(&mut queued) {
-                self.persist(&set, &mut full)?;
+            // Something may have been taken from the queue while there was no room for a marker.
+            let patience = if waiting.is_empty() { IDLE } else { Duration::ZERO };
+            let stop = self.queue.receive(patience, &mut queued) == Round::Stop;
+            waiting.extend(batches(&mut queued));
+            let idle = waiting.is_empty();
+            while let Some(Batch { set, tickets, bytes }) = waiting.pop_front() {
+                self.persist(set, &mut waiting, &mut full)?;
                 let mut done: Vec<_> = tickets.into_iter().map(ConsensusInput::Persisted).collect();
                 self.inbox().bring_consensus(&mut done, Hurry::Now);
-                rounds += 1;
+                (rounds, written) = (rounds + 1, written + bytes);
                 marked = false;
             }
-            if idle && !marked {
-                // Proves to the next start that everything before was synced.
+            let probes = !full && self.inbox().probe.load(Relaxed);
+            if idle && (!marked || probes) {
+                // Proves to the next start that everything before was synced, and shows how long that takes.
                 marked = true;
-                self.persist(&WriteSet::default(), &mut full)?;
+                self.persist(WriteSet::default(), &mut waiting, &mut full)?;
             }
-            if (!marked && rounds.is_multiple_of(RECLAIM_ROUNDS)) || idle {
+            let bytes_max = if full { RECLAIM_BYTES_FULL } else { RECLAIM_BYTES };
+            if idle || rounds >= RECLAIM_ROUNDS || written >= bytes_max {
+                (rounds, written) = (0, 0);
                 self.reclaim()?;
             }
             self.watch_room(&mut full);
             if stop {
-                return self.persist(&WriteSet::default(), &mut full);
+                return self.persist(WriteSet::default(), &mut waiting, &mut full);
             }
         }
     }
@@ -75,31 +87,45 @@ impl<D: Disk> LogThread<D> {
         &self.node.workers[self.worker]
     }
 
-    /// Writes and syncs one round. Without room it waits: what was promised to be persisted must be, in order, and new
-    /// proposals are refused meanwhile.
-    fn persist(&mut self, set: &WriteSet, full: &mut bool) -> Result<(), LogError> {
+    /// Writes and syncs one round, before those in `waiting`. Without room it waits: what was promised to be persisted
+    /// must be, in order, and new proposals are refused meanwhile. Only what frees space goes ahead.
+    fn persist(&mut self, mut set: WriteSet, waiting: &mut VecDeque<Batch>, full: &mut bool) -> Result<(), LogError> {
         loop {
-            match self.timed(|writer| writer.append(set)) {
-                Ok(()) => break,
+            match self.timed(|writer| writer.append(&set)) {
+                Ok(()) => return self.sync(),
                 Err(LogError::Full) => {
                     if self.node.is_stopping() {
                         return Err(LogError::Full);
                     }
                     self.set_full(full, true);
+                    let mut queued = Vec::new();
+                    self.queue.take(&mut queued);
+                    waiting.extend(batches(&mut queued));
+                    let sets = std::iter::once(&mut set).chain(waiting.iter_mut().map(|batch| &mut batch.set));
+                    self.timed(|writer| writer.free_ahead(sets))?;
                     self.reclaim()?;
                     std::thread::sleep(FULL_PAUSE);
                 }
-                Err(LogError::Damaged(damage)) if damage.shard.is_some() => {
-                    // The shard's log is fenced: its records are left out, the other groups go on.
-                    self.rebuild(damage.shard.unwrap_or_default(), damage.to_string());
-                    let rest: Vec<Record> =
-                        set.records.iter().filter(|r| Some(r.shard()) != damage.shard).cloned().collect();
-                    return self.persist(&WriteSet { records: rest }, full);
+                Err(LogError::Damaged(damage @ Damage { shard: Some(shard), .. })) => {
+                    // The shard's log is fenced: what it refuses is left out, the other groups go on.
+                    let (rest, lifted) = without_refused(&set, shard);
+                    if !lifted {
+                        self.rebuild(shard, damage.to_string());
+                    }
+                    set = rest;
                 }
                 Err(error) => return Err(error),
             }
         }
-        self.timed(LogWriter::sync)
+    }
+
+    fn sync(&mut self) -> Result<(), LogError> {
+        let began = clock::now();
+        let done = self.timed(LogWriter::sync);
+        let took = u64::try_from(clock::now().since(began).as_micros()).unwrap_or(u64::MAX);
+        self.inbox().syncs_us.fetch_add(took, Relaxed);
+        self.inbox().syncs.fetch_add(1, Relaxed);
+        done
     }
 
     /// Runs what may have to wait for the disk, so that others see for how long it does.
@@ -112,7 +138,7 @@ impl<D: Disk> LogThread<D> {
     }
 
     /// A shard's log is damaged: the shard is rebuilt from its peers, the others go on.
-    fn rebuild(&self, shard: stdx::ShardId, why: String) {
+    fn rebuild(&self, shard: ShardId, why: String) {
         self.inbox().consensus.send(ConsensusInput::Rebuild(shard, why));
     }
 
@@ -134,6 +160,7 @@ impl<D: Disk> LogThread<D> {
 
     fn watch_room(&mut self, full: &mut bool) {
         let headroom = self.writer.headroom();
+        self.inbox().room.store(headroom, Relaxed);
         if headroom < HEADROOM_MIN_BYTES {
             self.set_full(full, true);
         } else if headroom >= 2 * HEADROOM_MIN_BYTES {
@@ -182,9 +209,62 @@ fn batches(queued: &mut Vec<(u64, WriteSet)>) -> Vec<Batch> {
     out
 }
 
+/// A set without what the fenced log of `shard` refuses, and whether it lifts the fence: then the shard is being rebuilt already. A removal
+/// does so for everything behind it.
+fn without_refused(set: &WriteSet, shard: ShardId) -> (WriteSet, bool) {
+    let removal = set.records.iter().rposition(|record| *record == Record::Remove { shard });
+    let kept = set.records.iter().enumerate().filter(|(at, record)| {
+        let refused = removal.is_none_or(|removal| *at < removal);
+        record.shard() != shard || !refused
+    });
+    (WriteSet { records: kept.map(|(_, record)| record.clone()).collect() }, removal.is_some())
+}
+
 fn payload(record: &Record) -> usize {
     match record {
         Record::Entries { entries, .. } => entries.iter().map(|e| e.data.len()).sum(),
         Record::HardState { .. } | Record::Start { .. } | Record::Remove { .. } => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use storage::MemDisk;
+    use storage::log::{HardState, Log, LogEntry, LogOptions};
+
+    fn hard_state(shard: u32, term: u64) -> Record {
+        Record::HardState { shard: ShardId(shard), state: HardState { term, ..HardState::default() } }
+    }
+
+    /// The last records of a damaged replica and the first ones of its successor may come in one round.
+    #[test]
+    fn a_round_keeps_what_lifts_a_fence() {
+        let disk = MemDisk::new();
+        let open = || Log::open(disk.clone(), LogOptions { segment_bytes: 64 << 10, ..LogOptions::default() }).unwrap();
+        let (mut writer, _, _) = open();
+        let shard = ShardId(1);
+        let entry = LogEntry { term: 1, index: 1, kind: 0, data: vec![7; 500].into() };
+        for set in [WriteSet { records: vec![Record::Entries { shard, entries: vec![entry] }] }, WriteSet::default()] {
+            writer.append(&set).and_then(|()| writer.sync()).unwrap();
+        }
+        drop(writer);
+        assert!(disk.rot("00000001.log", 4096 + 300, 1));
+        let (mut writer, _, found) = open();
+        assert_eq!(found.damaged.len(), 1);
+
+        let refused = WriteSet { records: vec![hard_state(1, 1), hard_state(2, 1)] };
+        let rest = WriteSet { records: vec![hard_state(2, 1)] };
+        assert!(matches!(writer.append(&refused), Err(LogError::Damaged(_))));
+        assert_eq!(without_refused(&refused, shard), (rest, false));
+
+        let successor = [Record::Remove { shard }, hard_state(1, 0)];
+        let round = WriteSet { records: refused.records.into_iter().chain(successor.clone()).collect() };
+        assert!(matches!(writer.append(&round), Err(LogError::Damaged(_))));
+        let (rest, lifted) = without_refused(&round, shard);
+        assert!(lifted);
+        assert_eq!(rest.records[1..], successor);
+        writer.append(&rest).and_then(|()| writer.sync()).unwrap();
+        writer.append(&WriteSet { records: vec![hard_state(1, 2)] }).unwrap();
     }
 }

@@ -13,15 +13,17 @@
 //! the others would wait for it for ever.
 
 mod consensus;
+mod copy;
 mod flush;
 mod log;
 mod pace;
 mod stage;
 mod state;
 
-pub use consensus::{ConsensusMachine, ConsensusStage};
+pub use consensus::{ConsensusMachine, ConsensusStage, STALL_LIMIT};
+pub use copy::{CopyQueue, CopyThread};
 pub use flush::FlushThread;
-pub use log::LogThread;
+pub use log::{HEADROOM_MIN_BYTES, LogThread};
 pub use stage::Step;
 pub use state::StateThread;
 

@@ -4,6 +4,7 @@ use crate::clock;
 use crate::inbox::{Hurry, Outlet, Round};
 use crate::mailbox::{Waiter, Wakes};
 use crate::node::Node;
+use crate::worker::CopyQueue;
 use crate::worker::pace::Pace;
 use node::{ConsensusInput, StateInput, StateOutput, StateSide, Task};
 use std::sync::Arc;
@@ -24,6 +25,8 @@ pub struct StateThread {
     pub side: StateSide<Waiter>,
     /// Its queue.
     pub queue: Outlet<StateInput<Waiter>>,
+    /// For what takes long.
+    pub copies: CopyQueue,
 }
 
 impl StateThread {
@@ -61,7 +64,7 @@ impl StateThread {
             }
             side.advance(now, wall, &mut out);
             inbox.unanswered.store(side.unanswered(), Relaxed);
-            if effects.carry_out(&mut out, node, self.worker) {
+            if effects.carry_out(&mut out, node, self.worker, &self.copies) {
                 pace.proposed(now);
             }
             if round == Round::Stop {
@@ -82,7 +85,13 @@ struct Effects {
 
 impl Effects {
     /// Returns whether something was proposed.
-    fn carry_out(&mut self, out: &mut Vec<StateOutput<Waiter>>, node: &Node, worker: usize) -> bool {
+    fn carry_out(
+        &mut self,
+        out: &mut Vec<StateOutput<Waiter>>,
+        node: &Node,
+        worker: usize,
+        copies: &CopyQueue,
+    ) -> bool {
         let mut proposed = false;
         for output in out.drain(..) {
             match output {
@@ -91,20 +100,37 @@ impl Effects {
                 StateOutput::Bounce(task, leader) => self.bounced.push((task, leader)),
                 StateOutput::Consensus(input) => {
                     proposed |= matches!(input, ConsensusInput::Propose { .. });
-                    self.hurry |= !matches!(input, ConsensusInput::Applied { .. });
+                    self.hurry |= !input.can_wait();
                     self.consensus.push(input);
                 }
+                StateOutput::Changed(changes) => node.changed(&changes, &mut self.wakes),
+                StateOutput::PublishHere(publication) => {
+                    node.gateway.publish(&publication, clock::now());
+                }
+                StateOutput::Publish(publication) => {
+                    node.gateway.publish(&publication, clock::now());
+                    node.tell_peers(vec![publication]);
+                }
+                StateOutput::Tell(shard, order) => node.tell_leader(shard, order, &mut self.wakes),
+                StateOutput::Compared(shard, how) => node.compared(shard, how),
                 StateOutput::Send(to, message) => self.wakes.send(to, message),
+                // Should that thread have panicked, the process ends.
+                StateOutput::Copy(task) => drop(copies.send((worker, task))),
+                StateOutput::Planned(reason) => {
+                    tracing::info!(%reason, "the cluster map is changed by the rules of placement")
+                }
                 StateOutput::MapChanged(map) => node.adopt_map(&map),
+                StateOutput::UsersChanged(users) => node.adopt_users(&users),
                 StateOutput::Fenced(shard, why) => node.fence(shard, why),
+                StateOutput::Failed(why) => node.fail(why),
                 StateOutput::Restored(shard) => node.restored(shard),
+                StateOutput::Released(shard) => node.release(shard),
             }
         }
         if !self.bounced.is_empty() {
             node.bounced(std::mem::take(&mut self.bounced), &mut self.wakes);
         }
         self.wakes.finish(&node.peers);
-        // That something was applied matters only for what comes next.
         let hurry = if std::mem::take(&mut self.hurry) { Hurry::Soon } else { Hurry::Later };
         node.workers[worker].bring_consensus(&mut self.consensus, hurry);
         proposed

@@ -3,19 +3,27 @@
 // Each test file uses a part of it.
 #![allow(dead_code)]
 
+pub mod grpc;
+
 use bytes::BytesMut;
 use command::Reply;
+use protocol::peer::Hello;
 use protocol::resp::{ReplyDecoder, encode_request};
 use server::config::{Config, Sources, load};
-use server::{Server, StartError};
+use server::{Level, Server, StartError};
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long anything may take before a test gives up.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+/// How long anything may take before a test gives up: a machine that builds for others may be slow.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Settings that a test may override. A machine that stands still for a second or two must not be taken for nodes that died
+/// and requests that ran out of time.
+const SETTINGS: [(&str, &str); 3] =
+    [("raft.election_timeout", "3s"), ("timeouts.leader_wait", "10s"), ("timeouts.request", "20s")];
 
 /// A directory that is removed at the end.
 pub struct Scratch(PathBuf);
@@ -40,21 +48,23 @@ impl Drop for Scratch {
     }
 }
 
-/// The four ports of a node.
+/// The ports of a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Ports {
     pub redis: u16,
     pub cluster: u16,
     pub peer: u16,
     pub http: u16,
+    pub etcd: u16,
 }
 
 impl Ports {
     /// Ports for `n` nodes that were free a moment ago. All are held until the last is chosen: none comes twice.
-    fn free(n: usize) -> Vec<Ports> {
-        let sockets: Vec<_> = (0..4 * n).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+    pub fn free(n: usize) -> Vec<Ports> {
+        let sockets: Vec<_> = (0..5 * n).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let ports: Vec<u16> = sockets.iter().map(|s| s.local_addr().unwrap().port()).collect();
-        ports.chunks(4).map(|p| Ports { redis: p[0], cluster: p[1], peer: p[2], http: p[3] }).collect()
+        let chosen = ports.chunks(5).map(|p| Ports { redis: p[0], cluster: p[1], peer: p[2], http: p[3], etcd: p[4] });
+        chosen.collect()
     }
 }
 
@@ -63,6 +73,8 @@ pub struct Cluster {
     pub dir: Scratch,
     pub ports: Vec<Ports>,
     pub nodes: Vec<Option<Server>>,
+    /// The highest level that nodes know which are started from here on.
+    pub knows: Level,
     name: String,
     extra: Vec<(String, String)>,
 }
@@ -70,10 +82,15 @@ pub struct Cluster {
 impl Cluster {
     /// Starts `n` nodes with extra settings and waits until every shard is led.
     pub fn start(n: usize, extra: &[(&str, &str)]) -> Cluster {
-        let extra = extra.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
+        Cluster::start_knowing(Level::LATEST, n, extra)
+    }
+
+    /// The same with nodes that act as a version which knows levels up to this one.
+    pub fn start_knowing(knows: Level, n: usize, extra: &[(&str, &str)]) -> Cluster {
+        let extra = SETTINGS.iter().chain(extra).map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         let ports = Ports::free(n);
         let nodes = (0..n).map(|_| None).collect();
-        let mut cluster = Cluster { dir: Scratch::new(), ports, nodes, name: "test".into(), extra };
+        let mut cluster = Cluster { dir: Scratch::new(), ports, nodes, knows, name: "test".into(), extra };
         // All at once: a cluster is founded by all of its nodes together.
         let starting: Vec<_> =
             (0..n).map(|i| cluster.config(i)).map(|config| std::thread::spawn(|| Server::start(config))).collect();
@@ -93,8 +110,9 @@ impl Cluster {
         );
         let listen = |p: &Ports| {
             format!(
-                "redis = \"127.0.0.1:{}\"\nredis_cluster = \"127.0.0.1:{}\"\npeer = \"127.0.0.1:{}\"\nhttp = \"127.0.0.1:{}\"\n",
-                p.redis, p.cluster, p.peer, p.http
+                "redis = \"127.0.0.1:{}\"\nredis_cluster = \"127.0.0.1:{}\"\npeer = \"127.0.0.1:{}\"\nhttp = \"127.0.0.1:{}\"\n\
+                 etcd = \"127.0.0.1:{}\"\n",
+                p.redis, p.cluster, p.peer, p.http, p.etcd
             )
         };
         text.push_str(&format!("[listen]\n{}", listen(&self.ports[i])));
@@ -103,8 +121,8 @@ impl Cluster {
         }
         let file = self.dir.path().join(format!("n{}.toml", i + 1));
         std::fs::write(&file, text).unwrap();
-        let sources = Sources { file: Some(file), environment: Vec::new(), overrides: self.extra.clone() };
-        load(&sources).unwrap_or_else(|errors| panic!("{errors}"))
+        let sources = Sources { file: Some(file), overrides: self.extra.clone(), ..Sources::default() };
+        Config { knows: self.knows, ..load(&sources).unwrap_or_else(|errors| panic!("{errors}")) }
     }
 
     pub fn start_node(&mut self, i: usize) -> Result<(), StartError> {
@@ -155,14 +173,56 @@ pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 
 /// Status and body of a GET.
 pub fn http(port: u16, path: &str) -> (u16, String) {
+    ask_http(port, &format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"))
+}
+
+/// Status and body of a POST of JSON.
+pub fn post(port: u16, path: &str, json: &str) -> (u16, String) {
+    let head = format!("POST {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Type: application/json");
+    ask_http(port, &format!("{head}\r\nContent-Length: {}\r\n\r\n{json}", json.len()))
+}
+
+/// Status and body of what a node says to an order.
+pub fn order(port: u16, order: &server::Order) -> (u16, String) {
+    post(port, "/cluster/orders", &String::from_utf8_lossy(&order.to_json()))
+}
+
+fn ask_http(port: u16, request: &str) -> (u16, String) {
     let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) else { return (0, String::new()) };
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    let _ = stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").as_bytes());
+    let _ = stream.write_all(request.as_bytes());
     let mut text = String::new();
     let _ = stream.read_to_string(&mut text);
     let code = text.split(' ').nth(1).and_then(|c| c.parse().ok()).unwrap_or(0);
     let body = text.split_once("\r\n\r\n").map_or(String::new(), |(_, body)| body.to_owned());
     (code, body)
+}
+
+/// Sends `input` to a node's peer port and returns what it says before it closes the connection.
+pub fn said_to_peer(port: u16, input: &[u8]) -> Vec<u8> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.write_all(input).unwrap();
+    let mut answer = Vec::new();
+    // A reset is as good an end as any; a timeout is none.
+    if let Err(error) = stream.read_to_end(&mut answer) {
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "the connection is closed");
+    }
+    answer
+}
+
+/// What a node answers to an introduction that only asks.
+pub fn answer_to(port: u16, hello: &Hello) -> Hello {
+    let mut out = Vec::new();
+    Hello { asks_only: true, ..hello.clone() }.encode_into(&mut out).unwrap();
+    Hello::decode(&mut BytesMut::from(said_to_peer(port, &out).as_slice())).unwrap().unwrap()
+}
+
+/// An introduction of the process that runs as a node, without what only that node knows.
+pub fn introduction_of(port: u16) -> Hello {
+    let asks = Hello::new("test".to_owned(), stdx::NodeId(77), 0);
+    let theirs = answer_to(port, &asks);
+    Hello::new(theirs.cluster, theirs.node, theirs.boot)
 }
 
 /// One connection.

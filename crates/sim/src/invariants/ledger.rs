@@ -1,10 +1,9 @@
 //! One history for all: an entry that one node took as committed stands at its place on every other, and each node
 //! takes them one by one.
 
-use super::Broken;
-use consensus::Entry;
+use super::{Broken, Print};
 use std::collections::BTreeMap;
-use stdx::{NodeId, ShardId, crc};
+use stdx::{NodeId, ShardId};
 
 /// What was committed, by shard and index, and how far each node is.
 #[derive(Default)]
@@ -40,7 +39,7 @@ impl Ledger {
     }
 
     /// A node took an entry as committed. Whether it is the first one to do so.
-    pub fn committed(&mut self, node: NodeId, shard: ShardId, entry: &Entry) -> Result<bool, Broken> {
+    pub fn committed(&mut self, node: NodeId, shard: ShardId, entry: &Print) -> Result<bool, Broken> {
         if let Some(next) = self.next.get_mut(&(node, shard)) {
             if entry.index != *next {
                 return Err(format!("{node} took entry {} of {shard} as committed, not {next}", entry.index));
@@ -49,7 +48,7 @@ impl Ledger {
         } else {
             self.next.insert((node, shard), entry.index + 1);
         }
-        let mine = (entry.term, crc::crc32c(&entry.data));
+        let mine = (entry.term, entry.sum);
         let mut first = false;
         let known = *self.entries.entry((shard, entry.index)).or_insert_with(|| {
             first = true;

@@ -1,8 +1,8 @@
 //! What each replica's log holds durably, rebuilt from the write sets that were synced. Log matching: two logs that hold
 //! the same term at an index hold the same entries up to it. And nothing is committed that a majority does not hold.
 
-use super::Broken;
-use consensus::{Entry, Restored};
+use super::{Broken, Print};
+use consensus::Restored;
 use node::ShardHandle;
 use std::collections::{BTreeMap, VecDeque};
 use stdx::{NodeId, ShardId, crc};
@@ -76,7 +76,12 @@ impl ReplicaLog {
 
 /// The logs of all replicas.
 #[derive(Default)]
-pub struct Logs(BTreeMap<(ShardId, NodeId), ReplicaLog>);
+pub struct Logs {
+    logs: BTreeMap<(ShardId, NodeId), ReplicaLog>,
+    /// What replicas held that lost everything, until they continue from a snapshot. They had confirmed it truthfully, and the answer
+    /// may still be on its way to the leader.
+    lost: BTreeMap<(ShardId, NodeId), ReplicaLog>,
+}
 
 impl Logs {
     /// A process found this. A replica whose log is damaged may have forgotten what it promised: it must not go on.
@@ -85,20 +90,26 @@ impl Logs {
             return Err(format!("{node} goes on with the log of {}, which is damaged", found.shard));
         }
         let log = ReplicaLog { start: found.start, entries: found.entries.iter().copied().collect() };
-        self.0.insert((found.shard, node), log);
+        self.logs.insert((found.shard, node), log);
         Ok(())
     }
 
     /// These changes were synced.
     pub fn durable(&mut self, node: NodeId, set: &WriteSet) {
         for record in &set.records {
-            let log = self.0.entry((record.shard(), node)).or_default();
+            let replica = (record.shard(), node);
+            let log = self.logs.entry(replica).or_default();
             match record {
                 Record::Entries { entries, .. } => {
                     entries.iter().for_each(|e| log.put(e.index, (e.term, crc::crc32c(&e.data))));
                 }
-                Record::Start { index, term, .. } => log.begin_after(*index, *term),
-                Record::Remove { .. } => *log = ReplicaLog::default(),
+                Record::Start { index, term, .. } => {
+                    log.begin_after(*index, *term);
+                    self.lost.remove(&replica);
+                }
+                Record::Remove { .. } => {
+                    self.lost.insert(replica, std::mem::take(log));
+                }
                 Record::HardState { .. } => {}
             }
         }
@@ -106,32 +117,20 @@ impl Logs {
 
     /// The last index that a node's log holds.
     pub fn last(&self, node: NodeId, shard: ShardId) -> u64 {
-        self.0.get(&(shard, node)).map_or(0, ReplicaLog::last)
+        self.logs.get(&(shard, node)).map_or(0, ReplicaLog::last)
     }
 
-    /// The entry is in the logs of a majority, or below their beginning.
-    pub fn on_a_quorum(&self, shard: ShardId, entry: &Entry, members: &[NodeId]) -> Result<(), Broken> {
-        let holds = |node: &&NodeId| {
-            self.0
-                .get(&(shard, **node))
-                .is_some_and(|log| entry.index <= log.start || log.get(entry.index).is_some_and(|e| e.0 == entry.term))
-        };
-        let holders = members.iter().filter(holds).count();
-        if holders > members.len() / 2 {
-            return Ok(());
-        }
-        Err(format!(
-            "entry {} of {shard} in term {} was committed on {holders} of {} replicas",
-            entry.index,
-            entry.term,
-            members.len()
-        ))
+    /// Whether the log of `node` holds the entry, or begins after it, or did so when it was lost.
+    pub fn holds(&self, node: NodeId, shard: ShardId, entry: &Print) -> bool {
+        let replica = (shard, node);
+        let mut found = self.logs.get(&replica).into_iter().chain(self.lost.get(&replica));
+        found.any(|l| entry.index <= l.start || l.get(entry.index).is_some_and(|e| e.0 == entry.term))
     }
 
     /// Log matching, over all pairs.
     pub fn match_each_other(&self) -> Result<(), Broken> {
-        for ((shard, node), log) in &self.0 {
-            for ((_, other), theirs) in self.0.range((*shard, NodeId(node.0 + 1))..=(*shard, NodeId(u64::MAX))) {
+        for ((shard, node), log) in &self.logs {
+            for ((_, other), theirs) in self.logs.range((*shard, NodeId(node.0 + 1))..=(*shard, NodeId(u64::MAX))) {
                 let (low, high) = (log.start.max(theirs.start) + 1, log.last().min(theirs.last()));
                 let agree = (low..=high).rev().find(|i| log.get(*i).map(|e| e.0) == theirs.get(*i).map(|e| e.0));
                 let Some(agree) = agree else { continue };
@@ -174,6 +173,19 @@ mod tests {
     }
 
     #[test]
+    fn what_was_confirmed_counts_until_the_replica_is_built_anew() {
+        let mut logs = Logs::default();
+        write(&mut logs, 1, 1, &[1, 1]);
+        let lose = WriteSet { records: vec![Record::Remove { shard: SHARD }] };
+        logs.durable(NodeId(1), &lose);
+        let entry = |index| Print { index, term: 1, sum: 0 };
+        assert!(logs.holds(NodeId(1), SHARD, &entry(2)) && !logs.holds(NodeId(1), SHARD, &entry(3)));
+        assert_eq!(logs.last(NodeId(1), SHARD), 0);
+        logs.durable(NodeId(1), &WriteSet { records: vec![Record::Start { shard: SHARD, index: 1, term: 1 }] });
+        assert!(!logs.holds(NodeId(1), SHARD, &entry(2)));
+    }
+
+    #[test]
     fn a_replica_with_a_damaged_log_must_be_fenced() {
         let mut logs = Logs::default();
         let found =
@@ -181,18 +193,5 @@ mod tests {
         assert_eq!(logs.recovered(NodeId(1), &found(false, false)), Ok(()));
         assert_eq!(logs.recovered(NodeId(1), &found(true, true)), Ok(()));
         assert!(logs.recovered(NodeId(1), &found(true, false)).is_err());
-    }
-
-    #[test]
-    fn an_entry_needs_a_majority() {
-        let mut logs = Logs::default();
-        let members = [NodeId(1), NodeId(2), NodeId(3)];
-        write(&mut logs, 1, 1, &[1, 2]);
-        let entry = Entry { index: 2, term: 2, kind: consensus::EntryKind::Normal, data: "2".into() };
-        assert!(logs.on_a_quorum(SHARD, &entry, &members).is_err());
-        write(&mut logs, 2, 1, &[1, 1]);
-        assert!(logs.on_a_quorum(SHARD, &entry, &members).is_err(), "another term");
-        logs.durable(NodeId(3), &WriteSet { records: vec![Record::Start { shard: SHARD, index: 5, term: 2 }] });
-        assert_eq!(logs.on_a_quorum(SHARD, &entry, &members), Ok(()), "a snapshot covers it");
     }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //!   Durable, Recovery ──▶ logs      what each replica's log holds durably; log matching; a damaged one is fenced
 //!   Committed ──────────▶ ledger    one history for all; committed only on a quorum; handed out one by one
+//!   Durable, cluster map▶ levels    nobody meets what his program does not know
 //!   Role ───────────────▶ leaders   one leader in a term
 //!   first commit ───────▶ leases    no older leader may still read
 //!   checksums ──────────▶ replicas  equal at an equal index, whether replayed or installed
@@ -13,21 +14,40 @@ mod bounds;
 mod leaders;
 mod leases;
 mod ledger;
+mod levels;
 mod logs;
+mod members;
 mod replicas;
 
 pub use logs::Recovery;
 
 use bounds::Bounds;
-use consensus::{Entry, Role};
+use cluster::{ClusterMap, Level};
+use consensus::{Entry, Membership, Role};
 use leaders::Leaders;
 use ledger::Ledger;
+use levels::Levels;
 use logs::Logs;
+use members::Members;
 use node::StateEvent;
 use replicas::Replicas;
 use std::collections::BTreeMap;
-use stdx::{Mono, NodeId, ShardId};
+use stdx::{Mono, NodeId, ShardId, crc};
 use storage::log::WriteSet;
+
+/// An entry as the rules compare it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Print {
+    index: u64,
+    term: u64,
+    sum: u32,
+}
+
+impl Print {
+    fn of(entry: &Entry) -> Print {
+        Print { index: entry.index, term: entry.term, sum: crc::crc32c(&entry.data) }
+    }
+}
 
 /// Something a node did that the rules are about.
 #[derive(Debug)]
@@ -35,9 +55,11 @@ pub enum Seen {
     /// These changes of its log are durable.
     Durable(WriteSet),
     /// Entries were handed to its state side as committed.
-    Committed(ShardId, Vec<Entry>),
+    Committed(ShardId, Vec<Print>),
     /// It leads a shard in a term.
     Leads(ShardId, u64),
+    /// The members of a shard from this index on.
+    Members(ShardId, u64, Membership),
     /// Its replica continues from a snapshot at this index.
     Installed(ShardId, u64),
     /// Its replica starts from nothing.
@@ -48,8 +70,13 @@ impl Seen {
     /// What an event of the consensus side tells.
     pub fn of(event: &StateEvent) -> Option<Seen> {
         match event {
-            StateEvent::Committed(shard, entries) => Some(Seen::Committed(*shard, entries.clone())),
+            StateEvent::Committed(shard, entries) => {
+                Some(Seen::Committed(*shard, entries.iter().map(Print::of).collect()))
+            }
             StateEvent::Role { shard, role: Role::Leader, term, .. } => Some(Seen::Leads(*shard, *term)),
+            StateEvent::MembershipChanged(shard, index, members) => {
+                Some(Seen::Members(*shard, *index, members.clone()))
+            }
             StateEvent::SnapshotAccepted(shard, meta) => Some(Seen::Installed(*shard, meta.index)),
             StateEvent::Damaged(shard, _) => Some(Seen::Forgot(*shard)),
             _ => None,
@@ -68,7 +95,8 @@ pub struct Invariants {
     leaders: Leaders,
     replicas: Replicas,
     bounds: Bounds,
-    members: BTreeMap<ShardId, Vec<NodeId>>,
+    members: Members,
+    levels: Levels,
 }
 
 /// A lease as a node publishes it: whose, of which term, and whether it is valid at this moment on its own clock.
@@ -84,7 +112,7 @@ pub struct LeaseView {
 impl Invariants {
     /// Rules for a cluster with these members of each shard.
     pub fn new(members: BTreeMap<ShardId, Vec<NodeId>>, flush_bytes: u64) -> Invariants {
-        Invariants { members, bounds: Bounds::new(flush_bytes), ..Invariants::default() }
+        Invariants { members: Members::new(members), bounds: Bounds::new(flush_bytes), ..Invariants::default() }
     }
 
     /// A process started with these logs.
@@ -106,19 +134,19 @@ impl Invariants {
         match seen {
             Seen::Durable(set) => {
                 self.logs.durable(node, &set);
-                Ok(())
+                self.levels.durable(node, &set)
             }
             Seen::Committed(shard, entries) => {
-                let members = self.members.get(&shard).map_or(&[][..], Vec::as_slice);
                 for entry in &entries {
                     if self.ledger.committed(node, shard, entry)? {
-                        self.logs.on_a_quorum(shard, entry, members)?;
+                        self.members.agree(shard, entry, |node| self.logs.holds(node, shard, entry))?;
                         leases::none_older(shard, entry.term, &leases(shard))?;
                     }
                 }
                 Ok(())
             }
             Seen::Leads(shard, term) => self.leaders.leads(node, shard, term),
+            Seen::Members(shard, index, members) => self.members.changed(shard, index, members),
             Seen::Installed(shard, index) => {
                 self.ledger.installed(node, shard, index);
                 Ok(())
@@ -128,6 +156,15 @@ impl Invariants {
                 Ok(())
             }
         }
+    }
+
+    /// A process whose program knows levels up to `program` acts by this cluster map.
+    ///
+    /// # Errors
+    /// The rule that was broken.
+    pub fn adopted(&mut self, node: NodeId, program: Level, map: &ClusterMap) -> Result<(), Broken> {
+        self.levels.adopted(node, program, map)?;
+        self.members.adopted(map)
     }
 
     /// Compares the logs of all nodes, and the state of replicas at the same index.

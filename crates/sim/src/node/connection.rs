@@ -2,8 +2,8 @@
 
 use super::Waiter;
 use bytes::Bytes;
-use cluster::{Request, Unblock};
-use command::{Args, Reply, SessionId};
+use cluster::{Layout, Request, Unblock};
+use command::{Args, Reply, SessionId, Work};
 use node::gateway::{Action, Answer, Blocked, Closer, Context, Finish, Gateway, Outcome, Pipeline, Port, Session, Way};
 use node::pubsub::PushLimits;
 use node::{RouteTable, Task};
@@ -17,12 +17,19 @@ struct NoCloser;
 impl Closer for NoCloser {
     fn close(&self) {}
 
+    fn resume(&self) {}
+
     fn finish(&self) {}
+
+    fn expel(&self) {}
 
     fn unblock(&self, _number: u64, _how: Unblock) {}
 
     fn push(&self, _message: &Arc<Reply>, _limits: PushLimits, _now: Mono) {}
 }
+
+/// A request to a coordination keyspace is given up after so long, in milliseconds.
+const COORDINATION_TIMEOUT_MS: u32 = 5_000;
 
 /// A task and how it travels.
 pub type Sent = (Way, Task<Waiter>);
@@ -37,16 +44,25 @@ pub struct Connection {
     pipeline: Pipeline<bool>,
     /// Commands that were read and not taken up.
     input: VecDeque<Args>,
+    /// Where everything was when the latest command was taken up.
+    table: Arc<RouteTable>,
 }
 
 impl Connection {
     /// A connection with nothing read; `None` when there are too many.
-    pub fn open(node: NodeId, gateway: &Gateway, number: u64, port: Port, now: Mono) -> Option<Connection> {
+    pub fn open(
+        node: NodeId,
+        gateway: &Gateway,
+        table: Arc<RouteTable>,
+        number: u64,
+        port: Port,
+        now: Mono,
+    ) -> Option<Connection> {
         let (here, there) = (format!("sim{}:1", node.0), format!("client:{number}"));
         let client = gateway.clients.connect(there, here, now, Box::new(NoCloser)).ok()?;
         let id = SessionId { node, client: client.id };
         let (session, pipeline) = (Session::new(id, port), Pipeline::default());
-        Some(Connection { number, node, id, session, pipeline, input: VecDeque::new() })
+        Some(Connection { number, node, id, session, pipeline, input: VecDeque::new(), table })
     }
 
     /// Who this is for the shards.
@@ -55,8 +71,8 @@ impl Connection {
     }
 
     /// Shards that may hold watches of this connection.
-    pub fn watched(&self) -> &[ShardId] {
-        self.session.watched_shards()
+    pub fn watched(&self, table: &RouteTable) -> Vec<ShardId> {
+        self.session.watched_shards(table)
     }
 
     /// The command that may wait and is not answered.
@@ -76,7 +92,12 @@ impl Connection {
 
     /// Takes up what was read, up to a command that waits.
     pub fn run(&mut self, gateway: &Gateway, table: &Arc<RouteTable>, now: Mono, wall: WallMs, out: &mut Vec<Sent>) {
+        if !Arc::ptr_eq(&self.table, table) {
+            self.pipeline.sees(&self.table, table);
+            self.table = table.clone();
+        }
         while self.blocked().is_none()
+            && !self.pipeline.is_stranded(table, self.node)
             && let Some(args) = self.input.pop_front()
         {
             self.command(args, gateway, table, now, wall, out);
@@ -93,6 +114,10 @@ impl Connection {
         wall: WallMs,
         out: &mut Vec<Sent>,
     ) {
+        if let Some(request) = self.coordinate(&args, table) {
+            out.push(self.dispatch(request, Finish::Plain, false, table, now));
+            return;
+        }
         let Outcome { action, turns, mute, .. } = self.session.command(args, Context { gateway, table, now, wall });
         debug_assert!(turns.is_empty(), "simulated clients neither subscribe nor publish");
         self.session.lap(now, wall, gateway);
@@ -100,6 +125,7 @@ impl Connection {
         match action {
             Action::Reply(reply) => self.pipeline.ready(reply, turns, mute),
             Action::Dispatch(request, finish) => out.push(self.dispatch(request, finish, mute, table, now)),
+            Action::Hold(_) => unreachable!("simulated clients pause nobody"),
             Action::Fan(requests, finish) => {
                 let parts: Vec<_> =
                     requests.iter().map(|r| (r.shard, self.pipeline.way(r, table, self.node))).collect();
@@ -110,6 +136,22 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// The request to a coordination keyspace that a client of that workload makes; in the server such clients have a port of their own.
+    fn coordinate(&self, args: &Args, table: &RouteTable) -> Option<Request> {
+        let work = Work::Coordinate(workload::coordination::request(args)?);
+        let shard = table.shards.values().find(|shard| shard.layout == Layout::Coordination)?.id;
+        Some(Request {
+            shard,
+            session: self.id,
+            db: 0,
+            resp: 3,
+            timeout_ms: COORDINATION_TIMEOUT_MS,
+            stale_ok: false,
+            user: None,
+            work,
+        })
     }
 
     fn dispatch(&mut self, request: Request, finish: Finish, mute: bool, table: &RouteTable, now: Mono) -> Sent {

@@ -1,6 +1,6 @@
 //! What survives a process: the disks of its logs and of its engine, and what was done to them.
 
-use bytes::Bytes;
+use super::Identity;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use stdx::Rng;
@@ -15,6 +15,8 @@ pub struct Disks {
     pub logs: Vec<MemDisk>,
     /// The engine.
     pub engine: MemEngine,
+    /// Whose they are; `None` as long as they are empty.
+    pub identity: Option<Identity>,
     /// What is wrong with the engine, by the number of the fault that did it.
     wrong: BTreeMap<usize, Fault>,
 }
@@ -22,7 +24,12 @@ pub struct Disks {
 impl Disks {
     /// Empty disks for so many workers.
     pub fn new(workers: usize) -> Disks {
-        Disks { logs: (0..workers).map(|_| MemDisk::new()).collect(), engine: MemEngine::new(), wrong: BTreeMap::new() }
+        Disks {
+            logs: (0..workers).map(|_| MemDisk::new()).collect(),
+            engine: MemEngine::new(),
+            identity: None,
+            wrong: BTreeMap::new(),
+        }
     }
 
     /// The power fails.
@@ -119,7 +126,7 @@ impl Disks {
     }
 
     /// Damages one pair of a replica's data. Whether there was one.
-    pub fn damage_engine(&mut self, number: usize, rng: &mut Rng) -> bool {
+    pub fn damage_engine(&mut self, number: usize, whole_replica: bool, rng: &mut Rng) -> bool {
         let mut keys: Vec<Vec<u8>> = Vec::new();
         let all = self.engine.scan(&[0], &[u8::MAX; 4], &mut |key, _| {
             // Records of a replica and of the node itself are not what this fault is about.
@@ -132,8 +139,13 @@ impl Disks {
             return false;
         }
         let key = keys.swap_remove(rng.below(keys.len() as u64) as usize);
-        let end: Bytes = [key.as_slice(), &[0]].concat().into();
-        self.break_engine(number, Fault::Damage(key.into(), end));
+        let (start, end) = match key.first_chunk() {
+            Some(replica) if whole_replica => {
+                (replica.to_vec(), u64::from_be_bytes(*replica).saturating_add(1).to_be_bytes().to_vec())
+            }
+            _ => (key.clone(), [key.as_slice(), &[0]].concat()),
+        };
+        self.break_engine(number, Fault::Damage(start.into(), end.into()));
         true
     }
 

@@ -3,15 +3,19 @@
 
 mod connection;
 mod disks;
+mod identity;
+mod orders;
+mod peers;
 mod start;
 mod worker;
 
 pub use disks::Disks;
-pub use start::{Start, records};
+pub use identity::Identity;
+pub use start::{Start, record, records};
 
 use crate::invariants::Seen;
 use bytes::Bytes;
-use cluster::{Fitness, ForwardedReply, PeerMessage, Request, Unblock};
+use cluster::{ClusterMap, Fitness, ForwardedReply, NodeRecord, Order, PeerMessage, Request, Unblock};
 use command::{Fault, Reply, Work};
 use connection::Connection;
 use node::gateway::{Blocked, Gateway, Port, Way};
@@ -32,6 +36,8 @@ pub const TICK: Duration = Duration::from_millis(25);
 const STATE_TICKS: u64 = 2;
 /// Liveness is exchanged every so many ticks.
 const LIVENESS_TICKS: u64 = 4;
+/// How others know this node is looked at every so many ticks.
+const RECORD_TICKS: u64 = 40;
 /// The flusher looks for garbage every so many ticks.
 const GARBAGE_TICKS: u64 = 16;
 /// Keys removed in one step of garbage collection.
@@ -44,13 +50,15 @@ pub enum Waiter {
     Client { connection: u64, slot: u64, part: u32 },
     /// A forwarded request, on behalf of a connection there.
     Peer { node: NodeId, id: u64, client: u64 },
+    /// Whoever gave an order, by the number of that.
+    Operator(u64),
 }
 
 /// What a node asks of the world.
 #[derive(Debug)]
 pub enum NodeEffect {
     /// Deliver a message.
-    Send(NodeId, PeerMessage),
+    Send(NodeId, Box<PeerMessage>),
     /// Replies leave a connection.
     Replies(u64, Vec<Reply>),
     /// A connection takes up the commands behind one that waited.
@@ -69,13 +77,29 @@ pub enum NodeEffect {
     Fenced(ShardId, String),
     /// A fenced replica was rebuilt.
     Rebuilt(ShardId),
+    /// A replica moved away, and is gone.
+    Released(ShardId),
     /// A replica installed a snapshot.
     SnapshotInstalled(ShardId),
+    /// Replicas that were compared differ, and how.
+    Differ(ShardId, String),
+    /// What became of the order with this number.
+    Ordered(u64, Result<Reply, Fault>),
+}
+
+impl NodeEffect {
+    fn send(to: NodeId, message: PeerMessage) -> NodeEffect {
+        NodeEffect::Send(to, Box::new(message))
+    }
 }
 
 /// A running process.
 pub struct SimNode {
     id: NodeId,
+    /// How it is to stand on the cluster map.
+    record: NodeRecord,
+    /// A newer cluster map that it heard of, behind the one that it had. The world takes it.
+    news: Option<(Arc<ClusterMap>, Arc<ClusterMap>)>,
     shared: Arc<Shared>,
     gateway: Gateway,
     dispatcher: Dispatcher<Waiter>,
@@ -83,11 +107,11 @@ pub struct SimNode {
     links: BTreeSet<NodeId>,
     workers: Vec<Worker>,
     store: Store,
-    connections: BTreeMap<u64, Connection>,
+    connections: BTreeMap<u64, Box<Connection>>,
     /// Requests of peers under way here, by node and connection there.
     forwarded: BTreeMap<(NodeId, u64), u32>,
     fenced: BTreeSet<ShardId>,
-    fitness: Fitness,
+    condition: Fitness,
     flush_bytes: u64,
     flushed_at: Mono,
 }
@@ -122,6 +146,11 @@ impl SimNode {
             PeerMessage::Publish(publication) => {
                 self.gateway.publish(&publication, now);
             }
+            PeerMessage::Listen
+            | PeerMessage::Deaf
+            | PeerMessage::Changed(_)
+            | PeerMessage::Pause(_)
+            | PeerMessage::Strange { .. } => {}
             PeerMessage::SnapshotOffer { shard, .. }
             | PeerMessage::SnapshotFetch { shard, .. }
             | PeerMessage::SnapshotData { shard, .. }
@@ -130,7 +159,11 @@ impl SimNode {
                 let worker = self.worker_of(shard);
                 self.state_input(worker, StateInput::Snapshot(from, message), out);
             }
-            PeerMessage::Liveness { .. } | PeerMessage::MapWanted | PeerMessage::Map { .. } => {
+            PeerMessage::Liveness { .. }
+            | PeerMessage::MapWanted
+            | PeerMessage::Map { .. }
+            | PeerMessage::UsersWanted
+            | PeerMessage::Users { .. } => {
                 let mut live = Vec::new();
                 self.liveness.heard(from, &message, now, &mut live);
                 self.live(live, now, out);
@@ -149,7 +182,7 @@ impl SimNode {
                 node::gateway::read(handle, command, request.db, request.resp, request.stale_ok, now, wall)
         {
             let outcome = ForwardedReply::Done(reply);
-            out.push(NodeEffect::Send(from, PeerMessage::ForwardReply { id, outcome }));
+            out.push(NodeEffect::send(from, PeerMessage::ForwardReply { id, outcome }));
             return;
         }
         *self.forwarded.entry((from, client)).or_default() += 1;
@@ -162,6 +195,7 @@ impl SimNode {
     pub fn link(&mut self, peer: NodeId, up: bool, now: Mono, out: &mut Vec<NodeEffect>) {
         if up {
             self.links.insert(peer);
+            self.peer_found(peer, out);
             self.liveness.link_up(peer);
             self.dispatch(out, |d, o| d.link_up(peer, now, o));
         } else {
@@ -185,31 +219,42 @@ impl SimNode {
                 out.push(NodeEffect::SyncLog(worker));
             }
         }
-        self.publish_fitness(out);
+        self.publish_condition(now, out);
         if round.is_multiple_of(STATE_TICKS) {
             self.dispatch(out, |d, o| d.tick(now, o));
         }
         if round.is_multiple_of(LIVENESS_TICKS) {
             let mut live = Vec::new();
+            let times = self.log_times(now);
+            if self.liveness.observe(times) {
+                for (worker, w) in self.workers.iter_mut().enumerate() {
+                    w.probe_log(now);
+                    out.push(NodeEffect::SyncLog(worker));
+                }
+            }
             self.liveness.tick(now, &mut live);
             self.live(live, now, out);
+        }
+        let is_outdated = |known: &NodeRecord| *known != self.record;
+        if round.is_multiple_of(RECORD_TICKS) && self.table().map.nodes.get(&self.id.0).is_some_and(is_outdated) {
+            self.suggest(&Order::Admit { node: self.id.0, record: self.record.clone() }, now, out);
         }
         self.flush(round, now, out);
     }
 
     /// Tells everybody whether this node can lead, when that changed.
-    fn publish_fitness(&mut self, out: &mut Vec<NodeEffect>) {
-        let fitness = if self.workers.iter().any(|w| w.full) {
+    fn publish_condition(&mut self, now: Mono, out: &mut Vec<NodeEffect>) {
+        let condition = if self.workers.iter().any(|w| w.full) {
             Fitness::Full
         } else if self.workers.iter().any(|w| w.stalled_at.is_some()) {
-            Fitness::Unfit
+            Fitness::Stalled
         } else {
             Fitness::Fit
         };
-        if fitness != std::mem::replace(&mut self.fitness, fitness) {
-            self.liveness.set_fitness(fitness);
-            let own = self.id;
-            self.tell_consensus(|| ConsensusInput::Fitness(own, fitness), out);
+        if condition != std::mem::replace(&mut self.condition, condition) {
+            let mut live = Vec::new();
+            self.liveness.set_condition(condition, now, &mut live);
+            self.live(live, now, out);
         }
     }
 
@@ -277,8 +322,8 @@ impl SimNode {
 
     /// A client connected.
     pub fn connect(&mut self, connection: u64, port: Port, now: Mono) {
-        if let Some(opened) = Connection::open(self.id, &self.gateway, connection, port, now) {
-            self.connections.insert(connection, opened);
+        if let Some(opened) = Connection::open(self.id, &self.gateway, self.table(), connection, port, now) {
+            self.connections.insert(connection, Box::new(opened));
         }
     }
 
@@ -313,21 +358,23 @@ impl SimNode {
     pub fn disconnect(&mut self, connection: u64, out: &mut Vec<NodeEffect>) {
         let Some(closed) = self.connections.remove(&connection) else { return };
         if let Some(blocked) = closed.blocked() {
-            let Blocked { session, shard, number, .. } = *blocked;
+            let Blocked { session, number, .. } = *blocked;
             let how = Unblock::Gone;
             blocked.end(how);
-            self.state_input(self.worker_of(shard), StateInput::Unblock { shard, session, number, how }, out);
-            self.dispatch(out, |d, o| d.unblock(shard, session, number, how, o));
+            for shard in blocked.places(&self.table()) {
+                self.state_input(self.worker_of(shard), StateInput::Unblock { shard, session, number, how }, out);
+                self.dispatch(out, |d, o| d.unblock(shard, session, number, how, o));
+            }
         }
         self.gateway.clients.disconnect(closed.session_id().client);
         let table = self.shared.table();
-        for shard in closed.watched() {
+        for shard in closed.watched(&table) {
             let session = closed.session_id();
-            match table.shards.get(shard).and_then(|h| h.leader()) {
+            match table.shards.get(&shard).and_then(|h| h.leader()) {
                 Some(leader) if leader != self.id => {
-                    out.push(NodeEffect::Send(leader, PeerMessage::SessionClosed { session }))
+                    out.push(NodeEffect::send(leader, PeerMessage::SessionClosed { session }))
                 }
-                _ => self.state_input(self.worker_of(*shard), StateInput::SessionClosed(session), out),
+                _ => self.state_input(self.worker_of(shard), StateInput::SessionClosed(session), out),
             }
         }
     }
@@ -356,8 +403,9 @@ impl SimNode {
                     Ok(reply) => ForwardedReply::Done(reply),
                     Err(fault) => ForwardedReply::Failed(fault),
                 };
-                out.push(NodeEffect::Send(node, PeerMessage::ForwardReply { id, outcome }));
+                out.push(NodeEffect::send(node, PeerMessage::ForwardReply { id, outcome }));
             }
+            Waiter::Operator(number) => out.push(NodeEffect::Ordered(number, outcome)),
         }
     }
 
@@ -371,7 +419,7 @@ impl SimNode {
         for effect in effects {
             match effect {
                 DispatchOutput::Local { worker, task } => self.state_input(worker, StateInput::Tasks(vec![task]), out),
-                DispatchOutput::Send(to, message) => out.push(NodeEffect::Send(to, message)),
+                DispatchOutput::Send(to, message) => out.push(NodeEffect::send(to, message)),
                 DispatchOutput::Reply(to, outcome) => self.answer(to, outcome, out),
             }
         }
@@ -380,7 +428,7 @@ impl SimNode {
     fn live(&mut self, effects: Vec<LivenessOutput>, now: Mono, out: &mut Vec<NodeEffect>) {
         for effect in effects {
             match effect {
-                LivenessOutput::Send(to, message) => out.push(NodeEffect::Send(to, message)),
+                LivenessOutput::Send(to, message) => out.push(NodeEffect::send(to, message)),
                 LivenessOutput::Silent(node) => {
                     self.tell_consensus(|| ConsensusInput::Silent(node), out);
                     self.peer_lost(node, out);
@@ -389,17 +437,23 @@ impl SimNode {
                 }
                 LivenessOutput::Heard(node) => {
                     self.tell_consensus(|| ConsensusInput::LinkUp(node), out);
+                    self.peer_found(node, out);
                     if self.links.contains(&node) {
                         self.dispatch(out, |d, o| d.link_up(node, now, o));
                     }
                 }
-                LivenessOutput::Fitness(node, fitness) => {
-                    self.tell_consensus(|| ConsensusInput::Fitness(node, fitness), out);
-                }
+                LivenessOutput::Fitness(node, fitness) => self.tell_fitness(node, fitness, out),
                 LivenessOutput::LeadersChanged => self.dispatch(out, |d, o| d.leaders_changed(now, o)),
-                // Membership is static here: maps differ in addresses only, which the simulator has none of.
-                LivenessOutput::NewMap(_) => {}
+                LivenessOutput::NewMap(map) => self.adopt(&map, now, out),
+                LivenessOutput::NewUsers(users) => drop(self.gateway.adopt_users(&users)),
             }
+        }
+    }
+
+    fn tell_fitness(&mut self, node: NodeId, fitness: Fitness, out: &mut Vec<NodeEffect>) {
+        self.tell_consensus(|| ConsensusInput::Fitness(node, fitness), out);
+        for worker in 0..self.workers.len() {
+            self.state_input(worker, StateInput::Fitness(node, fitness), out);
         }
     }
 
@@ -407,6 +461,12 @@ impl SimNode {
     fn peer_lost(&mut self, peer: NodeId, out: &mut Vec<NodeEffect>) {
         for worker in 0..self.workers.len() {
             self.state_input(worker, StateInput::PeerLost(peer), out);
+        }
+    }
+
+    fn peer_found(&mut self, peer: NodeId, out: &mut Vec<NodeEffect>) {
+        for worker in 0..self.workers.len() {
+            self.state_input(worker, StateInput::PeerFound(peer), out);
         }
     }
 
@@ -420,13 +480,18 @@ impl SimNode {
         }
     }
 
+    /// What can wait is handled with whatever comes next, a tick at the latest.
     fn consensus_input(&mut self, worker: usize, input: ConsensusInput, out: &mut Vec<NodeEffect>) {
+        if !input.can_wait() {
+            out.push(NodeEffect::StepConsensus(worker));
+        }
         self.workers[worker].to_consensus.push_back(input);
-        out.push(NodeEffect::StepConsensus(worker));
     }
 
     fn state_input(&mut self, worker: usize, input: StateInput<Waiter>, out: &mut Vec<NodeEffect>) {
+        if !matches!(&input, StateInput::Event(event) if event.can_wait()) {
+            out.push(NodeEffect::StepState(worker));
+        }
         self.workers[worker].to_state.push_back(input);
-        out.push(NodeEffect::StepState(worker));
     }
 }

@@ -1,21 +1,23 @@
 //! Starting a process on what its disks hold, as crates/server/src/server/assembly.rs does.
 
 use super::worker::Worker;
-use super::{Disks, SimNode};
-use crate::invariants::Recovery;
+use super::{Disks, NodeEffect, SimNode};
+use crate::invariants::{Recovery, Seen};
 use crate::plan::Shape;
-use cluster::{ClusterMap, Fitness, NodeRecord, bootstrap};
+use cluster::placement::Rules;
+use cluster::{ClusterMap, Fitness, NodeRecord, PeerMessage};
 use node::gateway::{Facts, Gateway, Settings};
+use node::hosting::{Adoption, Host, adopt, without};
 use node::{
-    Boot, ConsensusConfig, ConsensusSide, Dispatcher, Liveness, Origin, Shared, StateConfig, StateSide, TransferConfig,
-    boot,
+    Boot, CheckConfig, ConsensusConfig, ConsensusInput, ConsensusSide, Dispatcher, Liveness, Origin, Shared,
+    SplitConfig, StateConfig, StateInput, StateSide, TransferConfig, boot,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::{Mono, NodeId, Rng};
+use stdx::{Mono, NodeId, Rng, ShardId};
 use storage::log::{Log, LogOptions, LogReader, Recovered};
-use storage::{Store, StoreOptions};
+use storage::{EngineError, Store, StoreOptions};
 
 /// As in the server's defaults.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,10 +27,19 @@ const HIBERNATE_AFTER: Duration = Duration::from_secs(3);
 const BALANCE_INTERVAL: Duration = Duration::from_secs(5);
 /// A snapshot that nobody asked for is given up soon, so that one whose offer was lost is offered again within a run.
 const TRANSFER_IDLE: Duration = Duration::from_secs(5);
+/// Replicas are compared often, in several spans, and groups fall asleep in between.
+const CHECK: CheckConfig =
+    CheckConfig { interval: Duration::from_secs(6), patience: Duration::from_secs(1), span_bytes: 32 << 10 };
 /// Segment files kept for the next segments.
 const RECYCLED: usize = 2;
 /// Hot values kept in memory.
 const CACHE_BYTES: u64 = 1 << 20;
+/// Shards that move at a time.
+const MOVES_MAX: usize = 2;
+/// Where a node keeps the cluster map.
+const MAP_RECORD: &str = "map";
+/// Where it keeps the number of its engine.
+const ENGINE_RECORD: &str = "engine";
 /// More than clients of any plan.
 const CLIENTS_MAX: usize = 1_000;
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
@@ -41,14 +52,14 @@ pub struct Start {
     pub recovered: Vec<Recovery>,
 }
 
-/// The cluster's nodes as everybody's configuration lists them.
+/// How a node is reached.
+pub fn record(id: u64) -> NodeRecord {
+    NodeRecord::at(&format!("sim{id}"), [1, 2, 3, 4, 5])
+}
+
+/// The founders as everybody's configuration lists them.
 pub fn records(nodes: u64) -> BTreeMap<u64, NodeRecord> {
-    (1..=nodes)
-        .map(|i| {
-            let at = |port: u64| format!("sim{i}:{port}");
-            (i, NodeRecord { peer: at(1), redis: at(2), redis_cluster: at(3), http: at(4), zone: String::new() })
-        })
-        .collect()
+    (1..=nodes).map(|id| (id, record(id))).collect()
 }
 
 impl Start {
@@ -81,7 +92,16 @@ impl Start {
         let options =
             StoreOptions { cache_bytes: CACHE_BYTES, flush_bytes: shape.flush_bytes, hash_seed: rng.next_u64() };
         let store = Store::open(Arc::new(disks.engine.clone()), options).map_err(|e| e.to_string())?;
-        let map: Arc<ClusterMap> = Arc::new(bootstrap(records(shape.nodes), shape.shards));
+        let identity = disks.identity.as_ref().ok_or("nobody has let this node in")?;
+        let map = match store.get_local(MAP_RECORD).map_err(|e| e.to_string())? {
+            Some(json) => Arc::new(ClusterMap::from_json(&json)?),
+            None => identity.first.clone(),
+        };
+        let level = map.level;
+        let peers: Vec<NodeId> = map.nodes.keys().map(|n| NodeId(*n)).filter(|n| *n != id).collect();
+        let engine = engine_number(&store, rng).map_err(|e| e.to_string())?;
+        // Of one worker: each of them may get a replica here.
+        let shards = map.shards.len().div_ceil(disks.logs.len()) as u64;
         let Boot { table, workers: boots, rebuilt } =
             boot(id, map, &store, &recovered, origin, now).map_err(|e| e.to_string())?;
         let shared = Arc::new(Shared::new(id, table));
@@ -94,7 +114,8 @@ impl Start {
             if !boot.first.records.is_empty() {
                 writer.append(&boot.first).and_then(|()| writer.sync()).map_err(|e| e.to_string())?;
             }
-            let consensus = ConsensusSide::new(id, consensus_config(id, shape), reader, boot.replicas, rng, now)?;
+            let config = consensus_config(id, shape, shards);
+            let consensus = ConsensusSide::new(id, config, reader, boot.replicas, rng, now)?;
             let transfer =
                 TransferConfig { chunk_bytes: shape.chunk_bytes, idle: TRANSFER_IDLE, ..TransferConfig::default() };
             let config = StateConfig {
@@ -103,16 +124,29 @@ impl Start {
                 nodes: records(shape.nodes),
                 shards: shape.shards,
                 scripts: node::ScriptLimits::DEFAULT,
+                coordination: node::CoordinationLimits::default(),
+                budgets: BTreeMap::new(),
+                placement: Rules {
+                    repair_after: shape.repair_after,
+                    moves_max: MOVES_MAX,
+                    split_above: shape.split_above,
+                    split_above_rate: 0,
+                },
+                check: CheckConfig { interval: if shape.check { CHECK.interval } else { Duration::ZERO }, ..CHECK },
+                split: SplitConfig { part_bytes: shape.chunk_bytes as usize, patience: shape.split_patience },
+                level,
             };
             let state = StateSide::new(id, config, boot.states, rng.fork());
             workers.push(Worker::new(consensus, state, writer));
         }
-        let peers = (1..=shape.nodes).map(NodeId).filter(|n| *n != id);
+        let gateway = gateway(id, now);
         let process = SimNode {
             id,
-            gateway: gateway(id, now),
+            record: NodeRecord { joined: identity.joined, engine, ..record(id.0) },
+            news: None,
             dispatcher: Dispatcher::new(shared.clone(), LEADER_WAIT, rng.next_u64() >> 1),
-            liveness: Liveness::new(shared.clone(), peers, Duration::from_secs(1)),
+            liveness: Liveness::new(shared.clone(), gateway.users.clone(), peers, Duration::from_secs(1)),
+            gateway,
             shared,
             links: BTreeSet::new(),
             workers,
@@ -120,7 +154,7 @@ impl Start {
             connections: BTreeMap::new(),
             forwarded: BTreeMap::new(),
             fenced: rebuilt.iter().map(|(shard, _)| *shard).collect(),
-            fitness: Fitness::Fit,
+            condition: Fitness::Fit,
             flush_bytes: shape.flush_bytes,
             flushed_at: now,
         };
@@ -128,11 +162,87 @@ impl Start {
     }
 }
 
-fn consensus_config(id: NodeId, shape: &Shape) -> ConsensusConfig {
+/// The number of an engine, as crates/server/src/datadir.rs has it.
+fn engine_number(store: &Store, rng: &mut Rng) -> Result<u64, EngineError> {
+    if let Some(number) = store.get_local(ENGINE_RECORD)?.and_then(|bytes| bytes.as_ref().try_into().ok()) {
+        return Ok(u64::from_be_bytes(number));
+    }
+    let drawn = rng.next_u64() | 1;
+    store.put_local(ENGINE_RECORD, drawn.to_be_bytes().to_vec().into())?;
+    Ok(drawn)
+}
+
+impl SimNode {
+    /// Takes over a newer cluster map, as crates/server/src/hosting.rs does.
+    pub(super) fn adopt(&mut self, map: &Arc<ClusterMap>, now: Mono, out: &mut Vec<NodeEffect>) {
+        let before = self.table().map.clone();
+        // One that cannot be kept will be learned again.
+        if map.version <= before.version || self.store.put_local(MAP_RECORD, map.to_json()).is_err() {
+            return;
+        }
+        let first = self.news.take().map_or_else(|| before.clone(), |(first, _)| first);
+        self.news = Some((first, map.clone()));
+        // Its process ends.
+        if !map.nodes.contains_key(&self.id.0) {
+            return;
+        }
+        // Whoever is forgotten hears it from those who did so.
+        for gone in before.nodes.keys().filter(|id| !map.nodes.contains_key(id)) {
+            out.push(NodeEffect::send(NodeId(*gone), PeerMessage::Map { json: map.to_json() }));
+        }
+        self.host(map.clone(), now, out);
+        self.meet(now, out);
+    }
+
+    fn host(&mut self, map: Arc<ClusterMap>, now: Mono, out: &mut Vec<NodeEffect>) {
+        let (level, before) = (map.level, self.table().map.level);
+        let host = Host { node: self.id, engine: self.record.engine, workers: self.workers.len() };
+        let adoption = adopt(host, &self.table(), map, &self.store, now);
+        let Ok(Adoption { hosted, placed, abandoned, table }) = adoption else { return };
+        for boot in hosted {
+            let (handle, shard) = (boot.handle.clone(), boot.handle.id);
+            let seen = if handle.fenced() {
+                self.fenced.insert(shard);
+                Seen::Forgot(shard)
+            } else {
+                Seen::Members(shard, 0, boot.restored.membership.clone())
+            };
+            let worker = self.worker_of(shard);
+            self.state_input(worker, StateInput::Host(handle), out);
+            self.consensus_input(worker, ConsensusInput::Host(boot), out);
+            out.push(NodeEffect::Seen(seen));
+        }
+        for shard in abandoned {
+            self.consensus_input(self.worker_of(shard), ConsensusInput::Abandon(shard), out);
+        }
+        for (shard, placement) in placed {
+            self.consensus_input(self.worker_of(shard), ConsensusInput::Place(shard, placement), out);
+        }
+        self.shared.replace(table);
+        if level != before {
+            (0..self.workers.len()).for_each(|worker| self.state_input(worker, StateInput::Level(level), out));
+        }
+    }
+
+    /// A replica here belongs to its group no more.
+    pub(super) fn release(&mut self, shard: ShardId, now: Mono, out: &mut Vec<NodeEffect>) {
+        self.fenced.remove(&shard);
+        let table = without(&self.shared.table(), shard, now);
+        let map = table.map.clone();
+        self.shared.replace(table);
+        // One that cannot be removed is asked about again after the next start.
+        let _ = self.store.remove_replica(shard);
+        if map.hosts(self.id, shard) {
+            self.host(map, now, out);
+        }
+    }
+}
+
+fn consensus_config(id: NodeId, shape: &Shape, shards: u64) -> ConsensusConfig {
     ConsensusConfig {
         raft: consensus::Config { max_message_bytes: shape.append_bytes, ..consensus::Config::new(id) },
         hibernate_after: HIBERNATE_AFTER,
-        log_bytes_kept: shape.log_bytes_kept,
+        log_bytes_kept: shape.log_bytes_kept * shards,
         balance_interval: BALANCE_INTERVAL,
     }
 }
@@ -141,5 +251,5 @@ fn gateway(id: NodeId, now: Mono) -> Gateway {
     let facts = Facts { version: "sim", ..Facts::default() };
     let settings = Settings::new(CLIENTS_MAX, OUTPUT_BYTES_MAX, "sim", 0);
     let ms = |d: Duration| d.as_millis() as u32;
-    Gateway::new(id, facts, settings, now, ms(REQUEST_TIMEOUT), ms(LEADER_WAIT))
+    Gateway::new(id, facts, settings, Default::default(), now, ms(REQUEST_TIMEOUT), ms(LEADER_WAIT))
 }

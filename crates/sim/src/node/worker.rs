@@ -4,7 +4,7 @@ use super::{NodeEffect, SimNode, Waiter};
 use crate::invariants::Seen;
 use cluster::{ForwardedReply, PeerMessage};
 use command::Fault;
-use node::{ConsensusInput, ConsensusOutput, ConsensusSide, StateEvent, StateInput, StateOutput, StateSide};
+use node::{ConsensusInput, ConsensusOutput, ConsensusSide, LogTimes, StateEvent, StateInput, StateOutput, StateSide};
 use std::collections::VecDeque;
 use std::time::Duration;
 use stdx::{Mono, Rng, WallMs};
@@ -15,6 +15,9 @@ use storage::log::{Damage, LogError, LogWriter, Preparer, Reclaimed, WriteSet};
 const STALL_LIMIT: Duration = Duration::from_secs(2);
 /// A disk that did not stall for so long is trusted again.
 const STALL_RECOVERY: Duration = Duration::from_secs(5);
+
+/// Segments to free are looked for after so many syncs: in the server after more, but segments are larger there.
+const RECLAIM_ROUNDS: u64 = 64;
 
 /// What one worker owns.
 pub struct Worker {
@@ -32,10 +35,17 @@ pub struct Worker {
     pub to_log: VecDeque<(u64, WriteSet)>,
     /// Since when a write set waits for the disk.
     waiting_since: Option<Mono>,
+    /// Syncs since the last look, and what they took together.
+    synced: (u32, Duration),
     /// When the disk last stalled; nothing when it is trusted.
     pub stalled_at: Option<Mono>,
     /// Whether the disk has no room.
     pub full: bool,
+    /// Syncs since segments to free were last looked for.
+    rounds: u64,
+    /// Buffers of the two machines.
+    consensus_out: Vec<ConsensusOutput>,
+    state_out: Vec<StateOutput<Waiter>>,
 }
 
 impl Worker {
@@ -50,8 +60,12 @@ impl Worker {
             to_state: VecDeque::new(),
             to_log: VecDeque::new(),
             waiting_since: None,
+            synced: (0, Duration::ZERO),
             stalled_at: None,
             full: false,
+            rounds: 0,
+            consensus_out: Vec::new(),
+            state_out: Vec::new(),
         }
     }
 
@@ -59,21 +73,26 @@ impl Worker {
     pub fn log_has_work(&self) -> bool {
         self.full || !self.to_log.is_empty()
     }
+
+    /// The log is synced though there is nothing to write, to see how long that takes.
+    pub fn probe_log(&mut self, now: Mono) {
+        self.waiting_since.get_or_insert(now);
+    }
 }
 
 impl SimNode {
     /// Steps a consensus side over everything queued.
     pub fn step_consensus(&mut self, worker: usize, now: Mono, out: &mut Vec<NodeEffect>) {
         let w = &mut self.workers[worker];
-        let mut effects = Vec::new();
+        let mut effects = std::mem::take(&mut w.consensus_out);
         while let Some(input) = w.to_consensus.pop_front() {
             w.consensus.handle(input, now, &mut effects);
         }
         w.consensus.advance(now, &mut effects);
         let mut leaders = false;
-        for effect in effects {
+        for effect in effects.drain(..) {
             match effect {
-                ConsensusOutput::Send(to, message) => out.push(NodeEffect::Send(to, message)),
+                ConsensusOutput::Send(to, message) => out.push(NodeEffect::send(to, message)),
                 ConsensusOutput::Persist(ticket, set) => {
                     let w = &mut self.workers[worker];
                     w.to_log.push_back((ticket, set));
@@ -85,8 +104,11 @@ impl SimNode {
                     out.extend(Seen::of(&event).map(NodeEffect::Seen));
                     self.state_input(worker, StateInput::Event(event), out);
                 }
+                ConsensusOutput::Order(order) => self.suggest(&order, now, out),
+                ConsensusOutput::Failed(why) => out.push(NodeEffect::Fatal(why)),
             }
         }
+        self.workers[worker].consensus_out = effects;
         if leaders {
             self.dispatch(out, |d, o| d.leaders_changed(now, o));
         }
@@ -95,23 +117,23 @@ impl SimNode {
     /// Steps a state side over everything queued.
     pub fn step_state(&mut self, worker: usize, now: Mono, wall: WallMs, out: &mut Vec<NodeEffect>) {
         let w = &mut self.workers[worker];
-        let mut effects = Vec::new();
+        let mut effects = std::mem::take(&mut w.state_out);
         while let Some(input) = w.to_state.pop_front() {
             w.state.handle(input, now, wall, &mut effects);
         }
         w.state.advance(now, wall, &mut effects);
-        for effect in effects {
+        for effect in effects.drain(..) {
             match effect {
                 StateOutput::Reply(to, outcome) => self.answer(to, outcome, out),
                 StateOutput::Waits(to, again) => {
                     if let Waiter::Peer { node, id, .. } = to {
                         let outcome = ForwardedReply::Waits(again);
-                        out.push(NodeEffect::Send(node, PeerMessage::ForwardReply { id, outcome }));
+                        out.push(NodeEffect::send(node, PeerMessage::ForwardReply { id, outcome }));
                     }
                 }
                 StateOutput::Bounce(task, leader) => match task.to {
                     Waiter::Peer { .. } => self.answer(task.to, Err(Fault::NotLeader { leader }), out),
-                    Waiter::Client { .. } => self.dispatch(out, |d, o| d.bounced(task, now, o)),
+                    Waiter::Client { .. } | Waiter::Operator(_) => self.dispatch(out, |d, o| d.bounced(task, now, o)),
                 },
                 StateOutput::Consensus(input) => {
                     if let ConsensusInput::SnapshotInstalled { shard, .. } = &input {
@@ -119,11 +141,23 @@ impl SimNode {
                     }
                     self.consensus_input(worker, input, out);
                 }
+                StateOutput::Tell(shard, order) => self.tell_leader(shard, order, now, out),
+                StateOutput::Compared(shard, how) => out.extend(how.map(|how| NodeEffect::Differ(shard, how))),
                 StateOutput::Send(to, message) => {
                     debug_assert!(!matches!(message, PeerMessage::Raft { .. }), "the consensus side speaks Raft");
-                    out.push(NodeEffect::Send(to, message));
+                    out.push(NodeEffect::send(to, message));
                 }
-                StateOutput::MapChanged(_) => {}
+                // What came in before the result is handled first, as if it had taken a while.
+                StateOutput::Copy(task) => self.state_input(worker, StateInput::Copied(task.run()), out),
+                // Simulated clients neither subscribe nor keep copies.
+                StateOutput::Publish(_) | StateOutput::PublishHere(_) | StateOutput::Changed(_) => {}
+                StateOutput::Planned(_) => {}
+                StateOutput::UsersChanged(users) => drop(self.gateway.adopt_users(&users)),
+                StateOutput::MapChanged(map) => self.adopt(&map, now, out),
+                StateOutput::Released(shard) => {
+                    self.release(shard, now, out);
+                    out.push(NodeEffect::Released(shard));
+                }
                 StateOutput::Restored(shard) => {
                     self.fenced.remove(&shard);
                     out.push(NodeEffect::Rebuilt(shard));
@@ -132,40 +166,52 @@ impl SimNode {
                     self.fenced.insert(shard);
                     out.push(NodeEffect::Fenced(shard, why));
                 }
+                StateOutput::Failed(why) => out.push(NodeEffect::Fatal(why)),
             }
         }
+        self.workers[worker].state_out = effects;
     }
 
     /// The log thread's round: everything queued becomes durable at once. Without room it is tried again later.
-    pub fn sync_log(&mut self, worker: usize, out: &mut Vec<NodeEffect>) {
-        if let Err(error) = self.write_all(worker, out) {
+    pub fn sync_log(&mut self, worker: usize, now: Mono, out: &mut Vec<NodeEffect>) {
+        if let Err(error) = self.write_all(worker, now, out) {
             out.push(NodeEffect::Fatal(error.to_string()));
         }
     }
 
-    fn write_all(&mut self, worker: usize, out: &mut Vec<NodeEffect>) -> Result<(), LogError> {
+    fn write_all(&mut self, worker: usize, now: Mono, out: &mut Vec<NodeEffect>) -> Result<(), LogError> {
         let mut done = Vec::new();
         while let Some((ticket, set)) = self.workers[worker].to_log.pop_front() {
-            match self.append(worker, &set, out) {
+            match self.append(worker, set, out) {
                 Ok(set) => done.push((ticket, set)),
-                Err(LogError::Full) => {
+                Err((LogError::Full, set)) => {
                     self.workers[worker].to_log.push_front((ticket, set));
                     self.set_full(worker, true, out);
                     break;
                 }
-                Err(error) => return Err(error),
+                Err((error, _)) => return Err(error),
             }
         }
         let w = &mut self.workers[worker];
         w.writer.sync()?;
-        if w.to_log.is_empty() {
-            w.waiting_since = None;
+        if w.to_log.is_empty()
+            && let Some(since) = w.waiting_since.take()
+        {
+            w.synced = (w.synced.0 + 1, w.synced.1 + now.since(since));
         }
         for (ticket, set) in done {
             out.push(NodeEffect::Seen(Seen::Durable(set)));
             self.consensus_input(worker, ConsensusInput::Persisted(ticket), out);
         }
-        self.reclaim(worker, out)?;
+        let w = &mut self.workers[worker];
+        if w.full {
+            let ahead = w.writer.free_ahead(w.to_log.iter_mut().map(|(_, set)| set))?;
+            out.push(NodeEffect::Seen(Seen::Durable(ahead)));
+        }
+        w.rounds += 1;
+        if w.full || w.rounds.is_multiple_of(RECLAIM_ROUNDS) {
+            self.reclaim(worker, out)?;
+        }
         let w = &self.workers[worker];
         if w.full && w.to_log.is_empty() && w.writer.headroom() > 0 {
             self.set_full(worker, false, out);
@@ -174,10 +220,14 @@ impl SimNode {
     }
 
     /// Writes a set, without the records of shards whose log is fenced.
-    fn append(&mut self, worker: usize, set: &WriteSet, out: &mut Vec<NodeEffect>) -> Result<WriteSet, LogError> {
-        let mut set = set.clone();
+    fn append(
+        &mut self,
+        worker: usize,
+        mut set: WriteSet,
+        out: &mut Vec<NodeEffect>,
+    ) -> Result<WriteSet, (LogError, WriteSet)> {
         while let Err(error) = self.workers[worker].writer.append(&set) {
-            let LogError::Damaged(Damage { shard: Some(shard), .. }) = error else { return Err(error) };
+            let LogError::Damaged(Damage { shard: Some(shard), .. }) = error else { return Err((error, set)) };
             self.consensus_input(worker, ConsensusInput::Rebuild(shard, error.to_string()), out);
             set.records.retain(|r| r.shard() != shard);
         }
@@ -204,6 +254,18 @@ impl SimNode {
             self.workers[worker].full = full;
             self.consensus_input(worker, ConsensusInput::DiskFull(full), out);
         }
+    }
+
+    /// What the logs did since the last look.
+    pub fn log_times(&mut self, now: Mono) -> LogTimes {
+        let mut times = LogTimes { room_bytes: u64::MAX, ..LogTimes::default() };
+        for w in &mut self.workers {
+            let (count, took) = std::mem::take(&mut w.synced);
+            times.synced = times.synced.max(took.checked_div(count));
+            times.syncing = times.syncing.max(w.waiting_since.map_or(Duration::ZERO, |since| now.since(since)));
+            times.room_bytes = times.room_bytes.min(w.writer.headroom());
+        }
+        times
     }
 
     /// Hands leaderships over while the disk does not answer.

@@ -23,6 +23,8 @@ const NOBODY: Duration = Duration::from_millis(50);
 const REQUEST_US_MAX: u64 = 200;
 /// The client of a group that sends the concluding requests, counted from the group's first.
 const CONCLUDER: u64 = 999;
+/// One group in so many uses a coordination keyspace.
+const COORDINATION_ONE_IN: u64 = 8;
 /// Numbers of clients of two groups are so far apart.
 const GROUP_STRIDE: u64 = 1_000;
 
@@ -393,6 +395,9 @@ fn draw(seed: u64, group: usize, plan: &Plan) -> Box<dyn Workload> {
     let mut rng = Rng::new(seed);
     let (name, drawn) = workload::draw(&mut rng);
     let options = Options { prefix: format!("{group}:"), clock_error: plan.clock_error(), ..drawn };
+    if seed.is_multiple_of(COORDINATION_ONE_IN) {
+        return Box::new(workload::Coordination::new(&options, rng.next_u64()));
+    }
     let made = workload::by_name(name, &options, rng.next_u64());
     made.unwrap_or_else(|| panic!("the workload {name} was drawn and is not known by its name"))
 }

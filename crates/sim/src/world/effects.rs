@@ -40,12 +40,16 @@ impl World {
         let Some(slot) = self.nodes.get_mut(&id).filter(|s| life.is_none_or(|l| l == s.life)) else { return };
         let (now, wall, life) = (slot.mono(self.now), slot.wall(self.now), slot.life);
         let Some(process) = slot.process.as_mut() else { return };
-        let mut effects = Vec::new();
+        let mut effects = self.spare.pop().unwrap_or_default();
         f(process, now, wall, &mut effects);
-        self.carry_out(id, life, effects);
+        if let Some((before, after)) = process.take_news() {
+            self.adopted(id, &before, &after);
+        }
+        self.carry_out(id, life, effects.drain(..));
+        self.spare.push(effects);
     }
 
-    pub(super) fn carry_out(&mut self, id: NodeId, life: u64, effects: Vec<NodeEffect>) {
+    pub(super) fn carry_out(&mut self, id: NodeId, life: u64, effects: impl IntoIterator<Item = NodeEffect>) {
         for effect in effects {
             if self.dies_here(id, life) {
                 return;
@@ -95,7 +99,11 @@ impl World {
         let slot = self.nodes.get_mut(&id).filter(|s| s.life == life)?;
         let (now, wall) = (slot.mono(self.now), slot.wall(self.now));
         let mut effects = Vec::new();
-        step(slot.process.as_mut()?, now, wall, &mut effects);
+        let process = slot.process.as_mut()?;
+        step(process, now, wall, &mut effects);
+        if let Some((before, after)) = process.take_news() {
+            self.adopted(id, &before, &after);
+        }
         let (seen, rest) = effects.into_iter().partition(|e| matches!(e, NodeEffect::Seen(_)));
         self.carry_out(id, life, seen);
         Some(rest)
@@ -178,6 +186,13 @@ impl World {
                 self.transfers.1 += 1;
                 self.note(format!("{id} has rebuilt {shard}"));
             }
+            NodeEffect::Released(shard) => {
+                self.counts.add(Kind::Move, u64::from(!self.map().has_abandoned(shard)));
+                self.note(format!("{id} has given its replica of {shard} up"));
+            }
+            // Every fault of a disk is one that checksums find: no data changes in silence.
+            NodeEffect::Differ(shard, how) => self.break_rule(format!("{id} compared replicas of {shard}: {how}")),
+            NodeEffect::Ordered(number, outcome) => self.ordered(number, outcome),
             NodeEffect::SnapshotInstalled(shard) => {
                 self.transfers.0 += 1;
                 self.note(format!("{id} installed a snapshot of {shard}"));
@@ -185,9 +200,12 @@ impl World {
         }
     }
 
-    fn send(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
+    fn send(&mut self, from: NodeId, to: NodeId, message: Box<PeerMessage>) {
         let Some(life) = self.nodes.get(&to).filter(|s| s.process.is_some()).map(|s| s.life) else { return };
-        for arrival in self.network.send(from, to, message, self.now) {
+        if !self.speaks(from, to, &message) {
+            return;
+        }
+        for arrival in self.network.send(from, to, message, self.now).into_iter().flatten() {
             let (generation, message) = (arrival.generation, arrival.message);
             self.at(arrival.at, Event::Deliver { from, to, life, generation, message });
         }
@@ -222,7 +240,7 @@ impl World {
             return;
         }
         slot.due[worker].sync = false;
-        self.with(id, Some(life), |node, _, _, out| node.sync_log(worker, out));
+        self.with(id, Some(life), |node, now, _, out| node.sync_log(worker, now, out));
     }
 
     /// A process stopped by itself. With a broken disk that is right: after a failed write or fsync nobody knows what
@@ -248,6 +266,9 @@ impl World {
             return;
         }
         self.destroy_at_rest(id);
+        if !self.may_start(id) {
+            return;
+        }
         let Some(slot) = self.nodes.get_mut(&id) else { return };
         slot.life += 1;
         slot.due.iter_mut().for_each(|due| *due = Due::default());
@@ -261,6 +282,7 @@ impl World {
                 if let Err(why) = self.invariants.started(id, &recovered) {
                     self.break_rule(why);
                 }
+                self.takes_part(id);
             }
             Err(why) => {
                 let faults = slot.disks.faults();
@@ -287,7 +309,7 @@ impl World {
     /// The connections between two nodes are made anew, if the network lets them; what was under way is lost.
     pub(super) fn relink(&mut self, a: NodeId, b: NodeId) {
         let alive = |id| self.nodes.get(&id).is_some_and(|s| s.process.is_some());
-        if a == b || !alive(a) || !alive(b) || !self.network.passes(a, b) {
+        if a == b || !alive(a) || !alive(b) || !self.network.passes(a, b) || !self.know_each_other(a, b) {
             return;
         }
         self.network.reset(a, b);

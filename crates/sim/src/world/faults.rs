@@ -6,6 +6,7 @@ use crate::atlas::{NodeView, may_destroy};
 use crate::fault::{Fault, Kind};
 use crate::node::Disks;
 use crate::plan::CLOCK_STEP_MS_MAX;
+use cluster::{Layout, Order, ShardRecord, SlotRange};
 use std::time::Duration;
 use stdx::{NodeId, Rng};
 
@@ -48,6 +49,8 @@ impl World {
             | Kind::Pause
             | Kind::StuckState
             | Kind::StuckConsensus => self.process_fault(number, fault),
+            Kind::Move => self.order_move(fault),
+            Kind::Split => self.order_split(fault),
             _ => self.disk_fault(number, fault),
         };
         if counted {
@@ -55,6 +58,36 @@ impl World {
         }
         self.note(told(&fault));
         self.after(fault.lasts, Event::End(number));
+    }
+
+    /// Orders a replica to another node, or another node to lead. Counted when a replica has moved.
+    fn order_move(&mut self, fault: Fault) -> bool {
+        let map = self.map();
+        let Some((shard, record)) = map.shards.iter().nth(fault.dice as usize % map.shards.len()) else { return false };
+        let mut replicas = record.replicas.clone();
+        let others: Vec<u64> = map.nodes.keys().copied().filter(|id| !replicas.contains(id)).collect();
+        let at = (fault.dice >> 16) as usize % replicas.len();
+        match others.get((fault.dice >> 32) as usize % others.len().max(1)) {
+            Some(other) => replicas[at] = *other,
+            None => replicas.rotate_left(at),
+        }
+        let order = Order::Place { shard: *shard, replicas, epoch: record.epoch };
+        self.with(fault.node, None, |node, now, _, out| node.suggest(&order, now, out));
+        false
+    }
+
+    /// Orders a shard to be split anywhere. Counted when it is.
+    fn order_split(&mut self, fault: Fault) -> bool {
+        let map = self.map();
+        let is_sharded =
+            |s: &ShardRecord| map.namespaces.get(&s.namespace).is_some_and(|n| n.layout == Layout::Sharded);
+        let shards: Vec<_> = map.shards.iter().filter(|(_, s)| is_sharded(s) && s.forming.is_none()).collect();
+        let (shard, record) = shards[fault.dice as usize % shards.len()];
+        let SlotRange { start, end } = record.slots;
+        let at = start + 1 + (fault.dice >> 32) as u16 % (end - start).max(1);
+        let order = Order::Split { shard: *shard, at: Some(at) };
+        self.with(fault.node, None, |node, now, _, out| node.suggest(&order, now, out));
+        false
     }
 
     fn network_fault(&mut self, number: usize, fault: Fault) -> bool {
@@ -158,7 +191,8 @@ impl World {
                 slot.disks.logs[log].halt_after(1 + dice % WRITES_MAX);
             }
             Kind::KillInRebuild if allowed => {
-                slot.being_destroyed |= slot.disks.damage_engine(number, &mut Rng::new(dice));
+                // All that the replica holds, so that it is noticed soon.
+                slot.being_destroyed |= slot.disks.damage_engine(number, true, &mut Rng::new(dice));
                 slot.doom_in_rebuild = Some(Doom { effects: dice % EFFECTS_MAX, down, kind });
             }
             Kind::KillInRebuild => {}
@@ -197,13 +231,9 @@ impl World {
                 self.kill(node, lasts);
                 return false;
             }
-            Kind::ReadError => {
-                let done = allowed && slot.disks.fail_reads(&mut rng);
-                slot.being_destroyed |= done;
-                return done;
-            }
+            Kind::ReadError => return slot.disks.fail_reads(&mut rng),
             Kind::EngineDamage => {
-                let done = allowed && slot.disks.damage_engine(number, &mut rng);
+                let done = allowed && slot.disks.damage_engine(number, false, &mut rng);
                 slot.being_destroyed |= done;
                 return done;
             }
@@ -242,12 +272,11 @@ impl World {
         let Some(slot) = self.nodes.get_mut(&fault.node) else { return };
         slot.disks.end_engine(number);
         match fault.kind {
-            Kind::ReadError | Kind::EngineDamage | Kind::KillInRebuild => {
-                slot.disks.end_log_errors();
+            Kind::EngineDamage | Kind::KillInRebuild => {
                 slot.being_destroyed = slot.disks.is_engine_broken();
                 slot.doom_in_rebuild = None;
             }
-            Kind::WriteError | Kind::SyncError => slot.disks.end_log_errors(),
+            Kind::ReadError | Kind::WriteError | Kind::SyncError => slot.disks.end_log_errors(),
             Kind::FullDisk => slot.disks.give_room(),
             Kind::SlowDisk => slot.slow_disk = Duration::ZERO,
             Kind::SlowEngine => slot.slow_engine = Duration::ZERO,
@@ -287,7 +316,7 @@ impl World {
             NodeView { id: *id, well: slot.is_well(), applied: Box::new(applied) }
         };
         let nodes: Vec<NodeView> = self.nodes.iter().map(view).collect();
-        may_destroy(victim, at_rest, &self.map, &nodes, &self.invariants)
+        may_destroy(victim, at_rest, &self.map(), &nodes, &self.invariants)
     }
 
     pub(super) fn resume(&mut self, id: NodeId) {
@@ -316,7 +345,7 @@ impl World {
             slot.hung_until = self.now;
             slot.stuck = Stuck::default();
         }
-        self.queue.retain(|_, event| !matches!(**event, Event::Roll(..)));
+        self.agenda.cancel(|event| matches!(event, Event::Roll(..)));
         self.forget_answers();
     }
 }

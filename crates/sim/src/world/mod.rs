@@ -1,9 +1,14 @@
 //! The event queue: what happens next, and to whom.
 
+mod agenda;
 mod clients;
 mod effects;
 mod faults;
+mod membership;
+mod operators;
 mod slot;
+#[cfg(test)]
+mod tests;
 
 pub use clients::Group;
 
@@ -12,13 +17,17 @@ use crate::invariants::{Broken, Invariants};
 use crate::network::Network;
 use crate::node::{NodeEffect, TICK, records};
 use crate::plan::Plan;
+use agenda::Agenda;
 use bytes::Bytes;
 use clients::Clients;
+use cluster::placement::{Rules, plan};
 use cluster::{ClusterMap, PeerMessage, bootstrap};
 use command::Reply;
 use node::gateway::Port;
+use operators::Operators;
 use slot::Slot;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, ShardId};
 
@@ -26,7 +35,7 @@ use stdx::{Mono, NodeId, Rng, ShardId};
 #[derive(Debug)]
 enum Event {
     /// A message arrives at a life of a process, on a connection between nodes.
-    Deliver { from: NodeId, to: NodeId, life: u64, generation: u64, message: PeerMessage },
+    Deliver { from: NodeId, to: NodeId, life: u64, generation: u64, message: Box<PeerMessage> },
     /// A consensus side has something to do.
     StepConsensus(NodeId, u64, usize),
     /// A state side has something to do.
@@ -55,6 +64,10 @@ enum Event {
     Start(NodeId),
     /// A node sees that a connection to a peer stands or broke.
     Link(NodeId, NodeId, bool),
+    /// A node tries to connect to one that it has heard of.
+    Meet(NodeId, NodeId),
+    /// Operators see to what they have to do.
+    Operate,
     /// A pause ends.
     Resume(NodeId),
     /// A fault of the plan begins.
@@ -82,24 +95,29 @@ pub struct Note {
 const NOTES_MAX: usize = 100_000;
 /// Logs and replicas are compared so often.
 const CHECKPOINT: Duration = Duration::from_secs(5);
+/// What a node seldom sees to is done every so many ticks.
+const ATTEND_TICKS: u64 = 40;
 /// Virtual time begins here.
 const BEGIN: Mono = Mono(1_000_000_000);
 
 /// A cluster and its clients.
 pub struct World {
     plan: Plan,
-    map: ClusterMap,
+    /// As the cluster is founded.
+    founded: Arc<ClusterMap>,
     /// Virtual time, by a clock that nobody in the cluster has.
     pub now: Mono,
-    queue: BTreeMap<(Mono, u64), Box<Event>>,
-    next_event: u64,
+    agenda: Agenda,
     nodes: BTreeMap<NodeId, Slot>,
     network: Network,
     clients: Clients,
+    operators: Operators,
     invariants: Invariants,
     /// The first rule that was broken.
     pub broken: Option<Broken>,
     counts: Counts,
+    /// Buffers for what a node wants.
+    spare: Vec<Vec<NodeEffect>>,
     /// Snapshots installed, replicas rebuilt.
     pub transfers: (u64, u64),
     /// What happened to whom, for the story.
@@ -117,25 +135,27 @@ impl World {
     /// A cluster about to start.
     pub fn new(plan: Plan) -> World {
         let mut rng = Rng::new(plan.seed ^ 0x706f_6c64_6572);
-        let map = bootstrap(records(plan.shape.nodes), plan.shape.shards);
+        let mut map = bootstrap(records(plan.shape.nodes), plan.shape.shards);
+        map.level = plan.upkeep.begins;
         let members =
             map.shards.iter().map(|(id, s)| (ShardId(*id), s.replicas.iter().map(|n| NodeId(*n)).collect())).collect();
         let mut counts = Counts::default();
         let mut clocks = rng.fork();
-        let nodes =
-            (1..=plan.shape.nodes).map(|i| (NodeId(i), Slot::draw(&plan.shape, &mut clocks, &mut counts))).collect();
+        let founder = |i| (NodeId(i), Slot::draw(&plan.shape, map.level, &mut clocks, &mut counts));
+        let nodes = (1..=plan.shape.nodes).map(founder).collect();
         let network = Network::new(&plan, rng.fork());
         let mut world = World {
             clients: Clients::new(&plan, rng.fork()),
+            operators: Operators::new(&plan),
             invariants: Invariants::new(members, plan.shape.flush_bytes),
-            map,
+            founded: Arc::new(map),
             now: BEGIN,
-            queue: BTreeMap::new(),
-            next_event: 0,
+            agenda: Agenda::default(),
             nodes,
             network,
             broken: None,
             counts,
+            spare: Vec::new(),
             transfers: (0, 0),
             notes: Vec::new(),
             settled: Duration::ZERO,
@@ -155,6 +175,7 @@ impl World {
             world.after(fault.at, Event::Fault(number));
         }
         world.after(CHECKPOINT, Event::Checkpoint);
+        world.employ();
         world
     }
 
@@ -166,12 +187,9 @@ impl World {
     /// Runs for a while, or until a rule is broken.
     pub fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
-        while let Some(entry) = self.queue.first_entry() {
-            let at = entry.key().0;
-            if at > end || self.broken.is_some() {
-                break;
-            }
-            let event = *entry.remove();
+        while self.broken.is_none()
+            && let Some((at, event)) = self.agenda.next(end)
+        {
             self.now = self.now.max(at);
             self.happen(event);
         }
@@ -180,11 +198,21 @@ impl World {
         }
     }
 
-    /// What was injected.
+    /// What was injected, and what else happened.
     pub fn counts(&self) -> Counts {
         let mut counts = self.counts.clone();
         counts.merge(&self.network.counts);
+        counts.add(Kind::Split, self.splits().0);
         counts
+    }
+
+    /// Splits that were carried out, and those that were given up.
+    pub fn splits(&self) -> (u64, u64) {
+        let map = self.map();
+        let wanted = map.next_shard.saturating_sub(self.founded.shards.len() as u32);
+        let split_off = map.shards.values().filter(|record| record.split_off);
+        let (forming, formed): (Vec<_>, Vec<_>) = split_off.partition(|record| record.forming.is_some());
+        (formed.len() as u64, u64::from(wanted) - (forming.len() + formed.len()) as u64)
     }
 
     fn ids(&self) -> Vec<NodeId> {
@@ -200,8 +228,7 @@ impl World {
     }
 
     fn at(&mut self, at: Mono, event: Event) {
-        self.next_event += 1;
-        self.queue.insert((at, self.next_event), Box::new(event));
+        self.agenda.add(at, event);
     }
 
     /// Mixes something that happened into the trace.
@@ -233,7 +260,7 @@ impl World {
             Event::Deliver { from, to, life, generation, message } => {
                 if self.network.stands(from, to, generation) {
                     self.mix(from.0 << 8 | to.0);
-                    self.with(to, Some(life), |node, now, wall, out| node.receive(from, message, now, wall, out));
+                    self.with(to, Some(life), |node, now, wall, out| node.receive(from, *message, now, wall, out));
                 }
             }
             Event::StepConsensus(id, life, worker) => self.step_consensus(id, life, worker),
@@ -268,6 +295,8 @@ impl World {
             Event::GiveUp(client, number) => self.give_up(client, number),
             Event::Start(id) => self.start(id),
             Event::Link(id, peer, up) => self.with(id, None, |node, now, _, out| node.link(peer, up, now, out)),
+            Event::Meet(id, peer) => self.meet(id, peer),
+            Event::Operate => self.operate(),
             Event::Resume(id) => self.resume(id),
             Event::Fault(number) => self.fault(number),
             Event::Silence(number) => self.silence(number),
@@ -289,6 +318,9 @@ impl World {
         }
         self.after(TICK, Event::Tick(id, life, round + 1));
         self.with(id, Some(life), |node, now, _, out| node.tick(round, now, out));
+        if round.is_multiple_of(ATTEND_TICKS) {
+            self.attend(id);
+        }
     }
 
     /// Compares logs and replicas.
@@ -311,9 +343,34 @@ impl World {
         self.clients.unanswered().map(|client| format!("client {client} was not answered since the cluster was healed"))
     }
 
+    /// The newest cluster map that a process has.
+    fn map(&self) -> Arc<ClusterMap> {
+        let maps = self.nodes.values().filter_map(|slot| Some(slot.process.as_ref()?.table().map.clone()));
+        maps.max_by_key(|map| map.version).unwrap_or_else(|| self.founded.clone())
+    }
+
+    /// What keeps replicas from being where the rules want them; `None` when they are there.
+    pub fn misplaced(&self) -> Option<String> {
+        let map = self.map();
+        if let Some((id, _)) = map.shards.iter().find(|(_, record)| record.moving) {
+            return Some(format!("shard {id} is moving"));
+        }
+        if let Some((id, _)) = map.shards.iter().find(|(_, record)| record.forming.is_some()) {
+            return Some(format!("shard {id} is being formed"));
+        }
+        let unwanted = |(id, slot): (&NodeId, &Slot)| {
+            let table = slot.process.as_ref()?.table();
+            let left = table.shards.values().find(|handle| handle.local.is_some() && !map.hosts(*id, handle.id))?;
+            Some(format!("{id} still has a replica of {}", left.id))
+        };
+        let rules = Rules::default();
+        let next = || plan(&map, &BTreeMap::new(), &rules).into_iter().next().map(|step| step.reason);
+        self.nodes.iter().find_map(unwanted).or_else(next)
+    }
+
     /// The replicas of a shard that are not at the same applied index; `None` when there are none.
     pub fn lagging(&self) -> Option<String> {
-        for (id, record) in &self.map.shards {
+        for (id, record) in &self.map().shards {
             let shard = ShardId(*id);
             let slots = record.replicas.iter().filter_map(|node| self.nodes.get(&NodeId(*node)));
             let mut all: Vec<u64> = slots.map(|slot| slot.applied(shard)).collect();

@@ -9,6 +9,7 @@ mod single;
 
 use crate::ctx::Ctx;
 use crate::dispatch::{Row, reads, writes};
+use crate::notifications::Event;
 use crate::parse::integer as number;
 use crate::records::{Name, Record};
 use crate::reply::{Outcome, fail};
@@ -67,6 +68,7 @@ impl Writer {
             return Ok(());
         }
         let expire_ms = self.old.as_ref().and_then(|r| r.head.expire_ms);
-        ctx.update(&self.name, self.old.as_ref(), edited(expire_ms), &[&self.bytes])
+        ctx.update(&self.name, self.old.as_ref(), edited(expire_ms), &[&self.bytes])?;
+        ctx.notify(Event::string("setbit"), &self.name)
     }
 }

@@ -1,6 +1,7 @@
 //! BITOP.
 
 use crate::ctx::Ctx;
+use crate::notifications::Event;
 use crate::parse::{REPLY_LIMIT_BYTES, is};
 use crate::reply::{Outcome, SYNTAX, fail};
 use crate::strings::edited;
@@ -71,7 +72,10 @@ pub(super) fn bitop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let name = ctx.name(&cmd.args[2])?;
     let old = ctx.open(&name)?;
     match &old {
-        _ if !result.is_empty() => ctx.replace(&name, old.as_ref(), edited(None), &[&result])?,
+        _ if !result.is_empty() => {
+            ctx.replace(&name, old.as_ref(), edited(None), &[&result])?;
+            ctx.notify(Event::string("set"), &name)?;
+        }
         Some(old) => ctx.remove(&name, old)?,
         None => {}
     }

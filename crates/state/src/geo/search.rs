@@ -5,6 +5,7 @@ use super::hash::Cell;
 use super::query::{Form, Order, Query};
 use super::{Position, add, distance};
 use crate::ctx::Ctx;
+use crate::notifications::Event;
 use crate::parse::ReplyMeter;
 use crate::reply::{Outcome, REPLY_TOO_LARGE, fail};
 use crate::zsets::{Body, Entry, Span, store};
@@ -79,16 +80,17 @@ impl Query {
     }
 
     /// Answers, or stores where the command says.
-    fn finish(&self, ctx: &mut Ctx<'_>, set: Option<&Body>) -> Outcome {
+    fn finish(&self, ctx: &mut Ctx<'_>, set: Option<&Body>, form: Form) -> Outcome {
         let found = self.run(ctx, set)?;
         let Some(target) = &self.store else {
             let resp3 = ctx.env.resp3;
             return Ok(Reply::Array(found.into_iter().map(|hit| self.show(hit, resp3)).collect()));
         };
+        let event = if form == Form::SearchStore { "geosearchstore" } else { "georadiusstore" };
         let score = |hit: &Hit| if self.store_distance { hit.distance / self.unit_meters } else { hit.entry.score };
         let mut entries: Vec<Entry> = found.into_iter().map(|hit| Entry::new(score(&hit), hit.entry.member)).collect();
         entries.sort_by_cached_key(Entry::place);
-        Ok(Reply::Integer(store(ctx, target, entries)?))
+        Ok(Reply::Integer(store(ctx, target, entries, Event::sorted_set(event))?))
     }
 }
 
@@ -96,7 +98,7 @@ fn search(ctx: &mut Ctx<'_>, cmd: &Command, at: usize, form: Form, target: Optio
     let set = Body::read(ctx, &cmd.args[at])?;
     let mut query = Query::stored_at(target.cloned());
     query.options(ctx, set.as_ref(), &cmd.args[at + 1..], form, &cmd.args[0])?;
-    query.finish(ctx, set.as_ref())
+    query.finish(ctx, set.as_ref(), form)
 }
 
 pub(super) fn geosearch(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
@@ -114,7 +116,7 @@ fn radius(ctx: &mut Ctx<'_>, cmd: &Command, form: Form, by_member: bool) -> Outc
         false => (Query::around_position(&cmd.args[2..])?, 6),
     };
     query.options(ctx, set.as_ref(), &cmd.args[options..], form, &cmd.args[0])?;
-    query.finish(ctx, set.as_ref())
+    query.finish(ctx, set.as_ref(), form)
 }
 
 pub(super) fn georadius(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

@@ -3,7 +3,8 @@
 use super::reader::Reader;
 use super::writer::{Writer, check_field};
 use crate::ctx::Ctx;
-use crate::members::{self, Members};
+use crate::members::{self, Members, Names};
+use crate::notifications::Event;
 use crate::parse::ReplyMeter;
 use crate::reply::{Outcome, REPLY_TOO_LARGE, fail, wrong_arity};
 use bytes::Bytes;
@@ -21,7 +22,7 @@ fn set_pairs(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<i64> {
     for pair in cmd.args[2..].chunks_exact(2) {
         created += i64::from(hash.set(ctx, &pair[0], &pair[1])?);
     }
-    hash.commit(ctx)?;
+    hash.commit(ctx, Event::hash("hset"))?;
     Ok(created)
 }
 
@@ -40,7 +41,7 @@ pub(super) fn hsetnx(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         return Ok(Reply::Integer(0));
     }
     hash.set(ctx, &cmd.args[2], &cmd.args[3])?;
-    hash.commit(ctx)?;
+    hash.commit(ctx, Event::hash("hset"))?;
     Ok(Reply::Integer(1))
 }
 
@@ -50,12 +51,12 @@ pub(super) fn hdel(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     for field in &cmd.args[2..] {
         removed += i64::from(hash.remove(ctx, field)?);
     }
-    hash.commit(ctx)?;
+    hash.commit(ctx, Event::hash("hdel"))?;
     Ok(Reply::Integer(removed))
 }
 
 fn field(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<Option<Bytes>> {
-    match Reader::open(ctx, &cmd.args[1])? {
+    match Reader::open_for_fields(ctx, &cmd.args[1])? {
         Some(hash) => hash.get(ctx, &cmd.args[2]),
         None => Ok(None),
     }
@@ -74,7 +75,7 @@ pub(super) fn hstrlen(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 }
 
 pub(super) fn hmget(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let hash = Reader::open(ctx, &cmd.args[1])?;
+    let hash = Reader::open_for_fields(ctx, &cmd.args[1])?;
     let mut meter = ReplyMeter::default();
     let mut out = Vec::with_capacity(cmd.args.len() - 2);
     for field in &cmd.args[2..] {
@@ -111,7 +112,8 @@ pub(super) fn hgetall(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 }
 
 pub(super) fn hkeys(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    Ok(Reply::Array(all(ctx, cmd)?.into_iter().map(|(f, _)| Reply::Bulk(f)).collect()))
+    let Some(hash) = Reader::open(ctx, &cmd.args[1])? else { return Ok(Reply::Array(Vec::new())) };
+    Ok(Reply::Array(Names(&hash).all(ctx)?.into_iter().map(|(f, _)| Reply::Bulk(f)).collect()))
 }
 
 pub(super) fn hvals(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

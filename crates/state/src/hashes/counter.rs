@@ -3,6 +3,7 @@
 use super::writer::Writer;
 use crate::ctx::Ctx;
 use crate::decimal::{Decimal, Sum};
+use crate::notifications::Event;
 use crate::parse::{int_arg, integer};
 use crate::reply::{INCREMENT_NOT_FINITE, INCREMENT_OVERFLOW, NOT_FLOAT, Outcome, fail};
 use bytes::Bytes;
@@ -17,8 +18,8 @@ pub(super) fn hincrby(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     };
     let Some(value) = value else { return fail("ERR hash value is not an integer") };
     let Some(sum) = value.checked_add(by) else { return fail(INCREMENT_OVERFLOW) };
-    hash.set(ctx, &cmd.args[2], &Bytes::from(sum.to_string()))?;
-    hash.commit(ctx)?;
+    hash.edit(ctx, &cmd.args[2], &Bytes::from(sum.to_string()))?;
+    hash.commit(ctx, Event::hash("hincrby"))?;
     Ok(Reply::Integer(sum))
 }
 
@@ -35,7 +36,7 @@ pub(super) fn hincrbyfloat(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let Some(value) = value else { return fail("ERR hash value is not a float") };
     let Sum::Finite(sum) = value.add(&by) else { return fail(INCREMENT_NOT_FINITE) };
     let sum = Bytes::from(sum);
-    hash.set(ctx, &cmd.args[2], &sum)?;
-    hash.commit(ctx)?;
+    hash.edit(ctx, &cmd.args[2], &sum)?;
+    hash.commit(ctx, Event::hash("hincrbyfloat"))?;
     Ok(Reply::Bulk(sum))
 }

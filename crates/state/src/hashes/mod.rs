@@ -3,17 +3,21 @@
 
 mod basic;
 mod counter;
+mod expire;
 mod inline;
 mod reader;
+mod schedule;
+mod stored;
 mod writer;
 
 use crate::ctx::Ctx;
 use crate::dispatch::{Row, reads, writes};
 use crate::members::{Members, Spilled};
-use crate::records::{self, Name, Record};
+use crate::notifications::Event;
+use crate::rdb::{HashField, Value};
+use crate::records::{Name, Record};
 use crate::reply::Outcome;
 use bytes::Bytes;
-use storage::EngineError;
 
 pub(crate) const ROWS: &[Row] = &[
     writes("hset", basic::hset),
@@ -32,6 +36,18 @@ pub(crate) const ROWS: &[Row] = &[
     writes("hincrbyfloat", counter::hincrbyfloat),
     reads("hrandfield", basic::hrandfield),
     reads("hscan", basic::hscan),
+    writes("hexpire", expire::hexpire),
+    writes("hpexpire", expire::hpexpire),
+    writes("hexpireat", expire::hexpireat),
+    writes("hpexpireat", expire::hpexpireat),
+    writes("hpersist", expire::hpersist),
+    reads("httl", expire::httl),
+    reads("hpttl", expire::hpttl),
+    reads("hexpiretime", expire::hexpiretime),
+    reads("hpexpiretime", expire::hpexpiretime),
+    writes("hgetdel", expire::hgetdel),
+    writes("hgetex", expire::hgetex),
+    writes("hsetex", expire::hsetex),
 ];
 
 /// Most bytes of a body kept in the META record: what one change of a field rewrites at most.
@@ -53,29 +69,42 @@ pub(crate) fn field_count(name: &Name, record: &Record) -> Outcome<u64> {
 
 /// The value of a field of the hash that a record holds.
 pub(crate) fn field(ctx: &Ctx<'_>, name: &Name, record: Record, field: &[u8]) -> Outcome<Option<Bytes>> {
-    reader::Reader::of(name, record)?.get(ctx, field)
+    reader::Reader::for_fields(name, record)?.get(ctx, field)
 }
 
-/// All fields and values of the hash that a record holds, when they fit into a reply.
-pub(crate) fn all(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Vec<(Bytes, Bytes)>> {
-    reader::Reader::of(name, record)?.all(ctx)
+/// The whole hash that a record holds, when it fits into a reply.
+pub(crate) fn value(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Value> {
+    let expires = record.head.fields.is_some();
+    let hash = reader::Reader::of(ctx, name, record)?;
+    let pairs = hash.all(ctx)?;
+    if !expires {
+        return Ok(Value::Hash(pairs));
+    }
+    let field = |(name, value): (Bytes, Bytes)| {
+        let expire_ms = hash.expiry(ctx, &name)?.flatten();
+        Ok(HashField { name, value, expire_ms })
+    };
+    Ok(Value::ExpiringHash(pairs.into_iter().map(field).collect::<Outcome<_>>()?))
 }
 
-/// Stores `pairs` under `user` in the place of whatever is there. Their fields differ.
-pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], pairs: &[(Bytes, Bytes)]) -> Outcome<()> {
+/// Stores fields with their values and expiries under `user` in the place of whatever is there. The fields differ; those whose
+/// time is past are left out.
+pub(crate) fn store<'f>(
+    ctx: &mut Ctx<'_>,
+    user: &[u8],
+    fields: impl Iterator<Item = (&'f Bytes, &'f Bytes, Option<u64>)>,
+    event: Event,
+) -> Outcome<()> {
     let mut hash = writer::Writer::replacing(ctx, user)?;
-    for (field, value) in pairs {
-        hash.set(ctx, field, value)?;
+    for (field, value, expire_ms) in fields {
+        if expire_ms.is_none_or(|at| ctx.env.now_ms <= at) {
+            hash.put(ctx, field, value, expire_ms)?;
+        }
     }
-    hash.commit(ctx)
+    hash.commit(ctx, event)
 }
 
-/// A field record's value is one byte of flags, none of which is in use, and the field's value.
-const FIELD_PLAIN: u8 = 0;
-
-fn field_value(stored: &Bytes) -> Result<Bytes, EngineError> {
-    match stored.first() {
-        Some(&FIELD_PLAIN) => Ok(stored.slice(1..)),
-        _ => Err(records::damaged("a hash field with flags this version does not know")),
-    }
+/// Deletes at most `max` fields whose time is past, and the hash when none is left. Gives how many they were.
+pub(crate) fn remove_overdue(ctx: &mut Ctx<'_>, name: Name, record: Record, max: usize) -> Outcome<usize> {
+    writer::Writer::of(name, Some(record))?.remove_overdue(ctx, max)
 }

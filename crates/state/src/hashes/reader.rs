@@ -1,6 +1,8 @@
 //! Reading a hash in either form.
 
-use super::{field_value, inline};
+use super::inline;
+use super::schedule::{OVERDUE_COUNTED_MAX, Schedule};
+use super::stored::Stored;
 use crate::ctx::{Ctx, typed};
 use crate::members::{Members, Spilled};
 use crate::records::{Name, Record, Type};
@@ -8,46 +10,89 @@ use crate::reply::Outcome;
 use bytes::Bytes;
 use std::ops::ControlFlow;
 
-/// A hash as a reader sees it.
+/// A hash as a reader sees it: fields whose time is past are hidden.
 pub(super) enum Reader {
     Inline(Bytes),
-    Spilled(Spilled),
+    /// Its records, and how many fields of them are not hidden.
+    Spilled(Spilled, u64),
 }
 
 impl Reader {
     /// The hash under `user`; `None` when the key is absent.
     pub(super) fn open(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<Reader>> {
-        let name = ctx.name(user)?;
-        let Some(record) = ctx.read(&name)? else { return Ok(None) };
-        Reader::of(&name, typed(record, Type::Hash)?).map(Some)
+        let Some((name, record)) = find(ctx, user)? else { return Ok(None) };
+        Reader::of(ctx, &name, record).map(Some)
+    }
+
+    /// As `open`, for whoever asks for single fields.
+    pub(super) fn open_for_fields(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<Reader>> {
+        let Some((name, record)) = find(ctx, user)? else { return Ok(None) };
+        Reader::for_fields(&name, record).map(Some)
+    }
+
+    /// The hash that a record holds, for whoever asks for single fields: those that are hidden are not counted, which may take long.
+    pub(super) fn for_fields(name: &Name, record: Record) -> Outcome<Reader> {
+        let Some(spilled) = Spilled::decode(name, &record)? else { return Ok(Reader::Inline(record.body)) };
+        let count = spilled.count;
+        Ok(Reader::Spilled(spilled, count))
     }
 
     /// The hash that a record holds.
-    pub(super) fn of(name: &Name, record: Record) -> Outcome<Reader> {
-        Ok(match Spilled::decode(name, &record)? {
-            Some(spilled) => Reader::Spilled(spilled),
-            None => Reader::Inline(record.body),
-        })
+    pub(super) fn of(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Reader> {
+        let Some(spilled) = Spilled::decode(name, &record)? else { return Ok(Reader::Inline(record.body)) };
+        let mut living = spilled.count;
+        if record.head.fields.is_some() {
+            living = living.saturating_sub(Schedule::of(name, &record, &spilled)?.hidden(ctx)?);
+        }
+        Ok(Reader::Spilled(spilled, living))
     }
 
     pub(super) fn len(&self) -> Outcome<u64> {
         match self {
             Reader::Inline(body) => Ok(inline::count(body)?),
-            Reader::Spilled(s) => Ok(s.count),
+            Reader::Spilled(_, living) => Ok(*living),
         }
     }
 
     pub(super) fn get(&self, ctx: &Ctx<'_>, field: &[u8]) -> Outcome<Option<Bytes>> {
         match self {
             Reader::Inline(body) => Ok(inline::find(body, field)?),
-            Reader::Spilled(s) => Ok(ctx.get(&s.key(field))?.map(|v| field_value(&v)).transpose()?),
+            Reader::Spilled(s, _) => Ok(stored(ctx, s, field)?.map(|stored| stored.value)),
         }
     }
+
+    /// When a field expires, if it does; `None` for a field that is not there.
+    pub(super) fn expiry(&self, ctx: &Ctx<'_>, field: &[u8]) -> Outcome<Option<Option<u64>>> {
+        match self {
+            Reader::Inline(body) => Ok(inline::find(body, field)?.map(|_| None)),
+            Reader::Spilled(s, _) => Ok(stored(ctx, s, field)?.map(|stored| stored.expire_ms)),
+        }
+    }
+}
+
+/// The record of the hash under `user`.
+fn find(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<(Name, Record)>> {
+    let name = ctx.name(user)?;
+    let Some(record) = ctx.read(&name)? else { return Ok(None) };
+    Ok(Some((name, typed(record, Type::Hash)?)))
+}
+
+/// A field's record, unless its time is past.
+pub(super) fn stored(ctx: &Ctx<'_>, s: &Spilled, field: &[u8]) -> Outcome<Option<Stored>> {
+    let record = ctx.get(&s.key(field))?;
+    Ok(record.map(|r| Stored::decode(&r)).transpose()?.and_then(|stored| stored.living(ctx)))
 }
 
 impl Members for Reader {
     fn count(&self) -> Outcome<u64> {
         self.len()
+    }
+
+    fn is_counted(&self) -> bool {
+        match self {
+            Reader::Inline(_) => true,
+            Reader::Spilled(s, living) => s.count - living < OVERDUE_COUNTED_MAX as u64,
+        }
     }
 
     fn is_inline(&self) -> bool {
@@ -65,9 +110,12 @@ impl Members for Reader {
                 let _ = inline::decode(body)?.into_iter().try_for_each(|(field, value)| visit(0, field, value));
                 Ok(())
             }
-            Reader::Spilled(s) => {
-                s.each(ctx, from, |position, field, stored| Ok(visit(position, field, field_value(stored)?)))
-            }
+            Reader::Spilled(s, _) => s.each(ctx, from, |position, field, record| {
+                Ok(match Stored::decode(record)?.living(ctx) {
+                    Some(stored) => visit(position, field, stored.value),
+                    None => ControlFlow::Continue(()),
+                })
+            }),
         }
     }
 }

@@ -1,11 +1,16 @@
 //! Changing a hash: open, set and remove fields, commit.
 
-use super::{FIELD_PLAIN, INLINE_BYTES_MAX, LISTPACK_ENTRIES_MAX, LISTPACK_VALUE_MAX, field_value, inline};
+use super::reader::stored;
+use super::schedule::Schedule;
+use super::stored::Stored;
+use super::{INLINE_BYTES_MAX, LISTPACK_ENTRIES_MAX, LISTPACK_VALUE_MAX, inline};
 use crate::ctx::{Ctx, owned, typed};
 use crate::members::{Spilled, check_name};
+use crate::notifications::Event;
 use crate::records::{Flags, Head, Home, Name, Record, Type};
 use crate::reply::Outcome;
 use bytes::Bytes;
+use stdx::codec::Put;
 
 /// A hash that is being changed. Its META record is written by `commit`.
 pub(super) struct Writer {
@@ -20,7 +25,7 @@ pub(super) struct Writer {
 
 enum Body {
     Inline { pairs: Vec<(Bytes, Bytes)>, bytes: usize },
-    Spilled(Spilled),
+    Spilled(Spilled, Schedule),
 }
 
 /// What a pair costs inside an inline body: its bytes, and two lengths of at most two bytes each.
@@ -33,16 +38,24 @@ impl Writer {
     pub(super) fn open(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Writer> {
         let name = ctx.name(user)?;
         let old = ctx.open(&name)?.map(|r| typed(r, Type::Hash)).transpose()?;
+        Writer::of(name, old)
+    }
+
+    /// The hash that a record holds.
+    pub(super) fn of(name: Name, old: Option<Record>) -> Outcome<Writer> {
         let grew = old.as_ref().is_some_and(|r| r.head.flags.has(Flags::GREW));
         let spilled = old.as_ref().map(|r| Spilled::decode(&name, r)).transpose()?.flatten();
         let body = match (spilled, &old) {
-            (Some(s), _) => Body::Spilled(s),
+            (Some(s), Some(r)) => {
+                let schedule = Schedule::of(&name, r, &s)?;
+                Body::Spilled(s, schedule)
+            }
             (None, Some(r)) => {
                 let pairs = inline::decode(&r.body)?;
                 let bytes = pairs.iter().map(|(f, v)| cost(f, v)).sum();
                 Body::Inline { pairs, bytes }
             }
-            (None, None) => Body::Inline { pairs: Vec::new(), bytes: 0 },
+            (_, None) => Body::Inline { pairs: Vec::new(), bytes: 0 },
         };
         Ok(Writer { name, old, grew, body, changed: false, replaces: false })
     }
@@ -58,14 +71,42 @@ impl Writer {
     pub(super) fn get(&self, ctx: &Ctx<'_>, field: &[u8]) -> Outcome<Option<Bytes>> {
         match &self.body {
             Body::Inline { pairs, .. } => Ok(pairs.iter().find(|(f, _)| f == field).map(|(_, v)| v.clone())),
-            Body::Spilled(s) => Ok(ctx.get(&s.key(field))?.map(|v| field_value(&v)).transpose()?),
+            Body::Spilled(s, _) => Ok(stored(ctx, s, field)?.map(|stored| stored.value)),
         }
     }
 
-    /// Sets a field and says whether it is new.
+    /// When a field expires, if it does; `None` for a field that is not there.
+    pub(super) fn expiry(&self, ctx: &Ctx<'_>, field: &[u8]) -> Outcome<Option<Option<u64>>> {
+        match &self.body {
+            Body::Inline { pairs, .. } => Ok(pairs.iter().any(|(f, _)| f == field).then_some(None)),
+            Body::Spilled(s, _) => Ok(stored(ctx, s, field)?.map(|stored| stored.expire_ms)),
+        }
+    }
+
+    /// Sets a field, which does not expire then, and says whether it is new.
     pub(super) fn set(&mut self, ctx: &mut Ctx<'_>, field: &Bytes, value: &Bytes) -> Outcome<bool> {
+        self.put(ctx, field, value, None)
+    }
+
+    /// Sets a field and leaves its expiry.
+    pub(super) fn edit(&mut self, ctx: &mut Ctx<'_>, field: &Bytes, value: &Bytes) -> Outcome<()> {
+        let expire_ms = self.expiry(ctx, field)?.flatten();
+        self.put(ctx, field, value, expire_ms).map(drop)
+    }
+
+    /// Sets a field and when it expires, and says whether it is new.
+    pub(super) fn put(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        field: &Bytes,
+        value: &Bytes,
+        expire_ms: Option<u64>,
+    ) -> Outcome<bool> {
         check_field(field)?;
         self.changed = true;
+        if expire_ms.is_some() {
+            self.spill(ctx)?;
+        }
         let created = match &mut self.body {
             Body::Inline { pairs, bytes } => {
                 *bytes += cost(field, value);
@@ -81,7 +122,7 @@ impl Writer {
                     }
                 }
             }
-            Body::Spilled(s) => put_field(ctx, s, field, value)?,
+            Body::Spilled(s, schedule) => put_field(ctx, s, schedule, (field, value, expire_ms))?,
         };
         if matches!(self.body, Body::Inline { bytes, .. } if bytes > INLINE_BYTES_MAX) {
             self.spill(ctx)?;
@@ -101,24 +142,36 @@ impl Writer {
                 })
                 .is_some()
             }
-            Body::Spilled(s) => {
+            Body::Spilled(s, schedule) => {
                 let key = s.key(field);
-                let found = ctx.get(&key)?.is_some();
-                if found {
-                    ctx.txn()?.delete(owned(&key));
-                    s.count = s.count.saturating_sub(1);
-                }
-                found
+                let Some(record) = ctx.get(&key)? else { return Ok(false) };
+                let stored = Stored::decode(&record)?;
+                schedule.change(ctx, field, stored.expire_ms, None)?;
+                ctx.txn()?.delete(owned(&key));
+                s.count = s.count.saturating_sub(1);
+                self.changed = true;
+                stored.living(ctx).is_some()
             }
         };
         self.changed |= found;
         Ok(found)
     }
 
+    /// Removes at most `max` fields whose time is past, and commits. Gives how many they were.
+    pub(super) fn remove_overdue(mut self, ctx: &mut Ctx<'_>, max: usize) -> Outcome<usize> {
+        let Body::Spilled(_, schedule) = &self.body else { return Ok(0) };
+        let overdue = schedule.overdue(ctx, max)?;
+        for (_, field) in &overdue {
+            self.remove(ctx, field)?;
+        }
+        self.commit(ctx, Event::hash("hexpired"))?;
+        Ok(overdue.len())
+    }
+
     fn len(&self) -> u64 {
         match &self.body {
             Body::Inline { pairs, .. } => pairs.len() as u64,
-            Body::Spilled(s) => s.count,
+            Body::Spilled(s, _) => s.count,
         }
     }
 
@@ -126,35 +179,47 @@ impl Writer {
     fn spill(&mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         let Body::Inline { pairs, .. } = &mut self.body else { return Ok(()) };
         let home = Home { slot: self.name.slot(), version: ctx.txn()?.allocate_version()? };
-        let mut spilled = Spilled::new(&self.name, home, 0);
+        let (mut spilled, mut schedule) = (Spilled::new(&self.name, home, 0), Schedule::new(&self.name, home));
         for (field, value) in std::mem::take(pairs) {
-            put_field(ctx, &mut spilled, &field, &value)?;
+            put_field(ctx, &mut spilled, &mut schedule, (&field, &value, None))?;
         }
-        self.body = Body::Spilled(spilled);
+        self.body = Body::Spilled(spilled, schedule);
         Ok(())
     }
 
-    /// Writes the META record, or removes the key when no field is left.
-    pub(super) fn commit(self, ctx: &mut Ctx<'_>) -> Outcome<()> {
+    /// Writes the META record, or removes the key when no field is left. `event` is what subscribers are told of the change.
+    pub(super) fn commit(self, ctx: &mut Ctx<'_>, event: Event) -> Outcome<()> {
         if !self.changed {
             return Ok(());
         }
-        if self.len() == 0 {
-            return match &self.old {
-                Some(old) => ctx.remove(&self.name, old),
-                None => Ok(()),
-            };
+        if self.len() > 0 {
+            self.write(ctx)?;
+            return ctx.notify(event, &self.name);
         }
+        let Some(old) = &self.old else { return Ok(()) };
+        if !self.replaces {
+            ctx.notify(event, &self.name)?;
+        }
+        ctx.remove(&self.name, old)
+    }
+
+    fn write(&self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         let mut flags = if self.grew { Flags::GREW } else { Flags::NONE };
+        let mut fields = None;
         let body = match &self.body {
             Body::Inline { pairs, .. } => inline::encode(pairs),
-            Body::Spilled(s) => {
+            Body::Spilled(s, schedule) => {
                 flags = flags.with(Flags::SPILLED);
-                s.encode()
+                fields = schedule.times(ctx, s.count)?;
+                let mut body = s.encode();
+                if fields.is_some() {
+                    body.put_varint(schedule.count);
+                }
+                body
             }
         };
         let kept = self.old.as_ref().filter(|_| !self.replaces);
-        let head = Head { kind: Type::Hash, flags, expire_ms: kept.and_then(|r| r.head.expire_ms) };
+        let head = Head { fields, ..Head::new(Type::Hash, flags, kept.and_then(|r| r.head.expire_ms)) };
         if self.replaces {
             return ctx.replace(&self.name, self.old.as_ref(), head, &[&body]);
         }
@@ -172,14 +237,17 @@ pub(super) fn check_field(field: &Bytes) -> Outcome<()> {
     check_name("hash field", field)
 }
 
-/// Writes a field's record and says whether it is new.
-fn put_field(ctx: &mut Ctx<'_>, s: &mut Spilled, field: &Bytes, value: &Bytes) -> Outcome<bool> {
+/// Writes the record of a field with its value and expiry, and says whether it is new.
+fn put_field(
+    ctx: &mut Ctx<'_>,
+    s: &mut Spilled,
+    schedule: &mut Schedule,
+    (field, value, expire_ms): (&Bytes, &Bytes, Option<u64>),
+) -> Outcome<bool> {
     let key = s.key(field);
-    let created = ctx.get(&key)?.is_none();
-    s.count += u64::from(created);
-    let mut stored = Vec::with_capacity(1 + value.len());
-    stored.push(FIELD_PLAIN);
-    stored.extend_from_slice(value);
-    ctx.txn()?.put(owned(&key), stored.into());
-    Ok(created)
+    let old = ctx.get(&key)?.map(|record| Stored::decode(&record)).transpose()?;
+    s.count += u64::from(old.is_none());
+    schedule.change(ctx, field, old.as_ref().and_then(|old| old.expire_ms), expire_ms)?;
+    ctx.txn()?.put(owned(&key), Stored::encode(value, expire_ms));
+    Ok(old.and_then(|old| old.living(ctx)).is_none())
 }

@@ -10,6 +10,8 @@ mod hash;
 
 use crate::ctx::{Ctx, string_of};
 use crate::dispatch::{Row, reads, writes};
+use crate::notifications::Event;
+use crate::parse::distinct;
 use crate::records::{Name, Record};
 use crate::reply::Outcome;
 use crate::strings::edited;
@@ -36,7 +38,7 @@ impl Writer {
         Ok(Writer { name, old, sketch })
     }
 
-    fn commit(self, ctx: &mut Ctx<'_>) -> Outcome<()> {
+    fn commit(&self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         let expire_ms = self.old.as_ref().and_then(|r| r.head.expire_ms);
         ctx.update(&self.name, self.old.as_ref(), edited(expire_ms), &[&self.sketch.encode()])
     }
@@ -51,6 +53,7 @@ fn pfadd(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     }
     if changed {
         writer.commit(ctx)?;
+        ctx.notify(Event::string("pfadd"), &writer.name)?;
     }
     Ok(Reply::Integer(i64::from(changed)))
 }
@@ -70,7 +73,7 @@ fn pfcount(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 /// The union of what is under `keys`; absent keys are empty. Dense when one of them is.
 fn union(ctx: &mut Ctx<'_>, keys: &[Bytes]) -> Outcome<Sketch> {
     let mut union = Sketch::default();
-    for key in keys {
+    for key in distinct(keys) {
         if let Some(value) = ctx.read_string(key)? {
             union.merge(&Sketch::decode(&value)?);
         }
@@ -83,5 +86,6 @@ fn pfmerge(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let mut writer = Writer::open(ctx, &cmd.args[1])?;
     writer.sketch.merge(&sources);
     writer.commit(ctx)?;
+    ctx.notify(Event::string("pfadd"), &writer.name)?;
     Ok(Reply::OK)
 }

@@ -3,6 +3,7 @@
 use crate::ctx::Ctx;
 use crate::env::Layout;
 use crate::keys::database::number as database;
+use crate::notifications::Event;
 use crate::parse::is;
 use crate::records::{self, Head, Home, Name, Record, Type};
 use crate::reply::{NO_SUCH_KEY, Outcome, SAME_OBJECT, SYNTAX, fail};
@@ -28,6 +29,9 @@ fn rename_key(ctx: &mut Ctx<'_>, cmd: &Command, only_if_free: bool) -> Outcome<b
     // Sub-records are found by the home in the body, not by the key's name, so they stay where they are.
     ctx.detach(&from, &record)?;
     ctx.replace(&to, target.as_ref(), record.head, &[&record.body])?;
+    replaced(ctx, &to, target.as_ref())?;
+    ctx.notify(Event::generic("rename_from"), &from)?;
+    ctx.notify(Event::generic("rename_to"), &to)?;
     Ok(true)
 }
 
@@ -68,6 +72,8 @@ pub(super) fn copy(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         return Ok(Reply::Integer(0));
     }
     duplicate(ctx, &from, &record, &to, target.as_ref())?;
+    replaced(ctx, &to, target.as_ref())?;
+    ctx.notify(Event::generic("copy_to"), &to)?;
     Ok(Reply::Integer(1))
 }
 
@@ -85,8 +91,15 @@ pub(super) fn move_key(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         return Ok(Reply::Integer(0));
     }
     duplicate(ctx, &from, &record, &to, None)?;
-    ctx.remove(&from, &record)?;
+    ctx.vacate(&from, &record)?;
+    ctx.notify(Event::generic("move_from"), &from)?;
+    ctx.notify(Event::generic("move_to"), &to)?;
     Ok(Reply::Integer(1))
+}
+
+/// Redis deletes what is in the way, and so tells of a new key.
+fn replaced(ctx: &mut Ctx<'_>, to: &Name, target: Option<&Record>) -> Outcome<()> {
+    target.map_or(Ok(()), |_| ctx.notify(Event::NEW, to))
 }
 
 /// Writes a copy of `record` with its expiry under `to`. Sub-records are copied one by one: they belong to a keyspace

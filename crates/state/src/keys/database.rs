@@ -3,6 +3,7 @@
 use crate::ctx::Ctx;
 use crate::directory::DATABASES;
 use crate::env::Layout;
+use crate::eviction;
 use crate::parse::{int_arg, integer, is};
 use crate::records::{Name, Record};
 use crate::reply::{BAD_DB, Outcome, SYNTAX, fail};
@@ -86,6 +87,7 @@ fn flush(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
         return Ok(());
     }
     touch_watched(ctx, db)?;
+    eviction::flushed(ctx, db)?;
     ctx.txn()?.replace_keyspace(db)?;
     Ok(())
 }
@@ -93,7 +95,7 @@ fn flush(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
 /// Tells watchers of a database that the keys in it change which exist, and those who wait that any may.
 fn touch_watched(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
     let keyspace = ctx.keyspace(db)?;
-    ctx.txn()?.awaited.touch_all(db);
+    ctx.txn()?.touch_all(db);
     for key in ctx.txn()?.watches.watched_in(db) {
         let Some(value) = ctx.get(Name::new(db, keyspace, &key).record())? else { continue };
         let expired = Record::decode(&value)?.expired(ctx.env.now_ms);

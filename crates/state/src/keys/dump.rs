@@ -1,10 +1,12 @@
 //! DUMP and RESTORE: values as Redis' own payloads.
 
 use crate::ctx::{Ctx, string_head};
+use crate::eviction::Usage;
 use crate::members::{Members, check_name};
+use crate::notifications::Event;
 use crate::parse::{int_arg, is};
 use crate::rdb::{self, Value};
-use crate::records::{Head, Name, Record, Type};
+use crate::records::{Head, Name, Record, Type, meta_position};
 use crate::reply::{Outcome, SYNTAX, fail, fail_with};
 use crate::{hashes, lists, sets, streams, zsets};
 use bytes::Bytes;
@@ -29,22 +31,22 @@ fn value_of(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Value> {
         Type::SortedSet => {
             Value::SortedSet(zsets::all(ctx, name, &record)?.into_iter().map(|e| (e.score, e.member)).collect())
         }
-        Type::Hash => Value::Hash(hashes::all(ctx, name, record)?),
+        Type::Hash => hashes::value(ctx, name, record)?,
         Type::Stream => Value::Stream(streams::all(ctx, name, record)?),
     })
 }
 
-/// REPLACE and ABSTTL. IDLETIME and FREQ are checked and forgotten: accesses are not recorded.
+/// REPLACE and ABSTTL, and how the key was used, from IDLETIME or FREQ.
 #[derive(Clone, Copy, Default, Debug)]
 struct Options {
     replace: bool,
     absolute: bool,
+    usage: Option<Usage>,
 }
 
 impl Options {
     fn parse(words: &[Bytes]) -> Outcome<Options> {
         let mut o = Options::default();
-        let (mut idle, mut freq) = (false, false);
         let mut rest = words;
         while let Some((word, more)) = rest.split_first() {
             rest = match more {
@@ -56,18 +58,18 @@ impl Options {
                     o.absolute = true;
                     more
                 }
-                [seconds, more @ ..] if is(word, "idletime") && !freq => {
-                    if int_arg(seconds)? < 0 {
+                [seconds, more @ ..] if is(word, "idletime") && o.usage.is_none_or(|u| u.frequency == 0) => {
+                    let Ok(idle_s) = u64::try_from(int_arg(seconds)?) else {
                         return fail("ERR Invalid IDLETIME value, must be >= 0");
-                    }
-                    idle = true;
+                    };
+                    o.usage = Some(Usage { idle_s, frequency: 0 });
                     more
                 }
-                [count, more @ ..] if is(word, "freq") && !idle => {
-                    if !(0..=255).contains(&int_arg(count)?) {
+                [count, more @ ..] if is(word, "freq") && o.usage.is_none_or(|u| u.idle_s == 0) => {
+                    let Some(frequency) = u64::try_from(int_arg(count)?).ok().filter(|n| *n <= 255) else {
                         return fail("ERR Invalid FREQ value, must be >= 0 and <= 255");
-                    }
-                    freq = true;
+                    };
+                    o.usage = Some(Usage { idle_s: 0, frequency });
                     more
                 }
                 _ => return fail(SYNTAX),
@@ -76,6 +78,8 @@ impl Options {
         Ok(o)
     }
 }
+
+const RESTORED: Event = Event::generic("restore");
 
 pub(super) fn restore(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let options = Options::parse(&cmd.args[4..])?;
@@ -102,6 +106,10 @@ pub(super) fn restore(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if let Some(record) = ctx.open(&name)?.filter(|_| expire_ms.is_some()) {
         ctx.update(&name, Some(&record), Head { expire_ms, ..record.head }, &[&record.body])?;
     }
+    if let Some(usage) = options.usage {
+        let hash = meta_position(name.record()) as u32;
+        ctx.accesses().assume(name.keyspace(), hash, ctx.env.now_ms, usage);
+    }
     Ok(Reply::OK)
 }
 
@@ -112,6 +120,7 @@ fn check_names(value: &Value) -> Outcome<()> {
         Value::Set(members) => members.iter().try_for_each(|m| check_name("set member", m)),
         Value::SortedSet(entries) => entries.iter().try_for_each(|(_, m)| check_name("sorted set member", m)),
         Value::Hash(pairs) => pairs.iter().try_for_each(|(field, _)| check_name("hash field", field)),
+        Value::ExpiringHash(fields) => fields.iter().try_for_each(|field| check_name("hash field", &field.name)),
         Value::Stream(stream) => streams::check_names(stream),
     }
 }
@@ -119,15 +128,26 @@ fn check_names(value: &Value) -> Outcome<()> {
 /// Writes a value in the place of whatever is there.
 fn store(ctx: &mut Ctx<'_>, key: &[u8], name: &Name, old: Option<&Record>, value: Value) -> Outcome<()> {
     match value {
-        Value::String(bytes) => ctx.replace(name, old, string_head(None), &[&bytes]),
-        Value::List(elements) => lists::store(ctx, key, elements).map(drop),
-        Value::Set(members) => sets::store(ctx, key, &members),
+        Value::String(bytes) => {
+            ctx.replace(name, old, string_head(None), &[&bytes])?;
+            ctx.notify(RESTORED, name)
+        }
+        Value::List(elements) => lists::store(ctx, key, elements, RESTORED).map(drop),
+        Value::Set(members) => sets::store(ctx, key, &members, RESTORED),
         Value::SortedSet(entries) => {
             let mut entries: Vec<_> = entries.into_iter().map(|(s, m)| zsets::Entry::new(s, m)).collect();
             entries.sort_by_cached_key(zsets::Entry::place);
-            zsets::store(ctx, key, entries).map(drop)
+            zsets::store(ctx, key, entries, RESTORED).map(drop)
         }
-        Value::Hash(pairs) => hashes::store(ctx, key, &pairs),
-        Value::Stream(stream) => streams::store(ctx, key, &stream),
+        Value::Stream(stream) => {
+            streams::store(ctx, key, &stream)?;
+            ctx.notify(RESTORED, name)
+        }
+        Value::Hash(pairs) => {
+            hashes::store(ctx, key, pairs.iter().map(|(field, value)| (field, value, None)), RESTORED)
+        }
+        Value::ExpiringHash(fields) => {
+            hashes::store(ctx, key, fields.iter().map(|f| (&f.name, &f.value, f.expire_ms)), RESTORED)
+        }
     }
 }

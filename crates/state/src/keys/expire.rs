@@ -1,6 +1,7 @@
 //! When keys expire. Whatever form a client uses, the record holds absolute milliseconds.
 
 use crate::ctx::Ctx;
+use crate::notifications::Event;
 use crate::parse::{int_arg, is};
 use crate::records::Head;
 use crate::reply::{Outcome, fail, fail_with, invalid_expire, shown};
@@ -9,7 +10,7 @@ use command::{Command, Reply};
 
 /// NX, XX, GT, LT.
 #[derive(Clone, Copy, Default, Debug)]
-struct Condition {
+pub(crate) struct Condition {
     absent: bool,
     present: bool,
     greater: bool,
@@ -17,7 +18,7 @@ struct Condition {
 }
 
 impl Condition {
-    fn parse(words: &[Bytes]) -> Outcome<Condition> {
+    pub(crate) fn parse(words: &[Bytes]) -> Outcome<Condition> {
         let mut c = Condition::default();
         for word in words {
             let flag = match () {
@@ -39,7 +40,7 @@ impl Condition {
     }
 
     /// Whether an expiry at `at` may take the place of `current`; no expiry counts as never.
-    fn allows(self, current: Option<u64>, at: i64) -> bool {
+    pub(crate) fn allows(self, current: Option<u64>, at: i64) -> bool {
         let later = current.is_some_and(|c| i128::from(at) > i128::from(c));
         let sooner = current.is_none_or(|c| i128::from(at) < i128::from(c));
         !(self.absent && current.is_some()
@@ -64,6 +65,7 @@ fn set(ctx: &mut Ctx<'_>, cmd: &Command, unit_ms: i64, base_ms: u64) -> Outcome 
     match u64::try_from(at) {
         Ok(at) if at > ctx.env.now_ms => {
             ctx.update(&name, Some(&old), Head { expire_ms: Some(at), ..old.head }, &[&old.body])?;
+            ctx.notify(Event::generic("expire"), &name)?;
         }
         _ => ctx.remove(&name, &old)?,
     }
@@ -93,6 +95,7 @@ pub(super) fn persist(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     match ctx.open(&name)? {
         Some(old) if old.head.expire_ms.is_some() => {
             ctx.update(&name, Some(&old), Head { expire_ms: None, ..old.head }, &[&old.body])?;
+            ctx.notify(Event::generic("persist"), &name)?;
             Ok(Reply::Integer(1))
         }
         _ => Ok(Reply::Integer(0)),

@@ -7,40 +7,43 @@ mod expire;
 mod object;
 mod pattern;
 mod scan;
+mod settings;
 mod slots;
 mod sort;
 
 use crate::ctx::Ctx;
-use crate::dispatch::{Row, reads, writes};
+use crate::dispatch::{Row, asks, led, reads, writes};
 use crate::reply::Outcome;
 use command::{Command, Reply};
 
-pub(crate) use scan::{ScanOptions, parse_cursor, scan_reply};
+pub(crate) use expire::Condition;
+pub(crate) use object::parts_bytes;
+pub(crate) use scan::{ScanOptions, Step, parse_cursor, scan_reply};
 
 pub(crate) const ROWS: &[Row] = &[
     writes("del", del),
     writes("unlink", del),
-    reads("exists", exists),
+    asks("exists", exists),
     reads("touch", exists),
-    reads("type", kind),
+    asks("type", kind),
     writes("expire", expire::expire),
     writes("pexpire", expire::pexpire),
     writes("expireat", expire::expireat),
     writes("pexpireat", expire::pexpireat),
     writes("persist", expire::persist),
-    reads("ttl", expire::ttl),
-    reads("pttl", expire::pttl),
-    reads("expiretime", expire::expiretime),
-    reads("pexpiretime", expire::pexpiretime),
+    asks("ttl", expire::ttl),
+    asks("pttl", expire::pttl),
+    asks("expiretime", expire::expiretime),
+    asks("pexpiretime", expire::pexpiretime),
     writes("rename", copy::rename),
     writes("renamenx", copy::renamenx),
     writes("copy", copy::copy),
     writes("move", copy::move_key),
-    reads("object|encoding", object::encoding),
-    reads("object|freq", object::freq),
-    reads("object|idletime", object::idletime),
-    reads("object|refcount", object::refcount),
-    reads("memory|usage", object::memory_usage),
+    asks("object|encoding", object::encoding),
+    asks("object|freq", object::freq),
+    asks("object|idletime", object::idletime),
+    asks("object|refcount", object::refcount),
+    asks("memory|usage", object::memory_usage),
     reads("scan", scan::scan),
     reads("keys", scan::keys),
     reads("randomkey", scan::randomkey),
@@ -53,6 +56,8 @@ pub(crate) const ROWS: &[Row] = &[
     writes("flushdb", database::flushdb),
     writes("flushall", database::flushall),
     reads("select", database::select),
+    led("config|set", settings::set),
+    asks("config|get", settings::get),
     reads("cluster|countkeysinslot", slots::count_keys_in_slot),
     reads("cluster|getkeysinslot", slots::get_keys_in_slot),
 ];

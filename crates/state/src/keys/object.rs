@@ -1,6 +1,7 @@
 //! OBJECT and MEMORY USAGE. Encodings are named by Redis' thresholds, whatever the layout here; sizes are ours.
 
 use crate::ctx::Ctx;
+use crate::eviction::{self, Usage};
 use crate::parse::{int_arg, integer, is};
 use crate::records::{self, Flags, Name, Record, Type};
 use crate::reply::{Outcome, SYNTAX, fail};
@@ -40,20 +41,37 @@ fn encoding_name(record: &Record) -> &'static str {
     }
 }
 
-/// Polder never evicts, so there is no frequency to report.
+/// What the leader knows of the use of a key, and whether it is chosen by frequency which keys make room.
+fn usage(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<Option<(Usage, bool)>> {
+    let name = ctx.name(&cmd.args[2])?;
+    if ctx.read(&name)?.is_none() {
+        return Ok(None);
+    }
+    let hash = records::meta_position(name.record()) as u32;
+    let usage = ctx.accesses().usage(name.keyspace(), hash, ctx.env.now_ms);
+    Ok(Some((usage, eviction::budget(ctx)?.policy.is_lfu())))
+}
+
 pub(super) fn freq(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    match lookup(ctx, cmd)? {
+    match usage(ctx, cmd)? {
         None => Ok(Reply::Null),
-        Some(_) => fail(
+        Some((usage, true)) => Ok(Reply::Integer(usage.frequency.cast_signed())),
+        Some((_, false)) => fail(
             "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching \
              between policies at runtime LRU and LFU data will take some time to adjust.",
         ),
     }
 }
 
-/// Accesses are not recorded: a read would otherwise be a write.
 pub(super) fn idletime(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    Ok(lookup(ctx, cmd)?.map_or(Reply::Null, |_| Reply::Integer(0)))
+    match usage(ctx, cmd)? {
+        None => Ok(Reply::Null),
+        Some((usage, false)) => Ok(Reply::Integer(usage.idle_s.cast_signed())),
+        Some((_, true)) => fail(
+            "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between \
+             policies at runtime LRU and LFU data will take some time to adjust.",
+        ),
+    }
 }
 
 pub(super) fn refcount(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
@@ -79,14 +97,14 @@ pub(super) fn memory_usage(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if ctx.is_gone(&record) {
         return Ok(Reply::Null);
     }
-    let index = record.head.expire_ms.map_or(0, |at| name.expiry_key(at).len());
+    let index = record.head.due_ms().map_or(0, |at| name.expiry_key(at).len());
     let parts = parts_bytes(ctx, &name, &record, samples)?;
     let total = (name.record().len() + value.len() + index) as u64 + parts;
     Ok(Reply::Integer(i64::try_from(total).unwrap_or(i64::MAX)))
 }
 
 /// About how many bytes the sub-records of a key take.
-fn parts_bytes(ctx: &Ctx<'_>, name: &Name, record: &Record, samples: usize) -> Outcome<u64> {
+pub(crate) fn parts_bytes(ctx: &Ctx<'_>, name: &Name, record: &Record, samples: usize) -> Outcome<u64> {
     let Some(home) = record.home()? else { return Ok(0) };
     let (start, end) = records::collection_range(&records::sub_prefix(name.keyspace(), home.slot, home.version));
     let (mut read, mut bytes) = (0, 0);
@@ -98,7 +116,8 @@ fn parts_bytes(ctx: &Ctx<'_>, name: &Name, record: &Record, samples: usize) -> O
     let parts = match record.head.kind {
         Type::List => lists::len(name, record)?,
         Type::Set => sets::len(name, record)?,
-        Type::SortedSet => zsets::len(name, record)?,
+        // Each member has a place in the order, too.
+        Type::SortedSet => 2 * zsets::len(name, record)?,
         Type::Stream => streams::len(name, record)?,
         Type::String | Type::Hash => hashes::field_count(name, record)?,
     };

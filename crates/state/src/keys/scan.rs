@@ -18,10 +18,43 @@ const COUNT_DEFAULT: usize = 10;
 /// Elements examined at most by one step, whatever COUNT says: a step holds up a replica's writes.
 const COUNT_MAX: usize = 65_536;
 
+/// What one step finds at most, in bytes, but for what lies at its last position: values may be large, and COUNT does not know.
+const STEP_BYTES: usize = 4 << 20;
+
+/// How far one step of a cursor goes. What lies at one position goes together: a cursor cannot point between.
+pub(crate) struct Step {
+    /// Elements that it still examines.
+    left: usize,
+    /// Bytes of what was found.
+    bytes: usize,
+    last: Option<u64>,
+}
+
+impl Step {
+    pub(crate) fn new(options: &ScanOptions<'_>) -> Step {
+        Step { left: options.count, bytes: 0, last: None }
+    }
+
+    /// Whether the step ends before an element at `position`, where the next one begins then.
+    pub(crate) fn ends_at(&mut self, position: u64) -> bool {
+        if (self.left == 0 || self.bytes >= STEP_BYTES) && self.last != Some(position) {
+            return true;
+        }
+        self.left = self.left.saturating_sub(1);
+        self.last = Some(position);
+        false
+    }
+
+    /// Counts an element that is answered.
+    pub(crate) fn found(&mut self, bytes: usize) {
+        self.bytes += bytes;
+    }
+}
+
 /// MATCH, COUNT and TYPE.
 pub(crate) struct ScanOptions<'a> {
     pattern: Option<&'a [u8]>,
-    pub(crate) count: usize,
+    count: usize,
     kind: Option<&'a [u8]>,
 }
 
@@ -80,21 +113,18 @@ pub(super) fn scan(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let cursor = parse_cursor(&cmd.args[1])?;
     let options = ScanOptions::parse(&cmd.args[2..], true)?;
     let keyspace = ctx.keyspace(ctx.env.db)?;
-    let mut examined = 0;
-    let mut last = None;
+    let mut step = Step::new(&options);
     let mut next = 0;
     let mut found = Vec::new();
     visit_keys(ctx, keyspace, cursor, |key, record| {
-        // Keys of one position go together: the cursor cannot point between them.
         let position = records::meta_position(key);
-        if examined >= options.count && last != Some(position) {
+        if step.ends_at(position) {
             next = position;
             return ControlFlow::Break(());
         }
-        examined += 1;
-        last = Some(position);
         let user = records::user_key_of_meta(key);
         if record.is_some_and(|r| options.admits(user, &r)) {
+            step.found(user.len());
             found.push(Reply::bulk(user));
         }
         ControlFlow::Continue(())
@@ -109,7 +139,7 @@ fn visit_keys(
     position: u64,
     mut visit: impl FnMut(&[u8], Option<Record>) -> ControlFlow<()>,
 ) -> Outcome<()> {
-    let (start, end) = records::meta_range(keyspace, position);
+    let (start, end) = ctx.keys_from(keyspace, position)?;
     let mut bad = None;
     ctx.scan(&start, &end, &mut |key, value| match Record::decode(value) {
         Ok(record) => visit(key, Some(record).filter(|r| !ctx.is_gone(r))),

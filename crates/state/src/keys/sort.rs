@@ -4,6 +4,7 @@ use super::pattern::Pattern;
 use crate::ctx::Ctx;
 use crate::env::Layout;
 use crate::members::Members;
+use crate::notifications::Event;
 use crate::parse::{ReplyMeter, int_arg, is};
 use crate::records::Type;
 use crate::reply::{Outcome, REPLY_TOO_LARGE, SYNTAX, WRONG_TYPE, fail};
@@ -11,6 +12,8 @@ use crate::{lists, sets, zsets};
 use bytes::Bytes;
 use command::{Command, Reply};
 use std::cmp::Ordering;
+
+const WEIGHTS_TOO_LARGE: &str = "ERR the values that SORT would compare exceed Polder's limit of 256 MiB";
 
 /// A parsed command.
 #[derive(Default)]
@@ -74,6 +77,7 @@ impl<'a> Query<'a> {
 
     /// Brings elements into order.
     fn order(&self, ctx: &mut Ctx<'_>, elements: Vec<Bytes>) -> Outcome<Vec<Bytes>> {
+        let mut meter = ReplyMeter::default();
         let mut keyed = Vec::with_capacity(elements.len());
         for element in elements {
             let value = match &self.by {
@@ -81,6 +85,10 @@ impl<'a> Query<'a> {
                 None => Some(element.clone()),
             };
             let weight = match value {
+                // All are held at once, and each may be as large as a value is.
+                value if self.alpha && self.by.is_some() && !meter.fits(value.as_ref().map_or(0, Bytes::len)) => {
+                    return fail(WEIGHTS_TOO_LARGE);
+                }
                 value if self.alpha => Weight::Text(value),
                 value => Weight::Number(number(value.as_deref().unwrap_or_default())?),
             };
@@ -176,7 +184,7 @@ fn run(ctx: &mut Ctx<'_>, cmd: &Command, may_store: bool) -> Outcome {
         return Ok(Reply::Array(output.into_iter().map(Reply::from).collect()));
     };
     let elements = output.into_iter().map(Option::unwrap_or_default).collect();
-    Ok(Reply::Integer(lists::store(ctx, target, elements)?))
+    Ok(Reply::Integer(lists::store(ctx, target, elements, Event::list("sortstore"))?))
 }
 
 pub(super) fn sort(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

@@ -18,7 +18,7 @@ fn pop(ctx: &mut Ctx<'_>, cmd: &Command, side: Side) -> Outcome {
     for key in keys {
         let mut list = Writer::open(ctx, key)?;
         if let Some(element) = list.pop(ctx, side)? {
-            list.commit(ctx)?;
+            list.commit(ctx, side.popped())?;
             return Ok(Reply::Array(vec![Reply::Bulk(key.clone()), Reply::Bulk(element)]));
         }
     }

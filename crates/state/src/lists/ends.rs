@@ -17,7 +17,7 @@ fn push(ctx: &mut Ctx<'_>, cmd: &Command, side: Side, only_if_exists: bool) -> O
         list.push(ctx, side, element)?;
     }
     let len = list.len();
-    list.commit(ctx)?;
+    list.commit(ctx, side.pushed())?;
     Ok(Reply::Integer(i64::try_from(len).unwrap_or(i64::MAX)))
 }
 
@@ -64,7 +64,7 @@ fn pop(ctx: &mut Ctx<'_>, cmd: &Command, side: Side) -> Outcome {
         Some(count) => take(ctx, &mut list, side, count)?,
         None => list.pop(ctx, side)?.into(),
     };
-    list.commit(ctx)?;
+    list.commit(ctx, side.popped())?;
     Ok(reply)
 }
 
@@ -110,7 +110,7 @@ pub(super) fn take_first(ctx: &mut Ctx<'_>, keys: &[Bytes], side: Side, count: u
         let mut list = Writer::open(ctx, key)?;
         if list.exists() {
             let elements = take(ctx, &mut list, side, count)?;
-            list.commit(ctx)?;
+            list.commit(ctx, side.popped())?;
             return Ok(Some(Reply::Array(vec![Reply::Bulk(key.clone()), elements])));
         }
     }
@@ -129,23 +129,26 @@ pub(super) fn move_one(ctx: &mut Ctx<'_>, [from, to]: [&Bytes; 2], out: Side, in
         return Ok(Reply::Null);
     }
     if from == to {
-        if source.len() == 1 {
+        let element = if source.len() == 1 {
             // The list stays what it is, but it was written.
             let element = source.body.get(ctx, 0)?;
             source.set(ctx, 0, &element)?;
-            source.commit(ctx)?;
-            return Ok(Reply::Bulk(element));
-        }
-        let Some(element) = source.pop(ctx, out)? else { return Ok(Reply::Null) };
-        source.push(ctx, into, &element)?;
-        source.commit(ctx)?;
+            element
+        } else {
+            let Some(element) = source.pop(ctx, out)? else { return Ok(Reply::Null) };
+            source.push(ctx, into, &element)?;
+            element
+        };
+        let name = ctx.name(from)?;
+        ctx.notify(into.pushed(), &name)?;
+        source.commit(ctx, out.popped())?;
         return Ok(Reply::Bulk(element));
     }
     let mut target = Writer::open(ctx, to)?;
     let Some(element) = source.pop(ctx, out)? else { return Ok(Reply::Null) };
     target.push(ctx, into, &element)?;
-    source.commit(ctx)?;
-    target.commit(ctx)?;
+    target.commit(ctx, into.pushed())?;
+    source.commit(ctx, out.popped())?;
     Ok(Reply::Bulk(element))
 }
 

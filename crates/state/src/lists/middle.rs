@@ -3,6 +3,7 @@
 use super::body::Body;
 use super::writer::Writer;
 use crate::ctx::Ctx;
+use crate::notifications::Event;
 use crate::parse::{int_arg, is};
 use crate::reply::{EFFECTS_TOO_LARGE, NO_SUCH_KEY, Outcome, SYNTAX, fail};
 use command::{Command, Reply};
@@ -15,7 +16,7 @@ pub(super) fn lset(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     }
     let Some(at) = list.body.position(int_arg(&cmd.args[2])?) else { return fail("ERR index out of range") };
     list.set(ctx, at, &cmd.args[3])?;
-    list.commit(ctx)?;
+    list.commit(ctx, Event::list("lset"))?;
     Ok(Reply::OK)
 }
 
@@ -24,8 +25,14 @@ pub(super) fn ltrim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let mut list = Writer::open(ctx, &cmd.args[1])?;
     let keep = list.body.range(start, stop);
     let dropped = dropped_bytes(ctx, &list, &keep)?;
+    let (exists, trims) = (list.exists(), keep.end - keep.start < list.len());
     list.trim(ctx, keep, dropped)?;
-    list.commit(ctx)?;
+    list.commit(ctx, Event::list("ltrim"))?;
+    if exists && !trims {
+        // Redis tells of it whether it changes anything or not.
+        let name = ctx.name(&cmd.args[1])?;
+        ctx.notify(Event::list("ltrim"), &name)?;
+    }
     Ok(Reply::OK)
 }
 
@@ -70,7 +77,7 @@ pub(super) fn linsert(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let Some(pivot) = pivot else { return Ok(Reply::Integer(-1)) };
     list.insert(ctx, pivot + u64::from(after), &cmd.args[4])?;
     let len = list.len();
-    list.commit(ctx)?;
+    list.commit(ctx, Event::list("linsert"))?;
     Ok(Reply::Integer(i64::try_from(len).unwrap_or(i64::MAX)))
 }
 
@@ -83,7 +90,7 @@ pub(super) fn lrem(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let wanted = if count == 0 { u64::MAX } else { count.unsigned_abs() };
     let positions = matches(ctx, &list.body, &cmd.args[3], wanted, count < 0)?;
     list.remove(ctx, &positions, cmd.args[3].len() as u64)?;
-    list.commit(ctx)?;
+    list.commit(ctx, Event::list("lrem"))?;
     Ok(Reply::Integer(positions.len() as i64))
 }
 

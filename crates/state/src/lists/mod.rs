@@ -11,6 +11,7 @@ mod writer;
 
 use crate::ctx::Ctx;
 use crate::dispatch::{Row, reads, writes};
+use crate::notifications::Event;
 use crate::records::{self, Home, KeyBuf, Name, Part, Record, damaged};
 use crate::reply::Outcome;
 use bytes::Bytes;
@@ -60,6 +61,16 @@ const FIRST_INDEX: u64 = 1 << 63;
 enum Side {
     Left,
     Right,
+}
+
+impl Side {
+    fn pushed(self) -> Event {
+        Event::list(if self == Side::Left { "lpush" } else { "rpush" })
+    }
+
+    fn popped(self) -> Event {
+        Event::list(if self == Side::Left { "lpop" } else { "rpop" })
+    }
 }
 
 /// Where the elements of a larger list are: the body of its META record.

@@ -3,6 +3,7 @@
 use super::body::Body;
 use super::{INLINE_BYTES_MAX, LISTPACK_BYTES_MAX, LISTPACK_ELEMENT_BYTES, Side, Spilled};
 use crate::ctx::{Ctx, EFFECT_BYTES, EFFECTS_LIMIT_BYTES, owned, typed};
+use crate::notifications::Event;
 use crate::packed;
 use crate::records::{Flags, Head, Home, Name, Record, Type};
 use crate::reply::{EFFECTS_TOO_LARGE, Outcome, fail};
@@ -244,17 +245,23 @@ impl Writer {
         size > if grew { LISTPACK_BYTES_MAX / 2 } else { LISTPACK_BYTES_MAX }
     }
 
-    /// Writes the META record, or removes the key when no element is left.
-    pub(super) fn commit(mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
+    /// Writes the META record, or removes the key when no element is left. `event` is what subscribers are told of the change.
+    pub(super) fn commit(mut self, ctx: &mut Ctx<'_>, event: Event) -> Outcome<()> {
         if !self.changed {
             return Ok(());
         }
-        if self.len() == 0 {
-            return match &self.old {
-                Some(old) => ctx.remove(&self.name, old),
-                None => Ok(()),
-            };
+        if self.len() > 0 {
+            self.write(ctx)?;
+            return ctx.notify(event, &self.name);
         }
+        let Some(old) = &self.old else { return Ok(()) };
+        if !self.replaces {
+            ctx.notify(event, &self.name)?;
+        }
+        ctx.remove(&self.name, old)
+    }
+
+    fn write(&mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         let mut flags = if self.grew() { Flags::GREW } else { Flags::NONE };
         let expire_ms = self.kept().and_then(|r| r.head.expire_ms);
         let body = match &mut self.body {
@@ -265,7 +272,7 @@ impl Writer {
                 s.encode()
             }
         };
-        let head = Head { kind: Type::List, flags, expire_ms };
+        let head = Head::new(Type::List, flags, expire_ms);
         match &self.old {
             // Only an element's record changed, if any.
             Some(old) if !self.rebuilt && old.head == head && old.body == body => ctx.touch(&self.name),
@@ -276,7 +283,7 @@ impl Writer {
 }
 
 /// Stores `elements` under `user` in the place of whatever is there, and gives how many they are.
-pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], elements: Vec<Bytes>) -> Outcome<i64> {
+pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], elements: Vec<Bytes>, event: Event) -> Outcome<i64> {
     let bytes: usize = elements.iter().map(|e| e.len() + EFFECT_BYTES as usize).sum();
     if bytes > EFFECTS_LIMIT_BYTES {
         return fail(EFFECTS_TOO_LARGE);
@@ -284,7 +291,7 @@ pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], elements: Vec<Bytes>) -> Out
     let count = elements.len();
     let mut list = Writer::replacing(ctx, user)?;
     list.rebuild(ctx, elements)?;
-    list.commit(ctx)?;
+    list.commit(ctx, event)?;
     Ok(count as i64)
 }
 

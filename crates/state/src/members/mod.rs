@@ -16,6 +16,9 @@ use stdx::codec::{Put, Reader};
 pub(crate) use random::{draw, random};
 pub(crate) use scan::scan;
 
+/// Room is made in advance for so many members at most: whether all of them fit into a reply is not known yet.
+const EXPECTED_MAX: u64 = 1 << 16;
+
 /// A name and what is kept with it; empty for a set.
 pub(crate) type Pair = (Bytes, Bytes);
 
@@ -23,6 +26,11 @@ pub(crate) type Pair = (Bytes, Bytes);
 pub(crate) trait Members {
     /// How many there are.
     fn count(&self) -> Outcome<u64>;
+
+    /// Whether `count` says exactly how many `each` visits; it may say more otherwise.
+    fn is_counted(&self) -> bool {
+        true
+    }
 
     /// Whether all are in the META record.
     fn is_inline(&self) -> bool;
@@ -39,13 +47,39 @@ pub(crate) trait Members {
     fn all(&self, ctx: &Ctx<'_>) -> Outcome<Vec<Pair>> {
         let mut meter = ReplyMeter::default();
         let mut fits = true;
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(self.count()?.min(EXPECTED_MAX) as usize);
         self.each(ctx, 0, &mut |_, name, value| {
             fits = meter.fits(name.len() + value.len());
             out.push((name, value));
             if fits { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         if fits { Ok(out) } else { fail(REPLY_TOO_LARGE) }
+    }
+}
+
+/// The names of a collection without what is kept with them, for whoever does not answer that: it takes no room then.
+pub(crate) struct Names<'m, M>(pub(crate) &'m M);
+
+impl<M: Members> Members for Names<'_, M> {
+    fn count(&self) -> Outcome<u64> {
+        self.0.count()
+    }
+
+    fn is_counted(&self) -> bool {
+        self.0.is_counted()
+    }
+
+    fn is_inline(&self) -> bool {
+        self.0.is_inline()
+    }
+
+    fn each(
+        &self,
+        ctx: &Ctx<'_>,
+        from: u32,
+        visit: &mut dyn FnMut(u32, Bytes, Bytes) -> ControlFlow<()>,
+    ) -> Outcome<()> {
+        self.0.each(ctx, from, &mut |position, name, _| visit(position, name, Bytes::new()))
     }
 }
 

@@ -1,8 +1,8 @@
 //! Members chosen at random.
 
-use super::{Members, Pair};
+use super::{Members, Names, Pair};
 use crate::ctx::Ctx;
-use crate::parse::{REPLY_ELEMENT_BYTES, REPLY_LIMIT_BYTES, is, magnitude_arg};
+use crate::parse::{REPLY_ELEMENT_BYTES, REPLY_LIMIT_BYTES, ReplyMeter, is, magnitude_arg};
 use crate::reply::{OUT_OF_RANGE, Outcome, REPLY_TOO_LARGE, SYNTAX, fail};
 use bytes::Bytes;
 use command::{Command, Reply};
@@ -12,11 +12,14 @@ use std::ops::ControlFlow;
 /// Up to this many members are all read, so that the choice is exactly even.
 const READ_ALL_MAX: u64 = 4096;
 
-/// From this many draws on, reading everything is cheaper than seeking for each.
-const SEEKS_MAX: u64 = 512;
-
 /// Members after a random position among which one draw chooses.
 const WINDOW: usize = 32;
+
+/// So many draws with repetition show how often each member comes: the choice is then exactly even, too.
+const EVEN_DRAWS_MIN: u64 = 512;
+
+/// Members that are read in the time in which one is sought: a window, and the way to it.
+const SEEK_COST: u64 = 2 * WINDOW as u64;
 
 /// HRANDFIELD and ZRANDMEMBER: a name, or `count` of them and, if the word `with` says so, what `show` makes of what is
 /// kept with each.
@@ -29,7 +32,7 @@ pub(crate) fn random<M: Members>(
 ) -> Outcome {
     let Some(count) = cmd.args.get(2) else {
         let Some(members) = open(ctx, &cmd.args[1])? else { return Ok(Reply::Null) };
-        let drawn = draw(ctx, &members, 1, false)?;
+        let drawn = draw(ctx, &Names(&members), 1, false)?;
         return Ok(drawn.into_iter().next().map(|(name, _)| name).into());
     };
     let count = magnitude_arg(count)?;
@@ -42,7 +45,9 @@ pub(crate) fn random<M: Members>(
         return fail(OUT_OF_RANGE);
     }
     let Some(members) = open(ctx, &cmd.args[1])? else { return Ok(Reply::Array(Vec::new())) };
-    let drawn = draw(ctx, &members, count.unsigned_abs(), count < 0)?;
+    let (count, repeat) = (count.unsigned_abs(), count < 0);
+    let drawn =
+        if with_values { draw(ctx, &members, count, repeat)? } else { draw(ctx, &Names(&members), count, repeat)? };
     let mut out = Vec::with_capacity(drawn.len() * (1 + usize::from(with_values)));
     for (name, value) in drawn {
         match (with_values, ctx.env.resp3) {
@@ -56,70 +61,236 @@ pub(crate) fn random<M: Members>(
 
 /// `count` members: different ones, at most all, or with `repeat` each drawn from all.
 pub(crate) fn draw(ctx: &mut Ctx<'_>, members: &impl Members, count: u64, repeat: bool) -> Outcome<Vec<Pair>> {
-    let len = members.count()?;
     if count == 0 {
         return Ok(Vec::new());
     }
+    let is_sought = |len: u64| {
+        let is_even = len <= READ_ALL_MAX || (repeat && count >= EVEN_DRAWS_MIN);
+        !is_even && count < len / SEEK_COST
+    };
+    let len = if members.is_counted() { members.count()? } else { visited(ctx, members, is_sought)? };
     if !repeat && count >= len {
         return members.all(ctx);
     }
-    if len > READ_ALL_MAX && count < SEEKS_MAX {
-        return seek(ctx, members, count as usize, repeat);
-    }
-    if repeat && count > (REPLY_LIMIT_BYTES / REPLY_ELEMENT_BYTES) as u64 {
+    if count > (REPLY_LIMIT_BYTES / REPLY_ELEMENT_BYTES) as u64 {
         return fail(REPLY_TOO_LARGE);
     }
-    let mut all = members.all(ctx)?;
-    if !repeat {
-        for i in 0..count as usize {
-            let chosen = ctx.rng.range(i as u64, all.len() as u64) as usize;
-            all.swap(i, chosen);
+    if is_sought(len) { seek(ctx, members, count as usize, repeat) } else { pick(ctx, members, len, count, repeat) }
+}
+
+/// How many members there are, by looking at them. It ends when so many are `enough`.
+fn visited(ctx: &Ctx<'_>, members: &impl Members, enough: impl Fn(u64) -> bool) -> Outcome<u64> {
+    let mut len = 0;
+    members.each(ctx, 0, &mut |_, _, _| {
+        len += 1;
+        if enough(len) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    Ok(len)
+}
+
+/// Reads a collection of `len` members once and keeps those whose turn was drawn before, in random order.
+fn pick(ctx: &mut Ctx<'_>, members: &impl Members, len: u64, count: u64, repeat: bool) -> Outcome<Vec<Pair>> {
+    let mut turns = if repeat { (0..count).map(|_| ctx.rng.below(len)).collect() } else { distinct(ctx, len, count) };
+    turns.sort_unstable();
+    let mut turns = turns.into_iter().peekable();
+    let mut meter = ReplyMeter::default();
+    let mut fits = true;
+    let mut turn = 0;
+    let mut out = Vec::new();
+    members.each(ctx, 0, &mut |_, name, value| {
+        while fits && turns.next_if_eq(&turn).is_some() {
+            fits = meter.fits(name.len() + value.len());
+            out.push((name.clone(), value.clone()));
         }
-        all.truncate(count as usize);
-        return Ok(all);
+        turn += 1;
+        if fits && turns.peek().is_some() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    if !fits {
+        return fail(REPLY_TOO_LARGE);
     }
-    let mut out = Vec::with_capacity(count as usize);
-    let mut bytes = 0;
-    for _ in 0..count {
-        let Some(pair) = all.get(ctx.rng.below(all.len() as u64) as usize) else { break };
-        bytes += pair.0.len() + pair.1.len() + REPLY_ELEMENT_BYTES;
-        if bytes > REPLY_LIMIT_BYTES {
-            return fail(REPLY_TOO_LARGE);
-        }
-        out.push(pair.clone());
+    for last in (1..out.len()).rev() {
+        out.swap(last, ctx.rng.below(last as u64 + 1) as usize);
     }
     Ok(out)
+}
+
+/// `count` different numbers below `len`, each choice equally likely: every number is taken with the chance that is left to it.
+fn distinct(ctx: &mut Ctx<'_>, len: u64, count: u64) -> Vec<u64> {
+    let mut wanted = count;
+    let taken = |n: &u64| {
+        let taken = ctx.rng.below(len - n) < wanted;
+        wanted -= u64::from(taken);
+        taken
+    };
+    (0..len).filter(taken).collect()
 }
 
 /// Draws from a large collection by seeking to random positions. Chances are even up to how names happen to lie.
 fn seek(ctx: &mut Ctx<'_>, members: &impl Members, count: usize, repeat: bool) -> Outcome<Vec<Pair>> {
     /// Draws per wanted member, repetitions included, before the search ends.
     const ATTEMPTS: usize = 32;
-    let mut out = Vec::with_capacity(count);
+    let mut meter = ReplyMeter::default();
+    let mut out = Vec::new();
     let mut seen: BTreeSet<Bytes> = BTreeSet::new();
     for _ in 0..count * ATTEMPTS {
         if out.len() == count {
             break;
         }
         let from = ctx.rng.next_u64() as u32;
-        let mut window = read_window(ctx, members, from)?;
-        if window.is_empty() {
-            window = read_window(ctx, members, 0)?;
+        let mut window = Vec::with_capacity(WINDOW);
+        fill(ctx, members, from, &mut window)?;
+        if window.len() < WINDOW {
+            // The first members follow the last: in a shorter window each would have a greater chance.
+            fill(ctx, members, 0, &mut window)?;
         }
         let chosen = ctx.rng.below(window.len() as u64) as usize;
         let Some(pair) = window.into_iter().nth(chosen) else { break };
         if repeat || seen.insert(pair.0.clone()) {
+            if !meter.fits(pair.0.len() + pair.1.len()) {
+                return fail(REPLY_TOO_LARGE);
+            }
             out.push(pair);
         }
     }
     Ok(out)
 }
 
-fn read_window(ctx: &Ctx<'_>, members: &impl Members, from: u32) -> Outcome<Vec<Pair>> {
-    let mut window = Vec::with_capacity(WINDOW);
+/// Adds members to a window from a position on, until it is full.
+fn fill(ctx: &Ctx<'_>, members: &impl Members, from: u32, window: &mut Vec<Pair>) -> Outcome<()> {
     members.each(ctx, from, &mut |_, name, value| {
         window.push((name, value));
         if window.len() < WINDOW { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    Ok(window)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Members, draw};
+    use crate::ctx::Ctx;
+    use crate::directory::Directory;
+    use crate::env::{Env, Layout};
+    use crate::read::reader;
+    use crate::reply::Outcome;
+    use bytes::Bytes;
+    use std::cell::Cell;
+    use std::collections::BTreeSet;
+    use std::ops::ControlFlow;
+    use stdx::Rng;
+    use storage::{EngineError, View};
+
+    /// So many members, evenly spread.
+    struct Many {
+        len: u64,
+        is_counted: bool,
+        visits: Cell<u64>,
+    }
+
+    impl Many {
+        fn new(len: u64) -> Many {
+            Many { len, is_counted: true, visits: Cell::new(0) }
+        }
+    }
+
+    impl Members for Many {
+        fn count(&self) -> Outcome<u64> {
+            Ok(self.len)
+        }
+
+        fn is_counted(&self) -> bool {
+            self.is_counted
+        }
+
+        fn is_inline(&self) -> bool {
+            false
+        }
+
+        fn each(
+            &self,
+            _: &Ctx<'_>,
+            from: u32,
+            visit: &mut dyn FnMut(u32, Bytes, Bytes) -> ControlFlow<()>,
+        ) -> Outcome<()> {
+            let step = u64::from(u32::MAX) / self.len;
+            let _ = (u64::from(from).div_ceil(step)..self.len).try_for_each(|n| {
+                self.visits.set(self.visits.get() + 1);
+                visit((n * step) as u32, Bytes::copy_from_slice(&n.to_be_bytes()), Bytes::new())
+            });
+            Ok(())
+        }
+    }
+
+    struct Nothing;
+
+    type Visit<'a> = &'a mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
+
+    impl View for Nothing {
+        fn get(&self, _: &[u8]) -> Result<Option<Bytes>, EngineError> {
+            Ok(None)
+        }
+
+        fn scan(&self, _: &[u8], _: &[u8], _: Visit<'_>) -> Result<(), EngineError> {
+            Ok(())
+        }
+
+        fn scan_reverse(&self, _: &[u8], _: &[u8], _: Visit<'_>) -> Result<(), EngineError> {
+            Ok(())
+        }
+    }
+
+    const ENV: Env = Env { db: 0, now_ms: 0, proven_ms: 0, layout: Layout::Colocated, resp3: false };
+
+    #[test]
+    fn a_choice_costs_what_is_chosen_and_one_look_at_the_members_at_most() {
+        let (directory, mut rng) = (Directory::new(), Rng::new(1));
+        let mut ctx = reader(&Nothing, &directory, ENV, &mut rng);
+        // All members are more than a reply holds.
+        for (len, count, repeat, visits) in [
+            (5_000_000, 600, false, 600 * 40),
+            (5_000_000, 500, true, 500 * 40),
+            (5_000_000, 100_000, false, 5_000_000),
+            (5_000_000, 100_000, true, 5_000_000),
+            (5_000, 4_000, false, 5_000),
+            (100, 1_000, true, 100),
+        ] {
+            let members = Many::new(len);
+            let Ok(drawn) = draw(&mut ctx, &members, count, repeat) else { panic!("{count} of {len} are refused") };
+            assert_eq!(drawn.len() as u64, count);
+            let visited = members.visits.get();
+            assert!(visited <= visits, "{visited} visits for {count} of {len}");
+            let different: BTreeSet<_> = drawn.iter().map(|(name, _)| name).collect();
+            assert!(repeat || different.len() as u64 == count);
+            assert!(!drawn.is_sorted(), "in random order");
+        }
+        assert!(draw(&mut ctx, &Many::new(5_000_000), 4_999_999, false).is_err());
+    }
+
+    #[test]
+    fn members_that_are_not_counted_are_looked_at_until_they_are_enough() {
+        let (directory, mut rng) = (Directory::new(), Rng::new(1));
+        let mut ctx = reader(&Nothing, &directory, ENV, &mut rng);
+        for (count, visits) in [(1, 4096 + 100), (500, 501 * 64 + 500 * 40)] {
+            let members = Many { is_counted: false, ..Many::new(5_000_000) };
+            assert!(draw(&mut ctx, &members, count, false).is_ok_and(|drawn| drawn.len() as u64 == count));
+            assert!(members.visits.get() <= visits, "{} visits for {count}", members.visits.get());
+        }
+    }
+
+    #[test]
+    fn the_first_and_the_last_members_come_as_often_as_others() {
+        const LEN: u64 = 5_000;
+        let (directory, mut rng) = (Directory::new(), Rng::new(1));
+        let mut ctx = reader(&Nothing, &directory, ENV, &mut rng);
+        let (mut first, mut last) = (0, 0);
+        for _ in 0..40_000 {
+            let Ok(drawn) = draw(&mut ctx, &Many::new(LEN), 1, false) else { panic!("one is refused") };
+            let place = u64::from_be_bytes(drawn[0].0[..].try_into().expect("eight bytes"));
+            first += u64::from(place < 32);
+            last += u64::from(place >= LEN - 32);
+        }
+        // 256 are expected.
+        assert!((190..=320).contains(&first) && (190..=320).contains(&last), "{first} and {last}");
+        let members = Many::new(100_000);
+        assert!(draw(&mut ctx, &members, 600, true).is_ok());
+        assert!(members.visits.get() > 90_000, "each is drawn from all");
+    }
 }

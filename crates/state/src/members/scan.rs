@@ -3,7 +3,7 @@
 
 use super::Members;
 use crate::ctx::Ctx;
-use crate::keys::{ScanOptions, parse_cursor, scan_reply};
+use crate::keys::{ScanOptions, Step, parse_cursor, scan_reply};
 use crate::reply::Outcome;
 use bytes::Bytes;
 use command::{Command, Reply};
@@ -22,18 +22,16 @@ pub(crate) fn scan<M: Members, R: IntoIterator<Item = Reply>>(
     // A small collection is answered whole whatever the cursor, as in Redis.
     let from = if members.is_inline() { Ok(0) } else { u32::try_from(cursor) };
     let Ok(from) = from else { return Ok(scan_reply(0, Vec::new())) };
-    let mut examined = 0;
-    let mut last = None;
+    let mut step = Step::new(&options);
     let mut next = 0;
     let mut found = Vec::new();
     members.each(ctx, from, &mut |position, name, value| {
-        if examined >= options.count && last != Some(position) {
-            next = u64::from(position);
+        if step.ends_at(position.into()) {
+            next = position.into();
             return ControlFlow::Break(());
         }
-        examined += 1;
-        last = Some(position);
         if options.matches(&name) {
+            step.found(name.len() + value.len());
             found.extend(show(name, value));
         }
         ControlFlow::Continue(())

@@ -1,11 +1,11 @@
 //! The changes of an overlay by key: a hash table, and an order of the keys that is made when the first scan asks for it.
 //!
-//! Nearly every command looks single keys up, several times each; few scan. The order is kept up once it was made, and forgotten
-//! when the table is empty.
+//! Nearly every command looks single keys up, several times each; few scan. The order is kept up while it is used: once that has taken
+//! as many changes without a scan as there are keys, making it anew is cheaper than what lies ahead, and it is forgotten.
 
 use bytes::Bytes;
 use hashbrown::HashTable;
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use stdx::LeadingBytes;
@@ -28,6 +28,9 @@ struct Row {
     effect: Effect,
 }
 
+/// Room for so many changes is kept when there are none. What a large command took beyond that is given back.
+pub(super) const KEPT: usize = 1 << 16;
+
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Effects {
@@ -35,6 +38,8 @@ pub(super) struct Effects {
     rows: HashTable<Row>,
     leading: LeadingBytes,
     ordered: OnceCell<BTreeSet<Bytes>>,
+    /// Changes of the order since it was last used.
+    unused: Cell<usize>,
 }
 
 impl Effects {
@@ -67,7 +72,7 @@ impl Effects {
     pub(super) fn insert(&mut self, key: Bytes, effect: Effect) {
         debug_assert!(self.get(&key).is_none(), "a key has one effect");
         self.leading.add(&key);
-        if let Some(ordered) = self.ordered.get_mut() {
+        if let Some(ordered) = self.order_in_use() {
             ordered.insert(key.clone());
         }
         let hash = self.hash(&key);
@@ -83,10 +88,20 @@ impl Effects {
         let (row, _) = found.remove();
         if self.rows.is_empty() {
             (self.leading, self.ordered) = Default::default();
-        } else if let Some(ordered) = self.ordered.get_mut() {
+            self.rows.shrink_to(KEPT, |row| row.hash);
+        } else if let Some(ordered) = self.order_in_use() {
             ordered.remove(key);
         }
         Some(row.effect)
+    }
+
+    /// The order, for one more change of it.
+    fn order_in_use(&mut self) -> Option<&mut BTreeSet<Bytes>> {
+        *self.unused.get_mut() += 1;
+        if self.unused.get() > self.rows.len() {
+            self.ordered = OnceCell::new();
+        }
+        self.ordered.get_mut()
     }
 
     /// The effects on keys in `start..end`, ascending; none when the range is inverted.
@@ -96,8 +111,30 @@ impl Effects {
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = (&'a Bytes, &'a Effect)> + use<'a> {
         let any = start < end && self.leading.may_begin(start, Some(end));
+        if any {
+            self.unused.set(0);
+        }
         let ordered = any.then(|| self.ordered.get_or_init(|| self.rows.iter().map(|row| row.key.clone()).collect()));
         let keys = ordered.map(|keys| keys.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end))));
         keys.into_iter().flatten().filter_map(|key| Some((key, self.get(key)?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Effect, Effects, KEPT};
+    use bytes::Bytes;
+
+    #[test]
+    fn the_room_of_many_changes_is_given_back() {
+        let mut effects = Effects::new(1);
+        let key = |n: usize| Bytes::copy_from_slice(&n.to_be_bytes());
+        for n in 0..3 * KEPT {
+            effects.insert(key(n), Effect { sequence: 1, op: n, value: None });
+        }
+        for n in 0..3 * KEPT {
+            assert!(effects.remove_if(&key(n), |_| true).is_some());
+        }
+        assert!((KEPT..2 * KEPT).contains(&effects.rows.capacity()));
     }
 }

@@ -4,14 +4,20 @@
 mod effects;
 mod savepoint;
 
+use crate::coordination::Leases;
 use crate::directory::DATABASES;
+use crate::eviction::{Accesses, Budget};
+use crate::notifications::Notified;
+use crate::records::KeyBuf;
 use crate::scripting::ScriptIndex;
+use crate::zsets::Outlines;
 use bytes::Bytes;
-use effects::{Effect, Effects};
+use effects::{Effect, Effects, KEPT};
 use savepoint::Savepoint;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use storage::{EngineError, View};
 
 /// Effects proposed but not applied, and the shard's numbers as of the last proposal.
@@ -27,7 +33,10 @@ pub struct Overlay {
     newest: u64,
     bytes: usize,
     pub(crate) numbers: Numbers,
-    savepoint: Option<Savepoint>,
+    /// When keys were last used, as readers of the same replica note it, too. It outlives a reign.
+    pub(crate) accesses: Arc<Accesses>,
+    /// The latest last.
+    savepoints: Vec<Savepoint>,
 }
 
 /// A deleted range. Effects inserted before it were removed, so an effect in its range is always later.
@@ -48,12 +57,20 @@ pub(crate) struct Numbers {
     pub(crate) counts: BTreeMap<(u32, Option<u16>), u64>,
     /// No record of the expiry index is below this key, so that deleted ones at its head are not read again.
     pub(crate) expiry_head: Bytes,
+    /// Where in the expiry index the search for a key that makes room goes on, when it ended without one.
+    pub(crate) eviction_place: Option<KeyBuf>,
     /// No garbage record is below this key.
     pub(crate) garbage_head: Bytes,
-    /// Where background deletion stopped inside the first garbage record's range.
-    pub(crate) garbage_at: Bytes,
+    /// Which events of keys are told.
+    pub(crate) notified: Option<Notified>,
+    /// What the shard may hold and does.
+    pub(crate) budget: Option<Budget>,
     /// Which scripts are kept.
     pub(crate) scripts: Option<ScriptIndex>,
+    /// When the leases of a coordination keyspace end.
+    pub(crate) leases: Option<Leases>,
+    /// How the entries of sorted sets are counted.
+    pub(crate) outlines: Outlines,
 }
 
 /// What the overlay knows of a key.
@@ -77,6 +94,12 @@ impl Overlay {
         Overlay { effects: Effects::new(seed), ..Overlay::default() }
     }
 
+    /// Notes in `accesses` when keys are used.
+    #[must_use]
+    pub fn sharing(self, accesses: Arc<Accesses>) -> Overlay {
+        Overlay { accesses, ..self }
+    }
+
     /// Drops the effects of proposals up to and including `sequence`: the base has them.
     pub fn retire(&mut self, sequence: u64) {
         while self.order.front().is_some_and(|(s, _)| *s <= sequence) {
@@ -86,6 +109,9 @@ impl Overlay {
                 self.bytes -= weight(&key, old.value.as_ref());
             }
         }
+        if self.order.is_empty() {
+            self.order.shrink_to(KEPT);
+        }
         while self.tombstones.front().is_some_and(|t| t.sequence <= sequence) {
             self.tombstones.pop_front();
         }
@@ -93,7 +119,7 @@ impl Overlay {
 
     /// Forgets everything, the numbers too.
     pub fn clear(&mut self) {
-        *self = Overlay::with_hash_seed(self.effects.seed());
+        *self = Overlay::with_hash_seed(self.effects.seed()).sharing(Arc::clone(&self.accesses));
     }
 
     /// Whether no effect is outstanding.
@@ -139,7 +165,7 @@ impl Overlay {
     pub(crate) fn insert(&mut self, sequence: u64, op: usize, key: Bytes, value: Option<Bytes>) -> Option<usize> {
         self.newest = sequence;
         self.bytes += weight(&key, value.as_ref());
-        if let Some(savepoint) = &mut self.savepoint {
+        if let Some(savepoint) = self.savepoints.last_mut() {
             savepoint.note(sequence, &key, self.effects.get(&key));
         }
         if let Some(e) = self.effects.get_mut(&key) {
@@ -157,11 +183,9 @@ impl Overlay {
         None
     }
 
-    /// Moves the change of `key` to the batch's change number `op`.
-    pub(crate) fn renumber(&mut self, key: &[u8], op: usize) {
-        if let Some(e) = self.effects.get_mut(key) {
-            e.op = op;
-        }
+    /// Moves the change of `key` to the batch's change number `op`, and gives the number it had.
+    pub(crate) fn renumber(&mut self, key: &[u8], op: usize) -> Option<usize> {
+        self.effects.get_mut(key).map(|e| std::mem::replace(&mut e.op, op))
     }
 
     /// Records that proposal `sequence` deletes `start..end`.
@@ -169,7 +193,7 @@ impl Overlay {
         self.newest = sequence;
         let inside: Vec<Bytes> = self.effects.range(&start, &end).map(|(k, _)| k.clone()).collect();
         for key in inside {
-            if let Some(savepoint) = &mut self.savepoint {
+            if let Some(savepoint) = self.savepoints.last_mut() {
                 savepoint.note(sequence, &key, self.effects.get(&key));
             }
             if let Some(old) = self.effects.remove_if(&key, |_| true) {

@@ -1,8 +1,12 @@
-//! Taking back what a part of an entry under construction changed: a script that is ended for its limits leaves nothing.
+//! Taking back what a part of an entry under construction changed: a script that is ended for its limits leaves nothing, nor does an
+//! EXEC that exceeds them, with all the scripts in it. So savepoints nest: the latest one notes each change, and hands its notes to
+//! the one before when its changes stay.
 
 use super::Overlay;
 use super::effects::Effect;
 use crate::directory::DATABASES;
+use crate::eviction::Budget;
+use crate::notifications::Notified;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -15,6 +19,8 @@ pub(super) struct Savepoint {
     effects: Vec<(Bytes, Option<Effect>)>,
     counts: BTreeMap<(u32, Option<u16>), Option<u64>>,
     keyspaces: Option<[u32; DATABASES as usize]>,
+    budget: Option<Budget>,
+    notified: Option<Notified>,
     order: usize,
     tombstones: usize,
     newest: u64,
@@ -34,12 +40,13 @@ impl Savepoint {
 impl Overlay {
     /// From here on changes can be taken back; the next one has the number `op` in its batch.
     pub(crate) fn save(&mut self, op: usize) {
-        debug_assert!(self.savepoint.is_none(), "savepoints do not nest");
-        self.savepoint = Some(Savepoint {
+        self.savepoints.push(Savepoint {
             op,
             effects: Vec::new(),
             counts: BTreeMap::new(),
             keyspaces: self.numbers.keyspaces,
+            budget: self.numbers.budget.clone(),
+            notified: self.numbers.notified,
             order: self.order.len(),
             tombstones: self.tombstones.len(),
             newest: self.newest,
@@ -47,14 +54,29 @@ impl Overlay {
         });
     }
 
-    /// What was changed since `save` stays.
-    pub(crate) fn keep(&mut self) {
-        self.savepoint = None;
+    /// The keys changed since the latest `save` that proposal `sequence` had changed before, with the numbers of those changes, from
+    /// `first` on.
+    pub(crate) fn superseded(&self, sequence: u64, first: usize) -> Vec<(Bytes, usize)> {
+        let noted = self.savepoints.last().into_iter().flat_map(|saved| &saved.effects);
+        let before = noted.filter_map(|(key, effect)| Some((key, effect.as_ref()?)));
+        before.filter(|(_, e)| e.sequence == sequence && e.op >= first).map(|(key, e)| (key.clone(), e.op)).collect()
     }
 
-    /// Everything is as it was at `save`. Numbers that are only ever allocated stay allocated.
+    /// What was changed since the latest `save` stays, as far as an earlier one is not undone.
+    pub(crate) fn keep(&mut self) {
+        let Some(kept) = self.savepoints.pop() else { return };
+        let Some(outer) = self.savepoints.last_mut() else { return };
+        for (key, effect) in kept.effects {
+            outer.note(self.newest, &key, effect.as_ref());
+        }
+        for (at, count) in kept.counts {
+            outer.counts.entry(at).or_insert(count);
+        }
+    }
+
+    /// Everything is as it was at the latest `save`. Numbers that are only ever allocated stay allocated.
     pub(crate) fn undo(&mut self) {
-        let Some(saved) = self.savepoint.take() else { return };
+        let Some(saved) = self.savepoints.pop() else { return };
         for (key, effect) in saved.effects.into_iter().rev() {
             match (effect, self.effects.get_mut(&key)) {
                 (Some(old), Some(cell)) => *cell = old,
@@ -69,6 +91,10 @@ impl Overlay {
             }
         }
         self.numbers.keyspaces = saved.keyspaces;
+        self.numbers.budget = saved.budget;
+        self.numbers.notified = saved.notified;
+        // These are made from the records again when they are needed.
+        (self.numbers.scripts, self.numbers.outlines) = Default::default();
         self.order.truncate(saved.order);
         self.tombstones.truncate(saved.tombstones);
         self.newest = saved.newest;
@@ -78,7 +104,7 @@ impl Overlay {
     /// Sets a count.
     pub(crate) fn set_count(&mut self, at: (u32, Option<u16>), n: u64) {
         let old = self.numbers.counts.insert(at, n);
-        if let Some(saved) = &mut self.savepoint {
+        if let Some(saved) = self.savepoints.last_mut() {
             saved.counts.entry(at).or_insert(old);
         }
     }
@@ -89,7 +115,7 @@ impl Overlay {
         let gone: Vec<_> = gone.map(|(at, n)| (*at, *n)).collect();
         for (at, n) in gone {
             self.numbers.counts.remove(&at);
-            if let Some(saved) = &mut self.savepoint {
+            if let Some(saved) = self.savepoints.last_mut() {
                 saved.counts.entry(at).or_insert(Some(n));
             }
         }

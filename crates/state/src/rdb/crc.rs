@@ -18,14 +18,16 @@ const TABLE: [u64; 256] = {
     table
 };
 
-pub(super) fn crc64(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0, |crc, byte| TABLE[(crc as u8 ^ byte) as usize] ^ crc >> 8)
+/// The checksum of what `before` is the checksum of, and of `bytes` behind it; zero is that of nothing.
+#[must_use]
+pub fn crc64(before: u64, bytes: &[u8]) -> u64 {
+    bytes.iter().fold(before, |crc, byte| TABLE[(crc as u8 ^ byte) as usize] ^ crc >> 8)
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
     fn the_check_value_is_that_of_redis() {
-        assert_eq!(super::crc64(b"123456789"), 0xe9c6_d914_c4b8_d9ca);
+        assert_eq!(super::crc64(0, b"123456789"), 0xe9c6_d914_c4b8_d9ca);
     }
 }

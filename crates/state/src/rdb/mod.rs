@@ -4,12 +4,14 @@
 //! type u8 | value | version u16 | CRC-64 of everything before it, u64          both little-endian
 //! ```
 //!
-//! Written is the plainest form of each type, which every Redis since 4.0 reads, and the form of 7.2 for streams; read is every form that Redis 4.0 to 7.2
+//! Written is the plainest form of each type, which every Redis since 4.0 reads, and the form of 7.2 for streams and that of 7.4 for hashes whose fields expire; read is every form that Redis up to 7.4
 //! writes. A payload comes from outside: nothing in it is believed, and what it may unpack to is limited.
 
 mod crc;
+mod hash;
 mod listpack;
 mod packed;
+mod parts;
 mod reader;
 mod stream;
 mod writer;
@@ -20,6 +22,9 @@ use std::collections::BTreeSet;
 use stream::Form;
 
 pub use crate::streams::Id;
+pub use crc::crc64;
+pub use hash::HashField;
+pub use parts::{Atom, Shape, decode_items, decode_stream_rest, shape};
 pub use stream::{Consumer, Group, Pending, Stream};
 pub use writer::{encode, encode_functions, seal};
 
@@ -36,6 +41,8 @@ pub enum Value {
     SortedSet(Vec<(f64, Bytes)>),
     /// Different fields with their values.
     Hash(Vec<(Bytes, Bytes)>),
+    /// Different fields, some of which expire.
+    ExpiringHash(Vec<HashField>),
     /// Entries and groups; either may be none.
     Stream(Stream),
 }
@@ -57,8 +64,11 @@ pub enum Malformed {
 /// The version written: Redis 7.0's, but for streams.
 const VERSION: u16 = 10;
 
-/// The latest version read: Redis 7.2's.
-const VERSION_MAX: u16 = 11;
+/// The version of streams: Redis 7.2's.
+const VERSION_STREAM: u16 = 11;
+
+/// The version of hashes whose fields expire, and the latest that is read: Redis 7.4's.
+const VERSION_MAX: u16 = 12;
 
 /// Version and checksum behind the value, bytes.
 const FOOTER_BYTES: usize = 10;
@@ -71,6 +81,8 @@ mod kind {
     pub(super) const ZSET_TEXT: u8 = 3;
     pub(super) const HASH: u8 = 4;
     pub(super) const ZSET: u8 = 5;
+    pub(super) const HASH_ZIPMAP: u8 = 9;
+    pub(super) const LIST_ZIPLIST: u8 = 10;
     pub(super) const SET_INTSET: u8 = 11;
     pub(super) const ZSET_ZIPLIST: u8 = 12;
     pub(super) const HASH_ZIPLIST: u8 = 13;
@@ -82,6 +94,8 @@ mod kind {
     pub(super) const STREAM_2: u8 = 19;
     pub(super) const SET_LISTPACK: u8 = 20;
     pub(super) const STREAM_3: u8 = 21;
+    pub(super) const HASH_EXPIRING: u8 = 24;
+    pub(super) const HASH_EXPIRING_LISTPACK: u8 = 25;
     /// Not a value: the code of a library of functions follows.
     pub(super) const FUNCTION_2: u8 = 245;
 }
@@ -119,7 +133,7 @@ fn open(payload: &Bytes) -> Result<Reader, Malformed> {
     let (body, footer) = (payload.slice(..at), &payload[at..]);
     let version = u16::from_le_bytes([footer[0], footer[1]]);
     let checksum = footer[2..].iter().rev().fold(0, |n, byte| n << 8 | u64::from(*byte));
-    if version > VERSION_MAX || checksum != crc::crc64(&payload[..at + 2]) {
+    if version > VERSION_MAX || checksum != crc::crc64(0, &payload[..at + 2]) {
         return Err(Malformed::Envelope);
     }
     Ok(Reader::new(body))
@@ -133,10 +147,14 @@ fn value(reader: &mut Reader, kind: u8) -> Result<Value, Malformed> {
         kind::HASH => Value::Hash(pairs(reader.elements(2)?)?),
         kind::ZSET => Value::SortedSet(reader.scored(Reader::double)?),
         kind::ZSET_TEXT => Value::SortedSet(reader.scored(Reader::text_double)?),
+        kind::HASH_ZIPMAP => Value::Hash(pairs(reader.packed(packed::zipmap)?)?),
+        kind::LIST_ZIPLIST => Value::List(reader.packed(packed::ziplist)?),
         kind::SET_INTSET => Value::Set(reader.packed(packed::intset)?),
         kind::SET_LISTPACK => Value::Set(reader.packed(packed::listpack)?),
         kind::HASH_ZIPLIST => Value::Hash(pairs(reader.packed(packed::ziplist)?)?),
         kind::HASH_LISTPACK => Value::Hash(pairs(reader.packed(packed::listpack)?)?),
+        kind::HASH_EXPIRING => Value::ExpiringHash(hash::read(reader)?),
+        kind::HASH_EXPIRING_LISTPACK => Value::ExpiringHash(hash::read_packed(reader)?),
         kind::ZSET_ZIPLIST => Value::SortedSet(scores(reader.packed(packed::ziplist)?)?),
         kind::ZSET_LISTPACK => Value::SortedSet(scores(reader.packed(packed::listpack)?)?),
         kind::QUICKLIST => Value::List(reader.quicklist(false)?),
@@ -177,6 +195,7 @@ fn is_sound(value: &Value) -> bool {
         Value::Set(members) => differ(members.iter()),
         Value::SortedSet(entries) => differ(entries.iter().map(|(_, m)| m)) && entries.iter().all(|(s, _)| !s.is_nan()),
         Value::Hash(pairs) => differ(pairs.iter().map(|(field, _)| field)),
+        Value::ExpiringHash(fields) => differ(fields.iter().map(|field| &field.name)),
         Value::Stream(stream) => stream.is_sound(),
     }
 }

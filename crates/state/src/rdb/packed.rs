@@ -1,6 +1,8 @@
-//! Small collections that Redis keeps in one block of bytes: ziplists (to 6.2), listpacks (from 7.0), sets of integers.
-//! `None` for a block that is not sound.
+//! Small collections that Redis keeps in one block of bytes: zipmaps (to 2.4), ziplists (to 6.2), listpacks (from 7.0), sets of integers.
+//! A small block may hold millions of elements, each of which takes many times its bytes in memory: `max` says how many there may be.
 
+use super::Malformed;
+use super::reader::Read;
 use bytes::Bytes;
 
 /// A signed number of 1 to 8 bytes, little-endian.
@@ -18,34 +20,60 @@ fn unsigned(bytes: &[u8]) -> usize {
 struct Block<'a> {
     body: &'a Bytes,
     at: usize,
+    elements: Vec<Bytes>,
+    max: usize,
 }
 
-impl Block<'_> {
-    fn take(&mut self, len: usize) -> Option<Bytes> {
-        let end = self.at.checked_add(len).filter(|end| *end <= self.body.len())?;
-        Some(self.body.slice(std::mem::replace(&mut self.at, end)..end))
+impl<'a> Block<'a> {
+    fn new(body: &'a Bytes, max: usize) -> Block<'a> {
+        Block { body, at: 0, elements: Vec::new(), max }
     }
 
-    fn byte(&mut self) -> Option<u8> {
-        Some(self.take(1)?[0])
+    fn take(&mut self, len: usize) -> Read<Bytes> {
+        let end = self.at.checked_add(len).filter(|end| *end <= self.body.len()).ok_or(Malformed::Value)?;
+        Ok(self.body.slice(std::mem::replace(&mut self.at, end)..end))
     }
 
-    fn integer(&mut self, bytes: usize) -> Option<Bytes> {
-        Some(integer(&self.take(bytes)?).to_string().into())
+    fn byte(&mut self) -> Read<u8> {
+        Ok(self.take(1)?[0])
+    }
+
+    fn zipmap_length(&mut self, first: u8) -> Read<usize> {
+        match first {
+            0..=253 => Ok(usize::from(first)),
+            254 => Ok(unsigned(&self.take(4)?)),
+            255 => Err(Malformed::Value),
+        }
+    }
+
+    fn integer(&mut self, bytes: usize) -> Read<Bytes> {
+        Ok(integer(&self.take(bytes)?).to_string().into())
+    }
+
+    fn push(&mut self, element: Bytes) -> Read<()> {
+        if self.elements.len() == self.max {
+            return Err(Malformed::TooLarge);
+        }
+        self.elements.push(element);
+        Ok(())
+    }
+
+    /// What was read, if the block ends here and is as long as it says.
+    fn finish(self, size: usize) -> Read<Vec<Bytes>> {
+        if size == self.body.len() && self.at == size { Ok(self.elements) } else { Err(Malformed::Value) }
     }
 }
 
 /// `bytes u32 | count u16 | entries | ff`
-pub(super) fn listpack(body: &Bytes) -> Option<Vec<Bytes>> {
-    let mut block = Block { body, at: 0 };
+pub(super) fn listpack(body: &Bytes, max: usize) -> Read<Vec<Bytes>> {
+    let mut block = Block::new(body, max);
     let size = unsigned(&block.take(4)?);
     block.take(2)?;
-    let mut out = Vec::new();
     loop {
         let start = block.at;
         let first = block.byte()?;
         let entry = match first {
-            0xff => return (size == body.len() && block.at == body.len()).then_some(out),
+            0xff => return block.finish(size),
             0x00..=0x7f => Bytes::from(first.to_string()),
             0x80..=0xbf => block.take(usize::from(first & 0x3f))?,
             0xc0..=0xdf => {
@@ -62,7 +90,7 @@ pub(super) fn listpack(body: &Bytes) -> Option<Vec<Bytes>> {
             }
             0xf1..=0xf3 => block.integer(usize::from(first - 0xf1) + 2)?,
             0xf4 => block.integer(8)?,
-            _ => return None,
+            _ => return Err(Malformed::Value),
         };
         // Behind each entry stands its length, for those who read backwards.
         block.take(match block.at - start {
@@ -72,25 +100,24 @@ pub(super) fn listpack(body: &Bytes) -> Option<Vec<Bytes>> {
             2_097_151..=268_435_454 => 4,
             _ => 5,
         })?;
-        out.push(entry);
+        block.push(entry)?;
     }
 }
 
 /// `bytes u32 | offset of the last entry u32 | count u16 | entries | ff`
-pub(super) fn ziplist(body: &Bytes) -> Option<Vec<Bytes>> {
-    let mut block = Block { body, at: 0 };
+pub(super) fn ziplist(body: &Bytes, max: usize) -> Read<Vec<Bytes>> {
+    let mut block = Block::new(body, max);
     let size = unsigned(&block.take(4)?);
     block.take(6)?;
-    let mut out = Vec::new();
     loop {
         // The length of the entry before.
         match block.byte()? {
-            0xff => return (size == body.len() && block.at == body.len()).then_some(out),
+            0xff => return block.finish(size),
             0xfe => drop(block.take(4)?),
             _ => {}
         }
         let first = block.byte()?;
-        out.push(match first {
+        let entry = match first {
             0x00..=0x3f => block.take(usize::from(first))?,
             0x40..=0x7f => {
                 let len = usize::from(first & 0x3f) << 8 | usize::from(block.byte()?);
@@ -106,18 +133,44 @@ pub(super) fn ziplist(body: &Bytes) -> Option<Vec<Bytes>> {
             0xf0 => block.integer(3)?,
             0xfe => block.integer(1)?,
             0xf1..=0xfd => Bytes::from((first - 0xf1).to_string()),
-            _ => return None,
-        });
+            _ => return Err(Malformed::Value),
+        };
+        block.push(entry)?;
     }
 }
 
 /// `bytes of a number u32 | count u32 | numbers`
-pub(super) fn intset(body: &Bytes) -> Option<Vec<Bytes>> {
-    let mut block = Block { body, at: 0 };
+pub(super) fn intset(body: &Bytes, max: usize) -> Read<Vec<Bytes>> {
+    let mut block = Block::new(body, max);
     let (width, count) = (unsigned(&block.take(4)?), unsigned(&block.take(4)?));
     let sound = matches!(width, 2 | 4 | 8) && width.checked_mul(count) == Some(body.len() - block.at);
     if !sound {
-        return None;
+        return Err(Malformed::Value);
     }
-    (0..count).map(|_| block.integer(width)).collect()
+    for _ in 0..count {
+        let number = block.integer(width)?;
+        block.push(number)?;
+    }
+    block.finish(body.len())
+}
+
+/// `fields u8 | entries | ff`; an entry is the length of a field, the field, the length of a value, how many bytes behind it are unused,
+/// the value, and these.
+pub(super) fn zipmap(body: &Bytes, max: usize) -> Read<Vec<Bytes>> {
+    let mut block = Block::new(body, max);
+    block.take(1)?;
+    loop {
+        let field = match block.byte()? {
+            0xff => return block.finish(body.len()),
+            first => block.zipmap_length(first)?,
+        };
+        let field = block.take(field)?;
+        block.push(field)?;
+        let first = block.byte()?;
+        let value = block.zipmap_length(first)?;
+        let unused = usize::from(block.byte()?);
+        let value = block.take(value)?;
+        block.push(value)?;
+        block.take(unused)?;
+    }
 }

@@ -145,11 +145,9 @@ impl Reader {
     }
 
     /// A string that holds a packed collection.
-    pub(super) fn packed(&mut self, unpack: fn(&Bytes) -> Option<Vec<Bytes>>) -> Read<Vec<Bytes>> {
+    pub(super) fn packed(&mut self, unpack: fn(&Bytes, usize) -> Read<Vec<Bytes>>) -> Read<Vec<Bytes>> {
         let body = self.string()?;
-        // Before its elements are: each takes two bytes of it at least, and many times that in memory.
-        self.charge(body.len() / 2)?;
-        let elements = unpack(&body).ok_or(Malformed::Value)?;
+        let elements = unpack(&body, (UNPACKED_BYTES_MAX - self.unpacked) / EFFECT_BYTES as usize)?;
         self.charge_elements(&elements)?;
         Ok(elements)
     }

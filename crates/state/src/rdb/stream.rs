@@ -97,33 +97,64 @@ const MEMBER_BYTES: usize = 4 * EFFECT_BYTES as usize;
 // Reading.
 impl Stream {
     pub(super) fn read(reader: &mut Reader, form: Form) -> Read<Stream> {
-        let mut stream = Stream::default();
-        for _ in 0..reader.count()? {
+        let nodes = reader.count()?;
+        let entries = Stream::read_nodes(reader, nodes)?;
+        Stream::read_rest(reader, form, entries)
+    }
+
+    /// Entries that stand in so many nodes.
+    pub(super) fn read_nodes(reader: &mut Reader, nodes: u64) -> Read<Vec<(Id, Vec<Bytes>)>> {
+        let mut entries = Vec::new();
+        for _ in 0..nodes {
             let master = reader.string()?;
             let master = Id::of_bytes(&master).ok_or(Malformed::Value)?;
             let words = reader.packed(packed::listpack)?;
-            Node { master, words: words.into_iter() }.read(reader, &mut stream.entries)?;
+            Node { master, words: words.into_iter() }.read(reader, &mut entries)?;
         }
-        let count = reader.count()?;
-        stream.last = id(reader)?;
-        if form >= Form::Counted {
-            let _first = id(reader)?;
-            stream.max_deleted = id(reader)?;
-            stream.added = reader.count()?;
-        } else {
-            stream.added = count;
-        }
-        if count != stream.entries.len() as u64 {
+        Ok(entries)
+    }
+
+    /// What stands behind the nodes.
+    fn read_rest(reader: &mut Reader, form: Form, entries: Vec<(Id, Vec<Bytes>)>) -> Read<Stream> {
+        let mut stream = Stream { entries, ..Stream::default() };
+        if stream.read_numbers(reader, form)? != stream.entries.len() as u64 {
             return Err(Malformed::Value);
         }
+        stream.read_groups(reader, form)?;
+        Ok(stream)
+    }
+
+    /// What stands behind the nodes, of a stream whose entries are not at hand: these are none here.
+    pub(super) fn read_without_entries(reader: &mut Reader, form: Form) -> Read<Stream> {
+        let mut stream = Stream::default();
+        stream.read_numbers(reader, form)?;
+        stream.read_groups(reader, form)?;
+        Ok(stream)
+    }
+
+    /// The numbers behind the nodes; the first of them, how many entries there are.
+    fn read_numbers(&mut self, reader: &mut Reader, form: Form) -> Read<u64> {
+        let count = reader.count()?;
+        self.last = id(reader)?;
+        if form >= Form::Counted {
+            let _first = id(reader)?;
+            self.max_deleted = id(reader)?;
+            self.added = reader.count()?;
+        } else {
+            self.added = count;
+        }
+        Ok(count)
+    }
+
+    fn read_groups(&mut self, reader: &mut Reader, form: Form) -> Read<()> {
         for _ in 0..reader.count()? {
             let mut group = Group::read(reader, form)?;
             if form == Form::First {
-                group.read = stream.read_up_to(group.last);
+                group.read = self.read_up_to(group.last);
             }
-            stream.groups.push(group);
+            self.groups.push(group);
         }
-        Ok(stream)
+        Ok(())
     }
 
     /// How many entries of a stream whose deletions nobody counted were read up to an ID, where that can be said.

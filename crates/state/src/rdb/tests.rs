@@ -1,4 +1,4 @@
-use super::{Consumer, Group, Id, Malformed, Pending, Stream, Value, decode, encode, kind, seal};
+use super::{Consumer, Group, HashField, Id, Malformed, Pending, Stream, Value, decode, encode, kind, packed, seal};
 use bytes::Bytes;
 use proptest::prelude::*;
 
@@ -19,6 +19,10 @@ fn value() -> impl Strategy<Value = Value> {
         prop::collection::vec(word(), 1..80).prop_map(Value::List),
         words().prop_map(|m| Value::Set(m.into_iter().collect())),
         words().prop_map(|m| Value::Hash(m.iter().cloned().zip(m.iter().rev().cloned()).collect())),
+        (words(), prop::collection::vec(prop::option::of(1..u64::from(u32::MAX)), 20)).prop_map(|(names, times)| {
+            let field = |(name, expire_ms): (Bytes, _)| HashField { value: name.clone(), name, expire_ms };
+            Value::ExpiringHash(names.into_iter().zip(times).map(field).collect())
+        }),
         (words(), any::<i32>()).prop_map(|(m, s)| Value::SortedSet(m.into_iter().map(|m| (f64::from(s), m)).collect())),
     ]
 }
@@ -65,7 +69,7 @@ proptest! {
 
     /// Whatever a sealed body holds, reading it ends in a value or an error.
     #[test]
-    fn no_body_does_harm(kind in 0..24u8, body in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn no_body_does_harm(kind in 0..27u8, body in prop::collection::vec(any::<u8>(), 0..300)) {
         let _ = decode(&sealed(&[&[kind], &body[..]].concat()));
     }
 
@@ -107,6 +111,11 @@ fn packed_forms_are_read() {
     let listpack = [&(listpack.len() as u8).to_le_bytes()[..], &listpack[1..]].concat();
     let pairs = vec![(b("5"), b("-1")), (b("hi"), b("-32768"))];
     check(kind::HASH_LISTPACK, &listpack, Value::Hash(pairs));
+    let field = |name, expire_ms| HashField { name: b(name), value: b("v"), expire_ms };
+    let triples = b"\0\0\0\0\x06\0\x81a\x02\x81v\x02\x00\x01\x81b\x02\x81v\x02\x07\x01\xff";
+    let triples = [&(triples.len() as u32).to_le_bytes()[..], &triples[4..]].concat();
+    let body = [&[kind::HASH_EXPIRING_LISTPACK, 7, 0, 0, 0, 0, 0, 0, 0, triples.len() as u8][..], &triples].concat();
+    assert_eq!(decode(&sealed(&body)), Ok(Value::ExpiringHash(vec![field("a", None), field("b", Some(7))])));
     let ziplist = b"\x00\0\0\0\x0a\0\0\0\x02\0\x00\x01m\x03\xf4\xff";
     let ziplist = [&(ziplist.len() as u8).to_le_bytes()[..], &ziplist[1..]].concat();
     check(kind::ZSET_ZIPLIST, &ziplist, Value::SortedSet(vec![(3.0, b("m"))]));
@@ -137,9 +146,29 @@ fn what_cannot_exist_is_refused() {
 }
 
 #[test]
+fn packed_forms_give_no_more_than_they_may() {
+    let listpack = b"\x0b\0\0\0\x02\0\x01\x01\x02\x01\xff";
+    let ziplist = b"\x0f\0\0\0\x0c\0\0\0\x02\0\0\xf2\x02\xf3\xff";
+    let (intset, zipmap) = (b"\x02\0\0\0\x02\0\0\0\x01\0\x02\0", b"\x01\x011\x01\x002\xff");
+    let check = |unpack: fn(&Bytes, usize) -> Result<Vec<Bytes>, Malformed>, body: &'static [u8]| {
+        let body = Bytes::from_static(body);
+        assert_eq!(unpack(&body, 2), Ok(vec![b("1"), b("2")]));
+        assert_eq!(unpack(&body, 1), Err(Malformed::TooLarge));
+    };
+    check(packed::listpack, listpack);
+    check(packed::ziplist, ziplist);
+    check(packed::intset, intset);
+    check(packed::zipmap, zipmap);
+}
+
+#[test]
 fn a_small_payload_cannot_unpack_to_a_large_value() {
     // It promises four gigabytes.
     assert_eq!(decode(&sealed(b"\x00\xc3\x05\x80\xff\xff\xff\xff\x00a\xe0\xff\x00")), Err(Malformed::TooLarge));
+    // Two million elements are too many, whatever stands behind them.
+    let listpack = [&[0; 6][..], &b"\x01\x01".repeat(2_000_000)].concat();
+    let body = [&[kind::SET_LISTPACK, 0x80], &(listpack.len() as u32).to_be_bytes()[..], &listpack].concat();
+    assert_eq!(decode(&sealed(&body)), Err(Malformed::TooLarge));
     // A billion elements, none of which are there.
     assert_eq!(decode(&sealed(b"\x01\x80\x40\x00\x00\x00")), Err(Malformed::Value));
 }

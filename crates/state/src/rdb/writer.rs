@@ -1,6 +1,6 @@
 //! Writing payloads.
 
-use super::{VERSION, VERSION_MAX, Value, crc, kind};
+use super::{VERSION, VERSION_MAX, VERSION_STREAM, Value, crc, hash, kind};
 use bytes::Bytes;
 
 /// The DUMP payload of a value.
@@ -22,6 +22,7 @@ pub fn encode(value: &Value) -> Vec<u8> {
                 put_string(&mut out, value);
             }
         }
+        Value::ExpiringHash(fields) => hash::write(&mut out, fields),
         Value::SortedSet(entries) => {
             out.push(kind::ZSET);
             put_length(&mut out, entries.len() as u64);
@@ -35,8 +36,11 @@ pub fn encode(value: &Value) -> Vec<u8> {
             stream.write(&mut out);
         }
     }
-    // Only 7.2 reads its form of streams.
-    let version = if matches!(value, Value::Stream(_)) { VERSION_MAX } else { VERSION };
+    let version = match value {
+        Value::Stream(_) => VERSION_STREAM,
+        Value::ExpiringHash(_) => VERSION_MAX,
+        _ => VERSION,
+    };
     seal_as(out, version)
 }
 
@@ -59,7 +63,7 @@ pub fn seal(body: Vec<u8>) -> Vec<u8> {
 
 fn seal_as(mut body: Vec<u8>, version: u16) -> Vec<u8> {
     body.extend_from_slice(&version.to_le_bytes());
-    let checksum = crc::crc64(&body);
+    let checksum = crc::crc64(0, &body);
     body.extend_from_slice(&checksum.to_le_bytes());
     body
 }

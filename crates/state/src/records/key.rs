@@ -2,7 +2,7 @@
 
 use super::{Kind, System, key_hash};
 use bytes::Bytes;
-use command::slot_of;
+use command::{Slot, SlotRange, slot_of};
 use smallvec::SmallVec;
 
 /// A record's key on the stack; keys of usual length need no allocation.
@@ -94,6 +94,10 @@ pub enum Part {
     Block = 0x09,
     /// A pending entry by its consumer: `group u64 | consumer u64 | ms u64 | seq u64`, empty value.
     Owned = 0x0a,
+    /// A hash field that expires: `expire_ms u64 | field`, empty value.
+    Due = 0x0b,
+    /// The same as a [`Part::Block`], over many of them.
+    Section = 0x0c,
 }
 
 fn u16_at(bytes: &[u8], at: usize) -> u16 {
@@ -155,6 +159,34 @@ fn keyspace_range(kind: Kind, keyspace: u32) -> (KeyBuf, KeyBuf) {
     start.extend_from_slice(&keyspace.to_be_bytes());
     let end = successor(&start);
     (start, end)
+}
+
+/// The records of one kind that a keyspace has in some slots. Of kinds whose keys go on with keyspace and slot.
+#[must_use]
+pub fn slots_range(kind: Kind, keyspace: u32, slots: SlotRange) -> (KeyBuf, KeyBuf) {
+    let edge = |slot: u16| {
+        let mut key = KeyBuf::new();
+        key.push(kind as u8);
+        key.extend_from_slice(&keyspace.to_be_bytes());
+        key.extend_from_slice(&slot.to_be_bytes());
+        key
+    };
+    (edge(slots.start), edge(slots.end + 1))
+}
+
+/// The slot in which a record lies; `None` for what belongs to the shard as a whole. A keyspace that is counted as a whole is in none that
+/// exists.
+#[must_use]
+pub fn slot_of_record(key: &[u8]) -> Option<Slot> {
+    let at = match *key.first()? {
+        kind if kind == Kind::Count as u8 || kind == Kind::Meta as u8 || kind == Kind::Sub as u8 => 1 + 4,
+        kind if kind == Kind::Garbage as u8 && matches!(key.get(1), Some(&(GARBAGE_COLLECTION | GARBAGE_SPAN))) => {
+            2 + 4
+        }
+        kind if kind == Kind::Expiry as u8 => EXPIRY_HEADER + 4,
+        _ => return None,
+    };
+    key.get(at..at + 2).map(|_| Slot(u16_at(key, at)))
 }
 
 /// META records of a keyspace from a SCAN position (`slot << 32 | hash`) on.
@@ -289,6 +321,7 @@ pub fn function_key(name: &[u8]) -> Bytes {
 const GARBAGE_KEYSPACE: u8 = 0x01;
 const GARBAGE_COLLECTION: u8 = 0x02;
 const GARBAGE_SPAN: u8 = 0x03;
+const GARBAGE_SLOTS: u8 = 0x04;
 
 /// Says that everything of `keyspace` is to be deleted. Empty value.
 #[must_use]
@@ -312,6 +345,16 @@ pub fn garbage_collection(prefix: &[u8]) -> Bytes {
 pub fn garbage_span(start: &[u8]) -> Bytes {
     let mut out = vec![Kind::Garbage as u8, GARBAGE_SPAN];
     out.extend_from_slice(&start[1..]);
+    out.into()
+}
+
+/// Says that what a keyspace has in some slots is to be deleted: another shard holds them. The value is as for a keyspace.
+#[must_use]
+pub fn garbage_slots(keyspace: u32, slots: SlotRange) -> Bytes {
+    let mut out = vec![Kind::Garbage as u8, GARBAGE_SLOTS];
+    out.extend_from_slice(&keyspace.to_be_bytes());
+    out.extend_from_slice(&slots.start.to_be_bytes());
+    out.extend_from_slice(&slots.end.to_be_bytes());
     out.into()
 }
 
@@ -341,6 +384,8 @@ pub enum Garbage {
     Collection(KeyBuf),
     /// The sub-records from this key on, up to the one that the record's value names.
     Span(KeyBuf),
+    /// What a keyspace has in these slots.
+    Slots(u32, SlotRange),
 }
 
 impl Garbage {
@@ -352,6 +397,9 @@ impl Garbage {
             (GARBAGE_KEYSPACE, 4) => Some(Garbage::Keyspace(u32_at(rest, 0))),
             (GARBAGE_COLLECTION, SUB_LOCATOR) => Some(Garbage::Collection(sub_record(rest))),
             (GARBAGE_SPAN, SUB_LOCATOR..) => Some(Garbage::Span(sub_record(rest))),
+            (GARBAGE_SLOTS, 8) => {
+                Some(Garbage::Slots(u32_at(rest, 0), SlotRange { start: u16_at(rest, 4), end: u16_at(rest, 6) }))
+            }
             _ => None,
         }
     }

@@ -1,14 +1,15 @@
 //! Golden bytes: what is on disk does not change by accident. The layout is drawn in docs/internals/keyspace-layout.md.
 
 use super::{
-    Flags, Garbage, Head, Home, Kind, Name, Part, Record, System, Type, count_key, directory_key, function_key,
-    garbage_collection, garbage_keyspace, garbage_span, key_hash, library_key, locator_of_expiry, meta_of_locator,
-    meta_position, sub_key, sub_prefix, successor, system_key, user_key_of_meta, write_value,
+    Flags, Garbage, Head, Home, Kind, Name, Part, Record, System, Type, auth, coordination, count_key, directory_key,
+    function_key, garbage_collection, garbage_keyspace, garbage_span, key_hash, library_key, locator_of_expiry,
+    meta_of_locator, meta_position, sub_key, sub_prefix, successor, system_key, user_key_of_meta, write_value,
 };
 use crate::packed;
 use crate::{Awaited, Env, Layout, Leading, Overlay, ProposalBuilder, Scripts, Watches};
 use bytes::Bytes;
 use command::{Command, slot_of};
+use etcd::authpb::Permission;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::ops::ControlFlow;
@@ -26,21 +27,25 @@ fn golden(bytes: impl AsRef<[u8]>, expected: &str) {
 
 fn value(kind: Type, flags: Flags, expire_ms: Option<u64>, body: &[&[u8]]) -> Bytes {
     let mut out = Vec::new();
-    write_value(&mut out, Head { kind, flags, expire_ms }, body);
+    write_value(&mut out, Head::new(kind, flags, expire_ms), body);
     out.into()
 }
 
 #[test]
 fn tags() {
-    use Kind::{Count, Directory, Expiry, FieldExpiry, Garbage, Library, Meta, Script, Sub};
-    let kinds = [Kind::System, Directory, Count, Garbage, Script, Library, Meta, Sub, Expiry, FieldExpiry];
-    golden(kinds.map(|k| k as u8), "01 02 03 04 05 06 10 20 30 31");
-    golden([System::NextVersion, System::NextKeyspace].map(|s| s as u8), "01 02");
+    use Kind::{Budget, Count, Directory, Expiry, Garbage, Library, Meta, Script, Sub};
+    let kinds = [Kind::System, Directory, Count, Garbage, Script, Library, Budget, Meta, Sub, Expiry];
+    golden(kinds.map(|k| k as u8), "01 02 03 04 05 06 07 10 20 30");
+    golden([System::NextVersion, System::NextKeyspace, System::Notifications].map(|s| s as u8), "01 02 03");
+    use Kind::{Attached, Current, Deleted, Former, Lease, Revision};
+    golden([Kind::Head, Current, Former, Revision, Deleted, Lease, Attached].map(|k| k as u8), "40 41 42 43 44 45 46");
+    golden([Kind::Auth, Kind::User, Kind::Role, Kind::Notes].map(|k| k as u8), "47 48 49 4a");
+    golden([Kind::Check as u8], "08");
     let types = [Type::String, Type::List, Type::Set, Type::SortedSet, Type::Hash, Type::Stream].map(|t| t as u8);
     golden(types, "01 02 03 04 05 06");
-    use Part::{Block, Consumer, Element, Entry, Fragment, Group, Member, Owned, Pending, Score};
-    let parts = [Member, Element, Score, Entry, Group, Consumer, Pending, Fragment, Block, Owned].map(|p| p as u8);
-    golden(parts, "01 02 03 04 05 06 07 08 09 0a");
+    use Part::{Block, Consumer, Due, Element, Entry, Fragment, Group, Member, Owned, Pending, Score};
+    let parts = [Member, Element, Score, Entry, Group, Consumer, Pending, Fragment, Block, Owned, Due].map(|p| p as u8);
+    golden(parts, "01 02 03 04 05 06 07 08 09 0a 0b");
 }
 
 #[test]
@@ -62,6 +67,41 @@ fn keys() {
     golden(library_key(b"Lib"), "06 01 4c6962");
     golden(function_key(b"Fun"), "06 02 66756e");
     golden(garbage_collection(&prefix), "04 02 00000007 2f96 0000000000000011");
+}
+
+#[test]
+fn who_may_use_a_coordination_keyspace() {
+    golden(auth::user_record_key("bob"), "48 626f62");
+    golden(auth::role_record_key("r"), "49 72");
+    golden(auth::AUTH_KEY, "47");
+    let authority = auth::Authority { revision: 300, secret: Bytes::from_static(b"s") };
+    golden(authority.encode(), "01 ac02 01 73");
+    assert_eq!(auth::Authority::decode(&authority.encode()).unwrap(), authority);
+    let user = auth::User { since: 5, hash: Some("h".to_owned()), roles: vec!["r".to_owned()] };
+    golden(user.encode(), "01 05 01 01 68 01 01 72");
+    assert_eq!(auth::User::decode(&user.encode()).unwrap(), user);
+    let nobody = auth::User { since: 5, hash: None, roles: Vec::new() };
+    golden(nobody.encode(), "01 05 00 00 00");
+    assert_eq!(auth::User::decode(&nobody.encode()).unwrap(), nobody);
+    let permission = Permission { perm_type: 2, key: Bytes::from_static(b"a"), range_end: Bytes::from_static(b"b") };
+    let role = auth::Role { permissions: vec![permission] };
+    golden(role.encode(), "01 01 02 01 61 01 62");
+    assert_eq!(auth::Role::decode(&role.encode()).unwrap(), role);
+    assert!(auth::Role::decode(&Bytes::from_static(b"\x02\x00")).is_err());
+    let head = coordination::Head::default();
+    golden(head.encode(), "01 01 00 01 00 00");
+    let guarded = coordination::Head { guarded: true, ..head };
+    golden(guarded.encode(), "02 01 00 01 00 00");
+    assert_eq!(coordination::Head::decode(&guarded.encode()).unwrap(), guarded);
+}
+
+#[test]
+fn when_a_coordination_keyspace_had_which_revision() {
+    golden(coordination::NOTES_KEY, "4a");
+    let notes = [coordination::Note { time_ms: 300, revision: 5 }, coordination::Note { time_ms: 301, revision: 200 }];
+    golden(coordination::Note::encode_all(&notes), "01 ac02 05 ad02 c801");
+    assert_eq!(coordination::Note::decode_all(&coordination::Note::encode_all(&notes)).unwrap(), notes);
+    assert!(coordination::Note::decode_all(&Bytes::from_static(b"\x02")).is_err());
 }
 
 #[test]
@@ -132,6 +172,13 @@ fn streams() {
     );
     golden(shard.sub("s", stream, &format!("07 {group} {first}")), "0000000000000001 01 6d65");
     golden(shard.sub("s", stream, &format!("0a {group} {consumer} {first}")), "");
+    let counters = format!("{group} {first} {first} 02 01 01");
+    shard.run(&["XGROUP", "SETPOLICY", "s", "g", "DELAY", "300"]);
+    golden(shard.sub("s", stream, "05 67"), &format!("{counters} 01 ac02 00"));
+    shard.run(&["XGROUP", "SETPOLICY", "s", "g", "MAXDELIVERIES", "5", "DEADLETTER", "dl"]);
+    golden(shard.sub("s", stream, "05 67"), &format!("{counters} 01 00 05 646c"));
+    shard.run(&["XGROUP", "SETPOLICY", "s", "g"]);
+    golden(shard.sub("s", stream, "05 67"), &counters);
     shard.run(&["XGROUP", "DESTROY", "s", "g"]);
     let garbage = |part: &str| format!("03 00000000 {home} {stream} {part} {group}");
     for part in ["06", "07", "0a"] {

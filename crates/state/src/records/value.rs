@@ -61,7 +61,7 @@ impl Flags {
     pub const SPILLED: Flags = Flags(0x40);
     /// OBJECT ENCODING names the large form: the value once exceeded a threshold, or (strings) was edited in place.
     pub const GREW: Flags = Flags(0x20);
-    /// Some fields of the hash expire: bounds precede the body. Reserved; records that carry it are refused.
+    /// Some fields of the hash expire: [`FieldTimes`] precede the body.
     pub const FIELD_TTL: Flags = Flags(0x10);
 
     /// Whether all of `other` is set.
@@ -88,10 +88,42 @@ impl Flags {
 pub struct Head {
     /// The type.
     pub kind: Type,
-    /// Flags; `EXPIRES` follows from `expire_ms` when written.
+    /// Flags; `EXPIRES` and `FIELD_TTL` follow from the times when written.
     pub flags: Flags,
     /// When the key expires, milliseconds since the epoch; it is expired once the time is past it.
     pub expire_ms: Option<u64>,
+    /// When its fields do, if it is a hash and some do.
+    pub fields: Option<FieldTimes>,
+}
+
+/// When fields of a hash expire, milliseconds since the epoch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FieldTimes {
+    /// The first of them.
+    pub next_ms: u64,
+    /// The last, and the hash with it; `u64::MAX` while a field does not expire.
+    pub last_ms: u64,
+}
+
+impl Head {
+    /// A head without times of fields.
+    #[must_use]
+    pub fn new(kind: Type, flags: Flags, expire_ms: Option<u64>) -> Head {
+        Head { kind, flags, expire_ms, fields: None }
+    }
+
+    /// The time that is past when nothing is left of the key.
+    #[must_use]
+    pub fn gone_ms(&self) -> Option<u64> {
+        let last = self.fields.map(|f| f.last_ms).filter(|last| *last < u64::MAX);
+        [self.expire_ms, last].into_iter().flatten().min()
+    }
+
+    /// The time past which there is something of the key to delete: where it stands in the expiry index.
+    #[must_use]
+    pub fn due_ms(&self) -> Option<u64> {
+        [self.expire_ms, self.fields.map(|f| f.next_ms)].into_iter().flatten().min()
+    }
 }
 
 /// A decoded META value.
@@ -145,22 +177,21 @@ impl Record {
         let tag = *value.first().ok_or_else(|| damaged("an empty META value"))?;
         let kind = Type::of_tag(tag).ok_or_else(|| damaged("a META value of unknown type"))?;
         let flags = Flags(tag & 0xf0);
-        if flags.has(Flags::FIELD_TTL) {
-            return Err(damaged("a hash with field expiry, which this version does not know"));
-        }
-        if !flags.has(Flags::EXPIRES) {
-            return Ok(Record { head: Head { kind, flags, expire_ms: None }, body: value.slice(1..) });
-        }
-        let time = value.get(1..9).ok_or_else(|| damaged("a META value cut inside its expiry"))?;
-        let expire_ms = time.iter().fold(0, |v, b| (v << 8) | u64::from(*b));
-        let flags = flags.without(Flags::EXPIRES);
-        Ok(Record { head: Head { kind, flags, expire_ms: Some(expire_ms) }, body: value.slice(9..) })
+        let mut body = value.slice(1..);
+        let expire_ms = if flags.has(Flags::EXPIRES) { Some(take_time(&mut body)?) } else { None };
+        let fields = if flags.has(Flags::FIELD_TTL) {
+            Some(FieldTimes { next_ms: take_time(&mut body)?, last_ms: take_time(&mut body)? })
+        } else {
+            None
+        };
+        let flags = flags.without(Flags::EXPIRES).without(Flags::FIELD_TTL);
+        Ok(Record { head: Head { kind, flags, expire_ms, fields }, body })
     }
 
     /// Whether the key is logically gone at `now_ms`.
     #[must_use]
     pub fn expired(&self, now_ms: u64) -> bool {
-        self.head.expire_ms.is_some_and(|at| now_ms > at)
+        self.head.gone_ms().is_some_and(|at| now_ms > at)
     }
 
     /// Where the sub-records are, when there are any.
@@ -172,11 +203,25 @@ impl Record {
     }
 }
 
+/// Takes a time off the front of a META value's rest.
+fn take_time(rest: &mut Bytes) -> Result<u64, EngineError> {
+    if rest.len() < 8 {
+        return Err(damaged("a META value cut inside its times"));
+    }
+    Ok(rest.split_to(8).iter().fold(0, |v, b| (v << 8) | u64::from(*b)))
+}
+
 /// Appends a META value: the head, then the pieces of the body.
 pub fn write_value(out: &mut Vec<u8>, head: Head, body: &[&[u8]]) {
-    let flags = if head.expire_ms.is_some() { head.flags.with(Flags::EXPIRES) } else { head.flags };
+    let mut flags = head.flags;
+    if head.expire_ms.is_some() {
+        flags = flags.with(Flags::EXPIRES);
+    }
+    if head.fields.is_some() {
+        flags = flags.with(Flags::FIELD_TTL);
+    }
     out.push(head.kind as u8 | flags.0);
-    if let Some(at) = head.expire_ms {
+    for at in head.expire_ms.into_iter().chain(head.fields.into_iter().flat_map(|f| [f.next_ms, f.last_ms])) {
         out.extend_from_slice(&at.to_be_bytes());
     }
     for piece in body {

@@ -4,6 +4,7 @@ use super::library::{self, Library};
 use super::{BODY_BYTES_MAX, Call, Scripts, Target, run, with_scripts};
 use crate::ctx::Ctx;
 use crate::dispatch::{Row, led, reads};
+use crate::env::Layout;
 use crate::parse::{integer, is};
 use crate::rdb;
 use crate::reply::{Outcome, fail, fail_with, shown};
@@ -66,14 +67,27 @@ fn load(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     }
     let replaces = !options.is_empty();
     let new = with_scripts(ctx, |_, scripts| scripts.load(code, &mut LOAD_INSTRUCTIONS.clone()))?;
-    let old = library::find(ctx, new.name.as_bytes())?.filter(|_| replaces);
+    let old = library::find(ctx, new.name.as_bytes())?;
     let name = Reply::bulk(new.name.as_bytes());
-    library::replace(ctx, old.as_slice(), &[new])?;
+    if comes_again(ctx) && old.as_ref().is_some_and(|old| old.sha == new.sha) {
+        return Ok(name);
+    }
+    library::replace(ctx, old.filter(|_| replaces).as_slice(), &[new])?;
     Ok(name)
 }
 
+/// Clients of a Redis Cluster send what concerns libraries to every master, and each tells every shard here: what was done already is
+/// no error.
+fn comes_again(ctx: &Ctx<'_>) -> bool {
+    ctx.env.layout == Layout::Sharded
+}
+
 fn delete(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let Some(old) = library::find(ctx, &cmd.args[2])? else { return fail("ERR Library not found") };
+    let old = match library::find(ctx, &cmd.args[2])? {
+        Some(old) => old,
+        None if comes_again(ctx) => return Ok(Reply::OK),
+        None => return fail("ERR Library not found"),
+    };
     library::replace(ctx, &[old], &[])?;
     Ok(Reply::OK)
 }
@@ -109,11 +123,14 @@ fn restore(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         _ => return wrong_arguments("restore"),
     };
     let codes = rdb::decode_functions(&cmd.args[2]).or_else(|malformed| fail_with(format!("ERR {malformed}")))?;
-    let new = with_scripts(ctx, |_, scripts| {
+    let mut new = with_scripts(ctx, |_, scripts| {
         let mut left = LOAD_INSTRUCTIONS;
         codes.iter().map(|code| scripts.load(code, &mut left)).collect::<Outcome<Vec<Library>>>()
     })?;
     let mut old = library::all(ctx)?;
+    if policy == "append" && comes_again(ctx) {
+        new.retain(|n| !old.iter().any(|l| l.sha == n.sha));
+    }
     if policy != "flush" {
         old.retain(|l| new.iter().any(|n| n.name == l.name));
     }

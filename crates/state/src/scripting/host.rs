@@ -2,16 +2,26 @@
 
 use crate::ctx::{Ctx, EFFECTS_LIMIT_BYTES};
 use crate::dispatch;
-use crate::reply::Stop;
-use command::{Args, Command, Flag, Reply, Slot, Spec, lookup, slot_of};
+use crate::eviction::OUT_OF_MEMORY;
+use crate::notifications::{Notice, Origin};
+use crate::reply::{Outcome, Stop};
+use access::User;
+use command::{Args, Command, Flag, Reply, Slot, named, slot_of};
 use script::{Halt, Host};
+use std::sync::Arc;
 use storage::EngineError;
 
 /// Carries out commands of one run.
 pub(super) struct Caller<'c, 'a> {
     pub(super) ctx: &'c mut Ctx<'a>,
+    /// Whose permissions the script has; `None`: it may everything.
+    pub(super) user: Option<Arc<User>>,
     /// Whether the script may write.
     pub(super) writes: bool,
+    /// Whether the script may call what needs room when there is none.
+    pub(super) allow_oom: bool,
+    /// Whether it has called a command that writes. From then on none is refused for want of room: the script would end half way.
+    pub(super) wrote: bool,
     pub(super) sharded: bool,
     /// In a sharded namespace, the slot of the script's keys; without keys it may use none.
     pub(super) slot: Option<Slot>,
@@ -29,7 +39,12 @@ impl Host for Caller<'_, '_> {
             return Ok(reply);
         }
         self.ctx.env.resp3 = resp3;
-        match dispatch::run(self.ctx, &command) {
+        let outcome = match command.name() {
+            "publish" => self.publish(&command, Origin::Publish),
+            "spublish" => self.publish(&command, Origin::ShardPublish),
+            _ => dispatch::run(self.ctx, &command),
+        };
+        match outcome {
             Ok(reply) | Err(Stop::Reply(reply)) => Ok(reply),
             Err(Stop::Engine(error)) => {
                 self.failure = Some(error);
@@ -37,21 +52,35 @@ impl Host for Caller<'_, '_> {
             }
         }
     }
+
+    fn may_call(&mut self, words: &Args) -> Option<bool> {
+        let spec = named(words)?;
+        Some(self.user.as_ref().is_none_or(|user| user.check(spec, words).is_ok()))
+    }
 }
 
 impl Caller<'_, '_> {
     /// The command that a script asks for, if it may.
-    fn check(&self, words: Args) -> Result<Command, Reply> {
+    fn check(&mut self, words: Args) -> Result<Command, Reply> {
         let refuse = |line| Err(Reply::error(line));
-        let Some(spec) = find(&words) else { return refuse("ERR Unknown Redis command called from script") };
+        let Some(spec) = named(&words) else { return refuse("ERR Unknown Redis command called from script") };
         if !spec.arity.allows(words.len()) {
             return refuse("ERR Wrong number of args calling Redis command from script");
         }
         if spec.flags.has(Flag::NoScript) {
             return refuse("ERR This Redis command is not allowed from script");
         }
-        if spec.is_write() && !self.writes {
+        if let Some(user) = &self.user
+            && let Err(denied) = user.check(spec, &words)
+        {
+            let line = format!("ERR ACL failure in script: {}", denied.explain(user, spec));
+            return Err(Reply::Error(line.into()));
+        }
+        if (spec.is_write() || spec.flags.has(Flag::MayReplicate)) && !self.writes {
             return refuse("ERR Write commands are not allowed from read-only scripts.");
+        }
+        if self.ctx.full && spec.flags.has(Flag::DenyOom) && !self.allow_oom && !self.wrote {
+            return refuse(OUT_OF_MEMORY);
         }
         let command = Command::parse(words)?;
         if self.sharded {
@@ -60,11 +89,13 @@ impl Caller<'_, '_> {
         if self.ctx.effects_bytes() > EFFECTS_LIMIT_BYTES {
             return refuse("ERR the effects of the script exceed 64 MiB; this command was not run");
         }
+        self.wrote |= spec.is_write();
         Ok(command)
     }
 
     fn check_slots(&self, command: &Command) -> Result<(), Reply> {
-        for key in command.keys() {
+        let channel = (command.name() == "spublish").then(|| &command.args[1]);
+        for key in command.keys().chain(channel) {
             match self.slot {
                 Some(slot) if slot == slot_of(key) => {}
                 Some(_) => {
@@ -76,6 +107,13 @@ impl Caller<'_, '_> {
             }
         }
         Ok(())
+    }
+
+    /// Nobody is counted: subscribers are told once the effects of the script are committed.
+    fn publish(&mut self, command: &Command, origin: Origin) -> Outcome {
+        let (channel, payload) = (command.args[1].clone(), command.args[2].clone());
+        self.ctx.txn()?.publish(Notice { channel, payload, origin });
+        Ok(Reply::Integer(0))
     }
 
     /// The commands that need no shard outside of scripts.
@@ -91,14 +129,5 @@ impl Caller<'_, '_> {
             "echo" => Reply::Bulk(command.args[1].clone()),
             _ => return None,
         })
-    }
-}
-
-/// The row of what the words name; a container's subcommand by its second word.
-fn find(words: &Args) -> Option<&'static Spec> {
-    let spec = lookup(&words[0]).filter(|spec| spec.container.is_none())?;
-    match words.get(1) {
-        Some(sub) if !spec.subcommands().is_empty() => spec.subcommand(sub),
-        _ => Some(spec),
     }
 }

@@ -18,11 +18,13 @@ use crate::dispatch::{Row, led, reads};
 use crate::env::Layout;
 use crate::parse::{int_arg, is};
 use crate::reply::{Outcome, Stop, fail, fail_with};
+use access::User;
 use bytes::Bytes;
 use command::{Command, Reply, slot_of};
 use host::Caller;
 use script::{Flags, Interpreter, Ran, Script, Sha, header};
 use std::fmt;
+use std::sync::Arc;
 
 pub(crate) const FUNCTION_ROWS: &[Row] = &functions::ROWS;
 
@@ -43,13 +45,19 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 pub struct Scripts {
     limits: ScriptLimits,
     interpreter: Option<Interpreter>,
+    user: Option<Arc<User>>,
 }
 
 impl Scripts {
     /// With `limits` for every script. The interpreter is made when the first one runs.
     #[must_use]
     pub fn new(limits: ScriptLimits) -> Scripts {
-        Scripts { limits, interpreter: None }
+        Scripts { limits, interpreter: None, user: None }
+    }
+
+    /// Scripts from here on may only what `user` may; everything without one.
+    pub fn act_for(&mut self, user: Option<&Arc<User>>) {
+        self.user = user.cloned();
     }
 
     /// Gives back the interpreter's memory.
@@ -133,6 +141,22 @@ fn evalsha(ctx: &mut Ctx<'_>, cmd: &Command, writes: bool) -> Outcome {
     })
 }
 
+/// Whether what a command runs says of itself that it does not write.
+pub(crate) fn declares_no_writes(ctx: &Ctx<'_>, cmd: &Command) -> Outcome<bool> {
+    let name = &cmd.args[1];
+    let body = match cmd.spec.name {
+        "eval" => Some(name.clone()),
+        "evalsha" => Sha::parse(name).map(|sha| cache::find(ctx, sha)).transpose()?.flatten(),
+        "fcall" => {
+            let library = library::with_function(ctx, name)?;
+            let flags = library.and_then(|library| library.function(name).map(|f| f.flags.of_run()));
+            return Ok(flags.is_some_and(|flags| flags.no_writes));
+        }
+        _ => None,
+    };
+    Ok(body.is_some_and(|body| header(&body).is_ok_and(|(flags, _)| flags.no_writes)))
+}
+
 /// The digest of a body that is not too long.
 fn checked(body: &[u8]) -> Outcome<Sha> {
     if body.len() > BODY_BYTES_MAX {
@@ -145,6 +169,9 @@ fn checked(body: &[u8]) -> Outcome<Sha> {
 fn with_scripts<'a, T>(ctx: &mut Ctx<'a>, work: impl FnOnce(&mut Ctx<'a>, &mut Scripts) -> Outcome<T>) -> Outcome<T> {
     let Some(scripts) = ctx.scripts.take() else { return fail("ERR This Redis command is not allowed from script") };
     let outcome = work(ctx, scripts);
+    if scripts.interpreter.as_ref().is_some_and(Interpreter::is_overgrown) {
+        scripts.rest();
+    }
     ctx.scripts = Some(scripts);
     outcome
 }
@@ -166,11 +193,16 @@ fn run(ctx: &mut Ctx<'_>, scripts: &mut Scripts, target: Target<'_>, call: &Call
     if sharded && flags.no_cluster {
         return fail("ERR Can not run script on cluster, 'no-cluster' flag is set.");
     }
+    if ctx.full && call.writes && !(flags.undeclared || flags.allow_oom || flags.no_writes) {
+        return fail("OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'");
+    }
     let env = ctx.env;
     ctx.txn()?.save();
     let seed = ctx.rng.next_u64() as u32;
     let slot = call.keys.first().map(|key| slot_of(key));
-    let mut caller = Caller { ctx: &mut *ctx, writes: call.writes && !flags.no_writes, sharded, slot, failure: None };
+    let (writes, user) = (call.writes && !flags.no_writes, scripts.user.clone());
+    let allow_oom = flags.allow_oom;
+    let mut caller = Caller { ctx: &mut *ctx, user, writes, allow_oom, wrote: false, sharded, slot, failure: None };
     let script = Script { sha, function, keys: call.keys, arguments: call.arguments, seed };
     let ran = scripts.interpreter()?.run(script, &mut caller);
     let failure = caller.failure.take();

@@ -3,8 +3,9 @@
 use super::reader::Reader;
 use super::writer::Writer;
 use crate::ctx::{Ctx, EFFECT_BYTES, EFFECTS_LIMIT_BYTES};
-use crate::parse::{ReplyMeter, is, ranged};
-use crate::reply::{EFFECTS_TOO_LARGE, Outcome, REPLY_TOO_LARGE, SYNTAX, fail};
+use crate::notifications::Event;
+use crate::parse::{ReplyMeter, distinct, is, ranged};
+use crate::reply::{EFFECTS_TOO_LARGE, OPERANDS_TOO_LARGE, Outcome, REPLY_TOO_LARGE, SYNTAX, fail};
 use bytes::Bytes;
 use command::{Command, Reply};
 use std::collections::BTreeSet;
@@ -13,8 +14,19 @@ use std::ops::ControlFlow;
 /// What is computed from the sets of some keys; an absent key is an empty set.
 type Operation = fn(&mut Ctx<'_>, &[Bytes]) -> Outcome<Vec<Bytes>>;
 
+/// The sets of distinct keys, for whoever needs all of them at once; `None` for an absent key.
 fn open_all(ctx: &mut Ctx<'_>, keys: &[Bytes]) -> Outcome<Vec<Option<Reader>>> {
-    keys.iter().map(|key| Reader::open(ctx, key)).collect()
+    let mut meter = ReplyMeter::default();
+    let mut sets = Vec::new();
+    for key in distinct(keys) {
+        let set = Reader::open(ctx, key)?;
+        let members = if let Some(Reader::Inline(members)) = &set { size_of_val(members.as_slice()) } else { 0 };
+        if !meter.fits(size_of_val(&set) + members) {
+            return fail(OPERANDS_TOO_LARGE);
+        }
+        sets.push(set);
+    }
+    Ok(sets)
 }
 
 /// Visits the members that all sets have, from the smallest set.
@@ -47,10 +59,10 @@ fn intersection(ctx: &mut Ctx<'_>, keys: &[Bytes]) -> Outcome<Vec<Bytes>> {
 }
 
 fn union(ctx: &mut Ctx<'_>, keys: &[Bytes]) -> Outcome<Vec<Bytes>> {
-    let sets = open_all(ctx, keys)?;
     let mut seen = BTreeSet::new();
     let mut found = Collected::default();
-    for set in sets.iter().flatten() {
+    for key in distinct(keys) {
+        let Some(set) = Reader::open(ctx, key)? else { continue };
         set.visit(
             ctx,
             0,
@@ -63,9 +75,11 @@ fn union(ctx: &mut Ctx<'_>, keys: &[Bytes]) -> Outcome<Vec<Bytes>> {
 }
 
 fn difference(ctx: &mut Ctx<'_>, keys: &[Bytes]) -> Outcome<Vec<Bytes>> {
-    let sets = open_all(ctx, keys)?;
+    let Some((first, others)) = keys.split_first() else { return Ok(Vec::new()) };
+    // The first stays apart: named again, it takes away all that it has.
+    let (first, others) = (Reader::open(ctx, first)?, open_all(ctx, others)?);
     let mut found = Collected::default();
-    if let Some((Some(first), others)) = sets.split_first() {
+    if let Some(first) = first {
         let mut failed = None;
         first.visit(ctx, 0, |_, member| {
             for other in others.iter().flatten() {
@@ -121,7 +135,7 @@ fn store(ctx: &mut Ctx<'_>, cmd: &Command, operation: Operation) -> Outcome {
     for member in &members {
         target.add(ctx, member)?;
     }
-    target.commit(ctx)?;
+    target.commit(ctx, Event::set(cmd.spec.name))?;
     Ok(Reply::Integer(members.len() as i64))
 }
 

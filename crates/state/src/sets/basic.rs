@@ -4,6 +4,7 @@ use super::reader::Reader;
 use super::writer::Writer;
 use crate::ctx::Ctx;
 use crate::members::{self, Members, check_name};
+use crate::notifications::Event;
 use crate::reply::Outcome;
 use command::{Command, Reply};
 
@@ -15,7 +16,7 @@ pub(super) fn sadd(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     for member in &cmd.args[2..] {
         added += i64::from(set.add(ctx, member)?);
     }
-    set.commit(ctx)?;
+    set.commit(ctx, Event::set("sadd"))?;
     Ok(Reply::Integer(added))
 }
 
@@ -25,7 +26,7 @@ pub(super) fn srem(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     for member in &cmd.args[2..] {
         removed += i64::from(set.remove(ctx, member)?);
     }
-    set.commit(ctx)?;
+    set.commit(ctx, Event::set("srem"))?;
     Ok(Reply::Integer(removed))
 }
 
@@ -42,9 +43,9 @@ pub(super) fn smove(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if !source.remove(ctx, member)? {
         return Ok(Reply::Integer(0));
     }
-    source.commit(ctx)?;
+    source.commit(ctx, Event::set("srem"))?;
     target.add(ctx, member)?;
-    target.commit(ctx)?;
+    target.commit(ctx, Event::set("sadd"))?;
     Ok(Reply::Integer(1))
 }
 

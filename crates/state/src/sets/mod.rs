@@ -9,6 +9,7 @@ mod writer;
 
 use crate::ctx::Ctx;
 use crate::dispatch::{Row, reads, writes};
+use crate::notifications::Event;
 use crate::parse::integer;
 use crate::records::{Flags, Name, Record};
 use crate::reply::Outcome;
@@ -52,12 +53,12 @@ const INTSET_ENTRIES_MAX: u64 = 512;
 const _: () = assert!(LISTPACK_ENTRIES_MAX < INTSET_ENTRIES_MAX);
 
 /// Stores `members` under `user` in the place of whatever is there. Their lengths were checked.
-pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], members: &[Bytes]) -> Outcome<()> {
+pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], members: &[Bytes], event: Event) -> Outcome<()> {
     let mut set = writer::Writer::replacing(ctx, user)?;
     for member in members {
         set.add(ctx, member)?;
     }
-    set.commit(ctx)
+    set.commit(ctx, event)
 }
 
 /// How many members a set has.

@@ -4,6 +4,7 @@ use super::reader::Reader;
 use super::writer::Writer;
 use crate::ctx::{Ctx, EFFECT_BYTES, EFFECTS_LIMIT_BYTES};
 use crate::members::draw;
+use crate::notifications::Event;
 use crate::parse::{magnitude_arg, ranged};
 use crate::reply::{EFFECTS_TOO_LARGE, Outcome, SYNTAX, fail};
 use command::{Command, Reply};
@@ -44,7 +45,7 @@ pub(super) fn spop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
             set.remove(ctx, member)?;
         }
     }
-    set.commit(ctx)?;
+    set.commit(ctx, Event::set("spop"))?;
     let mut drawn = drawn.into_iter().map(|(member, _)| Reply::Bulk(member));
     Ok(match count {
         Some(_) => Reply::Set(drawn.collect()),

@@ -4,6 +4,7 @@ use super::reader::Reader;
 use super::{INLINE_BYTES_MAX, INTSET_ENTRIES_MAX, LISTPACK_ENTRIES_MAX, LISTPACK_VALUE_MAX, only_integers};
 use crate::ctx::{Ctx, owned, typed};
 use crate::members::Spilled;
+use crate::notifications::Event;
 use crate::packed;
 use crate::parse::integer;
 use crate::records::{Flags, Head, Home, Name, Record, Type};
@@ -116,17 +117,23 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the META record, or removes the key when no member is left.
-    pub(super) fn commit(self, ctx: &mut Ctx<'_>) -> Outcome<()> {
+    /// Writes the META record, or removes the key when no member is left. `event` is what subscribers are told of the change.
+    pub(super) fn commit(self, ctx: &mut Ctx<'_>, event: Event) -> Outcome<()> {
         if !self.changed {
             return Ok(());
         }
-        if self.body.len()? == 0 {
-            return match &self.old {
-                Some(old) => ctx.remove(&self.name, old),
-                None => Ok(()),
-            };
+        if self.body.len()? > 0 {
+            self.write(ctx)?;
+            return ctx.notify(event, &self.name);
         }
+        let Some(old) = &self.old else { return Ok(()) };
+        if !self.replaces {
+            ctx.notify(event, &self.name)?;
+        }
+        ctx.remove(&self.name, old)
+    }
+
+    fn write(&self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         let mut flags = if self.grew { Flags::GREW } else { Flags::NONE };
         let body = match &self.body {
             Reader::Inline(members) => packed::encode(members.iter()),
@@ -136,7 +143,7 @@ impl Writer {
             }
         };
         let kept = self.old.as_ref().filter(|_| !self.replaces);
-        let head = Head { kind: Type::Set, flags, expire_ms: kept.and_then(|r| r.head.expire_ms) };
+        let head = Head::new(Type::Set, flags, kept.and_then(|r| r.head.expire_ms));
         if self.replaces {
             return ctx.replace(&self.name, self.old.as_ref(), head, &[&body]);
         }

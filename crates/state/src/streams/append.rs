@@ -77,11 +77,9 @@ pub(super) fn xadd(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         None => Stream::create(ctx, &cmd.args[1])?,
     };
     let last = stream.meta.last;
-    let Some(next) = last.next() else {
-        return fail("ERR The stream has exhausted the last possible ID, unable to add more items");
-    };
+    let next = stream.next_id(0)?;
     let id = match append.id {
-        NewId::Auto => next.max(Id::new(ctx.env.now_ms, 0)),
+        NewId::Auto => stream.next_id(ctx.env.now_ms)?,
         NewId::At(ms) if ms == last.ms() => next,
         NewId::At(ms) => Id::new(ms, 0),
         NewId::Exact(id) => id,
@@ -91,9 +89,11 @@ pub(super) fn xadd(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         return fail(SMALLER_ID);
     }
     stream.append(ctx, id, append.words)?;
-    if let Some(trim) = append.trim {
-        trim.run(ctx, &mut stream)?;
-    }
+    let trimmed = append.trim.map_or(Ok(0), |trim| trim.run(ctx, &mut stream))?;
     stream.commit(ctx)?;
+    stream.notify(ctx, "xadd")?;
+    if trimmed > 0 {
+        stream.notify(ctx, "xtrim")?;
+    }
     Ok(id.reply())
 }

@@ -12,6 +12,9 @@ pub(super) fn xdel(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let ids = cmd.args[2..].iter().map(|word| Id::arg(word)).collect::<Outcome<Vec<_>>>()?;
     let deleted = stream.delete(ctx, &ids)?;
     stream.commit(ctx)?;
+    if deleted > 0 {
+        stream.notify(ctx, "xdel")?;
+    }
     Ok(Reply::Integer(deleted as i64))
 }
 
@@ -56,5 +59,6 @@ pub(super) fn xsetid(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         stream.meta.max_deleted = max_deleted;
     }
     stream.commit(ctx)?;
+    stream.notify(ctx, "xsetid")?;
     Ok(Reply::OK)
 }

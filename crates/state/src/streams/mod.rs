@@ -5,6 +5,7 @@
 //! Entries that are trimmed in large numbers, and what is left of a group that was destroyed, are deleted in the background.
 
 mod append;
+mod backlog;
 mod edit;
 mod entry;
 mod groups;
@@ -20,6 +21,7 @@ use crate::dispatch::{Row, reads, writes};
 use crate::records::{Name, Part, Record};
 use crate::reply::Outcome;
 
+pub use backlog::{Backlog, backlogs, stream_written};
 pub(crate) use groups::ROWS as GROUP_ROWS;
 pub use id::Id;
 pub(crate) use whole::{all, check_names, retain_living, store};

@@ -2,9 +2,10 @@
 
 use super::id::Id;
 use crate::ctx::{Ctx, owned, typed};
+use crate::notifications::Event;
 use crate::packed;
 use crate::records::{self, Flags, Head, Home, KeyBuf, Name, Part, Record, Type, damaged};
-use crate::reply::{Outcome, Stop};
+use crate::reply::{Outcome, Stop, fail};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use stdx::codec::{Put, Reader};
@@ -113,6 +114,11 @@ impl Stream {
         Ok(Stream { name, old: Some(record), home, prefix, meta, replaces: false })
     }
 
+    /// The key that holds it, as the user calls it.
+    pub(super) fn user_key(&self) -> &[u8] {
+        self.name.user()
+    }
+
     /// The key of one of its sub-records, or what some of them start with.
     pub(super) fn key(&self, part: Part, suffix: &[&[u8]]) -> KeyBuf {
         records::sub_key(&self.prefix, part, suffix)
@@ -177,6 +183,14 @@ impl Stream {
             ControlFlow::Break(())
         })?;
         Ok(found)
+    }
+
+    /// The next ID, not before this time.
+    pub(super) fn next_id(&self, now_ms: u64) -> Outcome<Id> {
+        match self.meta.last.next() {
+            Some(next) => Ok(next.max(Id::new(now_ms, 0))),
+            None => fail("ERR The stream has exhausted the last possible ID, unable to add more items"),
+        }
     }
 
     /// Adds an entry, whose ID is greater than the last one.
@@ -254,12 +268,17 @@ impl Stream {
         Ok(found)
     }
 
+    /// Tells subscribers what happened to it.
+    pub(super) fn notify(&self, ctx: &mut Ctx<'_>, event: &'static str) -> Outcome<()> {
+        ctx.notify(Event::stream(event), &self.name)
+    }
+
     /// Writes the META record, if anything in it changed.
-    pub(super) fn commit(self, ctx: &mut Ctx<'_>) -> Outcome<()> {
+    pub(super) fn commit(&self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         let mut body = self.home.encode().to_vec();
         self.meta.encode(&mut body);
         if self.replaces {
-            let head = Head { kind: Type::Stream, flags: Flags::SPILLED, expire_ms: None };
+            let head = Head::new(Type::Stream, Flags::SPILLED, None);
             return ctx.replace(&self.name, self.old.as_ref(), head, &[&body]);
         }
         match &self.old {

@@ -115,6 +115,9 @@ pub(super) fn xtrim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let Some(mut stream) = Stream::open(ctx, &cmd.args[1])? else { return Ok(Reply::Integer(0)) };
     let removed = trim.map_or(Ok(0), |trim| trim.run(ctx, &mut stream))?;
     stream.commit(ctx)?;
+    if removed > 0 {
+        stream.notify(ctx, "xtrim")?;
+    }
     Ok(Reply::Integer(removed as i64))
 }
 
@@ -141,8 +144,12 @@ impl Trim {
         Ok(removed)
     }
 
-    /// How many of the entries that are too many go. Nodes begin at every hundredth entry ever added.
+    /// How many of the entries that are too many go. Nodes begin at every hundredth entry ever added, and the last one ends with the
+    /// stream.
     fn whole(&self, stream: &Stream, too_many: u64) -> u64 {
+        if too_many == stream.meta.count {
+            return too_many;
+        }
         let gone = stream.meta.added.saturating_sub(stream.meta.count);
         let begun = if self.approximate { gone.saturating_add(too_many) % NODE_ENTRIES } else { 0 };
         too_many.saturating_sub(begun)

@@ -3,6 +3,7 @@
 use super::{open_string, store};
 use crate::ctx::Ctx;
 use crate::decimal::{Decimal, Sum};
+use crate::notifications::Event;
 use crate::parse::{int_arg, integer};
 use crate::reply::{INCREMENT_NOT_FINITE, INCREMENT_OVERFLOW, NOT_FLOAT, NOT_INTEGER, Outcome, fail};
 use bytes::Bytes;
@@ -16,7 +17,7 @@ fn add(ctx: &mut Ctx<'_>, key: &[u8], by: i64) -> Outcome {
         None => 0,
     };
     let Some(sum) = value.checked_add(by) else { return fail(INCREMENT_OVERFLOW) };
-    store(ctx, &name, old.as_ref(), sum.to_string().as_bytes())?;
+    store(ctx, &name, old.as_ref(), sum.to_string().as_bytes(), Event::string("incrby"))?;
     Ok(Reply::Integer(sum))
 }
 
@@ -50,6 +51,6 @@ pub(super) fn incrbyfloat(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     };
     let (Some(value), Some(by)) = (value, Decimal::parse(&cmd.args[2])) else { return fail(NOT_FLOAT) };
     let Sum::Finite(sum) = value.add(&by) else { return fail(INCREMENT_NOT_FINITE) };
-    store(ctx, &name, old.as_ref(), sum.as_bytes())?;
+    store(ctx, &name, old.as_ref(), sum.as_bytes(), Event::string("incrbyfloat"))?;
     Ok(Reply::Bulk(Bytes::from(sum)))
 }

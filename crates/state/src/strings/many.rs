@@ -1,6 +1,7 @@
 //! Several strings at once.
 
 use crate::ctx::{Ctx, string_head};
+use crate::notifications::Event;
 use crate::parse::ReplyMeter;
 use crate::records::Type;
 use crate::reply::{Outcome, REPLY_TOO_LARGE, fail, wrong_arity};
@@ -48,6 +49,7 @@ fn write(ctx: &mut Ctx<'_>, pairs: &[Bytes]) -> Outcome<()> {
         let name = ctx.name(&pair[0])?;
         let old = ctx.open(&name)?;
         ctx.replace(&name, old.as_ref(), string_head(None), &[&pair[1]])?;
+        ctx.notify(Event::string("set"), &name)?;
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ mod set;
 
 use crate::ctx::{Ctx, string_head, string_of};
 use crate::dispatch::{Row, reads, writes};
+use crate::notifications::Event;
 use crate::records::{Flags, Head, Name, Record};
 use crate::reply::{Outcome, STRING_TOO_LONG, fail};
 use command::{Command, MAX_VALUE_BYTES, Reply};
@@ -54,8 +55,9 @@ pub(crate) fn open_string(ctx: &mut Ctx<'_>, name: &Name) -> Outcome<Option<Reco
 }
 
 /// Overwrites a string that is a fresh value, keeping the expiry.
-fn store(ctx: &mut Ctx<'_>, name: &Name, old: Option<&Record>, value: &[u8]) -> Outcome<()> {
-    ctx.update(name, old, string_head(old.and_then(|r| r.head.expire_ms)), &[value])
+fn store(ctx: &mut Ctx<'_>, name: &Name, old: Option<&Record>, value: &[u8], event: Event) -> Outcome<()> {
+    ctx.update(name, old, string_head(old.and_then(|r| r.head.expire_ms)), &[value])?;
+    ctx.notify(event, name)
 }
 
 /// The head of a string edited in place: OBJECT ENCODING calls it raw whatever it holds.

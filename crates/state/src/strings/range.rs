@@ -2,6 +2,7 @@
 
 use super::{check_length, edited, open_string};
 use crate::ctx::{Ctx, string_head};
+use crate::notifications::Event;
 use crate::parse::int_arg;
 use crate::reply::{Outcome, fail};
 use command::{Command, Reply};
@@ -11,11 +12,13 @@ pub(super) fn append(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let tail = &cmd.args[2];
     let Some(old) = open_string(ctx, &name)? else {
         ctx.update(&name, None, string_head(None), &[tail])?;
+        ctx.notify(Event::string("append"), &name)?;
         return Ok(Reply::Integer(tail.len() as i64));
     };
     let len = old.body.len() + tail.len();
     check_length(len)?;
     ctx.update(&name, Some(&old), edited(old.head.expire_ms), &[&old.body, tail])?;
+    ctx.notify(Event::string("append"), &name)?;
     Ok(Reply::Integer(len as i64))
 }
 
@@ -35,6 +38,7 @@ pub(super) fn setrange(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let padding = vec![0; offset.saturating_sub(len)];
     let pieces = [&body[..offset.min(len)], &padding, patch, body.get(end..).unwrap_or_default()];
     ctx.update(&name, old.as_ref(), edited(old.as_ref().and_then(|r| r.head.expire_ms)), &pieces)?;
+    ctx.notify(Event::string("setrange"), &name)?;
     Ok(Reply::Integer(end.max(len) as i64))
 }
 

@@ -2,6 +2,7 @@
 
 use super::open_string;
 use crate::ctx::{Ctx, string_head, string_of};
+use crate::notifications::Event;
 use crate::parse::{int_arg, is};
 use crate::reply::{Outcome, SYNTAX, fail, invalid_expire};
 use bytes::Bytes;
@@ -96,13 +97,21 @@ fn write(ctx: &mut Ctx<'_>, key: &[u8], value: &[u8], o: Options<'_>, at: Option
     if (o.if_absent && old.is_some()) || (o.if_present && old.is_none()) {
         return Ok(before);
     }
-    if at.is_some_and(|at| at <= ctx.env.now_ms) {
-        if let Some(old) = &old {
-            ctx.remove(&name, old)?;
+    let is_past = at.is_some_and(|at| at <= ctx.env.now_ms);
+    match &old {
+        _ if !is_past => {
+            let kept = old.as_ref().filter(|_| o.keep_ttl).and_then(|r| r.head.expire_ms);
+            ctx.replace(&name, old.as_ref(), string_head(at.or(kept)), &[value])?;
         }
-    } else {
-        let kept = old.as_ref().filter(|_| o.keep_ttl).and_then(|r| r.head.expire_ms);
-        ctx.replace(&name, old.as_ref(), string_head(at.or(kept)), &[value])?;
+        Some(old) => ctx.vacate(&name, old)?,
+        None => ctx.notify(Event::NEW, &name)?,
+    }
+    ctx.notify(Event::string("set"), &name)?;
+    if at.is_some() {
+        ctx.notify(Event::generic("expire"), &name)?;
+    }
+    if is_past {
+        ctx.notify(Event::EXPIRED, &name)?;
     }
     Ok(if o.get { before } else { Reply::OK })
 }
@@ -129,6 +138,7 @@ pub(super) fn setnx(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         return Ok(Reply::Integer(0));
     }
     ctx.update(&name, None, string_head(None), &[&cmd.args[2]])?;
+    ctx.notify(Event::string("set"), &name)?;
     Ok(Reply::Integer(1))
 }
 
@@ -154,6 +164,7 @@ pub(super) fn getex(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     } else if (o.persist && old.head.expire_ms.is_some()) || at.is_some() {
         let head = crate::records::Head { expire_ms: at, ..old.head };
         ctx.update(&name, Some(&old), head, &[&old.body])?;
+        ctx.notify(Event::generic(if at.is_some() { "expire" } else { "persist" }), &name)?;
     }
     Ok(Reply::Bulk(old.body))
 }

@@ -3,6 +3,7 @@
 use super::writer::Writer;
 use crate::ctx::Ctx;
 use crate::members::check_name;
+use crate::notifications::Event;
 use crate::parse::{float_arg, is};
 use crate::reply::{Outcome, SYNTAX, fail};
 use bytes::Bytes;
@@ -81,18 +82,19 @@ pub(crate) fn add(ctx: &mut Ctx<'_>, key: &[u8], options: Options, pairs: Vec<(f
         let score = *score;
         let old = set.body.score(ctx, member)?;
         let score = if options.increment { old.unwrap_or(0.0) + score } else { score };
-        if score.is_nan() {
-            return fail(RESULT_NAN);
-        }
+        // What is left alone has no result that could be wrong.
         if !options.allow(old, score) {
             continue;
+        }
+        if score.is_nan() {
+            return fail(RESULT_NAN);
         }
         set.set(ctx, member, score, old)?;
         added += i64::from(old.is_none());
         updated += i64::from(old.is_some_and(|old| old != score));
         result = Some(score);
     }
-    set.commit(ctx)?;
+    set.commit(ctx, Event::sorted_set(if options.increment { "zincr" } else { "zadd" }))?;
     Ok(match options {
         Options { increment: true, .. } => result.map_or(Reply::Null, Reply::Double),
         Options { changed: true, .. } => Reply::Integer(added + updated),

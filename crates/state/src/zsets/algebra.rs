@@ -5,14 +5,16 @@ use super::range::{Collected, show};
 use super::span::Span;
 use super::{Entry, writer};
 use crate::ctx::{Ctx, typed};
-use crate::parse::{ReplyMeter, float, int_arg, is, ranged};
+use crate::notifications::Event;
+use crate::parse::{REPLY_ELEMENT_BYTES, ReplyMeter, float, int_arg, is, ranged};
 use crate::records::Type;
-use crate::reply::{Outcome, REPLY_TOO_LARGE, SYNTAX, fail, fail_with};
+use crate::reply::{OPERANDS_TOO_LARGE, Outcome, REPLY_TOO_LARGE, SYNTAX, fail, fail_with};
 use crate::sets::Reader as Set;
 use bytes::Bytes;
 use command::{Command, Reply};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::rc::Rc;
 
 /// What is computed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,6 +66,16 @@ impl Operand {
         Body::of(&name, &record).map(Operand::Sorted)
     }
 
+    /// Bytes that it takes in memory.
+    fn size(&self) -> usize {
+        let members = match self {
+            Operand::Sorted(Body::Inline(entries)) => size_of_val(entries.as_slice()),
+            Operand::Plain(Set::Inline(members)) => size_of_val(members.as_slice()),
+            _ => 0,
+        };
+        size_of::<Operand>() + members
+    }
+
     fn len(&self) -> u64 {
         match self {
             Operand::Sorted(set) => set.len(),
@@ -98,11 +110,38 @@ impl Operand {
     }
 }
 
+/// The operands under `keys`, each with the weight 1. A key that is named again is not opened again. Where scores are
+/// `combined`, it is an operand again, whose members count as those of a reply do, for the time they take.
+fn open_all(ctx: &mut Ctx<'_>, keys: &[Bytes], combined: bool) -> Outcome<Vec<(Rc<Operand>, f64)>> {
+    let mut meter = ReplyMeter::default();
+    let mut opened: BTreeMap<(bool, &Bytes), Rc<Operand>> = BTreeMap::new();
+    let mut operands = Vec::new();
+    for key in keys {
+        // The first stays apart: named again in a difference, it takes away all that it has.
+        let place = (operands.is_empty(), key);
+        let (operand, cost) = match opened.get(&place) {
+            Some(_) if !combined => continue,
+            Some(known) => (Rc::clone(known), known.len() as usize * REPLY_ELEMENT_BYTES),
+            None => {
+                let operand = Rc::new(Operand::open(ctx, key)?);
+                opened.insert(place, Rc::clone(&operand));
+                let size = operand.size();
+                (operand, size)
+            }
+        };
+        if !meter.fits(cost) {
+            return fail(OPERANDS_TOO_LARGE);
+        }
+        operands.push((operand, 1.0));
+    }
+    Ok(operands)
+}
+
 /// A parsed command of this family.
 struct Query {
     operation: Operation,
     /// Operands with their weights.
-    operands: Vec<(Operand, f64)>,
+    operands: Vec<(Rc<Operand>, f64)>,
     aggregate: Aggregate,
     with_scores: bool,
     /// 0: no limit.
@@ -126,27 +165,25 @@ impl Query {
         }
         let end = usize::try_from(keys).ok().and_then(|n| n.checked_add(at + 1)).filter(|end| *end <= cmd.args.len());
         let Some(end) = end else { return fail(SYNTAX) };
-        let mut operands = Vec::with_capacity(end - at - 1);
-        for key in &cmd.args[at + 1..end] {
-            operands.push((Operand::open(ctx, key)?, 1.0));
-        }
+        let combined = operation != Operation::Diff && result != Use::Count;
+        let operands = open_all(ctx, &cmd.args[at + 1..end], combined)?;
         let mut query = Query { operation, operands, aggregate: Aggregate::Sum, with_scores: false, limit: 0 };
-        query.options(&cmd.args[end..], result)?;
+        query.options(&cmd.args[end..], result, combined)?;
         Ok(query)
     }
 
-    fn options(&mut self, words: &[Bytes], result: Use) -> Outcome<()> {
-        let merges = self.operation != Operation::Diff && result != Use::Count;
+    /// Reads the words behind the keys. Where scores are `combined`, how is said here.
+    fn options(&mut self, words: &[Bytes], result: Use, combined: bool) -> Outcome<()> {
         let mut rest = words;
         while let Some((word, more)) = rest.split_first() {
-            if merges && is(word, "weights") && more.len() >= self.operands.len() {
+            if combined && is(word, "weights") && more.len() >= self.operands.len() {
                 let (weights, more) = more.split_at(self.operands.len());
                 for (operand, word) in self.operands.iter_mut().zip(weights) {
                     let Some(weight) = float(word) else { return fail("ERR weight value is not a float") };
                     operand.1 = weight;
                 }
                 rest = more;
-            } else if merges
+            } else if combined
                 && is(word, "aggregate")
                 && let [how, more @ ..] = more
             {
@@ -248,7 +285,7 @@ fn answer(ctx: &mut Ctx<'_>, cmd: &Command, operation: Operation) -> Outcome {
 
 fn store(ctx: &mut Ctx<'_>, cmd: &Command, operation: Operation) -> Outcome {
     let entries = Query::parse(ctx, cmd, 2, operation, Use::Store)?.entries(ctx)?;
-    Ok(Reply::Integer(writer::store(ctx, &cmd.args[1], entries)?))
+    Ok(Reply::Integer(writer::store(ctx, &cmd.args[1], entries, Event::sorted_set(cmd.spec.name))?))
 }
 
 pub(super) fn zunion(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

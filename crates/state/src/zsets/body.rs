@@ -6,7 +6,7 @@ use super::{Entry, entry_at};
 use crate::ctx::{Ctx, typed};
 use crate::members::{Members, Spilled};
 use crate::packed::cut;
-use crate::records::{KeyBuf, Name, Record, Type, damaged};
+use crate::records::{Name, Record, Type, damaged};
 use crate::reply::Outcome;
 use bytes::Bytes;
 use std::ops::ControlFlow;
@@ -58,7 +58,7 @@ impl Body {
         ctx: &Ctx<'_>,
         span: &Span,
         backwards: bool,
-        mut visit: impl FnMut(Entry) -> ControlFlow<()>,
+        visit: impl FnMut(Entry) -> ControlFlow<()>,
     ) -> Outcome<()> {
         match self {
             Body::Inline(entries) => {
@@ -66,16 +66,33 @@ impl Body {
                 let _ = if backwards { inside.rev().try_for_each(visit) } else { inside.try_for_each(visit) };
                 Ok(())
             }
-            Body::Spilled(_, order) => {
-                let mut bad = false;
-                order.each(ctx, span, backwards, |place| match entry_at(place) {
-                    Some(entry) => visit(entry),
-                    None => {
-                        bad = true;
-                        ControlFlow::Break(())
-                    }
-                })?;
-                if bad { Err(damaged("a place without a score").into()) } else { Ok(()) }
+            Body::Spilled(_, order) => decoded(visit, |see| order.each(ctx, span, backwards, see)),
+        }
+    }
+
+    /// Visits the entries of a span from that of a rank on, forwards or backwards, until `visit` breaks. The rank must not lie in
+    /// front of where the visit would begin without it.
+    pub(super) fn each_from(
+        &self,
+        ctx: &Ctx<'_>,
+        rank: u64,
+        span: &Span,
+        backwards: bool,
+        visit: impl FnMut(Entry) -> ControlFlow<()>,
+    ) -> Outcome<()> {
+        match self {
+            Body::Inline(entries) => {
+                let rank = usize::try_from(rank).unwrap_or(usize::MAX);
+                let inside = |entry: &&Entry| span.contains(&entry.place());
+                let _ = if backwards {
+                    entries.iter().take(rank.saturating_add(1)).rev().filter(inside).cloned().try_for_each(visit)
+                } else {
+                    entries.iter().skip(rank).filter(inside).cloned().try_for_each(visit)
+                };
+                Ok(())
+            }
+            Body::Spilled(s, order) => {
+                decoded(visit, |see| order.each_from(ctx, (rank, s.count), span, backwards, see))
             }
         }
     }
@@ -87,17 +104,22 @@ impl Body {
             Body::Spilled(_, order) => order.rank(ctx, place),
         }
     }
+}
 
-    /// The place of the entry of a rank; `None` from the end on.
-    pub(super) fn place_of(&self, ctx: &Ctx<'_>, rank: u64) -> Outcome<Option<KeyBuf>> {
-        if rank >= self.len() {
-            return Ok(None);
+/// Shows `visit` the entries at the places that `walk` visits.
+fn decoded(
+    mut visit: impl FnMut(Entry) -> ControlFlow<()>,
+    walk: impl FnOnce(&mut dyn FnMut(&[u8]) -> ControlFlow<()>) -> Outcome<()>,
+) -> Outcome<()> {
+    let mut bad = false;
+    walk(&mut |place| match entry_at(place) {
+        Some(entry) => visit(entry),
+        None => {
+            bad = true;
+            ControlFlow::Break(())
         }
-        match self {
-            Body::Inline(entries) => Ok(usize::try_from(rank).ok().and_then(|r| entries.get(r)).map(Entry::place)),
-            Body::Spilled(_, order) => order.place_of(ctx, rank, self.len()),
-        }
-    }
+    })?;
+    if bad { Err(damaged("a place without a score").into()) } else { Ok(()) }
 }
 
 impl Members for Body {
@@ -118,7 +140,8 @@ impl Members for Body {
     ) -> Outcome<()> {
         match self {
             Body::Inline(entries) => {
-                let _ = entries.iter().try_for_each(|e| visit(0, e.member.clone(), score_bytes(e.score)));
+                let score = |entry: &Entry| Bytes::copy_from_slice(&score_bytes(entry.score));
+                let _ = entries.iter().try_for_each(|e| visit(0, e.member.clone(), score(e)));
                 Ok(())
             }
             Body::Spilled(s, _) => s.each(ctx, from, |position, member, stored| {
@@ -130,8 +153,8 @@ impl Members for Body {
 }
 
 /// A score as a member's record keeps it.
-pub(super) fn score_bytes(score: f64) -> Bytes {
-    Bytes::copy_from_slice(&score.to_bits().to_be_bytes())
+pub(super) fn score_bytes(score: f64) -> [u8; 8] {
+    score.to_bits().to_be_bytes()
 }
 
 /// The score in a member's record.

@@ -1,12 +1,13 @@
 //! Sorted sets. A small one is kept whole in its META record, in order; a larger one has two sub-records for each
-//! member, one under the member's hash with the score and one in the order of scores, and a record for each block of
-//! about a thousand neighbours that says how many they are, so that a rank is found without counting members.
+//! member, one under the member's hash with the score and one in the order of scores, and records that count neighbours,
+//! so that a rank is found without counting members.
 
 mod add;
 mod algebra;
 mod basic;
 mod body;
 mod order;
+mod outline;
 mod pop;
 mod range;
 mod ranks;
@@ -23,6 +24,7 @@ use bytes::Bytes;
 
 pub(crate) use add::{Options as AddOptions, add};
 pub(crate) use body::Body;
+pub(crate) use outline::Outlines;
 pub(crate) use range::Collected;
 pub(crate) use span::Span;
 pub(crate) use writer::store;

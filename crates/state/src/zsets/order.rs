@@ -1,44 +1,41 @@
-//! The order of a larger sorted set: a Score record for each entry, and a Block record for each run of neighbours.
+//! The order of a larger sorted set: a Score record for each entry, and above them two levels of records that count.
 //!
-//! A block's key is a place that no entry of the block is before; it ends where the next block begins. Its value is the
-//! number of its entries. A rank is the sum of the blocks before it and a count inside one block. Reading begins at the
-//! first block, so what was deleted in front of it is not read over again.
+//! ```text
+//!   Section   a ───────────────────────────── 5000 │ m ──────────────── 4700 │ …
+//!   Block     a ── 96 │ b ── 120 │ c ── 70 │ …      │ m ── 64 │ n ── 101 │ …
+//!   Score     a b c d …
+//! ```
+//!
+//! A run is what one record counts: the entries from its fence, which is its key, to the next run of the level. So a rank is a sum
+//! over sections, one over blocks of one section, and a count inside one block. Sets that were written before there were sections
+//! have blocks only, until their next change (`outline`). Reading begins at the first runs, so what was deleted in front of them is
+//! not read over again.
 
 use super::Entry;
-use super::span::{Span, after};
-use crate::ctx::{Ctx, owned};
-use crate::records::{self, Home, KeyBuf, Name, Part, damaged, successor};
+use super::span::Span;
+use crate::ctx::Ctx;
+use crate::records::{self, Home, KeyBuf, Name, Part, damaged};
 use crate::reply::{Outcome, Stop};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use stdx::codec::{Put, Reader};
 
-/// Entries of one block at most; one more, and it is split into halves.
-const BLOCK_ENTRIES_MAX: u64 = 1024;
+/// The records of each level, the entries themselves first.
+const PARTS: [Part; 3] = [Part::Score, Part::Block, Part::Section];
+pub(super) const ENTRIES: usize = 0;
+pub(super) const BLOCKS: usize = 1;
+pub(super) const SECTIONS: usize = 2;
 
-/// Entries of a block that is written at once.
-const BLOCK_ENTRIES_NEW: usize = 512;
+/// Entries in a run of each level at most; one more, and it is split.
+pub(super) const ENTRIES_MAX: [u64; 3] = [1, 128, 8192];
 
-/// Where the entries of one collection are in order.
+/// Where the entries of one collection are in order: what the keys of its records begin with.
 #[derive(Clone, Debug)]
-pub(crate) struct Order {
-    scores: KeyBuf,
-    blocks: KeyBuf,
-}
-
-/// One block.
-struct Block {
-    fence: KeyBuf,
-    count: u64,
-}
+pub(crate) struct Order(KeyBuf);
 
 impl Order {
     pub(super) fn new(name: &Name, home: Home) -> Order {
-        let prefix = records::sub_prefix(name.keyspace(), home.slot, home.version);
-        Order {
-            scores: records::sub_key(&prefix, Part::Score, &[]),
-            blocks: records::sub_key(&prefix, Part::Block, &[]),
-        }
+        Order(records::sub_prefix(name.keyspace(), home.slot, home.version))
     }
 
     /// Visits the places of a span, forwards or backwards.
@@ -47,210 +44,193 @@ impl Order {
         ctx: &Ctx<'_>,
         span: &Span,
         backwards: bool,
-        visit: impl FnMut(&[u8]) -> ControlFlow<()>,
+        mut visit: impl FnMut(&[u8]) -> ControlFlow<()>,
     ) -> Outcome<()> {
-        if backwards {
-            return self.scan(ctx, span, true, visit);
+        let mut span = span.clone();
+        if !backwards {
+            self.pass_deleted(ctx, &mut span.from)?;
         }
-        let Some(Block { fence, .. }) = self.first(ctx)? else { return Ok(()) };
-        let from = if span.from < fence { fence } else { span.from.clone() };
-        self.scan(ctx, &Span { from, to: span.to.clone() }, false, visit)
+        self.scan(ctx, ENTRIES, &span, backwards, |place, _| visit(place))
     }
 
-    fn scan(
+    /// Moves a place that lies in front of the first block there.
+    fn pass_deleted(&self, ctx: &Ctx<'_>, from: &mut KeyBuf) -> Outcome<()> {
+        let mut section = None;
+        let mut is_behind = false;
+        self.scan(ctx, SECTIONS, &Span::all(), false, |fence, _| {
+            if section.is_some() {
+                is_behind = fence <= &from[..];
+                return ControlFlow::Break(());
+            }
+            section = Some(KeyBuf::from_slice(fence));
+            ControlFlow::Continue(())
+        })?;
+        if is_behind {
+            return Ok(());
+        }
+        let inside = Span { from: section.unwrap_or_default(), to: Span::all().to };
+        self.scan(ctx, BLOCKS, &inside, false, |fence, _| {
+            if fence > &from[..] {
+                *from = KeyBuf::from_slice(fence);
+            }
+            ControlFlow::Break(())
+        })
+    }
+
+    /// Visits the places of a span from that of a rank on, among `len` entries, forwards or backwards. It must not lie in front of
+    /// where the visit would begin without it.
+    pub(super) fn each_from(
         &self,
         ctx: &Ctx<'_>,
+        (rank, len): (u64, u64),
         span: &Span,
         backwards: bool,
         mut visit: impl FnMut(&[u8]) -> ControlFlow<()>,
     ) -> Outcome<()> {
-        if span.is_empty() {
-            return Ok(());
-        }
-        let (start, end) = (join(&self.scores, &span.from), join(&self.scores, &span.to));
-        let mut see = |key: &[u8], _: &Bytes| visit(key.get(self.scores.len()..).unwrap_or_default());
-        if backwards {
-            ctx.scan_reverse(&start, &end, &mut see)?
+        let Some(entry) = self.seek(ctx, rank, len)? else { return Ok(()) };
+        let inside = if backwards {
+            Span { from: span.from.clone(), to: entry.to }
         } else {
-            ctx.scan(&start, &end, &mut see)?
+            Span { from: entry.from, to: span.to.clone() }
+        };
+        self.scan(ctx, ENTRIES, &inside, backwards, |place, _| visit(place))
+    }
+
+    /// From the place of the entry of a rank, among `len` entries, to before the next one. It is sought on each level from the nearer
+    /// end.
+    fn seek(&self, ctx: &Ctx<'_>, rank: u64, len: u64) -> Outcome<Option<Span>> {
+        let (mut span, mut inside, mut before) = (Span::all(), len, rank);
+        for level in (ENTRIES..=SECTIONS).rev() {
+            let Some(behind) = inside.checked_sub(before + 1) else { return Ok(None) };
+            let backwards = behind < before;
+            let mut left = if backwards { behind } else { before };
+            let mut found = None;
+            // Where the run ends that is found: at the next one, which comes first on the way backwards.
+            let mut end = span.to.clone();
+            self.scan(ctx, level, &span, backwards, |fence, count| {
+                if found.is_some() {
+                    set(&mut end, fence);
+                    return ControlFlow::Break(());
+                }
+                if left < count {
+                    found = Some((KeyBuf::from_slice(fence), count));
+                    return if backwards { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
+                }
+                left -= count;
+                if backwards {
+                    set(&mut end, fence);
+                }
+                ControlFlow::Continue(())
+            })?;
+            match found {
+                Some((fence, count)) => {
+                    before = if backwards { count - 1 - left } else { left };
+                    (span, inside) = (Span { from: fence, to: end }, count);
+                }
+                None if level == SECTIONS => {}
+                None => return Ok(None),
+            }
         }
-        Ok(())
+        Ok(Some(span))
     }
 
     /// How many entries come before a place.
     pub(super) fn rank(&self, ctx: &Ctx<'_>, place: &[u8]) -> Outcome<u64> {
         let mut before = 0;
-        let mut last: Option<Block> = None;
-        self.each_block(ctx, &join(&self.blocks, place), false, |block| {
-            before += last.replace(block).map_or(0, |b| b.count);
-            ControlFlow::Continue(())
-        })?;
-        let Some(last) = last else { return Ok(0) };
-        self.scan(ctx, &Span { from: last.fence, to: KeyBuf::from_slice(place) }, false, |_| {
+        let mut span = Span { from: KeyBuf::new(), to: KeyBuf::from_slice(place) };
+        for level in (BLOCKS..=SECTIONS).rev() {
+            let mut last = None;
+            let mut begins = KeyBuf::new();
+            self.scan(ctx, level, &span, false, |fence, count| {
+                before += last.replace(count).unwrap_or(0);
+                set(&mut begins, fence);
+                ControlFlow::Continue(())
+            })?;
+            match last {
+                Some(_) => span.from = begins,
+                None if level == SECTIONS => {}
+                None => return Ok(before),
+            }
+        }
+        self.scan(ctx, ENTRIES, &span, false, |_, _| {
             before += 1;
             ControlFlow::Continue(())
         })?;
         Ok(before)
     }
 
-    /// The place of the entry of a rank among `len` entries, sought from the nearer end.
-    pub(super) fn place_of(&self, ctx: &Ctx<'_>, rank: u64, len: u64) -> Outcome<Option<KeyBuf>> {
-        let backwards = rank >= len / 2;
-        let mut left = if backwards { len.saturating_sub(rank + 1) } else { rank };
-        let mut span = Span::all();
-        let mut found = false;
-        self.each_block(ctx, &successor(&self.blocks), backwards, |block| {
-            found = left < block.count;
-            if found {
-                span.from = block.fence;
-                return ControlFlow::Break(());
-            }
-            left -= block.count;
-            if backwards {
-                span.to = block.fence;
-            }
-            ControlFlow::Continue(())
-        })?;
-        let mut place = None;
-        if found {
-            self.scan(ctx, &span, backwards, |at| {
-                if left == 0 {
-                    place = Some(KeyBuf::from_slice(at));
-                    return ControlFlow::Break(());
-                }
-                left -= 1;
-                ControlFlow::Continue(())
-            })?;
-        }
-        Ok(place)
-    }
-
-    /// Writes the record of an entry that has none.
-    pub(super) fn insert(&self, ctx: &mut Ctx<'_>, place: &[u8]) -> Outcome<()> {
-        ctx.txn()?.put(owned(&join(&self.scores, place)), Bytes::new());
-        let Some(mut block) = self.block_of(ctx, place)? else {
-            return self.put_block(ctx, &Block { fence: KeyBuf::from_slice(place), count: 1 });
-        };
-        if place < &block.fence[..] {
-            ctx.txn()?.delete(owned(&join(&self.blocks, &block.fence)));
-            block.fence = KeyBuf::from_slice(place);
-        }
-        block.count += 1;
-        if block.count > BLOCK_ENTRIES_MAX {
-            self.split(ctx, &mut block)?;
-        }
-        self.put_block(ctx, &block)
-    }
-
-    /// Gives the upper half of a block to a new one.
-    fn split(&self, ctx: &mut Ctx<'_>, block: &mut Block) -> Outcome<()> {
-        let half = block.count / 2;
-        let mut seen = 0;
-        let mut fence = None;
-        self.each_from(ctx, &block.fence, |place| {
-            if seen == half {
-                fence = Some(KeyBuf::from_slice(place));
-                return ControlFlow::Break(());
-            }
-            seen += 1;
-            ControlFlow::Continue(())
-        })?;
-        let Some(fence) = fence else { return Err(damaged("a block with fewer entries than it counts").into()) };
-        self.put_block(ctx, &Block { fence, count: block.count - half })?;
-        block.count = half;
-        Ok(())
-    }
-
-    /// Deletes the record of an entry.
-    pub(super) fn remove(&self, ctx: &mut Ctx<'_>, place: &[u8]) -> Outcome<()> {
-        ctx.txn()?.delete(owned(&join(&self.scores, place)));
-        let Some(mut block) = self.block_of(ctx, place)? else {
-            return Err(damaged("an entry in no block").into());
-        };
-        block.count = block.count.saturating_sub(1);
-        if block.count == 0 {
-            ctx.txn()?.delete(owned(&join(&self.blocks, &block.fence)));
-            return Ok(());
-        }
-        self.put_block(ctx, &block)
-    }
-
     /// Writes the records of a new collection, whose entries are in order.
     pub(super) fn build(&self, ctx: &mut Ctx<'_>, entries: &[Entry]) -> Outcome<()> {
-        for run in entries.chunks(BLOCK_ENTRIES_NEW) {
-            for entry in run {
-                ctx.txn()?.put(owned(&join(&self.scores, &entry.place())), Bytes::new());
+        for entry in entries {
+            ctx.put_part(self.key(ENTRIES, &entry.place()), &[])?;
+        }
+        for (level, most) in ENTRIES_MAX.iter().enumerate().skip(BLOCKS) {
+            // Half full, so that they take more, and so that each begins where one of the level below does.
+            for run in entries.chunks(*most as usize / 2) {
+                self.put_run(ctx, level, &run[0].place(), run.len() as u64)?;
             }
-            self.put_block(ctx, &Block { fence: run[0].place(), count: run.len() as u64 })?;
         }
         Ok(())
     }
 
-    fn each_from(&self, ctx: &Ctx<'_>, from: &KeyBuf, visit: impl FnMut(&[u8]) -> ControlFlow<()>) -> Outcome<()> {
-        self.scan(ctx, &Span { from: from.clone(), to: Span::all().to }, false, visit)
-    }
-
-    fn put_block(&self, ctx: &mut Ctx<'_>, block: &Block) -> Outcome<()> {
+    /// Writes the record of a run.
+    pub(super) fn put_run(&self, ctx: &mut Ctx<'_>, level: usize, fence: &[u8], entries: u64) -> Outcome<()> {
         let mut count = Vec::new();
-        count.put_varint(block.count);
-        ctx.txn()?.put(owned(&join(&self.blocks, &block.fence)), count.into());
-        Ok(())
+        count.put_varint(entries);
+        ctx.put_part(self.key(level, fence), &count)
     }
 
-    fn first(&self, ctx: &Ctx<'_>) -> Outcome<Option<Block>> {
-        let mut first = None;
-        self.each_block(ctx, &successor(&self.blocks), false, |block| {
-            first = Some(block);
-            ControlFlow::Break(())
-        })?;
-        Ok(first)
-    }
-
-    /// The block that an entry at `place` belongs to: the last that begins there or before, or else the first.
-    fn block_of(&self, ctx: &Ctx<'_>, place: &[u8]) -> Outcome<Option<Block>> {
-        let mut found = None;
-        ctx.scan_reverse(&self.blocks, &join(&self.blocks, &after(place)), &mut |key, value| {
-            found = Some(self.block(key, value));
-            ControlFlow::Break(())
-        })?;
-        match found {
-            Some(block) => block.map(Some),
-            None => self.first(ctx),
-        }
-    }
-
-    /// Visits the blocks that begin before the key `end`, forwards or backwards.
-    fn each_block(
+    /// Visits the places and counts of a level's records inside a span, forwards or backwards.
+    pub(super) fn scan(
         &self,
         ctx: &Ctx<'_>,
-        end: &KeyBuf,
+        level: usize,
+        span: &Span,
         backwards: bool,
-        mut visit: impl FnMut(Block) -> ControlFlow<()>,
+        mut visit: impl FnMut(&[u8], u64) -> ControlFlow<()>,
     ) -> Outcome<()> {
+        if span.is_empty() {
+            return Ok(());
+        }
+        let (start, end) = (self.key(level, &span.from), self.key(level, &span.to));
+        let prefix = self.0.len() + 1;
         let mut bad: Option<Stop> = None;
-        let mut see = |key: &[u8], value: &Bytes| match self.block(key, value) {
-            Ok(block) => visit(block),
-            Err(stop) => {
-                bad = Some(stop);
-                ControlFlow::Break(())
+        let mut see = |key: &[u8], value: &Bytes| {
+            let place = key.get(prefix..).unwrap_or_default();
+            let count = if level == ENTRIES { Some(1) } else { count_of(value) };
+            match count {
+                Some(count) => visit(place, count),
+                None => {
+                    bad = Some(damaged("a run without its count").into());
+                    ControlFlow::Break(())
+                }
             }
         };
         if backwards {
-            ctx.scan_reverse(&self.blocks, end, &mut see)?
+            ctx.scan_reverse(&start, &end, &mut see)?
         } else {
-            ctx.scan(&self.blocks, end, &mut see)?
+            ctx.scan(&start, &end, &mut see)?
         }
         bad.map_or(Ok(()), Err)
     }
 
-    fn block(&self, key: &[u8], value: &Bytes) -> Outcome<Block> {
-        let count = Reader::new(value.clone()).varint().map_err(|_| damaged("a block without its count"))?;
-        Ok(Block { fence: KeyBuf::from_slice(key.get(self.blocks.len()..).unwrap_or_default()), count })
+    /// The key of a record of a level.
+    pub(super) fn key(&self, level: usize, place: &[u8]) -> KeyBuf {
+        records::sub_key(&self.0, PARTS[level], &[place])
     }
 }
 
-fn join(prefix: &[u8], suffix: &[u8]) -> KeyBuf {
-    let mut key = KeyBuf::from_slice(prefix);
-    key.extend_from_slice(suffix);
-    key
+/// Makes a place another one, in the room that it has.
+fn set(place: &mut KeyBuf, other: &[u8]) {
+    place.clear();
+    place.extend_from_slice(other);
+}
+
+/// The count in a run's record. A rank passes by a hundred of them, nearly all of one or two bytes.
+fn count_of(value: &Bytes) -> Option<u64> {
+    match value[..] {
+        [low @ 0..=0x7f] => Some(low.into()),
+        [low, high @ 0..=0x7f] => Some(u64::from(low & 0x7f) | u64::from(high) << 7),
+        _ => Reader::new(value.clone()).varint().ok(),
+    }
 }

@@ -5,6 +5,7 @@ use super::range::{Collected, show};
 use super::span::Span;
 use super::writer::Writer;
 use crate::ctx::Ctx;
+use crate::notifications::Event;
 use crate::parse::{is, ranged};
 use crate::records::Type;
 use crate::reply::{Outcome, SYNTAX, fail};
@@ -18,16 +19,16 @@ fn take(ctx: &mut Ctx<'_>, key: &Bytes, highest: bool, count: u64) -> Outcome<Ve
     let mut set = Writer::open(ctx, key)?;
     let mut left = count;
     let mut taken = Collected::default();
-    set.body.each(ctx, &Span::all(), highest, |entry| {
-        if left == 0 {
-            return ControlFlow::Break(());
-        }
-        left -= 1;
-        taken.add(entry)
-    })?;
+    if count > 0 {
+        set.body.each(ctx, &Span::all(), highest, |entry| {
+            left -= 1;
+            let flow = taken.add(entry);
+            if left == 0 { ControlFlow::Break(()) } else { flow }
+        })?;
+    }
     let taken = taken.finish()?;
     set.remove_all(ctx, &taken)?;
-    set.commit(ctx)?;
+    set.commit(ctx, Event::sorted_set(if highest { "zpopmax" } else { "zpopmin" }))?;
     Ok(taken)
 }
 

@@ -2,10 +2,9 @@
 
 use super::Entry;
 use super::body::Body;
-use super::span::{Lex, Scores, Span, after};
+use super::span::{Lex, Scores, Span};
 use crate::ctx::Ctx;
 use crate::parse::{ReplyMeter, int_arg, is};
-use crate::records::KeyBuf;
 use crate::reply::{Outcome, REPLY_TOO_LARGE, SYNTAX, fail};
 use bytes::Bytes;
 use command::{Command, Reply};
@@ -119,31 +118,38 @@ impl Query {
         set: &Body,
         mut visit: impl FnMut(Entry) -> ControlFlow<()>,
     ) -> Outcome<()> {
-        let (span, mut left) = match &self.ends {
-            Ends::Ranks(start, stop) => match by_ranks(ctx, set, *start, *stop, self.reverse)? {
-                Some(found) => found,
+        let (span, ranks) = match &self.ends {
+            Ends::Ranks(start, stop) => match clamp(set.len(), *start, *stop) {
+                Some(ranks) => (Span::all(), Some(ranks)),
                 None => return Ok(()),
             },
-            Ends::Scores(scores) => (scores.span(), u64::MAX),
-            Ends::Lex(lex) => (lex.span(ctx, set)?, u64::MAX),
+            Ends::Scores(scores) => (scores.span(), None),
+            Ends::Lex(lex) => (lex.span(ctx, set)?, None),
         };
-        let span = match u64::try_from(self.offset) {
-            Ok(0) => Some(span),
-            Ok(offset) => skip(ctx, set, span, offset, self.reverse)?,
-            Err(_) => None,
-        };
+        let mut left = ranks.map_or(u64::MAX, |(from, to)| to - from + 1);
         if let Ok(limit) = u64::try_from(self.limit) {
             left = left.min(limit);
         }
-        let Some(span) = span.filter(|_| left > 0) else { return Ok(()) };
-        set.each(ctx, &span, self.reverse, |entry| {
+        let Ok(offset) = u64::try_from(self.offset) else { return Ok(()) };
+        if left == 0 {
+            return Ok(());
+        }
+        let see = |entry| {
             left -= 1;
-            if left == 0 {
-                let _ = visit(entry);
-                return ControlFlow::Break(());
-            }
-            visit(entry)
-        })
+            let flow = visit(entry);
+            if left == 0 { ControlFlow::Break(()) } else { flow }
+        };
+        let first = match ranks {
+            Some((from, _)) if self.reverse => Some(set.len() - 1 - from),
+            Some((from, _)) => Some(from),
+            None if offset == 0 => return set.each(ctx, &span, self.reverse, see),
+            None if self.reverse => set.rank(ctx, &span.to)?.checked_sub(offset.saturating_add(1)),
+            None => Some(set.rank(ctx, &span.from)?.saturating_add(offset)),
+        };
+        match first {
+            Some(rank) if rank < set.len() => set.each_from(ctx, rank, &span, self.reverse, see),
+            _ => Ok(()),
+        }
     }
 
     /// All of it, when it fits into a reply.
@@ -154,34 +160,12 @@ impl Query {
     }
 }
 
-/// The ranks `start` to `stop` as a beginning of a span and a number of entries; `None` when there are none.
-fn by_ranks(ctx: &Ctx<'_>, set: &Body, start: i64, stop: i64, reverse: bool) -> Outcome<Option<(Span, u64)>> {
-    let Some((from, to)) = clamp(set.len(), start, stop) else { return Ok(None) };
-    let first = if reverse { set.len() - 1 - from } else { from };
-    let Some(place) = set.place_of(ctx, first)? else { return Ok(None) };
-    let span = match reverse {
-        false => Span { from: place, to: Span::all().to },
-        true => Span { from: KeyBuf::new(), to: after(&place) },
-    };
-    Ok(Some((span, to - from + 1)))
-}
-
 /// The ranks that `start` and `stop`, from the end when negative, mean in a set of `len`; `None` when there are none.
 fn clamp(len: u64, start: i64, stop: i64) -> Option<(u64, u64)> {
     let len = i64::try_from(len).unwrap_or(i64::MAX);
     let place = |n: i64| if n < 0 { n.saturating_add(len) } else { n };
     let (from, to) = (place(start).max(0), place(stop).min(len - 1));
     (from <= to).then_some((from.unsigned_abs(), to.unsigned_abs()))
-}
-
-/// What is left of a span behind `offset` entries of it.
-fn skip(ctx: &Ctx<'_>, set: &Body, span: Span, offset: u64, reverse: bool) -> Outcome<Option<Span>> {
-    if reverse {
-        let Some(last) = set.rank(ctx, &span.to)?.checked_sub(offset.saturating_add(1)) else { return Ok(None) };
-        return Ok(set.place_of(ctx, last)?.map(|place| Span { from: span.from, to: after(&place) }));
-    }
-    let first = set.rank(ctx, &span.from)?.saturating_add(offset);
-    Ok(set.place_of(ctx, first)?.map(|place| Span { from: place, to: span.to }))
 }
 
 /// Entries of a result, as many as a reply may have.

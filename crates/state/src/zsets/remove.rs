@@ -3,6 +3,7 @@
 use super::range::{By, Form, Query};
 use super::writer::Writer;
 use crate::ctx::Ctx;
+use crate::notifications::Event;
 use crate::reply::Outcome;
 use command::{Command, Reply};
 
@@ -12,7 +13,7 @@ pub(super) fn zrem(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     for member in &cmd.args[2..] {
         removed += i64::from(set.remove(ctx, member)?);
     }
-    set.commit(ctx)?;
+    set.commit(ctx, Event::sorted_set("zrem"))?;
     Ok(Reply::Integer(removed))
 }
 
@@ -21,7 +22,7 @@ fn remove_range(ctx: &mut Ctx<'_>, cmd: &Command, by: By) -> Outcome {
     let mut set = Writer::open(ctx, &cmd.args[1])?;
     let entries = query.entries(ctx, &set.body)?;
     set.remove_all(ctx, &entries)?;
-    set.commit(ctx)?;
+    set.commit(ctx, Event::sorted_set(cmd.spec.name))?;
     Ok(Reply::Integer(entries.len() as i64))
 }
 

@@ -1,7 +1,7 @@
 //! Ranges of places, from the words of a client.
 
 use super::body::Body;
-use super::{Entry, rank_of_score};
+use super::{Entry, LISTPACK_ENTRIES_MAX, rank_of_score};
 use crate::ctx::Ctx;
 use crate::records::KeyBuf;
 use crate::reply::{Outcome, fail};
@@ -36,7 +36,7 @@ impl Span {
 }
 
 /// The smallest place greater than `place`.
-pub(super) fn after(place: &[u8]) -> KeyBuf {
+fn after(place: &[u8]) -> KeyBuf {
     let mut out = KeyBuf::from_slice(place);
     out.push(0);
     out
@@ -87,8 +87,8 @@ enum End {
     At { member: Vec<u8>, excluded: bool },
 }
 
-/// A range of members as ZRANGEBYLEX writes it. It has a meaning only where all scores are equal; elsewhere the members of
-/// the lowest score are taken.
+/// A range of members as ZRANGEBYLEX writes it. It has a meaning only where all scores are equal. Elsewhere a small set is walked
+/// in its order, as Redis does, and of a larger one the members of the lowest score are taken.
 #[derive(Clone, Debug)]
 pub(super) struct Lex {
     min: End,
@@ -111,12 +111,12 @@ impl Lex {
     }
 
     pub(super) fn span(&self, ctx: &Ctx<'_>, set: &Body) -> Outcome<Span> {
-        let mut first: Option<Entry> = None;
-        set.each(ctx, &Span::all(), false, |entry| {
-            first = Some(entry);
-            ControlFlow::Break(())
-        })?;
-        let rank = first.map_or(0, |entry| rank_of_score(entry.score));
+        let (first, last) = (end_of(ctx, set, false)?, end_of(ctx, set, true)?);
+        let (Some(first), Some(last)) = (first, last) else { return Ok(Span::all()) };
+        if first.score != last.score && set.len() <= LISTPACK_ENTRIES_MAX {
+            return self.walk(ctx, set, &last);
+        }
+        let rank = rank_of_score(first.score);
         let place = |end: &End, upper: bool| match end {
             End::Least => KeyBuf::from_slice(&rank.to_be_bytes()),
             End::Greatest => KeyBuf::from_slice(&(rank + 1).to_be_bytes()),
@@ -127,5 +127,54 @@ impl Lex {
             }
         };
         Ok(Span { from: place(&self.min, false), to: place(&self.max, true) })
+    }
+
+    /// From the first member that is not too small up to the next that is too great.
+    fn walk(&self, ctx: &Ctx<'_>, set: &Body, last: &Entry) -> Outcome<Span> {
+        let (mut from, mut to) = (None, None);
+        set.each(ctx, &Span::all(), false, |entry| {
+            if from.is_none() && self.min.is_before(&entry.member) {
+                from = Some(entry.place());
+            }
+            if from.is_some() && !self.max.is_behind(&entry.member) {
+                to = Some(entry.place());
+                return ControlFlow::Break(());
+            }
+            ControlFlow::Continue(())
+        })?;
+        let end = Span::all().to;
+        // Redis looks at the last member first.
+        let from = from.filter(|_| self.min.is_before(&last.member)).unwrap_or_else(|| end.clone());
+        Ok(Span { from, to: to.unwrap_or(end) })
+    }
+}
+
+/// The first or the last entry.
+fn end_of(ctx: &Ctx<'_>, set: &Body, backwards: bool) -> Outcome<Option<Entry>> {
+    let mut found = None;
+    set.each(ctx, &Span::all(), backwards, |entry| {
+        found = Some(entry);
+        ControlFlow::Break(())
+    })?;
+    Ok(found)
+}
+
+impl End {
+    /// Whether a member lies within a range that begins here.
+    fn is_before(&self, member: &[u8]) -> bool {
+        match self {
+            End::Least => true,
+            End::Greatest => false,
+            End::At { member: end, excluded } => member > &end[..] || (!excluded && member == &end[..]),
+        }
+    }
+
+    /// Whether a member lies within a range that ends here.
+    fn is_behind(&self, member: &[u8]) -> bool {
+        match self {
+            End::Least => false,
+            End::Greatest => true,
+            End::At { member: end, excluded } => member < &end[..] || (!excluded && member == &end[..]),
+        }
     }
 }

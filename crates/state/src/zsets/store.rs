@@ -4,6 +4,7 @@ use super::body::Body;
 use super::range::{Form, Query};
 use super::writer;
 use crate::ctx::Ctx;
+use crate::notifications::Event;
 use crate::reply::Outcome;
 use command::{Command, Reply};
 
@@ -16,5 +17,5 @@ pub(super) fn zrangestore(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if query.reverse {
         entries.reverse();
     }
-    Ok(Reply::Integer(writer::store(ctx, &cmd.args[1], entries)?))
+    Ok(Reply::Integer(writer::store(ctx, &cmd.args[1], entries, Event::sorted_set("zrangestore"))?))
 }

@@ -2,9 +2,11 @@
 
 use super::body::{Body, encode, score_bytes};
 use super::order::Order;
-use super::{Entry, INLINE_BYTES_MAX, LISTPACK_ENTRIES_MAX, LISTPACK_VALUE_MAX};
+use super::outline::Outline;
+use super::{Entry, INLINE_BYTES_MAX, LISTPACK_ENTRIES_MAX, LISTPACK_VALUE_MAX, place};
 use crate::ctx::{Ctx, EFFECT_BYTES, EFFECTS_LIMIT_BYTES, owned, typed};
 use crate::members::Spilled;
+use crate::notifications::Event;
 use crate::records::{Flags, Head, Home, Name, Record, Type};
 use crate::reply::{EFFECTS_TOO_LARGE, Outcome, fail};
 use bytes::Bytes;
@@ -14,6 +16,8 @@ pub(super) struct Writer {
     name: Name,
     old: Option<Record>,
     pub(super) body: Body,
+    /// Where changed entries are counted.
+    outline: Option<Outline>,
     grew: bool,
     changed: bool,
     /// Whether it takes the place of what was there, of whatever type.
@@ -32,7 +36,7 @@ impl Writer {
         let old = ctx.open(&name)?.map(|r| typed(r, Type::SortedSet)).transpose()?;
         let body = old.as_ref().map_or(Ok(Body::Inline(Vec::new())), |r| Body::of(&name, r))?;
         let grew = old.as_ref().is_some_and(|r| r.head.flags.has(Flags::GREW));
-        Ok(Writer { name, old, body, grew, changed: false, replaces: false })
+        Ok(Writer { name, old, body, outline: None, grew, changed: false, replaces: false })
     }
 
     /// Sets a member's score; `old` is the one it has.
@@ -54,13 +58,13 @@ impl Writer {
                 }
             }
             Body::Spilled(s, order) => {
-                if let Some(old) = old {
-                    order.remove(ctx, &Entry::new(old, member.clone()).place())?;
-                } else {
-                    s.count += 1;
+                let outline = opened(&mut self.outline, ctx, s, order)?;
+                match old {
+                    Some(old) => outline.remove(ctx, order, &place(old, member))?,
+                    None => s.count += 1,
                 }
-                ctx.txn()?.put(owned(&s.key(member)), score_bytes(entry.score));
-                order.insert(ctx, &entry.place())?;
+                outline.insert(ctx, order, &entry.place())?;
+                ctx.put_part(s.key(member), &score_bytes(entry.score))?;
             }
         }
         self.grew |= member.len() > LISTPACK_VALUE_MAX || self.body.len() > LISTPACK_ENTRIES_MAX;
@@ -70,16 +74,21 @@ impl Writer {
     /// Removes a member and says whether it was there.
     pub(super) fn remove(&mut self, ctx: &mut Ctx<'_>, member: &Bytes) -> Outcome<bool> {
         let Some(score) = self.body.score(ctx, member)? else { return Ok(false) };
+        self.remove_entry(ctx, &Entry { score, member: member.clone() })?;
+        Ok(true)
+    }
+
+    fn remove_entry(&mut self, ctx: &mut Ctx<'_>, entry: &Entry) -> Outcome<()> {
         self.changed = true;
         match &mut self.body {
-            Body::Inline(entries) => entries.retain(|e| e.member != member),
+            Body::Inline(entries) => entries.retain(|e| e.member != entry.member),
             Body::Spilled(s, order) => {
-                ctx.txn()?.delete(owned(&s.key(member)));
-                order.remove(ctx, &Entry::new(score, member.clone()).place())?;
+                ctx.txn()?.delete(owned(&s.key(&entry.member)));
+                opened(&mut self.outline, ctx, s, order)?.remove(ctx, order, &entry.place())?;
                 s.count = s.count.saturating_sub(1);
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Removes some of its entries; all of them leave with the key.
@@ -90,10 +99,7 @@ impl Writer {
             return Ok(());
         }
         check_effects(entries)?;
-        for entry in entries {
-            self.remove(ctx, &entry.member)?;
-        }
-        Ok(())
+        entries.iter().try_for_each(|entry| self.remove_entry(ctx, entry))
     }
 
     /// Gives every entry records of its own. It stays so, even if members are removed later.
@@ -102,24 +108,33 @@ impl Writer {
         let spilled = Spilled::new(&self.name, home, entries.len() as u64);
         let order = Order::new(&self.name, home);
         for entry in entries {
-            ctx.txn()?.put(owned(&spilled.key(&entry.member)), score_bytes(entry.score));
+            ctx.put_part(spilled.key(&entry.member), &score_bytes(entry.score))?;
         }
         order.build(ctx, entries)?;
         self.body = Body::Spilled(spilled, order);
         Ok(())
     }
 
-    /// Writes the META record, or removes the key when no member is left.
-    pub(super) fn commit(self, ctx: &mut Ctx<'_>) -> Outcome<()> {
+    /// Writes the META record, or removes the key when no member is left. `event` is what subscribers are told of the change.
+    pub(super) fn commit(mut self, ctx: &mut Ctx<'_>, event: Event) -> Outcome<()> {
         if !self.changed {
             return Ok(());
         }
-        if self.body.len() == 0 {
-            return match &self.old {
-                Some(old) => ctx.remove(&self.name, old),
-                None => Ok(()),
-            };
+        if self.body.len() > 0 {
+            if let (Some(outline), Body::Spilled(s, order)) = (self.outline.take(), &self.body) {
+                outline.close(ctx, order, s.home.version)?;
+            }
+            self.write(ctx)?;
+            return ctx.notify(event, &self.name);
         }
+        let Some(old) = &self.old else { return Ok(()) };
+        if !self.replaces {
+            ctx.notify(event, &self.name)?;
+        }
+        ctx.remove(&self.name, old)
+    }
+
+    fn write(&self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         let mut flags = if self.grew { Flags::GREW } else { Flags::NONE };
         let body = match &self.body {
             Body::Inline(entries) => encode(entries),
@@ -129,7 +144,7 @@ impl Writer {
             }
         };
         let kept = self.old.as_ref().filter(|_| !self.replaces);
-        let head = Head { kind: Type::SortedSet, flags, expire_ms: kept.and_then(|r| r.head.expire_ms) };
+        let head = Head::new(Type::SortedSet, flags, kept.and_then(|r| r.head.expire_ms));
         if self.replaces {
             return ctx.replace(&self.name, self.old.as_ref(), head, &[&body]);
         }
@@ -141,20 +156,34 @@ impl Writer {
     }
 }
 
+/// The outline of a set that is changed, read when it is asked for first.
+fn opened<'o>(
+    outline: &'o mut Option<Outline>,
+    ctx: &mut Ctx<'_>,
+    set: &Spilled,
+    order: &Order,
+) -> Outcome<&'o mut Outline> {
+    Ok(match outline {
+        Some(outline) => outline,
+        None => outline.insert(Outline::open(ctx, order, set.home.version)?),
+    })
+}
+
 /// Stores `entries`, which are in order, under `user` in the place of whatever is there, and gives how many they are.
-pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], entries: Vec<Entry>) -> Outcome<i64> {
+pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], entries: Vec<Entry>, event: Event) -> Outcome<i64> {
     check_effects(&entries)?;
     let name = ctx.name(user)?;
     let old = ctx.open(&name)?;
     let count = entries.len();
     let grew = count as u64 > LISTPACK_ENTRIES_MAX || entries.iter().any(|e| e.member.len() > LISTPACK_VALUE_MAX);
-    let mut set = Writer { name, old, body: Body::Inline(Vec::new()), grew, changed: true, replaces: true };
+    let body = Body::Inline(Vec::new());
+    let mut set = Writer { name, old, body, outline: None, grew, changed: true, replaces: true };
     if entries.iter().map(cost).sum::<usize>() > INLINE_BYTES_MAX {
         set.spill(ctx, &entries)?;
     } else {
         set.body = Body::Inline(entries);
     }
-    set.commit(ctx)?;
+    set.commit(ctx, event)?;
     Ok(count as i64)
 }
 

@@ -3,7 +3,7 @@
 use super::{MapView, streams};
 use bytes::Bytes;
 use state::records::{self, Garbage, Kind, Name, Part as Parts, Record, Type};
-use state::{DATABASES, Layout};
+use state::{Budget, DATABASES, Layout};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A sub-record.
@@ -28,6 +28,7 @@ pub fn check(view: &MapView, layout: Layout) {
             Garbage::Keyspace(keyspace) => drop(dead.insert(keyspace)),
             Garbage::Collection(prefix) => drop(homes.insert(prefix.to_vec())),
             Garbage::Span(start) => spans.push((Bytes::copy_from_slice(&start), end.clone())),
+            Garbage::Slots(..) => panic!("no shard is split here"),
         }
     }
     assert!(living.is_disjoint(&dead), "a database uses a keyspace that is being deleted");
@@ -37,11 +38,11 @@ pub fn check(view: &MapView, layout: Layout) {
         let name = Name::new(0, keyspace, records::user_key_of_meta(key));
         assert_eq!(name.record(), &key[..], "a key lies where it is looked for");
         if !living.contains(&keyspace) {
-            flushed.extend(record.head.expire_ms.map(|at| Bytes::copy_from_slice(&name.expiry_key(at))));
+            flushed.extend(record.head.due_ms().map(|at| Bytes::copy_from_slice(&name.expiry_key(at))));
             assert!(dead.contains(&keyspace), "a flushed key that nobody will delete");
             continue;
         }
-        if let Some(at) = record.head.expire_ms {
+        if let Some(at) = record.head.due_ms() {
             index.insert(Bytes::copy_from_slice(&name.expiry_key(at)));
         }
         let slot = (layout == Layout::Sharded).then(|| name.slot());
@@ -51,6 +52,7 @@ pub fn check(view: &MapView, layout: Layout) {
             let parts: Vec<_> = of_kind(view, Kind::Sub).filter(|(k, _)| k.starts_with(&prefix)).collect();
             match record.head.kind {
                 Type::SortedSet => check_order(&parts),
+                Type::Hash => check_schedule(&record, &parts),
                 Type::Stream => streams::check(&record, &parts, &spans),
                 _ => {}
             }
@@ -81,8 +83,22 @@ pub fn check(view: &MapView, layout: Layout) {
     let stored: BTreeSet<Bytes> = stored.filter(|k| !flushed.contains(k)).collect();
     assert_eq!(stored, index, "the expiry index holds exactly the keys that expire");
     for (key, _) in of_kind(view, Kind::Sub).filter(|(k, _)| !dead.contains(&keyspace_of(k))) {
-        assert!(homes.contains(&key[..15]), "a part of no collection");
+        let waits = spans.iter().any(|(start, end)| start <= key && key < end);
+        assert!(waits || homes.contains(&key[..15]), "a part of no collection");
     }
+}
+
+/// Checks that each field that expires has its Due record, and that the key knows the first and the last.
+fn check_schedule(record: &Record, parts: &[Part<'_>]) {
+    let of = |part: Parts| parts.iter().filter(move |(k, _)| k[15] == part as u8);
+    let expiring = of(Parts::Member).filter(|(_, v)| v[0] == 0x80).map(|(k, v)| [&v[1..9], &k[20..]].concat());
+    let expiring: BTreeSet<Vec<u8>> = expiring.collect();
+    let due: BTreeSet<Vec<u8>> = of(Parts::Due).map(|(k, _)| k[16..].to_vec()).collect();
+    assert_eq!(due, expiring, "fields that expire are in the order of time");
+    let time = |due: Option<&Vec<u8>>| due.map(|due| u64::from_be_bytes(due[..8].try_into().unwrap()));
+    let last = if due.len() < of(Parts::Member).count() { Some(u64::MAX) } else { time(due.last()) };
+    let known = record.head.fields.map(|f| (f.next_ms, f.last_ms));
+    assert_eq!(known, time(due.first()).zip(last), "the key knows the first and the last time");
 }
 
 /// Checks that each member of a sorted set has its place, and that blocks count what lies between them.
@@ -96,20 +112,28 @@ fn check_order(parts: &[Part<'_>]) {
         assert!(places.contains(&place[..]), "a member without its place");
     }
     assert_eq!(of(Parts::Member).count(), places.len(), "a place of no member");
-    let fences: Vec<(&[u8], u64)> =
-        of(Parts::Block).map(|(k, v)| (&k[16..], stdx::codec::Reader::new((*v).clone()).varint().unwrap())).collect();
-    assert!(places.first().is_none_or(|first| fences[0].0 <= *first), "entries in front of the first block");
-    for (i, (fence, count)) in fences.iter().enumerate() {
-        let end = fences.get(i + 1).map(|(next, _)| *next);
-        let inside = places.iter().filter(|p| **p >= *fence && end.is_none_or(|end| **p < end)).count();
-        assert_eq!(inside as u64, *count, "a block counts its entries");
-        assert!((1..=1024).contains(count), "no block is empty or too large");
+    for (level, most) in [(Parts::Block, 128), (Parts::Section, 8192)] {
+        let count = |v: &Bytes| stdx::codec::Reader::new(v.clone()).varint().unwrap();
+        let runs: Vec<(&[u8], u64)> = of(level).map(|(k, v)| (&k[16..], count(v))).collect();
+        assert!(places.first().is_none_or(|first| runs[0].0 <= *first), "entries in front of the first {level:?}");
+        for (i, (fence, count)) in runs.iter().enumerate() {
+            let end = runs.get(i + 1).map(|(next, _)| *next);
+            let inside = places.iter().filter(|p| **p >= *fence && end.is_none_or(|end| **p < end)).count();
+            assert_eq!(inside as u64, *count, "a {level:?} counts its entries");
+            assert!((1..=most).contains(count), "no {level:?} is empty or too large");
+        }
     }
 }
 
 /// Checks that nothing is left but living keys.
 pub fn check_clean(view: &MapView) {
     assert_eq!(of_kind(view, Kind::Garbage).count(), 0);
+    let budget = Budget::read(view).unwrap();
+    if budget.limit > 0 {
+        let bytes = |kind| of_kind(view, kind).map(|(k, v)| k.len() + v.len()).sum::<usize>() as u64;
+        let empty = Budget::default().size();
+        assert_eq!(budget.size(), empty + bytes(Kind::Meta) + bytes(Kind::Sub), "the size of the data is exact");
+    }
 }
 
 fn of_kind(view: &MapView, kind: Kind) -> impl Iterator<Item = (&Bytes, &Bytes)> {

@@ -2,21 +2,27 @@
 #![allow(dead_code, reason = "each test binary uses its part")]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+pub mod alike;
+pub mod etcd;
 pub mod integrity;
-pub mod model;
+pub mod odd;
 pub mod peer;
 pub mod streams;
 pub mod text;
 
+use access::User;
 use bytes::Bytes;
-use command::{Command, Reply, SessionId};
+use command::{Command, Coordinate, Reply, SessionId};
+use state::coordination::{Limits, Tended, Watched};
 use state::{
-    Awaited, Directory, Env, Evaluated, Layout, Leading, Overlay, ProposalBuilder, ScriptLimits, Scripts, Transaction,
-    WatchOutcome, Watches, evaluate_read,
+    Awaited, Directory, Env, Evaluated, Layout, Leading, Notice, Overlay, ProposalBuilder, ScriptLimits, Scripts,
+    Transaction, WatchOutcome, Watches, evaluate_read,
 };
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
+use std::time::Duration;
 use stdx::codec::Reader;
 use stdx::{NodeId, Rng};
 use storage::{Batch, EngineError, Op, View};
@@ -79,6 +85,8 @@ pub struct Pace {
 pub struct Shard {
     pub env: Env,
     pub pace: Pace,
+    /// What a coordination keyspace accepts.
+    pub limits: Limits,
     pub base: MapView,
     pub follower: MapView,
     pub directory: Directory,
@@ -87,9 +95,13 @@ pub struct Shard {
     awaited: Awaited,
     rng: Rng,
     scripts: Scripts,
+    /// What subscribers were to be told and nobody took.
+    pub notices: Vec<Notice>,
     sequence: u64,
     open: Option<(ProposalBuilder, usize)>,
     proposed: VecDeque<(u64, Batch)>,
+    /// What was applied, if somebody wants to know.
+    pub applied: Option<Vec<Batch>>,
 }
 
 /// The epoch of test clocks.
@@ -97,21 +109,25 @@ pub const START_MS: u64 = 1_700_000_000_000;
 
 impl Shard {
     pub fn new(layout: Layout, pace: Pace, seed: u64) -> Shard {
+        let directory = Directory::new();
         Shard {
             // One clock for all: what it says needs no proof.
             env: Env { db: 0, now_ms: START_MS, proven_ms: u64::MAX, layout, resp3: false },
             pace,
+            limits: Limits::default(),
             base: MapView::default(),
             follower: MapView::default(),
-            directory: Directory::new(),
-            overlay: Overlay::new(),
+            overlay: Overlay::new().sharing(Arc::clone(directory.accesses())),
+            directory,
             watches: Watches::new(),
             awaited: Awaited::default(),
             rng: Rng::new(seed),
             scripts: Scripts::new(ScriptLimits { instructions: 300_000, memory_bytes: 4 << 20, time: None }),
+            notices: Vec::new(),
             sequence: 0,
             open: None,
             proposed: VecDeque::new(),
+            applied: None,
         }
     }
 
@@ -132,6 +148,7 @@ impl Shard {
             scripts: &mut self.scripts,
         };
         let out = work(builder, &mut on, self.env);
+        self.notices.extend(builder.take_notices());
         if full {
             self.propose();
             self.apply(self.pace.lag);
@@ -176,7 +193,16 @@ impl Shard {
             self.follower.apply(&again);
             // An entry that is applied twice, as after a crash, changes nothing.
             self.follower.apply(&again);
+            self.applied.iter_mut().for_each(|all| all.push(batch.clone()));
         }
+    }
+
+    /// The log says something that no command led to.
+    pub fn say(&mut self, batch: &Batch) {
+        self.settle();
+        self.base.apply(batch);
+        self.follower.apply(batch);
+        self.failover();
     }
 
     /// Proposes and applies everything.
@@ -193,7 +219,6 @@ impl Shard {
         self.settle();
         self.overlay.clear();
         self.watches.clear();
-        self.directory = Directory::new();
         self.directory.load(&self.base).unwrap();
     }
 
@@ -203,6 +228,13 @@ impl Shard {
         self.proposed.clear();
         self.overlay.clear();
         self.failover();
+    }
+
+    /// Scripts run for a user with these rules from here on, or for one who may everything.
+    pub fn act_for(&mut self, rules: &[&str]) {
+        let mut user = User::new(Bytes::from_static(b"bob"), 1);
+        rules.iter().for_each(|rule| user.apply(rule.as_bytes()).unwrap());
+        self.scripts.act_for((!rules.is_empty()).then(|| Arc::new(user)).as_ref());
     }
 
     pub fn run(&mut self, cmd: &Command) -> Reply {
@@ -246,6 +278,31 @@ impl Shard {
 
     pub fn collect(&mut self, max: usize) -> state::Collected {
         self.lead(|b, on, env| b.collect_garbage(on, env, max)).unwrap()
+    }
+
+    /// A request to a coordination keyspace. Reads see what is applied, so everything is applied first.
+    pub fn coordinate(&mut self, work: &Coordinate) -> Reply {
+        if work.is_read() && !matches!(work, Coordinate::Txn(_)) {
+            self.propose();
+            self.apply(0);
+            if let Some(reply) = state::coordination::read(&self.base, work).unwrap() {
+                return reply;
+            }
+        }
+        let limits = self.limits;
+        self.lead(|b, on, env| b.coordinate(on, env, &limits, work)).unwrap().reply
+    }
+
+    pub fn tend(&mut self, ms: u64) -> Tended {
+        let watched = Watched { elapsed: Duration::from_millis(ms), leads: true };
+        let limits = self.limits;
+        self.lead(|b, on, env| b.tend(on, env, &limits, watched)).unwrap()
+    }
+
+    pub fn revision(&mut self) -> i64 {
+        self.propose();
+        self.apply(0);
+        state::coordination::revision(&self.base).unwrap()
     }
 
     pub fn last_batch(&self) -> Option<&Batch> {

@@ -27,7 +27,8 @@ impl Peer {
         self.reply()
     }
 
-    fn reply(&mut self) -> Reply {
+    /// What comes next.
+    pub fn reply(&mut self) -> Reply {
         let mut line = String::new();
         self.stream.read_line(&mut line).unwrap();
         let (kind, rest) = line.trim_end_matches(['\r', '\n']).split_at(1);
@@ -43,6 +44,7 @@ impl Peer {
                 bytes.truncate(count());
                 Reply::Bulk(Bytes::from(bytes))
             }
+            ">" => Reply::Push((0..count()).map(|_| self.reply()).collect()),
             "*" => Reply::Array((0..count()).map(|_| self.reply()).collect()),
             "~" => Reply::Set((0..count()).map(|_| self.reply()).collect()),
             "," => Reply::Double(rest.parse().unwrap()),

@@ -43,7 +43,7 @@ pub fn check(record: &Record, parts: &[Stored<'_>], spans: &Spans) {
         let mut r = Reader::new(value.clone());
         let (number, _, first) = (u64_of(&mut r), id_of(&mut r), id_of(&mut r));
         let (_, pending, consumers) = (r.varint().unwrap(), r.varint().unwrap(), r.varint().unwrap());
-        r.finish().unwrap();
+        // A policy, if there is one, follows.
         assert!(groups.insert(number, Group { first, pending, consumers }).is_none(), "groups have different numbers");
     }
     for (key, value) in of(Part::Consumer) {

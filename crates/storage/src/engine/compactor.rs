@@ -1,8 +1,9 @@
-//! One thread that reorganizes an engine's tables whenever it is told that there may be work.
+//! One thread that reorganizes an engine's tables whenever it is told that there may be work, and looks for some by itself when it is told
+//! nothing.
 //!
 //! fjall has a worker pool of its own, but a worker ends for good at its first error: a full disk would stop compaction
 //! until the process restarts. Here an error is remembered, reported to the next ingestion that finds tables piling up, and the
-//! work is tried again at the next signal.
+//! work is tried again later.
 
 use crate::EngineError;
 use parking_lot::{Condvar, Mutex};
@@ -10,7 +11,17 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+/// Whether anybody writes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Pace {
+    /// There was a signal.
+    Busy,
+    /// There was none for a while.
+    Calm,
+}
+
 /// What one round of work came to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Round {
     /// Something was reorganized; there may be more to do.
     Progress,
@@ -18,7 +29,7 @@ pub(super) enum Round {
     Idle,
 }
 
-/// Rounds after one signal at most, so that a strategy that never settles cannot keep a core busy.
+/// Rounds in a row at most, so that a strategy that never settles cannot keep a core busy.
 const ROUNDS_PER_SIGNAL: usize = 64;
 
 #[derive(Default)]
@@ -42,15 +53,16 @@ pub(super) struct Compactor {
 }
 
 impl Compactor {
-    /// Starts the thread, which calls `round` until it is idle, once per signal.
+    /// Starts the thread, which calls `round` until it is idle, after each signal and whenever there was none for `calm_after`.
     pub(super) fn start(
-        round: impl FnMut() -> Result<Round, EngineError> + Send + 'static,
+        calm_after: Duration,
+        round: impl FnMut(Pace) -> Result<Round, EngineError> + Send + 'static,
     ) -> Result<Compactor, EngineError> {
         let shared = Arc::new(Shared::default());
         let for_thread = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
             .name("engine-compact".into())
-            .spawn(move || run(&for_thread, round))
+            .spawn(move || run(&for_thread, calm_after, round))
             .map_err(|e| EngineError::Io(format!("cannot start the compaction thread: {e}")))?;
         Ok(Compactor { shared, thread: Mutex::new(Some(thread)) })
     }
@@ -90,20 +102,19 @@ impl Drop for Compactor {
     }
 }
 
-fn run(shared: &Shared, mut round: impl FnMut() -> Result<Round, EngineError>) {
+fn run(shared: &Shared, calm_after: Duration, mut round: impl FnMut(Pace) -> Result<Round, EngineError>) {
     loop {
-        {
+        let pace = {
             let mut signals = shared.signals.lock();
-            while !signals.pending && !signals.stop {
-                shared.wake.wait(&mut signals);
-            }
+            let idle = |signals: &mut Signals| !signals.pending && !signals.stop;
+            shared.wake.wait_while_for(&mut signals, idle, calm_after);
             if signals.stop {
                 return;
             }
-            signals.pending = false;
-        }
+            if std::mem::take(&mut signals.pending) { Pace::Busy } else { Pace::Calm }
+        };
         for _ in 0..ROUNDS_PER_SIGNAL {
-            let result = round();
+            let result = round(pace);
             let mut signals = shared.signals.lock();
             let again = matches!(result, Ok(Round::Progress)) && !signals.stop;
             signals.error = result.err();

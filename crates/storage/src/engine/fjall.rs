@@ -10,26 +10,44 @@
 //! - **Nothing goes through journal and memtable**, so the journal stays empty and opening replays nothing.
 //! - **Sequence numbers** of ingested tables are kept in the manifest and restored at open, so a later ingestion always
 //!   shadows an earlier one.
-//! - **Errors.** Blocks and manifest carry xxh3 checksums that are verified at every read from disk. Decoders behind them use
+//! - **Errors.** Blocks carry xxh3 checksums that are verified at every read from disk. Decoders behind them use
 //!   `expect`, and locks are poisoned by a panic inside, so every call here is contained by `catch_unwind` and a panic
-//!   becomes `Damaged`.
-//! - **A failed write leaves its partial table behind until the next open.** On a full disk retries would eat the rest,
-//!   so free space is checked before each ingestion and each compaction.
-//! - **Compaction** runs on a thread of ours (see `compactor`), with the strategy that fjall would use, because fjall's
+//!   becomes `Damaged`. The checksum of a manifest is written, and verified only here, before anything is opened.
+//! - **Compression** is chosen by level when a table is written, and a table that is only moved down stays as it is. That is the exception:
+//!   records of the node and of its replicas lie at both ends of nearly all tables' keys, so that levels overlap.
+//! - **Settings of a tree are kept with it**: one that exists goes on with the compression and the blocks that it was made with.
+//! - **Filters and indexes are in parts** of the size of a data block. As one block each, those of a table with a million
+//!   small records have megabytes, which a cache of ordinary size does not keep: every read would read and check them anew.
+//! - **A first opening that is killed** leaves files with which no later one succeeds. They are removed.
+//! - **A failed write leaves its tables behind until the next open.** On a full disk retries would eat the rest,
+//!   so free space is checked before each ingestion and each compaction. A merge may need more than that, and takes all
+//!   there is before it fails: what it wrote is deleted at once.
+//! - **Merged tables stay** while an older version of the tree names them, and the version before a merge is kept until
+//!   a later one, though nobody may read it. So old versions are let go after each merge, unless there is a snapshot,
+//!   and before the next one: what a snapshot kept may be the very room that a merge needs.
+//! - **Compaction** runs on a thread of ours (see `compactor`), with strategies of fjall (see `merger`), because fjall's
 //!   workers end at their first error. The two calls this needs (`AbstractTree::compact` and the tracker's watermark) are
 //!   public but hidden in fjall's documentation. A merge must never be interrupted by the tree's stop signal (it would install
 //!   what it had so far), so closing waits for the merge in progress.
 
-use super::compactor::{Compactor, Round};
+mod files;
+mod merger;
+
+use super::compactor::Compactor;
 use super::value::copied;
-use super::{Change, Engine, MAX_ENGINE_KEY_BYTES};
+use super::{Change, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
 use crate::{EngineError, View};
 use bytes::Bytes;
-use fjall::compaction::Leveled;
-use fjall::config::{BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry};
+use files::{KEYSPACES, check_manifests, clear_unfinished, remove_tables};
+use fjall::config::{
+    BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
+};
 use fjall::{AbstractTree, CompressionType, Database, Guard, Keyspace, KeyspaceCreateOptions, Readable, Snapshot};
+use merger::Merger;
 use parking_lot::Mutex;
-use std::ops::ControlFlow;
+use rustix::io::Errno;
+use std::fs::File;
+use std::ops::{Bound, ControlFlow};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -47,15 +65,18 @@ const MEMTABLE_BYTES: u64 = 1024 * 1024;
 const JOURNAL_BYTES: u64 = 64 * 1024 * 1024;
 /// Open files kept by fjall.
 const MAX_OPEN_FILES: usize = 256;
-/// Tables in the first level that start a merge.
-const L0_MERGE_TABLES: u8 = 4;
 /// Tables in the first level at which an ingestion waits for compaction: each one costs every read a filter probe.
 const L0_STALL_TABLES: usize = 16;
 /// Longest that one ingestion waits for compaction to catch up.
 const STALL_WAITS: u32 = 100;
 const STALL_WAIT: Duration = Duration::from_millis(100);
-/// Growth from level to level.
-const LEVEL_RATIO: f32 = 8.0;
+/// A removal may go on down to this part (1/n) of the reserve of ingestion. Not to the end: a write that fails leaves its table behind.
+const REMOVAL_RESERVE_PART: u64 = 4;
+/// A copy leaves so many times the reserve of ingestion free: tables must be merged after it was given up.
+const COPY_RESERVES: u64 = 4;
+/// Compression by level. What lies in the first two is soon written again, and is 64 MiB and a few flushes at most: not worth the processors'
+/// time. Ingestion uses the second entry; the first is for memtables, which stay empty.
+const COMPRESSION: [CompressionType; 3] = [CompressionType::None, CompressionType::None, CompressionType::Lz4];
 
 /// Settings of `FjallEngine`.
 #[derive(Clone, Debug)]
@@ -64,22 +85,25 @@ pub struct FjallOptions {
     pub block_cache_bytes: u64,
     /// Bytes of one table file; also the unit in which compaction works.
     pub table_bytes: u64,
-    /// Free bytes on the file system below which ingestion answers `Full`.
+    /// Free bytes on the file system below which ingestion of applied state answers `Full`; see `Purpose` for the others.
     pub reserve_bytes: u64,
-    /// Free bytes below which compaction pauses; above `reserve_bytes`, because a merge writes before it deletes.
-    pub compaction_reserve_bytes: u64,
-    /// Both reserves shrink to this part (1/n) of the file system where that is less, so that small disks are usable.
+    /// The reserve shrinks to this part (1/n) of the file system where that is less, so that small disks are usable.
     pub reserve_part: u64,
+    /// Free bytes below which tables are merged for the room that this gives back, whatever it costs. It refuses nothing.
+    pub scarce_bytes: u64,
+    /// After so long without ingestion tables are merged for the readers' sake.
+    pub calm_after: Duration,
 }
 
 impl Default for FjallOptions {
     fn default() -> FjallOptions {
         FjallOptions {
             block_cache_bytes: 16 * 1024 * 1024,
-            table_bytes: 16 * 1024 * 1024,
+            table_bytes: 8 * 1024 * 1024,
             reserve_bytes: 64 * 1024 * 1024,
-            compaction_reserve_bytes: 256 * 1024 * 1024,
             reserve_part: 8,
+            scarce_bytes: 256 * 1024 * 1024,
+            calm_after: Duration::from_secs(10),
         }
     }
 }
@@ -89,7 +113,6 @@ pub struct FjallEngine {
     // Before the database: stopping waits for a merge that uses it.
     compactor: Compactor,
     tree: Tree,
-    ingesting: Mutex<()>,
     reserve_bytes: u64,
 }
 
@@ -97,9 +120,11 @@ pub struct FjallEngine {
 struct Tree {
     database: Database,
     keyspace: Keyspace,
-    strategy: Arc<Leveled>,
     path: PathBuf,
-    reserve_part: u64,
+    /// Held while tables are ingested.
+    ingesting: Arc<Mutex<()>>,
+    /// Every snapshot has a handle of what is inside. Locked while one is taken, and while old versions are let go.
+    snapshots: Arc<Mutex<Arc<()>>>,
     damage: Damage,
 }
 
@@ -117,6 +142,18 @@ impl Damage {
         }
         result
     }
+
+    /// As `contained`, for what only reads. A block that the disk cannot read is remembered as damage: it will hardly
+    /// come back. Who reads is told of `Io` all the same, because it may pass, and may come to all nodes at once.
+    fn reading<T>(&self, f: impl FnOnce() -> Result<T, fjall::Error>) -> Result<T, EngineError> {
+        self.contained(|| {
+            f().inspect_err(|error| {
+                if let Some(why) = unreadable(error) {
+                    let _ = self.0.set(why);
+                }
+            })
+        })
+    }
 }
 
 impl FjallEngine {
@@ -125,12 +162,20 @@ impl FjallEngine {
     /// # Errors
     /// `Io` when the directory cannot be used or another process holds it, `Damaged` when its contents are broken.
     pub fn open(path: &Path, options: &FjallOptions) -> Result<FjallEngine, EngineError> {
+        clear_unfinished(path).and_then(|()| check_manifests(path)).map_err(|e| translate_io(&e))?;
         let tree = contained(|| Tree::open(path, options))?;
-        let reserve = options.compaction_reserve_bytes;
-        let for_thread = tree.clone();
-        let compactor = Compactor::start(move || for_thread.compact_once(reserve))?;
+        sync_entries(path).map_err(|e| EngineError::Io(format!("sync the engine's directories: {e}")))?;
+        let reserve_bytes = options.reserve_bytes.min(tree.file_system()?.total / options.reserve_part.max(1));
+        let mut merger = Merger {
+            tree: tree.clone(),
+            table_bytes: options.table_bytes,
+            scarce_bytes: options.scarce_bytes,
+            least_bytes: reserve_bytes / REMOVAL_RESERVE_PART,
+            failed: None,
+        };
+        let compactor = Compactor::start(options.calm_after, move |pace| merger.round(pace))?;
         compactor.signal();
-        Ok(FjallEngine { compactor, tree, ingesting: Mutex::new(()), reserve_bytes: options.reserve_bytes })
+        Ok(FjallEngine { compactor, tree, reserve_bytes })
     }
 
     /// Tables in the first level, each of which a read may have to ask.
@@ -160,14 +205,20 @@ impl FjallEngine {
     }
 }
 
+/// Makes the engine's own place durable: fjall syncs what is in its directories, but not every entry that leads there.
+fn sync_entries(path: &Path) -> std::io::Result<()> {
+    let parent = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    [&path.join(KEYSPACES), path, parent].into_iter().try_for_each(|directory| File::open(directory)?.sync_all())
+}
+
+/// Bytes of a file system.
+struct Space {
+    free: u64,
+    total: u64,
+}
+
 impl Tree {
     fn open(path: &Path, options: &FjallOptions) -> Result<Tree, fjall::Error> {
-        let strategy = Arc::new(
-            Leveled::default()
-                .with_l0_threshold(L0_MERGE_TABLES)
-                .with_table_target_size(options.table_bytes)
-                .with_level_ratio_policy(vec![LEVEL_RATIO]),
-        );
         let database = Database::builder(path)
             .cache_size(options.block_cache_bytes)
             .worker_threads_unchecked(0)
@@ -180,36 +231,54 @@ impl Tree {
             KeyspaceCreateOptions::default()
                 .max_memtable_size(MEMTABLE_BYTES)
                 .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
-                .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
+                .data_block_compression_policy(CompressionPolicy::new(COMPRESSION))
                 .filter_policy(FilterPolicy::all(FilterPolicyEntry::Bloom(bloom)))
-                .compaction_strategy(Arc::clone(&strategy) as _)
+                .filter_block_partitioning_policy(PartitioningPolicy::all(true))
+                .index_block_partitioning_policy(PartitioningPolicy::all(true))
                 .manual_journal_persist(true)
         })?;
-        let reserve_part = options.reserve_part.max(1);
-        Ok(Tree { database, keyspace, strategy, path: path.to_path_buf(), reserve_part, damage: Damage::default() })
+        Ok(Tree {
+            database,
+            keyspace,
+            path: path.to_path_buf(),
+            ingesting: Arc::default(),
+            snapshots: Arc::default(),
+            damage: Damage::default(),
+        })
+    }
+
+    fn file_system(&self) -> Result<Space, EngineError> {
+        let stat = rustix::fs::statvfs(&self.path).map_err(|e| EngineError::Io(format!("statvfs: {e}")))?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+        Ok(Space { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) })
     }
 
     /// Whether the file system still offers `reserve` bytes.
     fn check_free(&self, reserve: u64) -> Result<(), EngineError> {
-        let stat = rustix::fs::statvfs(&self.path).map_err(|e| EngineError::Io(format!("statvfs: {e}")))?;
-        let free = stat.f_bavail.saturating_mul(stat.f_frsize);
-        let total = stat.f_blocks.saturating_mul(stat.f_frsize);
-        let reserve = reserve.min(total / self.reserve_part);
+        let free = self.file_system()?.free;
         if free < reserve {
             return Err(EngineError::Full(format!("{free} bytes free, {reserve} are kept in reserve")));
         }
         Ok(())
     }
 
-    fn compact_once(&self, reserve: u64) -> Result<Round, EngineError> {
-        self.check_free(reserve)?;
-        self.damage.contained(|| {
-            let before = self.keyspace.tree.current_version().id();
-            let watermark = self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
-            self.keyspace.tree.compact(Arc::clone(&self.strategy) as _, watermark)?;
-            let moved = self.keyspace.tree.current_version().id() != before;
-            Ok(if moved { Round::Progress } else { Round::Idle })
-        })
+    /// Lets go of all versions of the tree but the newest, and so of merged tables, unless a snapshot may need them.
+    fn forget_old_versions(&self) -> Result<(), fjall::Error> {
+        let snapshots = self.snapshots.lock();
+        if Arc::strong_count(&snapshots) == 1 {
+            let newest = self.database.visible_seqno();
+            self.keyspace.tree.get_version_history_lock().maintenance(self.keyspace.path(), newest)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes what a merge wrote before it failed: tables from `first` on that are not part of the tree.
+    fn remove_unfinished(&self, first: u64) -> std::io::Result<()> {
+        // Those of an ingestion are part of it only at its end.
+        let _nobody_ingests = self.ingesting.lock();
+        let version = self.keyspace.tree.current_version();
+        let is_part = |number| version.iter_tables().any(|table| table.id() == number);
+        remove_tables(self.keyspace.path(), version.id(), |number| number >= first && !is_part(number))
     }
 
     fn ingest(&self, changes: &mut dyn Iterator<Item = Change>) -> Result<Result<(), EngineError>, fjall::Error> {
@@ -235,7 +304,10 @@ impl Tree {
 
 impl View for FjallEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.tree.damage.contained(|| Ok(self.tree.keyspace.get(key)?.map(|value| copied(&value))))
+        if !may_exist(key) {
+            return Ok(None);
+        }
+        self.tree.damage.reading(|| Ok(self.tree.keyspace.get(key)?.map(|value| copied(&value))))
     }
 
     fn scan(
@@ -244,10 +316,8 @@ impl View for FjallEngine {
         end: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), EngineError> {
-        if start >= end {
-            return Ok(());
-        }
-        visit_all(&self.tree.damage, || Ok(self.tree.keyspace.range(start..end)), visit)
+        let Some(range) = bounds(start, end) else { return Ok(()) };
+        visit_all(&self.tree.damage, || Ok(self.tree.keyspace.range::<&[u8], _>(range)), visit)
     }
 
     fn scan_reverse(
@@ -256,30 +326,39 @@ impl View for FjallEngine {
         end: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), EngineError> {
-        if start >= end {
-            return Ok(());
-        }
-        visit_all(&self.tree.damage, || Ok(self.tree.keyspace.range(start..end).rev()), visit)
+        let Some(range) = bounds(start, end) else { return Ok(()) };
+        visit_all(&self.tree.damage, || Ok(self.tree.keyspace.range::<&[u8], _>(range).rev()), visit)
     }
 }
 
 impl Engine for FjallEngine {
-    fn ingest(&self, changes: &mut dyn Iterator<Item = Change>) -> Result<(), EngineError> {
-        let _one_at_a_time = self.ingesting.lock();
-        self.tree.check_free(self.reserve_bytes)?;
+    fn check_room(&self, purpose: Purpose) -> Result<(), EngineError> {
+        self.tree.check_free(match purpose {
+            Purpose::Removal => self.reserve_bytes / REMOVAL_RESERVE_PART,
+            Purpose::State => self.reserve_bytes,
+            Purpose::Copy => self.reserve_bytes.saturating_mul(COPY_RESERVES),
+        })
+    }
+
+    fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change>) -> Result<(), EngineError> {
         if let Some(error @ EngineError::Damaged(_)) = self.compactor.error() {
             return Err(error);
         }
+        // Without the lock, which the compactor may want.
         self.wait_for_compaction()?;
+        let _one_at_a_time = self.tree.ingesting.lock();
+        // The compactor may be able to make some.
+        self.check_room(purpose).inspect_err(|_| self.compactor.signal())?;
         let result = self.tree.damage.contained(|| self.tree.ingest(changes))?;
         self.compactor.signal();
         result
     }
 
     fn snapshot(&self) -> Result<Box<dyn View + Send + Sync>, EngineError> {
+        let open = self.tree.snapshots.lock();
         let snapshot = self.tree.damage.contained(|| Ok(self.tree.database.snapshot()))?;
         let (keyspace, damage) = (self.tree.keyspace.clone(), self.tree.damage.clone());
-        Ok(Box::new(FjallSnapshot { snapshot, keyspace, damage }))
+        Ok(Box::new(FjallSnapshot { snapshot, keyspace, damage, _open: Arc::clone(&open) }))
     }
 
     fn approximate_bytes(&self, start: &[u8], end: &[u8]) -> u64 {
@@ -320,11 +399,16 @@ struct FjallSnapshot {
     snapshot: Snapshot,
     keyspace: Keyspace,
     damage: Damage,
+    /// See `Tree::snapshots`.
+    _open: Arc<()>,
 }
 
 impl View for FjallSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.damage.contained(|| Ok(self.snapshot.get(&self.keyspace, key)?.map(|value| copied(&value))))
+        if !may_exist(key) {
+            return Ok(None);
+        }
+        self.damage.reading(|| Ok(self.snapshot.get(&self.keyspace, key)?.map(|value| copied(&value))))
     }
 
     fn scan(
@@ -333,10 +417,8 @@ impl View for FjallSnapshot {
         end: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), EngineError> {
-        if start >= end {
-            return Ok(());
-        }
-        visit_all(&self.damage, || Ok(self.snapshot.range(&self.keyspace, start..end)), visit)
+        let Some(range) = bounds(start, end) else { return Ok(()) };
+        visit_all(&self.damage, || Ok(self.snapshot.range::<&[u8], _>(&self.keyspace, range)), visit)
     }
 
     fn scan_reverse(
@@ -345,10 +427,30 @@ impl View for FjallSnapshot {
         end: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), EngineError> {
-        if start >= end {
-            return Ok(());
+        let Some(range) = bounds(start, end) else { return Ok(()) };
+        visit_all(&self.damage, || Ok(self.snapshot.range::<&[u8], _>(&self.keyspace, range).rev()), visit)
+    }
+}
+
+/// Whether a key can be in the tree. Looking up one that is too long makes the tree panic.
+fn may_exist(key: &[u8]) -> bool {
+    key.len() <= MAX_ENGINE_KEY_BYTES
+}
+
+type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+
+/// `start..end` as the tree takes it; `None` when nothing can lie there. Of a bound that is too long for a key only the beginning is
+/// used. No key lies between that and the whole bound but the beginning itself: it comes before the bound, so a range that starts
+/// there leaves it out, and one that ends there has it.
+fn bounds<'a>(start: &'a [u8], end: &'a [u8]) -> Option<Bounds<'a>> {
+    let cut = |bound: &'a [u8]| bound.get(..MAX_ENGINE_KEY_BYTES).filter(|_| !may_exist(bound));
+    match (cut(start), cut(end)) {
+        _ if start >= end => None,
+        (Some(from), Some(to)) if from == to => None,
+        (from, to) => {
+            let from = from.map_or(Bound::Included(start), Bound::Excluded);
+            Some((from, to.map_or(Bound::Excluded(end), Bound::Included)))
         }
-        visit_all(&self.damage, || Ok(self.snapshot.range(&self.keyspace, start..end).rev()), visit)
     }
 }
 
@@ -358,8 +460,8 @@ fn visit_all<I: Iterator<Item = Guard>>(
     open: impl FnOnce() -> Result<I, fjall::Error>,
     visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
 ) -> Result<(), EngineError> {
-    let mut pairs = damage.contained(open)?;
-    while let Some((key, value)) = damage.contained(|| pairs.next().map(Guard::into_inner).transpose())? {
+    let mut pairs = damage.reading(open)?;
+    while let Some((key, value)) = damage.reading(|| pairs.next().map(Guard::into_inner).transpose())? {
         if visit(&key, &copied(&value)).is_break() {
             break;
         }
@@ -372,6 +474,17 @@ fn contained<T>(f: impl FnOnce() -> Result<T, fjall::Error>) -> Result<T, Engine
     match catch_unwind(AssertUnwindSafe(f)) {
         Ok(result) => result.map_err(translate),
         Err(_) => Err(EngineError::Damaged("the engine failed an internal check; see the log for where".into())),
+    }
+}
+
+/// What the disk says of a block that it cannot read, if the error is about that.
+fn unreadable(error: &fjall::Error) -> Option<String> {
+    use fjall::{Error, LsmError};
+    match error {
+        Error::Io(e) | Error::Storage(LsmError::Io(e)) => {
+            (Errno::from_io_error(e) == Some(Errno::IO)).then(|| e.to_string())
+        }
+        _ => None,
     }
 }
 
@@ -396,5 +509,23 @@ fn translate_io(error: &std::io::Error) -> EngineError {
             EngineError::Damaged(error.to_string())
         }
         _ => EngineError::Io(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// It would be met again by each process that only ended for it.
+    #[test]
+    fn a_block_that_cannot_be_read_is_remembered() {
+        for (errno, is_remembered) in [(Errno::IO, true), (Errno::MFILE, false)] {
+            let fails = || Err::<(), _>(fjall::Error::Io(errno.into()));
+            let damage = Damage::default();
+            assert!(matches!(damage.contained(fails), Err(EngineError::Io(_))));
+            assert!(damage.0.get().is_none(), "a write is tried again");
+            assert!(matches!(damage.reading(fails), Err(EngineError::Io(_))));
+            assert_eq!(damage.0.get().is_some(), is_remembered);
+        }
     }
 }

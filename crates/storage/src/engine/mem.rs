@@ -1,7 +1,7 @@
 //! An engine in memory for tests and the simulator. Clones share the contents, so a clone kept aside plays the disk
 //! that survives when everything else is dropped.
 
-use super::{Change, Engine, MAX_ENGINE_KEY_BYTES};
+use super::{Change, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
 use crate::{EngineError, View};
 use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard};
@@ -166,7 +166,15 @@ impl View for MemEngine {
 }
 
 impl Engine for MemEngine {
-    fn ingest(&self, changes: &mut dyn Iterator<Item = Change>) -> Result<(), EngineError> {
+    fn check_room(&self, _: Purpose) -> Result<(), EngineError> {
+        let full = |fault: &Fault| match fault {
+            Fault::Ingests(error @ EngineError::Full(_)) => Some(error.clone()),
+            _ => None,
+        };
+        self.view().faults.iter().find_map(full).map_or(Ok(()), Err)
+    }
+
+    fn ingest(&self, _: Purpose, changes: &mut dyn Iterator<Item = Change>) -> Result<(), EngineError> {
         let changes: Vec<Change> = changes.collect();
         if changes.windows(2).any(|pair| pair[0].0 >= pair[1].0) {
             return Err(EngineError::Damaged("ingestion is not sorted".into()));

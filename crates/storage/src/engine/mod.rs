@@ -29,14 +29,31 @@ pub const MAX_ENGINE_KEY_BYTES: usize = u16::MAX as usize;
 /// A change to be ingested: a key and its value, or `None` to remove the key.
 pub type Change = (Bytes, Option<Bytes>);
 
+/// What an ingestion is for. The more easily it is done without, the more of the disk it leaves free for the others.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Purpose {
+    /// It only removes keys, so that room comes back.
+    Removal,
+    /// Applied state and records: as long as these wait, the log cannot be freed.
+    State,
+    /// A snapshot beside the state that it replaces. Should it not fit, there must be room to remove it again.
+    Copy,
+}
+
 /// A durable ordered map. Reading (`View`) uses full engine keys and may go on during every other call.
 pub trait Engine: View + Send + Sync + 'static {
+    /// Whether there is room for an ingestion.
+    ///
+    /// # Errors
+    /// `Full` when there is not, `Io` when that cannot be found out.
+    fn check_room(&self, purpose: Purpose) -> Result<(), EngineError>;
+
     /// Applies `changes`, which ascend strictly by key, all or none. When it returns they survive a crash.
     ///
     /// # Errors
     /// `Full` when there is no room, and `Damaged` for unsorted or oversized keys: then nothing changed. After `Io`
     /// nothing is visible in this process, but a later open may find the changes in place.
-    fn ingest(&self, changes: &mut dyn Iterator<Item = Change>) -> Result<(), EngineError>;
+    fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change>) -> Result<(), EngineError>;
 
     /// The state as of this moment, unaffected by later changes. It keeps the space of what it can see, so drop it soon.
     ///

@@ -3,13 +3,16 @@
 use super::*;
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::time::Duration;
+use stdx::Rng;
 
 fn b(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
 fn options() -> FjallOptions {
-    FjallOptions { table_bytes: 64 * 1024, reserve_bytes: 0, compaction_reserve_bytes: 0, ..FjallOptions::default() }
+    let calm_after = Duration::from_millis(20);
+    FjallOptions { table_bytes: 64 * 1024, reserve_bytes: 0, scarce_bytes: 0, calm_after, ..FjallOptions::default() }
 }
 
 fn on_disk(path: &Path) -> FjallEngine {
@@ -17,7 +20,7 @@ fn on_disk(path: &Path) -> FjallEngine {
 }
 
 fn ingest(engine: &dyn Engine, changes: &[(&str, Option<&str>)]) -> Result<(), EngineError> {
-    engine.ingest(&mut changes.iter().map(|(k, v)| (b(k), v.map(b))))
+    engine.ingest(Purpose::State, &mut changes.iter().map(|(k, v)| (b(k), v.map(b))))
 }
 
 fn keys(view: &dyn View, start: &str, end: &str) -> String {
@@ -50,16 +53,42 @@ fn keeps_its_promises(engine: &dyn Engine) {
     assert!(matches!(ingest(engine, &[("y", Some("")), ("x", Some(""))]), Err(EngineError::Damaged(_))));
     assert!(matches!(ingest(engine, &[("x", Some("")), ("x", Some(""))]), Err(EngineError::Damaged(_))));
     let long = Bytes::from(vec![b'k'; MAX_ENGINE_KEY_BYTES + 1]);
-    assert!(engine.ingest(&mut std::iter::once((long, None))).is_err());
+    assert!(engine.ingest(Purpose::State, &mut std::iter::once((long, None))).is_err());
     let longest = Bytes::from(vec![b'k'; MAX_ENGINE_KEY_BYTES]);
-    engine.ingest(&mut std::iter::once((longest.clone(), Some(b("v"))))).unwrap();
+    engine.ingest(Purpose::State, &mut std::iter::once((longest.clone(), Some(b("v"))))).unwrap();
     assert_eq!(engine.get(&longest).unwrap(), Some(b("v")));
-    engine.ingest(&mut std::iter::empty()).unwrap();
+    takes_any_key(engine, &longest);
+    takes_any_key(engine.snapshot().unwrap().as_ref(), &longest);
+    engine.ingest(Purpose::State, &mut std::iter::empty()).unwrap();
     assert_eq!(keys(engine, "a", "e"), "b=2 c=1 d=2");
     assert!(engine.approximate_bytes(b"", &[0xff]) > 0);
     engine.compact();
     engine.close().unwrap();
     assert_eq!(engine.get(b"d").unwrap(), Some(b("2")));
+}
+
+/// Whoever reads may ask for keys that are too long to exist, and for ranges between such keys. `longest` is the only key from `k` on.
+fn takes_any_key(view: &dyn View, longest: &Bytes) {
+    let behind = |more: &[u8]| [longest, more].concat();
+    assert_eq!(view.get(&behind(b"a")).unwrap(), None);
+    let found = |start: &[u8], end: &[u8]| {
+        let (mut up, mut down) = (0, 0);
+        view.scan(start, end, &mut |key, _| {
+            assert_eq!(key, longest);
+            up += 1;
+            ControlFlow::Continue(())
+        })
+        .unwrap();
+        view.scan_reverse(start, end, &mut |_, _| {
+            down += 1;
+            ControlFlow::Continue(())
+        })
+        .unwrap();
+        assert_eq!(up, down);
+        up
+    };
+    assert_eq!([found(b"k", &behind(b"a")), found(longest, &behind(b"a")), found(b"k", longest)], [1, 1, 0]);
+    assert_eq!([found(&behind(b"a"), b"l"), found(&behind(b"a"), &behind(b"b"))], [0, 0]);
 }
 
 #[test]
@@ -84,7 +113,7 @@ fn newer_ingestions_win_across_reopening_and_compaction() {
             let value = ((k + round) % 3 != 0).then(|| b(&format!("{round}")));
             (b(&format!("key{k:03}")), value)
         });
-        engine.ingest(&mut changes.into_iter()).unwrap();
+        engine.ingest(Purpose::State, &mut changes.into_iter()).unwrap();
         for k in 0..200u32 {
             let expected = ((k + round) % 3 != 0).then(|| b(&format!("{round}")));
             assert_eq!(engine.get(format!("key{k:03}").as_bytes()).unwrap(), expected, "round {round} key {k}");
@@ -100,6 +129,7 @@ fn many_small_ingestions_do_not_pile_up() {
     for i in 0..200u32 {
         engine
             .ingest(
+                Purpose::State,
                 &mut (0..10u32).map(|k| (b(&format!("{:05}", (k * 7919 + i * 31) % 5000 + k * 5000)), Some(b("v")))),
             )
             .unwrap();
@@ -108,6 +138,133 @@ fn many_small_ingestions_do_not_pile_up() {
     assert!(highest <= 17, "{highest} tables in the first level");
     let files = std::fs::read_dir(dir.path().join("keyspaces/1/tables")).unwrap().count();
     assert!(files < 60, "{files} table files");
+}
+
+/// Nobody reads what was merged: on a full disk it would take the room that the next merge needs.
+#[test]
+fn merged_tables_are_deleted_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = || std::fs::read_dir(dir.path().join("keyspaces/1/tables")).unwrap().count();
+    let engine = on_disk(dir.path());
+    for i in 0..8u32 {
+        let changes = (0..100u32).map(|k| (b(&format!("key{k:03}")), Some(b(&format!("{i}")))));
+        engine.ingest(Purpose::State, &mut changes.into_iter()).unwrap();
+    }
+    while engine.first_level_tables() >= 4 {
+        std::thread::yield_now();
+    }
+    engine.close().unwrap();
+    let left = files();
+    drop(engine);
+    let reopened = on_disk(dir.path());
+    assert_eq!(left, files(), "opening deletes what is of no use");
+    assert_eq!(reopened.get(b"key042").unwrap(), Some(b("7")));
+}
+
+#[test]
+fn a_snapshot_outlives_merges() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = on_disk(dir.path());
+    let write = |value: &str| {
+        let changes = (0..100u32).map(|k| (b(&format!("key{k:03}")), Some(b(value))));
+        engine.ingest(Purpose::State, &mut changes.into_iter()).unwrap();
+    };
+    write("old");
+    let snapshot = engine.snapshot().unwrap();
+    for _ in 0..8 {
+        write("new");
+    }
+    while engine.first_level_tables() >= 4 {
+        std::thread::yield_now();
+    }
+    engine.close().unwrap();
+    assert_eq!(snapshot.get(b"key042").unwrap(), Some(b("old")));
+    assert_eq!(keys(snapshot.as_ref(), "key000", "key002"), "key000=old key001=old");
+    assert_eq!(engine.get(b"key042").unwrap(), Some(b("new")));
+}
+
+/// They may take all the room that there is, and then nothing can be merged any more.
+#[test]
+fn tables_that_only_a_snapshot_kept_are_deleted_without_a_merge() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = || std::fs::read_dir(dir.path().join("keyspaces/1/tables")).unwrap().count();
+    let engine = on_disk(dir.path());
+    let write = || {
+        let changes = (0..100u32).map(|k| (b(&format!("key{k:03}")), Some(b("v"))));
+        engine.ingest(Purpose::State, &mut changes.into_iter()).unwrap();
+    };
+    write();
+    let snapshot = engine.snapshot().unwrap();
+    (0..8).for_each(|_| write());
+    while engine.first_level_tables() >= 4 {
+        std::thread::yield_now();
+    }
+    let kept = files();
+    drop(snapshot);
+    while files() >= kept {
+        engine.compact();
+        std::thread::yield_now();
+    }
+}
+
+/// Waits for what the engine does by itself.
+fn eventually(what: &str, is_so: impl Fn() -> bool) {
+    let mut waits = 0..2000;
+    while !is_so() {
+        assert!(waits.next().is_some(), "{what}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+#[test]
+fn what_stays_is_compressed() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = on_disk(dir.path());
+    let (rounds, keys, value) = (100u32, 200u32, Bytes::from(vec![b'x'; 400]));
+    for round in 0..rounds {
+        let changes = (0..keys).map(|key| (b(&format!("{:08}", key * rounds + round)), Some(value.clone())));
+        engine.ingest(Purpose::State, &mut changes.into_iter()).unwrap();
+    }
+    let plain = u64::from(rounds * keys) * value.len() as u64;
+    eventually("the lower levels are compressed", || engine.disk_bytes() < plain / 3);
+}
+
+/// A disk that was filled by overwriting takes no writes, and nothing else would merge tables.
+#[test]
+fn hidden_values_give_their_room_back_when_there_is_little_and_nobody_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut rng = Rng::new(1);
+    let mut write = |engine: &FjallEngine, is_there: bool| {
+        let value = |_| (0..64).flat_map(|_| rng.next_u64().to_le_bytes()).collect::<Vec<_>>();
+        let values: Vec<_> = (0..500).map(value).collect();
+        let changes = values.into_iter().enumerate().map(|(key, value)| {
+            let value = is_there.then(|| Bytes::from(value));
+            (b(&format!("key{key:03}")), value)
+        });
+        engine.ingest(Purpose::State, &mut changes.into_iter()).unwrap();
+    };
+    let engine = on_disk(dir.path());
+    (0..3).for_each(|_| write(&engine, true));
+    let once = 500 * 512;
+    assert!(engine.disk_bytes() > 2 * once, "with enough room nothing is merged for its sake");
+    drop(engine);
+    let engine = FjallEngine::open(dir.path(), &FjallOptions { scarce_bytes: u64::MAX, ..options() }).unwrap();
+    eventually("one value is left of each key", || engine.disk_bytes() < once + once / 4);
+    write(&engine, false);
+    eventually("removed values leave nothing", || engine.disk_bytes() < once / 50);
+    assert_eq!(keys(&engine, "a", "z"), "");
+}
+
+/// The process may be killed, or the disk be full, at any moment of the first opening.
+#[test]
+fn an_opening_that_did_not_end_is_begun_again() {
+    for made in [&["lock"][..], &["lock", "0.jnl"], &["lock", "0.jnl", "version"]] {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("keyspaces")).unwrap();
+        made.iter().for_each(|name| std::fs::write(dir.path().join(name), "").unwrap());
+        ingest(&on_disk(dir.path()), &[("a", Some("1"))]).unwrap();
+        assert_eq!(on_disk(dir.path()).get(b"a").unwrap(), Some(b("1")), "{made:?}");
+    }
 }
 
 #[test]
@@ -121,8 +278,7 @@ fn a_second_owner_is_refused() {
 fn a_reserve_of_space_refuses_ingestion_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     ingest(&on_disk(dir.path()), &[("a", Some("1"))]).unwrap();
-    let greedy =
-        FjallOptions { reserve_bytes: u64::MAX, compaction_reserve_bytes: u64::MAX, reserve_part: 1, ..options() };
+    let greedy = FjallOptions { reserve_bytes: u64::MAX, reserve_part: 1, ..options() };
     let engine = FjallEngine::open(dir.path(), &greedy).unwrap();
     assert!(matches!(ingest(&engine, &[("a", Some("2"))]), Err(EngineError::Full(_))));
     assert_eq!(engine.get(b"a").unwrap(), Some(b("1")));
@@ -130,12 +286,35 @@ fn a_reserve_of_space_refuses_ingestion_and_changes_nothing() {
     ingest(&on_disk(dir.path()), &[("a", Some("2"))]).unwrap();
 }
 
+/// A snapshot that does not fit must leave room to remove it again, and a removal is possible when nothing else is.
+#[test]
+fn copies_end_before_state_and_state_before_removals() {
+    let dir = tempfile::tempdir().unwrap();
+    let stat = rustix::fs::statvfs(dir.path()).unwrap();
+    let free = stat.f_bavail * stat.f_frsize;
+    let check = |reserve_bytes: u64, expected: [bool; 3]| {
+        let options = FjallOptions { reserve_bytes, reserve_part: 1, ..options() };
+        let engine = FjallEngine::open(dir.path(), &options).unwrap();
+        let fits = [Purpose::Copy, Purpose::State, Purpose::Removal].map(|purpose| {
+            let done = engine.ingest(purpose, &mut std::iter::once((b("a"), None)));
+            assert_eq!(done.is_ok(), engine.check_room(purpose).is_ok(), "{purpose:?}");
+            !matches!(done, Err(EngineError::Full(_)))
+        });
+        assert_eq!(fits, expected);
+    };
+    check(free / 8, [true, true, true]);
+    check(free / 2, [false, true, true]);
+    check(free * 2, [false, false, true]);
+}
+
 /// Flips each of many bytes of a table file: every read then gives the right value or an error, and nothing panics.
 #[test]
 fn flipped_bytes_are_errors_never_values() {
     let dir = tempfile::tempdir().unwrap();
     let value = |k: u32| Bytes::from(format!("value of {k} ").repeat(4));
-    on_disk(dir.path()).ingest(&mut (0..500u32).map(|k| (b(&format!("key{k:03}")), Some(value(k))))).unwrap();
+    on_disk(dir.path())
+        .ingest(Purpose::State, &mut (0..500u32).map(|k| (b(&format!("key{k:03}")), Some(value(k)))))
+        .unwrap();
     let tables = dir.path().join("keyspaces/1/tables");
     let table = std::fs::read_dir(tables).unwrap().next().unwrap().unwrap().path();
     let good = std::fs::read(&table).unwrap();
@@ -157,4 +336,27 @@ fn flipped_bytes_are_errors_never_values() {
         }
     }
     assert!(errors > 30, "only {errors} reads noticed");
+}
+
+/// A manifest says which tables there are, and those that it does not name are deleted: one bit could empty the engine.
+#[test]
+fn flipped_bytes_of_a_manifest_are_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    ingest(&on_disk(dir.path()), &[("a", Some("1"))]).unwrap();
+    let tree = dir.path().join("keyspaces/1");
+    let current = std::fs::read(tree.join("current")).unwrap();
+    let manifest = tree.join(format!("v{}", u64::from_le_bytes(current[..8].try_into().unwrap())));
+    for path in [manifest, tree.join("current")] {
+        let good = std::fs::read(&path).unwrap();
+        // What kind of checksum it is says nothing yet.
+        for at in 0..good.len().min(if path.ends_with("current") { 24 } else { usize::MAX }) {
+            let mut bad = good.clone();
+            bad[at] ^= 1;
+            std::fs::write(&path, &bad).unwrap();
+            let opened = FjallEngine::open(dir.path(), &options()).map(|_| ());
+            assert!(matches!(opened, Err(EngineError::Damaged(_))), "byte {at} of {}: {opened:?}", path.display());
+        }
+        std::fs::write(&path, &good).unwrap();
+    }
+    assert_eq!(on_disk(dir.path()).get(b"a").unwrap(), Some(b("1")));
 }

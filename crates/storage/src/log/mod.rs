@@ -16,6 +16,7 @@
 //!
 //! Not here: what an entry means, when to compact, threads.
 
+mod ahead;
 mod format;
 mod index;
 mod pool;
@@ -150,7 +151,8 @@ pub struct WriteSet {
 /// How a log is kept.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// Whose log this is (cluster, node and worker, hashed). A log of another identity is refused.
+    /// Whose log this is (cluster, node and worker, hashed with a secret: whoever knows it can write entries that look like records).
+    /// A log of another identity is refused.
     pub identity: u64,
     /// Bytes of a segment file. A larger round gets a segment of its own size.
     pub segment_bytes: u32,

@@ -1,7 +1,7 @@
 //! Segment files: their names, making them durable before they are used, keeping freed ones for later.
 
 use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader};
-use super::{LogError, LogOptions, ROUND_BYTES_MAX, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
+use super::{LogError, LogOptions, LogReader, ROUND_BYTES_MAX, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 use crate::disk::{Disk, DiskFile};
 use parking_lot::Mutex;
 use std::io;
@@ -215,7 +215,10 @@ impl<D: Disk> Files<D> {
 }
 
 /// Makes segment files ahead of need, so that the writer's thread does not wait while one is filled with zeros.
-pub struct Preparer<D>(pub(crate) Files<D>);
+pub struct Preparer<D: Disk> {
+    pub(crate) files: Files<D>,
+    pub(crate) reader: LogReader<D>,
+}
 
 impl<D: Disk> Preparer<D> {
     /// Makes one spare segment if there is none, and says whether it did. For a background thread; call it now and then.
@@ -223,16 +226,25 @@ impl<D: Disk> Preparer<D> {
     /// # Errors
     /// `Full` when the reserve would be touched; `Io`.
     pub fn prepare(&self) -> Result<bool, LogError> {
-        let files = &self.0;
+        let files = &self.files;
         if files.options.max_recycled == 0 || !files.pool.lock().spare.is_empty() {
             return Ok(false);
         }
         let (name, file) = files.allocate(u64::from(files.options.segment_bytes), true)?;
-        file.sync().map_err(LogError::io("sync a spare segment"))?;
         let spare = Name::Spare(files.number()).text();
-        files.disk.rename(&name, &spare).map_err(LogError::io("name a spare segment"))?;
+        if let Err(e) = file.sync().and_then(|()| files.disk.rename(&name, &spare)) {
+            // Tried again soon: what is left each time would fill the disk.
+            let _ = files.disk.remove(&name);
+            return Err(full_or(e, "make a spare segment"));
+        }
         files.pool.lock().spare.push(spare);
         Ok(true)
+    }
+
+    /// The log that the segments are for.
+    #[must_use]
+    pub fn reader(&self) -> &LogReader<D> {
+        &self.reader
     }
 }
 

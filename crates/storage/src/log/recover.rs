@@ -6,7 +6,7 @@ use super::pool::{Files, Name};
 use super::replay::{Extent, Replay};
 use super::scan::{Scanner, Survey};
 use super::writer::Current;
-use super::{LogError, LogOptions, LogReader, LogWriter, Note, Recovered, RecoveredGroup};
+use super::{LogError, LogOptions, LogReader, LogWriter, Note, Recovered, RecoveredGroup, WriteSet};
 use crate::disk::{Disk, DiskFile};
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
@@ -65,7 +65,23 @@ pub(crate) fn open<D: Disk>(disk: D, options: LogOptions) -> Result<Opened<D>, L
         closed: replay.wrecked == Some(last),
     };
     let epoch = survey.epoch.max(replay.epoch).saturating_add(1);
-    Ok(assemble(files, segments, current, epoch, base, replay))
+    let mut opened = assemble(files, segments, current, epoch, base, replay);
+    settle_epoch(&mut opened.0)?;
+    Ok(opened)
+}
+
+/// Makes the new epoch durable before anything relies on it. Of a round that was cut, parts may lie where the next one is written; if that
+/// is lost in part, too, and happens to agree with the cut one where it was not, the cut one would be whole again.
+fn settle_epoch<D: Disk>(writer: &mut LogWriter<D>) -> Result<(), LogError> {
+    if writer.current.closed {
+        // The next round goes to a new segment.
+        return Ok(());
+    }
+    match writer.append(&WriteSet::default()) {
+        Ok(()) => writer.sync(),
+        Err(LogError::Full) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Writes bytes back where they were read. A system that failed to write a page to the disk may keep it in memory as if it

@@ -3,7 +3,7 @@
 use super::format::{self, Encoder, INDEX_LIMIT, SEGMENT_HEADER_BYTES, Tag};
 use super::index::{Change, Group, Location, Segment, Shared};
 use super::pool::{Files, NewSegment, Preparer, full_or};
-use super::{Damage, ENTRY_BYTES_MAX, LogEntry, LogError, Position, ROUND_BYTES_MAX, Record, WriteSet};
+use super::{Damage, ENTRY_BYTES_MAX, LogEntry, LogError, LogReader, Position, ROUND_BYTES_MAX, Record, WriteSet};
 use crate::disk::{Disk, DiskFile};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -153,7 +153,7 @@ impl<D: Disk> LogWriter<D> {
     /// A handle that makes segments ahead of need from another thread.
     #[must_use]
     pub fn preparer(&self) -> Preparer<D> {
-        Preparer(self.files.clone())
+        Preparer { files: self.files.clone(), reader: LogReader(self.shared.clone()) }
     }
 
     pub(crate) fn check(&self) -> Result<(), LogError> {

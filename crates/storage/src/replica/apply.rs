@@ -70,8 +70,7 @@ impl Replica {
                     ControlFlow::Continue(())
                 };
                 let span = Span { start, end: Some(end) };
-                let engine = self.shared.engine.as_ref();
-                scan_merged(state.tables(), engine, self.prefix(state), span, Direction::Ascending, &mut visit)?;
+                scan_merged(state.tables(), &self.part(state), span, Direction::Ascending, &mut visit)?;
                 resolved.push(keys);
             }
         }

@@ -140,6 +140,19 @@ impl Cache {
         self.map.insert(CacheKey { hash, owner, bytes: probe.bytes.into() }, value);
     }
 
+    /// Sets the value of a key if it has one here. That is no use of it.
+    pub(crate) fn renew(&self, owner: Owner, probe: Probe<'_>, value: &Bytes) {
+        let hash = mix(owner, probe.hash);
+        if !self.map.contains_key(&Lookup { hash, owner, bytes: probe.bytes }) {
+            return;
+        }
+        if (probe.bytes.len() + value.len()) as u64 > self.largest {
+            return self.remove(owner, probe);
+        }
+        // It is refused only if the former value has left meanwhile, or leaves because this one is too large.
+        let _ = self.map.replace(CacheKey { hash, owner, bytes: probe.bytes.into() }, value.clone(), true);
+    }
+
     pub(crate) fn remove(&self, owner: Owner, probe: Probe<'_>) {
         self.map.remove(&Lookup { hash: mix(owner, probe.hash), owner, bytes: probe.bytes });
     }

@@ -3,10 +3,11 @@
 use super::cache::Owner;
 use super::keys::{Applied, encode_record, join_owned, prefix, record_key};
 use super::merge::{Direction, Layers, Span};
+use super::ranges::Ranges;
 use super::table::Table;
 use super::{Frozen, Replica, Store};
 use crate::EngineError;
-use crate::engine::Change;
+use crate::engine::{Change, Purpose};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -26,6 +27,7 @@ struct Portion {
     replica: Arc<Replica>,
     incarnation: u32,
     owner: Owner,
+    ranges: Arc<Ranges>,
     // Oldest first.
     tables: Vec<Arc<Frozen>>,
     applied: Applied,
@@ -49,7 +51,7 @@ impl Store {
             report.keys += 1;
             report.bytes += (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64;
         });
-        shared.engine.ingest(&mut changes)?;
+        shared.engine.ingest(Purpose::State, &mut changes)?;
         drop(changes);
         report.keys -= portions.len();
         for portion in portions {
@@ -74,13 +76,14 @@ impl Portion {
         if state.frozen.is_empty() && applied == state.flushed {
             return None;
         }
-        let (incarnation, owner, tables) = (state.incarnation, state.owner, state.frozen.clone());
+        let (incarnation, owner, ranges) = (state.incarnation, state.owner, Arc::clone(&state.ranges));
+        let tables = state.frozen.clone();
         drop(state);
-        Some(Portion { replica, incarnation, owner, tables, applied })
+        Some(Portion { replica, incarnation, owner, ranges, tables, applied })
     }
 
-    fn layers(&self) -> Layers<'_> {
-        Layers::new(self.newest_first(), Span::ALL, Direction::Ascending)
+    fn layers(&self, span: Span<'_>) -> Layers<'_> {
+        Layers::new(self.newest_first(), span, Direction::Ascending)
     }
 
     fn newest_first(&self) -> impl Iterator<Item = &Table> {
@@ -92,21 +95,25 @@ impl Portion {
         let shard = self.replica.shard;
         let record = (Bytes::copy_from_slice(&record_key(shard)), Some(encode_record(self.incarnation, &self.applied)));
         let prefix = prefix(shard, self.incarnation);
-        let data = self.layers().map(move |(key, slot)| (join_owned(prefix, key), slot.value.clone()));
+        let data =
+            Layers::whole(self.newest_first()).map(move |(key, slot)| (join_owned(prefix, key), slot.value.clone()));
         std::iter::once(record).chain(data)
     }
 
-    /// Tells the cache what the engine now holds: values that were read while in memory stay, all others are forgotten.
-    /// The tables still hide these keys from readers, so nobody can put an older value back.
+    /// Tells the caches what the engine now holds: values that were read while in memory stay, and those whose former ones were
+    /// kept (a command that changes a key reads it first). All others are forgotten. The tables still hide these keys from readers, so
+    /// nobody can put an older value back.
     fn update_cache(&self) {
         let shared = &self.replica.shared;
         // Oldest table first, so that what a newer one says comes last.
         for (probe, slot) in self.tables.iter().flat_map(|frozen| frozen.table.entries()) {
             match &slot.value {
                 Some(value) if slot.is_hot() => shared.cache.set(self.owner, probe, value.clone()),
-                _ => shared.cache.remove(self.owner, probe),
+                Some(value) => shared.cache.renew(self.owner, probe, value),
+                None => shared.cache.remove(self.owner, probe),
             }
         }
+        self.ranges.absorb(&shared.ranges, |span| self.layers(span));
     }
 
     /// Takes the tables away from the readers.

@@ -3,7 +3,7 @@
 use super::Store;
 use super::keys::{PREFIX_BYTES, Prefix, prefix_end};
 use crate::EngineError;
-use crate::engine::Change;
+use crate::engine::{Change, Purpose};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -55,7 +55,7 @@ impl Store {
         })?;
         let removed = keys.len();
         if removed > 0 {
-            shared.engine.ingest(&mut keys.into_iter().map(|key| -> Change { (key, None) }))?;
+            shared.engine.ingest(Purpose::Removal, &mut keys.into_iter().map(|key| -> Change { (key, None) }))?;
         }
         let mut garbage = shared.garbage.lock();
         match next {

@@ -1,10 +1,11 @@
 //! Receiving a snapshot beside the data it replaces.
 
 use super::keys::{Applied, MAX_KEY_BYTES, encode_record, join_owned, prefix, record_key};
-use super::{Replica, State};
-use crate::EngineError;
-use crate::engine::Change;
+use super::{ReadGuard, Replica, State};
+use crate::engine::{Change, Purpose};
+use crate::{EngineError, View};
 use bytes::Bytes;
+use parking_lot::RwLock;
 use std::sync::Arc;
 
 /// Bytes gathered before they are ingested: each ingestion costs a table and several syncs.
@@ -26,7 +27,7 @@ pub struct Install {
 enum Progress {
     /// The incarnation belongs to nobody yet.
     Receiving,
-    /// The switch was tried and failed: which incarnation is live on disk is unknown until the next flush or open.
+    /// The switch was begun and did not end: which incarnation is live on disk is unknown until the next flush or open.
     Uncertain,
     /// The incarnation is the replica's.
     Done,
@@ -36,9 +37,10 @@ impl Replica {
     /// Begins to receive a snapshot that was taken at `applied`.
     ///
     /// # Errors
-    /// When the replica was removed.
+    /// When the replica was removed; `Full` when there is no room for a copy.
     pub fn begin_install(self: &Arc<Self>, applied: Applied) -> Result<Install, EngineError> {
         self.state.read_recursive().check()?;
+        self.shared.engine.check_room(Purpose::Copy)?;
         Ok(Install {
             incarnation: self.shared.next_incarnation(self.shard)?,
             replica: Arc::clone(self),
@@ -91,9 +93,21 @@ impl Install {
     /// old state is gone, also what was applied during the installation.
     ///
     /// # Errors
-    /// Of the engine; the replica keeps its old state in this process. A crash before the next successful flush may bring
-    /// up either state.
-    pub fn finish(mut self) -> Result<(), EngineError> {
+    /// Of the engine; the replica keeps its old state in this process. After any but `Full`, a crash before the next successful
+    /// flush may bring up either state.
+    pub fn finish(self) -> Result<(), EngineError> {
+        self.finish_with(|_| Ok(|| {}))
+    }
+
+    /// As `finish`; `load` reads the new state before anybody else does. What it returns runs at the instant of the change, so
+    /// that what the caller keeps beside the replica changes with it for every reader. That must be short.
+    ///
+    /// # Errors
+    /// As `finish`, and those of `load`; then what it returns did not run.
+    pub fn finish_with<F: FnOnce()>(
+        mut self,
+        load: impl FnOnce(&dyn View) -> Result<F, EngineError>,
+    ) -> Result<(), EngineError> {
         let replica = Arc::clone(&self.replica);
         // No flush may be under way: it would write the record of the old incarnation over ours.
         let _exclusive = replica.shared.maintenance.lock();
@@ -101,21 +115,30 @@ impl Install {
         let record = encode_record(self.incarnation, &self.applied);
         let key = Bytes::copy_from_slice(&record_key(replica.shard));
         let mut changes = std::iter::once((key, Some(record))).chain(self.changes());
-        let result = replica.shared.engine.ingest(&mut changes);
+        let result = replica.shared.engine.ingest(Purpose::Copy, &mut changes);
         drop(changes);
         if let Err(error) = result {
-            self.state = Progress::Uncertain;
+            // Without room nothing has changed, and what was written before goes back to the disk.
+            if !matches!(error, EngineError::Full(_)) {
+                self.state = Progress::Uncertain;
+            }
             return Err(error);
         }
+        self.state = Progress::Uncertain;
+        let fresh = RwLock::new(State::new(self.incarnation, replica.shared.next_owner(), self.applied.clone()));
+        let under_lock = load(&ReadGuard::of(&replica, &fresh))?;
         self.state = Progress::Done;
-        self.switch();
+        self.switch(fresh.into_inner(), under_lock);
         Ok(())
     }
 
-    fn switch(&mut self) {
+    fn switch(&self, fresh: State, under_lock: impl FnOnce()) {
         let shared = &self.replica.shared;
-        let fresh = State::new(self.incarnation, shared.next_owner(), self.applied.clone());
-        let old = std::mem::replace(&mut *self.replica.state.write(), fresh);
+        let old = {
+            let mut state = self.replica.state.write();
+            under_lock();
+            std::mem::replace(&mut *state, fresh)
+        };
         shared.forget_tables(&old);
         shared.add_garbage(self.replica.shard, old.incarnation);
         // Dropped here, outside the lock: a large table takes milliseconds to free.
@@ -128,7 +151,7 @@ impl Install {
     }
 
     fn ingest_pending(&mut self) -> Result<(), EngineError> {
-        self.replica.shared.engine.ingest(&mut self.changes())?;
+        self.replica.shared.engine.ingest(Purpose::Copy, &mut self.changes())?;
         self.pending.clear();
         self.pending_bytes = 0;
         Ok(())

@@ -43,7 +43,36 @@ impl Span<'_> {
 /// A visitor of pairs that may stop the walk.
 pub(crate) type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
-type Walk<'a> = Box<dyn Iterator<Item = (&'a [u8], &'a Slot)> + 'a>;
+/// Entries of a table in one direction.
+pub(crate) type Walk<'a> = Box<dyn Iterator<Item = (&'a [u8], &'a Slot)> + 'a>;
+
+/// What lies below the tables of a replica: its part of the engine.
+pub(crate) trait Below {
+    /// Visits the pairs of a span in this direction until `visit` breaks.
+    ///
+    /// # Errors
+    /// Of the engine.
+    fn walk(&self, span: Span<'_>, direction: Direction, visit: Visit<'_>) -> Result<(), EngineError>;
+}
+
+/// Keys with a prefix, without it.
+pub(crate) struct Part<'a> {
+    pub(crate) engine: &'a dyn View,
+    pub(crate) prefix: Prefix,
+}
+
+impl Below for Part<'_> {
+    fn walk(&self, span: Span<'_>, direction: Direction, visit: Visit<'_>) -> Result<(), EngineError> {
+        let from = join(self.prefix, span.start);
+        let to = span.end.map_or_else(|| join(prefix_end(self.prefix), &[]), |end| join(self.prefix, end));
+        // Keys of the engine begin with the prefix, because the range does.
+        let mut see = |key: &[u8], value: &Bytes| visit(&key[PREFIX_BYTES..], value);
+        match direction {
+            Direction::Ascending => self.engine.scan(&from, &to, &mut see),
+            Direction::Descending => self.engine.scan_reverse(&from, &to, &mut see),
+        }
+    }
+}
 
 /// The entries of several tables as one ordered run: of entries with equal keys only that of the newest table appears.
 pub(crate) struct Layers<'a> {
@@ -53,6 +82,11 @@ pub(crate) struct Layers<'a> {
 }
 
 impl<'a> Layers<'a> {
+    /// All of `tables`, which come newest first, ascending.
+    pub(crate) fn whole(tables: impl Iterator<Item = &'a Table>) -> Layers<'a> {
+        Layers { walks: tables.map(|t| t.ascending().peekable()).collect(), direction: Direction::Ascending }
+    }
+
     /// The part of `tables`, which come newest first, that lies in `span`.
     pub(crate) fn new(tables: impl Iterator<Item = &'a Table>, span: Span<'_>, direction: Direction) -> Layers<'a> {
         let walk = |table: &'a Table| -> Walk<'a> {
@@ -89,11 +123,10 @@ impl<'a> Iterator for Layers<'a> {
     }
 }
 
-/// Visits what is visible of `span` through tables (newest first) and engine.
+/// Visits what is visible of `span` through tables (newest first) and what lies below.
 pub(crate) fn scan_merged<'a>(
     tables: impl Iterator<Item = &'a Table>,
-    engine: &dyn View,
-    prefix: Prefix,
+    below: &impl Below,
     span: Span<'_>,
     direction: Direction,
     visit: Visit<'_>,
@@ -103,18 +136,11 @@ pub(crate) fn scan_merged<'a>(
     }
     let mut layers = Layers::new(tables, span, direction).peekable();
     let mut stopped = false;
-    let mut from_engine = |key: &[u8], value: &Bytes| -> ControlFlow<()> {
-        // Keys of the engine begin with the prefix, because the range does.
-        let flow = merge_step(&mut layers, &key[PREFIX_BYTES..], value, direction, visit);
+    below.walk(span, direction, &mut |key, value| {
+        let flow = merge_step(&mut layers, key, value, direction, visit);
         stopped = flow.is_break();
         flow
-    };
-    let from = join(prefix, span.start);
-    let to = span.end.map_or_else(|| join(prefix_end(prefix), &[]), |end| join(prefix, end));
-    match direction {
-        Direction::Ascending => engine.scan(&from, &to, &mut from_engine)?,
-        Direction::Descending => engine.scan_reverse(&from, &to, &mut from_engine)?,
-    }
+    })?;
     if stopped {
         return Ok(());
     }

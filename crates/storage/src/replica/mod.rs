@@ -21,11 +21,13 @@
 
 mod apply;
 mod cache;
+mod checksum;
 mod flush;
 mod garbage;
 mod install;
 mod keys;
 mod merge;
+mod ranges;
 mod read;
 mod snapshot;
 mod store;
@@ -33,6 +35,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use checksum::{Checksum, Summed};
 pub use flush::FlushReport;
 pub use garbage::GarbageReport;
 pub use install::Install;
@@ -43,8 +46,10 @@ pub use store::{MemoryUse, Store, StoreOptions};
 
 use crate::EngineError;
 use cache::Owner;
-use keys::{Prefix, prefix, prefix_end};
+use keys::{Prefix, join, prefix, prefix_end};
+use merge::Part;
 use parking_lot::RwLock;
+use ranges::Ranges;
 use std::sync::Arc;
 use stdx::ShardId;
 use store::Shared;
@@ -67,6 +72,8 @@ struct State {
     incarnation: u32,
     /// The live incarnation, in the cache.
     owner: Owner,
+    /// What is remembered of walks through it.
+    ranges: Arc<Ranges>,
     /// What was applied since the last freeze.
     active: Table,
     /// Oldest first.
@@ -87,6 +94,7 @@ impl State {
         State {
             incarnation,
             owner,
+            ranges: Arc::default(),
             active: Table::default(),
             frozen: Vec::new(),
             flushed: applied.clone(),
@@ -152,6 +160,13 @@ impl Replica {
         memory + self.shared.engine.approximate_bytes(&prefix, &prefix_end(prefix))
     }
 
+    /// Bytes that the engine has for the keys `start..end`, roughly: tables that are only partly inside count half.
+    #[must_use]
+    pub fn approximate_bytes_between(&self, start: &[u8], end: &[u8]) -> u64 {
+        let prefix = self.prefix(&self.state.read_recursive());
+        self.shared.engine.approximate_bytes(&join(prefix, start), &join(prefix, end))
+    }
+
     /// The secret seed of this process for hashing keys that clients choose.
     #[must_use]
     pub fn hash_seed(&self) -> u64 {
@@ -160,5 +175,10 @@ impl Replica {
 
     fn prefix(&self, state: &State) -> Prefix {
         prefix(self.shard, state.incarnation)
+    }
+
+    /// The engine below the tables.
+    fn part(&self, state: &State) -> Part<'_> {
+        Part { engine: self.shared.engine.as_ref(), prefix: self.prefix(state) }
     }
 }

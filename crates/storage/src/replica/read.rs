@@ -2,11 +2,12 @@
 
 use super::keys::{Applied, join};
 use super::merge::{Direction, Span, Visit, scan_merged};
+use super::ranges::Remembered;
 use super::table::Probe;
 use super::{Replica, State};
 use crate::{EngineError, View};
 use bytes::Bytes;
-use parking_lot::RwLockReadGuard;
+use parking_lot::{RwLock, RwLockReadGuard};
 
 /// A replica at one applied state, which does not change while the guard lives. Applying waits for it, so hold it
 /// for one command, and never take a second one of the same replica meanwhile: a waiting writer goes first, and both would wait
@@ -20,11 +21,16 @@ impl Replica {
     /// The state as applied so far.
     #[must_use]
     pub fn read(&self) -> ReadGuard<'_> {
-        ReadGuard { replica: self, state: self.state.read() }
+        ReadGuard::of(self, &self.state)
     }
 }
 
-impl ReadGuard<'_> {
+impl<'a> ReadGuard<'a> {
+    /// A state of `replica`, which may be one that nobody else sees yet.
+    pub(super) fn of(replica: &'a Replica, state: &'a RwLock<State>) -> ReadGuard<'a> {
+        ReadGuard { replica, state: state.read() }
+    }
+
     /// How far this state has come.
     #[must_use]
     pub fn applied(&self) -> &Applied {
@@ -43,9 +49,9 @@ impl ReadGuard<'_> {
 
     fn scan_in(&self, span: Span<'_>, direction: Direction, visit: Visit<'_>) -> Result<(), EngineError> {
         self.state.check()?;
-        let engine = self.replica.shared.engine.as_ref();
-        let prefix = self.replica.prefix(&self.state);
-        scan_merged(self.state.tables(), engine, prefix, span, direction, visit)
+        let (cache, ranges) = (&self.replica.shared.ranges, &self.state.ranges);
+        let below = Remembered { cache, ranges, engine: self.replica.part(&self.state) };
+        scan_merged(self.state.tables(), &below, span, direction, visit)
     }
 }
 

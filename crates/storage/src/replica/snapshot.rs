@@ -1,7 +1,9 @@
-//! A stable copy of a replica to send to another node.
+//! A stable copy of a replica, to send to another node or to compare with those of others.
 
-use super::keys::{Applied, Prefix};
-use super::merge::{Direction, Span, scan_merged};
+use super::checksum::add_pair;
+use super::keys::{Applied, Prefix, join};
+use super::merge::{Direction, Part, Span, Visit, scan_merged};
+use super::store::Shared;
 use super::{Frozen, Replica};
 use crate::{EngineError, View};
 use bytes::Bytes;
@@ -17,6 +19,7 @@ pub struct ReplicaSnapshot {
     tables: Vec<Arc<Frozen>>,
     engine: Box<dyn View + Send + Sync>,
     prefix: Prefix,
+    shared: Arc<Shared>,
 }
 
 /// A run of pairs of a snapshot, in ascending order.
@@ -45,7 +48,8 @@ impl Replica {
         if !all_frozen {
             tables.push(Arc::new(Frozen { table: state.active.clone(), applied: state.applied.clone() }));
         }
-        Ok(ReplicaSnapshot { applied: state.applied.clone(), tables, engine, prefix: self.prefix(&state) })
+        let (applied, prefix) = (state.applied.clone(), self.prefix(&state));
+        Ok(ReplicaSnapshot { applied, tables, engine, prefix, shared: self.shared.clone() })
     }
 }
 
@@ -84,24 +88,43 @@ impl ReplicaSnapshot {
     pub fn checksum(&self) -> Result<u64, EngineError> {
         let mut hash = Xxh3::new();
         self.walk(None, &mut |key, value| {
-            for part in [key, value.as_ref()] {
-                hash.update(&(part.len() as u64).to_le_bytes());
-                hash.update(part);
-            }
+            add_pair(&mut hash, key, value);
             ControlFlow::Continue(())
         })?;
         Ok(hash.digest())
     }
 
-    fn walk(
+    pub(super) fn walk(
         &self,
         after: Option<&[u8]>,
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), EngineError> {
         // The least key greater than `after` is `after` and a zero byte.
         let start: Vec<u8> = after.map_or_else(Vec::new, |key| [key, &[0]].concat());
+        self.scan_in(Span { start: &start, end: None }, Direction::Ascending, visit)
+    }
+
+    fn scan_in(&self, span: Span<'_>, direction: Direction, visit: Visit<'_>) -> Result<(), EngineError> {
         let tables = self.tables.iter().rev().map(|f| &f.table);
-        let span = Span { start: &start, end: None };
-        scan_merged(tables, self.engine.as_ref(), self.prefix, span, Direction::Ascending, visit)
+        let below = Part { engine: self.engine.as_ref(), prefix: self.prefix };
+        scan_merged(tables, &below, span, direction, visit)
+    }
+}
+
+impl View for ReplicaSnapshot {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let probe = self.shared.probe(key);
+        match self.tables.iter().rev().find_map(|f| f.table.get(probe)) {
+            Some(slot) => Ok(slot.value.clone()),
+            None => self.engine.get(&join(self.prefix, key)),
+        }
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
+        self.scan_in(Span { start, end: Some(end) }, Direction::Ascending, visit)
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
+        self.scan_in(Span { start, end: Some(end) }, Direction::Descending, visit)
     }
 }

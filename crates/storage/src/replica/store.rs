@@ -6,10 +6,11 @@ use super::keys::{
     Applied, FIRST_INCARNATION, Record, decode_record, encode_record, is_valid_shard, local_key, prefix, prefix_end,
     record_key, split,
 };
+use super::ranges::RangeCache;
 use super::table::Probe;
 use super::{Replica, State};
 use crate::EngineError;
-use crate::engine::{Change, Engine};
+use crate::engine::{Change, Engine, Purpose};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
@@ -21,7 +22,8 @@ use stdx::ShardId;
 /// Settings of a `Store`.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
-    /// Bytes of hot values kept in memory, for all replicas together.
+    /// Bytes of what was read lately kept in memory, for all replicas together: three quarters for single values, the rest for
+    /// ranges of keys.
     pub cache_bytes: u64,
     /// Bytes of tables, for all replicas together, at which `Store::needs_flush` says so.
     pub flush_bytes: u64,
@@ -42,7 +44,7 @@ pub struct MemoryUse {
     pub active: u64,
     /// Frozen tables: on their way to the engine.
     pub frozen: u64,
-    /// Hot values.
+    /// What was read lately.
     pub cache: u64,
 }
 
@@ -61,6 +63,7 @@ pub(super) struct Inner {
 pub(super) struct Shared {
     pub(super) engine: Arc<dyn Engine>,
     pub(super) cache: Cache,
+    pub(super) ranges: RangeCache,
     hash_seed: u64,
     flush_bytes: u64,
     /// Held while records of replicas are written, so that what is in memory and what is in the engine change in step.
@@ -82,7 +85,8 @@ impl Store {
         let found = survey(engine.as_ref())?;
         let shared = Arc::new(Shared {
             engine,
-            cache: Cache::new(options.cache_bytes),
+            cache: Cache::new(options.cache_bytes - options.cache_bytes / 4),
+            ranges: RangeCache::new(options.cache_bytes / 4),
             hash_seed: options.hash_seed,
             flush_bytes: options.flush_bytes,
             maintenance: Mutex::new(()),
@@ -144,7 +148,7 @@ impl Store {
             let value = encode_record(record.incarnation, &record.applied);
             (Bytes::copy_from_slice(&record_key(*shard)), Some(value))
         });
-        shared.engine.ingest(&mut records)?;
+        shared.engine.ingest(Purpose::State, &mut records)?;
         let mut replicas = self.inner.replicas.write();
         for (shard, record) in fresh {
             replicas.insert(shard, Replica::new(shard, record.incarnation, record.applied, Arc::clone(shared)));
@@ -164,7 +168,7 @@ impl Store {
             return Ok(());
         };
         let removal: Change = (Bytes::copy_from_slice(&record_key(shard)), None);
-        shared.engine.ingest(&mut std::iter::once(removal))?;
+        shared.engine.ingest(Purpose::Removal, &mut std::iter::once(removal))?;
         self.inner.replicas.write().remove(&shard);
         let mut gone = State::new(FIRST_INCARNATION, shared.next_owner(), Applied::default());
         gone.removed = true;
@@ -187,7 +191,7 @@ impl Store {
     /// # Errors
     /// Of the engine.
     pub fn put_local(&self, name: &str, value: Bytes) -> Result<(), EngineError> {
-        self.inner.shared.engine.ingest(&mut std::iter::once((local_key(name), Some(value))))
+        self.inner.shared.engine.ingest(Purpose::State, &mut std::iter::once((local_key(name), Some(value))))
     }
 
     /// Bytes of all tables: what the next flush will write, roughly. Snapshots freeze tables, too, and a flush that failed
@@ -204,7 +208,7 @@ impl Store {
         MemoryUse {
             active: shared.active_bytes.load(Relaxed) as u64,
             frozen: shared.frozen_bytes.load(Relaxed) as u64,
-            cache: shared.cache.memory(),
+            cache: shared.cache.memory() + shared.ranges.memory(),
         }
     }
 
@@ -238,6 +242,13 @@ impl Replica {
     #[must_use]
     pub fn must_wait(&self) -> bool {
         self.shared.must_wait()
+    }
+
+    /// Whether they take three times that limit. Whoever may accept writes waits before, so these come from elsewhere, and nothing
+    /// more may be taken from there.
+    #[must_use]
+    pub fn must_refuse(&self) -> bool {
+        self.shared.table_bytes() >= self.shared.flush_bytes.saturating_mul(3)
     }
 }
 

@@ -5,9 +5,9 @@
 //! ordered map alone needs two to three times as long to find one of 45,000 keys: each level is a cache miss.)
 //!
 //! The ordered map is made when the first walk asks for it and kept up from then on. Most tables are walked once, when they
-//! are flushed, and sorting their keys then costs a fraction of what inserting them one by one would.
+//! are flushed: without a map, by sorting the places of their entries, which costs a fraction of what keeping them in order would.
 
-use super::merge::Span;
+use super::merge::{Span, Walk};
 use bytes::Bytes;
 use hashbrown::HashTable;
 use std::borrow::Borrow;
@@ -20,9 +20,9 @@ use stdx::LeadingBytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Memory of an entry beyond the bytes of its key and value: the entry itself (64), its share of an ordered map's node (about
-/// 62, counted from the start: any walk may ask for the map) and of the hash table (about 10), headers and rounding of its two
+/// 78, counted from the start: any walk may ask for the map) and of the hash table (about 10), headers and rounding of its two
 /// allocations (about 56).
-const ENTRY_OVERHEAD_BYTES: usize = 192;
+const ENTRY_OVERHEAD_BYTES: usize = 208;
 
 /// Entries of a chunk: 32 KiB, so that growing never moves much.
 const CHUNK_ENTRIES: usize = 512;
@@ -172,6 +172,20 @@ impl Table {
             .map(|(key, place)| (&*key.bytes, &entry(&self.chunks, *place).slot))
     }
 
+    /// All entries, ascending, for who walks the table once: no map is made for it.
+    pub(crate) fn ascending(&self) -> Walk<'_> {
+        if self.by_key.get().is_some() {
+            return Box::new(self.range(Span::ALL));
+        }
+        let mut order: Vec<_> = self.chunks.iter().flatten().map(|entry| head_of(&entry.key)).zip(0..).collect();
+        let key = |place| &*entry(&self.chunks, place).key;
+        order.sort_unstable_by(|a, b| compare((a.0, key(a.1)), (b.0, key(b.1))));
+        Box::new(order.into_iter().map(|(_, place)| {
+            let entry = entry(&self.chunks, place);
+            (&*entry.key, &entry.slot)
+        }))
+    }
+
     /// All entries in the order their keys first came, which is the order they lie in memory.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (Probe<'_>, &Slot)> {
         self.chunks.iter().flatten().map(|entry| (Probe { hash: entry.hash, bytes: &entry.key }, &entry.slot))
@@ -192,13 +206,16 @@ impl Table {
     }
 }
 
-/// A key with its first 16 bytes as a number, so that most comparisons in the ordered map follow no pointer: keys of one
-/// shard differ within those bytes (kind, keyspace, slot, hash).
+/// A key with its first 24 bytes as numbers, so that most comparisons in the ordered map follow no pointer: keys of one
+/// shard differ within those bytes (kind, keyspace, slot, hash of a key; or the version of a collection, and behind it the index of
+/// an element, the score of a member or its hash).
 #[derive(Clone, Debug)]
 struct OrderedKey {
-    head: u128,
+    head: Head,
     bytes: Arc<[u8]>,
 }
+
+type Head = (u64, u64, u64);
 
 impl OrderedKey {
     fn new(key: &Arc<[u8]>) -> OrderedKey {
@@ -208,24 +225,25 @@ impl OrderedKey {
 
 /// The edge of a range.
 struct Edge<'a> {
-    head: u128,
+    head: Head,
     bytes: &'a [u8],
 }
 
 /// What the ordered map compares: keys and edges alike.
 trait Ordered {
-    fn parts(&self) -> (u128, &[u8]);
+    fn parts(&self) -> (Head, &[u8]);
 }
 
-fn head_of(key: &[u8]) -> u128 {
-    let mut head = [0; 16];
-    let n = key.len().min(16);
-    head[..n].copy_from_slice(&key[..n]);
-    u128::from_be_bytes(head)
+fn head_of(key: &[u8]) -> Head {
+    let mut head = [[0u8; 8]; 3];
+    let n = key.len().min(24);
+    head.as_flattened_mut()[..n].copy_from_slice(&key[..n]);
+    let [first, second, third] = head.map(u64::from_be_bytes);
+    (first, second, third)
 }
 
 /// Byte order. Short keys are padded with zeros in the head, so equal heads say nothing and the bytes decide.
-fn compare(a: (u128, &[u8]), b: (u128, &[u8])) -> Ordering {
+fn compare(a: (Head, &[u8]), b: (Head, &[u8])) -> Ordering {
     a.0.cmp(&b.0).then_with(|| a.1.cmp(b.1))
 }
 
@@ -238,13 +256,13 @@ fn ordered_range<'a>(map: &'a ByKey, span: Span<'_>) -> std::collections::btree_
 }
 
 impl Ordered for OrderedKey {
-    fn parts(&self) -> (u128, &[u8]) {
+    fn parts(&self) -> (Head, &[u8]) {
         (self.head, &self.bytes)
     }
 }
 
 impl Ordered for Edge<'_> {
-    fn parts(&self) -> (u128, &[u8]) {
+    fn parts(&self) -> (Head, &[u8]) {
         (self.head, self.bytes)
     }
 }
@@ -311,11 +329,16 @@ mod tests {
             vec![0, 0],
             vec![0; 15],
             vec![0; 16],
-            vec![0; 17],
+            vec![0; 23],
+            vec![0; 24],
+            vec![0; 25],
             vec![1],
             vec![1; 16],
             [vec![1; 16], vec![0]].concat(),
             vec![1; 17],
+            vec![1; 24],
+            [vec![1; 24], vec![0]].concat(),
+            vec![1; 25],
             vec![0xff; 16],
             vec![0xff; 40],
         ];
@@ -350,7 +373,10 @@ mod tests {
         }
         assert!(table.get(Probe::new(&key(3000), 7)).is_none());
         let walked = |table: &Table| -> Vec<Vec<u8>> { table.range(Span::ALL).map(|(key, _)| key.to_vec()).collect() };
+        let sorted: Vec<Vec<u8>> = table.ascending().map(|(key, _)| key.to_vec()).collect();
+        assert!(table.by_key.get().is_none());
         let before = walked(&table);
+        assert_eq!(sorted, before);
         assert!(before.len() == 3000 && before.is_sorted());
         // The first walk made the ordered map; what comes later finds its place in it.
         for n in 3000..3100 {
@@ -358,6 +384,7 @@ mod tests {
         }
         let after = walked(&table);
         assert!(after.len() == 3100 && after.is_sorted());
+        assert!(table.ascending().map(|(key, _)| key).eq(after.iter().map(|key| &key[..])));
         table.remove_range(&before[0], &before[10]);
         assert!(before[..10].iter().all(|k| table.get(Probe::new(k, 7)).is_some_and(|slot| slot.value.is_none())));
     }

@@ -1,7 +1,8 @@
-//! Every command on keys, strings, hashes, lists, sets and sorted sets (but for SPOP, whose choice no reference foresees), by one client per group of keys. Each answer must be the one that the
-//! reference model gives, up to commands of unknown outcome, which may take effect at any later time or never.
+//! Every command on keys, strings, hashes, lists, sets and sorted sets (but for SPOP, whose choice no reference foresees), and those
+//! on streams but for XINFO, by one client per group of keys. Each answer must be the one that the reference model gives, up to
+//! commands of unknown outcome, which may take effect at any later time or never.
 //!
-//! One client at a time leaves nothing open, so these two find what a command does wrong across leaders, overlays and
+//! One client at a time leaves nothing open, so these find what a command does wrong across leaders, overlays and
 //! restarts; what clients do to each other is the business of the other workloads.
 
 mod tables;
@@ -24,6 +25,9 @@ const KEYS: [char; 4] = ['a', 'b', 'c', 'd'];
 /// Most commands of one request.
 const MAX_PIPELINE: u64 = 5;
 
+/// The milliseconds of entries' IDs, but for those that a clock gives. No clock shows them yet, so that they can follow one.
+const ENTRY_MS: u64 = 9_999_999_999_999;
+
 /// Which commands.
 #[derive(Debug)]
 struct Kind {
@@ -32,17 +36,33 @@ struct Kind {
     own: &'static [&'static str],
     /// Some, to meet keys of another type, and to make them.
     others: &'static [&'static str],
+    /// Of how many commands two are on keys of any type, which remove most of them, and one is of the others.
+    out_of: u64,
     /// What reads a key as a whole.
-    read: &'static str,
+    read: &'static [&'static str],
 }
 
 /// Every kind.
-static KINDS: [Kind; 5] = [
-    Kind { name: "strings", own: tables::STRINGS, others: tables::HASHES, read: "GET K" },
-    Kind { name: "hashes", own: tables::HASHES, others: tables::STRINGS, read: "HGETALL K" },
-    Kind { name: "lists", own: tables::LISTS, others: tables::STRINGS, read: "LRANGE K 0 -1" },
-    Kind { name: "sets", own: tables::SETS, others: tables::SORTED_SETS, read: "SMEMBERS K" },
-    Kind { name: "sorted-sets", own: tables::SORTED_SETS, others: tables::SETS, read: "ZRANGE K 0 -1 WITHSCORES" },
+static KINDS: [Kind; 6] = [
+    Kind { name: "strings", own: tables::STRINGS, others: tables::HASHES, out_of: 10, read: &["GET K"] },
+    Kind { name: "hashes", own: tables::HASHES, others: tables::STRINGS, out_of: 10, read: &["HGETALL K"] },
+    Kind { name: "lists", own: tables::LISTS, others: tables::STRINGS, out_of: 10, read: &["LRANGE K 0 -1"] },
+    Kind { name: "sets", own: tables::SETS, others: tables::SORTED_SETS, out_of: 10, read: &["SMEMBERS K"] },
+    Kind {
+        name: "sorted-sets",
+        own: tables::SORTED_SETS,
+        others: tables::SETS,
+        out_of: 10,
+        read: &["ZRANGE K 0 -1 WITHSCORES"],
+    },
+    Kind {
+        name: "streams",
+        own: tables::STREAMS,
+        others: tables::FEW_STRINGS,
+        // Entries are claimed and acknowledged only where a stream, a group and a delivery came before.
+        out_of: 40,
+        read: &["XRANGE K - +", "XPENDING K g - + 1000", "XPENDING K h - + 1000"],
+    },
 ];
 
 /// See the module.
@@ -121,13 +141,16 @@ impl Workload for Commands {
     fn ended(&mut self, operation: &Operation) {
         for call in calls_of(0, operation) {
             self.lives.used(group_of(call.key()), call.reply().is_some());
+            if call.hides_an_id() {
+                self.lives.leave(group_of(call.key()));
+            }
         }
     }
 
     fn conclusion(&mut self) -> Vec<Request> {
         let read = self.kind.read;
         conclude(self.all_keys().flat_map(|(at, key)| {
-            ["TYPE K", read].map(|line| {
+            std::iter::once(&"TYPE K").chain(read).map(move |line| {
                 let word = |w: &str| if w == "K" { key.clone() } else { Bytes::copy_from_slice(w.as_bytes()) };
                 (at, line.split(' ').map(word).collect())
             })
@@ -147,7 +170,7 @@ impl Workload for Commands {
 
 /// A random command on a group.
 fn command(kind: &Kind, group: &Bytes, rng: &mut Rng) -> Vec<Bytes> {
-    let table = match rng.below(10) {
+    let table = match rng.below(kind.out_of) {
         0 | 1 => tables::KEYS,
         2 => kind.others,
         _ => kind.own,
@@ -158,7 +181,7 @@ fn command(kind: &Kind, group: &Bytes, rng: &mut Rng) -> Vec<Bytes> {
 
 /// Puts in what a placeholder stands for: `K` a key, `F` a field, `E` an element or member, `V` a value, `T` one that no number
 /// comes out of when it is put beside another, `I` a small integer, `N` one that is not
-/// negative, `D` a decimal.
+/// negative, `D` a decimal; of streams `J` the ID of an entry, `A` one whose number the stream chooses, `G` a group, `C` a consumer.
 fn fill(word: &str, group: &Bytes, rng: &mut Rng) -> Bytes {
     let small = rng.below(25) as i64 - 12;
     match word {
@@ -169,9 +192,19 @@ fn fill(word: &str, group: &Bytes, rng: &mut Rng) -> Bytes {
         "T" => Bytes::from(format!("t{}", rng.below(1_000))),
         "I" => Bytes::from(small.to_string()),
         "N" => Bytes::from(small.unsigned_abs().to_string()),
+        "J" => Bytes::from(format!("{ENTRY_MS}-{}", skewed(24, rng))),
+        "A" => Bytes::from(format!("{ENTRY_MS}-*")),
+        "G" => Bytes::from_static(if rng.one_in(6) { b"h" } else { b"g" }),
+        "C" => Bytes::from(format!("c{}", rng.below(3))),
         "D" => Bytes::from(["0.5", "-1.25", "3", "10.1", "x"][rng.below(5) as usize]),
         word => Bytes::copy_from_slice(word.as_bytes()),
     }
+}
+
+/// A number below `end`, more often a small one.
+fn skewed(end: u64, rng: &mut Rng) -> u64 {
+    let end = 1 + rng.below(end);
+    rng.below(end)
 }
 
 /// One of a few, so that they meet; now and then one that does not fit beside many others.
@@ -239,5 +272,10 @@ mod tests {
     #[test]
     fn sorted_sets_find_what_they_are_there_for() {
         proved("sorted-sets");
+    }
+
+    #[test]
+    fn streams_find_what_they_are_there_for() {
+        proved("streams");
     }
 }

@@ -36,6 +36,7 @@ fn plain(reply: &Reply, out: &mut Vec<Reply>) {
         Reply::NullArray => out.push(Reply::Null),
         Reply::Array(items) if items.is_empty() => out.push(Reply::Array(Vec::new())),
         Reply::Array(items) => items.iter().for_each(|item| plain(item, out)),
+        Reply::Map(pairs) => pairs.iter().flat_map(|(k, v)| [k, v]).for_each(|item| plain(item, out)),
         other => out.push(other.clone()),
     }
 }

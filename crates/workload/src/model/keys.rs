@@ -1,10 +1,8 @@
 //! Commands on keys of any type.
 
-use super::{Answer, Model, SAME_OBJECT, Words, count, integer, is, number};
+use super::{Answer, Model, NO_SUCH_KEY, SAME_OBJECT, Words, count, integer, is, number};
 use bytes::Bytes;
 use command::Reply;
-
-const NO_SUCH_KEY: Reply = Reply::error("ERR no such key");
 
 impl Model {
     pub(super) fn on_keys(&mut self, name: &str, a: Words<'_>) -> Answer {

@@ -1,10 +1,9 @@
 //! Commands on lists, as vectors. Nobody waits here: a blocking command that finds nothing says so at once.
 
-use super::{Answer, Model, SYNTAX, Value, Words, count, integer, is, number};
+use super::{Answer, Model, NO_SUCH_KEY, SYNTAX, Value, Words, count, integer, is, number};
 use bytes::Bytes;
 use command::Reply;
 
-const NO_SUCH_KEY: Reply = Reply::error("ERR no such key");
 const OUT_OF_RANGE: Reply = Reply::error("ERR index out of range");
 
 /// One of the two ends of a list.

@@ -1,8 +1,11 @@
-//! What the commands on keys, strings, hashes, lists, sets and sorted sets, and some on streams, do, said in the plainest way: maps of
-//! whole values. Written from the documentation of Redis and independently of the evaluator, which is tested against it
-//! (crates/state/tests/reference.rs): it knows nothing of records, overlays, batches or shards.
+//! What the commands on data do, said in the plainest way: maps of whole values. Written from the documentation of Redis and
+//! independently of the evaluator, which is tested against it (crates/state/tests/model.rs, reference.rs): it knows nothing of
+//! records, overlays, batches or shards.
 
 mod answer;
+mod bits;
+mod counts;
+mod groups;
 mod hashes;
 mod keys;
 mod lists;
@@ -31,13 +34,15 @@ enum Value {
     Set(Set),
     Sorted(Sorted),
     Stream(streams::Stream),
+    /// What was added to an approximate count.
+    Counted(Set),
 }
 
 impl Value {
     /// What TYPE answers.
     fn kind(&self) -> &'static str {
         match self {
-            Value::Text(_) => "string",
+            Value::Text(_) | Value::Counted(_) => "string",
             Value::Hash(_) => "hash",
             Value::List(_) => "list",
             Value::Set(_) => "set",
@@ -49,7 +54,7 @@ impl Value {
     /// Whether it is a collection without elements, which goes away.
     fn is_empty(&self) -> bool {
         match self {
-            Value::Text(_) | Value::Stream(_) => false,
+            Value::Text(_) | Value::Counted(_) | Value::Stream(_) => false,
             Value::Hash(hash) => hash.is_empty(),
             Value::List(list) => list.is_empty(),
             Value::Set(set) => set.is_empty(),
@@ -81,6 +86,7 @@ const WRONG_TYPE: Reply = Reply::error("WRONGTYPE Operation against a key holdin
 const NOT_AN_INTEGER: Reply = Reply::error("ERR value is not an integer or out of range");
 const NOT_A_FLOAT: Reply = Reply::error("ERR value is not a valid float");
 const OVERFLOW: Reply = Reply::error("ERR increment or decrement would overflow");
+const NO_SUCH_KEY: Reply = Reply::error("ERR no such key");
 const SYNTAX: Reply = Reply::error("ERR syntax error");
 const SAME_OBJECT: Reply = Reply::error("ERR source and destination objects are the same");
 
@@ -113,6 +119,9 @@ impl Model {
             Model::on_sets,
             Model::on_sorted_sets,
             Model::on_streams,
+            Model::on_groups,
+            Model::on_bits,
+            Model::on_counts,
         ];
         let known = groups.iter().map(|group| group(self, &name, rest)).find(|answer| *answer != Err(None));
         let answer = known.unwrap_or(Err(None));

@@ -1,20 +1,54 @@
-//! Commands on sorted sets, as maps that are sorted when asked. Scores are integers: all that the workloads write.
+//! Commands on sorted sets, as maps that are sorted when asked.
 
-use super::{Answer, Model, NOT_A_FLOAT, SYNTAX, Value, Words, count, integer, is, number};
+use super::{Answer, Model, NOT_A_FLOAT, SYNTAX, Value, Words, count, integer, is};
 use bytes::Bytes;
 use command::Reply;
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 /// Members with their scores.
-pub(super) type Sorted = BTreeMap<Bytes, i64>;
+pub(super) type Sorted = BTreeMap<Bytes, Score>;
 
-fn score(word: &[u8]) -> Result<i64, Option<Reply>> {
-    number(word).ok_or(Some(NOT_A_FLOAT))
+type Found = Vec<(Bytes, Score)>;
+
+/// A score, which is a number.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Score(f64);
+
+impl Ord for Score {
+    fn cmp(&self, other: &Score) -> Ordering {
+        self.0.total_cmp(&other.0)
+    }
+}
+
+impl PartialOrd for Score {
+    fn partial_cmp(&self, other: &Score) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Score {
+    fn eq(&self, other: &Score) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Score {}
+
+impl From<Score> for Reply {
+    fn from(score: Score) -> Reply {
+        Reply::Double(score.0)
+    }
+}
+
+fn score(word: &[u8]) -> Result<Score, Option<Reply>> {
+    let parsed = std::str::from_utf8(word).ok().and_then(|text| text.parse::<f64>().ok());
+    parsed.filter(|score| !score.is_nan()).map(Score).ok_or(Some(NOT_A_FLOAT))
 }
 
 /// By score, then by member.
-fn in_order(set: &Sorted, reverse: bool) -> Vec<(Bytes, i64)> {
-    let mut all: Vec<_> = set.iter().map(|(m, s)| (m.clone(), *s)).collect();
+fn in_order(set: &Sorted, reverse: bool) -> Found {
+    let mut all: Found = set.iter().map(|(m, s)| (m.clone(), *s)).collect();
     all.sort_by(|a, b| a.1.cmp(&b.1).then_with(|| a.0.cmp(&b.0)));
     if reverse {
         all.reverse();
@@ -22,104 +56,92 @@ fn in_order(set: &Sorted, reverse: bool) -> Vec<(Bytes, i64)> {
     all
 }
 
-fn shown(score: i64) -> Reply {
-    Reply::Double(score as f64)
-}
-
-fn listed(entries: &[(Bytes, i64)], with_scores: bool) -> Reply {
-    let words = |(member, s): &(Bytes, i64)| {
+fn listed(entries: &[(Bytes, Score)], with_scores: bool) -> Reply {
+    let words = |(member, score): &(Bytes, Score)| {
         let member = Reply::Bulk(member.clone());
-        if with_scores { vec![member, shown(*s)] } else { vec![member] }
+        if with_scores { vec![member, (*score).into()] } else { vec![member] }
     };
     Reply::Array(entries.iter().flat_map(words).collect())
 }
 
-/// Whether a score is on the inner side of a bound, which it may touch unless that begins with a parenthesis.
-fn within(bound: &[u8], beyond: impl Fn(i64) -> bool, touches: impl Fn(i64) -> bool) -> Result<bool, Option<Reply>> {
-    Ok(match bound {
-        b"-inf" | b"+inf" => true,
-        [b'(', open @ ..] => beyond(score(open)?),
-        closed => {
-            let at = score(closed)?;
-            beyond(at) || touches(at)
-        }
-    })
+/// One end of a range of scores, which is outside of it behind a parenthesis.
+fn end(word: &[u8]) -> Result<(Score, bool), Option<Reply>> {
+    word.strip_prefix(b"(").map_or_else(|| Ok((score(word)?, true)), |open| Ok((score(open)?, false)))
 }
 
-fn between(entries: Vec<(Bytes, i64)>, min: &[u8], max: &[u8]) -> Result<Vec<(Bytes, i64)>, Option<Reply>> {
-    let mut kept = Vec::new();
-    for (member, s) in entries {
-        if within(min, |b| s > b, |b| s == b)? && within(max, |b| s < b, |b| s == b)? {
-            kept.push((member, s));
-        }
+/// What lies between two ends: ranks, or scores if the options say so.
+fn range(set: &Sorted, from: &[u8], to: &[u8], options: Words<'_>) -> Result<Found, Option<Reply>> {
+    let has = |option: &str| options.iter().any(|w| is(w, option));
+    let mut all = in_order(set, has("rev"));
+    if has("byscore") {
+        let ends = if has("rev") { (end(to)?, end(from)?) } else { (end(from)?, end(to)?) };
+        let ((min, with_min), (max, with_max)) = ends;
+        all.retain(|(_, s)| (*s > min || (with_min && *s == min)) && (*s < max || (with_max && *s == max)));
+    } else {
+        let place = |word: &[u8]| integer(word).map(|n| if n < 0 { n + set.len() as i64 } else { n });
+        let inside = place(from)?..=place(to)?;
+        all = (0..).zip(all).filter(|(at, _)| inside.contains(at)).map(|(_, entry)| entry).collect();
     }
-    Ok(kept)
-}
-
-fn by_rank(entries: &[(Bytes, i64)], from: &[u8], to: &[u8]) -> Result<Vec<(Bytes, i64)>, Option<Reply>> {
-    let place = |word: &[u8]| integer(word).map(|n| if n < 0 { n + entries.len() as i64 } else { n });
-    let (from, to) = (place(from)?, place(to)?);
-    let inside = |(i, _): &(usize, &(Bytes, i64))| (from..=to).contains(&(*i as i64));
-    Ok(entries.iter().enumerate().filter(inside).map(|(_, e)| e.clone()).collect())
+    if let Some(at) = options.iter().position(|w| is(w, "limit")) {
+        let number = |i: usize| options.get(at + i).map_or(Err(Some(SYNTAX)), |w| integer(w));
+        let (skipped, most) = (usize::try_from(number(1)?), usize::try_from(number(2)?));
+        all = all.into_iter().skip(skipped.unwrap_or(usize::MAX)).take(most.unwrap_or(usize::MAX)).collect();
+    }
+    Ok(all)
 }
 
 impl Model {
     pub(super) fn on_sorted_sets(&mut self, name: &str, a: Words<'_>) -> Answer {
+        let by_score = [Bytes::from_static(b"BYSCORE")];
         match (name, a) {
-            ("zadd", [key, rest @ ..]) => self.zadd(key, rest),
-            ("zincrby", [key, by, member]) => {
-                self.zadd(key, &[Bytes::from_static(b"INCR"), by.clone(), member.clone()])
-            }
             ("zcard", [key]) => Ok(count(self.sorted(key)?.len())),
-            ("zscore", [key, member]) => Ok(self.sorted(key)?.get(member).map_or(Reply::Null, |s| shown(*s))),
+            ("zscore", [key, member]) => Ok(self.sorted(key)?.get(member).map_or(Reply::Null, |s| (*s).into())),
             ("zmscore", [key, members @ ..]) => {
                 let set = self.sorted(key)?;
-                Ok(Reply::Array(members.iter().map(|m| set.get(m).map_or(Reply::Null, |s| shown(*s))).collect()))
+                Ok(Reply::Array(members.iter().map(|m| set.get(m).map_or(Reply::Null, |s| (*s).into())).collect()))
             }
             ("zrank" | "zrevrank", [key, member]) => {
                 let all = in_order(&self.sorted(key)?, name == "zrevrank");
                 Ok(all.iter().position(|(m, _)| m == member).map_or(Reply::Null, count))
             }
-            ("zcount", [key, min, max]) => Ok(count(between(in_order(&self.sorted(key)?, false), min, max)?.len())),
+            ("zcount", [key, min, max]) => Ok(count(range(&self.sorted(key)?, min, max, &by_score)?.len())),
             ("zrange", [key, from, to, options @ ..]) => {
-                let has = |option: &str| options.iter().any(|w| is(w, option));
-                let all = in_order(&self.sorted(key)?, has("rev"));
-                let (min, max) = if has("rev") { (to, from) } else { (from, to) };
-                let found = if has("byscore") { between(all, min, max)? } else { by_rank(&all, from, to)? };
-                Ok(listed(&found, has("withscores")))
+                let with_scores = options.iter().any(|w| is(w, "withscores"));
+                Ok(listed(&range(&self.sorted(key)?, from, to, options)?, with_scores))
             }
+            ("zunion" | "zinter" | "zdiff", [.., last]) => {
+                Ok(listed(&in_order(&self.combine_sorted(name, a)?, false), is(last, "withscores")))
+            }
+            ("zintercard", _) => Ok(count(self.combine_sorted("zinter", a)?.len())),
             _ => self.change_sorted_sets(name, a),
         }
     }
 
-    /// Commands that take away from sorted sets or make new ones.
     fn change_sorted_sets(&mut self, name: &str, a: Words<'_>) -> Answer {
+        let by_score = [Bytes::from_static(b"BYSCORE")];
         match (name, a) {
+            ("zadd", [key, rest @ ..]) => self.zadd(key, rest),
+            ("zincrby", [key, by, member]) => {
+                self.zadd(key, &[Bytes::from_static(b"INCR"), by.clone(), member.clone()])
+            }
             ("zrem", [key, members @ ..]) => self.drop_members(key, |set| {
                 Ok(in_order(set, false).into_iter().filter(|(m, _)| members.contains(m)).collect())
             }),
-            ("zremrangebyrank", [key, from, to]) => {
-                self.drop_members(key, |set| by_rank(&in_order(set, false), from, to))
-            }
-            ("zremrangebyscore", [key, min, max]) => {
-                self.drop_members(key, |set| between(in_order(set, false), min, max))
-            }
+            ("zremrangebyrank", [key, from, to]) => self.drop_members(key, |set| range(set, from, to, &[])),
+            ("zremrangebyscore", [key, min, max]) => self.drop_members(key, |set| range(set, min, max, &by_score)),
             ("zpopmin" | "zpopmax", [key, most @ ..]) => {
                 let most = most.first().map_or(Ok(1), |n| integer(n))? as usize;
-                let mut set = self.sorted(key)?;
-                let mut taken = in_order(&set, name == "zpopmax");
+                let mut taken = in_order(&self.sorted(key)?, name == "zpopmax");
                 taken.truncate(most);
-                set.retain(|m, _| !taken.iter().any(|(gone, _)| gone == m));
-                self.change(key, Value::Sorted(set));
+                self.drop_members(key, |_| Ok(taken.clone()))?;
                 Ok(listed(&taken, true))
             }
-            ("zrangestore", [to, from, min, max, by]) if is(by, "byscore") => {
-                let found = between(in_order(&self.sorted(from)?, false), min, max)?;
+            ("zrangestore", [to, from, min, max, options @ ..]) => {
+                let found = range(&self.sorted(from)?, min, max, options)?;
                 Ok(self.store(to, found.into_iter().collect()))
             }
-            ("zunionstore" | "zinterstore" | "zdiffstore", [to, keys, rest @ ..]) => {
-                let keys = rest.get(..integer(keys)? as usize).ok_or(Some(SYNTAX))?;
-                let result = self.combine_sorted(name.trim_end_matches("store"), keys)?;
+            ("zunionstore" | "zinterstore" | "zdiffstore", [to, rest @ ..]) => {
+                let result = self.combine_sorted(name.trim_end_matches("store"), rest)?;
                 Ok(self.store(to, result))
             }
             _ => Err(None),
@@ -136,7 +158,10 @@ impl Model {
         for pair in pairs.chunks(2) {
             let [given, member] = pair else { return Err(Some(SYNTAX)) };
             let old = set.get(member).copied();
-            let new = score(given)? + if has("incr") { old.unwrap_or(0) } else { 0 };
+            let new = Score(score(given)?.0 + if has("incr") { old.map_or(0.0, |s| s.0) } else { 0.0 });
+            if new.0.is_nan() {
+                return Err(Some(Reply::error("ERR resulting score is not a number (NaN)")));
+            }
             let wanted = match old {
                 None => !has("xx"),
                 Some(old) => !has("nx") && (!has("gt") || new > old) && (!has("lt") || new < old),
@@ -145,7 +170,7 @@ impl Model {
                 set.insert(member.clone(), new);
                 added += usize::from(old.is_none());
                 changed += usize::from(old != Some(new));
-                result = shown(new);
+                result = new.into();
             }
         }
         self.change(key, Value::Sorted(set));
@@ -157,11 +182,7 @@ impl Model {
     }
 
     /// Removes what `chosen` names and says how many those were.
-    fn drop_members(
-        &mut self,
-        key: &Bytes,
-        chosen: impl FnOnce(&Sorted) -> Result<Vec<(Bytes, i64)>, Option<Reply>>,
-    ) -> Answer {
+    fn drop_members(&mut self, key: &Bytes, chosen: impl FnOnce(&Sorted) -> Result<Found, Option<Reply>>) -> Answer {
         let mut set = self.sorted(key)?;
         let gone = chosen(&set)?;
         set.retain(|m, _| !gone.iter().any(|(chosen, _)| chosen == m));
@@ -176,19 +197,32 @@ impl Model {
         count(len)
     }
 
-    /// Union, intersection or difference; scores of the same member are added.
-    fn combine_sorted(&mut self, how: &str, keys: Words<'_>) -> Result<Sorted, Option<Reply>> {
+    /// Union, intersection or difference of the sets that `a` counts and names, with what it says about their scores.
+    fn combine_sorted(&mut self, how: &str, a: Words<'_>) -> Result<Sorted, Option<Reply>> {
+        let (number, rest) = a.split_first().ok_or(Some(SYNTAX))?;
+        let (keys, options) = rest.split_at_checked(integer(number)? as usize).ok_or(Some(SYNTAX))?;
+        let after = |option: &str| options.iter().position(|w| is(w, option)).map_or(&[][..], |at| &options[at + 1..]);
+        let weights = after("weights").iter().take(keys.len()).map(|w| score(w)).collect::<Result<Vec<_>, _>>()?;
+        let aggregate = after("aggregate").first();
+        let add = |x: f64, y: f64| match aggregate {
+            Some(word) if is(word, "min") => x.min(y),
+            Some(word) if is(word, "max") => x.max(y),
+            // Opposite infinities.
+            _ if (x + y).is_nan() => 0.0,
+            _ => x + y,
+        };
         let sets: Vec<Sorted> = keys.iter().map(|k| self.operand(k)).collect::<Result<_, _>>()?;
         let mut out = Sorted::new();
         for member in sets.iter().flat_map(BTreeMap::keys) {
-            let scores: Vec<i64> = sets.iter().filter_map(|s| s.get(member).copied()).collect();
+            let weighed = |(i, set): (usize, &Sorted)| Some(set.get(member)?.0 * weights.get(i).map_or(1.0, |w| w.0));
+            let scores: Vec<f64> = sets.iter().enumerate().filter_map(weighed).collect();
             let kept = match how {
                 "zinter" => scores.len() == sets.len(),
                 "zdiff" => scores.len() == 1 && sets[0].contains_key(member),
                 _ => true,
             };
-            if kept {
-                out.insert(member.clone(), scores.iter().sum());
+            if let Some(sum) = scores.into_iter().reduce(add).filter(|_| kept) {
+                out.insert(member.clone(), Score(sum));
             }
         }
         Ok(out)
@@ -197,7 +231,7 @@ impl Model {
     /// A sorted set, or a set whose members have the score 1.
     fn operand(&mut self, key: &Bytes) -> Result<Sorted, Option<Reply>> {
         match self.entry(key).map(|e| &e.value) {
-            Some(Value::Set(set)) => Ok(set.iter().map(|m| (m.clone(), 1)).collect()),
+            Some(Value::Set(set)) => Ok(set.iter().map(|m| (m.clone(), Score(1.0))).collect()),
             _ => self.sorted(key),
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::model::Model;
 use bytes::Bytes;
-use command::{Command, Reply, lookup};
+use command::{Command, Reply, named};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use stdx::{Mono, Rng};
@@ -153,7 +153,7 @@ impl Server {
     }
 
     fn single(&mut self, connection: u64, words: &Words) -> Reply {
-        let writes = lookup(&words[0]).is_some_and(command::Spec::is_write);
+        let writes = named(words).is_some_and(command::Spec::is_write);
         if self.other.is_none() && self.strikes(Flaw::SplitsInTwo) {
             self.other = Some((self.model.clone(), SPLIT_COMMANDS));
         }

@@ -15,6 +15,9 @@ const PARTS: [i64; 3] = [1, 2, 10];
 /// How long a node may take to say what time it is.
 const ASK_LIMIT: Duration = Duration::from_millis(500);
 
+/// How often it is asked: an answer that was long on its way says nothing about a small step.
+const ASK_TIMES: u32 = 20;
+
 /// Steps of some nodes' clocks; at the end about half of them go back at once, the others keep their offset.
 #[derive(Default)]
 pub struct Step {
@@ -40,7 +43,8 @@ impl Fault for Step {
         let mut seen = false;
         for (node, offset, back) in self.stepped.drain(..) {
             // A node that is down or paused does not say; one that does is enough.
-            seen |= ahead_ms(node).is_some_and(|ahead| (ahead - offset).abs() <= offset.abs() / 2);
+            let stepped = |ahead: i64| (ahead - offset).abs() <= offset.abs() / 2;
+            seen = seen || (0..ASK_TIMES).any(|_| ahead_ms(node).is_some_and(stepped));
             if back {
                 cluster.nodes[node].preload.set_clock(0)?;
             }

@@ -17,7 +17,7 @@ const BALLAST: &str = "ballast";
 const CHUNK_BYTES: usize = 256 * 1024;
 
 /// How long a node may take to write to its log again, and to end because that failed.
-const END_LIMIT: Duration = Duration::from_secs(5);
+const END_LIMIT: Duration = Duration::from_secs(20);
 
 /// No byte is left on the disks of one node, of a majority, or of all.
 #[derive(Default)]

@@ -79,7 +79,7 @@ pub const KINDS: &[Kind] = &[
     kind("partial", Need::Rules, (2000, 7000), || Box::new(partition::Partition::new(partition::Shape::Partial))),
     kind("loss", Need::Rules, (2000, 6000), || Box::new(link::Loss::default())),
     kind("delay", Need::Detour, (2000, 6000), || Box::new(link::Delay::default())),
-    kind("reset", Need::Resets, (300, 1500), || Box::new(link::Reset::default())),
+    kind("reset", Need::Resets, (800, 1500), || Box::new(link::Reset::default())),
     kind("clock", Need::Clock, (2000, 6000), || Box::new(clock::Step::default())),
     kind("disk-full", Need::Nothing, (2000, 7000), || Box::new(disk::Full::default())),
     kind("disk-error", Need::Failures, (1000, 4000), || Box::new(disk::Failing::default())),

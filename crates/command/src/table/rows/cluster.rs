@@ -38,10 +38,12 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::planned("cluster|meet", Cluster, -4, "3.0.0").flags(&[Admin, Stale, NoAsyncLoading]),
     Spec::new("cluster|myid", Cluster, 2, "3.0.0").doc("O(1)", "The identifier of this node.")
         .flags(&[Stale]),
-    Spec::planned("cluster|myshardid", Cluster, 2, "7.2.0").flags(&[Stale]).tips(&["nondeterministic_output"]),
+    Spec::new("cluster|myshardid", Cluster, 2, "7.2.0")
+        .doc("O(1)", "The identifier of this node's shard, which it shares with no other.").flags(&[Stale]).tips(&["nondeterministic_output"]),
     Spec::new("cluster|nodes", Cluster, 2, "3.0.0").doc("O(N), N nodes.", "The nodes and their slots, a line each.")
         .flags(&[Stale]).tips(&["nondeterministic_output"]),
-    Spec::planned("cluster|replicas", Cluster, 3, "5.0.0").flags(&[Admin, Stale]).tips(&["nondeterministic_output"]),
+    Spec::new("cluster|replicas", Cluster, 3, "5.0.0").doc("O(1)", "The replicas of a node: every node is a master, so there are none.")
+        .syntax("node-id").flags(&[Admin, Stale]).tips(&["nondeterministic_output"]),
     Spec::planned("cluster|replicate", Cluster, 3, "3.0.0").flags(&[Admin, Stale, NoAsyncLoading]),
     Spec::planned("cluster|reset", Cluster, -2, "3.0.0").flags(&[Admin, NoScript, Stale]),
     Spec::planned("cluster|saveconfig", Cluster, 2, "3.0.0").flags(&[Admin, Stale, NoAsyncLoading]),
@@ -49,7 +51,8 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::planned("cluster|setslot", Cluster, -4, "3.0.0").flags(&[Admin, Stale, NoAsyncLoading]),
     Spec::new("cluster|shards", Cluster, 2, "7.0.0").doc("O(N), N shards.", "The shards, their slots and their replicas.")
         .flags(&[Loading, Stale]).tips(&["nondeterministic_output"]),
-    Spec::planned("cluster|slaves", Cluster, 3, "3.0.0").flags(&[Admin, Stale]).tips(&["nondeterministic_output"]),
+    Spec::new("cluster|slaves", Cluster, 3, "3.0.0").doc("O(1)", "The old name of CLUSTER REPLICAS.")
+        .syntax("node-id").flags(&[Admin, Stale]).tips(&["nondeterministic_output"]),
     Spec::new("cluster|slots", Cluster, 2, "3.0.0").doc("O(N), N slot ranges.", "Which nodes serve which slot ranges.")
         .flags(&[Loading, Stale]).tips(&["nondeterministic_output"]).deprecated("7.0.0", "CLUSTER SHARDS"),
     Spec::new("readonly", Cluster, 1, "3.0.0").doc("O(1)", "Allows this connection to read from replicas.")

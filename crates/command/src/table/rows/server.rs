@@ -3,8 +3,8 @@
 use crate::table::Spec;
 use crate::table::acl::Category;
 use crate::table::flag::Flag::{
-    Admin, AllowBusy, Asking, DenyOom, Fast, Loading, NoAsyncLoading, NoMulti, NoScript, Protected, Readonly, Stale,
-    Write,
+    Admin, AllowBusy, Asking, DenyOom, Fast, Loading, MayReplicate, NoAsyncLoading, NoMulti, NoScript, Protected,
+    Readonly, Stale, Write,
 };
 use crate::table::group::Group::Server;
 use crate::table::keyspec::KeyFlag::{Ow, Ro, Update};
@@ -12,25 +12,38 @@ use crate::table::keyspec::at;
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[
-    Spec::planned("acl", Server, -2, "6.0.0"),
-    Spec::planned("acl|cat", Server, -2, "6.0.0").flags(&[NoScript, Loading, Stale]),
-    Spec::planned("acl|deluser", Server, -3, "6.0.0").flags(&[Admin, NoScript, Loading, Stale])
+    Spec::new("acl", Server, -2, "6.0.0").doc("Depends on the subcommand.", "Commands about users and what they may do."),
+    Spec::new("acl|cat", Server, -2, "6.0.0").doc("O(N), N commands.", "The categories of commands, or the commands of one.")
+        .syntax("[category]").flags(&[NoScript, Loading, Stale]),
+    Spec::new("acl|deluser", Server, -3, "6.0.0").doc("O(N), N users.", "Removes users and ends their connections.")
+        .syntax("username [username ...]").flags(&[Admin, NoScript, Loading, Stale, MayReplicate])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
-    Spec::planned("acl|dryrun", Server, -4, "7.0.0").flags(&[Admin, NoScript, Loading, Stale]),
-    Spec::planned("acl|genpass", Server, -2, "6.0.0").flags(&[NoScript, Loading, Stale]),
-    Spec::planned("acl|getuser", Server, 3, "6.0.0").flags(&[Admin, NoScript, Loading, Stale]),
-    Spec::planned("acl|help", Server, 2, "6.0.0").flags(&[Loading, Stale]),
-    Spec::planned("acl|list", Server, 2, "6.0.0").flags(&[Admin, NoScript, Loading, Stale]),
-    Spec::planned("acl|load", Server, 2, "6.0.0").flags(&[Admin, NoScript, Loading, Stale]),
-    Spec::planned("acl|log", Server, -2, "6.0.0").flags(&[Admin, NoScript, Loading, Stale]),
-    Spec::planned("acl|save", Server, 2, "6.0.0").flags(&[Admin, NoScript, Loading, Stale])
+    Spec::new("acl|dryrun", Server, -4, "7.0.0").doc("O(1)", "Whether a user may run a command, without running it.")
+        .syntax("username command [arg [arg ...]]").flags(&[Admin, NoScript, Loading, Stale]),
+    Spec::new("acl|genpass", Server, -2, "6.0.0").doc("O(1)", "A random password.")
+        .syntax("[bits]").flags(&[NoScript, Loading, Stale]),
+    Spec::new("acl|getuser", Server, 3, "6.0.0").doc("O(N), N rules.", "The flags, password hashes and rules of a user.")
+        .syntax("username").flags(&[Admin, NoScript, Loading, Stale]),
+    Spec::new("acl|help", Server, 2, "6.0.0").doc("O(1)", "Lists the subcommands.").flags(&[Loading, Stale]),
+    Spec::new("acl|list", Server, 2, "6.0.0").doc("O(N), N users.", "All users as the rules that make them.")
+        .flags(&[Admin, NoScript, Loading, Stale]),
+    Spec::new("acl|load", Server, 2, "6.0.0").doc("O(1)", "Refused: the cluster keeps its users itself.")
+        .flags(&[Admin, NoScript, Loading, Stale]),
+    Spec::new("acl|log", Server, -2, "6.0.0").doc("O(N), N entries.", "What was denied on this node lately.")
+        .syntax("[count | RESET]").flags(&[Admin, NoScript, Loading, Stale]),
+    Spec::new("acl|save", Server, 2, "6.0.0").doc("O(1)", "Refused: the cluster keeps its users itself.")
+        .flags(&[Admin, NoScript, Loading, Stale]).tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
+    Spec::new("acl|setuser", Server, -3, "6.0.0").doc("O(N), N users.", "Makes a user or changes it, on all nodes.")
+        .syntax("username [rule [rule ...]]").flags(&[Admin, NoScript, Loading, Stale, MayReplicate])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
-    Spec::planned("acl|setuser", Server, -3, "6.0.0").flags(&[Admin, NoScript, Loading, Stale])
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
-    Spec::planned("acl|users", Server, 2, "6.0.0").flags(&[Admin, NoScript, Loading, Stale]),
-    Spec::planned("acl|whoami", Server, 2, "6.0.0").flags(&[NoScript, Loading, Stale]),
-    Spec::planned("bgrewriteaof", Server, 1, "1.0.0").flags(&[Admin, NoScript, NoAsyncLoading]),
-    Spec::planned("bgsave", Server, -1, "1.0.0").flags(&[Admin, NoScript, NoAsyncLoading]),
+    Spec::new("acl|users", Server, 2, "6.0.0").doc("O(N), N users.", "The names of all users.")
+        .flags(&[Admin, NoScript, Loading, Stale]),
+    Spec::new("acl|whoami", Server, 2, "6.0.0").doc("O(1)", "The user of the connection.")
+        .flags(&[NoScript, Loading, Stale]),
+    Spec::new("bgrewriteaof", Server, 1, "1.0.0").doc("O(1)", "Nothing to do: logs shrink by themselves.")
+        .flags(&[Admin, NoScript, NoAsyncLoading]),
+    Spec::new("bgsave", Server, -1, "1.0.0").doc("O(1)", "Nothing to do: what was acknowledged is on disk.")
+        .syntax("[SCHEDULE]").flags(&[Admin, NoScript, NoAsyncLoading]),
     Spec::new("command", Server, -1, "2.8.13").doc("O(N), N commands of the table.", "Describes all commands.")
         .flags(&[Loading, Stale]).acl(&[Category::Connection]).tips(&["nondeterministic_output_order"]),
     Spec::new("command|count", Server, 2, "2.8.13").doc("O(1)", "How many commands there are.")
@@ -80,7 +93,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("info", Server, -1, "1.0.0").doc("O(1)", "Facts and counters of this node.")
         .syntax("[section [section ...]]").flags(&[Loading, Stale]).acl(&[Category::Dangerous])
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
-    Spec::planned("lastsave", Server, 1, "1.0.0").flags(&[Loading, Stale, Fast]).acl(&[Category::Admin, Category::Dangerous])
+    Spec::new("lastsave", Server, 1, "1.0.0").doc("O(1)", "Now: what was acknowledged is on disk.").flags(&[Loading, Stale, Fast]).acl(&[Category::Admin, Category::Dangerous])
         .tips(&["nondeterministic_output"]),
     Spec::new("latency", Server, -2, "2.8.13").doc("Depends on the subcommand.", "Commands about what took long on this node."),
     Spec::new("latency|doctor", Server, 2, "2.8.13").doc("O(N), N samples kept.", "What the samples say, in words.")
@@ -103,7 +116,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("latency|reset", Server, -2, "2.8.13").doc("O(1)", "Forgets the samples of events, or of all.")
         .syntax("[event [event ...]]").flags(&[Admin, NoScript, Loading, Stale])
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum"]),
-    Spec::planned("lolwut", Server, -1, "5.0.0").flags(&[Readonly, Fast]),
+    Spec::new("lolwut", Server, -1, "5.0.0").doc("O(1)", "The server's version.").syntax("[VERSION version]").flags(&[Readonly, Fast]),
     Spec::new("memory", Server, -2, "4.0.0").doc("Depends on the subcommand.", "Commands about the memory that keys take."),
     Spec::new("memory|doctor", Server, 2, "4.0.0").doc("O(1)", "Whether anything about memory needs attention.")
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
@@ -117,9 +130,9 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("memory|usage", Server, -3, "4.0.0")
         .doc("O(N), N parts sampled.", "About how many bytes a key and its value take.")
         .syntax("key [SAMPLES count]").flags(&[Readonly]).keys(&[at(2, &[Ro])]),
-    Spec::planned("module", Server, -2, "4.0.0"),
-    Spec::planned("module|help", Server, 2, "5.0.0").flags(&[Loading, Stale]),
-    Spec::planned("module|list", Server, 2, "4.0.0").flags(&[Admin, NoScript]).tips(&["nondeterministic_output_order"]),
+    Spec::new("module", Server, -2, "4.0.0").doc("Depends on the subcommand.", "Commands about modules, which are not loaded here."),
+    Spec::new("module|help", Server, 2, "5.0.0").doc("O(1)", "Lists the subcommands.").flags(&[Loading, Stale]),
+    Spec::new("module|list", Server, 2, "4.0.0").doc("O(1)", "The modules that are loaded: none.").flags(&[Admin, NoScript]).tips(&["nondeterministic_output_order"]),
     Spec::planned("module|load", Server, -3, "4.0.0").flags(&[Admin, NoScript, Protected, NoAsyncLoading]),
     Spec::planned("module|loadex", Server, -3, "7.0.0").flags(&[Admin, NoScript, Protected, NoAsyncLoading]),
     Spec::planned("module|unload", Server, 3, "4.0.0").flags(&[Admin, NoScript, Protected, NoAsyncLoading]),
@@ -127,15 +140,17 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .flags(&[Admin, NoScript, Loading, Stale]),
     Spec::planned("psync", Server, -3, "2.8.0").flags(&[Admin, NoScript, NoAsyncLoading, NoMulti]),
     Spec::planned("replconf", Server, -1, "3.0.0").flags(&[Admin, NoScript, Loading, Stale, AllowBusy]),
-    Spec::planned("replicaof", Server, 3, "5.0.0").flags(&[Admin, NoScript, Stale, NoAsyncLoading]),
+    Spec::new("replicaof", Server, 3, "5.0.0").doc("O(1)", "NO ONE is accepted: every node is a master already.")
+        .syntax("<host port | NO ONE>").flags(&[Admin, NoScript, Stale, NoAsyncLoading]),
     Spec::planned("restore-asking", Server, -4, "3.0.0").flags(&[Write, DenyOom, Asking])
         .acl(&[Category::Keyspace, Category::Dangerous]).keys(&[at(1, &[Ow, Update])]),
     Spec::new("role", Server, 1, "2.8.12").doc("O(1)", "The node's role in replication: always that of a master without replicas.")
         .flags(&[NoScript, Loading, Stale, Fast])
         .acl(&[Category::Admin, Category::Dangerous]),
-    Spec::planned("save", Server, 1, "1.0.0").flags(&[Admin, NoScript, NoAsyncLoading, NoMulti]),
+    Spec::new("save", Server, 1, "1.0.0").doc("O(1)", "Nothing to do: what was acknowledged is on disk.").flags(&[Admin, NoScript, NoAsyncLoading, NoMulti]),
     Spec::planned("shutdown", Server, -1, "1.0.0").flags(&[Admin, NoScript, Loading, Stale, NoMulti, AllowBusy]),
-    Spec::planned("slaveof", Server, 3, "1.0.0").flags(&[Admin, NoScript, Stale, NoAsyncLoading]),
+    Spec::new("slaveof", Server, 3, "1.0.0").doc("O(1)", "The old name of REPLICAOF.")
+        .syntax("<host port | NO ONE>").flags(&[Admin, NoScript, Stale, NoAsyncLoading]),
     Spec::new("slowlog", Server, -2, "2.2.12").doc("Depends on the subcommand.", "Commands about the commands that took longest."),
     Spec::new("slowlog|get", Server, -2, "2.2.12").doc("O(N), N commands returned.", "The newest slow commands of this node's clients.")
         .syntax("[count]").flags(&[Admin, Loading, Stale])

@@ -30,9 +30,14 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("key group consumer").flags(&[Write]).keys(&[at(2, &[Rw, Delete])]),
     Spec::new("xgroup|destroy", Stream, 4, "5.0.0").doc("O(1)", "Removes a consumer group.")
         .syntax("key group").flags(&[Write]).keys(&[at(2, &[Rw, Delete])]),
+    Spec::new("xgroup|getpolicy", Stream, 4, "0.1.0").doc("O(1)", "What a group does with entries besides delivering each once.")
+        .syntax("key group").flags(&[Readonly]).keys(&[at(2, &[Ro])]),
     Spec::new("xgroup|help", Stream, 2, "5.0.0").doc("O(1)", "Lists the subcommands.").flags(&[Loading, Stale]),
     Spec::new("xgroup|setid", Stream, -5, "5.0.0").doc("O(1)", "Sets the ID up to which a group has read.")
         .syntax("key group <id | $> [ENTRIESREAD entries-read]").flags(&[Write]).keys(&[at(2, &[Rw, Update])]),
+    Spec::new("xgroup|setpolicy", Stream, -4, "0.1.0").doc("O(1)", "Sets how often a group delivers an entry, which stream gets it then, and how old it has to be.")
+        .syntax("key group [MAXDELIVERIES count DEADLETTER stream] [DELAY milliseconds]").flags(&[Write])
+        .keys(&[at(2, &[Rw, Access, Update]), after("DEADLETTER", 4, 0, 0, &[Rw, Access, Insert])]),
     Spec::new("xinfo", Stream, -2, "5.0.0").doc("Depends on the subcommand.", "Looks at streams and their consumer groups.").acl(&[]),
     Spec::new("xinfo|consumers", Stream, 4, "5.0.0").doc("O(N), N consumers.", "The consumers of a group.")
         .syntax("key group").flags(&[Readonly]).keys(&[at(2, &[Ro, Access])])

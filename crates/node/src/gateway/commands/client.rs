@@ -2,12 +2,14 @@
 
 use super::connection::is_printable;
 use super::{NOT_AN_INTEGER, SYNTAX_ERROR, error, integer, text, word};
-use crate::gateway::clients::{ClientKind, Filter};
+use crate::gateway::clients::{Client, ClientKind, Filter};
 use crate::gateway::context::Context;
 use crate::gateway::session::{ReplyMode, Session};
+use access::Users;
 use bytes::Bytes;
 use cluster::Unblock;
 use command::{Command, Reply};
+use std::sync::Arc;
 
 impl Session {
     pub(super) fn client(&mut self, command: &Command, cx: Context<'_>) -> Reply {
@@ -18,12 +20,18 @@ impl Session {
             "client|getname" => text(self.profile.name.clone()),
             "client|setname" => self.set_name(&args[1]),
             "client|setinfo" => self.set_info(&args[1], &args[2]),
-            "client|info" => self.own_line(cx),
-            "client|list" => list(&args[1..], cx),
+            "client|info" => self.own_line(command, cx),
+            "client|list" => {
+                self.show_own(command, cx);
+                list(&args[1..], cx)
+            }
             "client|kill" => self.kill(&args[1..], cx),
             "client|no-evict" => self.flag(&args[1], |p| &mut p.no_evict),
             "client|no-touch" => self.flag(&args[1], |p| &mut p.no_touch),
             "client|reply" => self.reply_mode(&args[1]),
+            "client|caching" => self.caching(&args[1]),
+            "client|getredir" => self.redirect(),
+            "client|trackinginfo" => self.tracking_info(cx),
             "client|unblock" => unblock(&args[1..], cx),
             _ => error(format!("ERR Polder does not serve '{}' yet", command.spec.display_name())),
         }
@@ -38,21 +46,27 @@ impl Session {
             return error(format!("ERR Unrecognized option '{}'", word(attribute)));
         };
         if !is_printable(value) {
-            return error(format!("ERR {name} cannot contain spaces, newlines or special characters."));
+            return error(format!(
+                "ERR {name} cannot contain spaces, newlines or special characters, nor be longer than 1024 bytes."
+            ));
         }
         *field = word(value);
         self.profile_changed = true;
         Reply::OK
     }
 
-    fn own_line(&mut self, cx: Context<'_>) -> Reply {
-        let me = Filter { ids: Some(vec![self.id.client]), ..Filter::default() };
-        let found = cx.gateway.clients.select(&me, cx.now);
-        let Some(client) = found.first() else { return Reply::Null };
+    /// Shows in the registry what this connection is doing at the moment.
+    fn show_own(&mut self, command: &Command, cx: Context<'_>) -> Option<Arc<Client>> {
+        let client = cx.gateway.clients.get(self.id.client)?;
         if let Some(profile) = self.changed_profile() {
             client.publish(profile);
         }
-        client.touch(cx.now, "client|info", 0, 0);
+        client.touch(cx.now, command.spec.name, request_bytes(&command.args), 0);
+        Some(client)
+    }
+
+    fn own_line(&mut self, command: &Command, cx: Context<'_>) -> Reply {
+        let Some(client) = self.show_own(command, cx) else { return Reply::Null };
         Reply::Verbatim(*b"txt", (client.line(cx.now) + "\n").into())
     }
 
@@ -99,7 +113,7 @@ impl Session {
                 }
             };
         }
-        match kill_filter(args, caller) {
+        match kill_filter(args, caller, &cx.gateway.users.get()) {
             Err(reply) => reply,
             Ok(filter) => {
                 let (killed, own) = cx.gateway.clients.kill(&filter, caller, cx.now);
@@ -120,6 +134,12 @@ fn unblock(args: &[Bytes], cx: Context<'_>) -> Reply {
     };
     let Some(id) = integer(&args[0]) else { return NOT_AN_INTEGER };
     Reply::Integer(u64::try_from(id).is_ok_and(|id| cx.gateway.clients.unblock(id, how)).into())
+}
+
+/// Bytes of a request as clients send it: an array of strings, each with its length in front.
+fn request_bytes(words: &[Bytes]) -> usize {
+    let head = |n: usize| "*\r\n".len() + n.checked_ilog10().map_or(1, |more| more as usize + 1);
+    head(words.len()) + words.iter().map(|word| head(word.len()) + word.len() + "\r\n".len()).sum::<usize>()
 }
 
 fn list(args: &[Bytes], cx: Context<'_>) -> Reply {
@@ -160,7 +180,7 @@ fn client_type(kind: &[u8]) -> Result<ClientKind, Reply> {
     }
 }
 
-fn kill_filter(args: &[Bytes], caller: u64) -> Result<Filter, Reply> {
+fn kill_filter(args: &[Bytes], caller: u64, users: &Users) -> Result<Filter, Reply> {
     let mut filter = Filter { except: Some(caller), ..Filter::default() };
     if args.is_empty() || !args.len().is_multiple_of(2) {
         return Err(SYNTAX_ERROR);
@@ -175,7 +195,7 @@ fn kill_filter(args: &[Bytes], caller: u64) -> Result<Filter, Reply> {
             "type" => filter.kind = Some(client_type(value)?),
             "addr" => filter.addr = Some(word(value)),
             "laddr" => filter.laddr = Some(word(value)),
-            "user" if value.as_ref() == b"default" => {}
+            "user" if users.get(value).is_some() => filter.user = Some(value.clone()),
             "user" => return Err(error(format!("ERR No such user '{}'", word(value)))),
             "skipme" if value.eq_ignore_ascii_case(b"yes") => filter.except = Some(caller),
             "skipme" if value.eq_ignore_ascii_case(b"no") => filter.except = None,

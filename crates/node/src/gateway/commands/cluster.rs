@@ -1,22 +1,25 @@
 //! CLUSTER and its subcommands.
 
-use super::{NOT_AN_INTEGER, error, integer};
+use super::{NOT_AN_INTEGER, error, integer, word};
 use crate::gateway::action::{Action, Finish};
 use crate::gateway::cluster_view as view;
 use crate::gateway::context::Context;
 use crate::gateway::session::Session;
 use ::cluster::{SLOT_COUNT, Slot, slot_of};
 use command::{Command, Reply, Work};
+use stdx::NodeId;
 
 impl Session {
     pub(super) fn cluster(&mut self, command: &Command, cx: Context<'_>) -> Action {
         Action::Reply(match command.spec.name {
             "cluster|info" => view::info(self.namespace, cx),
-            "cluster|myid" => Reply::Bulk(view::node_name(cx.gateway.node).into()),
+            // A node leads several shards of ours; what Redis calls one is a master with its replicas.
+            "cluster|myid" | "cluster|myshardid" => Reply::Bulk(view::node_name(cx.gateway.node).into()),
             "cluster|slots" => view::slots(self.namespace, cx),
             "cluster|shards" => view::shards(self.namespace, cx),
             "cluster|nodes" => view::nodes(self.namespace, cx),
             "cluster|links" => view::links(cx),
+            "cluster|replicas" | "cluster|slaves" => replicas(&command.args[2], cx),
             "cluster|keyslot" => Reply::Integer(slot_of(&command.args[2]).0.into()),
             "cluster|countkeysinslot" | "cluster|getkeysinslot" => return self.keys_of_slot(command, cx),
             _ => error(format!("ERR Polder does not serve '{}' yet", command.spec.display_name())),
@@ -53,4 +56,10 @@ impl Session {
         }
         Action::Dispatch(self.request(shard.id, Work::Single(command.clone()), stale, cx), Finish::Plain)
     }
+}
+
+/// To clients every node is a master: replication happens below the protocol.
+fn replicas(node: &[u8], cx: Context<'_>) -> Reply {
+    let known = cx.table.map.nodes.keys().any(|id| view::node_name(NodeId(*id)).as_bytes() == node);
+    if known { Reply::Array(Vec::new()) } else { error(format!("ERR Unknown node {}", word(node))) }
 }

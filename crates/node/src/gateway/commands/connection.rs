@@ -2,8 +2,10 @@
 
 use super::{NOT_AN_INTEGER, error, integer, text, word};
 use crate::gateway::action::Action;
+use crate::gateway::clients::Profile;
 use crate::gateway::context::Context;
 use crate::gateway::session::{Port, ReplyMode, Session};
+use access::DEFAULT_USER;
 use bytes::Bytes;
 use command::{Command, Reply};
 
@@ -13,7 +15,16 @@ const DATABASES: i64 = state::DATABASES as i64;
 /// The release of Redis whose behaviour is served, for clients that ask.
 pub(in crate::gateway) const REDIS_VERSION: &str = "7.2.4";
 
+const HELLO_WITHOUT_AUTH: Reply = Reply::error(
+    "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> \
+     option can be used to authenticate the client and select the RESP protocol version at the same time",
+);
+
 const BAD_NAME: Reply = Reply::error("ERR Client names cannot contain spaces, newlines or special characters.");
+const LONG_NAME: Reply = Reply::error("ERR Client names cannot be longer than 1024 bytes.");
+
+/// Longest name of a client or its library, in bytes: every entry of ACL LOG repeats them.
+const NAME_BYTES_MAX: usize = 1024;
 
 impl Session {
     pub(super) fn connection(&mut self, command: &Command, cx: Context<'_>) -> Reply {
@@ -29,7 +40,7 @@ impl Session {
             },
             "echo" => Reply::Bulk(args[1].clone()),
             "select" => self.select(&args[1]),
-            "auth" => authenticate(&args[1..]).err().unwrap_or(Reply::OK),
+            "auth" => self.auth(&args[1..], cx).err().unwrap_or(Reply::OK),
             "quit" => {
                 self.close = true;
                 Reply::OK
@@ -39,16 +50,28 @@ impl Session {
     }
 
     fn select(&mut self, index: &[u8]) -> Reply {
-        let Some(db) = integer(index) else { return NOT_AN_INTEGER };
-        if self.port == Port::Cluster && db != 0 {
-            return Reply::error("ERR SELECT is not allowed in cluster mode");
+        match self.database(index) {
+            Ok(db) => {
+                self.profile.db = db;
+                self.profile_changed = true;
+                Reply::OK
+            }
+            Err(refused) => refused,
         }
-        if !(0..DATABASES).contains(&db) {
-            return Reply::error("ERR DB index is out of range");
+    }
+
+    /// The database that SELECT chooses by `index`.
+    ///
+    /// # Errors
+    /// What SELECT answers instead.
+    pub(in crate::gateway) fn database(&self, index: &[u8]) -> Result<u16, Reply> {
+        match integer(index).ok_or(NOT_AN_INTEGER)? {
+            db if self.port == Port::Cluster && db != 0 => {
+                Err(Reply::error("ERR SELECT is not allowed in cluster mode"))
+            }
+            db if (0..DATABASES).contains(&db) => Ok(db as u16),
+            _ => Err(Reply::error("ERR DB index is out of range")),
         }
-        self.profile.db = db as u16;
-        self.profile_changed = true;
-        Reply::OK
     }
 
     fn hello(&mut self, args: &[Bytes], cx: Context<'_>) -> Reply {
@@ -60,29 +83,41 @@ impl Session {
                 None => return Reply::error("ERR Protocol version is not an integer or out of range"),
             };
         }
-        let mut name = None;
+        let (mut name, mut login) = (None, None);
         let mut rest = args.get(1..).unwrap_or_default();
         while let Some((option, values)) = rest.split_first() {
             if option.eq_ignore_ascii_case(b"auth") && values.len() >= 2 {
-                if let Err(reply) = authenticate(&values[..2]) {
-                    return reply;
-                }
+                login = Some((&values[0], &values[1]));
                 rest = &values[2..];
             } else if option.eq_ignore_ascii_case(b"setname") && !values.is_empty() {
-                if !is_printable(&values[0]) {
-                    return BAD_NAME;
-                }
-                name = Some(word(&values[0]));
+                name = match client_name(&values[0]) {
+                    Ok(name) => Some(name),
+                    Err(refused) => return refused,
+                };
                 rest = &values[1..];
             } else {
                 return error(format!("ERR Syntax error in HELLO option '{}'", word(option)));
             }
+        }
+        if let Some((user, password)) = login
+            && let Err(reply) = self.authenticate(user, password, cx)
+        {
+            return reply;
+        }
+        if !self.is_authenticated() {
+            return HELLO_WITHOUT_AUTH;
         }
         self.profile.resp = resp;
         if let Some(name) = name {
             self.profile.name = name;
         }
         self.profile_changed = true;
+        if self.tracking.is_some()
+            && let Some(client) = cx.gateway.clients.get(self.id.client)
+        {
+            // What it is told of its copies is in the protocol that it speaks.
+            client.publish(&self.profile);
+        }
         let mode = if self.port == Port::Cluster { "cluster" } else { "standalone" };
         Reply::Map(vec![
             (text("server"), text("redis")),
@@ -96,43 +131,63 @@ impl Session {
         ])
     }
 
-    /// RESET: everything as when the connection was opened.
+    /// RESET: everything as when the connection was opened, but for what the client's library says of itself.
     pub(super) fn reset(&mut self, command: &Command, cx: Context<'_>) -> Action {
         // Subscriptions end where the reply stands.
         self.in_turn(None, command.clone());
         self.queue = None;
+        // It is answered where nothing was before; after SKIP it is skipped all the same.
+        self.mute &= self.reply_mode != ReplyMode::Off;
         self.reply_mode = ReplyMode::On;
-        let watching = self.profile.watching;
-        self.profile = crate::gateway::Profile { resp: 2, watching, ..Default::default() };
+        self.login = None;
+        let Profile { lib_name, lib_version, .. } = std::mem::take(&mut self.profile);
+        self.profile = Profile { resp: 2, lib_name, lib_version, ..Profile::default() };
+        self.tracking = None;
         self.profile_changed = true;
         self.forget_watches(Reply::Simple("RESET".into()), cx)
     }
 
+    /// AUTH: with one word the password of the default user.
+    fn auth(&mut self, args: &[Bytes], cx: Context<'_>) -> Result<(), Reply> {
+        match args {
+            [_] if cx.gateway.users.get().get(DEFAULT_USER).is_some_and(|user| user.needs_no_password()) => {
+                Err(Reply::error(
+                    "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
+                     configuration is correct?",
+                ))
+            }
+            [password] => self.authenticate(DEFAULT_USER, password, cx),
+            [user, password] => self.authenticate(user, password, cx),
+            _ => Err(super::SYNTAX_ERROR),
+        }
+    }
+
     /// CLIENT SETNAME.
     pub(super) fn set_name(&mut self, name: &[u8]) -> Reply {
-        if !is_printable(name) {
-            return BAD_NAME;
+        match client_name(name) {
+            Ok(name) => {
+                self.profile.name = name;
+                self.profile_changed = true;
+                Reply::OK
+            }
+            Err(refused) => refused,
         }
-        self.profile.name = word(name);
-        self.profile_changed = true;
-        Reply::OK
     }
 }
 
-/// Whether a name can stand in a line of CLIENT LIST.
+/// The name of a client.
+///
+/// # Errors
+/// The reply to one that cannot stand in a line of CLIENT LIST.
+fn client_name(name: &[u8]) -> Result<String, Reply> {
+    match name {
+        _ if is_printable(name) => Ok(word(name)),
+        _ if name.len() > NAME_BYTES_MAX => Err(LONG_NAME),
+        _ => Err(BAD_NAME),
+    }
+}
+
+/// Whether a name can stand in a line of CLIENT LIST: it has no blanks, and is not too long.
 pub(super) fn is_printable(name: &[u8]) -> bool {
-    name.iter().all(|b| (b'!'..=b'~').contains(b))
-}
-
-/// There are no users: the default user needs no password, as in a Redis without configuration.
-fn authenticate(args: &[Bytes]) -> Result<(), Reply> {
-    match args {
-        [_] => Err(Reply::error(
-            "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
-             configuration is correct?",
-        )),
-        [user, _] if user.as_ref() == b"default" => Ok(()),
-        [_, _] => Err(Reply::error("WRONGPASS invalid username-password pair or user is disabled.")),
-        _ => Err(Reply::error("ERR syntax error")),
-    }
+    name.len() <= NAME_BYTES_MAX && name.iter().all(|b| (b'!'..=b'~').contains(b))
 }

@@ -4,7 +4,7 @@ use super::{error, text, word};
 use crate::gateway::context::Context;
 use crate::gateway::session::Session;
 use bytes::Bytes;
-use command::{Command, Reply, Spec, lookup, specs};
+use command::{COMMAND_COUNT, Command, Reply, Spec, lookup, specs};
 
 impl Session {
     /// Carries out a subcommand.
@@ -44,6 +44,10 @@ impl Session {
 fn histogram(names: &[Bytes], cx: Context<'_>) -> Reply {
     let chosen: Vec<&'static Spec> = match names {
         [] => specs().iter().collect(),
+        // What is said of a command takes hundreds of times the bytes of its name.
+        names if names.len() > COMMAND_COUNT => {
+            return Reply::error("ERR more commands are asked for than there are");
+        }
         names => names.iter().filter_map(|name| lookup(name)).flat_map(|s| s.subcommands().iter().chain([s])).collect(),
     };
     let rows = chosen.into_iter().filter_map(|spec| {

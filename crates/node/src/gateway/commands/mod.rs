@@ -1,22 +1,29 @@
 //! The commands that the gateway answers itself, and the reading of local state.
 
+mod acl;
 mod client;
 mod cluster;
+mod config;
 mod connection;
 mod latency;
 mod memory;
+mod pause;
 mod pubsub;
+mod saving;
 mod server;
 mod slowlog;
+mod tracking;
 
+pub(super) use acl::required_password;
 pub(super) use connection::REDIS_VERSION;
+pub(super) use pause::{LOOK_AGAIN, pause};
+pub(super) use tracking::Tracking;
 
 use super::action::Action;
 use super::context::Context;
 use super::session::{Port, Session};
 use crate::shared::ShardHandle;
-use ::cluster::Layout;
-use command::{Command, Reply, introspect};
+use command::{Command, Reply, Scope, introspect};
 use stdx::{Rng, WallMs};
 
 impl Session {
@@ -25,8 +32,12 @@ impl Session {
         if let Some(reply) = introspect::reply(command) {
             return Action::Reply(reply);
         }
+        if let Some(password) = required_password(command) {
+            return self.require_password(password, cx);
+        }
         let name = command.spec.name;
         match name.split('|').next().unwrap_or(name) {
+            "acl" => Action::Reply(self.acl(command, cx)),
             "client" => Action::Reply(self.client(command, cx)),
             "cluster" if self.port == Port::Plain => {
                 Action::Reply(Reply::error("ERR This instance has cluster support disabled"))
@@ -34,10 +45,13 @@ impl Session {
             "cluster" => self.cluster(command, cx),
             "asking" | "readonly" | "readwrite" => Action::Reply(self.cluster_mode(name)),
             "auth" | "hello" | "ping" | "echo" | "select" | "quit" => Action::Reply(self.connection(command, cx)),
+            "config" if name == "config|get" => self.config_get(command, cx),
+            "config" if name == "config|set" => self.config_set(command, cx),
             "reset" => self.reset(command, cx),
             "latency" => Action::Reply(self.latency(command, cx)),
             "memory" => Action::Reply(memory::memory(command, cx)),
             "pubsub" => Action::Reply(self.pubsub(command, cx)),
+            "save" | "bgsave" | "bgrewriteaof" | "lastsave" => Action::Reply(saving::saving(command, cx)),
             "slowlog" => Action::Reply(slowlog::slowlog(command, cx)),
             // A script is over before anything else is evaluated on its shard, at its limits at the latest.
             _ if name == "script|kill" || name == "function|kill" => {
@@ -83,7 +97,8 @@ fn error(line: String) -> Reply {
 
 /// A subcommand got more words than it takes.
 fn wrong_arguments(command: &Command) -> Reply {
-    let (container, own) = command.spec.name.split_once('|').unwrap_or((command.spec.name, ""));
+    let container = command.spec.name.split('|').next().unwrap_or_default();
+    let own = command.args.get(1).map_or_else(String::new, |own| word(own));
     error(format!(
         "ERR unknown subcommand or wrong number of arguments for '{own}'. Try {} HELP.",
         container.to_uppercase()
@@ -114,17 +129,16 @@ pub(super) fn evaluate(
 ) -> Option<Reply> {
     let local = handle.local.as_ref()?;
     let view = local.replica.read();
-    let proven_ms = view.applied().stamp_ms;
-    let env = state::Env {
-        db,
-        now_ms: handle.time_ms(wall, proven_ms),
-        proven_ms,
-        layout: match handle.layout {
-            Layout::Sharded => state::Layout::Sharded,
-            Layout::Colocated | Layout::System => state::Layout::Colocated,
-        },
-        resp3: resp >= 3,
+    // Asked under the lock that keeps the state from changing: what was given away may be deleted in part.
+    let is_elsewhere = match handle.held() {
+        Some(held) => matches!(command.scope(), Scope::Slot(slot) if !held.contains(slot)),
+        None => handle.awaits_slots(),
     };
+    if is_elsewhere {
+        return None;
+    }
+    handle.uses().note(seed, || command.scope());
+    let env = handle.env(db, resp, wall, view.applied().stamp_ms);
     let mut rng = Rng::new(seed);
     state::evaluate_read(command, &view, &local.directory, env, &mut rng).ok().flatten()
 }

@@ -1,6 +1,6 @@
-//! CONFIG, INFO, ROLE, TIME, WAIT, DEBUG.
+//! INFO, ROLE, TIME, WAIT, DEBUG.
 
-use super::{NOT_AN_INTEGER, SYNTAX_ERROR, error, integer, text};
+use super::{NOT_AN_INTEGER, REDIS_VERSION, SYNTAX_ERROR, error, integer, text};
 use crate::gateway::context::Context;
 use crate::gateway::info;
 use crate::gateway::session::Session;
@@ -10,16 +10,6 @@ impl Session {
     pub(super) fn server(&mut self, command: &Command, cx: Context<'_>) -> Reply {
         let args = &command.args;
         match command.spec.name {
-            "config|get" => cx.gateway.settings.get(args[2..].iter().map(|a| a.as_ref())),
-            "config|set" => match cx.gateway.settings.set(&args[2..]) {
-                Ok(changed) => {
-                    if let Some(max) = changed.max_clients {
-                        cx.gateway.clients.set_max(max);
-                    }
-                    Reply::OK
-                }
-                Err(reply) => reply,
-            },
             "config|resetstat" => {
                 self.tally.flush(&cx.gateway.stats, false);
                 cx.gateway.stats.reset();
@@ -36,10 +26,14 @@ impl Session {
                 self.tally.flush(&cx.gateway.stats, cx.gateway.settings.tracks_latency());
                 Reply::Verbatim(*b"txt", info::render(&args[1..], self.port, cx).into())
             }
+            // Clients look for the words that Redis begins its last line with.
+            "lolwut" => text(format!("Polder {}, as Redis ver. {REDIS_VERSION}\n", cx.gateway.facts.version)),
+            "replicaof" | "slaveof" => replica_of(&args[1], &args[2]),
             "time" => {
                 let ms = cx.wall.0;
                 Reply::Array(vec![text((ms / 1000).to_string()), text((ms % 1000 * 1000).to_string())])
             }
+            "module|list" => Reply::Array(Vec::new()),
             "wait" => self.wait(command, cx),
             "debug" => debug(command),
             _ => error(format!("ERR Polder does not serve '{}' yet", command.spec.display_name())),
@@ -65,6 +59,14 @@ impl Session {
     }
 }
 
+/// Every node is a master to clients, and stays one.
+fn replica_of(host: &[u8], port: &[u8]) -> Reply {
+    if host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one") {
+        return Reply::OK;
+    }
+    Reply::error("ERR Polder replicates by itself: a node follows no other server")
+}
+
 /// The few of DEBUG that test suites call between their steps and that mean nothing here.
 fn debug(command: &Command) -> Reply {
     let sub = &command.args[1];
@@ -76,6 +78,12 @@ fn debug(command: &Command) -> Reply {
         } else {
             SYNTAX_ERROR
         };
+    }
+    // Clients' own tests see with it how they take errors that a test cannot bring about.
+    if let [line] = &command.args[2..]
+        && sub.eq_ignore_ascii_case(b"error")
+    {
+        return error(String::from_utf8_lossy(line).into_owned());
     }
     if known.iter().any(|k| sub.eq_ignore_ascii_case(k)) {
         return Reply::OK;

@@ -44,7 +44,8 @@ impl Monitors {
 }
 
 impl Session {
-    /// Tells those who monitor of a command. They are not told what operators do. Scripts are told of as one command.
+    /// Tells those who monitor of a command. They are not told what operators do, nor of the RESET that ends their monitoring. Scripts are
+    /// told of as one command.
     pub(in crate::gateway) fn show(&self, command: &Command, cx: Context<'_>) {
         let monitors = &cx.gateway.monitors;
         if monitors.count.load(Relaxed) == 0 || command.spec.flags.has(Flag::Admin) {
@@ -57,7 +58,8 @@ impl Session {
             quote(&word, &mut line);
         }
         let line = Arc::new(Reply::Simple(line.into()));
-        for client in monitors.clients.read().iter() {
+        let ends = |client: &Client| client.id == self.id.client && command.spec.name == "reset";
+        for client in monitors.clients.read().iter().filter(|client| !ends(client)) {
             client.push(&line, cx.gateway.settings.push_limits(), cx.now);
         }
     }

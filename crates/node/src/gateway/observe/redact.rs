@@ -13,10 +13,19 @@ pub fn redacted(spec: &Spec, mut words: Args) -> Args {
     match spec.name {
         "auth" => words[1..].fill(REDACTED),
         "hello" => {
-            if let Some(at) = words.iter().position(|w| is(w, "auth")) {
-                words.iter_mut().skip(at + 1).take(2).for_each(|w| *w = REDACTED);
+            // A client's name may be that word, too. Whoever forgets the version is refused, but has said the password.
+            let mut at = 1;
+            while at < words.len() {
+                if is(&words[at], "auth") {
+                    words.iter_mut().skip(at + 1).take(2).for_each(|w| *w = REDACTED);
+                    at += 2;
+                } else if is(&words[at], "setname") {
+                    at += 1;
+                }
+                at += 1;
             }
         }
+        "acl|setuser" => words[2..].fill(REDACTED),
         "config|set" => {
             for pair in words[2..].chunks_mut(2) {
                 if let [name, value] = pair
@@ -49,7 +58,11 @@ mod tests {
         check("auth a", "auth (redacted)");
         check("AUTH a b", "AUTH (redacted) (redacted)");
         check("hello 3 AUTH a b setname c", "hello 3 AUTH (redacted) (redacted) setname c");
+        check("hello 3 setname auth auth a b", "hello 3 setname auth auth (redacted) (redacted)");
+        check("hello auth a b", "hello auth (redacted) (redacted)");
+        check("hello 3 setname c d auth a b", "hello 3 setname c d auth (redacted) (redacted)");
         check("config set timeout 0 MasterAuth x", "config set timeout 0 MasterAuth (redacted)");
+        check("acl setuser u >pw", "acl setuser (redacted) (redacted)");
         check("set auth a", "set auth a");
     }
 }

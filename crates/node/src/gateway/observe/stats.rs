@@ -9,6 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Different error codes counted at most; further ones are counted together.
 const ERROR_CODES_MAX: usize = 128;
+/// Bytes of an error among which its code ends, as in Redis. One that has none there is counted as `NO_CODE`.
+const CODE_BYTES_MAX: usize = 31;
+const NO_CODE: &str = "ERR";
 /// The code under which errors beyond `ERROR_CODES_MAX` are counted.
 const OTHER_ERRORS: &str = "OTHER";
 
@@ -74,10 +77,11 @@ impl Default for Stats {
 }
 
 impl Stats {
-    /// Counts an error reply under its first word.
+    /// Counts an error reply under its code.
     pub fn error(&self, line: &str) {
         self.errors.fetch_add(1, Relaxed);
-        let code = line.split(' ').next().unwrap_or(OTHER_ERRORS);
+        let end = line.bytes().take(CODE_BYTES_MAX).position(|byte| byte == b' ');
+        let code = end.map_or(NO_CODE, |end| &line[..end]);
         let mut codes = self.by_error.lock();
         if let Some(n) = codes.get_mut(code) {
             *n += 1;
@@ -166,6 +170,11 @@ impl Tally {
         calls.failed += u64::from(failed);
     }
 
+    /// A call that was counted already answered an error.
+    pub(in crate::gateway) fn failed(&mut self, spec: &'static Spec) {
+        self.entry(spec).failed += 1;
+    }
+
     /// Counts a command that was refused before it ran.
     pub(super) fn rejected(&mut self, spec: &'static Spec) {
         self.entry(spec).rejected += 1;
@@ -228,5 +237,22 @@ impl Tally {
         if self.local_reads > 0 {
             stats.local_reads.fetch_add(std::mem::take(&mut self.local_reads), Relaxed);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Stats;
+
+    /// Scripts make errors of any text.
+    #[test]
+    fn an_error_without_a_code_takes_no_room() {
+        let stats = Stats::default();
+        let long = "x".repeat(1 << 20);
+        let longer = format!("{long} y");
+        for line in ["MOVED 1 here:1", "ERR no", "alone", &long, &longer] {
+            stats.error(line);
+        }
+        assert_eq!(stats.by_error(), [("ERR".to_owned(), 4), ("MOVED".to_owned(), 1)]);
     }
 }

@@ -1,5 +1,7 @@
 //! Kinds of parameter: what a value may be, and how it is written back.
 
+use state::Notified;
+
 /// What values a parameter takes.
 #[derive(Debug)]
 pub(super) enum Kind {
@@ -17,6 +19,8 @@ pub(super) enum Kind {
     Choice(&'static [&'static str]),
     /// Anything.
     Text,
+    /// Letters of kinds of keyspace events.
+    Events,
     /// Numbers from 0 to 100.
     Percentiles,
     /// `class hard soft seconds`, four words for each class.
@@ -48,6 +52,7 @@ impl Kind {
                 .map(|w| (*w).to_owned())
                 .ok_or_else(|| format!("argument(s) must be one of the following: {}", words.join(", "))),
             Kind::Text => Ok(value.to_owned()),
+            Kind::Events => Ok(Notified::parse(value)?.letters()),
             Kind::Percentiles => percentiles(value),
             Kind::BufferLimits => merge_limits(value, current),
         }

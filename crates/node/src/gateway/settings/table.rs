@@ -1,7 +1,9 @@
 //! The parameters of Redis that are known here.
 
 use super::Parameter;
-use super::kind::Kind::{self, Bool, BufferLimits, Choice, Fixed, Immutable, Integer, Memory, Percentiles, Text};
+use super::kind::Kind::{
+    self, Bool, BufferLimits, Choice, Events, Fixed, Immutable, Integer, Memory, Percentiles, Text,
+};
 
 const fn p(name: &'static str, kind: Kind, default: &'static str) -> Parameter {
     Parameter { name, alias: None, kind, default }
@@ -17,6 +19,8 @@ const INT: i64 = i32::MAX as i64;
 #[rustfmt::skip] // One parameter a line reads as a table.
 pub(super) const PARAMETERS: &[Parameter] = &[
     // These take effect.
+    // Each may take two kilobytes.
+    p("acllog-max-len", Integer(0, 65_536), "128"),
     p("client-output-buffer-limit", BufferLimits, ""),
     p("maxclients", Integer(1, INT), ""),
     p("latency-monitor-threshold", Integer(0, LONG), "0"),
@@ -27,25 +31,30 @@ pub(super) const PARAMETERS: &[Parameter] = &[
     // Each may take four kilobytes.
     p("slowlog-max-len", Integer(0, 65_536), "128"),
     p("timeout", Integer(0, INT), "0"),
+    p("tracking-table-max-keys", Integer(0, LONG), "1000000"),
+    // The shards of the namespace keep these: see `commands/config.rs`.
+    p("notify-keyspace-events", Events, ""),
+    p("maxmemory", Memory(0, LONG), "0"),
+    p("maxmemory-policy", Choice(&["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl", "allkeys-lru", "allkeys-lfu", "allkeys-random", "noeviction"]), "noeviction"),
+    p("maxmemory-samples", Integer(1, 64), "5"),
     // These state what is so.
+    p("acl-pubsub-default", Fixed, "resetchannels"),
     p("appendfsync", Fixed, "always"),
     p("appendonly", Fixed, "yes"),
-    p("bind", Immutable, ""),
+    p("bind", Fixed, ""),
     p("cluster-enabled", Immutable, "yes"),
     p("databases", Immutable, "16"),
     p("daemonize", Immutable, "no"),
     p("dir", Fixed, "./"),
     p("io-threads", Immutable, "1"),
-    p("maxmemory", Memory(0, LONG), "0"),
-    p("maxmemory-policy", Choice(&["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl", "allkeys-lru", "allkeys-lfu", "allkeys-random", "noeviction"]), "noeviction"),
-    p("maxmemory-samples", Integer(1, 64), "5"),
-    p("port", Immutable, ""),
+    p("port", Fixed, ""),
     p("protected-mode", Bool, "yes"),
     p("rdbcompression", Bool, "yes"),
-    p("replicaof", Immutable, ""),
+    renamed("replicaof", "slaveof", Immutable, ""),
     p("save", Text, ""),
     p("requirepass", Fixed, ""),
     p("masterauth", Fixed, ""),
+    p("maxmemory-clients", Fixed, "0"),
     p("tls-port", Immutable, "0"),
     p("unixsocket", Immutable, ""),
     // These are accepted; nothing here depends on them.
@@ -66,7 +75,6 @@ pub(super) const PARAMETERS: &[Parameter] = &[
     renamed("hash-max-listpack-value", "hash-max-ziplist-value", Integer(0, LONG), "64"),
     p("hll-sparse-max-bytes", Integer(0, LONG), "3000"),
     p("hz", Integer(0, INT), "10"),
-    p("key-load-delay", Integer(-INT, INT), "0"),
     p("lazyfree-lazy-eviction", Bool, "no"),
     p("lazyfree-lazy-expire", Bool, "no"),
     p("lazyfree-lazy-server-del", Bool, "no"),
@@ -81,7 +89,6 @@ pub(super) const PARAMETERS: &[Parameter] = &[
     p("maxmemory-eviction-tenacity", Integer(0, 100), "10"),
     renamed("min-replicas-max-lag", "min-slaves-max-lag", Integer(0, INT), "10"),
     renamed("min-replicas-to-write", "min-slaves-to-write", Integer(0, INT), "0"),
-    p("notify-keyspace-events", Text, ""),
     p("rdb-key-save-delay", Integer(-INT, INT), "0"),
     p("repl-backlog-size", Memory(1, LONG), "1048576"),
     p("repl-diskless-sync", Bool, "yes"),
@@ -94,7 +101,6 @@ pub(super) const PARAMETERS: &[Parameter] = &[
     p("stream-node-max-bytes", Memory(0, LONG), "4096"),
     p("stream-node-max-entries", Integer(0, LONG), "100"),
     p("tcp-keepalive", Integer(0, INT), "300"),
-    p("tracking-table-max-keys", Integer(0, LONG), "1000000"),
     renamed("zset-max-listpack-entries", "zset-max-ziplist-entries", Integer(0, LONG), "128"),
     renamed("zset-max-listpack-value", "zset-max-ziplist-value", Integer(0, LONG), "64"),
 ];

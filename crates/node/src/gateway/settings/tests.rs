@@ -38,7 +38,7 @@ fn what_is_set_is_read_back() {
     check(&s, "GET|maxclients", "maxclients=100");
     check(&s, "SET|maxclients|7|timeout|3", "OK");
     assert_eq!((s.max_clients(), s.idle_timeout().map(|t| t.as_secs())), (7, Some(3)));
-    check(&s, "GET|max*ents|TIMEOUT", "maxclients=7 timeout=3");
+    check(&s, "GET|maxcl*|TIMEOUT", "maxclients=7 timeout=3");
     check(&s, "SET|hash-max-ziplist-entries|9", "OK");
     check(&s, "GET|hash-max-*-entries", "hash-max-listpack-entries=9 hash-max-ziplist-entries=9");
     check(&s, "SET|proto-max-bulk-len|2mb", "OK");
@@ -58,7 +58,8 @@ fn what_is_wrong_changes_nothing() {
     check(&s, "GET|timeout", "timeout=0");
     check(&s, "SET|maxclients|0", &failed("maxclients", "argument must be between 1 and 2147483647 inclusive"));
     check(&s, "SET|timeout|1|timeout|2", &failed("timeout", "duplicate parameter"));
-    check(&s, "SET|port|1", &failed("port", "can't set immutable config"));
+    check(&s, "SET|daemonize|yes", &failed("daemonize", "can't set immutable config"));
+    check(&s, "SET|port|1", &failed("port", "Polder always runs with '6379'"));
     check(&s, "SET|hz", "ERR wrong number of arguments for 'config|set' command");
     check(&s, "SET|activerehashing|maybe", &failed("activerehashing", "argument must be 'yes' or 'no'"));
     check(&s, "SET|appendfsync|no", &failed("appendfsync", "Polder always runs with 'always'"));

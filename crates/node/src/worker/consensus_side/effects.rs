@@ -9,7 +9,7 @@ use stdx::{Mono, NodeId, ShardId};
 use storage::Disk;
 use storage::log::{LogReader, Record, WriteSet};
 
-/// Truncating the log costs a record, so it waits until so many entries can go.
+/// Truncating the log costs a record, so it waits until so many entries can go, unless the disk is full.
 const COMPACT_ENTRIES_MIN: u64 = 256;
 
 impl<D: Disk + Clone> Slot<D> {
@@ -60,6 +60,7 @@ impl<D: Disk + Clone> Slot<D> {
         }
         for peer in ready.rejoined {
             self.snapshots.remove(&peer);
+            self.catching_up.remove(&peer);
         }
         for to in ready.snapshot_wanted {
             if self.snapshots.insert(to) {
@@ -131,15 +132,34 @@ impl<D: Disk + Clone> Slot<D> {
     }
 
     /// Frees log entries that the engine holds and that every follower has, or that exceed what is kept for laggards.
-    pub(super) fn compact(&mut self, log: &LogReader<D>, bytes_kept: u64, set: &mut WriteSet) {
+    /// Beyond that, while the log has at most `bytes_lent`, those stay that followers need behind a snapshot.
+    pub(super) fn compact(
+        &mut self,
+        log: &LogReader<D>,
+        bytes_kept: u64,
+        bytes_lent: u64,
+        disk_full: bool,
+        set: &mut WriteSet,
+    ) {
         let flushed = self.flushed.0.min(self.applied);
         if flushed <= self.start {
             return;
         }
-        let over = log.bytes(self.handle.id) > bytes_kept;
-        let needed = self.group.lowest_matched().unwrap_or(flushed);
-        let target = if over { flushed } else { flushed.min(needed) };
-        if target <= self.start || (!over && target < self.start + COMPACT_ENTRIES_MIN) {
+        let bytes = log.bytes(self.handle.id);
+        let over = bytes > bytes_kept;
+        let entries_min = if over || disk_full { 1 } else { COMPACT_ENTRIES_MIN };
+        if flushed < self.start + entries_min {
+            return;
+        }
+        let needed = if !over {
+            self.group.lowest_matched()
+        } else if bytes <= bytes_lent {
+            self.needed_to_catch_up()
+        } else {
+            None
+        };
+        let target = flushed.min(needed.unwrap_or(flushed));
+        if target < self.start + entries_min {
             return;
         }
         let Some(term) = self.group.term_of(target) else { return };
@@ -156,7 +176,8 @@ impl<D: Disk + Clone> Slot<D> {
         self.handle.set_committed(self.group.commit_index());
         if role != self.role {
             if role.0 == Role::Leader {
-                (self.balanced_at, self.offered) = (now, false);
+                (self.balanced_at, self.led_since) = (now, now);
+                (self.offers, self.missed) = (0, 0);
             }
             self.role = role;
             self.handle.set_leader(role.2, role.1, now);

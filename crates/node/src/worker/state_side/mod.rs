@@ -1,19 +1,26 @@
 //! The state side of a worker: evaluates commands where it leads, applies what is committed everywhere, and answers.
 
+mod loads;
 mod pending;
+mod presence;
 mod room;
 mod shard;
 mod system;
 mod transfer;
 
-pub use transfer::TransferConfig;
+pub use loads::LOADS;
+pub use shard::{CHECK, CheckConfig, MIDDLE, SplitConfig};
+pub use transfer::{Copied, CopyTask, TransferConfig};
 
 use crate::io::{ConsensusInput, StateEvent, StateInput, StateOutput, Task};
 use crate::shared::ShardHandle;
-use cluster::{Layout, NodeRecord, PeerMessage};
+use cluster::placement::Rules;
+use cluster::{Feature, Layout, Level, NamespaceId, NodeRecord, PeerMessage};
 use consensus::SnapshotMeta;
-use shard::Shard;
-use state::ScriptLimits;
+use presence::Presence;
+use shard::{Shard, Split};
+use state::coordination::Limits;
+use state::{Budget, ScriptLimits};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +42,22 @@ pub struct StateConfig {
     pub shards: u16,
     /// What one run of a script may use.
     pub scripts: ScriptLimits,
+    /// What coordination keyspaces accept.
+    pub coordination: Limits,
+    /// What shards of a namespace may hold until CONFIG SET says something else.
+    pub budgets: BTreeMap<NamespaceId, Budget>,
+    /// Where replicas go when this node leads the system shard.
+    pub placement: Rules,
+    /// How replicas are compared.
+    pub check: CheckConfig,
+    /// How shards are split.
+    pub split: SplitConfig,
+    /// The level of the cluster, until another one is told.
+    pub level: Level,
 }
+
+/// Spans that are begun while one of them may wait for checksums: each holds a snapshot from when its entry is committed.
+const SPANS_IN_PATIENCE: u32 = 10;
 
 /// How often a leader looks for expired keys by default: as often as Redis does at `hz 10`.
 pub const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -46,9 +68,17 @@ pub struct StateSide<R> {
     shards: BTreeMap<ShardId, Shard<R>>,
     touched: BTreeSet<ShardId>,
     transfers: Transfers,
+    /// What happened to shards whose replica is being replaced at this moment, in order. Their tasks wait as others do.
+    held: BTreeMap<ShardId, Vec<StateEvent>>,
     system: SystemShard,
+    presence: Presence,
+    node: NodeId,
     rng: Rng,
     draining: bool,
+    /// When the next span of a shard may be compared, at the earliest.
+    span_at: Mono,
+    /// The process ends: nothing is done any more.
+    failed: bool,
 }
 
 impl<R: Clone> StateSide<R> {
@@ -63,20 +93,28 @@ impl<R: Clone> StateSide<R> {
         let first_snapshot = rng.next_u64() >> 1;
         StateSide {
             transfers: Transfers::new(node, config.transfer, first_snapshot),
-            system: SystemShard::new(config.nodes.clone(), config.shards),
+            system: SystemShard::new(node, config.nodes.clone(), config.shards, config.placement, config.level),
+            presence: Presence::default(),
+            node,
             shards: replicas
                 .into_iter()
-                .map(|(handle, replica)| (handle.id, Shard::new(node, handle, replica, config.scripts)))
+                .map(|(handle, replica)| (handle.id, new_shard(node, &config, handle, replica)))
                 .collect(),
             config,
             touched: BTreeSet::new(),
+            held: BTreeMap::new(),
             rng,
             draining: false,
+            span_at: Mono(0),
+            failed: false,
         }
     }
 
     /// The only door in. What it leads to across shards appears at the next `advance`.
     pub fn handle(&mut self, input: StateInput<R>, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
+        if self.failed {
+            return;
+        }
         match input {
             StateInput::Tasks(tasks) => {
                 for task in tasks {
@@ -88,26 +126,46 @@ impl<R: Clone> StateSide<R> {
             StateInput::SessionClosed(session) => self.shards.values_mut().for_each(|s| s.session_closed(session)),
             StateInput::Flushed => self.touched.extend(self.shards.keys()),
             StateInput::Snapshot(from, message) => self.snapshot(from, message, now, out),
+            StateInput::Copied(copied) => self.copied(copied, now, wall, out),
             StateInput::Unblock { shard, session, number, how } => {
                 if let Some(shard) = self.shards.get_mut(&shard) {
                     shard.unblock(session, number, how, out);
                 }
             }
-            StateInput::PeerLost(node) => self.shards.values_mut().for_each(|s| s.peer_lost(node, out)),
+            StateInput::PeerLost(node) => {
+                self.presence.lost(node, now);
+                self.shards.values_mut().for_each(|s| s.peer_lost(node, out));
+            }
+            StateInput::PeerFound(node) => self.presence.found(node),
+            StateInput::Fitness(node, fitness) => self.presence.fitness(node, fitness),
+            StateInput::Level(level) => self.config.level = level,
+            StateInput::Host(handle) => {
+                if let Some(replica) = handle.local.as_ref().map(|local| local.replica.clone()) {
+                    let shard = new_shard(self.node, &self.config, handle, replica);
+                    self.shards.insert(shard.handle.id, shard);
+                }
+            }
             StateInput::Drain => {
                 self.draining = true;
-                self.shards.values_mut().for_each(|s| s.drain(out));
+                for shard in self.shards.values_mut() {
+                    if let Err(error) = shard.drain(out) {
+                        self.failed |= fence(shard, &error, now, out);
+                    }
+                }
             }
         }
     }
 
     /// Ends a round: settles, proposes, and reports progress of every shard that was touched.
     pub fn advance(&mut self, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
+        if self.failed {
+            return;
+        }
         for id in std::mem::take(&mut self.touched) {
-            let Some(shard) = self.shards.get_mut(&id) else { continue };
+            let Some(shard) = self.shards.get_mut(&id).filter(|_| !self.transfers.is_installing(id)) else { continue };
             let settled = shard.settle(now, wall, &mut self.rng, out);
             if let Err(error) = settled.and_then(|()| shard.advance(now, wall, &mut self.rng, out)) {
-                fence(shard, &error, now, out);
+                self.failed |= fence(shard, &error, now, out);
                 continue;
             }
             if let Some(progress) = shard.progress() {
@@ -128,14 +186,30 @@ impl<R: Clone> StateSide<R> {
             out.push(StateOutput::Bounce(task, None));
             return;
         };
+        if self.transfers.is_installing(id) {
+            return shard.wait(task, out);
+        }
+        if shard.handle.layout == Layout::System
+            && shard.leads()
+            && let Some(reply) = self.system.loads.hear(&task.request.work, now)
+        {
+            out.push(StateOutput::Reply(task.to, Ok(reply)));
+            return;
+        }
         self.touched.insert(id);
         if let Err(error) = shard.task(task, now, wall, &mut self.rng, out) {
-            fence(shard, &error, now, out);
+            self.failed |= fence(shard, &error, now, out);
         }
     }
 
     fn event(&mut self, event: StateEvent, now: Mono, out: &mut Vec<StateOutput<R>>) {
         let id = event.shard();
+        if self.transfers.is_installing(id) {
+            return self.held.entry(id).or_default().push(event);
+        }
+        if let StateEvent::Released(_) = event {
+            return self.release(id, now, out);
+        }
         let Some(shard) = self.shards.get_mut(&id) else { return };
         self.touched.insert(id);
         // Whatever Raft handed out may not have changed the state (a snapshot had brought it): Raft is told all the same.
@@ -167,9 +241,21 @@ impl<R: Clone> StateSide<R> {
             }
             StateEvent::SnapshotAccepted(_, meta) => shard.accepted(meta.index, out),
             StateEvent::MembershipChanged(_, index, membership) => shard.membership(index, membership.encode()),
+            StateEvent::Released(_) => {}
         }
         if let Err(error) = step {
-            fence(shard, &error, now, out);
+            self.failed |= fence(shard, &error, now, out);
+        }
+    }
+
+    /// The replica of a shard goes.
+    fn release(&mut self, id: ShardId, now: Mono, out: &mut Vec<StateOutput<R>>) {
+        self.transfers.cancel(id);
+        if let Some(mut shard) = self.shards.remove(&id) {
+            shard.end(now, out);
+            out.push(StateOutput::Released(id));
+            // Behind it: from then on nobody reads here.
+            out.extend(shard.farewell().map(StateOutput::Changed));
         }
     }
 
@@ -177,12 +263,17 @@ impl<R: Clone> StateSide<R> {
         self.transfers.tick(now, out);
         for (id, shard) in &mut self.shards {
             shard.expire(now, out);
-            match shard.end_due_waits(now, wall, &mut self.rng, out) {
+            if self.transfers.is_installing(*id) {
+                continue;
+            }
+            shard.handle.pass_time(now, shard.applied.stamp_ms);
+            let ended = shard.end_due_tails(now, out);
+            match ended.and_then(|()| shard.end_due_waits(now, wall, &mut self.rng, out)) {
                 Ok(false) => {}
                 Ok(true) => drop(self.touched.insert(*id)),
-                Err(error) => fence(shard, &error, now, out),
+                Err(error) => self.failed |= fence(shard, &error, now, out),
             }
-            if shard.is_settling() {
+            if shard.wake_due(wall) || shard.is_settling() || shard.may_split() {
                 self.touched.insert(*id);
             }
             if !shard.leads() || self.draining || now < shard.sweep_at || !shard.may_sweep(wall) {
@@ -190,8 +281,11 @@ impl<R: Clone> StateSide<R> {
             }
             shard.sweep_at = now + self.config.sweep_interval;
             let swept = match shard.handle.layout {
-                Layout::System => self.system.lead(shard, wall, out).map(|()| false),
+                Layout::System => {
+                    self.system.lead(shard, &mut self.presence, now, wall, &mut self.rng, out).map(|()| false)
+                }
                 Layout::Colocated | Layout::Sharded => shard.sweep(wall, &mut self.rng),
+                Layout::Coordination => shard.tend(now, wall, &mut self.rng, out),
             };
             match swept {
                 Ok(more) => {
@@ -200,8 +294,27 @@ impl<R: Clone> StateSide<R> {
                     }
                     self.touched.insert(*id);
                 }
-                Err(error) => fence(shard, &error, now, out),
+                Err(error) => self.failed |= fence(shard, &error, now, out),
             }
+        }
+        self.check(now, wall, out);
+    }
+
+    /// Goes on comparing replicas: one step for one shard at a time, because the worker has other things to do.
+    fn check(&mut self, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
+        let config = self.config.check;
+        let mut is_busy = false;
+        for shard in self.shards.values_mut() {
+            match shard.sum_up(&config, !is_busy, now, out) {
+                Ok(has_more) => is_busy |= has_more,
+                Err(error) => self.failed |= fence(shard, &error, now, out),
+            }
+        }
+        if is_busy || self.draining || now < self.span_at || !self.config.level.allows(Feature::Comparing) {
+            return;
+        }
+        if self.shards.values_mut().any(|shard| shard.begin_span(&config, now, wall, &mut self.rng, out)) {
+            self.span_at = now + config.patience / SPANS_IN_PATIENCE;
         }
     }
 
@@ -217,57 +330,101 @@ impl<R: Clone> StateSide<R> {
             _ => return debug_assert!(false, "only snapshot messages come through this door"),
         };
         let Some(shard) = self.shards.get_mut(&id) else { return };
-        match transfer_step(&mut self.transfers, shard, from, message, now, out) {
-            Ok(false) => {}
+        if let Err(error) = transfer_step(&mut self.transfers, shard, from, message, now, out) {
+            self.transfer_failed(id, &error, now, out);
+        }
+    }
+
+    /// A task of a transfer was carried out.
+    fn copied(&mut self, copied: Copied, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
+        let id = copied.shard();
+        let was_installing = self.transfers.is_installing(id);
+        let Some(shard) = self.shards.get_mut(&id) else { return };
+        match self.transfers.copied(copied, shard.position(), now, out) {
             Ok(true) => {
-                self.touched.insert(id);
+                if let Err(error) = shard.installed(out) {
+                    self.failed |= fence(shard, &error, now, out);
+                }
             }
-            // Nothing is damaged: the replica goes on with what it has, and the leader offers again.
-            Err(EngineError::Full(_)) => {}
-            Err(error) => fence(shard, &error, now, out),
+            Ok(false) => {}
+            Err(error) => self.transfer_failed(id, &error, now, out),
+        }
+        if self.transfers.is_installing(id) {
+            return;
+        }
+        self.touched.insert(id);
+        if was_installing {
+            for event in self.held.remove(&id).unwrap_or_default() {
+                self.handle(StateInput::Event(event), now, wall, out);
+            }
+            let waited = self.shards.get_mut(&id).map(Shard::take_waiting).unwrap_or_default();
+            self.handle(StateInput::Tasks(waited), now, wall, out);
+        }
+    }
+
+    fn transfer_failed(&mut self, id: ShardId, error: &EngineError, now: Mono, out: &mut Vec<StateOutput<R>>) {
+        // Nothing is damaged: the replica goes on with what it has, and the leader offers again.
+        if matches!(error, EngineError::Full(_) | EngineError::Io(_)) {
+            return;
+        }
+        if let Some(shard) = self.shards.get_mut(&id) {
+            self.failed |= fence(shard, error, now, out);
         }
     }
 }
 
-/// Takes a transfer one step further; whether the replica was replaced.
+fn new_shard<R: Clone>(
+    node: NodeId,
+    config: &StateConfig,
+    handle: Arc<ShardHandle>,
+    replica: Arc<Replica>,
+) -> Shard<R> {
+    let budget = config.budgets.get(&handle.namespace).cloned();
+    let split = Split::new(config.split, config.placement, handle.held());
+    Shard::new(node, handle, replica, config.scripts, config.coordination, budget, split)
+}
+
+/// Takes a transfer one step further.
 fn transfer_step<R: Clone>(
     transfers: &mut Transfers,
-    shard: &mut Shard<R>,
+    shard: &Shard<R>,
     from: NodeId,
     message: PeerMessage,
     now: Mono,
     out: &mut Vec<StateOutput<R>>,
-) -> Result<bool, EngineError> {
+) -> Result<(), EngineError> {
     match message {
         PeerMessage::SnapshotOffer { id, meta, stamp_ms, message, .. } => {
             let membership = meta.membership.encode();
             let applied = Applied { index: meta.index, term: meta.term, stamp_ms, membership };
-            let held = if shard.fenced { 0 } else { shard.applied.index };
-            transfers.offered(from, id, applied, message, &shard.replica, held, now, out)?;
+            if let Some(local) = &shard.handle.local {
+                transfers.offered(from, id, applied, message, local, shard.position(), now, out)?;
+            }
         }
         PeerMessage::SnapshotFetch { shard, id, after, max_bytes } => {
-            transfers.fetch(from, shard, id, after, max_bytes, now, out)?;
+            transfers.fetch(from, shard, id, after, max_bytes, now, out);
         }
         PeerMessage::SnapshotData { shard: at, id, after, chunk } => {
-            if !shard.fenced {
-                transfers.overtaken(at, shard.applied.index, out);
-            }
-            let replaced = transfers.received(from, at, id, after, chunk, now, out)?;
-            if replaced {
-                shard.installed(out)?;
-            }
-            return Ok(replaced);
+            transfers.received(from, at, id, after.as_ref(), chunk, shard.position(), now, out);
         }
         _ => {}
     }
-    Ok(false)
+    Ok(())
 }
 
-/// The replica's data cannot be used: it is fenced, and its group starts anew.
-fn fence<R: Clone>(shard: &mut Shard<R>, error: &EngineError, now: Mono, out: &mut Vec<StateOutput<R>>) {
+/// The replica cannot be used, and gives back who waits. Its group starts anew only if its data is damaged. Any other
+/// error may pass, and may come to all nodes at once, as when no more files can be opened: if each forgot what it held,
+/// it would be gone. So the process ends, and the next one goes on from the disk. Returns whether it does.
+fn fence<R: Clone>(shard: &mut Shard<R>, error: &EngineError, now: Mono, out: &mut Vec<StateOutput<R>>) -> bool {
+    let id = shard.handle.id;
     shard.fence(now, out);
-    out.push(StateOutput::Fenced(shard.handle.id, error.to_string()));
-    out.push(StateOutput::Consensus(ConsensusInput::Rebuild(shard.handle.id, error.to_string())));
+    if !matches!(error, EngineError::Damaged(_)) {
+        out.push(StateOutput::Failed(format!("the replica of {id} cannot go on, and nothing of it is lost: {error}")));
+        return true;
+    }
+    out.push(StateOutput::Fenced(id, error.to_string()));
+    out.push(StateOutput::Consensus(ConsensusInput::Rebuild(id, error.to_string())));
+    false
 }
 
 fn snapshot_for<R: Clone>(
@@ -303,6 +460,7 @@ impl StateEvent {
             | StateEvent::SnapshotAnnounced(shard, _)
             | StateEvent::Damaged(shard, _)
             | StateEvent::SnapshotAccepted(shard, _)
+            | StateEvent::Released(shard)
             | StateEvent::MembershipChanged(shard, ..) => *shard,
         }
     }

@@ -1,6 +1,7 @@
 //! Proposals whose fate is open. An entry's fate is read from the log, never guessed: committed at its position, or
 //! another leader's entry stands there. Only when the deadline passes first is the outcome reported as unknown.
 
+use super::shard::Told;
 use crate::io::Task;
 use crate::worker::entry::Payload;
 use command::{Fault, Reply};
@@ -27,6 +28,16 @@ struct Proposal<R> {
     term: u64,
     index: Option<u64>,
     waiters: Vec<Waiter<R>>,
+    told: Option<Told>,
+}
+
+impl<R> Proposal<R> {
+    /// Whether it is the entry that stands at `index`.
+    fn stands_at(&self, index: u64, term: u64, node: NodeId, payload: Option<&Payload>) -> bool {
+        self.index == Some(index)
+            && term == self.term
+            && payload.is_some_and(|p| p.proposer == node && p.sequence == self.sequence)
+    }
 }
 
 /// Open proposals of one shard in order of sequence.
@@ -70,7 +81,20 @@ impl<R> Pending<R> {
     /// A proposal handed to the consensus side.
     pub fn push(&mut self, sequence: u64, epoch: u64, term: u64, waiters: Vec<Waiter<R>>) {
         debug_assert!(self.queue.back().is_none_or(|p| p.sequence < sequence), "sequences rise");
-        self.queue.push_back(Proposal { sequence, epoch, term, index: None, waiters });
+        self.queue.push_back(Proposal { sequence, epoch, term, index: None, waiters, told: Some(Told::default()) });
+    }
+
+    /// This is to be told when the newest proposal is applied.
+    pub fn announce(&mut self, told: Told) {
+        if let Some(newest) = self.queue.back_mut() {
+            newest.told = Some(told);
+        }
+    }
+
+    /// What is to be told of the entry at `index`, which is applied, if this node proposed it.
+    pub fn take_told(&mut self, node: NodeId, index: u64, term: u64, payload: Option<&Payload>) -> Option<Told> {
+        let ours = self.queue.iter_mut().find(|p| p.stands_at(index, term, node, payload));
+        ours.and_then(|p| p.told.take())
     }
 
     /// Whether a proposal of `term` with this sequence or a later one is open.
@@ -137,9 +161,7 @@ impl<R> Pending<R> {
             if at > index {
                 break;
             }
-            let ours = at == index
-                && term == front.term
-                && payload.is_some_and(|p| p.proposer == node && p.sequence == front.sequence);
+            let ours = front.stands_at(index, term, node, payload);
             let Some(done) = self.queue.pop_front() else { break };
             for waiter in done.waiters {
                 answer(waiter.task.to, if ours { Ok(waiter.reply) } else { Err(Fault::Overwritten) });

@@ -1,9 +1,9 @@
-//! The waiting room of a shard: blocking commands that found nothing, until something is there or their time is up.
+//! The waiting room of a shard: blocking commands that found nothing, until something is there, or is due, or their time is up.
 //!
 //! Whoever came first is asked first. A place is kept while its command is evaluated again in vain, and given up when it is
 //! answered or leadership ends: what waits is then dispatched again, and waits elsewhere for the rest of its time.
 //!
-//! Invariants: every wait is found by its keys, its session and its deadline; a session has one at most.
+//! Invariants: every wait is found by its keys, its session, its deadline and when something is due for it; a session has one at most.
 
 use crate::io::Task;
 use bytes::Bytes;
@@ -35,6 +35,8 @@ pub struct Room<R> {
     waits: BTreeMap<u64, Waiting<R>>,
     by_key: BTreeMap<(u16, Bytes), BTreeMap<u64, Wanted>>,
     by_deadline: BTreeSet<(Mono, u64)>,
+    /// When something is due for a wait, milliseconds since the epoch.
+    by_due: BTreeSet<(u64, u64)>,
     by_session: BTreeMap<SessionId, u64>,
     keys: usize,
     /// The keys, for the evaluator to say which of them were touched.
@@ -61,6 +63,7 @@ impl<R> Default for Room<R> {
             waits: BTreeMap::new(),
             by_key: BTreeMap::new(),
             by_deadline: BTreeSet::new(),
+            by_due: BTreeSet::new(),
             by_session: BTreeMap::new(),
             keys: 0,
             awaited: Awaited::default(),
@@ -82,6 +85,7 @@ impl<R> Room<R> {
         }
         self.keys += wait.keys.len();
         self.by_deadline.extend(until.map(|until| (until, ticket)));
+        self.by_due.extend(wait.due_ms.map(|due_ms| (due_ms, ticket)));
         self.by_session.insert(task.request.session, ticket);
         self.waits.insert(ticket, Waiting { task, wait, until });
         Ok(())
@@ -99,9 +103,34 @@ impl<R> Room<R> {
         self.waits.remove(&ticket)
     }
 
-    /// Puts back what was lifted.
-    pub fn put_back(&mut self, ticket: u64, waiting: Waiting<R>) {
+    /// Puts back what was lifted; `due_ms` is when something is due for it.
+    pub fn put_back(&mut self, ticket: u64, mut waiting: Waiting<R>, due_ms: Option<u64>) {
+        let before = std::mem::replace(&mut waiting.wait.due_ms, due_ms);
+        if before != due_ms {
+            before.map(|due_ms| self.by_due.remove(&(due_ms, ticket)));
+            self.by_due.extend(due_ms.map(|due_ms| (due_ms, ticket)));
+        }
         self.waits.insert(ticket, waiting);
+    }
+
+    /// When the next thing is due for anybody, milliseconds since the epoch.
+    pub fn next_due_ms(&self) -> Option<u64> {
+        self.by_due.first().map(|(due_ms, _)| *due_ms)
+    }
+
+    /// Those for whom something is due at `now_ms` are to be asked again, as if their keys were touched; whether there are any.
+    pub fn wake_due(&mut self, now_ms: u64) -> bool {
+        let mut any = false;
+        while self.next_due_ms().is_some_and(|due_ms| due_ms <= now_ms)
+            && let Some((_, ticket)) = self.by_due.pop_first()
+        {
+            any = true;
+            if let Some(Waiting { task, wait, .. }) = self.waits.get_mut(&ticket) {
+                wait.due_ms = None;
+                wait.keys.iter().for_each(|key| self.awaited.touch(task.request.db, key));
+            }
+        }
+        any
     }
 
     /// Gives up the place of what was lifted.
@@ -121,6 +150,9 @@ impl<R> Room<R> {
         }
         if let Some(until) = until {
             self.by_deadline.remove(&(until, ticket));
+        }
+        if let Some(due_ms) = wait.due_ms {
+            self.by_due.remove(&(due_ms, ticket));
         }
         if self.by_session.get(&task.request.session) == Some(&ticket) {
             self.by_session.remove(&task.request.session);

@@ -1,6 +1,16 @@
 //! One shard on the state side: evaluation while this replica leads, application always.
 
+mod apply;
+mod check;
+mod coordination;
+mod reign;
+mod split;
+mod told;
 mod waits;
+
+pub use check::{CHECK, CheckConfig};
+pub use split::{MIDDLE, Split, SplitConfig};
+pub use told::Told;
 
 use super::pending::{Pending, Waiter};
 use super::room::Room;
@@ -8,12 +18,14 @@ use crate::io::{ConsensusInput, StateOutput, Task};
 use crate::shared::{Local, ShardHandle};
 use crate::worker::entry::Payload;
 use bytes::Bytes;
+use check::{Check, Word};
 use cluster::Layout;
-use command::{Fault, Reply, Work};
-use consensus::{Entry, EntryKind, Role};
+use command::{Coordinate, Fault, Reply, SessionId, Work};
+use coordination::Tail;
+use state::coordination::Limits;
 use state::{
-    Env, Evaluated, Leading, Overlay, ProposalBuilder, ScriptLimits, Scripts, Transaction, WatchOutcome, Watches,
-    evaluate_read,
+    Budget, Env, Evaluated, Leading, Overlay, ProposalBuilder, ScriptLimits, Scripts, Transaction, WatchOutcome,
+    Watches, evaluate_read,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -26,14 +38,19 @@ use storage::{Applied, Batch, EngineError, Replica};
 const IN_FLIGHT_MAX: usize = 4;
 /// An entry is closed at this size, in bytes; one command may exceed it.
 const ENTRY_BYTES_TARGET: usize = 1 << 20;
-/// Tasks of one shard that may wait for leadership to settle; one more is refused as overload.
+/// Tasks of one shard that may wait for leadership to settle, or for its replica; one more is refused as overload.
 const WAITING_MAX: usize = 16_384;
 /// Effects of a shard that are proposed and not applied, in bytes: beyond it nothing more is evaluated until some are.
 const OVERLAY_BYTES_MAX: usize = 64 << 20;
+/// Where the cluster map stands in the system shard.
+pub const MAP_KEY: &[u8] = b"/polder/map";
 /// How long a leader whose proposals were refused waits before it proposes again.
 const REFUSED_PAUSE: Duration = Duration::from_millis(10);
-/// Effects of one step of expiry or of background deletion, in records.
-const SWEEP_STEP: usize = 200;
+/// Keys and fields that one step of expiry deletes.
+const EXPIRE_STEP: usize = 200;
+/// Records that one step of background deletion removes: a millisecond or two of the shard's time. A key of ten million members is
+/// gone at once; its records take some minutes.
+const COLLECT_STEP: usize = 1000;
 
 /// The term this replica leads in, and whether it may evaluate yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +61,14 @@ struct Reign {
     /// A proposal was refused, so the overlay was dropped: nothing is evaluated until the rest of the pipeline landed,
     /// and not before this time: leadership is probably on its way elsewhere, and asking all the time would not speed it up.
     settling: Option<Mono>,
+}
+
+/// What a task leads to.
+enum Outcome {
+    /// A reply from applied state.
+    Read(Reply),
+    /// A reply and effects.
+    Evaluated(Evaluated),
 }
 
 /// A reply that waits for proof of leadership.
@@ -67,6 +92,8 @@ pub struct Shard<R> {
     overlay: Overlay,
     watches: Watches,
     scripts: Scripts,
+    /// What the shard may hold according to the configuration.
+    budget: Option<Budget>,
     builder: Option<(ProposalBuilder, Vec<Waiter<R>>)>,
     /// A task in the entry under construction is past its deadline: the entry leaves, and the task is told what became of
     /// it as far as that is known.
@@ -76,6 +103,12 @@ pub struct Shard<R> {
     waiting: VecDeque<Task<R>>,
     /// Blocking commands that found nothing.
     room: Room<R>,
+    /// Requests that wait for events of a coordination keyspace.
+    tails: Vec<Tail<R>>,
+    /// What a coordination keyspace accepts.
+    coordination: Limits,
+    /// When its leases were last looked at.
+    tended_at: Mono,
     /// The node ends: nothing waits for long any more.
     draining: bool,
     /// Replies that wait for proof that this replica still led after they were evaluated, by token. What was
@@ -89,6 +122,8 @@ pub struct Shard<R> {
     pub fenced: bool,
     /// A snapshot was installed since the replica was fenced.
     rebuilt: bool,
+    check: Check,
+    split: Split,
     pub sweep_at: Mono,
     /// The position at which a sweep left nothing to do, and when a key of that state expires, in ms.
     swept: Option<(u64, Option<u64>)>,
@@ -101,10 +136,19 @@ type Step = Result<(), EngineError>;
 
 impl<R: Clone> Shard<R> {
     /// A shard as found at start.
-    pub fn new(node: NodeId, handle: Arc<ShardHandle>, replica: Arc<Replica>, scripts: ScriptLimits) -> Shard<R> {
+    pub fn new(
+        node: NodeId,
+        handle: Arc<ShardHandle>,
+        replica: Arc<Replica>,
+        scripts: ScriptLimits,
+        coordination: Limits,
+        budget: Option<Budget>,
+        split: Split,
+    ) -> Shard<R> {
         let applied = replica.applied();
         handle.set_applied(applied.index);
         let (fenced, hash_seed) = (handle.fenced(), replica.hash_seed());
+        let accesses = handle.local.as_ref().map(|local| Arc::clone(local.directory.accesses())).unwrap_or_default();
         Shard {
             node,
             handle,
@@ -112,15 +156,19 @@ impl<R: Clone> Shard<R> {
             reign: None,
             epoch: 1,
             leader: None,
-            overlay: Overlay::with_hash_seed(hash_seed),
+            overlay: Overlay::with_hash_seed(hash_seed).sharing(accesses),
             watches: Watches::new(),
             scripts: Scripts::new(scripts),
+            budget,
             builder: None,
             overdue: false,
             next_sequence: 1,
             pending: Pending::default(),
             waiting: VecDeque::new(),
             room: Room::default(),
+            tails: Vec::new(),
+            coordination,
+            tended_at: Mono(0),
             draining: false,
             barriers: BTreeMap::new(),
             barrier_wanted: Vec::new(),
@@ -130,6 +178,8 @@ impl<R: Clone> Shard<R> {
             membership: VecDeque::new(),
             fenced,
             rebuilt: false,
+            check: Check::default(),
+            split,
             sweep_at: Mono(0),
             swept: None,
             told: None,
@@ -139,6 +189,11 @@ impl<R: Clone> Shard<R> {
     /// Whether this replica leads and has applied an entry of its own term.
     pub fn leads(&self) -> bool {
         self.reign.is_some_and(|r| r.begun)
+    }
+
+    /// The entry up to which it holds the state; 0 when that is damaged.
+    pub fn position(&self) -> u64 {
+        if self.fenced { 0 } else { self.applied.index }
     }
 
     /// Whether time alone may let it go on.
@@ -160,6 +215,7 @@ impl<R: Clone> Shard<R> {
     fn evaluates(&self) -> bool {
         self.reign.is_some_and(|r| r.begun && r.settling.is_none())
             && !self.fenced
+            && !self.split.pauses()
             && self.overlay.bytes() < OVERLAY_BYTES_MAX
             && !self.replica.must_wait()
     }
@@ -185,22 +241,42 @@ impl<R: Clone> Shard<R> {
             out.push(StateOutput::Bounce(task, self.leader));
             return Ok(());
         }
+        if matches!(task.request.work, Work::Coordinate(Coordinate::Events { .. })) {
+            return self.tail(task, now, out);
+        }
+        if self.hears_of_copy(&task, now) {
+            out.push(StateOutput::Reply(task.to, Ok(Reply::OK)));
+            return Ok(());
+        }
         if self.evaluates() && self.waiting.is_empty() {
             return self.evaluate(task, now, wall, rng, out);
         }
         // Without leadership a task goes back at once, unless tasks before it may still come back themselves.
         if self.reign.is_none() && !self.pending.has_unplaced() && self.waiting.is_empty() {
             out.push(StateOutput::Bounce(task, self.leader));
-        } else if self.waiting.len() >= WAITING_MAX {
-            out.push(StateOutput::Reply(task.to, Err(Fault::Overloaded)));
         } else {
-            self.waiting.push_back(task);
+            self.wait(task, out);
         }
         Ok(())
     }
 
+    /// Keeps a task until it can be evaluated or sent back.
+    pub fn wait(&mut self, task: Task<R>, out: &mut Vec<StateOutput<R>>) {
+        if self.waiting.len() >= WAITING_MAX {
+            out.push(StateOutput::Reply(task.to, Err(Fault::Overloaded)));
+        } else {
+            self.waiting.push_back(task);
+        }
+    }
+
+    /// What waits, in order, to arrive once more.
+    pub fn take_waiting(&mut self) -> Vec<Task<R>> {
+        std::mem::take(&mut self.waiting).into()
+    }
+
     /// Evaluates what waited, or sends it back, as leadership allows.
     pub fn settle(&mut self, now: Mono, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
+        self.regroup(now);
         if let Some(reign) = &mut self.reign
             && reign.settling.is_some_and(|until| now >= until)
             && self.pending.is_empty()
@@ -219,12 +295,7 @@ impl<R: Clone> Shard<R> {
     }
 
     fn env(&self, db: u16, resp: u8, wall: WallMs) -> Env {
-        let layout = match self.handle.layout {
-            Layout::Sharded => state::Layout::Sharded,
-            Layout::Colocated | Layout::System => state::Layout::Colocated,
-        };
-        let proven_ms = self.applied.stamp_ms;
-        Env { db, now_ms: self.handle.time_ms(wall, proven_ms), proven_ms, layout, resp3: resp >= 3 }
+        self.handle.env(db, resp, wall, self.applied.stamp_ms)
     }
 
     fn evaluate(
@@ -243,10 +314,53 @@ impl<R: Clone> Shard<R> {
             out.push(StateOutput::Reply(task.to, Err(Fault::Deadline)));
             return Ok(());
         }
+        let Some(task) = self.keep(task, out) else { return Ok(()) };
+        if let Work::Order(order) = &task.request.work
+            && let Some(word) = Word::decode(order)
+        {
+            self.hear(&word, task, now, wall, rng, out);
+            return Ok(());
+        }
+        match self.outcome(&task, now, wall, rng, out) {
+            // The engine failed, so this replica will be fenced, which gives back whoever waits.
+            Err(error) => {
+                self.waiting.push_front(task);
+                Err(error)
+            }
+            Ok((order, Outcome::Read(reply))) => {
+                self.reply_as_leader(order, task, reply, now, out);
+                Ok(())
+            }
+            Ok((order, Outcome::Evaluated(evaluated))) => {
+                self.conclude(order, task, evaluated, now, out);
+                self.seal_if_large(wall, rng, out);
+                // What waits is served behind the command, transaction or script that made it possible.
+                self.serve(now, wall, rng, out)
+            }
+        }
+    }
+
+    /// What a task leads to, and which evaluation that was.
+    fn outcome(
+        &mut self,
+        task: &Task<R>,
+        now: Mono,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Result<(u64, Outcome), EngineError> {
+        if self.wake_due(wall) {
+            // Whoever waited gets what is due, not who comes now.
+            self.serve(now, wall, rng, out)?;
+        }
         self.evaluations += 1;
         let order = self.evaluations;
+        self.handle.uses().note(order, || task.request.work.scope());
+        if let Some(reply) = self.hear_of_split(task, wall, rng, out)? {
+            return Ok((order, Outcome::Read(reply)));
+        }
         let env = self.env(task.request.db, task.request.resp, wall);
-        if let Work::Single(command) = &task.request.work
+        if let Work::Single(command) | Work::Everywhere { command, .. } = &task.request.work
             && command.spec.is_readonly()
             && self.pending.is_empty()
             && self.builder.is_none()
@@ -254,15 +368,19 @@ impl<R: Clone> Shard<R> {
         {
             let reply = evaluate_read(command, &self.replica.read(), directory, env, rng)?;
             if let Some(reply) = reply {
-                self.reply_as_leader(order, task, reply, now, out);
-                return Ok(());
+                return Ok((order, Outcome::Read(reply)));
             }
         }
-        let evaluated = self.run(&task, env, rng)?;
-        self.conclude(order, task, evaluated, now, out);
-        self.seal_if_large(wall, rng, out);
-        // What waits is served behind the command, transaction or script that made it possible.
-        self.serve(now, wall, rng, out)
+        if let Work::Coordinate(request) = &task.request.work
+            && request.is_read()
+        {
+            // Requests of this kind come in no order, so one that reads need not see what is under way.
+            let reply = state::coordination::read(&self.replica.read(), request)?;
+            if let Some(reply) = reply {
+                return Ok((order, Outcome::Read(reply)));
+            }
+        }
+        Ok((order, Outcome::Evaluated(self.run(task, env, rng)?)))
     }
 
     fn seal_if_large(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) {
@@ -293,7 +411,35 @@ impl<R: Clone> Shard<R> {
         if let Work::Watch { continues: true, .. } = &task.request.work {
             self.watches.resume(session);
         }
-        let (builder, _) = self.builder.get_or_insert_with(|| (ProposalBuilder::new(self.next_sequence), Vec::new()));
+        self.scripts.act_for(task.request.user.as_ref());
+        let (limits, is_system) = (self.coordination, self.handle.layout == Layout::System);
+        self.build(rng, |builder, on| {
+            builder.on_behalf_of(session);
+            match &task.request.work {
+                Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
+                    builder.evaluate(on, env, command)
+                }
+                Work::Transaction { commands, .. } => builder.execute(on, env, Transaction { commands }),
+                Work::Watch { keys, .. } => builder.watch(on, env, session, keys),
+                Work::Coordinate(request) => builder.coordinate(on, env, &limits, request),
+                Work::Order(order) if is_system => {
+                    builder.amend(on, env, MAP_KEY, |stored| cluster::carry_out(stored, order, WallMs(env.now_ms)))
+                }
+                Work::Order(_) => {
+                    builder.amend(on, env, MAP_KEY, |_| Err("ERR orders are for the system shard".to_owned()))
+                }
+                Work::Unwatch => {
+                    on.watches.unwatch(session);
+                    Ok(Evaluated { reply: Reply::OK, effects: false, observed: None, unproven: false, wait: None })
+                }
+            }
+        })
+    }
+
+    /// Works on the entry under construction, with everything that evaluating takes; one is begun if there is none.
+    fn build<T>(&mut self, rng: &mut Rng, work: impl FnOnce(&mut ProposalBuilder, &mut Leading<'_>) -> T) -> T {
+        let (builder, _) =
+            self.builder.get_or_insert_with(|| (told::begin(&self.handle, self.next_sequence), Vec::new()));
         let base = self.replica.read();
         let on = &mut Leading {
             base: &base,
@@ -303,15 +449,7 @@ impl<R: Clone> Shard<R> {
             rng,
             scripts: &mut self.scripts,
         };
-        match &task.request.work {
-            Work::Single(command) | Work::Blocking { command, .. } => builder.evaluate(on, env, command),
-            Work::Transaction { commands, .. } => builder.execute(on, env, Transaction { commands }),
-            Work::Watch { keys, .. } => builder.watch(on, env, session, keys),
-            Work::Unwatch => {
-                self.watches.unwatch(session);
-                Ok(Evaluated { reply: Reply::OK, effects: false, observed: None, unproven: false, wait: None })
-            }
-        }
+        work(builder, on)
     }
 
     /// Decides when the reply may leave: with the entry that holds the effects, or with the newest one it depends on, or
@@ -371,7 +509,7 @@ impl<R: Clone> Shard<R> {
             self.barriers.insert(token, std::mem::take(&mut self.barrier_wanted));
             out.push(StateOutput::Consensus(ConsensusInput::Barrier { shard: self.handle.id, token }));
         }
-        Ok(())
+        self.pursue_split(now, wall, rng, out)
     }
 
     /// Whether the entry under construction may leave. While others are on their way it waits until it answers as many
@@ -385,12 +523,13 @@ impl<R: Clone> Shard<R> {
 
     fn seal(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) {
         let Some(Reign { term, .. }) = self.reign else { return };
-        let Some((builder, waiters)) = self.builder.take() else { return };
+        let Some((mut builder, waiters)) = self.builder.take() else { return };
         self.overdue = false;
         if builder.is_empty() {
             debug_assert!(waiters.is_empty(), "only effects make a task wait for an entry under construction");
             return;
         }
+        let told = Told::of(&mut builder);
         let batch = {
             let base = self.replica.read();
             builder.finish(&mut Leading {
@@ -403,6 +542,26 @@ impl<R: Clone> Shard<R> {
             })
         };
         self.propose(batch, term, waiters, wall, out);
+        self.pending.announce(told);
+    }
+
+    /// Proposes effects that do not rest on what was evaluated, as an entry of their own. Gives its sequence, if this replica leads.
+    fn log_alone(
+        &mut self,
+        batch: Batch,
+        waiters: Vec<Waiter<R>>,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Option<u64> {
+        // The entry under construction has the number that comes next.
+        self.seal(wall, rng, out);
+        let term = self.reign?.term;
+        let sequence = self.next_sequence;
+        self.propose(batch, term, waiters, wall, out);
+        // Nobody's copy of a key is out of date by it.
+        self.pending.announce(Told { notices: Vec::new(), changed: Some(Vec::new()) });
+        Some(sequence)
     }
 
     fn propose(
@@ -422,11 +581,20 @@ impl<R: Clone> Shard<R> {
         out.push(StateOutput::Consensus(ConsensusInput::Propose { shard, epoch, sequence, term, entries: vec![data] }));
     }
 
-    /// Proposes a batch that no client asked for (the system shard's own records).
-    pub fn propose_own(&mut self, batch: Batch, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
-        if let Some(Reign { term, begun: true, .. }) = self.reign {
-            self.propose(batch, term, Vec::new(), wall, out);
+    /// Changes the cluster map without having been asked by a client.
+    pub fn amend_map(
+        &mut self,
+        wall: WallMs,
+        rng: &mut Rng,
+        change: impl FnOnce(Option<&[u8]>) -> Result<Option<Bytes>, String>,
+    ) -> Step {
+        if !self.evaluates() {
+            return Ok(());
         }
+        let env = self.env(0, 2, wall);
+        self.build(rng, |builder, on| builder.amend(on, env, MAP_KEY, change))?;
+        self.drop_empty_builder();
+        Ok(())
     }
 
     /// Whether a sweep could find something: the shard changed since the last one, or a key has expired.
@@ -438,221 +606,25 @@ impl<R: Clone> Shard<R> {
     /// Deletes what has expired and what was left behind, in bounded steps, when this replica leads and is not busy.
     /// Returns whether more is due.
     pub fn sweep(&mut self, wall: WallMs, rng: &mut Rng) -> Result<bool, EngineError> {
-        if !self.evaluates() || self.pending.len() >= IN_FLIGHT_MAX {
+        if !self.evaluates() || self.pending.len() >= IN_FLIGHT_MAX || self.handle.awaits_slots() {
             return Ok(false);
         }
         let env = self.env(0, 2, wall);
-        let (builder, _) = self.builder.get_or_insert_with(|| (ProposalBuilder::new(self.next_sequence), Vec::new()));
-        let base = self.replica.read();
-        let on = &mut Leading {
-            base: &base,
-            overlay: &mut self.overlay,
-            watches: &mut self.watches,
-            awaited: &mut self.room.awaited,
-            rng,
-            scripts: &mut self.scripts,
-        };
-        let expired = builder.expire_due(on, env, SWEEP_STEP)?;
-        let collected = builder.collect_garbage(on, env, SWEEP_STEP)?;
-        if builder.is_empty() {
-            self.builder = None;
-        }
+        let budget = self.budget.clone();
+        let (expired, collected) = self.build(rng, |builder, on| {
+            builder.on_behalf_of(SessionId::default());
+            if let Some(budget) = &budget {
+                builder.found_budget(on, env, budget)?;
+            }
+            Ok::<_, EngineError>((
+                builder.expire_due(on, env, EXPIRE_STEP)?,
+                builder.collect_garbage(on, env, COLLECT_STEP)?,
+            ))
+        })?;
+        self.drop_empty_builder();
         let more = collected.more || expired.next_due_ms.is_some_and(|at| at < env.now_ms);
         self.swept = (!more).then_some((self.applied.index, expired.next_due_ms));
         Ok(more)
-    }
-
-    /// The role changed.
-    pub fn role(&mut self, role: Role, term: u64, leader: Option<NodeId>, now: Mono) {
-        self.leader = leader.filter(|l| *l != self.node);
-        let reign = (role == Role::Leader).then_some(term);
-        if reign.is_some() && reign == self.reign.map(|r| r.term) {
-            return;
-        }
-        self.reset(Vec::new(), now);
-        self.watches.clear();
-        self.scripts.rest();
-        self.swept = None;
-        self.reign = reign.map(|term| Reign { term, begun: false, settling: None });
-    }
-
-    /// Drops everything that was evaluated and not proposed, and all that rests on leadership. What is to be evaluated again,
-    /// with `more`, goes to the front of what waits in the order in which it came: `settle` sends it back or evaluates it. So does
-    /// the waiting room: nobody there was told anything.
-    fn reset(&mut self, more: Vec<Waiter<R>>, now: Mono) {
-        self.epoch += 1;
-        self.overlay.clear();
-        let mut back = self.builder.take().map(|(_, waiters)| waiters).unwrap_or_default();
-        back.extend(more);
-        let held: Vec<Held<R>> =
-            std::mem::take(&mut self.barriers).into_values().flatten().chain(self.barrier_wanted.drain(..)).collect();
-        back.extend(held.into_iter().filter_map(|held| self.without_barrier(held)));
-        let mut back: Vec<_> = back.into_iter().map(|waiter| (waiter.order, waiter.task)).collect();
-        for (ticket, mut task) in self.room.clear() {
-            task.renew(now);
-            back.push((ticket, task));
-        }
-        self.wait_again(back);
-    }
-
-    /// To the front of what waits, in the order in which they were evaluated.
-    fn wait_again(&mut self, mut back: Vec<(u64, Task<R>)>) {
-        back.sort_by_key(|(order, _)| *order);
-        for (_, task) in back.into_iter().rev() {
-            self.waiting.push_front(task);
-        }
-    }
-
-    /// The barrier that a reply waits for will not pass. It shares the fate of a later proposal, if one is open: committed in
-    /// its term, it is proof as well. Otherwise it is given back, to be evaluated again.
-    fn without_barrier(&mut self, held: Held<R>) -> Option<Waiter<R>> {
-        let term = self.reign.map_or(0, |r| r.term);
-        if self.pending.reaches(term, held.sequence) {
-            self.pending.join(term, held.waiter).err()
-        } else {
-            Some(held.waiter)
-        }
-    }
-
-    /// An own proposal of this reign was committed: proof for the replies that were evaluated before it was made.
-    fn proven(&mut self, sequence: u64, out: &mut Vec<StateOutput<R>>) {
-        for held in self.barriers.values_mut() {
-            let (proven, rest): (Vec<_>, Vec<_>) =
-                std::mem::take(held).into_iter().partition(|held| held.sequence <= sequence);
-            *held = rest;
-            out.extend(proven.into_iter().map(|h| StateOutput::Reply(h.waiter.task.to, Ok(h.waiter.reply))));
-        }
-    }
-
-    /// The consensus side refused a proposal and so every later one of its epoch: nothing of them will be in the log,
-    /// and nothing evaluated on top of them may be.
-    pub fn refused(&mut self, sequence: u64, fault: &Fault, now: Mono, out: &mut Vec<StateOutput<R>>) {
-        let Some((epoch, refused)) = self.pending.refused(sequence) else { return };
-        let (again, gone) =
-            if matches!(fault, Fault::NotLeader { .. }) { (refused, Vec::new()) } else { (Vec::new(), refused) };
-        // What a later reign evaluated does not rest on what an earlier one proposed.
-        if epoch == self.epoch {
-            self.reset(again, now);
-            // Those who watch may have seen effects that will never be; they must not find a fresh table either.
-            self.watches.spoil();
-            if let Some(reign) = &mut self.reign {
-                let moving = matches!(fault, Fault::NotLeader { .. });
-                reign.settling = Some(if moving { now + REFUSED_PAUSE } else { now });
-            }
-        } else {
-            self.wait_again(again.into_iter().map(|waiter| (waiter.order, waiter.task)).collect());
-        }
-        out.extend(gone.into_iter().map(|w| StateOutput::Reply(w.task.to, Err(fault.clone()))));
-    }
-
-    /// A barrier passed: this replica led after the replies were evaluated.
-    pub fn barrier_passed(&mut self, token: u64, out: &mut Vec<StateOutput<R>>) {
-        for Held { waiter, .. } in self.barriers.remove(&token).unwrap_or_default() {
-            out.push(StateOutput::Reply(waiter.task.to, Ok(waiter.reply)));
-        }
-    }
-
-    /// A barrier failed.
-    pub fn barrier_failed(&mut self, token: u64, out: &mut Vec<StateOutput<R>>) {
-        for held in self.barriers.remove(&token).unwrap_or_default() {
-            if let Some(waiter) = self.without_barrier(held) {
-                out.push(StateOutput::Bounce(waiter.task, self.leader));
-            }
-        }
-    }
-
-    /// Raft accepted a snapshot whose data is the state here: a fence from before ends.
-    pub fn accepted(&mut self, index: u64, out: &mut Vec<StateOutput<R>>) {
-        assert!(self.applied.index >= index, "Raft accepts a snapshot only after its data is installed");
-        if self.fenced && std::mem::take(&mut self.rebuilt) {
-            self.fenced = false;
-            self.handle.set_fenced(false);
-            out.push(StateOutput::Restored(self.handle.id));
-        }
-    }
-
-    /// A membership in force from `index` on, to be stored with the state there.
-    pub fn membership(&mut self, index: u64, encoded: Bytes) {
-        self.membership.push_back((index, encoded));
-    }
-
-    /// Applies committed entries and answers who waited for them.
-    ///
-    /// # Errors
-    /// When the engine fails or an entry does not decode: the replica must be fenced.
-    pub fn commit(&mut self, entries: Vec<Entry>, out: &mut Vec<StateOutput<R>>) -> Step {
-        let mut batches = Vec::with_capacity(entries.len());
-        let mut done = Vec::with_capacity(entries.len());
-        let mut applied = self.applied.clone();
-        for entry in entries {
-            // A snapshot may have brought the replica past entries that the log delivers later.
-            if entry.index <= applied.index {
-                continue;
-            }
-            assert_eq!(
-                entry.index,
-                applied.index + 1,
-                "entries are applied one after another, none twice and none left out"
-            );
-            (applied.index, applied.term) = (entry.index, entry.term);
-            let mut payload = None;
-            if entry.kind == EntryKind::Normal && !entry.data.is_empty() {
-                let mut p = Payload::decode(entry.data)
-                    .map_err(|e| EngineError::Damaged(format!("entry {}: {e}", entry.index)))?;
-                applied.stamp_ms = applied.stamp_ms.max(p.stamp.0);
-                batches.push(std::mem::take(&mut p.batch));
-                payload = Some(p);
-            }
-            while self.membership.front().is_some_and(|(at, _)| *at <= entry.index) {
-                if let Some((_, encoded)) = self.membership.pop_front() {
-                    applied.membership = encoded;
-                }
-            }
-            done.push((entry.index, entry.term, payload));
-        }
-        if done.is_empty() {
-            return Ok(());
-        }
-        match &self.handle.local {
-            Some(local) => self
-                .replica
-                .apply_with(&batches, applied.clone(), || batches.iter().for_each(|b| local.directory.observe(b)))?,
-            None => self.replica.apply(&batches, applied.clone())?,
-        }
-        self.applied = applied;
-        self.handle.set_applied(self.applied.index);
-        for (index, term, payload) in done {
-            if let Some(reign) = &mut self.reign
-                && reign.term == term
-            {
-                reign.begun = true;
-                if let Some(p) = &payload
-                    && p.proposer == self.node
-                {
-                    self.overlay.retire(p.sequence);
-                    self.proven(p.sequence, out);
-                }
-            }
-            self.pending.applied(self.node, index, term, payload.as_ref(), |to, outcome| {
-                out.push(StateOutput::Reply(to, outcome))
-            });
-        }
-        Ok(())
-    }
-
-    /// The replica was replaced by a snapshot. One that is fenced stays so until Raft has accepted it.
-    ///
-    /// # Errors
-    /// When the engine cannot read.
-    pub fn installed(&mut self, out: &mut Vec<StateOutput<R>>) -> Step {
-        self.applied = self.replica.applied();
-        self.rebuilt = self.fenced;
-        self.handle.set_applied(self.applied.index);
-        if let Some(local) = &self.handle.local {
-            local.directory.load(&self.replica.read())?;
-        }
-        self.pending.skipped(self.applied.index, |to, outcome| out.push(StateOutput::Reply(to, outcome)));
-        Ok(())
     }
 
     /// Gives up on tasks whose deadline passed.
@@ -671,16 +643,25 @@ impl<R: Clone> Shard<R> {
     }
 
     /// A session ended.
-    pub fn session_closed(&mut self, session: command::SessionId) {
+    pub fn session_closed(&mut self, session: SessionId) {
         self.watches.unwatch(session);
     }
 
-    /// Serves nothing from here on: the data is damaged.
+    /// The replica goes: whoever waits is told so, or sent on.
+    pub fn end(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
+        self.fence(now, out);
+        self.pending.expire(Mono(u64::MAX), |to, outcome| out.push(StateOutput::Reply(to, outcome)));
+    }
+
+    /// Serves nothing from here on: the data cannot be used.
     pub fn fence(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
         (self.fenced, self.rebuilt) = (true, false);
         self.handle.set_fenced(true);
         self.reign = None;
+        self.check.give_up();
+        self.split.rest();
         self.reset(Vec::new(), now);
+        self.drop_tails(out);
         let waiting = std::mem::take(&mut self.waiting);
         out.extend(waiting.into_iter().map(|task| StateOutput::Bounce(task, self.leader)));
     }

@@ -1,74 +1,136 @@
-//! The system shard's record of the cluster: written by its leader, read by every replica as it is applied.
+//! The system shard's records of the cluster: changed by its leader, read by every replica as they are applied.
 
-use super::shard::Shard;
+use super::loads::Loads;
+use super::presence::Presence;
+use super::shard::{MAP_KEY, Shard};
 use crate::io::StateOutput;
-use bytes::Bytes;
-use cluster::{ClusterMap, NodeRecord, bootstrap};
+use access::Users;
+use cluster::placement::{Rules, Seen, plan};
+use cluster::{ClusterMap, Level, NodeRecord, bootstrap};
+use state::USERS_KEY;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use stdx::WallMs;
-use storage::{Batch, EngineError, Op, View};
+use std::time::Duration;
+use stdx::{Mono, NodeId, Rng, WallMs};
+use storage::{EngineError, View};
 
-/// Where the cluster map stands in the system shard.
-const MAP_KEY: &[u8] = b"/polder/map";
+/// How often the leader looks whether replicas should be elsewhere. It also looks when the map has changed: a move that is over
+/// makes room for the next.
+const PLAN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What this node knows of the system shard's record.
+/// What this node knows of the system shard's records.
 pub struct SystemShard {
-    /// Nodes as configured here: with static membership, the initial map and later addresses come from there.
+    node: NodeId,
+    /// Nodes as configured here: those of the initial map.
     nodes: BTreeMap<u64, NodeRecord>,
     /// Shards of the sharded namespace of a new cluster.
     shards: u16,
-    known: Option<ClusterMap>,
+    rules: Rules,
+    /// The level of a new cluster.
+    level: Level,
+    known: Option<Arc<ClusterMap>>,
+    /// Shards that have too much.
+    pub loads: Loads,
+    planned_at: Mono,
+    /// The version of the map that was looked at last.
+    planned: u64,
+    users_version: u64,
 }
 
 impl SystemShard {
     /// Nothing known yet.
-    pub fn new(nodes: BTreeMap<u64, NodeRecord>, shards: u16) -> SystemShard {
-        SystemShard { nodes, shards, known: None }
+    pub fn new(node: NodeId, nodes: BTreeMap<u64, NodeRecord>, shards: u16, rules: Rules, level: Level) -> SystemShard {
+        SystemShard {
+            node,
+            nodes,
+            shards,
+            rules,
+            level,
+            known: None,
+            loads: Loads::default(),
+            planned_at: Mono(0),
+            planned: 0,
+            users_version: 0,
+        }
     }
 
-    /// Looks whether the map changed with what was applied.
+    /// Looks what changed with what was applied.
     ///
     /// # Errors
-    /// When the record cannot be read or does not decode.
+    /// When a record cannot be read.
     pub fn observe<R: Clone>(&mut self, shard: &Shard<R>, out: &mut Vec<StateOutput<R>>) -> Result<(), EngineError> {
-        let Some(json) = shard.replica.read().get(MAP_KEY)? else { return Ok(()) };
-        let map: ClusterMap = serde_json::from_slice(&json)
-            .map_err(|e| EngineError::Damaged(format!("the cluster map does not decode: {e}")))?;
-        if self.known.as_ref().is_none_or(|k| k.version < map.version) {
-            self.known = Some(map.clone());
-            out.push(StateOutput::MapChanged(Arc::new(map)));
+        self.observe_users(shard, out)?;
+        self.observe_map(shard, out)
+    }
+
+    fn observe_users<R: Clone>(&mut self, shard: &Shard<R>, out: &mut Vec<StateOutput<R>>) -> Result<(), EngineError> {
+        let Some(encoded) = shard.replica.read().get(USERS_KEY)? else { return Ok(()) };
+        // What does not decode was written by a later version: those that are known stay in force.
+        let Ok(version) = Users::peek_version(&encoded) else { return Ok(()) };
+        if version > self.users_version {
+            self.users_version = version;
+            out.extend(Users::decode(&encoded).ok().map(|users| StateOutput::UsersChanged(Arc::new(users))));
         }
         Ok(())
     }
 
-    /// The leader writes the initial map, and the addresses of nodes when the configuration changed them.
+    fn observe_map<R: Clone>(&mut self, shard: &Shard<R>, out: &mut Vec<StateOutput<R>>) -> Result<(), EngineError> {
+        let Some(json) = shard.replica.read().get(MAP_KEY)? else { return Ok(()) };
+        // As above. Damage it cannot be: all replicas hold the same, and would give up what they hold together.
+        let Ok(map) = ClusterMap::from_json(&json) else { return Ok(()) };
+        if self.known.as_ref().is_none_or(|k| k.version < map.version) {
+            let map = Arc::new(map);
+            self.known = Some(map.clone());
+            out.push(StateOutput::MapChanged(map));
+        }
+        Ok(())
+    }
+
+    /// The leader writes the initial map, and where replicas shall be.
     ///
     /// # Errors
     /// As `observe`.
     pub fn lead<R: Clone>(
         &mut self,
         shard: &mut Shard<R>,
+        presence: &mut Presence,
+        now: Mono,
         wall: WallMs,
+        rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) -> Result<(), EngineError> {
-        if self.known.is_none() {
-            self.observe(shard, out)?;
-        }
-        let wanted = match &self.known {
-            None => bootstrap(self.nodes.clone(), self.shards),
-            Some(known) if known.nodes != self.nodes && known.nodes.keys().eq(self.nodes.keys()) => {
-                ClusterMap { version: known.version + 1, nodes: self.nodes.clone(), ..known.clone() }
-            }
-            Some(_) => return Ok(()),
-        };
-        // While a proposal is open its fate decides; one that is lost is made again.
+        // What is on its way may change what is wanted.
         if !shard.pending.is_empty() {
             return Ok(());
         }
-        let Ok(json) = serde_json::to_vec(&wanted) else { return Ok(()) };
-        let batch = Batch { ops: vec![Op::Put(Bytes::from_static(MAP_KEY), json.into())] };
-        shard.propose_own(batch, wall, out);
+        if self.known.is_none() {
+            self.observe_map(shard, out)?;
+        }
+        let Some(known) = self.known.clone() else {
+            let mut first = bootstrap(self.nodes.clone(), self.shards);
+            first.level = self.level;
+            return shard.amend_map(wall, rng, |stored| Ok(stored.is_none().then(|| first.to_json())));
+        };
+        if known.version == self.planned && now.since(self.planned_at) < PLAN_INTERVAL {
+            return Ok(());
+        }
+        (self.planned_at, self.planned) = (now, known.version);
+        // This node may have had no room to keep it, and nobody else would tell it again.
+        out.push(StateOutput::MapChanged(known.clone()));
+        let others = known.nodes.keys().copied().filter(|id| *id != self.node.0);
+        let silent = presence.silent(others, now);
+        let loads = self.loads.current(now);
+        for step in plan(&known, Seen { silent: &silent, full: presence.full(), loads: &loads }, &self.rules) {
+            let mut changes = false;
+            shard.amend_map(wall, rng, |stored| {
+                let after = cluster::carry_out(stored, &step.order.to_json(), wall);
+                changes = matches!(after, Ok(Some(_)));
+                after
+            })?;
+            if changes {
+                out.push(StateOutput::Planned(step.reason));
+            }
+        }
         Ok(())
     }
 }

@@ -4,11 +4,15 @@ use super::{Invalid, Settings};
 use crate::failure::raise;
 use crate::libs::OUTPUT_BYTES_MAX;
 use crate::libs::number::general;
+use crate::limits::Meter;
 use mlua::{Lua, Result, Table, Value};
 
+/// Bytes of a string that are written between two looks at the limits: an escape takes up to six in the place of one.
+const PIECE_BYTES: usize = 1024;
+
 /// The text of a value.
-pub(super) fn text(lua: &Lua, value: &Value, settings: &Settings) -> Result<Vec<u8>> {
-    let mut writer = Writer { lua, settings, out: Vec::new() };
+pub(super) fn text(lua: &Lua, value: &Value, settings: &Settings, meter: &Meter) -> Result<Vec<u8>> {
+    let mut writer = Writer { lua, settings, meter, out: Vec::new() };
     writer.value(value, 0)?;
     Ok(writer.out)
 }
@@ -16,16 +20,24 @@ pub(super) fn text(lua: &Lua, value: &Value, settings: &Settings) -> Result<Vec<
 struct Writer<'a> {
     lua: &'a Lua,
     settings: &'a Settings,
+    meter: &'a Meter,
     out: Vec<u8>,
 }
 
 impl Writer<'_> {
-    fn value(&mut self, value: &Value, depth: u32) -> Result<()> {
-        if self.out.len() > OUTPUT_BYTES_MAX {
+    /// Whether there is room for a value, or a piece of a string, and time to write it.
+    fn check(&self, bytes: usize) -> Result<()> {
+        self.meter.work(1, bytes)?;
+        if self.out.len() + bytes > OUTPUT_BYTES_MAX {
             return Err(raise(self.lua, "Cannot serialise, the text exceeds Polder's limit of 64 MiB"));
         }
+        Ok(())
+    }
+
+    fn value(&mut self, value: &Value, depth: u32) -> Result<()> {
+        self.check(0)?;
         match value {
-            Value::String(text) => self.string(&text.as_bytes()),
+            Value::String(text) => self.string(&text.as_bytes())?,
             Value::Integer(n) => self.number(*n as f64)?,
             Value::Number(n) => self.number(*n)?,
             Value::Boolean(b) => self.out.extend_from_slice(if *b { b"true" } else { b"false" }),
@@ -55,9 +67,18 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn string(&mut self, text: &[u8]) {
+    fn string(&mut self, text: &[u8]) -> Result<()> {
         self.out.push(b'"');
-        for byte in text {
+        for piece in text.chunks(PIECE_BYTES) {
+            self.check(piece.len())?;
+            self.escape(piece);
+        }
+        self.out.push(b'"');
+        Ok(())
+    }
+
+    fn escape(&mut self, piece: &[u8]) {
+        for byte in piece {
             let short = match byte {
                 b'"' | b'\\' | b'/' => *byte,
                 0x08 => b'b',
@@ -76,7 +97,6 @@ impl Writer<'_> {
             };
             self.out.extend_from_slice(&[b'\\', short]);
         }
-        self.out.push(b'"');
     }
 
     fn table(&mut self, table: &Table, depth: u32) -> Result<()> {
@@ -93,6 +113,7 @@ impl Writer<'_> {
     fn array_length(&self, table: &Table) -> Result<Option<usize>> {
         let (mut greatest, mut count) = (0u64, 0u64);
         for pair in table.pairs::<Value, Value>() {
+            self.meter.work(1, 0)?;
             match pair?.0 {
                 Value::Integer(n) if n > 0 => greatest = greatest.max(n.unsigned_abs()),
                 _ => return Ok(None),
@@ -132,7 +153,7 @@ impl Writer<'_> {
             }
             first = false;
             match &key {
-                Value::String(name) => self.string(&name.as_bytes()),
+                Value::String(name) => self.string(&name.as_bytes())?,
                 Value::Integer(_) | Value::Number(_) => {
                     self.out.push(b'"');
                     self.value(&key, depth)?;

@@ -32,8 +32,9 @@ fn what_json_cannot_hold_is_refused() {
         "local t = {} t[1] = t cjson.encode_max_depth(50) return cjson.encode(t)",
         "Cannot serialise, excessive depth (51)",
     );
+    // Each byte takes six, and the last string begins within the limit.
     check(
-        "local t = ('x'):rep(1e6) local a = {} for i = 1, 100 do a[i] = t end return cjson.encode(a)",
+        "local t = ('\\1'):rep(1e6) local a = {} for i = 1, 12 do a[i] = t end return cjson.encode(a)",
         "Cannot serialise, the text exceeds Polder's limit of 64 MiB",
     );
 }

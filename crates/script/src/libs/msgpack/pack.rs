@@ -3,10 +3,12 @@
 use super::PACK_DEPTH_MAX;
 use crate::failure::raise;
 use crate::libs::OUTPUT_BYTES_MAX;
+use crate::limits::Meter;
 use mlua::{Lua, Result, Table, Value};
 
 pub(super) struct Packer<'a> {
     pub(super) lua: &'a Lua,
+    pub(super) meter: &'a Meter,
     pub(super) out: Vec<u8>,
 }
 
@@ -24,7 +26,9 @@ const MAP: Forms = Forms { short: (0x80, 15), bits8: None, bits16: 0xde, bits32:
 
 impl Packer<'_> {
     pub(super) fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
-        if self.out.len() > OUTPUT_BYTES_MAX {
+        let bytes = if let Value::String(text) = value { text.as_bytes().len() } else { 0 };
+        self.meter.work(1, bytes)?;
+        if self.out.len() + bytes > OUTPUT_BYTES_MAX {
             return Err(raise(self.lua, "MessagePack pack: the result exceeds Polder's limit of 64 MiB"));
         }
         match value {
@@ -90,6 +94,7 @@ impl Packer<'_> {
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         let (mut count, mut greatest, mut indexes) = (0usize, 0i64, true);
         for pair in table.pairs::<Value, Value>() {
+            self.meter.work(1, 0)?;
             match pair?.0 {
                 Value::Integer(n) if n > 0 => greatest = greatest.max(n),
                 _ => indexes = false,

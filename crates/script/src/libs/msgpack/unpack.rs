@@ -2,10 +2,12 @@
 
 use super::UNPACK_DEPTH_MAX;
 use crate::failure::raise;
+use crate::limits::Meter;
 use mlua::{Lua, Result, Value};
 
 pub(super) struct Unpacker<'a> {
     pub(super) lua: &'a Lua,
+    pub(super) meter: &'a Meter,
     pub(super) text: &'a [u8],
     pub(super) at: usize,
 }
@@ -34,6 +36,7 @@ impl Unpacker<'_> {
     }
 
     pub(super) fn value(&mut self, depth: usize) -> Result<Value> {
+        self.meter.work(1, 0)?;
         let first = self.take(1)?[0];
         let number = |n: f64| Ok(Value::Number(n));
         match first {
@@ -72,8 +75,10 @@ impl Unpacker<'_> {
     }
 
     fn string(&mut self, length: usize) -> Result<Value> {
-        let lua = self.lua;
-        lua.create_string(self.take(length)?).map(Value::String)
+        let (lua, meter) = (self.lua, self.meter);
+        let text = self.take(length)?;
+        meter.work(0, text.len())?;
+        lua.create_string(text).map(Value::String)
     }
 
     fn array(&mut self, length: usize, depth: usize) -> Result<Value> {

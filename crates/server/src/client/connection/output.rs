@@ -2,10 +2,12 @@
 
 use super::{Connection, Manner, OUTPUT_KEEP_BYTES, OUTPUT_PAUSE_BYTES};
 use crate::clock;
+use cluster::PeerMessage;
 use command::Reply;
 use node::gateway::{Context, Told, Turn};
 use protocol::resp::encode;
 use std::io;
+use std::sync::Arc;
 
 impl Connection {
     pub(super) fn reply(&mut self, reply: Reply, turns: Vec<Turn>, manner: Manner) {
@@ -32,12 +34,25 @@ impl Connection {
         let node = self.node.clone();
         let table = self.table.clone();
         let cx = Context { gateway: &node.gateway, table: &table, now: clock::now(), wall: clock::wall() };
+        // Others decide by it what this client may hear, and in which protocol.
+        self.publish_profile();
         let before = self.mailbox.pushes();
-        let Told { replies, aloud, ended, publications } = self.session.take_turns(reply, turns, cx);
+        let Told { replies, aloud, ended, users, listens, pauses, publications } =
+            self.session.take_turns(reply, turns, cx);
+        if users {
+            node.keep_users();
+        }
+        if listens {
+            node.peers.send_to_all(&PeerMessage::Listen);
+        }
+        if pauses {
+            node.tell_pause();
+        }
         node.tell_peers(publications);
         let earlier = if ended { self.mailbox.pushes() } else { before };
-        for message in std::iter::repeat_with(|| self.mailbox.next_push()).take(earlier).flatten() {
-            encode(&message, manner.version, &mut self.output);
+        for _ in 0..earlier {
+            let Some(message) = self.mailbox.next_push() else { break };
+            self.tell(message);
         }
         if aloud || !manner.mute {
             replies.iter().for_each(|reply| encode(reply, manner.version, &mut self.output));
@@ -51,16 +66,31 @@ impl Connection {
             && let Some((reply, turns, manner)) = self.pipeline.pop()
         {
             self.emit(reply, turns, manner);
+            while let Some(message) = self.pipeline.next_follower() {
+                encode(&message, self.version(), &mut self.output);
+            }
         }
     }
 
     /// Encodes what the client is told without having asked, as far as there is room.
     pub(super) fn encode_pushes(&mut self) {
-        while self.addressed && self.may_encode() {
-            match self.mailbox.next_push() {
-                Some(message) => encode(&message, self.version(), &mut self.output),
+        while self.addressed && self.may_encode() && self.pipeline.may_follow() {
+            // The reply to a command that waited is not known to be due before it is taken.
+            let waits = self.pipeline.blocked().is_some();
+            let next = if waits { self.mailbox.next_push_behind_answers() } else { self.mailbox.next_push() };
+            match next {
+                Some(message) => self.tell(message),
                 None => self.addressed = false,
             }
+        }
+    }
+
+    /// That a key changed is told behind the replies that are due: one of them may show what it was before.
+    fn tell(&mut self, message: Arc<Reply>) {
+        let about_copies = matches!(&*message, Reply::Push(items) if matches!(items.first(), Some(Reply::Bulk(word)) if word == "invalidate"));
+        let message = if about_copies { self.pipeline.follow(message) } else { Some(message) };
+        if let Some(message) = message {
+            encode(&message, self.version(), &mut self.output);
         }
     }
 

@@ -78,9 +78,12 @@ impl Claim {
 pub(super) fn xclaim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let (key, group, name) = (&cmd.args[1], &cmd.args[2], &cmd.args[3]);
     let stream = Stream::open(ctx, key)?;
-    let (stream, _) = existing(stream, ctx, cmd)?;
+    let (stream, found) = existing(stream, ctx, cmd)?;
     let claim = Claim::parse(&cmd.args[4..], ctx.env.now_ms)?;
     check_effects(claim.ids.len() as u64, name)?;
+    if !claim.only_ids {
+        found.policy.check(ctx, key)?;
+    }
     let entries = entries(ctx, &stream, &claim)?;
     let mut group = editor(&stream, ctx, key, group, "")?;
     group.group.last = group.group.last.max(claim.last);
@@ -105,6 +108,10 @@ pub(super) fn xclaim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         // One that is forced onto the list counts as delivered once before.
         let before = old.as_ref().map_or(1, |old| old.count);
         let count = claim.count.unwrap_or(before.saturating_add(u64::from(!claim.only_ids)));
+        if let Some(old) = old.as_ref().filter(|_| !claim.only_ids && !group.group.policy.allows(count)) {
+            group.bury(ctx, id, old)?;
+            continue;
+        }
         let pending = Pending { delivered_ms: claim.delivered_ms, count, consumer: name.clone() };
         group.give(ctx, id, old.as_ref(), &pending)?;
         claimed.push(entry);
@@ -161,7 +168,10 @@ pub(super) fn xautoclaim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         };
     }
     let stream = Stream::open(ctx, key)?;
-    let (stream, _) = existing(stream, ctx, cmd)?;
+    let (stream, found) = existing(stream, ctx, cmd)?;
+    if !only_ids {
+        found.policy.check(ctx, key)?;
+    }
     let mut group = editor(&stream, ctx, key, group, "")?;
     group.asking(ctx, name)?;
     let (mut left, mut looks) = (count.min(effects_room(name)), count.saturating_mul(LOOKS_PER_CLAIM));
@@ -192,11 +202,15 @@ pub(super) fn xautoclaim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
             if old.idle_ms(ctx.env.now_ms) < idle_ms {
                 continue;
             }
+            let count = old.count.saturating_add(u64::from(!only_ids));
+            if !only_ids && !group.group.policy.allows(count) {
+                group.bury(ctx, id, &old)?;
+                continue;
+            }
             if !only_ids && !entry::fits(&mut meter, &words) {
                 next = Some(id);
                 break 'all;
             }
-            let count = old.count.saturating_add(u64::from(!only_ids));
             let pending = Pending { delivered_ms: ctx.env.now_ms, count, consumer: name.clone() };
             group.give(ctx, id, Some(&old), &pending)?;
             claimed.push(if only_ids { id.reply() } else { entry::shown((id, words)) });

@@ -1,5 +1,7 @@
 //! Changing a consumer group: its consumers and pending entries with all that counts them.
 
+use super::dead_letters::Buried;
+use super::policy::Policy;
 use super::record::{Consumer, Group, Pending};
 use crate::ctx::{Ctx, EFFECT_BYTES, EFFECTS_LIMIT_BYTES, owned};
 use crate::members::check_name;
@@ -14,24 +16,26 @@ use std::ops::ControlFlow;
 
 /// What a change of a pending entry costs at most in an entry of the log, besides the consumer's name: its two records, and one that
 /// an earlier owner had, bytes.
-const PENDING_EFFECT_BYTES: u64 = 3 * (EFFECT_BYTES + 32);
+pub(super) const PENDING_EFFECT_BYTES: u64 = 3 * (EFFECT_BYTES + 32);
 
 /// A group that is being changed. Its record and those of consumers are written by `commit`.
 pub(in crate::streams) struct Editor<'s> {
-    stream: &'s Stream,
-    name: Bytes,
+    pub(super) stream: &'s Stream,
+    pub(super) name: Bytes,
     before: Option<Group>,
     pub(in crate::streams) group: Group,
     /// Consumers that were looked at: as stored, and as they are to be.
     consumers: BTreeMap<Bytes, (Option<Consumer>, Consumer)>,
     /// Whether the first pending entry is only known not to be before what the group says.
     lost_first: bool,
+    /// What leaves it for its dead-letter stream.
+    pub(super) buried: Buried,
 }
 
 impl<'s> Editor<'s> {
     /// The group of this name; `None` when there is none.
     pub(in crate::streams) fn open(stream: &'s Stream, ctx: &Ctx<'_>, name: &Bytes) -> Outcome<Option<Editor<'s>>> {
-        Ok(stream.group(ctx, name)?.map(|group| Editor::of(stream, name.clone(), Some(group), group)))
+        Ok(stream.group(ctx, name)?.map(|group| Editor::of(stream, name.clone(), Some(group.clone()), group)))
     }
 
     /// A group of a name that no other has, which has delivered what comes up to `last`.
@@ -44,12 +48,14 @@ impl<'s> Editor<'s> {
     ) -> Outcome<Editor<'s>> {
         check_name("consumer group name", name)?;
         let number = ctx.txn()?.allocate_version()?;
-        let group = Group { number, last, first_pending: Id::MIN, read, pending: 0, consumers: 0 };
+        let (first_pending, policy) = (Id::MIN, Policy::default());
+        let group = Group { number, last, first_pending, read, pending: 0, consumers: 0, policy };
         Ok(Editor::of(stream, name.clone(), None, group))
     }
 
     fn of(stream: &'s Stream, name: Bytes, before: Option<Group>, group: Group) -> Editor<'s> {
-        Editor { stream, name, before, group, consumers: BTreeMap::new(), lost_first: false }
+        let (consumers, buried) = (BTreeMap::new(), Buried::default());
+        Editor { stream, name, before, group, consumers, lost_first: false, buried }
     }
 
     pub(in crate::streams) fn consumer(&mut self, ctx: &Ctx<'_>, name: &Bytes) -> Outcome<Option<&mut Consumer>> {
@@ -77,7 +83,9 @@ impl<'s> Editor<'s> {
 
     /// The consumer of this name, made if need be, who is asking for entries at this moment.
     pub(in crate::streams) fn asking(&mut self, ctx: &mut Ctx<'_>, name: &Bytes) -> Outcome<()> {
-        self.create_consumer(ctx, name)?;
+        if self.create_consumer(ctx, name)? {
+            self.stream.notify(ctx, "xgroup-createconsumer")?;
+        }
         let now_ms = ctx.env.now_ms;
         self.with(ctx, name, |consumer| consumer.seen_ms = now_ms)
     }
@@ -122,11 +130,10 @@ impl<'s> Editor<'s> {
             if let Some(old) = old {
                 self.disown(ctx, id, &old.consumer)?;
             }
-            let group = self.group;
-            let stream = self.stream;
+            let (stream, group) = (self.stream, self.group.number);
             if let Some(consumer) = self.consumer(ctx, &new.consumer)? {
                 consumer.pending += 1;
-                let key = owned(&stream.owned_key(&group, consumer, id));
+                let key = owned(&stream.owned_key(group, consumer, id));
                 ctx.txn()?.put(key, Bytes::new());
             }
         }
@@ -150,11 +157,10 @@ impl<'s> Editor<'s> {
     }
 
     fn disown(&mut self, ctx: &mut Ctx<'_>, id: Id, consumer: &Bytes) -> Outcome<()> {
-        let group = self.group;
-        let stream = self.stream;
+        let (stream, group) = (self.stream, self.group.number);
         if let Some(consumer) = self.consumer(ctx, consumer)? {
             consumer.pending = consumer.pending.saturating_sub(1);
-            let key = owned(&stream.owned_key(&group, consumer, id));
+            let key = owned(&stream.owned_key(group, consumer, id));
             ctx.txn()?.delete(key);
         }
         Ok(())
@@ -188,8 +194,9 @@ impl<'s> Editor<'s> {
         Ok(())
     }
 
-    /// Writes the records of the group and its consumers that changed.
+    /// Writes the records of the group and its consumers that changed, and what goes to the dead-letter stream.
     pub(in crate::streams) fn commit(mut self, ctx: &mut Ctx<'_>) -> Outcome<()> {
+        self.send_buried(ctx)?;
         if self.group.pending == 0 {
             self.group.first_pending = Id::MIN;
         } else if self.lost_first {
@@ -200,7 +207,7 @@ impl<'s> Editor<'s> {
             })?;
             self.group.first_pending = first;
         }
-        if self.before != Some(self.group) {
+        if self.before.as_ref() != Some(&self.group) {
             let key = owned(&self.stream.key(Part::Group, &[&self.name]));
             ctx.txn()?.put(key, self.group.encode().into());
         }

@@ -1,26 +1,33 @@
 //! XINFO GROUPS, XINFO CONSUMERS, and groups in XINFO STREAM FULL.
 
-use super::number;
 use super::record::{Consumer, Group, Pending};
+use super::{missing, number};
 use crate::ctx::Ctx;
 use crate::parse::{REPLY_ELEMENT_BYTES, ReplyMeter};
-use crate::reply::{Outcome, REPLY_TOO_LARGE, fail, fail_with, shown};
+use crate::reply::{Outcome, REPLY_TOO_LARGE, fail};
 use crate::streams::id::Id;
 use crate::streams::info::{map, open};
-use crate::streams::stream::Stream;
+use crate::streams::stream::{Meta, Stream};
 use bytes::Bytes;
 use command::{Command, Reply};
 use std::ops::ControlFlow;
 
-/// How many entries of the stream a group has not delivered, where that can be said.
+impl Group {
+    /// How many entries of its stream it has not delivered, where that can be said.
+    pub(in crate::streams) fn lag(&self, meta: &Meta) -> Option<i64> {
+        let read = match self.read {
+            _ if meta.added == 0 => Some(0),
+            // Before the first entry, a count above all that were ever added says nothing.
+            Some(read) if read > meta.added && self.last < meta.first => meta.added_up_to(self.last),
+            Some(read) if !meta.has_holes_from(self.last) => Some(read),
+            _ => meta.added_up_to(self.last),
+        };
+        read.map(|read| meta.added.wrapping_sub(read) as i64)
+    }
+}
+
 fn lag(stream: &Stream, group: &Group) -> Reply {
-    let meta = &stream.meta;
-    let read = match group.read {
-        _ if meta.added == 0 => Some(0),
-        Some(read) if !meta.has_holes_from(group.last) => Some(read),
-        _ => meta.added_up_to(group.last),
-    };
-    read.map_or(Reply::Null, |read| Reply::Integer(meta.added.wrapping_sub(read) as i64))
+    group.lag(&stream.meta).map_or(Reply::Null, Reply::Integer)
 }
 
 fn read(group: &Group) -> Reply {
@@ -44,10 +51,7 @@ pub(super) fn groups(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 
 pub(super) fn consumers(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let stream = open(ctx, cmd)?;
-    let Some(group) = stream.group(ctx, &cmd.args[3])? else {
-        let (group, key) = (shown(&cmd.args[3]), shown(&cmd.args[2]));
-        return fail_with(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"));
-    };
+    let Some(group) = stream.group(ctx, &cmd.args[3])? else { return missing(&cmd.args[2], &cmd.args[3]) };
     let now_ms = ctx.env.now_ms;
     let consumers = stream.consumers(ctx, &group)?.into_iter().map(|(name, consumer)| {
         let inactive = consumer.active_ms.map_or(Reply::Integer(-1), |at| number(now_ms.saturating_sub(at)));

@@ -1,9 +1,9 @@
 //! XGROUP.
 
-use super::{Editor, number, wrong_subcommand};
+use super::{Editor, missing, number, wrong_subcommand};
 use crate::ctx::Ctx;
 use crate::parse::{int_arg, is};
-use crate::reply::{Outcome, fail, fail_with, shown};
+use crate::reply::{Outcome, fail};
 use crate::streams::id::{Id, Missing};
 use crate::streams::stream::Stream;
 use bytes::Bytes;
@@ -44,7 +44,8 @@ impl Options {
     }
 }
 
-fn stream(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<Stream> {
+/// The stream that a subcommand needs.
+pub(super) fn stream(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<Stream> {
     match Stream::open(ctx, &cmd.args[2])? {
         Some(stream) => Ok(stream),
         None => fail(
@@ -55,13 +56,10 @@ fn stream(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<Stream> {
 }
 
 /// The group that a subcommand needs.
-fn editor<'s>(stream: &'s Stream, ctx: &Ctx<'_>, cmd: &Command) -> Outcome<Editor<'s>> {
+pub(super) fn editor<'s>(stream: &'s Stream, ctx: &Ctx<'_>, cmd: &Command) -> Outcome<Editor<'s>> {
     match Editor::open(stream, ctx, &cmd.args[3])? {
         Some(editor) => Ok(editor),
-        None => {
-            let (group, key) = (shown(&cmd.args[3]), shown(&cmd.args[2]));
-            fail_with(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
-        }
+        None => missing(&cmd.args[2], &cmd.args[3]),
     }
 }
 
@@ -93,6 +91,7 @@ pub(super) fn create(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if is_new {
         stream.commit(ctx)?;
     }
+    stream.notify(ctx, "xgroup-create")?;
     Ok(Reply::OK)
 }
 
@@ -109,6 +108,7 @@ pub(super) fn setid(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     };
     group.group.read = options.read;
     group.commit(ctx)?;
+    stream.notify(ctx, "xgroup-setid")?;
     Ok(Reply::OK)
 }
 
@@ -117,6 +117,7 @@ pub(super) fn destroy(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let Some(group) = Editor::open(&stream, ctx, &cmd.args[3])? else { return Ok(Reply::Integer(0)) };
     group.destroy(ctx)?;
     ctx.signal(&cmd.args[2])?;
+    stream.notify(ctx, "xgroup-destroy")?;
     Ok(Reply::Integer(1))
 }
 
@@ -125,13 +126,20 @@ pub(super) fn create_consumer(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let mut group = editor(&stream, ctx, cmd)?;
     let created = group.create_consumer(ctx, &cmd.args[4])?;
     group.commit(ctx)?;
+    if created {
+        stream.notify(ctx, "xgroup-createconsumer")?;
+    }
     Ok(Reply::Integer(i64::from(created)))
 }
 
 pub(super) fn delete_consumer(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let stream = stream(ctx, cmd)?;
     let mut group = editor(&stream, ctx, cmd)?;
+    let existed = group.consumer(ctx, &cmd.args[4])?.is_some();
     let pending = group.remove_consumer(ctx, &cmd.args[4])?;
     group.commit(ctx)?;
+    if existed {
+        stream.notify(ctx, "xgroup-delconsumer")?;
+    }
     Ok(number(pending))
 }

@@ -4,9 +4,11 @@
 
 mod ack;
 mod claim;
+mod dead_letters;
 mod editor;
 mod info;
 mod manage;
+mod policy;
 mod read;
 mod record;
 mod view;
@@ -28,6 +30,8 @@ pub(crate) const ROWS: &[Row] = &[
     writes("xgroup|destroy", manage::destroy),
     writes("xgroup|createconsumer", manage::create_consumer),
     writes("xgroup|delconsumer", manage::delete_consumer),
+    writes("xgroup|setpolicy", policy::set),
+    reads("xgroup|getpolicy", policy::get),
     writes("xreadgroup", read::xreadgroup),
     writes("xack", ack::xack),
     reads("xpending", ack::xpending),
@@ -46,6 +50,11 @@ pub(super) fn wrong_subcommand<T>(cmd: &Command) -> Outcome<T> {
 /// The error for a group that is not there, and more words.
 fn no_group<T>(key: &[u8], group: &[u8], context: &str) -> Outcome<T> {
     fail_with(format!("NOGROUP No such key '{}' or consumer group '{}'{context}", shown(key), shown(group)))
+}
+
+/// The error of XGROUP and XINFO for a group that is not there.
+fn missing<T>(key: &[u8], group: &[u8]) -> Outcome<T> {
+    fail_with(format!("NOGROUP No such consumer group '{}' for key name '{}'", shown(group), shown(key)))
 }
 
 /// A stream that is there, for a group of it that is to be changed or shown; the error otherwise.

@@ -1,10 +1,10 @@
 //! XREADGROUP.
 
-use super::editor::{check_effects, effects_room};
+use super::editor::effects_room;
 use super::{Editor, Pending, editor, no_group};
 use crate::ctx::Ctx;
 use crate::parse::{REPLY_ELEMENT_BYTES, ReplyMeter};
-use crate::reply::{Outcome, REPLY_TOO_LARGE, fail};
+use crate::reply::{EFFECTS_TOO_LARGE, Outcome, REPLY_TOO_LARGE, fail};
 use crate::streams::entry::{self, Entry};
 use crate::streams::id::Id;
 use crate::streams::read::{Request, by_stream};
@@ -31,39 +31,46 @@ struct Delivery<'w> {
     meter: ReplyMeter,
     /// Entries for which there is room among the effects.
     room: u64,
+    /// When the first entry is due that is there and was held back, milliseconds since the epoch.
+    due_ms: Option<u64>,
 }
 
+/// After so many entries that may not be delivered again a consumer's history is read no further.
+const SPENT_MAX: usize = 10_000;
+
 pub(super) fn xreadgroup(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let request = Request::parse(cmd)?;
+    let request = Request::parse(ctx, cmd)?;
     let Some((group, consumer)) = request.group else { return fail("ERR Missing GROUP option for XREADGROUP") };
     let mut plan = Vec::with_capacity(request.keys.len());
-    for (key, word) in request.keys.iter().zip(request.after) {
+    for (place, (key, word)) in request.keys.iter().zip(request.after).enumerate() {
         let stream = Stream::open(ctx, key)?;
-        if !matches!(&stream, Some(stream) if stream.group(ctx, group)?.is_some()) {
+        let Some(found) = stream.map(|stream| stream.group(ctx, group)).transpose()?.flatten() else {
             return no_group(key, group, IN_XREADGROUP);
-        }
-        plan.push((key, from_arg(word)?));
-    }
-    let room = effects_room(consumer);
-    let mut delivery = Delivery { request, consumer, meter: ReplyMeter::default(), room };
-    let mut found = Vec::new();
-    for (key, from) in plan {
-        let Some(stream) = Stream::open(ctx, key)? else { continue };
-        let mut group = editor(&stream, ctx, key, group, IN_XREADGROUP)?;
-        group.asking(ctx, consumer)?;
-        let entries = match from {
-            From::New => {
-                let entries = delivery.deliver(ctx, &stream, &mut group)?;
-                (!entries.is_empty()).then(|| entries.into_iter().map(entry::shown).collect())
-            }
-            From::History(after) => Some(delivery.repeat(ctx, &stream, &mut group, after)?),
         };
-        group.commit(ctx)?;
-        found.extend(entries.map(|entries| (key.clone(), entries)));
+        let from = from_arg(word)?;
+        if let From::History(_) = from {
+            found.policy.check(ctx, key)?;
+        }
+        plan.push((place, key, from));
     }
+    // What is pending may be too much for the reply, which is an error: then nothing new may have been taken.
+    plan.sort_by_key(|(_, _, from)| matches!(from, From::New));
+    let room = effects_room(consumer);
+    let mut delivery = Delivery { request, consumer, meter: ReplyMeter::default(), room, due_ms: None };
+    // When one history is too much, none of them counts as delivered.
+    let may_undo = plan.iter().filter(|(_, _, from)| matches!(from, From::History(_))).count() > 1;
+    if may_undo {
+        ctx.txn()?.save();
+    }
+    let found = delivery.read(ctx, plan, group);
+    if may_undo {
+        let txn = ctx.txn()?;
+        if found.is_ok() { txn.keep() } else { txn.undo() }
+    }
+    let found = found?;
     if let Some(wait) = delivery.request.wait().filter(|_| found.is_empty()) {
         // Without its stream there is no group either, and the client is told.
-        ctx.wait(Wait { ends_without_key: true, ..wait });
+        ctx.wait(Wait { ends_without_key: true, due_ms: delivery.due_ms, ..wait });
     }
     Ok(by_stream(ctx, found))
 }
@@ -85,13 +92,44 @@ fn from_arg(word: &[u8]) -> Outcome<From> {
 }
 
 impl Delivery<'_> {
+    /// What is read of each stream, in the order of the words.
+    fn read(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        plan: Vec<(usize, &Bytes, From)>,
+        group: &Bytes,
+    ) -> Outcome<Vec<(Bytes, Vec<Reply>)>> {
+        let mut found = Vec::new();
+        for (place, key, from) in plan {
+            let Some(stream) = Stream::open(ctx, key)? else { continue };
+            let mut group = editor(&stream, ctx, key, group, IN_XREADGROUP)?;
+            group.asking(ctx, self.consumer)?;
+            let entries = match from {
+                From::New => {
+                    let entries = self.deliver(ctx, &stream, &mut group)?;
+                    (!entries.is_empty()).then(|| entries.into_iter().map(entry::shown).collect())
+                }
+                From::History(after) => Some(self.repeat(ctx, &stream, &mut group, after)?),
+            };
+            group.commit(ctx)?;
+            found.extend(entries.map(|entries| (place, (key.clone(), entries))));
+        }
+        found.sort_by_key(|(place, _)| *place);
+        Ok(found.into_iter().map(|(_, stream)| stream).collect())
+    }
+
     /// Entries that the group has not delivered, which become pending. As many as one entry of the log and one reply
     /// have room for; what is left comes with the next call.
     fn deliver(&mut self, ctx: &mut Ctx<'_>, stream: &Stream, group: &mut Editor<'_>) -> Outcome<Vec<Entry>> {
         let Some(from) = group.group.last.next() else { return Ok(Vec::new()) };
+        let to = group.group.policy.due_up_to(ctx.env.now_ms);
         let keeps = !self.request.no_ack;
         let count = if keeps { self.request.count.min(self.room) } else { self.request.count };
-        let (entries, _) = entry::up_to(stream, ctx, (from, Id::MAX), false, count, &mut self.meter)?;
+        let (entries, _) = entry::up_to(stream, ctx, (from, to), false, count, &mut self.meter)?;
+        if entries.is_empty() && to < Id::MAX && self.request.block.is_some() {
+            let held_back = stream.first_from(ctx, from)?.map(|id| group.group.policy.due_ms(id));
+            self.due_ms = self.due_ms.into_iter().chain(held_back).min();
+        }
         for (id, _) in &entries {
             if group.group.read.is_some() && !stream.meta.has_holes_from(*id) {
                 group.group.read = group.group.read.map(|n| n.saturating_add(1));
@@ -114,38 +152,61 @@ impl Delivery<'_> {
 
     /// The consumer's own pending entries behind an ID, delivered once more; of those that were deleted only the ID.
     fn repeat(&mut self, ctx: &mut Ctx<'_>, stream: &Stream, group: &mut Editor<'_>, after: Id) -> Outcome<Vec<Reply>> {
-        let (Some(from), Some(consumer)) = (after.next(), group.consumer(ctx, self.consumer)?.copied()) else {
-            return Ok(Vec::new());
-        };
-        let ids = stream.owned(ctx, &group.group, &consumer, (from, Id::MAX), self.request.count.min(self.room + 1))?;
-        check_effects(ids.len() as u64, self.consumer)?;
-        let mut found = Vec::with_capacity(ids.len());
-        for id in ids {
-            let entry = stream.entry(ctx, id)?;
-            let fits = match &entry {
-                Some(words) => entry::fits(&mut self.meter, words),
-                None => self.meter.fits(2 * REPLY_ELEMENT_BYTES),
-            };
-            if !fits {
-                return fail(REPLY_TOO_LARGE);
-            }
-            found.push((id, entry));
+        let History { found, spent } = self.history(ctx, stream, group, after)?;
+        let Some(room) = self.room.checked_sub(found.len() as u64) else { return fail(EFFECTS_TOO_LARGE) };
+        self.room = room;
+        for (id, old) in spent {
+            group.bury(ctx, id, &old)?;
         }
-        self.room = self.room.saturating_sub(found.len() as u64);
-        for (id, entry) in &found {
-            if entry.is_some()
-                && let Some(old) = group.pending(ctx, *id)?
-            {
+        for (id, old, entry) in &found {
+            if entry.is_some() {
                 let now = Pending { delivered_ms: ctx.env.now_ms, count: old.count.saturating_add(1), ..old.clone() };
-                group.give(ctx, *id, Some(&old), &now)?;
+                group.give(ctx, *id, Some(old), &now)?;
             }
         }
-        Ok(found
-            .into_iter()
-            .map(|(id, entry)| match entry {
-                Some(words) => entry::shown((id, words)),
-                None => Reply::Array(vec![id.reply(), Reply::NullArray]),
-            })
-            .collect())
+        let shown = found.into_iter().map(|(id, _, entry)| match entry {
+            Some(words) => entry::shown((id, words)),
+            None => Reply::Array(vec![id.reply(), Reply::NullArray]),
+        });
+        Ok(shown.collect())
     }
+
+    /// What the consumer has pending behind an ID: as many entries as are asked for, but no more than one above what there is room for.
+    fn history(&mut self, ctx: &Ctx<'_>, stream: &Stream, group: &mut Editor<'_>, after: Id) -> Outcome<History> {
+        let mut history = History { found: Vec::new(), spent: Vec::new() };
+        let Some(consumer) = group.consumer(ctx, self.consumer)?.copied() else { return Ok(history) };
+        let count = self.request.count.min(self.room + 1);
+        let mut next = after.next();
+        while let Some(from) = next.take().filter(|_| history.spent.len() < SPENT_MAX) {
+            let missing = count - history.found.len() as u64;
+            let ids = stream.owned(ctx, &group.group, &consumer, (from, Id::MAX), missing)?;
+            // Those that are not to be delivered again leave room for others.
+            next = ids.last().filter(|_| missing > 0 && ids.len() as u64 == missing).and_then(|id| id.next());
+            for id in ids {
+                let Some(old) = group.pending(ctx, id)? else { continue };
+                let entry = stream.entry(ctx, id)?;
+                let fits = match &entry {
+                    Some(_) if !group.group.policy.allows(old.count.saturating_add(1)) => {
+                        history.spent.push((id, old));
+                        continue;
+                    }
+                    Some(words) => entry::fits(&mut self.meter, words),
+                    None => self.meter.fits(2 * REPLY_ELEMENT_BYTES),
+                };
+                if !fits {
+                    return fail(REPLY_TOO_LARGE);
+                }
+                history.found.push((id, old, entry));
+            }
+        }
+        Ok(history)
+    }
+}
+
+/// Pending entries of a consumer that asks for them again.
+struct History {
+    /// To be delivered, with their fields and values unless they were deleted.
+    found: Vec<(Id, Pending, Option<Vec<Bytes>>)>,
+    /// Delivered as often as the group's policy allows.
+    spent: Vec<(Id, Pending)>,
 }

@@ -1,5 +1,6 @@
 //! The records of consumer groups.
 
+use super::policy::Policy;
 use crate::records::damaged;
 use crate::reply::{Outcome, Stop};
 use crate::streams::id::Id;
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use stdx::codec::{Put, Reader};
 
 /// A consumer group.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::streams) struct Group {
     /// Unique in the shard: what the keys of its consumers and pending entries begin with.
     pub(in crate::streams) number: u64,
@@ -21,6 +22,8 @@ pub(in crate::streams) struct Group {
     pub(in crate::streams) pending: u64,
     /// Consumers.
     pub(in crate::streams) consumers: u64,
+    /// What it does besides delivering each entry once.
+    pub(super) policy: Policy,
 }
 
 /// A consumer of a group.
@@ -59,7 +62,7 @@ fn id(reader: &mut Reader) -> Option<Id> {
 }
 
 fn whole<T>(value: Option<T>) -> Outcome<T> {
-    value.ok_or_else(|| Stop::Engine(damaged("a record of a consumer group cut short")))
+    value.ok_or_else(|| Stop::Engine(damaged("a record of a consumer group does not decode")))
 }
 
 impl Group {
@@ -68,7 +71,8 @@ impl Group {
         let mut read = || {
             let (number, last, first_pending) = (fixed(r)?, id(r)?, id(r)?);
             let (read, pending, consumers) = (r.varint().ok()?, r.varint().ok()?, r.varint().ok()?);
-            Some(Group { number, last, first_pending, read: read.checked_sub(1), pending, consumers })
+            let (read, policy) = (read.checked_sub(1), Policy::decode(r)?);
+            Some(Group { number, last, first_pending, read, pending, consumers, policy })
         };
         whole(read())
     }
@@ -80,6 +84,7 @@ impl Group {
         out.put_varint(self.read.map_or(0, |n| n.saturating_add(1)));
         out.put_varint(self.pending);
         out.put_varint(self.consumers);
+        self.policy.encode(&mut out);
         out
     }
 }

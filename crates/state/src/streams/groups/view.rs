@@ -16,7 +16,12 @@ impl Stream {
 
     /// All groups in the order of their names.
     pub(in crate::streams) fn groups(&self, ctx: &Ctx<'_>) -> Outcome<Vec<(Bytes, Group)>> {
-        named(ctx, &self.key(Part::Group, &[]), Group::decode)
+        self.first_groups(ctx, usize::MAX)
+    }
+
+    /// The first `max` groups in the order of their names.
+    pub(in crate::streams) fn first_groups(&self, ctx: &Ctx<'_>, max: usize) -> Outcome<Vec<(Bytes, Group)>> {
+        named(ctx, &self.key(Part::Group, &[]), max, Group::decode)
     }
 
     /// How many groups there are.
@@ -35,7 +40,7 @@ impl Stream {
 
     /// All consumers of a group in the order of their names.
     pub(in crate::streams) fn consumers(&self, ctx: &Ctx<'_>, group: &Group) -> Outcome<Vec<(Bytes, Consumer)>> {
-        named(ctx, &self.consumer_key(group, b""), Consumer::decode)
+        named(ctx, &self.consumer_key(group, b""), usize::MAX, Consumer::decode)
     }
 
     pub(in crate::streams) fn pending(&self, ctx: &Ctx<'_>, group: &Group, id: Id) -> Outcome<Option<Pending>> {
@@ -81,7 +86,7 @@ impl Stream {
         if consumer.pending == 0 || count == 0 {
             return Ok(ids);
         }
-        let prefix = self.owned_prefix(group, consumer);
+        let prefix = self.owned_prefix(group.number, consumer);
         each_id(ctx, &prefix, (from.max(group.first_pending), to), false, |id, _| {
             ids.push(id);
             if (ids.len() as u64) < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -97,22 +102,24 @@ impl Stream {
         self.key(Part::Pending, &[&group.number.to_be_bytes(), &id.bytes()])
     }
 
-    fn owned_prefix(&self, group: &Group, consumer: &Consumer) -> KeyBuf {
-        self.key(Part::Owned, &[&group.number.to_be_bytes(), &consumer.number.to_be_bytes()])
+    /// What the keys of a consumer's own list begin with; `group` is the group's number.
+    fn owned_prefix(&self, group: u64, consumer: &Consumer) -> KeyBuf {
+        self.key(Part::Owned, &[&group.to_be_bytes(), &consumer.number.to_be_bytes()])
     }
 
-    pub(super) fn owned_key(&self, group: &Group, consumer: &Consumer, id: Id) -> KeyBuf {
+    pub(super) fn owned_key(&self, group: u64, consumer: &Consumer, id: Id) -> KeyBuf {
         let mut key = self.owned_prefix(group, consumer);
         key.extend_from_slice(&id.bytes());
         key
     }
 }
 
-/// The records behind a prefix, by what follows it.
-fn named<T>(ctx: &Ctx<'_>, prefix: &KeyBuf, decode: fn(&Bytes) -> Outcome<T>) -> Outcome<Vec<(Bytes, T)>> {
+/// The first `max` records behind a prefix, by what follows it.
+fn named<T>(ctx: &Ctx<'_>, prefix: &KeyBuf, max: usize, decode: fn(&Bytes) -> Outcome<T>) -> Outcome<Vec<(Bytes, T)>> {
     let mut all = Vec::new();
     let mut bad: Option<Stop> = None;
     ctx.scan(prefix, &successor(prefix), &mut |key, value| match decode(value) {
+        Ok(_) if all.len() == max => ControlFlow::Break(()),
         Ok(record) => {
             all.push((Bytes::copy_from_slice(key.get(prefix.len()..).unwrap_or_default()), record));
             ControlFlow::Continue(())

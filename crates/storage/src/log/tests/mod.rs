@@ -106,6 +106,13 @@ impl Model {
         }
     }
 
+    /// Where each log begins and ends.
+    fn outline(&self) -> String {
+        let outline =
+            |(id, g): (&ShardId, &ModelGroup)| format!("{id}: {:?} to {:?}, {:?}", g.start, g.last(), g.hard_state);
+        self.groups.iter().map(outline).collect::<Vec<_>>().join("; ")
+    }
+
     /// Asserts that a reader sees exactly this.
     fn check(&self, reader: &LogReader<MemDisk>, shards: u32) {
         for n in 0..shards {

@@ -239,7 +239,11 @@ impl Life {
         assert_eq!(recovered.notes.iter().find(odd), None);
         let candidates = std::iter::once(&self.durable).chain(&self.since);
         let found = candidates.rev().find(|model| model.matches(&recovered, &reader));
-        let found = found.unwrap_or_else(|| panic!("recovered {recovered:?}, durable {:?}", self.durable)).clone();
+        let found = found.unwrap_or_else(|| {
+            let since: Vec<_> = self.since.iter().map(Model::outline).collect();
+            panic!("recovered {recovered:?}, durable {}, since {since:#?}", self.durable.outline())
+        });
+        let found = found.clone();
         (self.durable, self.current) = (found.clone(), found);
         self.since.clear();
         check_accounts(&reader);

@@ -1,7 +1,8 @@
 //! A full disk, failing syncs, failing reads.
 
 use super::super::LogError;
-use super::{LogOptions, SEGMENT, WriteSet, entries, hard_state, open, options, shard, start, write};
+use super::{LogOptions, Record, SEGMENT, WriteSet, entries, hard_state, open, options, shard, start, write};
+use crate::disk::Disk;
 use crate::log::Log;
 use crate::memdisk::MemDisk;
 
@@ -33,6 +34,37 @@ fn a_full_disk_refuses_before_writing_and_recovers_when_space_returns() {
     assert!(writer.headroom() > u64::from(SEGMENT));
     write(&mut writer, vec![entries(1, 1, index + 1, index + 1, 500)]).unwrap();
     assert_eq!(open(&disk).2.groups[&shard(1)].last.index, index + 1);
+}
+
+/// Otherwise a log that is full would stay so, although the engine holds all of it.
+#[test]
+fn what_frees_space_does_not_wait_behind_entries() {
+    let disk = MemDisk::new();
+    disk.set_capacity(Some(3 * u64::from(SEGMENT)));
+    let (mut writer, reader, _) = open(&disk);
+    write(&mut writer, vec![entries(2, 1, 1, 1, 50)]).unwrap();
+    let mut last = 0;
+    while write(&mut writer, vec![entries(1, 1, last + 1, last + 1, 500)]).is_ok() {
+        last += 1;
+    }
+    let removal = Record::Remove { shard: shard(2) };
+    let mut waiting = [
+        vec![entries(1, 1, last + 1, last + 1, 500)],
+        vec![start(1, last - 1, 1), hard_state(1, 1, 1, last)],
+        vec![start(1, last, 1), removal.clone(), start(2, 1, 1)],
+    ]
+    .map(|records| WriteSet { records });
+    assert_eq!(writer.append(&waiting[0]), Err(LogError::Full));
+    assert_eq!(writer.free_ahead(&mut waiting).unwrap().records, [start(1, last, 1)]);
+    assert_eq!(waiting[1].records, [hard_state(1, 1, 1, last)]);
+    assert_eq!(waiting[2].records, [removal, start(2, 1, 1)], "what begins anew does so after its removal");
+
+    assert_eq!(writer.reclaim().unwrap().segments, 2);
+    for set in &waiting {
+        writer.append(set).and_then(|()| writer.sync()).unwrap();
+    }
+    assert_eq!((reader.start(shard(1)).index, reader.last_index(shard(1))), (last, last + 1));
+    assert_eq!(open(&disk).2.groups[&shard(1)].last.index, last + 1);
 }
 
 #[test]
@@ -78,6 +110,17 @@ fn a_failed_sync_is_final() {
     assert_eq!(writer.append(&WriteSet::default()), Err(LogError::Poisoned));
     assert_eq!(writer.reclaim(), Err(LogError::Poisoned));
     assert_eq!(reader.entries(shard(1), 1, 9, u64::MAX).unwrap().len(), 5);
+}
+
+/// It is tried again every moment: what a failure left would fill the disk.
+#[test]
+fn a_spare_segment_that_fails_leaves_nothing() {
+    let disk = MemDisk::new();
+    let (writer, _, _) = open(&disk);
+    disk.fail_syncs(1);
+    assert!(matches!(writer.preparer().prepare(), Err(LogError::Io { .. })));
+    assert_eq!(disk.list().unwrap(), ["00000001.log"]);
+    assert!(writer.preparer().prepare().unwrap());
 }
 
 #[test]

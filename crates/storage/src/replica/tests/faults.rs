@@ -1,7 +1,7 @@
 //! Errors of the engine, and what is left after them.
 
 use super::*;
-use crate::{Fault, MemEngine};
+use crate::{Fault, MemEngine, Purpose};
 
 fn store_with(mem: &MemEngine) -> (Store, Arc<Replica>) {
     let store = open(&(Arc::new(mem.clone()) as Arc<dyn Engine>));
@@ -89,6 +89,34 @@ fn a_failed_install_leaves_the_old_state() {
     assert!(!store.collect_garbage(100).unwrap().more);
 }
 
+/// Readers combine the state with what is kept beside it.
+#[test]
+fn what_belongs_to_an_installed_state_changes_with_it() {
+    let mem = MemEngine::new();
+    let (_store, replica) = store_with(&mem);
+    apply(&replica, 1, vec![put("a", "old")]);
+    let begin = || {
+        let mut install = replica.begin_install(at(9)).unwrap();
+        install.write_chunk(vec![(b("a"), b("new"))]).unwrap();
+        install
+    };
+    assert_eq!(begin().finish_with(|_| Err::<fn(), _>(full())), Err(full()));
+    assert_eq!(contents(&replica), Pairs::from([(b("a"), b("old"))]), "what belongs to the new state is unknown");
+
+    let beside = std::cell::Cell::new(None);
+    let (shown, kept) = (&replica, &beside);
+    let installed = begin().finish_with(move |view| {
+        let value = view.get(b"a")?;
+        assert_eq!(contents(shown), Pairs::from([(b("a"), b("old"))]), "nobody else sees it yet");
+        Ok(move || {
+            assert!(shown.state.try_read().is_none(), "nobody reads at this instant");
+            kept.set(value);
+        })
+    });
+    assert_eq!(installed, Ok(()));
+    assert_eq!((beside.take(), contents(&replica)), (Some(b("new")), Pairs::from([(b("a"), b("new"))])));
+}
+
 #[test]
 fn an_abandoned_install_is_garbage_even_after_a_crash() {
     let mem = MemEngine::new();
@@ -100,6 +128,21 @@ fn an_abandoned_install_is_garbage_even_after_a_crash() {
     std::mem::forget(install);
     let (store, replica) = store_with(&mem);
     assert!(contents(&replica).is_empty());
+    assert_eq!(store.collect_garbage(100).unwrap(), GarbageReport { removed: 1, more: false });
+    assert_eq!(mem.key_count(), 1);
+}
+
+#[test]
+fn an_install_without_room_gives_back_what_it_took() {
+    let mem = MemEngine::new();
+    let (store, replica) = store_with(&mem);
+    let mut install = replica.begin_install(at(9)).unwrap();
+    let large = Bytes::from(vec![7; 9 << 20]);
+    install.write_chunk(vec![(b("a"), large.clone()), (b("b"), large)]).unwrap();
+    mem.inject(Fault::Ingests(full()));
+    assert_eq!(install.finish(), Err(full()));
+    assert_eq!(replica.begin_install(at(9)).map(|_| ()), Err(full()), "before anything is sent");
+    mem.heal();
     assert_eq!(store.collect_garbage(100).unwrap(), GarbageReport { removed: 1, more: false });
     assert_eq!(mem.key_count(), 1);
 }
@@ -146,7 +189,7 @@ fn a_record_of_another_version_is_damage() {
     let mem = MemEngine::new();
     let (store, _) = store_with(&mem);
     let key = Bytes::copy_from_slice(&keys::record_key(ShardId(3)));
-    store.engine().ingest(&mut std::iter::once((key, Some(b("\u{2}"))))).unwrap();
+    store.engine().ingest(Purpose::State, &mut std::iter::once((key, Some(b("\u{2}"))))).unwrap();
     let reopened = Store::open(Arc::clone(store.engine()), StoreOptions::default());
     assert!(matches!(reopened.map(|_| ()), Err(EngineError::Damaged(_))));
 }

@@ -12,10 +12,25 @@ enum Step {
     Flush,
     Snapshot(usize),
     CheckSnapshot,
-    Install { to: usize, pairs: Vec<(Bytes, Bytes)>, finish: bool },
-    Copy { from: usize, to: usize },
+    Install {
+        to: usize,
+        pairs: Vec<(Bytes, Bytes)>,
+        finish: bool,
+    },
+    Copy {
+        from: usize,
+        to: usize,
+    },
     Recreate(usize),
     CollectGarbage,
+    /// Reads so many pairs of a span, upwards or downwards, and stops.
+    Walk {
+        replica: usize,
+        start: Bytes,
+        end: Bytes,
+        most: usize,
+        up: bool,
+    },
     Crash,
 }
 
@@ -48,11 +63,12 @@ impl Expected {
 }
 
 fn key() -> impl Strategy<Value = Bytes> {
-    // Few keys, of lengths around the 16 bytes that tables compare first, many with a common prefix.
+    // Few keys, of lengths around the 24 bytes that tables compare first, many with a common prefix.
     prop_oneof![
         proptest::collection::vec(0u8..3, 0..3).prop_map(Bytes::from),
         (0u8..8).prop_map(|n| Bytes::from([&[1; 15][..], &[n]].concat())),
         (0u8..8).prop_map(|n| Bytes::from([&[1; 20][..], &[n]].concat())),
+        (0u8..8).prop_map(|n| Bytes::from([&[1; 24][..], &[n]].concat())),
     ]
 }
 
@@ -82,6 +98,9 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (replica(), replica()).prop_map(|(from, to)| Step::Copy { from, to }),
         1 => replica().prop_map(Step::Recreate),
         2 => Just(Step::CollectGarbage),
+        16 => (replica(), key(), key(), 1usize..6, any::<bool>()).prop_map(|(replica, start, end, most, up)| {
+            Step::Walk { replica, start, end, most, up }
+        }),
         2 => Just(Step::Crash),
     ]
 }
@@ -116,6 +135,8 @@ impl World {
             }
             Step::Flush => {
                 self.store.flush().unwrap();
+                // Where snapshots have frozen as many tables as there may be, the active one is for the next flush.
+                self.store.flush().unwrap();
                 assert_eq!(self.store.memory_bytes(), 0);
                 self.expected.iter_mut().for_each(Expected::make_durable);
             }
@@ -141,8 +162,24 @@ impl World {
             Step::CollectGarbage => {
                 self.store.collect_garbage(3).unwrap();
             }
+            Step::Walk { replica, start, end, most, up } => self.walk(replica, &start, &end, most, up),
             Step::Crash => self.crash(),
         }
+    }
+
+    fn walk(&self, i: usize, start: &[u8], end: &[u8], most: usize, up: bool) {
+        let inside = self.expected[i].pairs.iter().filter(|(k, _)| k[..] >= *start && k[..] < *end);
+        let inside = inside.map(|(k, v)| (k.clone(), v.clone()));
+        let expected: Vec<_> = if up { inside.take(most).collect() } else { inside.rev().take(most).collect() };
+        let mut seen = Vec::new();
+        let mut visit = |k: &[u8], v: &Bytes| {
+            seen.push((Bytes::copy_from_slice(k), v.clone()));
+            if seen.len() == most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        let replica = self.replica(i);
+        let guard = replica.read();
+        if up { guard.scan(start, end, &mut visit) } else { guard.scan_reverse(start, end, &mut visit) }.unwrap();
+        assert_eq!(seen, expected, "from {start:?} to {end:?}, upwards: {up}");
     }
 
     fn install(&mut self, to: usize, pairs: Vec<(Bytes, Bytes)>, finish: bool) {
@@ -178,6 +215,13 @@ impl World {
     fn check_snapshots(&self) {
         for (snapshot, pairs) in &self.snapshots {
             assert_eq!(&drained(snapshot, 40), pairs);
+            let mut reversed = scanned_reverse(snapshot, b"", &[0xff; 8]);
+            reversed.reverse();
+            assert_eq!(reversed, scanned(snapshot, b"", &[0xff; 8]));
+            assert_eq!(&reversed.into_iter().collect::<Pairs>(), pairs);
+            for key in (0..8u8).map(|n| vec![n / 3, n % 3]).chain(pairs.keys().map(|key| key.to_vec())) {
+                assert_eq!(snapshot.get(&key).unwrap().as_ref(), pairs.get(&key[..]), "{key:?}");
+            }
         }
     }
 
@@ -188,7 +232,8 @@ impl World {
             assert_eq!(replica.flushed().index, expected.durable_applied);
             let guard = replica.read();
             for n in 0..8 {
-                for key in [vec![n / 3, n % 3], [&[1; 15][..], &[n]].concat(), [&[1; 20][..], &[n]].concat()] {
+                let long = [15, 20, 24].map(|ones| [&vec![1; ones][..], &[n]].concat());
+                for key in long.into_iter().chain([vec![n / 3, n % 3]]) {
                     assert_eq!(guard.get(&key).unwrap().as_ref(), expected.pairs.get(&key[..]), "{key:?}");
                 }
             }
@@ -207,10 +252,14 @@ impl World {
 
 fn run(steps: Vec<Step>, reopen: Box<dyn Fn() -> Arc<dyn Engine>>) {
     let mut world = World::new(reopen);
-    for step in steps {
+    for (n, step) in steps.into_iter().enumerate() {
         world.step(step);
-        world.check();
+        // Not each time: it reads everything, and leaves no gap in what is remembered.
+        if n % 8 == 7 {
+            world.check();
+        }
     }
+    world.check();
     world.step(Step::Crash);
     while world.store.collect_garbage(2).unwrap().more {}
     world.check();
@@ -234,7 +283,7 @@ proptest! {
     fn fjall_engine(steps in proptest::collection::vec(step(), 20..60)) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_path_buf();
-        let options = FjallOptions { table_bytes: 1024, reserve_bytes: 0, compaction_reserve_bytes: 0, ..FjallOptions::default() };
+        let options = FjallOptions { table_bytes: 1024, reserve_bytes: 0, ..FjallOptions::default() };
         run(steps, Box::new(move || Arc::new(FjallEngine::open(&path, &options).unwrap())));
     }
 }

@@ -60,6 +60,6 @@ fn in_memory() {
 #[test]
 fn on_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let options = FjallOptions { reserve_bytes: 0, compaction_reserve_bytes: 0, ..FjallOptions::default() };
+    let options = FjallOptions { reserve_bytes: 0, ..FjallOptions::default() };
     race(Arc::new(FjallEngine::open(dir.path(), &options).unwrap()));
 }

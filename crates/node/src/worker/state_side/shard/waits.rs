@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cluster::Unblock;
 use command::{Fault, Reply, SessionId, Work};
 use state::records::Type;
-use state::{Evaluated, Leading, ProposalBuilder, Wait};
+use state::{Evaluated, Wait};
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, WallMs};
 use storage::EngineError;
@@ -80,20 +80,14 @@ impl<R: Clone> Shard<R> {
         Ok(())
     }
 
+    /// Whether something is due for those who wait: they are asked again when the round ends.
+    pub fn wake_due(&mut self, wall: WallMs) -> bool {
+        self.room.next_due_ms().is_some() && self.room.wake_due(self.handle.time_ms(wall, self.applied.stamp_ms))
+    }
+
     fn kind_of(&mut self, db: u16, key: &Bytes, wall: WallMs, rng: &mut Rng) -> Result<Option<Type>, EngineError> {
         let env = self.env(db, 2, wall);
-        let (builder, _) = self.builder.get_or_insert_with(|| (ProposalBuilder::new(self.next_sequence), Vec::new()));
-        let base = self.replica.read();
-        let on = &mut Leading {
-            base: &base,
-            overlay: &mut self.overlay,
-            watches: &mut self.watches,
-            awaited: &mut self.room.awaited,
-            rng,
-            scripts: &mut self.scripts,
-        };
-        let found = builder.kind_of(on, env, key);
-        drop(base);
+        let found = self.build(rng, |builder, on| builder.kind_of(on, env, key));
         self.drop_empty_builder();
         found
     }
@@ -117,15 +111,15 @@ impl<R: Clone> Shard<R> {
         let evaluated = match self.run(&waiting.task, env, rng) {
             Ok(evaluated) => evaluated,
             Err(error) => {
-                self.room.put_back(ticket, waiting);
+                self.room.put_back(ticket, waiting, None);
                 return Err(error);
             }
         };
-        if evaluated.wait.is_some() {
+        if let Some(wait) = &evaluated.wait {
             // It may have noted that it asked, which nobody waits for: two of them would wake each other for ever.
             self.room.awaited.forget_touched(touched);
             self.drop_empty_builder();
-            self.room.put_back(ticket, waiting);
+            self.room.put_back(ticket, waiting, wait.due_ms);
             return Ok(());
         }
         let mut task = self.room.leave(ticket, waiting);
@@ -166,6 +160,7 @@ impl<R: Clone> Shard<R> {
 
     /// Nobody at this node is told anything any more.
     pub fn peer_lost(&mut self, node: NodeId, out: &mut Vec<StateOutput<R>>) {
+        self.watches.forget_node(node);
         let is_theirs = |task: &Task<R>| task.request.session.node == node && task.patience.is_some();
         self.end_evaluated(Unblock::Gone, is_theirs);
         self.waiting.iter().filter(|task| is_theirs(task)).for_each(|task| end_wait(task, Unblock::Gone));
@@ -181,12 +176,14 @@ impl<R: Clone> Shard<R> {
     }
 
     /// The node ends: nothing waits here any more.
-    pub fn drain(&mut self, out: &mut Vec<StateOutput<R>>) {
+    pub fn drain(&mut self, out: &mut Vec<StateOutput<R>>) -> Step {
         self.draining = true;
+        self.end_tails(|_| true, out)?;
         for (_, task) in self.room.clear() {
             let fault = self.ended_by_drain(&task);
             out.push(StateOutput::Reply(task.to, Err(fault)));
         }
+        Ok(())
     }
 
     /// Other nodes dispatch again what this one gives back.

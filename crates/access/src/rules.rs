@@ -1,0 +1,207 @@
+//! The words of ACL SETUSER.
+
+use crate::commands::{Commands, Invalid};
+use crate::password::Digest;
+use crate::selector::{KeyPattern, Patterns, Selector, Use};
+use crate::user::User;
+use bytes::Bytes;
+
+/// Why a word is no rule. The texts are those of Redis.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum InvalidRule {
+    /// Neither a word nor a pattern that is known.
+    #[error("Syntax error")]
+    Syntax,
+    /// A command or category that does not exist.
+    #[error("Unknown command or category name in ACL")]
+    Unknown,
+    /// A pattern of keys where all are allowed.
+    #[error(
+        "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. Try \
+         'resetkeys' to start with an empty list of patterns"
+    )]
+    AllKeys,
+    /// A pattern of channels where all are allowed.
+    #[error(
+        "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any effect. Try \
+         'resetchannels' to start with an empty list of channels"
+    )]
+    AllChannels,
+    /// A password to be removed that is none.
+    #[error("The password you are trying to remove from the user does not exist")]
+    NoSuchPassword,
+    /// Not the hash of a password.
+    #[error("The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters")]
+    Hash,
+    /// `+config|get|x`.
+    #[error("Allowing first-arg of a subcommand is not supported")]
+    ArgumentOfSubcommand,
+}
+
+impl From<Invalid> for InvalidRule {
+    fn from(invalid: Invalid) -> InvalidRule {
+        match invalid {
+            Invalid::Unknown => InvalidRule::Unknown,
+            Invalid::Syntax => InvalidRule::Syntax,
+            Invalid::ArgumentOfSubcommand => InvalidRule::ArgumentOfSubcommand,
+        }
+    }
+}
+
+/// Words as they stand in a command, with those between parentheses put together: `(~a`, `+get)` is one rule.
+///
+/// # Errors
+/// The word with the parenthesis that is never closed.
+pub(crate) fn merge_selectors(words: &[Bytes]) -> Result<Vec<Bytes>, Bytes> {
+    let mut merged = Vec::with_capacity(words.len());
+    let mut rest = words;
+    while let Some((word, behind)) = rest.split_first() {
+        let mut taken = 1;
+        if word.starts_with(b"(") {
+            let end = rest.iter().position(|word| word.ends_with(b")")).ok_or_else(|| word.clone())?;
+            taken = end + 1;
+        }
+        merged.push(if taken == 1 { word.clone() } else { rest[..taken].join(&b' ').into() });
+        rest = &behind[taken - 1..];
+    }
+    Ok(merged)
+}
+
+/// What cannot be in a name or a pattern, so that rules can be written in one line.
+pub(crate) fn has_blanks(name: &[u8]) -> bool {
+    name.iter().any(|b| b.is_ascii_whitespace() || matches!(b, 0 | 0x0b))
+}
+
+impl User {
+    /// Changes what `rule` says.
+    ///
+    /// # Errors
+    /// Nothing was changed.
+    pub fn apply(&mut self, rule: &[u8]) -> Result<(), InvalidRule> {
+        self.apply_any(rule, false)
+    }
+
+    /// As `apply`, for a rule that was valid where it was written: commands that do not exist here are passed over.
+    pub(crate) fn restore(&mut self, rule: &[u8]) -> Result<(), InvalidRule> {
+        self.apply_any(rule, true)
+    }
+
+    fn apply_any(&mut self, rule: &[u8], lenient: bool) -> Result<(), InvalidRule> {
+        match rule {
+            [] => return Ok(()),
+            [b'>', password @ ..] => self.add_password(Digest::of(password)),
+            [b'#', hash @ ..] => self.add_password(Digest::parse(hash).ok_or(InvalidRule::Hash)?),
+            [b'<', password @ ..] => self.remove_password(Digest::of(password))?,
+            [b'!', hash @ ..] => self.remove_password(Digest::parse(hash).ok_or(InvalidRule::Hash)?)?,
+            [b'(', rules @ .., b')'] => {
+                let mut selector = Selector::none();
+                for rule in rules.split(u8::is_ascii_whitespace).filter(|rule| !rule.is_empty()) {
+                    selector.apply(rule, lenient)?;
+                }
+                self.selectors.push(selector);
+            }
+            _ => match rule.to_ascii_lowercase().as_slice() {
+                b"on" => self.enabled = true,
+                b"off" => self.enabled = false,
+                b"sanitize-payload" => self.sanitize = true,
+                b"skip-sanitize-payload" => self.sanitize = false,
+                b"nopass" => (self.no_password, self.passwords) = (true, Vec::new()),
+                b"resetpass" => (self.no_password, self.passwords) = (false, Vec::new()),
+                b"clearselectors" => self.selectors.clear(),
+                b"reset" => *self = User::new(self.name.clone(), self.created),
+                _ => self.root.apply(rule, lenient)?,
+            },
+        }
+        let unrestricted = self.all_selectors().any(Selector::allows_everything);
+        self.unrestricted = unrestricted;
+        Ok(())
+    }
+
+    fn add_password(&mut self, password: Digest) {
+        if !self.passwords.contains(&password) {
+            self.passwords.push(password);
+        }
+        self.no_password = false;
+    }
+
+    fn remove_password(&mut self, password: Digest) -> Result<(), InvalidRule> {
+        let at = self.passwords.iter().position(|p| *p == password).ok_or(InvalidRule::NoSuchPassword)?;
+        self.passwords.remove(at);
+        Ok(())
+    }
+}
+
+impl Selector {
+    fn apply(&mut self, rule: &[u8], lenient: bool) -> Result<(), InvalidRule> {
+        match rule.to_ascii_lowercase().as_slice() {
+            b"allkeys" | b"~*" => self.keys = Patterns::All,
+            b"resetkeys" => self.keys = Patterns::NONE,
+            b"allchannels" | b"&*" => self.channels = Patterns::All,
+            b"resetchannels" => self.channels = Patterns::NONE,
+            b"allcommands" | b"+@all" => self.commands = Commands::all(),
+            b"nocommands" | b"-@all" => self.commands = Commands::none(),
+            _ => match rule {
+                [b'~', pattern @ ..] => self.add_keys(Use::BOTH, pattern)?,
+                [b'%', rest @ ..] => {
+                    let (may, pattern) = permissions(rest)?;
+                    self.add_keys(may, pattern)?;
+                }
+                [b'&', pattern @ ..] => self.add_channels(pattern)?,
+                [sign @ (b'+' | b'-'), name @ ..] => {
+                    let name = std::str::from_utf8(name).map_err(|_| InvalidRule::Unknown)?;
+                    match self.commands.rule(*sign == b'+', name) {
+                        Err(Invalid::Unknown) if lenient => self.commands.foreign_rule(*sign == b'+', name),
+                        done => done?,
+                    }
+                }
+                _ => return Err(InvalidRule::Syntax),
+            },
+        }
+        Ok(())
+    }
+
+    fn add_keys(&mut self, may: Use, pattern: &[u8]) -> Result<(), InvalidRule> {
+        let Patterns::These(these) = &mut self.keys else { return Err(InvalidRule::AllKeys) };
+        if has_blanks(pattern) {
+            return Err(InvalidRule::Syntax);
+        }
+        let known = these.iter_mut().find(|known| known.pattern == pattern);
+        let before = known.as_ref().map_or(Use::default(), |known| known.may);
+        let may = Use { read: before.read || may.read, write: before.write || may.write };
+        match known {
+            // However it came about: `%R~* %W~*` is what `~*` is.
+            _ if pattern == b"*" && may == Use::BOTH => self.keys = Patterns::All,
+            Some(known) => known.may = may,
+            None => these.push(KeyPattern { pattern: Bytes::copy_from_slice(pattern), may }),
+        }
+        Ok(())
+    }
+
+    fn add_channels(&mut self, pattern: &[u8]) -> Result<(), InvalidRule> {
+        let Patterns::These(these) = &mut self.channels else { return Err(InvalidRule::AllChannels) };
+        if has_blanks(pattern) {
+            return Err(InvalidRule::Syntax);
+        }
+        if !these.iter().any(|known| known == pattern) {
+            these.push(Bytes::copy_from_slice(pattern));
+        }
+        Ok(())
+    }
+}
+
+/// `RW~pattern`: each letter once at most, and one of them.
+fn permissions(rule: &[u8]) -> Result<(Use, &[u8]), InvalidRule> {
+    let at = rule.iter().position(|b| *b == b'~').ok_or(InvalidRule::Syntax)?;
+    let mut may = Use::default();
+    for letter in &rule[..at] {
+        let flag = match letter.to_ascii_uppercase() {
+            b'R' => &mut may.read,
+            b'W' => &mut may.write,
+            _ => return Err(InvalidRule::Syntax),
+        };
+        if std::mem::replace(flag, true) {
+            return Err(InvalidRule::Syntax);
+        }
+    }
+    if may == Use::default() { Err(InvalidRule::Syntax) } else { Ok((may, &rule[at + 1..])) }
+}

@@ -1,0 +1,389 @@
+//! Who becomes a node of the cluster: tokens, each of which lets one new node in.
+//!
+//! The cluster map keeps what is known of a token besides its secret, so that the entry that makes somebody a node is the one that uses
+//! his token up: of two who show the same one, the log has one first.
+
+use crate::identity::Doubt;
+use crate::level::Feature;
+use crate::map::{ClusterMap, NodeRecord};
+use crate::order::{NODES_MAX, Order, Refusal};
+use access::Digest;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt::{self, Write as _};
+use stdx::WallMs;
+
+/// Random bytes of a token: 160 bits, which nobody guesses.
+pub const TOKEN_SECRET_BYTES: usize = 20;
+
+/// The highest number that a node can have.
+const NODE_MAX: u64 = u32::MAX as u64;
+
+/// Lets one new node into one cluster, once. Written `NUMBER.CLUSTER.SECRET`, so that whoever has it knows who he is to be.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Token {
+    /// The number of the node that it lets in.
+    pub node: u64,
+    /// The name of the cluster.
+    pub cluster: String,
+    /// Hexadecimal digits.
+    secret: String,
+}
+
+impl Token {
+    /// A token with a secret that nobody can guess.
+    #[must_use]
+    pub fn new(node: u64, cluster: &str, secret: [u8; TOKEN_SECRET_BYTES]) -> Token {
+        let mut hex = String::with_capacity(2 * secret.len());
+        for byte in secret {
+            // Writing to a String cannot fail.
+            let _ = write!(hex, "{byte:02x}");
+        }
+        Token { node, cluster: cluster.to_owned(), secret: hex }
+    }
+
+    /// Reads what `Display` wrote.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Token> {
+        let (node, rest) = text.split_once('.')?;
+        // Names of clusters may hold dots.
+        let (cluster, secret) = rest.rsplit_once('.')?;
+        let node = node.parse::<u64>().ok().filter(|node| (1..=NODE_MAX).contains(node))?;
+        let is_secret =
+            secret.len() == 2 * TOKEN_SECRET_BYTES && secret.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
+        let token = Token { node, cluster: cluster.to_owned(), secret: secret.to_owned() };
+        (is_secret && !cluster.is_empty()).then_some(token)
+    }
+
+    /// What the cluster keeps of it: the SHA-256 of all of it.
+    #[must_use]
+    pub fn digest(&self) -> String {
+        Digest::of(self.to_string().as_bytes()).to_string()
+    }
+}
+
+impl fmt::Display for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", self.node, self.cluster, self.secret)
+    }
+}
+
+/// Without the secret: what is printed for debugging ends up in logs.
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Token({}.{}.…)", self.node, self.cluster)
+    }
+}
+
+impl From<Token> for String {
+    fn from(token: Token) -> String {
+        token.to_string()
+    }
+}
+
+impl TryFrom<String> for Token {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Token, &'static str> {
+        Token::parse(&text).ok_or("that is no token")
+    }
+}
+
+/// Who is let in besides the nodes that the cluster knows.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Admission {
+    /// Whether a new node has to show a token.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_token: bool,
+    /// The latest token for each number.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tokens: BTreeMap<u64, Invitation>,
+}
+
+/// What is kept of a token.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Invitation {
+    /// Its SHA-256, in hexadecimal digits.
+    pub digest: String,
+    /// When it ends, in milliseconds since the Unix epoch by the clock of the system shard.
+    pub until_ms: u64,
+    /// The number of the data directory that it let in; 0 as long as it let nobody in.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub used_by: u64,
+}
+
+pub(crate) fn is_zero<N: PartialEq + Default>(number: &N) -> bool {
+    *number == N::default()
+}
+
+impl Invitation {
+    /// Whether somebody may still come with it.
+    fn is_open(&self, now: WallMs) -> bool {
+        self.used_by == 0 && now.0 < self.until_ms
+    }
+}
+
+impl Admission {
+    /// Whether it says nothing, as in the map of a cluster that knows no tokens.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        *self == Admission::default()
+    }
+
+    /// Keeps a token. With `renew` it takes the place of another one that is still good.
+    fn invite(&mut self, node: u64, invitation: Invitation, renew: bool, now: WallMs) -> Result<(), Refusal> {
+        if !renew && self.tokens.get(&node).is_some_and(|earlier| earlier.is_open(now)) {
+            return Err(Refusal::NumberTaken(node));
+        }
+        // Those that have ended are kept only to say so to whoever still shows them.
+        if self.tokens.len() >= NODES_MAX {
+            self.tokens.retain(|_, token| token.is_open(now));
+        }
+        if self.tokens.len() >= NODES_MAX && !self.tokens.contains_key(&node) {
+            return Err(Refusal::TooManyTokens);
+        }
+        self.tokens.insert(node, invitation);
+        Ok(())
+    }
+
+    /// Uses a token up for a data directory. `false` if that one has used it before: it did not hear the answer.
+    fn redeem(&mut self, node: u64, token: &Token, directory: u64, now: WallMs) -> Result<bool, Refusal> {
+        let known = self.tokens.get_mut(&node).filter(|known| token.node == node && known.digest == token.digest());
+        let Some(known) = known else { return Err(Refusal::TokenUnknown(node)) };
+        if known.used_by != 0 {
+            return if known.used_by == directory { Ok(false) } else { Err(Refusal::TokenUsed(node)) };
+        }
+        if !known.is_open(now) {
+            return Err(Refusal::TokenExpired(node));
+        }
+        known.used_by = directory;
+        Ok(true)
+    }
+}
+
+/// A node with an empty data directory that wants to take part: a new one, or one that lost what it had.
+#[derive(Clone, Debug)]
+pub struct Applicant {
+    /// Its number.
+    pub node: u64,
+    /// How others are to reach it.
+    pub record: NodeRecord,
+    /// The number of its data directory, never 0.
+    pub directory: u64,
+    /// What it shows.
+    pub token: Option<Token>,
+}
+
+impl Applicant {
+    /// What a member orders that it applies to: nothing where the cluster has such a node, `known`. `runs`: that one is heard.
+    ///
+    /// # Errors
+    /// When it cannot be the node whose number it has.
+    pub fn order(self, known: Option<&NodeRecord>, runs: bool) -> Result<Option<Order>, Doubt> {
+        let Applicant { node, record, directory, token } = self;
+        match (token, known) {
+            (None, Some(_)) if runs => Err(Doubt::Runs(node)),
+            // It needs nobody's leave, and the cluster may need it to elect a leader.
+            (None, Some(known))
+                if *known == (NodeRecord { joined: known.joined, engine: known.engine, ..record.clone() }) =>
+            {
+                Ok(None)
+            }
+            (None, _) => Ok(Some(Order::Admit { node, record })),
+            (Some(token), _) => Ok(Some(Order::Join { node, record, directory, token })),
+        }
+    }
+}
+
+impl ClusterMap {
+    /// The number for the next new node: above those of all nodes and of all that may still come.
+    #[must_use]
+    pub fn next_node(&self, now: WallMs) -> u64 {
+        let invited = self.admission.tokens.iter().filter(|(_, token)| token.is_open(now)).map(|(node, _)| *node);
+        self.nodes.keys().copied().chain(invited).max().unwrap_or(0) + 1
+    }
+
+    /// Makes sure that every node that may lead the system shard knows what an order is about.
+    ///
+    /// # Errors
+    /// `NoTokensYet`, `NoSplitsYet`.
+    pub fn permits(&self, order: &Order) -> Result<(), Refusal> {
+        match order {
+            Order::Invite { .. } | Order::Join { .. } | Order::Admission { by_token: true }
+                if !self.level.allows(Feature::Tokens) =>
+            {
+                Err(Refusal::NoTokensYet)
+            }
+            Order::Split { .. } if !self.level.allows(Feature::Splits) => Err(Refusal::NoSplitsYet),
+            _ => Ok(()),
+        }
+    }
+
+    /// Keeps a token for a node that is to come.
+    pub(crate) fn invite(
+        &mut self,
+        node: u64,
+        invitation: Invitation,
+        renew: bool,
+        now: WallMs,
+    ) -> Result<(), Refusal> {
+        if node == 0 || node > NODE_MAX {
+            return Err(Refusal::NoNode(node));
+        }
+        if self.nodes.contains_key(&node) {
+            return Err(Refusal::NumberTaken(node));
+        }
+        if Digest::parse(invitation.digest.as_bytes()).is_none() {
+            return Err(Refusal::NoDigest);
+        }
+        self.admission.invite(node, invitation, renew, now)
+    }
+
+    /// Lets in whoever shows a token, which is used up by that.
+    pub(crate) fn join(
+        &mut self,
+        node: u64,
+        record: &NodeRecord,
+        directory: u64,
+        token: &Token,
+        now: WallMs,
+    ) -> Result<(), Refusal> {
+        let is_new = self.admission.redeem(node, token, directory, now)?;
+        if is_new && self.nodes.contains_key(&node) {
+            return Err(Refusal::NumberTaken(node));
+        }
+        self.admit(node, record)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::level::Level;
+    use crate::testing::{map, node};
+
+    const NOW: WallMs = WallMs(1_700_000_000_000);
+    const MINUTE_MS: u64 = 60_000;
+
+    fn token(number: u64, secret: u8) -> Token {
+        Token::new(number, "blue.eu", [secret; TOKEN_SECRET_BYTES])
+    }
+
+    fn invite(map: &ClusterMap, token: &Token, renew: bool) -> Result<ClusterMap, Refusal> {
+        let order = Order::Invite { node: token.node, digest: token.digest(), ttl_ms: MINUTE_MS, renew };
+        Ok(map.after_at(&order, NOW)?.expect("a token is new"))
+    }
+
+    fn join(map: &ClusterMap, token: &Token, directory: u64, after_ms: u64) -> Result<Option<ClusterMap>, Refusal> {
+        let record = node(token.node, "");
+        let order = Order::Join { node: token.node, record, directory, token: token.clone() };
+        map.after_at(&order, WallMs(NOW.0 + after_ms))
+    }
+
+    #[test]
+    fn a_token_is_text_that_says_for_whom_it_is() {
+        let token = token(4, 0xab);
+        let text = token.to_string();
+        assert_eq!(text, format!("4.blue.eu.{}", "ab".repeat(TOKEN_SECRET_BYTES)));
+        assert_eq!(Token::parse(&text), Some(token.clone()));
+        assert_eq!(serde_json::from_str::<Token>(&serde_json::to_string(&token).unwrap()).unwrap(), token);
+        assert!(!format!("{token:?}").contains("abab"), "the secret is not for logs");
+        for wrong in ["", "4", "4.blue", &text[1..], &text[..text.len() - 1], &text.replace("4.", "0."), "4..ab"] {
+            assert_eq!(Token::parse(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_token_lets_one_node_in_once() {
+        let token = token(4, 1);
+        let invited = invite(&map(&["", "", ""]), &token, false).unwrap();
+        assert!(
+            !String::from_utf8_lossy(&invited.to_json()).contains(&token.secret),
+            "its digest is kept, not the secret"
+        );
+        let joined = join(&invited, &token, 77, MINUTE_MS - 1).unwrap().unwrap();
+        assert_eq!((joined.nodes.len(), joined.nodes[&4].redis.as_str()), (4, "n4:2"));
+        assert_eq!(join(&joined, &token, 77, MINUTE_MS * 9), Ok(None), "it did not hear that it was let in");
+        assert_eq!(join(&joined, &token, 78, 0), Err(Refusal::TokenUsed(4)));
+    }
+
+    #[test]
+    fn other_tokens_let_nobody_in() {
+        let (good, other) = (token(4, 1), token(4, 2));
+        let invited = invite(&map(&["", "", ""]), &good, false).unwrap();
+        assert_eq!(join(&invited, &other, 77, 0), Err(Refusal::TokenUnknown(4)));
+        assert_eq!(join(&invited, &good, 77, MINUTE_MS), Err(Refusal::TokenExpired(4)));
+        let order = Order::Join { node: 5, record: node(5, ""), directory: 77, token: good.clone() };
+        assert_eq!(invited.after_at(&order, NOW), Err(Refusal::TokenUnknown(5)), "it is for another number");
+        let renewed = invite(&invited, &other, true).unwrap();
+        assert_eq!(join(&renewed, &good, 77, 0), Err(Refusal::TokenUnknown(4)), "a later one took its place");
+        let taken = renewed.after(&Order::Admit { node: 4, record: node(9, "") }).unwrap().unwrap();
+        assert_eq!(join(&taken, &other, 77, 0), Err(Refusal::NumberTaken(4)));
+    }
+
+    #[test]
+    fn who_is_known_needs_nobodys_leave() {
+        let applicant = Applicant { node: 4, record: node(4, ""), directory: 7, token: None };
+        let known = NodeRecord { joined: 9, ..node(4, "") };
+        let record = node(4, "");
+        assert_eq!(applicant.clone().order(Some(&known), false), Ok(None), "it lost what it had");
+        assert_eq!(applicant.clone().order(Some(&known), true), Err(Doubt::Runs(4)));
+        let moved = applicant.clone().order(Some(&node(5, "")), false);
+        assert_eq!(moved, Ok(Some(Order::Admit { node: 4, record: record.clone() })), "it is reached elsewhere");
+        assert_eq!(moved, applicant.clone().order(None, false));
+        let token = token(4, 1);
+        let shows = Applicant { token: Some(token.clone()), ..applicant };
+        assert_eq!(shows.order(Some(&known), true), Ok(Some(Order::Join { node: 4, record, directory: 7, token })));
+    }
+
+    #[test]
+    fn two_operators_get_tokens_for_two_nodes() {
+        let map = map(&["", "", ""]);
+        assert_eq!(map.next_node(NOW), 4);
+        let invited = invite(&map, &token(4, 1), false).unwrap();
+        assert_eq!(invite(&invited, &token(4, 2), false), Err(Refusal::NumberTaken(4)));
+        assert_eq!(invite(&invited, &token(3, 2), true), Err(Refusal::NumberTaken(3)), "it is a node");
+        assert_eq!((invited.next_node(NOW), invited.next_node(WallMs(NOW.0 + MINUTE_MS))), (5, 4));
+    }
+
+    #[test]
+    fn tokens_are_bounded_and_those_that_ended_make_room() {
+        let mut map = map(&["", "", ""]);
+        for number in 4..4 + NODES_MAX as u64 {
+            map = invite(&map, &token(number, 1), false).unwrap();
+        }
+        let next = token(1000, 1);
+        assert_eq!(invite(&map, &next, false), Err(Refusal::TooManyTokens));
+        let order = Order::Invite { node: 1000, digest: next.digest(), ttl_ms: 1, renew: false };
+        let later = map.after_at(&order, WallMs(NOW.0 + MINUTE_MS)).unwrap().unwrap();
+        assert_eq!(later.admission.tokens.len(), 1);
+    }
+
+    /// A leader of an earlier version would let in whoever comes.
+    #[test]
+    fn tokens_wait_until_every_node_knows_them() {
+        let early = ClusterMap { level: Level(Feature::Tokens as u32 - 1), ..map(&["", "", ""]) };
+        assert_eq!(invite(&early, &token(4, 1), false), Err(Refusal::NoTokensYet));
+        assert_eq!(early.after(&Order::Admission { by_token: true }), Err(Refusal::NoTokensYet));
+        assert_eq!(early.after(&Order::Admission { by_token: false }), Ok(None), "that is how it is");
+    }
+
+    #[test]
+    fn a_cluster_may_want_a_token_from_every_new_node() {
+        let open = map(&["", "", ""]);
+        assert!(
+            !String::from_utf8_lossy(&open.to_json()).contains("admission"),
+            "a map without one is as it always was"
+        );
+        let closed = open.after(&Order::Admission { by_token: true }).unwrap().unwrap();
+        let admit = |map: &ClusterMap, id| map.after(&Order::Admit { node: id, record: node(id, "b") });
+        assert_eq!(admit(&closed, 4), Err(Refusal::TokenNeeded(4)));
+        assert!(admit(&closed, 3).unwrap().is_some(), "a node that is known says where it is");
+        let token = token(4, 1);
+        let joined = join(&invite(&closed, &token, false).unwrap(), &token, 77, 0).unwrap().unwrap();
+        assert!(joined.nodes.contains_key(&4));
+        assert_eq!(ClusterMap::from_json(&joined.to_json()).unwrap(), joined);
+        assert!(admit(&closed.after(&Order::Admission { by_token: false }).unwrap().unwrap(), 4).is_ok());
+    }
+}

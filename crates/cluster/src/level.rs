@@ -1,0 +1,213 @@
+//! The level of a cluster: how much of what later versions brought it uses, because every node can read that.
+//!
+//! ```text
+//!   Order::Raise ─▶ the map says where the level is to rise ─▶ each node notes it in its data directory, for good
+//!                                                                       │ Order::Promise
+//!                      the map has the new level ◀─ all have promised ──┘
+//! ```
+//!
+//! A program that does not know the level does not start on a data directory that notes it, and until all of them do,
+//! nobody uses the level. So no program ever meets what it cannot read, whenever a node goes back to an earlier one.
+
+use crate::map::ClusterMap;
+use crate::order::Refusal;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// A level. What one enables, and what those below it do, every node of the cluster can read.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Level(pub u32);
+
+/// A format or a message that earlier versions do not know. Its number is the level from which on it may be used: each
+/// has one of its own, which is never given again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u32)]
+pub enum Feature {
+    /// Entries of the log by which replicas are compared. All have to sum a state up alike: whoever differs is rebuilt.
+    Comparing = 2,
+    /// Tokens that let nodes in. A leader that does not know them would let everybody in.
+    Tokens = 3,
+    /// Shards that give slots to new ones. Who does not know them would found the wrong groups, and serve what is elsewhere.
+    Splits = 4,
+}
+
+/// What each level enables, from the second on, for people. The first one is what every version understands.
+const ENABLED: &[(Feature, &str)] = &[
+    (Feature::Comparing, "the replicas of each shard are compared in the background"),
+    (Feature::Tokens, "new nodes can be let in by token"),
+    (Feature::Splits, "shards can be split"),
+];
+
+impl Level {
+    /// What every version understands; clusters that are older than levels have it.
+    pub const FIRST: Level = Level(1);
+    /// The highest one that this version knows.
+    pub const LATEST: Level = Level(1 + ENABLED.len() as u32);
+
+    /// Whether something may be written or said at this level.
+    #[must_use]
+    pub fn allows(self, feature: Feature) -> bool {
+        self.0 >= feature as u32
+    }
+
+    /// What the levels above this one enable, up to `to`, for people.
+    pub fn gains(self, to: Level) -> impl Iterator<Item = &'static str> {
+        ENABLED.iter().filter(move |(feature, _)| !self.allows(*feature) && to.allows(*feature)).map(|(_, what)| *what)
+    }
+
+    /// Whether it is the first one, which maps do not mention.
+    #[must_use]
+    pub fn is_first(&self) -> bool {
+        *self == Level::FIRST
+    }
+}
+
+impl Default for Level {
+    fn default() -> Level {
+        Level::FIRST
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// A level to which a cluster is to rise.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Rise {
+    /// The level.
+    pub to: Level,
+    /// Nodes that start no more with a program that does not know it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub promised: BTreeSet<u64>,
+}
+
+impl ClusterMap {
+    /// The level that a node has to know which comes to this cluster.
+    #[must_use]
+    pub fn required(&self) -> Level {
+        self.rise.as_ref().map_or(self.level, |rise| rise.to.max(self.level))
+    }
+
+    /// The level that the cluster waits for a node to promise, if the node, which knows levels up to `knows`, can.
+    #[must_use]
+    pub fn owed_level(&self, node: u64, knows: Level) -> Option<Level> {
+        let rise = self.rise.as_ref().filter(|_| self.nodes.contains_key(&node))?;
+        (!rise.promised.contains(&node) && rise.to <= knows).then_some(rise.to)
+    }
+
+    /// The level shall rise, or, if it is there already, stay.
+    pub(crate) fn raise(&mut self, to: Level) -> Result<(), Refusal> {
+        if to > Level::LATEST {
+            return Err(Refusal::UnknownLevel(to));
+        }
+        if self.rise.as_ref().is_none_or(|rise| rise.to != to) {
+            self.rise = (to > self.level).then(|| Rise { to, promised: BTreeSet::new() });
+        }
+        Ok(())
+    }
+
+    /// A node has noted a level for good.
+    pub(crate) fn promise(&mut self, node: u64, level: Level) {
+        if let Some(rise) = self.rise.as_mut().filter(|rise| rise.to <= level) {
+            rise.promised.insert(node);
+        }
+    }
+
+    /// The level rises when all nodes have promised.
+    pub(crate) fn settle_level(&mut self) {
+        let Some(rise) = &mut self.rise else { return };
+        // Whoever takes the number of a node that was forgotten has promised nothing.
+        rise.promised.retain(|id| self.nodes.contains_key(id));
+        if rise.promised.len() == self.nodes.len() {
+            self.level = rise.to;
+            self.rise = None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::order::Order;
+    use crate::testing::{map, node};
+
+    #[test]
+    fn every_level_enables_one_thing() {
+        for (level, (feature, what)) in (2..).map(Level).zip(ENABLED) {
+            let below = Level(level.0 - 1);
+            assert!(level.allows(*feature) && !below.allows(*feature), "{feature:?}");
+            assert_eq!(below.gains(level).collect::<Vec<_>>(), [*what]);
+        }
+        assert_eq!(Level::LATEST.gains(Level(u32::MAX)).count(), 0);
+    }
+
+    /// A cluster from before there were levels.
+    fn early() -> ClusterMap {
+        ClusterMap { level: Level::FIRST, ..map(&["", "", ""]) }
+    }
+
+    fn after(map: &ClusterMap, order: Order) -> ClusterMap {
+        map.after(&order).unwrap().unwrap_or_else(|| panic!("{order:?} changes something"))
+    }
+
+    #[test]
+    fn the_level_rises_when_every_node_has_promised() {
+        let level = Level::LATEST;
+        let promise = |node| Order::Promise { node, level };
+        let early = early();
+        assert_eq!(early.after(&promise(1)), Ok(None), "nobody asked for it");
+        let mut map = after(&early, Order::Raise { level });
+        assert_eq!(map.after(&Order::Raise { level }), Ok(None), "it is on its way");
+        assert_eq!(map.after(&Order::Promise { node: 1, level: Level::FIRST }), Ok(None), "that is not enough");
+        assert!(map.after(&promise(9)).is_err(), "there is no such node");
+        assert_eq!((map.owed_level(1, Level::FIRST), map.owed_level(9, level)), (None, None));
+        for node in 1..=3 {
+            assert_eq!((map.level, map.required()), (Level::FIRST, level));
+            assert_eq!(map.owed_level(node, level), Some(level));
+            map = after(&map, promise(node));
+            assert_eq!(map.owed_level(node, level), None);
+        }
+        assert_eq!((map.level, map.required(), map.rise.clone()), (level, level, None));
+        assert_eq!(map.after(&Order::Raise { level: Level::FIRST }), Ok(None), "it never falls");
+        let unknown = Level(level.0 + 1);
+        assert_eq!(map.after(&Order::Raise { level: unknown }), Err(Refusal::UnknownLevel(unknown)));
+    }
+
+    #[test]
+    fn who_comes_promises_and_who_is_forgotten_is_not_waited_for() {
+        let level = Level::LATEST;
+        let mut map = after(&early(), Order::Raise { level });
+        map = after(&map, Order::Admit { node: 4, record: node(4, "") });
+        for node in [1, 2, 4] {
+            map = after(&map, Order::Promise { node, level });
+        }
+        assert_eq!(map.level, Level::FIRST, "3 has not promised");
+        let again = after(&after(&map, Order::Forget { node: 4 }), Order::Admit { node: 4, record: node(4, "") });
+        assert_eq!(again.rise.as_ref().map(|rise| rise.promised.len()), Some(2), "it is another node");
+        map.shards.clear();
+        assert_eq!(after(&map, Order::Forget { node: 3 }).level, level);
+    }
+
+    #[test]
+    fn a_rise_can_be_given_up_before_its_end() {
+        let map = after(&early(), Order::Raise { level: Level::LATEST });
+        assert_eq!(after(&map, Order::Raise { level: Level::FIRST }).rise, None);
+    }
+
+    #[test]
+    fn golden_json() {
+        let mut map = ClusterMap::default();
+        let first = r#"{"version":0,"nodes":{},"namespaces":{},"shards":{}}"#;
+        assert_eq!(map.to_json(), first, "as before there were levels");
+        map.level = Level(2);
+        map.rise = Some(Rise { to: Level(3), promised: BTreeSet::from([1]) });
+        let rises = r#"{"version":0,"nodes":{},"namespaces":{},"shards":{},"level":2,"rise":{"to":3,"promised":[1]}}"#;
+        assert_eq!(map.to_json(), rises);
+        assert_eq!(ClusterMap::from_json(rises.as_bytes()), Ok(map));
+    }
+}

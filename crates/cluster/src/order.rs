@@ -1,0 +1,577 @@
+//! Changes of the cluster map that somebody asks for. They travel as JSON to the leader of the system shard, which carries each out
+//! against the map as it stands there, or refuses it.
+
+use crate::SlotRange;
+use crate::admission::{Invitation, Token};
+use crate::level::{Feature, Level};
+use crate::map::{ClusterMap, NodeRecord, SHARDS_MAX, ShardRecord};
+use crate::refused::Refused;
+use crate::scaling::Policy;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use stdx::WallMs;
+
+/// Nodes of a cluster at most: each speaks with each.
+pub const NODES_MAX: usize = 128;
+/// Replicas of a shard at most.
+pub const REPLICAS_MAX: u8 = 7;
+
+/// One change of the map.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(tag = "order", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Order {
+    /// These nodes shall hold the replicas of a shard; the first is to lead it.
+    Place {
+        /// The shard.
+        shard: u32,
+        /// The nodes.
+        replicas: Vec<u64>,
+        /// The epoch of the record that this replaces: another change that came first refuses it.
+        epoch: u64,
+    },
+    /// The members of a shard's group are those of its record of this epoch, says its leader.
+    Placed {
+        /// The shard.
+        shard: u32,
+        /// The epoch.
+        epoch: u64,
+    },
+    /// A node shall hold nothing any more, so that it can be switched off.
+    Drain {
+        /// The node.
+        node: u64,
+    },
+    /// A node that was to be drained stays.
+    Keep {
+        /// The node.
+        node: u64,
+    },
+    /// A node belongs to the cluster, and is reached so: a new one, or one whose addresses changed.
+    Admit {
+        /// The node.
+        node: u64,
+        /// How others reach it.
+        record: NodeRecord,
+    },
+    /// As `Admit`, for a new node that shows a token.
+    Join {
+        /// The node.
+        node: u64,
+        /// How others reach it.
+        record: NodeRecord,
+        /// The number of its data directory, never 0.
+        directory: u64,
+        /// The token, which is used up.
+        token: Token,
+    },
+    /// Whoever shows a token becomes this node.
+    Invite {
+        /// The number of the new node.
+        node: u64,
+        /// The SHA-256 of the token, in hexadecimal digits.
+        digest: String,
+        /// For how long it is good.
+        ttl_ms: u64,
+        /// Whether it takes the place of another token for the same number.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        renew: bool,
+    },
+    /// Says whether a new node has to show a token.
+    Admission {
+        /// Whether it has to.
+        by_token: bool,
+    },
+    /// A node that holds nothing belongs to the cluster no more.
+    Forget {
+        /// The node.
+        node: u64,
+    },
+    /// Shards shall have so many replicas.
+    Replicate {
+        /// Of which namespace; all of them without.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        namespace: Option<String>,
+        /// Replicas of each shard.
+        replicas: u8,
+    },
+    /// Nothing moves unless it is ordered.
+    Pause,
+    /// Replicas are placed by the rules again.
+    Resume,
+    /// A shard of a sharded namespace gives the slots from `at` on to a new one.
+    Split {
+        /// The shard.
+        shard: u32,
+        /// The first slot that goes. Without it, whoever passes the order on asks the shard where its middle is.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        at: Option<u16>,
+    },
+    /// A shard that was being formed has its slots, says its leader.
+    Formed {
+        /// The shard.
+        shard: u32,
+    },
+    /// A shard that was being formed is not wanted any more, says the leader of the one that would have given it slots, and never will.
+    Abandon {
+        /// The shard.
+        shard: u32,
+    },
+    /// The number of nodes follows this policy; without one it is a person's decision.
+    Scale {
+        /// The policy.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        policy: Option<Policy>,
+    },
+    /// The cluster shall rise to a level, once every node has promised to know it. One that it has reached ends a rise that is
+    /// under way.
+    Raise {
+        /// The level.
+        level: Level,
+    },
+    /// A node has noted for good that whatever program runs it has to know a level.
+    Promise {
+        /// The node.
+        node: u64,
+        /// The level.
+        level: Level,
+    },
+}
+
+impl Order {
+    /// Whether it tells what a shard's log says: from anybody but the shard's leader it could be untrue.
+    #[must_use]
+    pub fn is_for_leaders(&self) -> bool {
+        matches!(self, Order::Placed { .. } | Order::Formed { .. } | Order::Abandon { .. })
+    }
+
+    /// The form in which it travels.
+    #[must_use]
+    pub fn to_json(&self) -> Bytes {
+        serde_json::to_vec(self).expect("numbers and lists always have a JSON form").into()
+    }
+}
+
+/// Why an order is not carried out. Nothing was changed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Refusal {
+    /// There is no such node.
+    #[error("there is no node {0}")]
+    NoNode(u64),
+    /// There is no such shard.
+    #[error("there is no shard {0}")]
+    NoShard(u32),
+    /// The record changed since the order was made.
+    #[error("shard {shard} was placed again meanwhile: its epoch is {epoch}")]
+    Outdated {
+        /// The shard.
+        shard: u32,
+        /// Its epoch.
+        epoch: u64,
+    },
+    /// A shard needs replicas, each on a node of its own.
+    #[error("replicas need different nodes, and at least one")]
+    NotDistinct,
+    /// There is no such namespace.
+    #[error("there is no namespace {0:?}")]
+    NoNamespace(String),
+    /// Another node is reached there.
+    #[error("{address} is an address of node {node}")]
+    AddressTaken {
+        /// The address.
+        address: String,
+        /// Whose it is.
+        node: u64,
+    },
+    /// It may be needed.
+    #[error("node {node} still holds {replicas} replicas; drain it first")]
+    StillHolds {
+        /// The node.
+        node: u64,
+        /// How many shards have a replica there.
+        replicas: usize,
+    },
+    /// Without it their keys would be gone.
+    #[error("node {node} has the only replica of {}, which would be gone with it; drain it while it runs", names(.shards))]
+    HoldsOnly {
+        /// The node.
+        node: u64,
+        /// The shards.
+        shards: Vec<u32>,
+    },
+    /// It may have to help.
+    #[error("node {0} holds nothing, but may be needed until the shards that move have arrived; try again then")]
+    MayBeNeeded(u64),
+    /// Nobody comes in without one.
+    #[error("node {0} is new, and needs a token to join: `polder cluster token --node {0}` makes one")]
+    TokenNeeded(u64),
+    /// Nobody made it, or a later one took its place.
+    #[error("the cluster knows no such token for node {0}; `polder cluster token` makes a new one")]
+    TokenUnknown(u64),
+    /// It lets one node in.
+    #[error(
+        "this token has let node {0} in already, and is good for one data_dir: if node {0} lost its data, start it without a token; a new node \
+         needs another one, which `polder cluster token` makes"
+    )]
+    TokenUsed(u64),
+    /// Nobody came in time.
+    #[error("this token for node {0} has expired; `polder cluster token` makes a new one")]
+    TokenExpired(u64),
+    /// Each number is one node's.
+    #[error("node {0} is there, or is on its way with another token; a new node needs another number")]
+    NumberTaken(u64),
+    /// Somebody made it by hand.
+    #[error("a token is known by its SHA-256, in 64 hexadecimal digits")]
+    NoDigest,
+    /// There is a limit.
+    #[error("{NODES_MAX} tokens are waiting for their nodes; more are possible when one was used or has expired")]
+    TooManyTokens,
+    /// More would not bear more failures, only cost more.
+    #[error("{0} replicas are not possible: from 1 to {REPLICAS_MAX}")]
+    Replicas(u8),
+    /// Everything that is wrong with it.
+    #[error("this policy cannot be followed: {}", .0.join("; "))]
+    Policy(Vec<String>),
+    /// A leader of an earlier version would not heed them.
+    #[error(
+        "tokens are possible from level {} of the cluster on; `polder cluster upgrade` says how it gets there",
+        Feature::Tokens as u32
+    )]
+    NoTokensYet,
+    /// A node of an earlier version would not know where the slots went.
+    #[error(
+        "shards can be split from level {} of the cluster on; `polder cluster upgrade` says how it gets there",
+        Feature::Splits as u32
+    )]
+    NoSplitsYet,
+    /// Whoever writes the map has to know what it says.
+    #[error("the leader of the system shard knows levels up to {latest}, not {0}", latest = Level::LATEST)]
+    UnknownLevel(Level),
+    /// There is a limit.
+    #[error("a cluster has {NODES_MAX} nodes at most")]
+    TooManyNodes,
+    /// It has no slots that could go elsewhere.
+    #[error("shard {0} belongs to no namespace that is spread over shards")]
+    NotSharded(u32),
+    /// One thing after the other.
+    #[error("shard {0} is being formed or split")]
+    Splitting(u32),
+    /// Both shards need a slot.
+    #[error("shard {shard} holds the slots {} to {}, and can be split from {} on", .slots.start, .slots.end, .slots.start + 1)]
+    Slot {
+        /// The shard.
+        shard: u32,
+        /// Its slots.
+        slots: SlotRange,
+    },
+    /// There is a limit.
+    #[error("a namespace has {SHARDS_MAX} shards at most")]
+    TooManyShards,
+    /// Nobody could tell whether it founds the new shard for the first time.
+    #[error("node {0} was not heard since the cluster was founded; try again when it runs")]
+    Unaware(u64),
+    /// What is left could not hold all replicas.
+    #[error(
+        "{left} nodes that are not being drained would be left for shards of {replicas} replicas; add a node first"
+    )]
+    TooFewNodes {
+        /// Nodes that are not drained.
+        left: usize,
+        /// The largest replication factor.
+        replicas: usize,
+    },
+}
+
+impl Refusal {
+    /// Whether a node that applies would be refused again, whatever the cluster does meanwhile.
+    #[must_use]
+    pub fn is_final(&self) -> bool {
+        use Refusal::{NumberTaken, TokenExpired, TokenNeeded, TokenUnknown, TokenUsed};
+        matches!(self, TokenNeeded(_) | TokenUnknown(_) | TokenUsed(_) | TokenExpired(_) | NumberTaken(_))
+    }
+}
+
+/// `s4 s9`.
+fn names(ids: &[u32]) -> String {
+    ids.iter().map(|id| format!("s{id}")).collect::<Vec<_>>().join(" ")
+}
+
+/// Carries out an order as it travels, against the map as it is stored: the new record, or `None` when nothing changes.
+///
+/// # Errors
+/// The line that answers whoever ordered it (`Refused::of_line`).
+pub fn carry_out(stored: Option<&[u8]>, order: &[u8], now: WallMs) -> Result<Option<Bytes>, String> {
+    try_carry_out(stored, order, now).map_err(|refused| refused.line())
+}
+
+fn try_carry_out(stored: Option<&[u8]>, order: &[u8], now: WallMs) -> Result<Option<Bytes>, Refused> {
+    let order: Order = serde_json::from_slice(order).map_err(|e| Refused::for_now(format!("that is no order: {e}")))?;
+    let stored = stored.ok_or_else(|| Refused::for_now("the cluster has no map yet; try again"))?;
+    let map = ClusterMap::from_json(stored).map_err(Refused::for_now)?;
+    Ok(map.after_at(&order, now)?.map(|map| map.to_json()))
+}
+
+impl ClusterMap {
+    /// The map after an order for which the time does not matter: tokens have all expired.
+    ///
+    /// # Errors
+    /// As `after_at`.
+    pub fn after(&self, order: &Order) -> Result<Option<ClusterMap>, Refusal> {
+        self.after_at(order, WallMs(u64::MAX))
+    }
+
+    /// The map after `order`; `None` when that changes nothing.
+    ///
+    /// # Errors
+    /// Why it is refused.
+    pub fn after_at(&self, order: &Order, now: WallMs) -> Result<Option<ClusterMap>, Refusal> {
+        self.permits(order)?;
+        let mut map = self.clone();
+        match order {
+            Order::Place { shard, replicas, epoch } => {
+                if let Some(stranger) = replicas.iter().find(|id| !self.nodes.contains_key(id)) {
+                    return Err(Refusal::NoNode(*stranger));
+                }
+                if replicas.is_empty() || replicas.iter().collect::<BTreeSet<_>>().len() != replicas.len() {
+                    return Err(Refusal::NotDistinct);
+                }
+                let record = record(&mut map, *shard)?;
+                if record.epoch != *epoch {
+                    return Err(Refusal::Outdated { shard: *shard, epoch: record.epoch });
+                }
+                if record.forming.is_some() {
+                    return Err(Refusal::Splitting(*shard));
+                }
+                let others = |a: &[u64], b: &[u64]| a.iter().any(|id| !b.contains(id));
+                let before = std::mem::replace(&mut record.replicas, replicas.clone());
+                if !record.moving && (others(replicas, &before) || others(&before, replicas)) {
+                    (record.moving, record.from) = (true, before);
+                }
+                record.epoch += 1;
+            }
+            Order::Placed { shard, epoch } => {
+                let record = record(&mut map, *shard)?;
+                // What was reached for an earlier placement says nothing about this one.
+                if record.epoch == *epoch {
+                    (record.moving, record.from) = (false, Vec::new());
+                }
+            }
+            Order::Drain { node } => {
+                self.known(*node)?;
+                map.draining.insert(*node);
+                let (left, replicas) = (self.nodes.len() - map.draining.len(), self.largest_factor());
+                if left < replicas {
+                    return Err(Refusal::TooFewNodes { left, replicas });
+                }
+            }
+            Order::Keep { node } => {
+                self.known(*node)?;
+                map.draining.remove(node);
+            }
+            Order::Admit { node, .. } if self.admission.by_token && !self.nodes.contains_key(node) => {
+                return Err(Refusal::TokenNeeded(*node));
+            }
+            Order::Admit { node, record } => map.admit(*node, record)?,
+            Order::Join { node, record, directory, token } => map.join(*node, record, *directory, token, now)?,
+            Order::Invite { node, digest, ttl_ms, renew } => {
+                let until_ms = now.0.saturating_add(*ttl_ms);
+                map.invite(*node, Invitation { digest: digest.clone(), until_ms, used_by: 0 }, *renew, now)?;
+            }
+            Order::Admission { by_token } => map.admission.by_token = *by_token,
+            Order::Forget { node } => {
+                self.known(*node)?;
+                self.spare(*node)?;
+                map.nodes.remove(node);
+                map.draining.remove(node);
+            }
+            Order::Replicate { namespace, replicas } => map.replicate(namespace.as_deref(), *replicas)?,
+            Order::Split { shard, at } => map.split(*shard, *at)?,
+            Order::Formed { shard } => map.formed(*shard),
+            Order::Abandon { shard } => map.abandon(*shard),
+            Order::Pause => map.placement_paused = true,
+            Order::Resume => map.placement_paused = false,
+            Order::Scale { policy } => {
+                let errors = policy.map_or_else(Vec::new, |policy| policy.errors(self.largest_factor()));
+                if !errors.is_empty() {
+                    return Err(Refusal::Policy(errors));
+                }
+                map.scaling = *policy;
+            }
+            Order::Raise { level } => map.raise(*level)?,
+            Order::Promise { node, level } => {
+                self.known(*node)?;
+                map.promise(*node, *level);
+            }
+        }
+        map.settle_level();
+        if map == *self {
+            return Ok(None);
+        }
+        map.version += 1;
+        Ok(Some(map))
+    }
+
+    /// How many shards have a replica on a node, or may have one because their members are changing: at zero it can be switched off.
+    #[must_use]
+    pub fn held(&self, node: u64) -> usize {
+        self.shards.values().filter(|s| s.moving || s.replicas.contains(&node)).count()
+    }
+
+    pub(crate) fn admit(&mut self, node: u64, record: &NodeRecord) -> Result<(), Refusal> {
+        for (id, other) in self.nodes.iter().filter(|(id, _)| **id != node) {
+            let taken = record.addresses().find(|a| !a.is_empty() && other.addresses().any(|b| b == *a));
+            if let Some(address) = taken {
+                return Err(Refusal::AddressTaken { address: address.to_owned(), node: *id });
+            }
+        }
+        if !self.nodes.contains_key(&node) && self.nodes.len() >= NODES_MAX {
+            return Err(Refusal::TooManyNodes);
+        }
+        // A node whose version does not know this number does not say it.
+        let before = self.nodes.get(&node).map_or(0, |known| known.joined);
+        let joined = before.max(record.joined);
+        if joined > before
+            && let Some(rise) = &mut self.rise
+        {
+            // Another data directory has promised nothing.
+            rise.promised.remove(&node);
+        }
+        self.nodes.insert(node, NodeRecord { joined, ..record.clone() });
+        Ok(())
+    }
+
+    fn replicate(&mut self, namespace: Option<&str>, replicas: u8) -> Result<(), Refusal> {
+        if replicas == 0 || replicas > REPLICAS_MAX {
+            return Err(Refusal::Replicas(replicas));
+        }
+        let left = self.nodes.len() - self.draining.len();
+        if left < usize::from(replicas) {
+            return Err(Refusal::TooFewNodes { left, replicas: usize::from(replicas) });
+        }
+        let mut wanted =
+            self.namespaces.values_mut().filter(|n| namespace.is_none_or(|name| n.name == name)).peekable();
+        if let (Some(name), None) = (namespace, wanted.peek()) {
+            return Err(Refusal::NoNamespace(name.to_owned()));
+        }
+        wanted.for_each(|n| n.replication_factor = replicas);
+        Ok(())
+    }
+
+    fn known(&self, node: u64) -> Result<(), Refusal> {
+        if self.nodes.contains_key(&node) { Ok(()) } else { Err(Refusal::NoNode(node)) }
+    }
+
+    /// The most replicas that a namespace wants.
+    #[must_use]
+    pub fn largest_factor(&self) -> usize {
+        self.namespaces.values().map(|n| usize::from(n.replication_factor)).max().unwrap_or(1)
+    }
+}
+
+fn record(map: &mut ClusterMap, shard: u32) -> Result<&mut ShardRecord, Refusal> {
+    map.shards.get_mut(&shard).ok_or(Refusal::NoShard(shard))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{map, node};
+
+    #[test]
+    fn a_placement_counts_for_the_record_that_it_was_made_for() {
+        let map = map(&["", "", "", "", ""]);
+        let place = |epoch, replicas: &[u64]| Order::Place { shard: 2, replicas: replicas.into(), epoch };
+        let moved = map.after(&place(1, &[2, 3, 4])).unwrap().unwrap();
+        assert_eq!((moved.version, moved.shards[&2].epoch, moved.shards[&2].moving), (2, 2, true));
+        let again = moved.after(&place(2, &[2, 3, 5])).unwrap().unwrap();
+        assert_eq!(again.shards[&2].from, map.shards[&2].replicas, "the move began there");
+        assert_eq!(moved.after(&place(1, &[3, 4, 5])), Err(Refusal::Outdated { shard: 2, epoch: 2 }));
+        assert_eq!(moved.after(&Order::Placed { shard: 2, epoch: 1 }), Ok(None), "an earlier placement");
+        let done = moved.after(&Order::Placed { shard: 2, epoch: 2 }).unwrap().unwrap();
+        assert!(!done.shards[&2].moving && done.shards[&2].from.is_empty());
+        let turned = done.after(&place(2, &[4, 2, 3])).unwrap().unwrap();
+        assert!(!turned.shards[&2].moving, "the members are the same");
+    }
+
+    #[test]
+    fn what_cannot_be_is_refused() {
+        let map = map(&["", "", "", ""]);
+        let place = |replicas: &[u64]| map.after(&Order::Place { shard: 2, replicas: replicas.into(), epoch: 1 });
+        assert_eq!(place(&[]), Err(Refusal::NotDistinct));
+        assert_eq!(place(&[1, 1]), Err(Refusal::NotDistinct));
+        assert_eq!(place(&[1, 9]), Err(Refusal::NoNode(9)));
+        assert_eq!(map.after(&Order::Placed { shard: 99, epoch: 1 }), Err(Refusal::NoShard(99)));
+        let drained = map.after(&Order::Drain { node: 4 }).unwrap().unwrap();
+        assert_eq!(drained.after(&Order::Drain { node: 4 }), Ok(None));
+        assert_eq!(drained.after(&Order::Drain { node: 3 }), Err(Refusal::TooFewNodes { left: 2, replicas: 3 }));
+        assert_eq!(drained.after(&Order::Keep { node: 4 }).unwrap().unwrap().draining, map.draining);
+    }
+
+    #[test]
+    fn nodes_come_and_go() {
+        let map = map(&["", "", "", ""]);
+        let admitted = map.after(&Order::Admit { node: 9, record: node(9, "b") }).unwrap().unwrap();
+        assert_eq!(admitted.nodes[&9], node(9, "b"));
+        assert_eq!(admitted.after(&Order::Admit { node: 9, record: node(9, "b") }), Ok(None), "it is there");
+        let record = NodeRecord { peer: "elsewhere:1".into(), ..node(4, "") };
+        let taken = admitted.after(&Order::Admit { node: 5, record });
+        assert!(matches!(taken, Err(Refusal::AddressTaken { node: 4, .. })), "{taken:?}");
+        let moved = admitted.after(&Order::Admit { node: 9, record: node(10, "b") }).unwrap().unwrap();
+        assert_eq!(moved.nodes[&9].redis, "n10:2");
+        assert!(matches!(map.after(&Order::Forget { node: 1 }), Err(Refusal::StillHolds { node: 1, .. })));
+        let gone = moved.after(&Order::Forget { node: 9 }).unwrap().unwrap();
+        assert_eq!((gone.nodes, gone.version), (map.nodes.clone(), 4));
+        assert_eq!(map.after(&Order::Forget { node: 9 }), Err(Refusal::NoNode(9)));
+    }
+
+    #[test]
+    fn a_node_is_needed_until_its_shards_have_moved() {
+        let mut map = map(&["", "", "", ""]);
+        map.shards.retain(|id, _| *id == 2);
+        let moving = map.after(&Order::Place { shard: 2, replicas: vec![1, 2, 4], epoch: 1 }).unwrap().unwrap();
+        assert_eq!((moving.held(3), moving.held(4)), (1, 1));
+        let moved = moving.after(&Order::Placed { shard: 2, epoch: 2 }).unwrap().unwrap();
+        assert_eq!((moved.held(3), moved.held(4)), (0, 1));
+    }
+
+    #[test]
+    fn replicas_are_as_many_as_there_can_be() {
+        let map = map(&["", "", "", ""]);
+        let replicate = |namespace: Option<&str>, replicas| {
+            map.after(&Order::Replicate { namespace: namespace.map(str::to_owned), replicas })
+        };
+        assert_eq!(replicate(None, 0), Err(Refusal::Replicas(0)));
+        assert_eq!(replicate(None, 5), Err(Refusal::TooFewNodes { left: 4, replicas: 5 }));
+        assert_eq!(replicate(Some("none"), 3), Err(Refusal::NoNamespace("none".into())));
+        let factors = |map: ClusterMap| map.namespaces.values().map(|n| n.replication_factor).collect::<Vec<_>>();
+        assert!(factors(replicate(None, 1).unwrap().unwrap()).iter().all(|f| *f == 1));
+        let (_, first) = map.namespaces.first_key_value().unwrap();
+        let one = factors(replicate(Some(&first.name), 4).unwrap().unwrap());
+        assert!(one[0] == 4 && one[1..].iter().all(|f| *f != 4), "{one:?}");
+    }
+
+    #[test]
+    fn a_policy_is_kept_if_it_can_be_followed() {
+        let map = map(&["", "", "", ""]);
+        let older = map.to_json();
+        assert!(!String::from_utf8_lossy(&older).contains("scaling"), "a map without one is as it always was");
+        assert_eq!(ClusterMap::from_json(&older).unwrap(), map);
+        let policy = Some(Policy { nodes_max: 5, ..Policy::default() });
+        let scaled = map.after(&Order::Scale { policy }).unwrap().unwrap();
+        assert_eq!((scaled.scaling, scaled.version), (policy, 2));
+        assert_eq!(ClusterMap::from_json(&scaled.to_json()).unwrap(), scaled);
+        let refused = map.after(&Order::Scale { policy: Some(Policy { nodes_max: 2, ..Policy::default() }) });
+        let expected = "this policy cannot be followed: nodes_min = 3 is above nodes_max = 2; nodes_max = 2, and there are \
+                        shards of 3 replicas";
+        assert_eq!(refused.unwrap_err().to_string(), expected);
+        assert_eq!(scaled.after(&Order::Scale { policy: None }).unwrap().unwrap().scaling, None);
+    }
+
+    #[test]
+    fn golden_json() {
+        let json = serde_json::to_string(&Order::Place { shard: 2, replicas: vec![1, 3], epoch: 7 }).unwrap();
+        assert_eq!(json, r#"{"order":"place","shard":2,"replicas":[1,3],"epoch":7}"#);
+        assert_eq!(serde_json::from_str::<Order>(r#"{"order":"pause"}"#).unwrap(), Order::Pause);
+        assert!(serde_json::from_str::<Order>(r#"{"order":"drain"}"#).is_err());
+    }
+}

@@ -1,0 +1,358 @@
+//! Where replicas should be: a pure function from the cluster map, who has not been heard for how long, and whose disk is full, to the
+//! next few changes, each with its reason.
+//!
+//! The rules, in this order; a later one is looked at only when the earlier ones have nothing to say:
+//!
+//! 1. *repair*: no replica on a node that has been silent for `Rules::repair_after`;
+//! 2. *drain*: none on a node that is to be switched off;
+//! 3. *factor*: as many replicas as the namespace wants;
+//! 4. *zones*: no two replicas in one zone where another zone has a node;
+//! 5. *balance*: of each namespace, nodes hold as many replicas as each other, give or take one, and are to lead as many shards;
+//! 6. *split*: no shard holds, or is asked, more than `Rules` say (placement/split.rs).
+//!
+//! While a node is silent and may still come back, only the first two apply: nothing is evened out that a restart undoes.
+//!
+//! A node whose disk is full is given nothing. A replica that is on its way there goes elsewhere if it takes the place of one that is
+//! lost or is to go; any other move waits until there is room, and keeps no other one waiting.
+//!
+//! One replica of a shard changes at a time, and `Rules::moves_max` shards move at a time: a move costs a snapshot. Carrying a
+//! change out is for the shard's own leader, which makes members of the newcomers before it lets anybody go. A shard without a
+//! majority has no leader: it is left as it is until enough of its nodes are back, and keeps no other one waiting.
+
+mod split;
+
+pub use split::{Load, Measured};
+
+use crate::map::{ClusterMap, NamespaceId, ShardRecord};
+use crate::order::Order;
+use serde::Serialize;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Rules that apply while a node may still come back, and to shards that move: repair and drain.
+const URGENT: usize = 2;
+
+/// How placement behaves.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Rules {
+    /// A node that was silent for so long is replaced. Shorter, and a restart moves data for nothing; longer, and another failure
+    /// finds fewer replicas.
+    pub repair_after: Duration,
+    /// Shards that move at a time; 0: none moves by itself, and none is split.
+    pub moves_max: usize,
+    /// A shard of a sharded namespace that holds more bytes is split; 0: none is for that.
+    pub split_above: u64,
+    /// One that answers more requests in a second, over a minute, is split; 0: none is for that.
+    pub split_above_rate: u64,
+}
+
+impl Rules {
+    /// Whether any shard is to be split by itself.
+    #[must_use]
+    pub fn may_split(&self) -> bool {
+        self.moves_max > 0 && (self.split_above > 0 || self.split_above_rate > 0)
+    }
+}
+
+impl Default for Rules {
+    fn default() -> Rules {
+        Rules { repair_after: Duration::from_secs(30), moves_max: 2, split_above: 0, split_above_rate: 0 }
+    }
+}
+
+/// What is known of the nodes besides the map. Who knows only for how long some are silent may say just that.
+#[derive(Clone, Copy, Debug)]
+pub struct Seen<'a> {
+    /// For how long nodes have not been heard; those that it does not name are heard.
+    pub silent: &'a BTreeMap<u64, Duration>,
+    /// Nodes whose disk is full.
+    pub full: &'a BTreeSet<u64>,
+    /// What was measured of shards. Those that nobody would split may be missing.
+    pub loads: &'a BTreeMap<u32, Load>,
+}
+
+impl<'a> From<&'a BTreeMap<u64, Duration>> for Seen<'a> {
+    fn from(silent: &'a BTreeMap<u64, Duration>) -> Seen<'a> {
+        static NONE: BTreeSet<u64> = BTreeSet::new();
+        static NO_LOADS: BTreeMap<u32, Load> = BTreeMap::new();
+        Seen { silent, full: &NONE, loads: &NO_LOADS }
+    }
+}
+
+/// A change and why.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Step {
+    /// What to do.
+    pub order: Order,
+    /// For whoever asks.
+    pub reason: String,
+}
+
+/// The next changes, none that depends on another.
+#[must_use]
+pub fn plan<'a>(map: &'a ClusterMap, seen: impl Into<Seen<'a>>, rules: &'a Rules) -> Vec<Step> {
+    if map.placement_paused {
+        return Vec::new();
+    }
+    let seen = seen.into();
+    let mut planner = Planner::new(map, seen, rules);
+    // Who founds a shard is settled: it moves once it is formed.
+    let may_move = |s: &ShardRecord| s.forming.is_none() && planner.has_majority(s);
+    let led: Vec<(u32, &ShardRecord)> =
+        map.shards.iter().map(|(id, s)| (*id, s)).filter(|(_, s)| may_move(s)).collect();
+    let moving = led.iter().filter(|(_, s)| s.moving && planner.without_room(s).is_none()).count();
+    let mut room = rules.moves_max.saturating_sub(moving);
+    let mut steps = Vec::new();
+    let in_doubt = seen.silent.values().any(|silent| *silent < rules.repair_after);
+    let look: [Rule<'a>; 5] = [Planner::repair, Planner::drain, Planner::factor, Planner::spread, Planner::balance];
+    for (rule, look) in look.into_iter().enumerate().take(if in_doubt { URGENT } else { look.len() }) {
+        for (id, shard) in &led {
+            // A shard on its way to a node that died or is to go is placed anew; any other one is left to finish.
+            if room == 0 && !shard.moving || shard.moving && rule >= URGENT {
+                continue;
+            }
+            if let Some(step) = look(&mut planner, *id, shard) {
+                room = room.saturating_sub(usize::from(!shard.moving));
+                steps.push(step);
+            }
+        }
+        if !steps.is_empty() {
+            return steps;
+        }
+    }
+    // Who leads is changed when everything is in its place: it costs no data. A split makes a copy, and what it leaves is placed anew.
+    if moving == 0 && !in_doubt { planner.lead().or_else(|| planner.split()).into_iter().collect() } else { Vec::new() }
+}
+
+/// What is missing when there are fewer nodes to hold replicas than shards want: how many there are, and how many it takes.
+#[must_use]
+pub fn shortage<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>) -> Option<(usize, usize)> {
+    let able = usable(map, seen.into()).len();
+    let wanted = map.largest_factor();
+    (able < wanted).then_some((able, wanted))
+}
+
+/// Shards that lost their majority for the same reason: nobody leads them, and nothing moves them, before nodes are back.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct Stuck {
+    /// The shards.
+    pub shards: Vec<u32>,
+    /// The nodes with replicas of theirs that are not heard.
+    pub missing: BTreeSet<u64>,
+    /// How many of `missing` have to come back, with what they stored.
+    pub needed: usize,
+}
+
+/// Shards of which no majority is heard.
+#[must_use]
+pub fn stuck(map: &ClusterMap, silent: &BTreeMap<u64, Duration>) -> Vec<Stuck> {
+    let mut stuck: BTreeMap<(BTreeSet<u64>, usize), Vec<u32>> = BTreeMap::new();
+    for (id, shard) in &map.shards {
+        let (missing, needed) = absent(map, silent, shard);
+        if needed > 0 {
+            stuck.entry((missing, needed)).or_default().push(*id);
+        }
+    }
+    stuck.into_iter().map(|((missing, needed), shards)| Stuck { shards, missing, needed }).collect()
+}
+
+/// Who votes in a shard and is not heard, and how many of them it takes for a majority.
+fn absent(map: &ClusterMap, silent: &BTreeMap<u64, Duration>, shard: &ShardRecord) -> (BTreeSet<u64>, usize) {
+    let voters = if shard.from.is_empty() { &shard.replicas } else { &shard.from };
+    let is_missing = |n: &u64| !map.nodes.contains_key(n) || silent.contains_key(n);
+    let missing: BTreeSet<u64> = voters.iter().copied().filter(is_missing).collect();
+    let heard = voters.len() - missing.len();
+    (missing, (voters.len() / 2 + 1).saturating_sub(heard))
+}
+
+/// Nodes that may be given replicas.
+fn usable(map: &ClusterMap, seen: Seen<'_>) -> BTreeSet<u64> {
+    map.nodes.keys().copied().filter(|id| stays(map, seen, *id) && !seen.full.contains(id)).collect()
+}
+
+/// Whether a node is heard and not to be switched off.
+fn stays(map: &ClusterMap, seen: Seen<'_>, node: u64) -> bool {
+    !seen.silent.contains_key(&node) && !map.draining.contains(&node)
+}
+
+/// Looks whether a shard breaks it, and what to do then.
+type Rule<'a> = fn(&mut Planner<'a>, u32, &ShardRecord) -> Option<Step>;
+
+struct Planner<'a> {
+    map: &'a ClusterMap,
+    seen: Seen<'a>,
+    rules: &'a Rules,
+    /// Replicas by node and namespace, with what is planned.
+    load: BTreeMap<(u64, NamespaceId), usize>,
+    /// Nodes that may be given replicas.
+    usable: BTreeSet<u64>,
+}
+
+impl<'a> Planner<'a> {
+    fn new(map: &'a ClusterMap, seen: Seen<'a>, rules: &'a Rules) -> Planner<'a> {
+        let mut load = BTreeMap::new();
+        for shard in map.shards.values() {
+            shard.replicas.iter().for_each(|node| *load.entry((*node, shard.namespace)).or_default() += 1);
+        }
+        Planner { map, seen, rules, load, usable: usable(map, seen) }
+    }
+
+    fn is_dead(&self, node: u64) -> bool {
+        let silent = self.seen.silent.get(&node);
+        !self.map.nodes.contains_key(&node) || silent.is_some_and(|d| *d >= self.rules.repair_after)
+    }
+
+    /// Whether the shard can have a leader: most of those who vote in it are heard.
+    fn has_majority(&self, shard: &ShardRecord) -> bool {
+        absent(self.map, self.seen.silent, shard).1 == 0
+    }
+
+    /// The node that a shard is on its way to and whose disk is full.
+    fn without_room(&self, shard: &ShardRecord) -> Option<u64> {
+        let is_newcomer = |n: &u64| !shard.from.is_empty() && !shard.from.contains(n);
+        shard.replicas.iter().copied().find(|n| is_newcomer(n) && self.seen.full.contains(n))
+    }
+
+    fn repair(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
+        if let Some(dead) = shard.replicas.iter().copied().find(|n| self.is_dead(*n)) {
+            let reason = |to: u64| format!("node {dead} is not heard any more; node {to} takes its replica");
+            return self.replace(id, shard, dead, reason);
+        }
+        // Only where a replica is missing, or is to be: what is merely evened out would come back as soon as there is room.
+        let full = self.without_room(shard)?;
+        let is_needed = shard.from.iter().any(|n| self.is_dead(*n) || self.map.draining.contains(n));
+        let reason = |to: u64| format!("the disk of node {full} is full; node {to} takes the replica instead");
+        if is_needed { self.replace(id, shard, full, reason) } else { None }
+    }
+
+    fn drain(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
+        let leaving = shard.replicas.iter().copied().find(|n| self.map.draining.contains(n))?;
+        self.replace(id, shard, leaving, |to| format!("node {leaving} is being drained; node {to} takes its replica"))
+    }
+
+    fn factor(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
+        let wanted = self.map.namespaces.get(&shard.namespace).map_or(1, |n| usize::from(n.replication_factor));
+        if shard.replicas.len() < wanted {
+            let to = self.best(shard.namespace, &shard.replicas)?;
+            let replicas = shard.replicas.iter().copied().chain([to]).collect();
+            let reason = format!("{} of {wanted} replicas; node {to} gets one more", shard.replicas.len());
+            return Some(self.step(id, shard, replicas, reason));
+        }
+        if shard.replicas.len() > wanted {
+            // The least useful goes: a dead one, one that is to go anyway, one of several in a zone, and the one that is to lead last of
+            // all.
+            let first = *shard.replicas.first()?;
+            let is_crowded = |n: u64| self.conflicts(n, &shard.replicas) > 1;
+            let useless = |n: u64| (self.is_dead(n), self.map.draining.contains(&n), is_crowded(n), n != first);
+            let from =
+                shard.replicas.iter().copied().max_by_key(|n| (useless(*n), self.held(shard.namespace, *n), *n))?;
+            let replicas = shard.replicas.iter().copied().filter(|n| *n != from).collect();
+            return Some(self.step(
+                id,
+                shard,
+                replicas,
+                format!("{wanted} replicas are enough; node {from} gives its up"),
+            ));
+        }
+        None
+    }
+
+    /// Two replicas in one zone, though a zone without any has a node.
+    fn spread(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
+        let crowded = shard.replicas.iter().copied().rev().find(|n| self.conflicts(*n, &shard.replicas) > 1)?;
+        let others: Vec<u64> = shard.replicas.iter().copied().filter(|n| *n != crowded).collect();
+        let to = self.best(shard.namespace, &others).filter(|to| self.conflicts(*to, &others) == 0)?;
+        let zone = &self.map.nodes[&crowded].zone;
+        let reason = format!("two replicas are in zone {zone:?}; that of node {crowded} moves to node {to}");
+        Some(self.step(id, shard, swapped(shard, crowded, to), reason))
+    }
+
+    fn balance(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
+        let namespace = shard.namespace;
+        let fewest = self.usable.iter().map(|n| self.held(namespace, *n)).min()?;
+        let mut loaded = shard.replicas.clone();
+        loaded.retain(|n| self.held(namespace, *n) >= fewest + 2);
+        // The one that holds most comes first; where zones tie it to its place, another one may move.
+        loaded.sort_by_key(|n| Reverse((self.held(namespace, *n), *n)));
+        let (from, to) = loaded.into_iter().find_map(|from| Some((from, self.lighter(shard, from)?)))?;
+        let (has, gets) = (self.held(namespace, from), self.held(namespace, to));
+        let reason = format!("node {from} holds {has} replicas of the namespace and node {to} {gets}");
+        Some(self.step(id, shard, swapped(shard, from, to), reason))
+    }
+
+    /// A node that holds less than `from`, and can take its replica without crowding a zone.
+    fn lighter(&self, shard: &ShardRecord, from: u64) -> Option<u64> {
+        let others: Vec<u64> = shard.replicas.iter().copied().filter(|n| *n != from).collect();
+        let to = self.best(shard.namespace, &others)?;
+        let is_lighter = self.held(shard.namespace, from) >= self.held(shard.namespace, to) + 2;
+        (is_lighter && self.conflicts(to, &others) <= self.conflicts(from, &others)).then_some(to)
+    }
+
+    /// Evens out how many shards of a namespace each node is to lead.
+    fn lead(&self) -> Option<Step> {
+        let mut leads: BTreeMap<(NamespaceId, u64), usize> = BTreeMap::new();
+        for (namespace, first) in self.map.shards.values().filter_map(|s| Some((s.namespace, *s.replicas.first()?))) {
+            *leads.entry((namespace, first)).or_default() += 1;
+        }
+        let led = |shard: &ShardRecord, node: u64| leads.get(&(shard.namespace, node)).copied().unwrap_or(0);
+        let turn = |(id, shard): (&u32, &ShardRecord)| {
+            let first = *shard.replicas.first()?;
+            let able = shard.replicas.iter().copied().filter(|n| self.usable.contains(n));
+            let to = able.min_by_key(|n| (led(shard, *n), *n))?;
+            let (has, gets) = (led(shard, first), led(shard, to));
+            (first != to && (has >= gets + 2 || !stays(self.map, self.seen, first))).then(|| {
+                let order = [to].into_iter().chain(shard.replicas.iter().copied().filter(|n| *n != to)).collect();
+                let reason = format!("node {to} is to lead {gets} shards of the namespace, and node {first} {has}");
+                place(*id, shard, order, reason)
+            })
+        };
+        let may_turn = |shard: &ShardRecord| shard.forming.is_none() && self.has_majority(shard);
+        self.map.shards.iter().filter(|(_, shard)| may_turn(shard)).find_map(turn)
+    }
+
+    fn replace(&mut self, id: u32, shard: &ShardRecord, from: u64, reason: impl FnOnce(u64) -> String) -> Option<Step> {
+        let others: Vec<u64> = shard.replicas.iter().copied().filter(|n| *n != from).collect();
+        let to = self.best(shard.namespace, &others)?;
+        Some(self.step(id, shard, swapped(shard, from, to), reason(to)))
+    }
+
+    /// Where one more replica is best: in a zone of its own, then where there are fewest of the namespace, then fewest of all.
+    fn best(&self, namespace: NamespaceId, others: &[u64]) -> Option<u64> {
+        let all = |node: u64| self.load.range((node, 0)..=(node, NamespaceId::MAX)).map(|(_, n)| n).sum::<usize>();
+        let free = self.usable.iter().copied().filter(|n| !others.contains(n));
+        free.min_by_key(|n| (self.conflicts(*n, others), self.held(namespace, *n), all(*n), *n))
+    }
+
+    fn held(&self, namespace: NamespaceId, node: u64) -> usize {
+        self.load.get(&(node, namespace)).copied().unwrap_or(0)
+    }
+
+    /// How many of `nodes` are in the zone of `node`; nodes without a zone share none.
+    fn conflicts(&self, node: u64, nodes: &[u64]) -> usize {
+        let zone = |id: &u64| self.map.nodes.get(id).map(|n| n.zone.as_str()).filter(|zone| !zone.is_empty());
+        let own = zone(&node);
+        nodes.iter().filter(|id| own.is_some() && zone(id) == own).count()
+    }
+
+    fn step(&mut self, id: u32, shard: &ShardRecord, replicas: Vec<u64>, reason: String) -> Step {
+        for node in shard.replicas.iter().filter(|n| !replicas.contains(n)) {
+            self.load.entry((*node, shard.namespace)).and_modify(|n| *n -= 1);
+        }
+        for node in replicas.iter().filter(|n| !shard.replicas.contains(n)) {
+            *self.load.entry((*node, shard.namespace)).or_default() += 1;
+        }
+        place(id, shard, replicas, reason)
+    }
+}
+
+fn swapped(shard: &ShardRecord, from: u64, to: u64) -> Vec<u64> {
+    shard.replicas.iter().map(|n| if *n == from { to } else { *n }).collect()
+}
+
+fn place(id: u32, shard: &ShardRecord, replicas: Vec<u64>, reason: String) -> Step {
+    Step { order: Order::Place { shard: id, replicas, epoch: shard.epoch }, reason: format!("shard {id}: {reason}") }
+}
+
+#[cfg(test)]
+mod tests;

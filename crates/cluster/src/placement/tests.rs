@@ -1,0 +1,332 @@
+use super::*;
+use crate::level::{Feature, Level};
+use crate::testing::{map, node};
+use crate::{SLOT_COUNT, SlotRange};
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// Carries plans out until there is nothing to do; a shard arrives at once if it has a leader, else never. Returns the number of
+/// replicas that moved.
+fn settle(map: &mut ClusterMap, silent: &BTreeMap<u64, Duration>) -> usize {
+    let rules = Rules::default();
+    let can_lead = |nodes: &[u64]| nodes.iter().filter(|n| !silent.contains_key(n)).count() * 2 > nodes.len();
+    let mut moves = 0;
+    for _ in 0..1_000 {
+        let steps = plan(map, silent, &rules);
+        assert!(steps.len() <= rules.moves_max);
+        if steps.is_empty() {
+            return moves;
+        }
+        for step in steps {
+            *map = map.after(&step.order).expect("a plan can be carried out").expect("a step changes something");
+            let Order::Place { shard, epoch, .. } = step.order else { panic!("{:?}", step.order) };
+            let record = &map.shards[&shard];
+            assert!(can_lead(&record.replicas), "nobody would lead any more: {}", step.reason);
+            if record.moving && can_lead(&record.from) {
+                moves += 1;
+                let done = Order::Placed { shard, epoch: epoch + 1 };
+                *map = map.after(&done).expect("it moves").expect("that ends the move");
+            }
+        }
+    }
+    panic!("the plan goes round in circles");
+}
+
+/// Replicas by node.
+fn loads(map: &ClusterMap) -> BTreeMap<u64, usize> {
+    let mut loads: BTreeMap<u64, usize> = map.nodes.keys().map(|id| (*id, 0)).collect();
+    map.shards.values().flat_map(|s| &s.replicas).for_each(|n| *loads.entry(*n).or_default() += 1);
+    loads
+}
+
+/// Whether the nodes hold, and are to lead, equally much of each namespace, give or take one.
+fn is_even(map: &ClusterMap, nodes: std::ops::RangeInclusive<u64>) -> bool {
+    let even = |counts: Vec<usize>| counts.iter().max().unwrap_or(&0) - counts.iter().min().unwrap_or(&0) <= 1;
+    map.namespaces.keys().all(|namespace| {
+        let shards = || map.shards.values().filter(|s| s.namespace == *namespace);
+        even(nodes.clone().map(|n| shards().filter(|s| s.replicas.contains(&n)).count()).collect())
+            && even(nodes.clone().map(|n| shards().filter(|s| s.replicas[0] == n).count()).collect())
+    })
+}
+
+#[test]
+fn a_new_cluster_is_as_the_rules_want_it() {
+    for nodes in 1..=9 {
+        // Round-robin leaves sixteen shards almost evenly on any number of nodes, and evenly on up to five.
+        let moves = settle(&mut map(&vec![""; nodes]), &BTreeMap::new());
+        assert!(moves <= if nodes > 5 { 2 } else { 0 }, "{moves} moves on {nodes} nodes");
+    }
+}
+
+#[test]
+fn a_fourth_node_gets_its_share_and_no_more_moves_than_that() {
+    let mut map = map(&["", "", ""]);
+    map.nodes.insert(4, node(4, ""));
+    let moves = settle(&mut map, &BTreeMap::new());
+    assert!(is_even(&map, 1..=4), "{:?}", loads(&map));
+    assert_eq!(moves, loads(&map)[&4]);
+}
+
+#[test]
+fn a_dead_node_is_replaced_only_after_a_while() {
+    let mut map = map(&["", "", "", "", ""]);
+    settle(&mut map, &BTreeMap::new());
+    let held = loads(&map)[&5];
+    assert!(held > 0);
+    assert_eq!(plan(&map, &BTreeMap::from([(5, Duration::from_secs(10))]), &Rules::default()), []);
+    assert_eq!(settle(&mut map, &BTreeMap::from([(5, LONG)])), held);
+    assert_eq!(loads(&map)[&5], 0);
+    assert!(is_even(&map, 1..=4));
+}
+
+#[test]
+fn a_drained_node_ends_up_with_nothing() {
+    let mut map = map(&["", "", "", ""]);
+    settle(&mut map, &BTreeMap::new());
+    map = map.after(&Order::Drain { node: 2 }).unwrap().unwrap();
+    settle(&mut map, &BTreeMap::new());
+    assert_eq!(loads(&map)[&2], 0);
+    map = map.after(&Order::Keep { node: 2 }).unwrap().unwrap();
+    settle(&mut map, &BTreeMap::new());
+    assert!(is_even(&map, 1..=4));
+}
+
+#[test]
+fn zones_hold_one_replica_each_while_there_are_enough() {
+    let mut map = map(&["a", "a", "a", "b", "c"]);
+    settle(&mut map, &BTreeMap::new());
+    for shard in map.shards.values() {
+        let zones: BTreeSet<_> = shard.replicas.iter().map(|n| map.nodes[n].zone.clone()).collect();
+        assert_eq!(zones.len(), 3, "{shard:?}");
+    }
+    // Without zone b two replicas share one: better than two replicas in all.
+    settle(&mut map, &BTreeMap::from([(4, LONG)]));
+    assert!(map.shards.values().all(|s| s.replicas.len() == 3 && !s.replicas.contains(&4)));
+}
+
+#[test]
+fn a_new_node_shares_with_those_of_its_zone() {
+    let mut map = map(&["a", "b", "c"]);
+    map.nodes.insert(4, node(4, "a"));
+    settle(&mut map, &BTreeMap::new());
+    let held = |node| map.shards.values().filter(|s| s.namespace == 2 && s.replicas.contains(&node)).count();
+    assert_eq!([1, 2, 3, 4].map(held), [8, 16, 16, 8]);
+}
+
+#[test]
+fn nothing_moves_without_a_place_to_go_or_while_it_is_paused() {
+    let mut map = map(&["", "", ""]);
+    assert_eq!(settle(&mut map, &BTreeMap::from([(3, LONG)])), 0, "two nodes cannot hold three replicas");
+    assert_eq!(shortage(&map, &BTreeMap::from([(3, LONG)])), Some((2, 3)));
+    assert_eq!(shortage(&map, &BTreeMap::new()), None);
+    map.nodes.insert(4, node(4, ""));
+    map.placement_paused = true;
+    assert_eq!(plan(&map, &BTreeMap::new(), &Rules::default()), []);
+}
+
+#[test]
+fn a_shard_whose_new_replica_died_is_placed_again() {
+    let mut map = map(&["", "", "", "", ""]);
+    settle(&mut map, &BTreeMap::new());
+    let (id, shard) = map.shards.iter().next().map(|(id, s)| (*id, s.clone())).unwrap();
+    let to = (1..=5).find(|n| !shard.replicas.contains(n)).unwrap();
+    let order = Order::Place { shard: id, replicas: swapped(&shard, shard.replicas[2], to), epoch: shard.epoch };
+    map = map.after(&order).unwrap().unwrap();
+    let steps = plan(&map, &BTreeMap::from([(to, LONG)]), &Rules { moves_max: 1, ..Rules::default() });
+    assert!(matches!(&steps[0].order, Order::Place { shard, replicas, .. } if *shard == id && !replicas.contains(&to)));
+}
+
+#[test]
+fn a_shard_on_its_way_to_a_node_that_is_drained_is_placed_again() {
+    let mut map = map(&["", "", "", "", ""]);
+    let order = Order::Place { shard: 2, replicas: vec![1, 2, 4], epoch: 1 };
+    map = map.after(&order).unwrap().unwrap();
+    map = map.after(&Order::Drain { node: 4 }).unwrap().unwrap();
+    let steps = plan(&map, &BTreeMap::new(), &Rules { moves_max: 1, ..Rules::default() });
+    assert!(
+        matches!(&steps[..], [Step { order: Order::Place { shard: 2, replicas, .. }, .. }] if !replicas.contains(&4))
+    );
+}
+
+#[test]
+fn of_too_many_replicas_the_dead_one_goes() {
+    for dead in 1..=3 {
+        let mut map = map(&["", "", ""]);
+        map = map.after(&Order::Replicate { namespace: None, replicas: 2 }).unwrap().unwrap();
+        settle(&mut map, &BTreeMap::from([(dead, LONG)]));
+        assert!(map.shards.values().all(|s| s.replicas.len() == 2 && !s.replicas.contains(&dead)), "{:?}", map.shards);
+    }
+}
+
+#[test]
+fn of_too_many_replicas_one_of_several_in_a_zone_goes() {
+    let mut map = map(&["a", "a", "b"]);
+    map = map.after(&Order::Replicate { namespace: None, replicas: 2 }).unwrap().unwrap();
+    let moves = settle(&mut map, &BTreeMap::new());
+    assert!(map.shards.values().all(|s| s.replicas.contains(&3)), "{:?}", map.shards);
+    assert!(moves <= map.shards.len() + 1, "{moves} moves: none is made again in the zone that lost it");
+}
+
+#[test]
+fn a_node_whose_disk_is_full_is_given_nothing() {
+    let mut map = map(&["", "", ""]);
+    map.nodes.insert(4, node(4, ""));
+    let (nobody, dead, full) = (BTreeMap::new(), BTreeMap::from([(3, LONG)]), BTreeSet::from([4]));
+    assert_eq!(plan(&map, Seen { full: &full, ..Seen::from(&nobody) }, &Rules::default()), []);
+    assert_eq!(shortage(&map, Seen { full: &full, ..Seen::from(&dead) }), Some((2, 3)));
+    assert!(settle(&mut map, &nobody) > 0, "with room it gets its share");
+}
+
+#[test]
+fn what_a_dead_node_held_does_not_wait_for_room() {
+    let mut map = map(&["", "", "", "", ""]);
+    map = map.after(&Order::Place { shard: 2, replicas: vec![1, 2, 4], epoch: 1 }).unwrap().unwrap();
+    let (nobody, dead, full) = (BTreeMap::new(), BTreeMap::from([(3, LONG)]), BTreeSet::from([4]));
+    let rules = Rules { moves_max: 0, ..Rules::default() };
+    assert_eq!(plan(&map, Seen { full: &full, ..Seen::from(&nobody) }, &rules), [], "what is evened out does");
+    let steps = plan(&map, Seen { full: &full, ..Seen::from(&dead) }, &rules);
+    assert_eq!(steps.len(), 1);
+    assert_eq!(steps[0].order, Order::Place { shard: 2, replicas: vec![1, 2, 5], epoch: 2 });
+    assert_eq!(steps[0].reason, "shard 2: the disk of node 4 is full; node 5 takes the replica instead");
+}
+
+#[test]
+fn moves_that_wait_for_room_keep_no_other_one_waiting() {
+    let mut map = map(&["", "", "", "", "", ""]);
+    for (shard, replicas) in [(2, vec![1, 2, 6]), (3, vec![2, 3, 6])] {
+        map = map.after(&Order::Place { shard, replicas, epoch: 1 }).unwrap().unwrap();
+    }
+    let (dead, full) = (BTreeMap::from([(5, LONG)]), BTreeSet::from([6]));
+    assert_eq!(plan(&map, &dead, &Rules::default()), [], "two move already");
+    assert_eq!(plan(&map, Seen { full: &full, ..Seen::from(&dead) }, &Rules::default()).len(), 2);
+}
+
+#[test]
+fn shards_without_a_majority_say_whom_they_miss() {
+    let mut map = map(&["", "", "", "", ""]);
+    // On nodes 1 2 3, 2 3 4, 3 4 5, 4 5 1 and 5 1 2.
+    map.shards.retain(|id, _| (2..7).contains(id));
+    let told = |map: &ClusterMap, silent: &[u64]| -> Vec<(Vec<u32>, Vec<u64>, usize)> {
+        let silent = silent.iter().map(|id| (*id, Duration::ZERO)).collect();
+        stuck(map, &silent).into_iter().map(|s| (s.shards, s.missing.into_iter().collect(), s.needed)).collect()
+    };
+    assert!(told(&map, &[4]).is_empty());
+    assert_eq!(told(&map, &[4, 5]), [(vec![4, 5], vec![4, 5], 1)]);
+    assert_eq!(told(&map, &[3, 4, 5])[1], (vec![4], vec![3, 4, 5], 2));
+    // Newcomers have no say before they have arrived.
+    map = map.after(&Order::Place { shard: 4, replicas: vec![3, 1, 2], epoch: 1 }).unwrap().unwrap();
+    assert_eq!(told(&map, &[4, 5]), [(vec![4, 5], vec![4, 5], 1)]);
+}
+
+#[test]
+fn shards_that_lost_their_majority_do_not_keep_others_from_repair() {
+    let both = BTreeMap::from([(4, LONG), (5, LONG)]);
+    // Both nodes die together, or the second one while the first two shards are on their way from the first.
+    for first in [None, Some(5)] {
+        let mut map = map(&["", "", "", "", ""]);
+        let on_both = |s: &ShardRecord| s.replicas.contains(&4) && s.replicas.contains(&5);
+        let lost: BTreeSet<u32> = map.shards.iter().filter(|(_, s)| on_both(s)).map(|(id, _)| *id).collect();
+        assert!(lost.len() > Rules::default().moves_max);
+        if let Some(first) = first {
+            for step in plan(&map, &BTreeMap::from([(first, LONG)]), &Rules::default()) {
+                assert!(matches!(step.order, Order::Place { shard, .. } if lost.contains(&shard)));
+                map = map.after(&step.order).unwrap().unwrap();
+            }
+        }
+        settle(&mut map, &both);
+        let mut others = map.shards.iter().filter(|(id, _)| !lost.contains(id));
+        assert!(others.all(|(_, s)| BTreeSet::from_iter(s.replicas.clone()) == BTreeSet::from([1, 2, 3])), "{map:?}");
+    }
+}
+
+#[test]
+fn ten_thousand_shards_on_nine_nodes_settle() {
+    let mut map =
+        crate::bootstrap((1..=9).map(|i| (i, node(i, ["a", "b", "c"][i as usize % 3]))).collect(), crate::SHARDS_MAX);
+    let record = map.shards[&2].clone();
+    map.shards.extend((0..6_000).map(|i| (10_000 + i, record.clone())));
+    let steps = plan(&map, &BTreeMap::new(), &Rules { moves_max: 100, ..Rules::default() });
+    assert_eq!(steps.len(), 100);
+}
+
+/// Requests a second for all slots before each one: an even load, and a few slots that have much more.
+fn uses(seed: u64) -> Vec<u64> {
+    let mut rng = stdx::Rng::new(seed);
+    let mut uses: Vec<u64> = (0..SLOT_COUNT).map(|_| rng.below(50)).collect();
+    (0..rng.below(6)).for_each(|_| uses[rng.below(SLOT_COUNT.into()) as usize] = rng.below(60_000));
+    let mut before = vec![0];
+    for n in uses {
+        before.push(before[before.len() - 1] + n);
+    }
+    before
+}
+
+/// What a leader measures.
+fn measured(uses: &[u64], slots: SlotRange) -> Load {
+    let within = |end: u16| uses[usize::from(end)] - uses[usize::from(slots.start)];
+    let amount = within(slots.end + 1);
+    let smaller = |at: &u16| within(*at).min(amount - within(*at));
+    let half = (slots.start + 1..=slots.end).max_by_key(smaller).filter(|at| smaller(at) * 4 >= amount);
+    Load { slots, size: Measured::default(), rate: Measured { amount, half } }
+}
+
+#[test]
+fn shards_are_split_until_none_is_asked_too_much_that_can_be_halved() {
+    let rules = Rules { split_above_rate: 10_000, ..Rules::default() };
+    for seed in 0..20 {
+        let (mut map, uses, nobody) = (map(&["", "", ""]), uses(seed), BTreeMap::new());
+        let before = map.shards.len();
+        let loads = |map: &ClusterMap| -> BTreeMap<u32, Load> {
+            map.shards_of(2).map(|(id, s)| (id.0, measured(&uses, s.slots))).collect()
+        };
+        loop {
+            let loads = loads(&map);
+            let steps = plan(&map, Seen { loads: &loads, ..Seen::from(&nobody) }, &rules);
+            let Some(step) = steps.first() else { break };
+            map = map.after(&step.order).unwrap().unwrap();
+            match step.order {
+                Order::Split { .. } => {
+                    let seen = Seen { loads: &loads, ..Seen::from(&nobody) };
+                    let splits = |step: &Step| matches!(step.order, Order::Split { .. });
+                    assert!(!plan(&map, seen, &rules).iter().any(splits), "one at a time");
+                    let (&shard, _) = map.shards.last_key_value().unwrap();
+                    map = map.after(&Order::Formed { shard }).unwrap().unwrap();
+                }
+                Order::Place { shard, epoch, .. } => {
+                    map = map.after(&Order::Placed { shard, epoch: epoch + 1 }).unwrap().unwrap_or(map);
+                }
+                _ => panic!("{step:?}"),
+            }
+        }
+        let left = loads(&map);
+        assert!(left.values().all(|load| load.rate.amount <= 10_000 || load.rate.half.is_none()), "{left:?}");
+        let all = uses.last().unwrap();
+        let most = all * 4 / 10_000;
+        assert!((map.shards.len() - before) as u64 <= most, "{} of {all} requests", map.shards.len());
+    }
+}
+
+#[test]
+fn the_shard_that_is_farthest_above_a_limit_is_split_first() {
+    let (map, nobody) = (map(&["", "", ""]), BTreeMap::new());
+    let load = |shard: u32, size, rate| {
+        let slots = map.shards[&shard].slots;
+        let measured = |amount| Measured { amount, half: Some(slots.start + 7) };
+        (shard, Load { slots, size: measured(size), rate: measured(rate) })
+    };
+    let loads = BTreeMap::from([load(2, 3 << 30, 0), load(3, 0, 50_000), load(4, 1 << 20, 9_999)]);
+    let next = |map: &ClusterMap, split_above, split_above_rate| {
+        let rules = Rules { split_above, split_above_rate, ..Rules::default() };
+        let steps = plan(map, Seen { loads: &loads, ..Seen::from(&nobody) }, &rules);
+        steps.into_iter().next().map(|step| step.reason)
+    };
+    let hot = "shard 3: it answers 50000 requests a second, more than 10000; a new one takes its slots from 1031 on";
+    assert_eq!(next(&map, 1 << 30, 10_000).as_deref(), Some(hot));
+    let large = "shard 2: it holds 3072 MiB, more than 1024; a new one takes its slots from 7 on";
+    assert_eq!(next(&map, 1 << 30, 0).as_deref(), Some(large));
+    assert_eq!(next(&map, 0, 0), None, "nobody wants that");
+    let still = Rules { moves_max: 0, split_above: 1 << 30, ..Rules::default() };
+    assert_eq!(plan(&map, Seen { loads: &loads, ..Seen::from(&nobody) }, &still), [], "nothing is to be copied");
+    let early = ClusterMap { level: Level(Feature::Splits as u32 - 1), ..map.clone() };
+    assert_eq!(next(&early, 1 << 30, 10_000), None, "a node may not know it");
+}

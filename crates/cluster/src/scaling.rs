@@ -1,0 +1,286 @@
+//! How many nodes a cluster should have: a pure function from a policy, what the nodes have to do, and the time, to a
+//! number with its reason.
+//!
+//! ```text
+//!   load of all nodes ÷ target of one = nodes it takes ── more than there are ─▶ so many at once
+//!                                                      └─ fewer, with a margin, for a whole cool-down ─▶ one leaves
+//! ```
+//!
+//! Growing is quick because overload hurts at once. Shrinking is slow because it moves data: one node at a time, the
+//! one with the highest number, and only while every node tells its load, nobody else is leaving, and what is left
+//! would stay below the targets, hold all data, and be at least as many as the policy and the shards' replicas want.
+//! The margin between the two keeps a steady load from moving nodes in and out.
+//!
+//! Loads are taken as if nodes were alike and shared them evenly, which placement sees to.
+
+use crate::order::NODES_MAX;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A node leaves only when the others would be at so much of their targets at most.
+const REMOVAL_MARGIN: f64 = 0.9;
+/// Share of a disk that may be used after a node has left, where the policy says nothing of disks.
+const DISK_PERCENT_MAX: u32 = 80;
+/// A whole number of nodes may come out so much above it when shares are added up.
+const ROUNDING: f64 = 1e-9;
+
+/// What a cluster is scaled by. A target of 0 is not looked at.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Policy {
+    /// Never fewer nodes.
+    pub nodes_min: usize,
+    /// Never more nodes.
+    pub nodes_max: usize,
+    /// Target: how much of its processors a node uses.
+    pub cpu_percent: u32,
+    /// Target: how much of its main memory a node uses.
+    pub memory_percent: u32,
+    /// Target: how much of its disk a node's data take.
+    pub disk_percent: u32,
+    /// Target: commands of Redis' protocol that a node gets each second.
+    pub requests_per_second: u64,
+    /// A node leaves when fewer have been enough for so long, counted from the last change of their number.
+    pub cool_down_seconds: u64,
+}
+
+impl Default for Policy {
+    fn default() -> Policy {
+        Policy {
+            nodes_min: 3,
+            nodes_max: 9,
+            cpu_percent: 60,
+            memory_percent: 80,
+            disk_percent: 70,
+            requests_per_second: 0,
+            cool_down_seconds: 600,
+        }
+    }
+}
+
+impl Policy {
+    /// Reads a policy that a person wrote as JSON; what is left out has its default.
+    ///
+    /// # Errors
+    /// Everything that is wrong with it.
+    pub fn read(text: &str) -> Result<Policy, Vec<String>> {
+        let wrong = |error: serde_json::Error| vec![error.to_string()];
+        let fields: BTreeMap<String, serde_json::Value> = serde_json::from_str(text).map_err(wrong)?;
+        let known = serde_json::to_value(Policy::default()).map_err(wrong)?;
+        let unknown = fields.keys().filter(|name| known.get(name.as_str()).is_none());
+        let mut errors: Vec<String> = unknown.map(|name| format!("{name} is no setting of a policy")).collect();
+        match serde_json::from_str::<Policy>(text) {
+            Ok(policy) => {
+                errors.extend(policy.errors(1));
+                if errors.is_empty() { Ok(policy) } else { Err(errors) }
+            }
+            Err(error) => {
+                errors.push(error.to_string());
+                Err(errors)
+            }
+        }
+    }
+
+    /// Everything that is wrong with it for a cluster whose shards have up to so many replicas.
+    #[must_use]
+    pub fn errors(&self, replicas: usize) -> Vec<String> {
+        let mut errors = Vec::new();
+        let mut check = |is_right: bool, what: String| {
+            if !is_right {
+                errors.push(what);
+            }
+        };
+        let (min, max) = (self.nodes_min, self.nodes_max);
+        check(min >= 1, "nodes_min is at least 1".to_owned());
+        check(min <= max, format!("nodes_min = {min} is above nodes_max = {max}"));
+        check(max <= NODES_MAX, format!("nodes_max = {max}, and a cluster has {NODES_MAX} nodes at most"));
+        check(max >= replicas, format!("nodes_max = {max}, and there are shards of {replicas} replicas"));
+        let shares = [
+            ("cpu_percent", self.cpu_percent),
+            ("memory_percent", self.memory_percent),
+            ("disk_percent", self.disk_percent),
+        ];
+        for (name, percent) in shares {
+            check(percent <= 100, format!("{name} = {percent} is above 100"));
+        }
+        let has_target = self.requests_per_second > 0 || shares.iter().any(|(_, percent)| *percent > 0);
+        check(has_target, "every target is 0: there is nothing to scale by".to_owned());
+        check(self.cool_down_seconds > 0, "cool_down_seconds is at least 1".to_owned());
+        errors
+    }
+}
+
+/// What a node has to do, and with what.
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
+pub struct Load {
+    /// Share of its processors that it uses, from 0 to 1.
+    pub cpu: f64,
+    /// Share of its main memory that it uses, from 0 to 1.
+    pub memory: f64,
+    /// Commands each second.
+    pub requests: f64,
+    /// Bytes that its data take.
+    pub disk_used: u64,
+    /// Bytes that its data could take; 0 when unknown.
+    pub disk_total: u64,
+}
+
+/// The nodes by number, each with its load as far as that is known.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Fleet {
+    /// Those that stay.
+    pub nodes: BTreeMap<u64, Option<Load>>,
+    /// Those that are being drained. Their load comes to the others; of their data counts what has arrived there.
+    pub draining: BTreeMap<u64, Option<Load>>,
+    /// The most replicas that a shard has: there are never fewer nodes.
+    pub replicas: usize,
+}
+
+/// What has to be remembered from one decision to the next. Begins as its default, with a cool-down.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct History {
+    /// How many nodes there were.
+    size: usize,
+    /// Since when one node less would have been enough.
+    calm_since: Duration,
+}
+
+/// How many nodes there should be.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Decision {
+    /// So many, without those that are being drained.
+    pub nodes: usize,
+    /// The one that is to leave, if one is.
+    pub remove: Option<u64>,
+    /// For whoever asks.
+    pub reason: String,
+}
+
+/// Decides. `now` is the time since any moment that stays the same.
+pub fn decide(policy: &Policy, history: &mut History, fleet: &Fleet, now: Duration) -> Decision {
+    let size = fleet.nodes.len();
+    let least = policy.nodes_min.max(fleet.replicas);
+    let most = policy.nodes_max.max(least);
+    let demand = hardest(policy, fleet, None);
+    let wanted = demand.nodes().clamp(least, most);
+    if history.size != size {
+        *history = History { size, calm_since: now };
+    }
+    let stay = |reason| Decision { nodes: size, remove: None, reason };
+    if wanted > size {
+        history.calm_since = now;
+        let reason = if demand.nodes() > size { demand.on(size) } else { format!("{least} nodes are the least") };
+        return Decision { nodes: wanted, remove: None, reason };
+    }
+    if demand.nodes() > size {
+        history.calm_since = now;
+        return stay(format!("{}, but {most} nodes are the most", demand.on(size)));
+    }
+    let leaver = match leaver(policy, fleet, least) {
+        Ok(leaver) => leaver,
+        Err(reason) => {
+            history.calm_since = now;
+            return stay(reason);
+        }
+    };
+    let calm = now.saturating_sub(history.calm_since);
+    let left = Duration::from_secs(policy.cool_down_seconds).saturating_sub(calm);
+    if !left.is_zero() {
+        return stay(format!(
+            "{} nodes would do; node {leaver} leaves if they do for {} s more",
+            size - 1,
+            left.as_secs()
+        ));
+    }
+    let reason = format!("{} nodes have been enough for {} s", size - 1, calm.as_secs());
+    Decision { nodes: size - 1, remove: Some(leaver), reason }
+}
+
+/// The node that can leave, or why none can.
+fn leaver(policy: &Policy, fleet: &Fleet, least: usize) -> Result<u64, String> {
+    let size = fleet.nodes.len();
+    let Some(last) = fleet.nodes.keys().next_back().copied().filter(|_| size > least) else {
+        return Err(format!("{size} nodes are enough, and the least"));
+    };
+    if let Some(node) = fleet.draining.keys().next() {
+        return Err(format!("{size} nodes are enough; node {node} is leaving"));
+    }
+    if let Some((node, _)) = fleet.nodes.iter().find(|(_, load)| load.is_none()) {
+        return Err(format!("node {node} does not tell its load: nobody leaves"));
+    }
+    let demand = hardest(policy, fleet, Some(last));
+    if demand.nodes() >= size {
+        return Err(format!("{size} nodes are needed; with one less: {}", demand.on(size - 1)));
+    }
+    Ok(last)
+}
+
+/// Something that the nodes have to do.
+struct Demand {
+    what: &'static str,
+    /// By all nodes together.
+    total: f64,
+    /// By each, at most; 0 when it is not looked at.
+    limit: f64,
+    /// Whether it is a share of what a node has, or else a number each second.
+    is_share: bool,
+}
+
+impl Demand {
+    /// How many nodes it would fill to the limit.
+    fn size(&self) -> f64 {
+        if self.limit > 0.0 { self.total / self.limit } else { 0.0 }
+    }
+
+    /// How many nodes it takes.
+    fn nodes(&self) -> usize {
+        ((self.size() - ROUNDING).ceil() as usize).max(1)
+    }
+
+    /// What it means for each of so many nodes.
+    fn on(&self, nodes: usize) -> String {
+        let (what, each) = (self.what, self.total / nodes.max(1) as f64);
+        if self.is_share {
+            format!("{what} at {:.0} % of each node, the limit is {:.0} %", each * 100.0, self.limit * 100.0)
+        } else {
+            format!("{each:.0} {what} a second for each node, the limit is {:.0}", self.limit)
+        }
+    }
+}
+
+/// What takes the most nodes; with a margin when it is asked for one that may leave.
+fn hardest(policy: &Policy, fleet: &Fleet, leaver: Option<u64>) -> Demand {
+    let loads = || fleet.nodes.values().chain(fleet.draining.values()).flatten();
+    let sum = |of: fn(&Load) -> f64| loads().fold(0.0, |sum, load| sum + of(load));
+    let stays = fleet.nodes.iter().filter(|(id, _)| Some(**id) != leaver);
+    // Where disks differ, the smallest one has to do.
+    let disk = stays.filter_map(|(_, load)| load.map(|load| load.disk_total)).filter(|total| *total > 0).min();
+    // What has left a drained node stays on its disk for a while: it counts where it arrived, and not twice.
+    let data = fleet.nodes.values().flatten().fold(0.0, |data, load| data + load.disk_used as f64);
+    let disks = disk.map_or(0.0, |total| data / total as f64);
+    let margin = if leaver.is_some() { REMOVAL_MARGIN } else { 1.0 };
+    let share = |what, total, percent: u32| {
+        let limit = f64::from(percent) / 100.0 * margin;
+        Demand { what, total, limit, is_share: true }
+    };
+    let disk_percent = match policy.disk_percent {
+        0 if leaver.is_some() => DISK_PERCENT_MAX,
+        percent => percent,
+    };
+    let cpu = share("CPU", sum(|load| load.cpu), policy.cpu_percent);
+    let others = [
+        share("memory", sum(|load| load.memory), policy.memory_percent),
+        share("disk", disks, disk_percent),
+        Demand {
+            what: "requests",
+            total: sum(|load| load.requests),
+            limit: policy.requests_per_second as f64 * margin,
+            is_share: false,
+        },
+    ];
+    others.into_iter().fold(cpu, |most, next| if next.size() > most.size() { next } else { most })
+}
+
+#[cfg(test)]
+mod tests;

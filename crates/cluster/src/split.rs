@@ -1,0 +1,144 @@
+//! Splitting a shard, as the cluster map tells it.
+//!
+//! ```text
+//!   Split ─▶ a new shard, forming: its nodes found a group that holds nothing ─▶ the old one copies its slots there, and gives them away
+//!                     └── Abandon ◀── that takes too long ◀──────────────────────────────┤
+//!                                                       Formed ◀── the new one has them ◀┘
+//! ```
+//!
+//! Until a shard is formed the old one has all slots on the map, and everybody asks it. Which of the two serves a slot is not decided
+//! here but in the log of the old one.
+
+use crate::map::{ClusterMap, Forming, Layout, SHARDS_MAX, ShardRecord};
+use crate::order::Refusal;
+use crate::{Slot, SlotRange};
+use stdx::ShardId;
+
+impl ClusterMap {
+    /// A new shard, on the nodes of `shard`, is to take its slots from `at` on.
+    pub(crate) fn split(&mut self, shard: u32, at: Option<u16>) -> Result<(), Refusal> {
+        let old = self.shards.get(&shard).ok_or(Refusal::NoShard(shard))?;
+        if self.namespaces.get(&old.namespace).is_none_or(|n| n.layout != Layout::Sharded) {
+            return Err(Refusal::NotSharded(shard));
+        }
+        if old.forming.is_some() || self.child_of(ShardId(shard)).is_some() {
+            return Err(Refusal::Splitting(shard));
+        }
+        let at = at.filter(|at| *at > old.slots.start && old.slots.contains(Slot(*at)));
+        let Some(start) = at else { return Err(Refusal::Slot { shard, slots: old.slots }) };
+        if self.shards.values().filter(|s| s.namespace == old.namespace).count() >= usize::from(SHARDS_MAX) {
+            return Err(Refusal::TooManyShards);
+        }
+        if let Some((unaware, _)) = self.nodes.iter().find(|(_, node)| node.engine == 0) {
+            return Err(Refusal::Unaware(*unaware));
+        }
+        let engine = |node: &u64| self.nodes.get(node).map(|record| (*node, record.engine));
+        let founders = old.replicas.iter().filter_map(engine).collect();
+        let mut replicas = old.replicas.clone();
+        // Another node is to lead it.
+        replicas.rotate_left(1);
+        let record = ShardRecord {
+            namespace: old.namespace,
+            slots: SlotRange { start, end: old.slots.end },
+            replicas,
+            epoch: 1,
+            moving: false,
+            from: Vec::new(),
+            forming: Some(Forming { from: shard, founders }),
+            split_off: true,
+        };
+        let number = self.shards.last_key_value().map_or(0, |(last, _)| last + 1).max(self.next_shard);
+        self.next_shard = number + 1;
+        self.shards.insert(number, record);
+        Ok(())
+    }
+
+    /// A shard that was being formed has its slots.
+    pub(crate) fn formed(&mut self, shard: u32) {
+        let Some(record) = self.shards.get_mut(&shard) else { return };
+        let start = record.slots.start;
+        if let Some(old) = record.forming.take().and_then(|forming| self.shards.get_mut(&forming.from)) {
+            old.slots.end = start - 1;
+        }
+    }
+
+    /// A shard that was being formed never gets any.
+    pub(crate) fn abandon(&mut self, shard: u32) {
+        if self.shards.get(&shard).is_some_and(|record| record.forming.is_some()) {
+            self.shards.remove(&shard);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::level::{Feature, Level};
+    use crate::order::{Order, Refusal};
+    use crate::testing::map;
+    use crate::{ClusterMap, SLOT_COUNT, SlotRange};
+    use stdx::{NodeId, ShardId};
+
+    fn split(map: &ClusterMap, shard: u32, at: u16) -> Result<ClusterMap, Refusal> {
+        map.after(&Order::Split { shard, at: Some(at) }).map(|after| after.expect("a new shard is a change"))
+    }
+
+    #[test]
+    fn a_shard_that_forms_serves_nothing_before_it_has_its_slots() {
+        let map = map(&["", "", "", ""]);
+        let older = map.to_json();
+        let forming = split(&map, 2, 300).unwrap();
+        assert_eq!(forming.shards_of(2).collect::<Vec<_>>(), map.shards_of(2).collect::<Vec<_>>());
+        let (child, record) = forming.child_of(ShardId(2)).unwrap();
+        assert_eq!((child, record.slots), (ShardId(19), SlotRange { start: 300, end: 1023 }));
+        assert_eq!(record.replicas, [2, 3, 1], "another node is to lead it");
+        assert_eq!(ClusterMap::from_json(&forming.to_json()).unwrap(), forming);
+
+        let formed = forming.after(&Order::Formed { shard: 19 }).unwrap().unwrap();
+        assert_eq!(formed.after(&Order::Formed { shard: 19 }), Ok(None), "it is said until it is known");
+        assert_eq!(formed.after(&Order::Abandon { shard: 19 }), Ok(None), "it has slots");
+        for slot in 0..SLOT_COUNT {
+            let owners = formed.shards_of(2).filter(|(_, s)| (s.slots.start..=s.slots.end).contains(&slot)).count();
+            assert_eq!(owners, 1, "slot {slot}");
+        }
+        assert!(formed.founded().eq(map.founded()));
+        assert!(!String::from_utf8_lossy(&older).contains("next_shard"), "a map without splits is as it always was");
+    }
+
+    #[test]
+    fn no_number_is_used_twice() {
+        let forming = split(&map(&["", "", ""]), 2, 300).unwrap();
+        let abandoned = forming.after(&Order::Abandon { shard: 19 }).unwrap().unwrap();
+        assert!(abandoned.child_of(ShardId(2)).is_none());
+        assert_eq!([18, 19, 20].map(|shard| abandoned.has_abandoned(ShardId(shard))), [false, true, false]);
+        assert!(split(&abandoned, 2, 300).unwrap().shards.contains_key(&20));
+    }
+
+    #[test]
+    fn a_node_founds_with_the_engine_that_it_had_when_the_shard_was_wanted() {
+        let mut map = map(&["", "", ""]);
+        let record = split(&map, 2, 300).unwrap().shards[&19].clone();
+        assert!(record.may_found(NodeId(1), 1) && !record.may_found(NodeId(1), 7), "7 lost what 1 has promised");
+        assert!(!record.may_found(NodeId(4), 4), "it holds no replica of the old one");
+        map.nodes.get_mut(&2).unwrap().engine = 0;
+        assert_eq!(split(&map, 2, 300), Err(Refusal::Unaware(2)));
+    }
+
+    #[test]
+    fn what_cannot_be_split_is_refused() {
+        let map = map(&["", "", ""]);
+        let slots = map.shards[&2].slots;
+        assert_eq!(split(&map, 99, 300), Err(Refusal::NoShard(99)));
+        assert_eq!(split(&map, 1, 300), Err(Refusal::NotSharded(1)));
+        for at in [0, slots.end + 1] {
+            assert_eq!(split(&map, 2, at), Err(Refusal::Slot { shard: 2, slots }));
+        }
+        let forming = split(&map, 2, 300).unwrap();
+        for shard in [2, 19] {
+            assert_eq!(split(&forming, shard, 500), Err(Refusal::Splitting(shard)));
+        }
+        let early = ClusterMap { level: Level(Feature::Splits as u32 - 1), ..map.clone() };
+        assert_eq!(split(&early, 2, 300), Err(Refusal::NoSplitsYet));
+        let place = Order::Place { shard: 19, replicas: vec![1, 2], epoch: 1 };
+        assert_eq!(forming.after(&place), Err(Refusal::Splitting(19)));
+    }
+}

@@ -1,0 +1,148 @@
+//! What this version does not know of a record that a later one wrote.
+//!
+//! While a cluster is upgraded, nodes of several versions read and write the same record in turn. Whoever reads it
+//! keeps the fields that it has no place for, at any depth, and writes them back where they were. Types need not do
+//! anything for that: unknown is what is missing when the record is encoded again. Elements of lists are no fields: a
+//! list is known or not as a whole, so what may grow is better kept under a name or a number than in a list.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Error, Value};
+use std::collections::BTreeMap;
+
+/// Fields of one record that the types here have no place for.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Unknown(BTreeMap<String, Part>);
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Part {
+    /// Nothing is known of the field.
+    All(Value),
+    /// The field is known, and some of what is in it is not.
+    Within(Unknown),
+}
+
+impl Unknown {
+    /// Reads a record, and what its type has no place for.
+    ///
+    /// # Errors
+    /// When it is no such record.
+    pub fn decode<T: Serialize + DeserializeOwned>(json: &[u8]) -> Result<(T, Unknown), Error> {
+        let record: T = serde_json::from_slice(json)?;
+        // As this version writes it: there is nothing else in it.
+        if serde_json::to_vec(&record)? == json {
+            return Ok((record, Unknown::default()));
+        }
+        let unknown = Unknown::between(serde_json::from_slice(json)?, &serde_json::to_value(&record)?);
+        Ok((record, unknown))
+    }
+
+    /// Writes a record, with everything back in its place whose place is still there.
+    ///
+    /// # Errors
+    /// When the record has no JSON form.
+    pub fn encode_with(&self, record: &impl Serialize) -> Result<Vec<u8>, Error> {
+        if self.0.is_empty() {
+            return serde_json::to_vec(record);
+        }
+        let mut value = serde_json::to_value(record)?;
+        self.restore(&mut value);
+        serde_json::to_vec(&value)
+    }
+
+    /// What of `written` is not in `known`.
+    fn between(written: Value, known: &Value) -> Unknown {
+        let (Value::Object(written), Value::Object(known)) = (written, known) else { return Unknown::default() };
+        let part = |(name, value): (String, Value)| match known.get(&name) {
+            None => Some((name, Part::All(value))),
+            Some(known) => {
+                let within = Unknown::between(value, known);
+                (!within.0.is_empty()).then_some((name, Part::Within(within)))
+            }
+        };
+        Unknown(written.into_iter().filter_map(part).collect())
+    }
+
+    fn restore(&self, record: &mut Value) {
+        let Value::Object(fields) = record else { return };
+        for (name, part) in &self.0 {
+            match part {
+                Part::All(value) => {
+                    fields.entry(name.as_str()).or_insert_with(|| value.clone());
+                }
+                Part::Within(unknown) => {
+                    if let Some(record) = fields.get_mut(name) {
+                        unknown.restore(record);
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::map::ClusterMap;
+    use crate::order::{Order, carry_out};
+    use crate::scaling::Policy;
+    use crate::testing::{map, node};
+    use serde_json::{Value, json};
+    use stdx::WallMs;
+
+    /// The map as a later version writes it: with fields of its own in every record.
+    fn later() -> Value {
+        let mut map = map(&["", "", "", ""]);
+        map.scaling = Some(Policy::default());
+        let mut value = serde_json::to_value(&map).unwrap();
+        add(&mut value);
+        value
+    }
+
+    /// Adds fields that nobody knows wherever there is a record.
+    fn add(value: &mut Value) {
+        let Value::Object(fields) = value else { return };
+        fields.values_mut().for_each(add);
+        // Where records are kept by number, a name is none.
+        if fields.keys().all(|name| name.parse::<u64>().is_err()) {
+            fields.insert("later".into(), json!({ "a": [1, { "b": null }], "c": "text" }));
+        }
+    }
+
+    fn ordered(stored: &Value, order: &Order) -> Value {
+        let written = carry_out(Some(stored.to_string().as_bytes()), &order.to_json(), WallMs(1)).unwrap();
+        serde_json::from_slice(&written.expect("the order changes something")).unwrap()
+    }
+
+    #[test]
+    fn an_earlier_version_loses_nothing_of_the_map() {
+        let later = later();
+        let read = ClusterMap::from_json(later.to_string().as_bytes()).unwrap();
+        assert_eq!(serde_json::from_slice::<Value>(&read.to_json()).unwrap(), later, "as it is handed on");
+        let mut expected = later.clone();
+        (expected["version"], expected["placement_paused"]) = (json!(2), json!(true));
+        assert_eq!(ordered(&later, &Order::Pause), expected);
+        let resumed = ordered(&expected, &Order::Resume);
+        expected.as_object_mut().unwrap().remove("placement_paused");
+        expected["version"] = json!(3);
+        assert_eq!(resumed, expected, "what is known and gone does not come back");
+    }
+
+    #[test]
+    fn what_belongs_to_a_record_goes_with_it() {
+        let mut later = ordered(&later(), &Order::Scale { policy: None });
+        assert_eq!(later.get("scaling"), None);
+        later["nodes"]["5"] = json!({ "later": 1 });
+        let record = serde_json::to_value(node(5, "")).unwrap();
+        later["nodes"]["5"].as_object_mut().unwrap().extend(record.as_object().unwrap().clone());
+        assert_eq!(ordered(&later, &Order::Forget { node: 5 })["nodes"].get("5"), None);
+        let moved = ordered(&later, &Order::Admit { node: 5, record: node(6, "") });
+        assert_eq!((&moved["nodes"]["5"]["later"], &moved["nodes"]["5"]["peer"]), (&json!(1), &json!("n6:1")));
+    }
+
+    #[test]
+    fn a_map_without_anything_unknown_is_written_as_ever() {
+        let map = map(&["a", "b"]);
+        assert_eq!(ClusterMap::from_json(&map.to_json()).unwrap().to_json(), map.to_json());
+        assert!(ClusterMap::from_json(br#"{"version":1}"#).is_err());
+    }
+}

@@ -1,0 +1,230 @@
+//! Who is slow, and who does not reach whom, judged from what every node measured. All nodes judge by the same rules and by nearly the
+//! same figures, so they agree without a word about it.
+//!
+//! | trouble | seen by | when |
+//! |---|---|---|
+//! | a slow disk | the node itself | a sync of its log takes four times as long as the median of the others, and 50 ms |
+//! | a slow network | a majority of those that measure it | a round trip to it takes four times as long as their median to the others, and 50 ms |
+//! | a cut | a third node | one of two nodes is not answered by the other, though the third is answered by both |
+//!
+//! Where most nodes are slow, the median is: then nobody is slower than the others, and none of them is called slow.
+//!
+//! Not here: for how long something must be seen before it counts (`node::Liveness`).
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use stdx::NodeId;
+
+/// Below so many microseconds neither a sync nor a round trip is slow, whatever the others take: clients hardly notice who leads.
+pub const SLOW_US_MIN: u64 = 50_000;
+/// From so many times the median of the others on it is.
+const TIMES_SLOWER: u64 = 4;
+
+/// What a node measured lately, as it tells the others.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Vitals {
+    /// How long a sync of its slowest log takes, in microseconds; `None` before the first.
+    pub sync_us: Option<u64>,
+    /// Bytes of entries for which its fullest log has room.
+    pub room_bytes: u64,
+    /// The nodes that answer it, with the microseconds of a round trip where they are known.
+    pub reaches: BTreeMap<NodeId, Option<u64>>,
+}
+
+/// What may be wrong with a node that is alive.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Trouble {
+    /// Syncs of its log take long.
+    SlowDisk,
+    /// Round trips to it take long.
+    SlowNetwork,
+    /// One of the two does not reach the other, though somebody else reaches both.
+    CutFrom(NodeId),
+}
+
+/// A time, in microseconds, and from which one on it is too long.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Measured {
+    /// What it takes.
+    pub us: u64,
+    /// From here on it is slow; never zero.
+    pub bound_us: u64,
+}
+
+/// How a node stands in one respect.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Sign {
+    /// Whose it is.
+    pub node: NodeId,
+    /// In which respect.
+    pub trouble: Trouble,
+    /// The figures; without any, the sign itself is the trouble.
+    pub measured: Option<Measured>,
+    /// Who says so, in order.
+    pub by: Vec<NodeId>,
+}
+
+impl Sign {
+    /// Whether it means trouble. What was in trouble `already` must be twice as good as others to be out of it.
+    #[must_use]
+    pub fn is_bad(&self, already: bool) -> bool {
+        self.measured.is_none_or(|m| m.us >= if already { m.bound_us / 2 } else { m.bound_us })
+    }
+}
+
+/// How everybody stands, by what the living nodes of a cluster of `nodes` measured.
+#[must_use]
+pub fn signs(views: &BTreeMap<NodeId, &Vitals>, nodes: usize) -> Vec<Sign> {
+    let mut all = disks(views, nodes);
+    all.extend(networks(views));
+    all.extend(cuts(views));
+    all
+}
+
+/// Each node's syncs beside those of the others, if most nodes of the cluster have told theirs.
+fn disks(views: &BTreeMap<NodeId, &Vitals>, nodes: usize) -> Vec<Sign> {
+    let times = Times::new(views.iter().filter_map(|(id, view)| Some((*id, view.sync_us?))));
+    if 2 * times.all.len() <= nodes {
+        return Vec::new();
+    }
+    let sign = |(node, measured)| Sign { node, trouble: Trouble::SlowDisk, measured: Some(measured), by: vec![node] };
+    times.measured().map(sign).collect()
+}
+
+/// The round trips to each node beside those to the others, as most of those see it that measure them.
+fn networks(views: &BTreeMap<NodeId, &Vitals>) -> Vec<Sign> {
+    let mut seen: BTreeMap<NodeId, Vec<(NodeId, Measured)>> = BTreeMap::new();
+    for (observer, view) in views {
+        let times = Times::new(view.reaches.iter().filter_map(|(id, us)| Some((*id, (*us)?))));
+        times.measured().for_each(|(node, measured)| seen.entry(node).or_default().push((*observer, measured)));
+    }
+    let sign = |(node, mut seen): (NodeId, Vec<(NodeId, Measured)>)| {
+        // The last one of the majority that sees it slowest: what all of that majority see at least.
+        seen.sort_by_key(|(_, m)| Reverse(m.us.saturating_mul(1_000) / m.bound_us));
+        seen.truncate(seen.len() / 2 + 1);
+        let measured = seen.last().map(|(_, measured)| *measured)?;
+        let mut by: Vec<NodeId> = seen.iter().map(|(observer, _)| *observer).collect();
+        by.sort_unstable();
+        Some(Sign { node, trouble: Trouble::SlowNetwork, measured: Some(measured), by })
+    };
+    seen.into_iter().filter_map(sign).collect()
+}
+
+/// Both ends of each pair of which one does not reach the other, though somebody reaches both.
+fn cuts(views: &BTreeMap<NodeId, &Vitals>) -> Vec<Sign> {
+    let reached = views.values().flat_map(|view| view.reaches.keys());
+    let known: BTreeSet<NodeId> = views.keys().chain(reached).copied().collect();
+    let mut pairs: BTreeMap<(NodeId, NodeId), Vec<NodeId>> = BTreeMap::new();
+    for (here, view) in views {
+        for there in known.iter().filter(|id| *id != here && !view.reaches.contains_key(id)) {
+            let reaches_both = |view: &Vitals| view.reaches.contains_key(here) && view.reaches.contains_key(there);
+            let by: Vec<NodeId> = views.iter().filter(|(_, view)| reaches_both(view)).map(|(id, _)| *id).collect();
+            if !by.is_empty() {
+                pairs.insert((*here, *there), by.clone());
+                pairs.insert((*there, *here), by);
+            }
+        }
+    }
+    let sign = |((node, from), by)| Sign { node, trouble: Trouble::CutFrom(from), measured: None, by };
+    pairs.into_iter().map(sign).collect()
+}
+
+/// Times of several nodes, to hold each against the others.
+struct Times {
+    all: Vec<(NodeId, u64)>,
+    sorted: Vec<u64>,
+}
+
+impl Times {
+    fn new(all: impl Iterator<Item = (NodeId, u64)>) -> Times {
+        let all: Vec<(NodeId, u64)> = all.collect();
+        let mut sorted: Vec<u64> = all.iter().map(|(_, us)| *us).collect();
+        sorted.sort_unstable();
+        Times { all, sorted }
+    }
+
+    /// Each with its bound; nothing where there is nobody to compare with.
+    fn measured(&self) -> impl Iterator<Item = (NodeId, Measured)> + '_ {
+        self.all.iter().filter_map(|(id, us)| Some((*id, Measured { us: *us, bound_us: self.bound(*us)? })))
+    }
+
+    /// From where on one of the times would be slow beside the rest. Of two medians the longer one counts.
+    fn bound(&self, us: u64) -> Option<u64> {
+        let own = self.sorted.partition_point(|other| *other < us);
+        let middle = self.sorted.len().checked_sub(1)? / 2;
+        let median = self.sorted.get(if middle < own { middle } else { middle + 1 })?;
+        Some(median.saturating_mul(TIMES_SLOWER).max(SLOW_US_MIN))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use stdx::Rng;
+
+    const MS: u64 = 1_000;
+
+    /// Nodes from 1 on, each with the time of a sync and of the round trips to all nodes from 1 on, in milliseconds; 0 where there is
+    /// no answer.
+    fn cluster(nodes: &[(u64, &[u64])]) -> BTreeMap<NodeId, Vitals> {
+        let vitals = |(id, (sync, trips)): (u64, &(u64, &[u64]))| {
+            let trips = (1..).map(NodeId).zip(*trips).filter(|(to, ms)| to.0 != id && **ms > 0);
+            let reaches = trips.map(|(to, ms)| (to, Some(ms * MS))).collect();
+            (NodeId(id), Vitals { sync_us: Some(sync * MS), room_bytes: 0, reaches })
+        };
+        (1..).zip(nodes).map(vitals).collect()
+    }
+
+    fn bad(nodes: &[(u64, &[u64])]) -> Vec<(u64, Trouble, Vec<u64>)> {
+        let views = cluster(nodes);
+        let views = views.iter().map(|(id, view)| (*id, view)).collect();
+        let bad = signs(&views, nodes.len()).into_iter().filter(|sign| sign.is_bad(false));
+        bad.map(|sign| (sign.node.0, sign.trouble, sign.by.iter().map(|id| id.0).collect())).collect()
+    }
+
+    const NEAR: &[u64] = &[1, 1, 1];
+    const NONE: [(u64, Trouble, Vec<u64>); 0] = [];
+
+    #[test]
+    fn a_disk_is_slow_beside_those_of_the_others() {
+        assert_eq!(bad(&[(100, NEAR), (1, NEAR), (2, NEAR)]), [(1, Trouble::SlowDisk, vec![1])]);
+        assert_eq!(bad(&[(49, NEAR), (1, NEAR), (2, NEAR)]), NONE, "nobody notices that");
+        assert_eq!(bad(&[(100, NEAR), (26, NEAR), (1, NEAR)]), NONE, "of two medians the longer counts");
+        assert_eq!(bad(&[(100, NEAR), (100, NEAR), (1, NEAR)]), NONE, "most are");
+        assert_eq!(bad(&[(100, &[1]), (1, &[1])]), [(1, Trouble::SlowDisk, vec![1])], "beside one other");
+    }
+
+    #[test]
+    fn a_network_is_slow_if_most_see_it() {
+        let far = bad(&[(1, &[0, 90, 90]), (1, &[90, 0, 1]), (1, &[90, 1, 0])]);
+        assert_eq!(far, [(1, Trouble::SlowNetwork, vec![2, 3])], "it sees all others equally far");
+        assert_eq!(bad(&[(1, &[0, 1, 90]), (1, &[1, 0, 1]), (1, &[90, 1, 0])]), NONE, "one link is no node");
+        assert_eq!(bad(&[(1, &[0, 90, 90]), (1, &[90, 0, 90]), (1, &[90, 90, 0])]), NONE, "all are far");
+    }
+
+    #[test]
+    fn a_cut_is_seen_by_whom_both_answer() {
+        let (one, three) = (Trouble::CutFrom(NodeId(1)), Trouble::CutFrom(NodeId(3)));
+        let cut = [(1, three, vec![2]), (3, one, vec![2])];
+        assert_eq!(bad(&[(1, &[0, 1, 0]), (1, &[1, 0, 1]), (1, &[0, 1, 0])]), cut);
+        assert_eq!(bad(&[(1, &[0, 1, 0]), (1, &[1, 0, 1]), (1, &[1, 1, 0])]), cut, "in one direction");
+        assert_eq!(bad(&[(1, &[0, 1, 0]), (1, &[1, 0, 1])]), cut, "by a node that does not hear the third");
+        assert_eq!(bad(&[(1, &[0, 1, 0]), (1, &[1, 0, 0])]), NONE, "the third is dead");
+        assert_eq!(bad(&[(1, &[0, 0, 0]), (1, &[0, 0, 1]), (1, &[0, 1, 0])]), NONE, "nobody reaches both sides");
+    }
+
+    /// However the times are spread: at most half of the disks are slower than the others.
+    #[test]
+    fn most_nodes_are_never_slow() {
+        let mut rng = Rng::new(1);
+        for _ in 0..20_000 {
+            let nodes = rng.range(1, 10);
+            let mut draw = || if rng.one_in(2) { 1 + rng.below(400) } else { 1 };
+            let trips: Vec<Vec<u64>> = (0..nodes).map(|_| (0..nodes).map(|_| draw()).collect()).collect();
+            let drawn: Vec<(u64, &[u64])> = trips.iter().map(|trips| (draw(), trips.as_slice())).collect();
+            let found = bad(&drawn);
+            let slow = found.iter().filter(|(_, trouble, _)| *trouble == Trouble::SlowDisk).count() as u64;
+            assert!(2 * slow <= nodes, "{drawn:?}: {found:?}");
+        }
+    }
+}

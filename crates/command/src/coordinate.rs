@@ -1,0 +1,139 @@
+//! Requests to a coordination keyspace: etcd's API without its streams.
+
+use crate::Auth;
+use bytes::Bytes;
+use etcd::etcdserverpb::request_op::Request;
+use etcd::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, HashKvRequest, LeaseGrantRequest, LeaseRevokeRequest,
+    LeaseTimeToLiveRequest, PutRequest, RangeRequest, TxnRequest,
+};
+use prost::Message;
+
+/// One request. The answer is the response message of etcd's API, encoded, as [`Reply::Bulk`](crate::Reply::Bulk), with nothing but the
+/// revision in its header; a refusal is the text of an [`etcd::Error`] as [`Reply::Error`](crate::Reply::Error).
+#[derive(Clone, PartialEq, Debug)]
+pub enum Coordinate {
+    /// Keys and values.
+    Range {
+        /// Which.
+        request: RangeRequest,
+        /// 0: all of them or a refusal. Else the answer ends after about so many bytes, with `more` set, and counts what it passed; the
+        /// rest begins behind its last key at the revision in its header. Keys in an order of their own are never paged.
+        page_bytes: u32,
+    },
+    /// Set a key.
+    Put(PutRequest),
+    /// Delete keys.
+    DeleteRange(DeleteRangeRequest),
+    /// Compare, and do one thing or another, at once.
+    Txn(TxnRequest),
+    /// Forget what was before a revision.
+    Compact(CompactionRequest),
+    /// Make a lease.
+    LeaseGrant(LeaseGrantRequest),
+    /// End a lease and delete its keys.
+    LeaseRevoke(LeaseRevokeRequest),
+    /// Give the lease with this number its whole time again (`LeaseKeepAlive`).
+    LeaseRenew(i64),
+    /// How long a lease has, and which keys.
+    LeaseTimeToLive(LeaseTimeToLiveRequest),
+    /// All leases.
+    LeaseLeases,
+    /// What changed: a `WatchResponse` with the events of whole revisions. Any replica answers it from what it has applied.
+    Events {
+        /// The last revision that is known already.
+        after: i64,
+        /// Bytes after which it ends with the revision at hand.
+        max_bytes: u32,
+        /// How long to wait for something, in milliseconds. Then the answer has no events, and its header says how far there are none.
+        wait_ms: u32,
+    },
+    /// A checksum of all keys at a revision, as this replica has them.
+    HashKv(HashKvRequest),
+    /// Size and revision, as this replica has them.
+    Status,
+    /// Users, roles, and who may do what.
+    Auth(Auth),
+    /// Any of the others on behalf of a user. Without this a client is nobody.
+    As {
+        /// What the client shows as the answer to its login.
+        token: Bytes,
+        /// What it asks; never this again.
+        work: Box<Coordinate>,
+    },
+}
+
+impl Coordinate {
+    /// The token of the one who asks, if there is any, and what is asked.
+    #[must_use]
+    pub fn asked(&self) -> (Option<&Bytes>, &Coordinate) {
+        match self {
+            Coordinate::As { token, work } => (Some(token), work),
+            work => (None, work),
+        }
+    }
+
+    /// Whether it changes nothing, so that carrying it out twice is the same as once. Renewing a lease twice is, too.
+    #[must_use]
+    pub fn is_read(&self) -> bool {
+        match self {
+            Coordinate::Txn(request) => reads(request),
+            Coordinate::Auth(request) => request.is_read(),
+            Coordinate::As { work, .. } => work.is_read(),
+            Coordinate::Range { .. }
+            | Coordinate::LeaseRenew(_)
+            | Coordinate::LeaseTimeToLive(_)
+            | Coordinate::LeaseLeases
+            | Coordinate::Events { .. }
+            | Coordinate::HashKv(_)
+            | Coordinate::Status => true,
+            Coordinate::Put(_)
+            | Coordinate::DeleteRange(_)
+            | Coordinate::Compact(_)
+            | Coordinate::LeaseGrant(_)
+            | Coordinate::LeaseRevoke(_) => false,
+        }
+    }
+
+    /// Whether it may add to what the keyspace holds.
+    #[must_use]
+    pub fn adds(&self) -> bool {
+        match self {
+            Coordinate::Put(_) | Coordinate::LeaseGrant(_) => true,
+            Coordinate::Txn(request) => puts(request),
+            Coordinate::Auth(request) => request.adds(),
+            Coordinate::As { work, .. } => work.adds(),
+            _ => false,
+        }
+    }
+
+    /// The size of the request as it is encoded, in bytes.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        match self {
+            Coordinate::Range { request, .. } => request.encoded_len(),
+            Coordinate::Put(request) => request.encoded_len(),
+            Coordinate::DeleteRange(request) => request.encoded_len(),
+            Coordinate::Txn(request) => request.encoded_len(),
+            Coordinate::Auth(request) => request.size_bytes(),
+            Coordinate::As { work, .. } => work.size_bytes(),
+            _ => 0,
+        }
+    }
+}
+
+fn reads(request: &TxnRequest) -> bool {
+    request.success.iter().chain(&request.failure).all(|op| match &op.request {
+        Some(Request::RequestRange(_)) | None => true,
+        Some(Request::RequestTxn(request)) => reads(request),
+        Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) => false,
+    })
+}
+
+fn puts(request: &TxnRequest) -> bool {
+    request.success.iter().chain(&request.failure).any(|op| match &op.request {
+        Some(Request::RequestPut(_)) => true,
+        Some(Request::RequestTxn(request)) => puts(request),
+        _ => false,
+    })
+}

@@ -1,0 +1,110 @@
+//! Where a server is, and who asks.
+
+use percent_encoding::percent_decode_str;
+use std::fmt;
+use url::{Host, Url};
+
+/// The port where none is named.
+const PORT: u16 = 6379;
+
+/// A server, and whom a connection says it is.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Address {
+    /// Host name or address.
+    pub host: String,
+    /// TCP port.
+    pub port: u16,
+    /// User; without one, the default user.
+    pub user: Option<String>,
+    /// Password.
+    pub password: Option<String>,
+    /// The only database that is asked for.
+    pub db: Option<u32>,
+}
+
+/// Why text names no server.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum InvalidAddress {
+    /// Neither form.
+    #[error("{0} is neither host:port nor redis://[user:password@]host[:port][/db]")]
+    Form(String),
+    /// TLS is asked for.
+    #[error("TLS is not spoken: let stunnel or `socat` open a plain port on this machine")]
+    Tls,
+}
+
+impl Address {
+    /// Reads `host:port`, or a URL.
+    ///
+    /// # Errors
+    /// It is neither.
+    pub fn parse(text: &str) -> Result<Address, InvalidAddress> {
+        let url = if text.contains("://") { text.to_owned() } else { format!("redis://{text}") };
+        // The text may hold a password, which belongs into no message.
+        let invalid = || InvalidAddress::Form(text.rsplit('@').next().unwrap_or_default().to_owned());
+        let url = Url::parse(&url).map_err(|_| invalid())?;
+        match url.scheme() {
+            "redis" | "valkey" => {}
+            "rediss" | "valkeys" => return Err(InvalidAddress::Tls),
+            _ => return Err(invalid()),
+        }
+        let db = match url.path().trim_matches('/') {
+            "" => None,
+            db => Some(db.parse().map_err(|_| invalid())?),
+        };
+        let host = match url.host().ok_or_else(invalid)? {
+            Host::Ipv6(ip) => ip.to_string(),
+            host => host.to_string(),
+        };
+        let decoded =
+            |part: &str| (!part.is_empty()).then(|| percent_decode_str(part).decode_utf8_lossy().into_owned());
+        let (user, password) = (decoded(url.username()), url.password().and_then(decoded));
+        Ok(Address { host, port: url.port().unwrap_or(PORT), user, password, db })
+    }
+
+    /// Another server of the same cluster: the same user.
+    #[must_use]
+    pub fn beside(&self, host: &str, port: u16) -> Address {
+        Address { host: host.to_owned(), port, ..self.clone() }
+    }
+}
+
+/// Host and port; never the password.
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
+        }
+    }
+}
+
+impl fmt::Debug for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_forms_are_read() {
+        let plain = Address::parse("127.0.0.1:7001").unwrap();
+        assert_eq!((plain.host.as_str(), plain.port, plain.db), ("127.0.0.1", 7001, None));
+        let full = Address::parse("redis://me:p%40ss%2f@old.example/3").unwrap();
+        assert_eq!((full.to_string().as_str(), full.db), ("old.example:6379", Some(3)));
+        assert_eq!((full.user.as_deref(), full.password.as_deref()), (Some("me"), Some("p@ss/")));
+        assert_eq!(Address::parse("redis://:secret@[::1]:1").unwrap().to_string(), "[::1]:1");
+    }
+
+    #[test]
+    fn others_are_refused_without_their_password() {
+        assert_eq!(Address::parse("rediss://x"), Err(InvalidAddress::Tls));
+        assert!(Address::parse("http://x:1").is_err());
+        let refused = Address::parse("redis://:secret@host:port").unwrap_err().to_string();
+        assert!(!refused.contains("secret"), "{refused}");
+    }
+}

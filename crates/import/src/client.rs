@@ -1,0 +1,163 @@
+//! A server that is asked until it answers: connections are opened again, and what it asks to retry is retried.
+
+use crate::address::Address;
+use crate::connection::{Connection, ConnectionError, Words, words};
+use crate::origin::run_id;
+use crate::{Control, Error};
+use command::Reply;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// How long a server may serve nothing before the import ends: longer than a node takes to start again.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The first pause before another attempt; each is twice the one before, up to the longest.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Errors that say that the server cannot serve now (docs/errors.md; those of Redis are among them).
+const RETRYABLE: &[&str] = &["CLUSTERDOWN", "TRYAGAIN", "UNKNOWNOUTCOME", "BUSY", "LOADING", "OOM", "MASTERDOWN"];
+
+/// Why a source that was started again is not read on: cursors into it are worth nothing, and it may have lost what it held.
+const STARTED_AGAIN: &str =
+    "it was started again meanwhile; see that it holds what it held, then give the same command again";
+
+/// Whether a reply asks to try again.
+pub fn is_retryable(reply: &Reply) -> bool {
+    match reply {
+        Reply::Error(text) => text.split(' ').next().is_some_and(|code| RETRYABLE.contains(&code)),
+        _ => false,
+    }
+}
+
+/// A server, or several that serve the same.
+pub struct Client<'a> {
+    addresses: Vec<Address>,
+    /// The one that is asked.
+    at: usize,
+    connection: Option<Connection>,
+    /// The number that the server gave itself when it started, where only that one's answers count.
+    run_id: Option<String>,
+    control: &'a Control,
+}
+
+/// How long there has been no progress.
+pub struct Patience<'a> {
+    control: &'a Control,
+    since: Instant,
+    pause: Duration,
+}
+
+impl<'a> Patience<'a> {
+    /// The beginning of something that is tried until it is done.
+    pub fn new(control: &'a Control) -> Patience<'a> {
+        Patience { control, since: Instant::now(), pause: PAUSE_MIN }
+    }
+
+    /// Waits before another attempt.
+    ///
+    /// # Errors
+    /// It has lasted too long, for this reason; or the import is to end.
+    pub fn wait(&mut self, server: &Address, reason: &str) -> Result<(), Error> {
+        if self.control.is_stopped() {
+            return Err(Error::Interrupted);
+        }
+        if self.since.elapsed() > PATIENCE {
+            return Err(Error::Server(server.to_string(), reason.to_owned()));
+        }
+        thread::sleep(self.pause);
+        self.pause = (self.pause * 2).min(PAUSE_MAX);
+        Ok(())
+    }
+}
+
+impl<'a> Client<'a> {
+    /// A client that asks the server with this number first.
+    pub fn new(addresses: &[Address], first: usize, control: &'a Control) -> Client<'a> {
+        let at = first % addresses.len().max(1);
+        Client { addresses: addresses.to_vec(), at, connection: None, run_id: None, control }
+    }
+
+    /// It asks this server only until that is started again.
+    pub fn of_run(self, run_id: &str) -> Client<'a> {
+        Client { run_id: Some(run_id.to_owned()), ..self }
+    }
+
+    /// The server that is asked.
+    pub fn address(&self) -> &Address {
+        &self.addresses[self.at]
+    }
+
+    /// The beginning of something that is tried until it is done.
+    pub fn patience(&self) -> Patience<'a> {
+        Patience::new(self.control)
+    }
+
+    /// One attempt: replies to all commands, or how the connection failed. The next attempt goes to the next server then.
+    ///
+    /// # Errors
+    /// The connection's.
+    pub fn attempt(&mut self, db: u32, commands: &[Words]) -> Result<Vec<Reply>, ConnectionError> {
+        let attempted = self.connection(db).and_then(|connection| connection.exchange(commands));
+        if attempted.is_err() {
+            self.connection = None;
+            self.at = (self.at + 1) % self.addresses.len();
+        }
+        attempted
+    }
+
+    fn connection(&mut self, db: u32) -> Result<&mut Connection, ConnectionError> {
+        let connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.open()?,
+        };
+        let connection = self.connection.insert(connection);
+        connection.select(db)?;
+        Ok(connection)
+    }
+
+    fn open(&self) -> Result<Connection, ConnectionError> {
+        let mut connection = Connection::open(&self.addresses[self.at])?;
+        if let Some(expected) = &self.run_id
+            && run_id(&connection.expect_ok(&words("INFO server"))?) != *expected
+        {
+            return Err(ConnectionError::Refused(STARTED_AGAIN.to_owned()));
+        }
+        Ok(connection)
+    }
+
+    /// Replies to commands that may be carried out more than once. One that is larger than what is taken comes as `None` for all.
+    ///
+    /// # Errors
+    /// The server does not serve for too long, or refuses us.
+    pub fn exchange(&mut self, db: u32, commands: &[Words]) -> Result<Option<Vec<Reply>>, Error> {
+        let mut patience = self.patience();
+        loop {
+            let reason = match self.attempt(db, commands) {
+                Ok(replies) => match replies.iter().find(|reply| is_retryable(reply)) {
+                    Some(Reply::Error(text)) => text.to_string(),
+                    _ => return Ok(Some(replies)),
+                },
+                Err(ConnectionError::TooLarge) => return Ok(None),
+                Err(ConnectionError::Refused(text)) if !is_retryable(&Reply::Error(text.clone().into())) => {
+                    return Err(Error::Server(self.address().to_string(), text));
+                }
+                Err(error) => error.to_string(),
+            };
+            patience.wait(self.address(), &reason)?;
+        }
+    }
+
+    /// The reply to one command that may be carried out more than once, and has to succeed.
+    ///
+    /// # Errors
+    /// As `exchange`; an error that the server answers.
+    pub fn ask(&mut self, db: u32, command: Words) -> Result<Reply, Error> {
+        let replies = self.exchange(db, &[command])?;
+        match replies.and_then(|replies| replies.into_iter().next()) {
+            Some(Reply::Error(text)) => Err(Error::Server(self.address().to_string(), text.to_string())),
+            Some(reply) => Ok(reply),
+            None => Err(Error::Server(self.address().to_string(), ConnectionError::TooLarge.to_string())),
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! A node that is asked for its coordination keyspace, in JSON: what fails for the moment is tried again, there or at another one.
+
+use crate::address::Address;
+use crate::client::Patience;
+use crate::{Control, Error};
+use etcd::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+use ureq::Agent;
+
+/// How long one answer may take.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Why a request is not carried out, in etcd's words.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Refusal(pub String);
+
+/// What an answer is that is none.
+#[derive(serde::Deserialize)]
+struct Failure {
+    error: String,
+    code: i32,
+}
+
+/// How one attempt ended.
+enum Attempt<A> {
+    Answered(A),
+    Refused(Refusal),
+    /// It may succeed later, or elsewhere.
+    Failed(String),
+}
+
+/// A client of the nodes of a cluster.
+pub struct Client<'a> {
+    addresses: Vec<Address>,
+    /// The one that is asked.
+    at: usize,
+    agent: Agent,
+    /// For whom a password was given.
+    token: Option<String>,
+    control: &'a Control,
+}
+
+impl Refusal {
+    /// Whether nothing else would be accepted either.
+    pub fn is_final(&self) -> bool {
+        let wide = [
+            etcd::Error::NoSpace,
+            etcd::Error::PermissionDenied,
+            etcd::Error::InvalidAuthToken,
+            etcd::Error::UserEmpty,
+        ];
+        wide.iter().any(|error| error.text() == self.0)
+    }
+}
+
+impl<'a> Client<'a> {
+    /// A client that asks the node with this number first.
+    pub fn new(addresses: &[Address], first: usize, control: &'a Control) -> Client<'a> {
+        let config = Agent::config_builder().timeout_global(Some(ANSWER_TIMEOUT)).http_status_as_error(false);
+        let at = first % addresses.len().max(1);
+        Client { addresses: addresses.to_vec(), at, agent: config.build().into(), token: None, control }
+    }
+
+    /// Why the import ends, in the words of the node that was asked.
+    pub fn failed(&self, refusal: Refusal) -> Error {
+        Error::Server(self.addresses[self.at].to_string(), refusal.0)
+    }
+
+    /// An answer that has to come.
+    ///
+    /// # Errors
+    /// Nobody serves for too long, or the request is refused.
+    pub fn ask<A: DeserializeOwned>(&mut self, path: &str, request: &impl Serialize) -> Result<A, Error> {
+        self.call(path, request)?.map_err(|refusal| self.failed(refusal))
+    }
+
+    /// The answer to a request that may be carried out more than once, or why it is refused.
+    ///
+    /// # Errors
+    /// Nobody serves for too long, or the import is to end.
+    pub fn call<A: DeserializeOwned>(
+        &mut self,
+        path: &str,
+        request: &impl Serialize,
+    ) -> Result<Result<A, Refusal>, Error> {
+        let mut patience = Patience::new(self.control);
+        loop {
+            let reason = match self.sign_in().and_then(|()| self.attempt(path, request)) {
+                Ok(Attempt::Answered(answer)) => return Ok(Ok(answer)),
+                Ok(Attempt::Refused(refusal)) => return Ok(Err(refusal)),
+                Ok(Attempt::Failed(reason)) => reason,
+                Err(refusal) => return Err(self.failed(refusal)),
+            };
+            patience.wait(&self.addresses[self.at], &reason)?;
+            self.at = (self.at + 1) % self.addresses.len();
+        }
+    }
+
+    /// Gets a token, if there is a user.
+    fn sign_in(&mut self) -> Result<(), Refusal> {
+        let Address { user: Some(user), password, .. } = &self.addresses[self.at] else { return Ok(()) };
+        if self.token.is_some() {
+            return Ok(());
+        }
+        let request = AuthenticateRequest { name: user.clone(), password: password.clone().unwrap_or_default() };
+        match self.attempt::<AuthenticateResponse>("auth/authenticate", &request)? {
+            Attempt::Answered(answer) => self.token = Some(answer.token),
+            Attempt::Refused(refusal) => return Err(refusal),
+            // The request itself will find out.
+            Attempt::Failed(_) => {}
+        }
+        Ok(())
+    }
+
+    fn attempt<A: DeserializeOwned>(&self, path: &str, request: &impl Serialize) -> Result<Attempt<A>, Refusal> {
+        let body = serde_json::to_vec(request).map_err(|error| Refusal(error.to_string()))?;
+        let mut post = self.agent.post(format!("http://{}/v3/{path}", self.addresses[self.at]));
+        if let Some(token) = &self.token {
+            post = post.header("authorization", token);
+        }
+        let answer = post.header("content-type", "application/json").send(&body[..]);
+        let read = answer.and_then(|mut answer| Ok((answer.status().as_u16(), answer.body_mut().read_to_vec()?)));
+        let (status, body) = match read {
+            Ok(read) => read,
+            Err(ureq::Error::Protocol(_)) => return Err(other_port()),
+            Err(error) => return Ok(Attempt::Failed(error.to_string())),
+        };
+        if status == 200 {
+            return serde_json::from_slice(&body).map(Attempt::Answered).map_err(|_| other_port());
+        }
+        let Failure { error, code } = serde_json::from_slice(&body).map_err(|_| other_port())?;
+        let passes = code == etcd::Code::Unavailable as i32 || error == etcd::Error::TooManyRequests.text();
+        Ok(if passes { Attempt::Failed(error) } else { Attempt::Refused(Refusal(error)) })
+    }
+}
+
+fn other_port() -> Refusal {
+    Refusal("it does not speak etcd's protocol there: name the port of listen.etcd, such as 2379".to_owned())
+}

@@ -1,0 +1,276 @@
+//! Importing a database file of etcd, as `etcdctl snapshot save` writes it: users, leases, keys and values.
+//!
+//! The file holds the history of every key, in the order in which it was written. Each lane keeps the latest it has read of its keys, and writes
+//! when that becomes much: so most of the history is never sent, and what is, is replaced by what follows.
+//!
+//! Revisions and versions are the target's own, and leases begin anew with their whole time.
+
+mod client;
+#[cfg(test)]
+mod tests;
+mod users;
+
+use crate::checkpoint::{Checkpoints, Import, Place};
+use crate::file::Position;
+use crate::lanes::Lanes;
+use crate::load::source_name;
+use crate::report::Reason;
+use crate::{Control, Error, Options, Report};
+use bolt::Reader;
+use bolt::schema::{self, Lease, Version};
+use bytes::Bytes;
+use client::{Client, Refusal};
+use etcd::etcdserverpb::request_op::Request;
+use etcd::etcdserverpb::{
+    DeleteRangeRequest, LeaseGrantRequest, LeaseGrantResponse, PutRequest, RangeRequest, RangeResponse, RequestOp,
+    TxnRequest, TxnResponse,
+};
+use etcd::mvccpb::KeyValue;
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+use std::collections::{BTreeMap, HashSet};
+use std::fs::File;
+use std::io::{BufReader, Read as _, Seek as _, SeekFrom};
+use std::path::Path;
+use users::Users;
+
+/// Operations and bytes of one transaction: what a keyspace takes at most is 128 and 1.5 MiB.
+const TXN_OPS: usize = 100;
+const TXN_BYTES: usize = 1 << 20;
+/// Bytes of keys and values that a lane holds back before it writes them.
+const HELD_BYTES: usize = 16 << 20;
+/// Bytes of the file read at once.
+const READ_BYTES: usize = 1 << 20;
+/// Bytes of a digest at the end of a file.
+const DIGEST_BYTES: u64 = 32;
+/// Leases that are given to a lane at once.
+const LEASES: usize = 500;
+
+/// What a lane does.
+enum Job {
+    Grant(Vec<Lease>),
+    Write(Held),
+}
+
+/// The latest that was read of some keys; `None` when they were deleted.
+#[derive(Default)]
+struct Held {
+    keys: BTreeMap<Bytes, Option<KeyValue>>,
+    bytes: usize,
+}
+
+/// Opens a file if it is a database of etcd.
+pub fn open(path: &Path) -> Option<Reader<BufReader<File>>> {
+    Reader::open(BufReader::with_capacity(READ_BYTES, File::open(path).ok()?)).ok()
+}
+
+/// Imports a file that [`open`] has opened.
+///
+/// # Errors
+/// The file is damaged, the target does not serve, or the import was asked to end. The same import begins again then, over what it wrote.
+pub fn load(
+    path: &Path,
+    mut reader: Reader<BufReader<File>>,
+    options: &Options,
+    control: &Control,
+) -> Result<Report, Error> {
+    check(path, reader.database_bytes(), control)?;
+    let metadata = path.metadata().map_err(|error| Error::Database(bolt::Error::Io(error)))?;
+    let import = Import { source: source_name(path, &metadata), target: options.target_name() };
+    let checkpoints = Checkpoints::new(&options.state, import);
+    if !options.dry_run {
+        if checkpoints.find()?.is_none() && !options.replace {
+            see_empty(&mut Client::new(&options.target, 0, control))?;
+        }
+        checkpoints.save(Place::File(Position::default()), Report::default())?;
+    }
+    let mut client = Client::new(&options.target, 0, control);
+    let mut users = Users::new(&mut client, control, options.dry_run);
+    users.bring(&mut reader)?;
+    let work = |lane: usize, lanes: &Lanes<Job>| {
+        let mut target = Client::new(&options.target, lane, control);
+        while lanes.next(lane, |job| carry_out(&mut target, job, options, control))? {}
+        Ok(())
+    };
+    Lanes::run(options.connections, work, |lanes| {
+        let leases = give_leases(&mut reader, lanes, options)?;
+        lanes.settle()?;
+        give_keys(&mut reader, &leases, lanes, options, control)
+    })?;
+    users.guard(&mut reader)?;
+    if !options.dry_run {
+        checkpoints.remove()?;
+    }
+    Ok(control.note(|report| report.clone()))
+}
+
+/// Compares the digest at the end of the file, if it has one: a copy of a running etcd's own file has none.
+fn check(path: &Path, bytes: u64, control: &Control) -> Result<(), Error> {
+    let failed = |error| Error::Database(bolt::Error::Io(error));
+    let mut file = File::open(path).map_err(failed)?;
+    let len = file.metadata().map_err(failed)?.len();
+    if len != bytes + DIGEST_BYTES {
+        return Ok(());
+    }
+    control.begin("checking", bytes);
+    let (mut digest, mut buffer) = (Sha256::new(), vec![0; READ_BYTES]);
+    let mut left = (&mut file).take(bytes);
+    loop {
+        match left.read(&mut buffer).map_err(failed)? {
+            0 => break,
+            n => digest.update(&buffer[..n]),
+        }
+        control.reach(bytes - left.limit());
+        if control.is_stopped() {
+            return Err(Error::Interrupted);
+        }
+    }
+    let mut told = Vec::new();
+    file.seek(SeekFrom::Start(bytes)).and_then(|_| file.read_to_end(&mut told)).map_err(failed)?;
+    if told == digest.finalize()[..] { Ok(()) } else { Err(Error::Digest) }
+}
+
+/// Sees that the target holds no keys.
+fn see_empty(target: &mut Client<'_>) -> Result<(), Error> {
+    let every = RangeRequest { key: "\0".into(), range_end: "\0".into(), limit: 1, ..RangeRequest::default() };
+    let found: RangeResponse = target.ask("kv/range", &RangeRequest { keys_only: true, ..every })?;
+    if found.kvs.is_empty() { Ok(()) } else { Err(Error::KeysThere) }
+}
+
+/// Gives the leases to the lanes, and their numbers back.
+fn give_leases(
+    reader: &mut Reader<BufReader<File>>,
+    lanes: &Lanes<Job>,
+    options: &Options,
+) -> Result<HashSet<i64>, Error> {
+    let (mut leases, mut known) = (Vec::new(), HashSet::new());
+    reader.pairs::<Error>(schema::LEASE, |_, record| {
+        let lease = Lease::decode(record).map_err(|_| Error::Record)?;
+        known.insert(lease.id);
+        leases.push(lease);
+        if leases.len() < LEASES {
+            return Ok(());
+        }
+        let lane = known.len() / LEASES % options.connections;
+        lanes.give(lane, Job::Grant(std::mem::take(&mut leases)), LEASES * size_of::<Lease>())
+    })?;
+    lanes.give(0, Job::Grant(leases), LEASES * size_of::<Lease>())?;
+    Ok(known)
+}
+
+/// Gives each key to its lane, as it was last.
+fn give_keys(
+    reader: &mut Reader<BufReader<File>>,
+    leases: &HashSet<i64>,
+    lanes: &Lanes<Job>,
+    options: &Options,
+    control: &Control,
+) -> Result<(), Error> {
+    control.begin(if options.dry_run { "reading" } else { "copying" }, reader.database_bytes());
+    let mut held: Vec<Held> = (0..options.connections).map(|_| Held::default()).collect();
+    reader.pairs::<Error>(schema::KEY, |place, record| {
+        if control.is_stopped() {
+            return Err(Error::Interrupted);
+        }
+        control.advance((place.len() + record.len()) as u64);
+        let (key, kv) = match Version::decode(place, record).ok_or(Error::Record)? {
+            Version::Deleted(key) => (key, None),
+            // etcd keeps keys whose lease is gone, too.
+            Version::Put(kv) if !leases.contains(&kv.lease) => (kv.key.clone(), Some(KeyValue { lease: 0, ..kv })),
+            Version::Put(kv) => (kv.key.clone(), Some(kv)),
+        };
+        let lane = lanes.of(0, &key);
+        held[lane].take(key, kv);
+        if held[lane].bytes < HELD_BYTES { Ok(()) } else { held[lane].give(lane, lanes) }
+    })?;
+    held.iter_mut().enumerate().try_for_each(|(lane, held)| held.give(lane, lanes))
+}
+
+impl Held {
+    fn take(&mut self, key: Bytes, kv: Option<KeyValue>) {
+        let bytes = |key: &Bytes, kv: &Option<KeyValue>| key.len() + kv.as_ref().map_or(0, |kv| kv.value.len()) + 100;
+        self.bytes += bytes(&key, &kv);
+        if let Some(before) = self.keys.get(&key) {
+            self.bytes -= bytes(&key, before);
+        }
+        self.keys.insert(key, kv);
+    }
+
+    fn give(&mut self, lane: usize, lanes: &Lanes<Job>) -> Result<(), Error> {
+        let held = std::mem::take(self);
+        let bytes = held.bytes;
+        lanes.give(lane, Job::Write(held), bytes)
+    }
+}
+
+fn carry_out(target: &mut Client<'_>, job: Job, options: &Options, control: &Control) -> Result<(), Error> {
+    match job {
+        Job::Grant(_) if options.dry_run => Ok(()),
+        Job::Grant(leases) => leases.into_iter().try_for_each(|lease| {
+            let request = LeaseGrantRequest { id: lease.id, ttl: lease.ttl };
+            match target.call::<LeaseGrantResponse>("lease/grant", &request)? {
+                Err(refusal) if refusal.0 != etcd::Error::LeaseExists.text() => Err(target.failed(refusal)),
+                _ => Ok(()),
+            }
+        }),
+        Job::Write(held) => {
+            let (mut ops, mut bytes) = (Vec::new(), 0);
+            for (key, kv) in held.keys {
+                let more = key.len() + kv.as_ref().map_or(0, |kv| kv.value.len());
+                if ops.len() == TXN_OPS || bytes + more > TXN_BYTES {
+                    write(target, std::mem::take(&mut ops), std::mem::take(&mut bytes), options, control)?;
+                }
+                bytes += more;
+                ops.push(op(key, kv));
+            }
+            write(target, ops, bytes, options, control)
+        }
+    }
+}
+
+fn op(key: Bytes, kv: Option<KeyValue>) -> RequestOp {
+    let request = match kv {
+        Some(KeyValue { value, lease, .. }) => {
+            Request::RequestPut(PutRequest { key, value, lease, ..PutRequest::default() })
+        }
+        None => Request::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() }),
+    };
+    RequestOp { request: Some(request) }
+}
+
+/// Writes keys in one transaction, or one by one when something about one of them is refused.
+fn write(
+    target: &mut Client<'_>,
+    ops: Vec<RequestOp>,
+    bytes: usize,
+    options: &Options,
+    control: &Control,
+) -> Result<(), Error> {
+    let is_put = |op: &RequestOp| matches!(op.request, Some(Request::RequestPut(_)));
+    let puts = ops.iter().filter(|op| is_put(op)).count() as u64;
+    if !options.dry_run && !ops.is_empty() {
+        control.pace(bytes)?;
+        let request = TxnRequest { success: ops, ..TxnRequest::default() };
+        match target.call::<TxnResponse>("kv/txn", &request)? {
+            Ok(_) => {}
+            Err(refusal) if refusal.is_final() => return Err(target.failed(refusal)),
+            Err(Refusal(text)) if request.success.len() == 1 => {
+                let key = request.success.into_iter().find_map(|op| match op.request {
+                    Some(Request::RequestPut(put)) => Some(put.key),
+                    _ => None,
+                });
+                control.refuse(vec![(0, key.unwrap_or_default(), Reason::Refused(text))]);
+                return Ok(());
+            }
+            Err(_) => {
+                let alone = |op| write(target, vec![op], 0, options, control);
+                return request.success.into_iter().try_for_each(alone);
+            }
+        }
+    }
+    control.note(|report| {
+        report.keys += puts;
+        report.bytes += bytes as u64;
+    });
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! The bytes of a file: counted, and checked with the checksum at its end.
+
+use super::{Damage, FileError};
+use state::rdb::crc64;
+use std::io::{self, Read};
+
+/// Bytes for which room is made before they arrive: a length may promise more than there is.
+const STEP_BYTES: u64 = 64 * 1024;
+
+/// A position between two records, from which reading can go on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub struct Position {
+    /// Bytes before it.
+    pub offset: u64,
+    /// Their checksum.
+    pub checksum: u64,
+    /// The database that was selected.
+    pub db: u32,
+}
+
+/// A file that is read from its beginning to its end.
+pub(super) struct Input<R> {
+    inner: R,
+    pub(super) offset: u64,
+    pub(super) checksum: u64,
+}
+
+pub(super) type Filled<T> = Result<T, FileError>;
+
+impl<R: Read> Input<R> {
+    /// `inner` stands at `position`.
+    pub(super) fn new(inner: R, position: Position) -> Input<R> {
+        Input { inner, offset: position.offset, checksum: position.checksum }
+    }
+
+    pub(super) fn damaged(&self, damage: Damage) -> FileError {
+        FileError::Damaged { offset: self.offset, damage }
+    }
+
+    fn fill(&mut self, buffer: &mut [u8]) -> Filled<()> {
+        let mut at = 0;
+        while at < buffer.len() {
+            match self.inner.read(&mut buffer[at..]) {
+                Ok(0) => {
+                    self.offset += at as u64;
+                    return Err(self.damaged(Damage::Truncated));
+                }
+                Ok(n) => at += n,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        self.offset += buffer.len() as u64;
+        self.checksum = crc64(self.checksum, buffer);
+        Ok(())
+    }
+
+    pub(super) fn array<const N: usize>(&mut self) -> Filled<[u8; N]> {
+        let mut bytes = [0; N];
+        self.fill(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// Appends the next `len` bytes to `out`, or passes them over when there is none.
+    pub(super) fn copy(&mut self, len: u64, mut out: Option<&mut Vec<u8>>) -> Filled<()> {
+        let mut left = len;
+        let mut passed = Vec::new();
+        while left > 0 {
+            let step = left.min(STEP_BYTES) as usize;
+            let to = match &mut out {
+                Some(out) => &mut **out,
+                None => {
+                    passed.clear();
+                    &mut passed
+                }
+            };
+            let at = to.len();
+            to.resize(at + step, 0);
+            self.fill(&mut to[at..])?;
+            left -= step as u64;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,394 @@
+//! Reading an RDB file from its beginning to its end, in bounded memory whatever it holds.
+//!
+//! ```text
+//! REDIS0011 | record… | ff | CRC-64 of everything before it, u64 little-endian, or zeroes
+//! record      opcode and what belongs to it, or: when it expires? | when it was used? | type u8 | key | value
+//! ```
+//!
+//! A value has nearly the form of a DUMP payload: a small one is passed on as it is, with the footer of a payload, and is decoded by the
+//! target. A large one is cut into runs of items, each decoded here. Nothing that the file says is believed: memory grows with the
+//! bytes that have arrived, never with what a length promises.
+
+mod input;
+mod module;
+mod raw;
+#[cfg(test)]
+mod tests;
+
+use crate::item::{Content, Item, PART_BYTES, WHOLE_BYTES_MAX, elements};
+use crate::report::Reason;
+use bytes::Bytes;
+use command::MAX_KEY_BYTES;
+pub use input::Position;
+use input::{Filled, Input};
+use raw::Raw;
+use state::rdb::{self, Atom, Shape, Value};
+use std::io::Read;
+
+/// The latest version read: that of Redis 7.4. Valkey writes 11 up to 8.1.
+const VERSION_MAX: u32 = 12;
+
+/// The first version with a checksum at the end.
+const VERSION_CHECKSUM: u32 = 5;
+
+/// What stands where a type could.
+mod opcode {
+    pub(super) const SLOT: u8 = 244;
+    pub(super) const FUNCTIONS: u8 = 245;
+    pub(super) const MODULE_NOTE: u8 = 247;
+    pub(super) const IDLE: u8 = 248;
+    pub(super) const FREQUENCY: u8 = 249;
+    pub(super) const AUXILIARY: u8 = 250;
+    pub(super) const SIZES: u8 = 251;
+    pub(super) const EXPIRES_MS: u8 = 252;
+    pub(super) const EXPIRES_S: u8 = 253;
+    pub(super) const DATABASE: u8 = 254;
+    pub(super) const END: u8 = 255;
+    /// The type of values of modules; those before it have no end that can be found.
+    pub(super) const MODULE_VALUE: u8 = 7;
+}
+
+/// Why a file is not read to its end.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// It cannot be read.
+    #[error("{0}")]
+    Io(#[from] std::io::Error),
+    /// It begins differently.
+    #[error("it is no RDB file: it does not begin with REDIS and a version")]
+    Foreign,
+    /// A later version wrote it.
+    #[error("it has version {0} of the RDB format; up to {VERSION_MAX} are read (Redis 7.4, Valkey 8.1)")]
+    Version(u32),
+    /// Something is wrong with its bytes.
+    #[error("it is damaged at byte {offset}: {damage}")]
+    Damaged {
+        /// Where reading ended, bytes from the beginning.
+        offset: u64,
+        /// What is wrong there.
+        damage: Damage,
+    },
+}
+
+/// What is wrong with a file's bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Damage {
+    /// It ends too early.
+    #[error("the file ends here, within a record")]
+    Truncated,
+    /// No length, or no string, is written so.
+    #[error("no length is written so")]
+    Length,
+    /// Neither an opcode nor a type of values.
+    #[error("type {0} is not known")]
+    Type(u8),
+    /// What a module wrote does not end as it should.
+    #[error("a module's value is malformed")]
+    Module,
+    /// There are not so many databases.
+    #[error("there is no such database")]
+    Database,
+    /// The bytes are not those that were written.
+    #[error("the checksum is wrong")]
+    Checksum,
+}
+
+/// What is found in a file, in its order.
+#[derive(Debug, PartialEq)]
+pub enum Found {
+    /// A key, or a part of one.
+    Item(Item),
+    /// The code of a library of functions.
+    Functions(Bytes),
+    /// A key that cannot be moved, or what a module noted, which has no key.
+    Refused(u32, Bytes, Reason),
+}
+
+/// A file that is read.
+pub struct Reader<R> {
+    input: Input<R>,
+    version: u32,
+    db: u32,
+}
+
+/// What stands in front of a value.
+struct Head {
+    db: u32,
+    key: Bytes,
+    expire_ms: Option<u64>,
+}
+
+impl Head {
+    fn item(&self, content: Content) -> Found {
+        Found::Item(Item { db: self.db, key: self.key.clone(), content })
+    }
+}
+
+impl<R: Read> Reader<R> {
+    /// Reads the first bytes of a file.
+    ///
+    /// # Errors
+    /// It is none, or of a later version.
+    pub fn open(inner: R) -> Result<Reader<R>, FileError> {
+        let mut input = Input::new(inner, Position::default());
+        let head: [u8; 9] = input.array().map_err(|error| match error {
+            FileError::Damaged { .. } => FileError::Foreign,
+            other => other,
+        })?;
+        let version = head.strip_prefix(b"REDIS").and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
+        match version {
+            None | Some(0) => Err(FileError::Foreign),
+            Some(version) if version > VERSION_MAX => Err(FileError::Version(version)),
+            Some(version) => Ok(Reader { input, version, db: 0 }),
+        }
+    }
+
+    /// Goes on at a position of the same file, where `inner` stands.
+    pub fn resume(self, inner: R, position: Position) -> Reader<R> {
+        Reader { input: Input::new(inner, position), version: self.version, db: position.db }
+    }
+
+    /// Where it stands, between two records.
+    pub fn position(&self) -> Position {
+        Position { offset: self.input.offset, checksum: self.input.checksum, db: self.db }
+    }
+
+    /// Reads up to behind the next key or opcode and gives `to` what it finds; `false` at the end of the file.
+    ///
+    /// # Errors
+    /// The file's, and those of `to`.
+    pub fn record<E: From<FileError>>(&mut self, to: &mut impl FnMut(Found) -> Result<(), E>) -> Result<bool, E> {
+        let mut expire_ms = None;
+        loop {
+            let [kind] = self.input.array()?;
+            match kind {
+                opcode::EXPIRES_MS => expire_ms = Some(u64::from_le_bytes(self.input.array()?)),
+                opcode::EXPIRES_S => expire_ms = Some(u64::from(u32::from_le_bytes(self.input.array()?)) * 1000),
+                opcode::FREQUENCY => self.input.copy(1, None)?,
+                opcode::IDLE => drop(Raw::default().count(&mut self.input)?),
+                opcode::END => return self.end().map(|()| false).map_err(E::from),
+                opcode::SLOT
+                | opcode::FUNCTIONS
+                | opcode::MODULE_NOTE
+                | opcode::AUXILIARY
+                | opcode::SIZES
+                | opcode::DATABASE => {
+                    self.opcode(kind)?.map_or(Ok(()), to)?;
+                    return Ok(true);
+                }
+                kind => {
+                    let key = self.string()?;
+                    let head = Head { db: self.db, key: key.unwrap_or_default(), expire_ms };
+                    self.key(&head, kind, to)?;
+                    return Ok(true);
+                }
+            }
+        }
+    }
+
+    /// What is no key.
+    fn opcode(&mut self, kind: u8) -> Filled<Option<Found>> {
+        let mut raw = Raw::default();
+        match kind {
+            opcode::FUNCTIONS => {
+                let code = self.string()?;
+                let refused = || Found::Refused(self.db, Bytes::new(), Reason::TooLarge);
+                return Ok(Some(code.map_or_else(refused, Found::Functions)));
+            }
+            opcode::MODULE_NOTE => {
+                let module = module::pass(&mut self.input)?;
+                return Ok(Some(Found::Refused(self.db, Bytes::new(), Reason::ModuleNote(module))));
+            }
+            opcode::DATABASE => {
+                let db = raw.count(&mut self.input)?;
+                self.db = u32::try_from(db).map_err(|_| self.input.damaged(Damage::Database))?;
+            }
+            opcode::AUXILIARY => {
+                raw.string(&mut self.input)?;
+                raw.string(&mut self.input)?;
+            }
+            opcode::SIZES => {
+                raw.count(&mut self.input)?;
+                raw.count(&mut self.input)?;
+            }
+            // Which slot the keys that follow are in, and how many there are.
+            _ => {
+                for _ in 0..3 {
+                    raw.count(&mut self.input)?;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// A string; `None` when it is longer than any value may be.
+    fn string(&mut self) -> Filled<Option<Bytes>> {
+        let mut raw = Raw::default();
+        raw.string(&mut self.input)?;
+        if raw.refused.is_some() {
+            return Ok(None);
+        }
+        // A string by itself has the form of a value of type string.
+        match rdb::decode_items(0, &[], 1, &raw.bytes.into()) {
+            Ok(Value::String(string)) => Ok(Some(string)),
+            _ => Err(self.input.damaged(Damage::Length)),
+        }
+    }
+
+    fn key<E: From<FileError>>(
+        &mut self,
+        head: &Head,
+        kind: u8,
+        to: &mut impl FnMut(Found) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut raw = Raw::default();
+        if head.key.len() > MAX_KEY_BYTES {
+            raw.refuse(Reason::KeyTooLong(head.key.len() as u64));
+        }
+        if kind == opcode::MODULE_VALUE {
+            raw.refuse(Reason::Module(module::pass(&mut self.input)?));
+        } else {
+            let shape = rdb::shape(kind).ok_or_else(|| self.input.damaged(Damage::Type(kind)))?;
+            let mut value = Parts { head, kind, raw, front: Vec::new(), items: 0, sent: None };
+            value.read(&mut self.input, shape, to)?;
+            raw = value.raw;
+        }
+        match raw.refused {
+            Some(reason) => to(Found::Refused(head.db, head.key.clone(), reason)),
+            None => Ok(()),
+        }
+    }
+
+    fn end(&mut self) -> Filled<()> {
+        if self.version < VERSION_CHECKSUM {
+            return Ok(());
+        }
+        let computed = self.input.checksum;
+        match u64::from_le_bytes(self.input.array()?) {
+            // Redis writes zeroes with `rdbchecksum no`.
+            0 => Ok(()),
+            written if written == computed => Ok(()),
+            _ => Err(self.input.damaged(Damage::Checksum)),
+        }
+    }
+}
+
+/// A value that is being read, and given on whole or in parts.
+struct Parts<'a> {
+    head: &'a Head,
+    kind: u8,
+    raw: Raw,
+    /// Bytes in front of the items.
+    front: Vec<u8>,
+    /// Items in `raw`.
+    items: u64,
+    /// Elements that were given on, once the value has turned out to be large.
+    sent: Option<u64>,
+}
+
+impl Parts<'_> {
+    fn read<R: Read, E: From<FileError>>(
+        &mut self,
+        input: &mut Input<R>,
+        shape: Shape,
+        to: &mut impl FnMut(Found) -> Result<(), E>,
+    ) -> Result<(), E> {
+        match shape {
+            Shape::One(head) => {
+                self.front(input, head)?;
+                self.raw.string(input)?;
+                self.items = 1;
+                if self.raw.unpacked > WHOLE_BYTES_MAX as u64 {
+                    self.raw.bytes.drain(..self.front.len().min(self.raw.bytes.len()));
+                    self.part(to)?;
+                }
+            }
+            Shape::Items(head, atoms) => {
+                self.front(input, head)?;
+                self.items(input, atoms, to)?;
+            }
+            Shape::Stream { is_counted, is_active } => {
+                self.items(input, &[Atom::String, Atom::String], to)?;
+                self.raw.stream_rest(input, is_counted, is_active)?;
+            }
+        }
+        self.finish(matches!(shape, Shape::Stream { .. }), to)
+    }
+
+    /// What stands in front of the items belongs to each run of them.
+    fn front<R: Read>(&mut self, input: &mut Input<R>, bytes: u64) -> Filled<()> {
+        self.raw.fixed(input, bytes)?;
+        self.front = self.raw.bytes.clone();
+        Ok(())
+    }
+
+    fn items<R: Read, E: From<FileError>>(
+        &mut self,
+        input: &mut Input<R>,
+        atoms: &[Atom],
+        to: &mut impl FnMut(Found) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let count = self.raw.count(input)?;
+        let before_items = self.raw.bytes.len();
+        for _ in 0..count {
+            for atom in atoms {
+                self.raw.atom(input, *atom)?;
+            }
+            self.items += 1;
+            let size = self.raw.unpacked.max(self.raw.bytes.len() as u64);
+            if self.sent.is_none() && size > WHOLE_BYTES_MAX as u64 {
+                // It is a large one: from here on it travels in runs of items.
+                self.raw.bytes.drain(..before_items.min(self.raw.bytes.len()));
+                self.part(to)?;
+            } else if self.sent.is_some() && size > PART_BYTES as u64 {
+                self.part(to)?;
+            }
+        }
+        if self.sent.is_some() && self.items > 0 { self.part(to) } else { Ok(()) }
+    }
+
+    /// Gives on what was read as a part.
+    fn part<E>(&mut self, to: &mut impl FnMut(Found) -> Result<(), E>) -> Result<(), E> {
+        let items = std::mem::take(&mut self.items);
+        let bytes = std::mem::take(&mut self.raw.bytes);
+        self.raw.unpacked = 0;
+        if self.raw.refused.is_some() {
+            return Ok(());
+        }
+        let before = self.sent.unwrap_or(0);
+        match rdb::decode_items(self.kind, &self.front, items, &bytes.into()) {
+            Ok(value) => {
+                self.sent = Some(before + elements(&value));
+                to(self.head.item(Content::Part(value, before)))
+            }
+            Err(malformed) => {
+                self.raw.refuse(malformed.into());
+                Ok(())
+            }
+        }
+    }
+
+    fn finish<E>(&mut self, is_stream: bool, to: &mut impl FnMut(Found) -> Result<(), E>) -> Result<(), E> {
+        let bytes = std::mem::take(&mut self.raw.bytes);
+        match (self.sent, &self.raw.refused) {
+            (None, Some(_)) => Ok(()),
+            (None, None) => {
+                let payload = rdb::seal([&[self.kind], &bytes[..]].concat());
+                to(self.head.item(Content::Whole(payload.into(), self.head.expire_ms)))
+            }
+            (Some(_), Some(_)) => to(self.head.item(Content::Nothing)),
+            (Some(before), None) => {
+                if is_stream {
+                    match rdb::decode_stream_rest(self.kind, &bytes.into()) {
+                        Ok(rest) => to(self.head.item(Content::Part(Value::Stream(rest), before)))?,
+                        Err(malformed) => {
+                            self.raw.refuse(malformed.into());
+                            return to(self.head.item(Content::Nothing));
+                        }
+                    }
+                }
+                to(self.head.item(Content::End(self.head.expire_ms, before)))
+            }
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! What a stream has beside its entries, asked of a live server: numbers, groups, consumers, and what they have not acknowledged.
+
+use crate::Error;
+use crate::client::Client;
+use crate::connection::{ConnectionError, Words, on_key, word, words};
+use crate::int;
+use crate::pages::parse_id;
+use bytes::Bytes;
+use command::Reply;
+use state::rdb::{Consumer, Group, Id, Pending, Stream};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// Pending entries asked for at once.
+const PAGE: usize = 10_000;
+
+/// How the errors begin that say that a stream or a group is not there, or no more.
+const GONE: [&str; 3] = ["ERR no such key", "WRONGTYPE", "NOGROUP"];
+
+/// A reply of names and values in turn.
+struct Facts(Vec<Reply>);
+
+impl Facts {
+    fn of(reply: Reply) -> Facts {
+        Facts(array(reply))
+    }
+
+    fn get(&self, name: &str) -> &Reply {
+        let is_named = |pair: &&[Reply]| matches!(&pair[0], Reply::Bulk(b) if b == name);
+        self.0.chunks_exact(2).find(is_named).map_or(&Reply::Null, |pair| &pair[1])
+    }
+
+    fn bytes(&self, name: &str) -> Bytes {
+        if let Reply::Bulk(bytes) = self.get(name) { bytes.clone() } else { Bytes::new() }
+    }
+
+    fn id(&self, name: &str) -> Id {
+        parse_id(&self.bytes(name)).unwrap_or(Id::MIN)
+    }
+}
+
+fn array(reply: Reply) -> Vec<Reply> {
+    if let Reply::Array(items) = reply { items } else { Vec::new() }
+}
+
+impl Client<'_> {
+    /// The items of an answer; `None` when what it is about is gone.
+    fn items(&mut self, db: u32, command: Words) -> Result<Option<Vec<Reply>>, Error> {
+        let replies = self.exchange(db, &[command])?;
+        let failed = |text: String| Err(Error::Server(self.address().to_string(), text));
+        match replies.and_then(|replies| replies.into_iter().next()) {
+            Some(Reply::Error(text)) if GONE.iter().any(|gone| text.starts_with(gone)) => Ok(None),
+            Some(Reply::Error(text)) => failed(text.to_string()),
+            Some(reply) => Ok(Some(array(reply))),
+            None => failed(ConnectionError::TooLarge.to_string()),
+        }
+    }
+
+    /// A stream without its entries; `None` when it or one of its groups is gone.
+    pub(crate) fn stream_rest(&mut self, db: u32, key: &Bytes) -> Result<Option<Stream>, Error> {
+        let Some(facts) = self.items(db, [words("XINFO STREAM"), vec![key.clone()]].concat())? else { return Ok(None) };
+        let facts = Facts(facts);
+        let added = match facts.get("entries-added") {
+            // Redis 6 does not count them.
+            Reply::Null => int(facts.get("length")),
+            added => int(added),
+        };
+        let mut stream = Stream {
+            last: facts.id("last-generated-id"),
+            max_deleted: facts.id("max-deleted-entry-id"),
+            added,
+            ..Stream::default()
+        };
+        let Some(groups) = self.items(db, [words("XINFO GROUPS"), vec![key.clone()]].concat())? else {
+            return Ok(None);
+        };
+        for group in groups {
+            let facts = Facts::of(group);
+            let read = if let Reply::Integer(n) = facts.get("entries-read") { u64::try_from(*n).ok() } else { None };
+            let (name, last) = (facts.bytes("name"), facts.id("last-delivered-id"));
+            let Some(consumers) = self.consumers(db, key, &name)? else { return Ok(None) };
+            stream.groups.push(Group { name, last, read, consumers });
+        }
+        Ok(Some(stream))
+    }
+
+    fn consumers(&mut self, db: u32, key: &Bytes, group: &Bytes) -> Result<Option<Vec<Consumer>>, Error> {
+        let question = [words("XINFO CONSUMERS"), vec![key.clone(), group.clone()]].concat();
+        let Some(found) = self.items(db, question)? else { return Ok(None) };
+        let consumer = |reply| Consumer { name: Facts::of(reply).bytes("name"), ..Consumer::default() };
+        let mut consumers: Vec<Consumer> = found.into_iter().map(consumer).collect();
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let mut from = word("-");
+        loop {
+            let range = [vec![group.clone(), from.clone()], words(&format!("+ {PAGE}"))].concat();
+            let Some(page) = self.items(db, [on_key("XPENDING", key), range].concat())? else { return Ok(None) };
+            let is_last = page.len() < PAGE;
+            for entry in page {
+                // ID, consumer, idle milliseconds, deliveries.
+                let entry = array(entry);
+                let [Reply::Bulk(id), Reply::Bulk(name), idle, count] = &entry[..] else { continue };
+                let Some(parsed) = parse_id(id) else { continue };
+                from = [b"(", &id[..]].concat().into();
+                let pending = Pending { id: parsed, delivered_ms: now.saturating_sub(int(idle)), count: int(count) };
+                if let Some(consumer) = consumers.iter_mut().find(|c| c.name == *name) {
+                    consumer.pending.push(pending);
+                }
+            }
+            if is_last {
+                return Ok(Some(consumers));
+            }
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! What travels from a source to the target.
+
+use bytes::Bytes;
+use state::rdb::Value;
+
+/// Bytes that a value unpacks to before it travels in parts: what a shard writes without making its other clients wait.
+pub const WHOLE_BYTES_MAX: usize = if cfg!(test) { 16 * 1024 } else { 1024 * 1024 };
+
+/// Bytes of a part, before they are unpacked.
+pub const PART_BYTES: usize = WHOLE_BYTES_MAX / 4;
+
+/// A key, or a part of one. The parts of a key follow one another, and [`Content::End`] follows them.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Item {
+    /// The number of the database.
+    pub db: u32,
+    /// The key.
+    pub key: Bytes,
+    /// What it holds.
+    pub content: Content,
+}
+
+/// What a key holds.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Content {
+    /// All of it, as a DUMP payload, and when it expires, milliseconds since the epoch.
+    Whole(Bytes, Option<u64>),
+    /// Some of it, behind so many elements.
+    Part(Value, u64),
+    /// All parts are there; when the key expires, and how many elements it has.
+    End(Option<u64>, u64),
+    /// Nothing: the key is gone, or cannot be moved.
+    Nothing,
+}
+
+impl Item {
+    /// Bytes that it holds in memory, about.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let words = |words: &[Bytes]| words.iter().map(|w| w.len() + size_of::<Bytes>()).sum::<usize>();
+        self.key.len()
+            + size_of::<Item>()
+            + match &self.content {
+                Content::Whole(payload, _) => payload.len(),
+                Content::Part(Value::String(value), _) => value.len(),
+                Content::Part(Value::List(all) | Value::Set(all), _) => words(all),
+                Content::Part(Value::Hash(pairs), _) => pairs.iter().map(|(f, v)| f.len() + v.len() + 64).sum(),
+                Content::Part(Value::ExpiringHash(all), _) => {
+                    all.iter().map(|f| f.name.len() + f.value.len() + 80).sum()
+                }
+                Content::Part(Value::SortedSet(all), _) => all.iter().map(|(_, m)| m.len() + 40).sum(),
+                Content::Part(Value::Stream(stream), _) => stream.entries.iter().map(|(_, all)| words(all) + 40).sum(),
+                Content::End(..) | Content::Nothing => 0,
+            }
+    }
+}
+
+/// How many elements a part has.
+#[must_use]
+pub fn elements(value: &Value) -> u64 {
+    (match value {
+        Value::String(_) => 1,
+        Value::List(all) | Value::Set(all) => all.len(),
+        Value::Hash(pairs) => pairs.len(),
+        Value::ExpiringHash(fields) => fields.len(),
+        Value::SortedSet(all) => all.len(),
+        Value::Stream(stream) => stream.entries.len(),
+    }) as u64
+}

@@ -1,0 +1,169 @@
+//! Threads that work side by side, each on a queue of its own: what concerns a key always goes to the same one, so that it happens in order.
+//!
+//! What waits is bounded in bytes; whoever gives more waits.
+
+use crate::Error;
+use bytes::Bytes;
+use std::collections::VecDeque;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread;
+
+/// Bytes of jobs that wait or are worked on.
+const WAITING_BYTES_MAX: usize = 2 * command::MAX_VALUE_BYTES;
+
+/// Queues of jobs, one for each lane.
+pub struct Lanes<J> {
+    state: Mutex<State<J>>,
+    changed: Condvar,
+}
+
+struct State<J> {
+    queues: Vec<VecDeque<(J, usize)>>,
+    /// Jobs that were given and are not done.
+    open: usize,
+    bytes: usize,
+    failure: Option<Error>,
+    is_over: bool,
+}
+
+impl<J: Send> Lanes<J> {
+    /// Runs `work` once for each lane, in threads of their own, while `feed` gives them jobs; the first failure ends all of them.
+    ///
+    /// # Errors
+    /// Those of `work` and `feed`.
+    pub fn run<T>(
+        lanes: usize,
+        work: impl Fn(usize, &Lanes<J>) -> Result<(), Error> + Sync,
+        feed: impl FnOnce(&Lanes<J>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let queues = (0..lanes).map(|_| VecDeque::new()).collect();
+        let state = State { queues, open: 0, bytes: 0, failure: None, is_over: false };
+        let lanes_ = Lanes { state: Mutex::new(state), changed: Condvar::new() };
+        let fed = thread::scope(|scope| {
+            for lane in 0..lanes {
+                let (lanes_, work) = (&lanes_, &work);
+                scope.spawn(move || {
+                    if let Err(error) = work(lane, lanes_) {
+                        lanes_.fail(error);
+                    }
+                });
+            }
+            let fed = feed(&lanes_).and_then(|fed| lanes_.settle().map(|()| fed));
+            lanes_.lock().is_over = true;
+            lanes_.changed.notify_all();
+            fed
+        });
+        // Of a failure, those who wait learn only that there is one.
+        match lanes_.lock().failure.take() {
+            Some(failure) => Err(failure),
+            None => fed,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State<J>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn fail(&self, error: Error) {
+        self.lock().failure.get_or_insert(error);
+        self.changed.notify_all();
+    }
+
+    /// The lane of a key.
+    pub fn of(&self, db: u32, key: &Bytes) -> usize {
+        let mut hasher = DefaultHasher::new();
+        (db, key).hash(&mut hasher);
+        (hasher.finish() % self.lock().queues.len() as u64) as usize
+    }
+
+    /// Gives a job of so many bytes to a lane, when there is room.
+    ///
+    /// # Errors
+    /// Another lane has failed.
+    pub fn give(&self, lane: usize, job: J, bytes: usize) -> Result<(), Error> {
+        let mut state = self.lock();
+        while state.failure.is_none() && state.open > 0 && state.bytes + bytes > WAITING_BYTES_MAX {
+            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+        }
+        if state.failure.is_some() {
+            return Err(Error::Stopped);
+        }
+        state.open += 1;
+        state.bytes += bytes;
+        state.queues[lane].push_back((job, bytes));
+        self.changed.notify_all();
+        Ok(())
+    }
+
+    /// The next job of a lane, done with `work`; `false` when there will be none.
+    ///
+    /// # Errors
+    /// Those of `work`.
+    pub fn next(&self, lane: usize, work: impl FnOnce(J) -> Result<(), Error>) -> Result<bool, Error> {
+        let mut state = self.lock();
+        let (job, bytes) = loop {
+            if state.failure.is_some() {
+                return Ok(false);
+            }
+            match state.queues[lane].pop_front() {
+                Some(job) => break job,
+                None if state.is_over => return Ok(false),
+                None => state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
+            }
+        };
+        drop(state);
+        work(job)?;
+        let mut state = self.lock();
+        state.open -= 1;
+        state.bytes -= bytes;
+        drop(state);
+        self.changed.notify_all();
+        Ok(true)
+    }
+
+    /// Waits until everything that was given is done.
+    ///
+    /// # Errors
+    /// A lane has failed.
+    pub fn settle(&self) -> Result<(), Error> {
+        let mut state = self.lock();
+        while state.failure.is_none() && state.open > 0 {
+            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+        }
+        if state.failure.is_some() { Err(Error::Stopped) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lane_works_in_order_and_all_is_done_at_the_end() {
+        let seen = Mutex::new(vec![Vec::new(); 3]);
+        let work = |lane: usize, lanes: &Lanes<u32>| {
+            let note = |job| {
+                seen.lock().unwrap()[lane].push(job);
+                Ok(())
+            };
+            while lanes.next(lane, note)? {}
+            Ok(())
+        };
+        Lanes::run(3, work, |lanes| (0..300).try_for_each(|n| lanes.give(n as usize % 3, n, 1 << 20))).unwrap();
+        for (lane, jobs) in seen.into_inner().unwrap().into_iter().enumerate() {
+            assert_eq!(jobs, (0..300).filter(|n| n % 3 == lane as u32).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_failure_ends_everybody_and_is_told() {
+        let work = |lane: usize, lanes: &Lanes<u32>| {
+            let fail = |job| if job == 7 { Err(Error::Interrupted) } else { Ok(()) };
+            while lanes.next(lane, fail)? {}
+            Ok(())
+        };
+        let failed = Lanes::run(2, work, |lanes| (0..).try_for_each(|n| lanes.give(n as usize % 2, n, 1 << 20)));
+        assert!(matches!(failed, Err(Error::Interrupted)));
+    }
+}

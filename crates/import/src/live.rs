@@ -1,0 +1,428 @@
+//! Importing from a live server, which goes on serving and changing.
+//!
+//! ```text
+//! copy everything ─▶ copy what changed, until it is caught up ─▶ compare everything ─▶ copy and compare what differed ─▶ report
+//!                    (with `follow`: until asked to end)
+//! ```
+
+mod follow;
+
+use crate::changes::{Changes, Heard, Notifications, Place as Key, watch};
+use crate::checkpoint::{Checkpoints, Import, Place, Scan};
+use crate::client::Client;
+use crate::connection::{on_key, words};
+use crate::item::{Content, Item};
+use crate::lanes::Lanes;
+use crate::load::{CHECKPOINT_EVERY, DATABASES, prepare, write, write_functions};
+use crate::origin::{Large, Node, Origin, Refused, Take};
+use crate::target::Target;
+use crate::{Address, Control, Error, Options, Report};
+use bytes::Bytes;
+use command::Reply;
+use state::rdb::decode_functions;
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Keys that a lane reads together, at most.
+const BATCH_KEYS: usize = 200;
+
+/// Keys asked for with one SCAN.
+const SCAN_KEYS: usize = 1000;
+
+/// How often everything is compared when notifications were lost meanwhile, or more differed than is remembered.
+const COMPARISONS: usize = 3;
+
+/// How long to wait until all servers tell what changes.
+const LISTENING_LIMIT: Duration = Duration::from_secs(5);
+
+/// Why a key is not removed from the target of which no server that is read knows anything: it was not deleted.
+const MOVED_AWAY: &str = "its cluster keeps keys on other servers than at the beginning; give the same command again";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Task {
+    Copy,
+    Compare,
+    /// Remove keys of the target that the source does not have.
+    Prune,
+}
+
+struct Job {
+    task: Task,
+    node: usize,
+    db: u32,
+    keys: Vec<Bytes>,
+}
+
+/// Imports what the server at `address` holds, or the cluster it belongs to.
+///
+/// # Errors
+/// A server refuses us or does not serve, or the import was asked to end. What was done up to there stays, and the same import goes
+/// on where it ended.
+pub fn copy(address: &Address, options: &Options, control: &Control) -> Result<Report, Error> {
+    let nodes = Node::discover(address, control)?;
+    let import = Import { source: address.to_string(), target: options.target_name() };
+    let checkpoints = Checkpoints::new(&options.state, import);
+    let run_ids: Vec<String> = nodes.iter().map(|node| node.run_id.clone()).collect();
+    let mut from = Scan::default();
+    let kept = if options.dry_run { None } else { checkpoints.find()? };
+    match kept {
+        Some(kept) => {
+            control.note(|report| *report = kept.report);
+            // A cursor is worth nothing to a server that was started again.
+            if let Place::Live { run_ids: of, scan } = kept.place
+                && of == run_ids
+            {
+                from = scan;
+            }
+        }
+        None => prepare(options, control)?,
+    }
+    let notifications: Vec<_> =
+        if options.dry_run { Vec::new() } else { nodes.iter().map(Notifications::switch_on).collect() };
+    let hears = !notifications.is_empty() && notifications.iter().all(Option::is_some);
+    let (changes, differing) = (Changes::default(), Changes::default());
+    let heard = nodes.iter().map(|_| Heard::default()).collect();
+    let slowest_ms = AtomicU64::new(0);
+    let live = Live { nodes, run_ids, options, control, checkpoints, changes, differing, heard, slowest_ms };
+    let is_over = AtomicBool::new(false);
+    let copied = thread::scope(|scope| {
+        if hears {
+            for (number, (node, heard)) in live.nodes.iter().zip(&live.heard).enumerate() {
+                let (changes, is_over) = (&live.changes, &is_over);
+                scope.spawn(move || watch(number, node, changes, heard, is_over));
+            }
+            let until = Instant::now() + LISTENING_LIMIT;
+            while live.heard().is_none() && Instant::now() < until {
+                thread::sleep(Duration::from_millis(10));
+            }
+            // What changed before everything is read need not be known; but some of it was read before an interruption.
+            if from == Scan::default() {
+                live.take_lost();
+            }
+        }
+        let copied =
+            Lanes::run(options.connections, |lane, lanes| live.work(lane, lanes), |lanes| live.lead(lanes, from));
+        is_over.store(true, Relaxed);
+        copied
+    });
+    copied?;
+    if !options.dry_run {
+        live.checkpoints.remove()?;
+    }
+    Ok(control.note(|report| report.clone()))
+}
+
+struct Live<'a> {
+    nodes: Vec<Node>,
+    run_ids: Vec<String>,
+    options: &'a Options,
+    control: &'a Control,
+    checkpoints: Checkpoints,
+    /// What the source says has changed.
+    changes: Changes,
+    /// What was compared and differs.
+    differing: Changes,
+    /// Until when each server has told what changed.
+    heard: Vec<Heard>,
+    /// What the slowest job of copying took, milliseconds.
+    slowest_ms: AtomicU64,
+}
+
+impl<'a> Live<'a> {
+    /// What the import does, one after the other.
+    fn lead(&self, lanes: &Lanes<Job>, from: Scan) -> Result<(), Error> {
+        if !from.is_over {
+            self.copy_all(lanes, from)?;
+        }
+        if self.options.dry_run {
+            return self.functions();
+        }
+        self.keep(Scan { is_over: true, ..from })?;
+        if self.options.follow {
+            self.control.follow();
+        }
+        self.catch_up(lanes)?;
+        self.follow(lanes)?;
+        for _ in 0..COMPARISONS {
+            self.take_lost();
+            self.compare_all(lanes)?;
+            let different = self.settle(lanes)?;
+            self.control.note(|report| {
+                report.different = Default::default();
+                different.iter().for_each(|(_, db, key)| report.different.add(*db, key));
+            });
+            if !self.take_lost() {
+                break;
+            }
+        }
+        // At last, because a comparison begins the list of what is not moved anew, and nothing tells of libraries that change.
+        self.functions()
+    }
+
+    /// Whether keys changed or differed that are not remembered, since this was asked last.
+    fn take_lost(&self) -> bool {
+        let (changes, differing) = (self.changes.take_lost(), self.differing.take_lost());
+        changes || differing
+    }
+
+    /// Until when all servers have told what changed; `None` when one of them does not.
+    fn heard(&self) -> Option<Instant> {
+        self.heard.iter().map(Heard::until).min().flatten()
+    }
+
+    fn functions(&self) -> Result<(), Error> {
+        let mut client = self.nodes[0].client(self.control);
+        // Redis has them since 7.0.
+        let dumped = client.exchange(0, &[words("FUNCTION DUMP")])?.and_then(|replies| replies.into_iter().next());
+        let Some(Reply::Bulk(payload)) = dumped else { return Ok(()) };
+        match decode_functions(&payload) {
+            Ok(codes) => write_functions(&codes, self.options, self.control),
+            Err(malformed) => {
+                let all = Bytes::from_static(b"(libraries of functions)");
+                self.control.refuse(vec![(0, all, malformed.into())]);
+                Ok(())
+            }
+        }
+    }
+
+    fn keep(&self, scan: Scan) -> Result<(), Error> {
+        let place = Place::Live { run_ids: self.run_ids.clone(), scan };
+        if self.options.dry_run {
+            Ok(())
+        } else {
+            self.checkpoints.save(place, self.control.note(|report| report.clone()))
+        }
+    }
+
+    fn total(&self) -> u64 {
+        self.nodes.iter().flat_map(|node| &node.databases).map(|(_, keys)| keys).sum()
+    }
+
+    fn copy_all(&self, lanes: &Lanes<Job>, from: Scan) -> Result<(), Error> {
+        self.control.begin(if self.options.dry_run { "reading" } else { "copying" }, self.total());
+        self.keep(from)?;
+        let mut kept = Instant::now();
+        self.scan(lanes, Task::Copy, from, |feed, scan| {
+            if self.control.is_stopped() || kept.elapsed() > CHECKPOINT_EVERY {
+                feed.flush()?;
+                lanes.settle()?;
+                self.keep(scan)?;
+                kept = Instant::now();
+            }
+            Ok(())
+        })
+    }
+
+    fn compare_all(&self, lanes: &Lanes<Job>) -> Result<(), Error> {
+        self.control.begin("comparing", self.total());
+        self.control.note(|report| {
+            report.not_moved.clear();
+            report.compared = 0;
+        });
+        self.scan(lanes, Task::Compare, Scan::default(), |_, _| Ok(()))?;
+        let compared = self.control.progress().done;
+        self.control.note(|report| report.compared = compared);
+        // A target that was empty holds what the source held, and no more.
+        if self.options.replace { Ok(()) } else { self.prune(lanes) }
+    }
+
+    /// Gives all keys of the source to the lanes, and says after each page where it stands.
+    fn scan(
+        &self,
+        lanes: &Lanes<Job>,
+        task: Task,
+        from: Scan,
+        mut paged: impl FnMut(&mut Feed<'_>, Scan) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut feed = Feed::new(lanes, task);
+        for (number, node) in self.nodes.iter().enumerate().skip(from.node) {
+            let mut client = node.client(self.control);
+            // Asked anew each time: a database may have been empty until then.
+            for db in node.filled(&mut client)? {
+                let is_first = number == from.node && db == from.db;
+                if number == from.node && db < from.db {
+                    continue;
+                }
+                let mut cursor = if is_first { from.cursor } else { 0 };
+                loop {
+                    let keys;
+                    (cursor, keys) = scan_page(&mut client, db, cursor)?;
+                    keys.into_iter().try_for_each(|key| feed.push(number, db, key))?;
+                    if cursor == 0 {
+                        break;
+                    }
+                    paged(&mut feed, Scan { node: number, db, cursor, is_over: false })?;
+                    self.check_stopped()?;
+                }
+            }
+        }
+        feed.flush()?;
+        lanes.settle()
+    }
+
+    fn check_stopped(&self) -> Result<(), Error> {
+        if self.control.is_stopped() { Err(Error::Interrupted) } else { Ok(()) }
+    }
+
+    fn prune(&self, lanes: &Lanes<Job>) -> Result<(), Error> {
+        let mut client = Client::new(&self.options.target, 0, self.control);
+        let mut feed = Feed::new(lanes, Task::Prune);
+        for db in 0..DATABASES {
+            let mut cursor = 0;
+            loop {
+                let keys;
+                (cursor, keys) = scan_page(&mut client, db, cursor)?;
+                keys.into_iter().try_for_each(|key| feed.push(0, db, key))?;
+                self.check_stopped()?;
+                if cursor == 0 {
+                    break;
+                }
+            }
+        }
+        feed.flush()?;
+        lanes.settle()
+    }
+
+    fn each(&self, lanes: &Lanes<Job>, task: Task, keys: impl IntoIterator<Item = Key>) -> Result<(), Error> {
+        let mut feed = Feed::new(lanes, task);
+        keys.into_iter().try_for_each(|(node, db, key)| feed.push(node, db, key))?;
+        feed.flush()?;
+        lanes.settle()
+    }
+
+    fn work(&self, lane: usize, lanes: &Lanes<Job>) -> Result<(), Error> {
+        let mut target = Target::new(Client::new(&self.options.target, lane, self.control));
+        let mut origins: Vec<_> = self.nodes.iter().map(|node| Origin::new(node, self.control)).collect();
+        while lanes.next(lane, |job| self.carry_out(&job, &mut target, &mut origins))? {}
+        Ok(())
+    }
+
+    fn carry_out(&self, job: &Job, target: &mut Target<'a>, origins: &mut [Origin<'_>]) -> Result<(), Error> {
+        let Job { task, node, db, keys } = job;
+        let refused = match task {
+            Task::Copy => self.bring(&mut origins[*node], target, *db, keys)?,
+            Task::Compare => {
+                let mut beyond = Vec::new();
+                let mut refused = origins[*node].read(*db, keys, &mut |items: Vec<Item>| {
+                    self.control.pace(items.iter().map(Item::bytes).sum())?;
+                    let differing = target.differing(&items)?.into_iter();
+                    beyond.extend(differing.filter(|key| !self.differing.add((*node, *db, key.clone()))));
+                    Ok(())
+                })?;
+                // More differ than are remembered: the others are copied at once, and everything is compared once more. Each part of a
+                // large key was named.
+                beyond.dedup();
+                refused.extend(self.bring(&mut origins[*node], target, *db, &beyond)?);
+                refused
+            }
+            Task::Prune => {
+                let mut found = vec![None; keys.len()];
+                for origin in origins {
+                    // One of them knows; the others name that one.
+                    let exist = origin.exist(*db, keys)?;
+                    found.iter_mut().zip(exist).for_each(|(found, exists)| *found = exists.max(*found));
+                }
+                if found.contains(&None) {
+                    return Err(Error::Server(self.nodes[0].address.to_string(), MOVED_AWAY.to_owned()));
+                }
+                let strays = keys.iter().zip(found).filter(|(_, found)| *found == Some(false));
+                let remove: Vec<_> = strays.map(|(key, _)| on_key("DEL", key)).collect();
+                target.client.exchange(*db, &remove)?;
+                Vec::new()
+            }
+        };
+        self.control.advance(keys.len() as u64);
+        self.control.refuse(refused);
+        Ok(())
+    }
+
+    /// Brings keys of the target to what the source holds. Large ones are changed where they stand, or begin anew where that is not
+    /// possible.
+    fn bring(
+        &self,
+        origin: &mut Origin<'_>,
+        target: &mut Target<'a>,
+        db: u32,
+        keys: &[Bytes],
+    ) -> Result<Refused, Error> {
+        let began = Instant::now();
+        target.is_anew = false;
+        let mut refused = origin.read(db, keys, &mut Bringing { live: self, target: &mut *target })?;
+        let unfit = std::mem::take(&mut target.unfit);
+        target.is_anew = true;
+        refused.extend(origin.read(db, &unfit, &mut Bringing { live: self, target })?);
+        self.slowest_ms.fetch_max(began.elapsed().as_millis() as u64, Relaxed);
+        Ok(refused)
+    }
+}
+
+/// Writes what is read from a live source.
+struct Bringing<'b, 'a> {
+    live: &'b Live<'a>,
+    target: &'b mut Target<'a>,
+}
+
+impl Take for Bringing<'_, '_> {
+    fn begin(&mut self, source: &mut Client<'_>, large: Large<'_>) -> Result<(), Error> {
+        if self.target.is_anew || self.live.options.dry_run {
+            return Ok(());
+        }
+        // What is there must not expire at a time that is no longer true while it is brought up.
+        let content = Content::End(large.expire_ms, u64::MAX);
+        self.target.put(&[Item { db: large.db, key: large.key.clone(), content }])?;
+        self.target.sweep(source, large, self.live.control)
+    }
+
+    fn take(&mut self, items: Vec<Item>) -> Result<(), Error> {
+        write(self.target, &items, self.live.options, self.live.control)
+    }
+}
+
+fn scan_page(client: &mut Client<'_>, db: u32, cursor: u64) -> Result<(u64, Vec<Bytes>), Error> {
+    let reply = client.ask(db, words(&format!("SCAN {cursor} COUNT {SCAN_KEYS}")))?;
+    let foreign = || Error::Server(client.address().to_string(), "SCAN answers something else".to_owned());
+    let Reply::Array(pair) = reply else { return Err(foreign()) };
+    let [Reply::Bulk(cursor), Reply::Array(keys)] = &pair[..] else { return Err(foreign()) };
+    let cursor = std::str::from_utf8(cursor).ok().and_then(|text| text.parse().ok()).ok_or_else(foreign)?;
+    Ok((
+        cursor,
+        keys.iter().filter_map(|key| if let Reply::Bulk(key) = key { Some(key.clone()) } else { None }).collect(),
+    ))
+}
+
+/// Keys on their way to the lanes.
+struct Feed<'l> {
+    lanes: &'l Lanes<Job>,
+    task: Task,
+    batches: HashMap<(usize, usize, u32), Vec<Bytes>>,
+}
+
+impl<'l> Feed<'l> {
+    fn new(lanes: &'l Lanes<Job>, task: Task) -> Feed<'l> {
+        Feed { lanes, task, batches: HashMap::new() }
+    }
+
+    fn push(&mut self, node: usize, db: u32, key: Bytes) -> Result<(), Error> {
+        let lane = self.lanes.of(db, &key);
+        let keys = self.batches.entry((lane, node, db)).or_default();
+        keys.push(key);
+        if keys.len() < BATCH_KEYS {
+            return Ok(());
+        }
+        let keys = std::mem::take(keys);
+        self.give(lane, node, db, keys)
+    }
+
+    fn give(&self, lane: usize, node: usize, db: u32, keys: Vec<Bytes>) -> Result<(), Error> {
+        let bytes = keys.iter().map(|key| key.len() + size_of::<Bytes>()).sum();
+        self.lanes.give(lane, Job { task: self.task, node, db, keys }, bytes)
+    }
+
+    fn flush(&mut self) -> Result<(), Error> {
+        let batches = std::mem::take(&mut self.batches);
+        let mut full = batches.into_iter().filter(|(_, keys)| !keys.is_empty());
+        full.try_for_each(|((lane, node, db), keys)| self.give(lane, node, db, keys))
+    }
+}

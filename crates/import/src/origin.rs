@@ -1,0 +1,315 @@
+//! A live source: its servers, and what its keys hold.
+
+use crate::client::Client;
+use crate::connection::{Words, on_key, words};
+use crate::item::{Content, Item, PART_BYTES, WHOLE_BYTES_MAX, elements};
+use crate::load::DATABASES;
+use crate::pages::{Page, Pages};
+use crate::report::Reason;
+use crate::target::error;
+use crate::{Address, Control, Error, int};
+use bytes::Bytes;
+use command::{MAX_KEY_BYTES, MAX_VALUE_BYTES, Reply};
+use state::rdb::Value;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// The first version that says when a key expires, and not only in how long.
+const VERSION_EXPIRETIME: u32 = 7;
+
+/// Elements asked for at once, at most.
+const PAGE_ELEMENTS_MAX: u64 = 10_000;
+
+/// First bytes of DUMP payloads that belong to modules.
+const MODULE_KINDS: [u8; 2] = [6, 7];
+
+/// A server of the source: the only one, or a master of its cluster.
+#[derive(Clone, Debug)]
+pub struct Node {
+    /// Where it is.
+    pub address: Address,
+    /// A number of its own, given when it started.
+    pub run_id: String,
+    /// Databases with how many keys they held when it was asked first.
+    pub databases: Vec<(u32, u64)>,
+    /// Whether it says when a key expires.
+    pub is_exact: bool,
+}
+
+/// A field of INFO.
+fn field<'a>(info: &'a str, name: &str) -> &'a str {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or_default().trim()
+}
+
+fn text(reply: &Reply) -> String {
+    match reply {
+        Reply::Bulk(bytes) | Reply::Verbatim(_, bytes) => String::from_utf8_lossy(bytes).into_owned(),
+        Reply::Simple(text) => text.to_string(),
+        _ => String::new(),
+    }
+}
+
+/// The number that a server gave itself when it started.
+pub fn run_id(info: &Reply) -> String {
+    field(&text(info), "run_id").to_owned()
+}
+
+/// Databases that hold something, with how many keys; only one, when the address names it.
+fn databases(info: &str, address: &Address) -> Vec<(u32, u64)> {
+    let all = info.lines().filter_map(|line| {
+        let (db, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
+        Some((db.parse().ok()?, rest.split(',').next()?.parse().ok()?))
+    });
+    all.filter(|(db, _)| address.db.is_none_or(|only| only == *db)).collect()
+}
+
+impl Node {
+    /// A client of this server as long as it runs.
+    pub fn client<'a>(&self, control: &'a Control) -> Client<'a> {
+        Client::new(std::slice::from_ref(&self.address), 0, control).of_run(&self.run_id)
+    }
+
+    /// The databases that hold something at this moment.
+    pub fn filled(&self, client: &mut Client<'_>) -> Result<Vec<u32>, Error> {
+        let info = text(&client.ask(0, words("INFO keyspace"))?);
+        Ok(databases(&info, &self.address).into_iter().map(|(db, _)| db).collect())
+    }
+
+    /// The servers behind an address: all masters, when it belongs to a cluster.
+    pub fn discover(address: &Address, control: &Control) -> Result<Vec<Node>, Error> {
+        let mut client = Client::new(std::slice::from_ref(address), 0, control);
+        let (node, is_cluster) = Node::ask(&mut client, address)?;
+        if !is_cluster {
+            return Ok(vec![node]);
+        }
+        let table = text(&client.ask(0, words("CLUSTER NODES"))?);
+        let masters = table.lines().filter_map(|line| {
+            let fields: Vec<&str> = line.split(' ').collect();
+            let is_master = fields.get(2)?.split(',').any(|flag| flag == "master") && fields.len() > 8;
+            let (host, port) = fields.get(1)?.split('@').next()?.rsplit_once(':')?;
+            // A node that was never met from outside knows no address of its own.
+            let host = if host.is_empty() { &address.host } else { host };
+            is_master.then_some(address.beside(host, port.parse().ok()?))
+        });
+        let ask =
+            |at: Address| Node::ask(&mut Client::new(std::slice::from_ref(&at), 0, control), &at).map(|(node, _)| node);
+        masters.map(ask).collect()
+    }
+
+    fn ask(client: &mut Client<'_>, address: &Address) -> Result<(Node, bool), Error> {
+        let answer = client.ask(0, words("INFO"))?;
+        let (info, run_id) = (text(&answer), run_id(&answer));
+        let databases = databases(&info, address);
+        let major =
+            field(&info, "redis_version").split('.').next().and_then(|major| major.parse().ok()).unwrap_or(0u32);
+        let is_exact = major >= VERSION_EXPIRETIME;
+        let is_cluster = field(&info, "cluster_enabled") == "1" || field(&info, "redis_mode") == "cluster";
+        Ok((Node { address: address.clone(), run_id, databases, is_exact }, is_cluster))
+    }
+}
+
+/// What reads the values of one server.
+pub struct Origin<'a> {
+    client: Client<'a>,
+    is_exact: bool,
+}
+
+/// A large value that is about to come in parts.
+#[derive(Clone, Copy, Debug)]
+pub struct Large<'l> {
+    /// The number of the database.
+    pub db: u32,
+    /// The key.
+    pub key: &'l Bytes,
+    /// Its type, in the word of Redis.
+    pub kind: &'l str,
+    /// How many elements a part has, about.
+    pub count: u64,
+    /// When it expires, milliseconds since the epoch.
+    pub expire_ms: Option<u64>,
+}
+
+/// Who takes what was read; any function of items is one.
+pub trait Take {
+    /// A large value comes next. Until the first part of it is read, the source may be asked about it.
+    ///
+    /// # Errors
+    /// Those that end the import.
+    fn begin(&mut self, _source: &mut Client<'_>, _large: Large<'_>) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Takes what was read.
+    ///
+    /// # Errors
+    /// Those that end the import.
+    fn take(&mut self, items: Vec<Item>) -> Result<(), Error>;
+}
+
+impl<F: FnMut(Vec<Item>) -> Result<(), Error>> Take for F {
+    fn take(&mut self, items: Vec<Item>) -> Result<(), Error> {
+        self(items)
+    }
+}
+
+/// Keys that cannot be moved, and why.
+pub type Refused = Vec<(u32, Bytes, Reason)>;
+
+impl<'a> Origin<'a> {
+    /// Reads from a server.
+    pub fn new(node: &Node, control: &'a Control) -> Origin<'a> {
+        Origin { client: node.client(control), is_exact: node.is_exact }
+    }
+
+    /// Why the import ends at a reply that is no answer.
+    fn refusal(&self, reply: &Reply) -> Error {
+        Error::Server(self.client.address().to_string(), error(reply))
+    }
+
+    /// Which of the keys are there, one by one; `None` for those of which only another server of the cluster knows.
+    pub fn exist(&mut self, db: u32, keys: &[Bytes]) -> Result<Vec<Option<bool>>, Error> {
+        let commands: Vec<_> = keys.iter().map(|key| on_key("EXISTS", key)).collect();
+        let replies = self.client.exchange(db, &commands)?.unwrap_or_default();
+        let exists = |reply: &Reply| match reply {
+            Reply::Error(text) if text.starts_with("MOVED ") => Ok(None),
+            Reply::Error(_) => Err(self.refusal(reply)),
+            reply => Ok(Some(int(reply) > 0)),
+        };
+        replies.iter().map(exists).collect()
+    }
+
+    /// Reads what keys hold and gives it to `to`, in batches and parts that fit into memory; those that cannot be moved are returned.
+    pub fn read(&mut self, db: u32, keys: &[Bytes], to: &mut dyn Take) -> Result<Refused, Error> {
+        if db >= DATABASES {
+            return Ok(keys.iter().map(|key| (db, key.clone(), Reason::Database)).collect());
+        }
+        let mut refused = Vec::new();
+        let is_short = |key: &&Bytes| key.len() <= MAX_KEY_BYTES;
+        for key in keys.iter().filter(|key| !is_short(key)) {
+            refused.push((db, key.clone(), Reason::KeyTooLong(key.len() as u64)));
+        }
+        let keys: Vec<&Bytes> = keys.iter().filter(is_short).collect();
+        let sizes: Vec<_> = keys.iter().map(|key| [words("MEMORY USAGE"), vec![(*key).clone()]].concat()).collect();
+        let sizes = self.client.exchange(db, &sizes)?.unwrap_or_default();
+        if let Some(reply @ Reply::Error(_)) = sizes.first() {
+            return Err(self.refusal(reply));
+        }
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        for (key, size) in keys.into_iter().zip(sizes) {
+            let size = int(&size) as usize;
+            if size > WHOLE_BYTES_MAX {
+                self.large(db, key, size as u64, to, &mut refused)?;
+                continue;
+            }
+            if bytes + size > WHOLE_BYTES_MAX {
+                self.small(db, &std::mem::take(&mut batch), to, &mut refused)?;
+                bytes = 0;
+            }
+            batch.push(key);
+            bytes += size;
+        }
+        self.small(db, &batch, to, &mut refused)?;
+        Ok(refused)
+    }
+
+    fn expiry(&self, key: &Bytes) -> Words {
+        on_key(if self.is_exact { "PEXPIRETIME" } else { "PTTL" }, key)
+    }
+
+    /// When a key expires, by the answer to [`Origin::expiry`].
+    fn expire_ms(&self, reply: &Reply) -> Result<Option<u64>, Error> {
+        let Reply::Integer(n) = reply else { return Err(self.refusal(reply)) };
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        Ok(u64::try_from(*n).ok().map(|n| if self.is_exact { n } else { now.saturating_add(n) }))
+    }
+
+    fn small(&mut self, db: u32, keys: &[&Bytes], to: &mut dyn Take, refused: &mut Refused) -> Result<(), Error> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let commands: Vec<_> = keys.iter().flat_map(|key| [on_key("DUMP", key), self.expiry(key)]).collect();
+        let Some(replies) = self.client.exchange(db, &commands)? else {
+            // Some have grown, or hold elements of very different sizes.
+            return keys.iter().try_for_each(|key| self.large(db, key, u64::MAX, to, refused));
+        };
+        let mut items = Vec::new();
+        for (key, replies) in keys.iter().zip(replies.chunks_exact(2)) {
+            let content = match &replies[0] {
+                Reply::Bulk(payload) if payload.first().is_some_and(|kind| MODULE_KINDS.contains(kind)) => {
+                    let kind = self.client.ask(db, on_key("TYPE", key))?;
+                    refused.push((db, (*key).clone(), Reason::Module(text(&kind))));
+                    continue;
+                }
+                Reply::Bulk(payload) => Content::Whole(payload.clone(), self.expire_ms(&replies[1])?),
+                reply @ Reply::Error(_) => {
+                    refused.push((db, (*key).clone(), Reason::Refused(error(reply))));
+                    continue;
+                }
+                _ => Content::Nothing,
+            };
+            items.push(Item { db, key: (*key).clone(), content });
+        }
+        to.take(items)
+    }
+
+    /// Reads a value in parts.
+    fn large(
+        &mut self,
+        db: u32,
+        key: &Bytes,
+        size: u64,
+        to: &mut dyn Take,
+        refused: &mut Refused,
+    ) -> Result<(), Error> {
+        let item = |content| vec![Item { db, key: key.clone(), content }];
+        let (kind, expiry) = (self.client.ask(db, on_key("TYPE", key))?, self.client.ask(db, self.expiry(key))?);
+        let (kind, expire_ms) = (text(&kind), self.expire_ms(&expiry)?);
+        let length = match kind.as_str() {
+            "none" => return to.take(item(Content::Nothing)),
+            "string" => "STRLEN",
+            "list" => "LLEN",
+            "set" => "SCARD",
+            "zset" => "ZCARD",
+            "hash" => "HLEN",
+            "stream" => "XLEN",
+            _ => {
+                refused.push((db, key.clone(), Reason::Module(kind)));
+                return Ok(());
+            }
+        };
+        let length = int(&self.client.ask(db, on_key(length, key))?);
+        if kind == "string" && length > MAX_VALUE_BYTES as u64 {
+            refused.push((db, key.clone(), Reason::StringTooLong(length)));
+            return to.take(item(Content::Nothing));
+        }
+        let count = (PART_BYTES as u64).saturating_mul(length) / size.max(1);
+        let count = count.clamp(1, PAGE_ELEMENTS_MAX);
+        to.begin(&mut self.client, Large { db, key, kind: &kind, count, expire_ms })?;
+        let mut pages = Pages::new(&mut self.client, db, key, &kind, count);
+        let mut before = 0;
+        loop {
+            match pages.next()? {
+                Page::Part(value) => {
+                    let read = elements(&value);
+                    if read > 0 {
+                        to.take(item(Content::Part(value, before)))?;
+                    }
+                    before += read;
+                }
+                Page::End => break,
+                Page::Refused(reason) => {
+                    refused.push((db, key.clone(), reason));
+                    return to.take(item(Content::Nothing));
+                }
+            }
+        }
+        if kind == "stream"
+            && let Some(rest) = self.client.stream_rest(db, key)?
+        {
+            to.take(item(Content::Part(Value::Stream(rest), before)))?;
+        }
+        // What has an order has as many elements as were read, whatever has joined them since the length was asked for.
+        let length = if matches!(kind.as_str(), "list" | "stream") { before } else { length };
+        to.take(item(Content::End(expire_ms, length)))
+    }
+}

@@ -1,0 +1,118 @@
+//! ACL LOG: what was denied on this node.
+
+use command::Reply;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use stdx::WallMs;
+
+/// Events that are alike are one entry while no more than this lies between them.
+const ALIKE_MS: u64 = 60_000;
+/// Latest entries among which one that is alike is looked for.
+const LOOKED_AT: usize = 10;
+/// What is kept of a key, a channel or a name, in bytes.
+const OBJECT_BYTES_MAX: usize = 1024;
+
+/// One kind of event.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Entry {
+    reason: &'static str,
+    context: &'static str,
+    object: Vec<u8>,
+    user: Vec<u8>,
+    client: String,
+    count: i64,
+    id: i64,
+    created: WallMs,
+    updated: WallMs,
+}
+
+impl Entry {
+    /// An event.
+    pub fn new(
+        reason: &'static str,
+        context: &'static str,
+        object: &[u8],
+        user: &[u8],
+        client: String,
+        at: WallMs,
+    ) -> Entry {
+        let own = |bytes: &[u8]| bytes[..bytes.len().min(OBJECT_BYTES_MAX)].to_vec();
+        let (object, user) = (own(object), own(user));
+        Entry { reason, context, object, user, client, count: 1, id: 0, created: at, updated: at }
+    }
+
+    fn is_alike(&self, other: &Entry) -> bool {
+        self.updated.0.abs_diff(other.updated.0) <= ALIKE_MS
+            && (self.reason, self.context) == (other.reason, other.context)
+            && (&self.object, &self.user) == (&other.object, &other.user)
+    }
+
+    fn reply(&self, now: WallMs) -> Reply {
+        let text = |s: &str| Reply::bulk(s.as_bytes());
+        let age = now.0.saturating_sub(self.updated.0) as f64 / 1000.0;
+        let time = |at: WallMs| Reply::Integer(i64::try_from(at.0).unwrap_or(i64::MAX));
+        Reply::Map(vec![
+            (text("count"), Reply::Integer(self.count)),
+            (text("reason"), text(self.reason)),
+            (text("context"), text(self.context)),
+            (text("object"), Reply::bulk(&self.object)),
+            (text("username"), Reply::bulk(&self.user)),
+            (text("age-seconds"), Reply::Double(age)),
+            (text("client-info"), text(&self.client)),
+            (text("entry-id"), Reply::Integer(self.id)),
+            (text("timestamp-created"), time(self.created)),
+            (text("timestamp-last-updated"), time(self.updated)),
+        ])
+    }
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// The latest first.
+    entries: VecDeque<Entry>,
+    next_id: i64,
+    /// How often each reason was one since the process started.
+    denied: BTreeMap<&'static str, u64>,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct AccessLog(Mutex<Inner>);
+
+impl AccessLog {
+    /// Notes an event and forgets the oldest beyond `limit`.
+    pub fn add(&self, mut entry: Entry, limit: usize) {
+        let mut inner = self.0.lock();
+        *inner.denied.entry(entry.reason).or_default() += 1;
+        match inner.entries.iter().take(LOOKED_AT).position(|known| known.is_alike(&entry)) {
+            Some(at) => {
+                if let Some(known) = inner.entries.remove(at) {
+                    entry = Entry { count: known.count + 1, id: known.id, created: known.created, ..entry };
+                }
+            }
+            None => {
+                entry.id = inner.next_id;
+                inner.next_id += 1;
+            }
+        }
+        inner.entries.push_front(entry);
+        inner.entries.truncate(limit);
+    }
+
+    /// How often something was denied for `reason`: `auth`, `command`, `key` or `channel`.
+    #[must_use]
+    pub fn denied(&self, reason: &str) -> u64 {
+        self.0.lock().denied.get(reason).copied().unwrap_or(0)
+    }
+
+    /// The latest `count`.
+    #[must_use]
+    pub fn latest(&self, count: usize, now: WallMs) -> Reply {
+        Reply::Array(self.0.lock().entries.iter().take(count).map(|entry| entry.reply(now)).collect())
+    }
+
+    /// Forgets all.
+    pub fn reset(&self) {
+        self.0.lock().entries.clear();
+    }
+}

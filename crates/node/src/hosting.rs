@@ -1,0 +1,176 @@
+//! What a newer cluster map changes on a node that runs: which replicas it holds from then on, and where the others shall be.
+//!
+//! A replica that the map places here is created at once and waits for a snapshot. One that it places elsewhere stays until its group says
+//! that nobody counts on it (worker/consensus_side/members.rs); then the shell calls [`without`].
+//!
+//! The group of a shard that is being formed is founded by the nodes that the map names, each with the engine that it names: one that
+//! lost it since may have voted already, and joins like any other.
+
+use crate::boot::worker_of;
+use crate::shared::{Local, RouteTable, ShardHandle};
+use crate::worker::{Placement, ReplicaBoot};
+use cluster::{ClusterMap, Layout, ShardRecord};
+use consensus::{Membership, Restored};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use stdx::{Mono, NodeId, ShardId};
+use storage::{Applied, EngineError, Store};
+
+/// What follows from a map, in the order in which it is to be done.
+pub struct Adoption {
+    /// Replicas that this node holds from here on: for the state side, then for the consensus side of their worker.
+    pub hosted: Vec<ReplicaBoot>,
+    /// Where the shards shall be whose replicas are here already: for their consensus side.
+    pub placed: Vec<(ShardId, Placement)>,
+    /// Shards that were never formed and are not to be: their replicas go, for their consensus side.
+    pub abandoned: Vec<ShardId>,
+    /// Where everything is, for everybody.
+    pub table: RouteTable,
+}
+
+/// Who adopts a map.
+#[derive(Clone, Copy, Debug)]
+pub struct Host {
+    /// The node.
+    pub node: NodeId,
+    /// The number that its engine was given when it was created.
+    pub engine: u64,
+    /// Workers of the process.
+    pub workers: usize,
+}
+
+/// Compares a map with what is here.
+///
+/// # Errors
+/// When the engine cannot create a replica: then nothing of the map is in force.
+pub fn adopt(
+    host: Host,
+    table: &RouteTable,
+    map: Arc<ClusterMap>,
+    store: &Store,
+    now: Mono,
+) -> Result<Adoption, EngineError> {
+    let mut handles = table.shards.clone();
+    handles.retain(|shard, handle| !map.has_abandoned(*shard) || handle.local.is_some());
+    let abandoned = handles.keys().copied().filter(|shard| map.has_abandoned(*shard)).collect();
+    let (mut hosted, mut placed) = (Vec::new(), Vec::new());
+    for (id, record) in &map.shards {
+        let shard = ShardId(*id);
+        let known = handles.get(&shard).cloned();
+        let handle = known.clone().unwrap_or_else(|| introduced(shard, record, &map, &handles, host.workers, now));
+        let placement = Placement::of(record);
+        if handle.local.is_some() {
+            placed.push((shard, placement));
+        } else if map.hosts(host.node, shard) {
+            let founds = known.is_none() && record.may_found(host.node, host.engine);
+            let begins = if founds { founder(record) } else { Restored::joining() };
+            let membership = begins.membership.encode();
+            let applied = Applied { index: begins.applied, term: begins.start.1, stamp_ms: 0, membership };
+            let replica = store.create_replica(shard, applied)?;
+            let fresh = renewed(&handle, Some(Local::of(&replica)?), now);
+            fresh.set_fenced(!founds);
+            handles.insert(shard, fresh.clone());
+            hosted.push(ReplicaBoot { handle: fresh, restored: begins, placement });
+            continue;
+        }
+        handles.insert(shard, handle);
+    }
+    Ok(Adoption { hosted, placed, abandoned, table: RouteTable::new(map, handles) })
+}
+
+fn founder(record: &ShardRecord) -> Restored {
+    Restored::founder(Membership::of_voters(record.replicas.iter().map(|id| NodeId(*id))))
+}
+
+/// The handle of a shard that is new to this node.
+fn introduced(
+    shard: ShardId,
+    record: &ShardRecord,
+    map: &ClusterMap,
+    others: &BTreeMap<ShardId, Arc<ShardHandle>>,
+    workers: usize,
+    now: Mono,
+) -> Arc<ShardHandle> {
+    let layout = map.namespaces.get(&record.namespace).map_or(Layout::System, |n| n.layout);
+    let fresh = ShardHandle::new(shard, record.namespace, layout, worker_of(shard, workers), None, now);
+    let sibling = others.values().find(|other| other.namespace == record.namespace);
+    Arc::new(match sibling {
+        Some(sibling) => fresh.in_place_of(sibling),
+        None => fresh,
+    })
+}
+
+/// The table of a node that let go of its replica of a shard.
+#[must_use]
+pub fn without(table: &RouteTable, shard: ShardId, now: Mono) -> RouteTable {
+    let mut handles = table.shards.clone();
+    if table.map.has_abandoned(shard) {
+        handles.remove(&shard);
+    } else if let Some(handle) = handles.get_mut(&shard) {
+        *handle = renewed(handle, None, now);
+    }
+    RouteTable::new(table.map.clone(), handles)
+}
+
+/// The same shard, as far as others are concerned.
+fn renewed(old: &ShardHandle, local: Option<Local>, now: Mono) -> Arc<ShardHandle> {
+    let fresh = ShardHandle::new(old.id, old.namespace, old.layout, old.worker, local, now).in_place_of(old);
+    fresh.set_leader(old.leader(), old.term(), now);
+    Arc::new(fresh)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster::{NodeRecord, Order, bootstrap};
+    use storage::{MemEngine, StoreOptions};
+
+    #[test]
+    fn a_client_that_begins_to_keep_copies_while_a_replica_moves_is_heard() {
+        let old = ShardHandle::new(ShardId(1), 1, Layout::Colocated, 0, None, Mono(0));
+        let new = renewed(&old, None, Mono(0));
+        old.set_heard(true);
+        assert!(new.heard());
+    }
+
+    fn after(map: &ClusterMap, order: &Order) -> Arc<ClusterMap> {
+        Arc::new(map.after(order).unwrap().unwrap())
+    }
+
+    #[test]
+    fn who_lost_its_engine_does_not_found_a_group_again() {
+        let text = |i: u64, port: u64| format!("n{i}:{port}");
+        let record = |i| NodeRecord {
+            peer: text(i, 1),
+            redis: text(i, 2),
+            redis_cluster: text(i, 3),
+            http: text(i, 4),
+            etcd: text(i, 5),
+            zone: String::new(),
+            joined: 0,
+            engine: 70 + i,
+        };
+        let first = Arc::new(bootstrap((1..=3).map(|i| (i, record(i))).collect(), 1));
+        let forming = after(&first, &Order::Split { shard: 2, at: Some(500) });
+        let adopt_as = |engine, table: &RouteTable, map: &Arc<ClusterMap>, store: &Store| {
+            let host = Host { node: NodeId(1), engine, workers: 1 };
+            adopt(host, table, map.clone(), store, Mono(1)).unwrap()
+        };
+        let empty = || RouteTable::new(Arc::new(ClusterMap::default()), BTreeMap::new());
+        let store = || Store::open(Arc::new(MemEngine::new()), StoreOptions::default()).unwrap();
+        for (engine, founds) in [(71, true), (99, false)] {
+            let store = store();
+            let before = adopt_as(engine, &empty(), &first, &store);
+            assert!(before.hosted.iter().all(|boot| boot.handle.fenced()), "the cluster exists");
+            let adoption = adopt_as(engine, &before.table, &forming, &store);
+            let [boot] = &adoption.hosted[..] else { panic!("{:?}", adoption.hosted) };
+            assert_eq!((boot.handle.id, boot.handle.fenced()), (ShardId(4), !founds));
+            assert_eq!(boot.restored.membership.voters.len(), if founds { 3 } else { 0 });
+            assert_eq!(adoption.table.shard(2, cluster::Slot(600)).unwrap().id, ShardId(2), "it still serves the slot");
+
+            let abandoned = adopt_as(engine, &adoption.table, &after(&forming, &Order::Abandon { shard: 4 }), &store);
+            assert_eq!(abandoned.abandoned, [ShardId(4)]);
+            assert!(!without(&abandoned.table, ShardId(4), Mono(1)).shards.contains_key(&ShardId(4)));
+        }
+    }
+}

@@ -1,0 +1,157 @@
+use super::*;
+use crate::shared::RouteTable;
+use cluster::vitals::Measured;
+use std::collections::VecDeque;
+
+const HEARTBEAT: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+fn liveness(node: u64, others: impl IntoIterator<Item = NodeId>) -> Liveness {
+    let table = RouteTable::new(Arc::new(ClusterMap::default()), BTreeMap::new());
+    let (shared, users) = (Arc::new(Shared::new(NodeId(node), table)), Arc::new(KnownUsers::new(Users::default())));
+    Liveness::new(shared, users, others, TIMEOUT)
+}
+
+#[test]
+fn who_stood_still_hears_the_others_before_it_judges_them() {
+    let mut liveness = liveness(1, [NodeId(2)]);
+    let silent = |liveness: &mut Liveness, ms: u64| {
+        let mut out = Vec::new();
+        liveness.tick(Mono::default() + Duration::from_millis(ms), &mut out);
+        out.iter().any(|o| matches!(o, LivenessOutput::Silent(_)))
+    };
+    assert!(!silent(&mut liveness, 100));
+    liveness.heard(NodeId(2), &PeerMessage::MapWanted, Mono::default(), &mut Vec::new());
+    assert!(!silent(&mut liveness, 60_000), "a minute in which nothing was read");
+    assert!(!silent(&mut liveness, 60_100));
+    assert!((2..=8).any(|n| silent(&mut liveness, 60_000 + 100 * n)), "half a second later it is silence");
+}
+
+/// Nodes that tell each other how they are, over links of any length.
+struct Cluster {
+    nodes: Vec<Liveness>,
+    now: Mono,
+    /// When it arrives, from whom, at whom.
+    under_way: VecDeque<(Mono, NodeId, NodeId, PeerMessage)>,
+    /// How long a message takes from one node to another; nothing arrives where it is `None`.
+    way: fn(u64, u64) -> Option<Duration>,
+    /// How long syncs take, by node.
+    syncs: Vec<Duration>,
+    fitness: Vec<Fitness>,
+}
+
+impl Cluster {
+    fn new(nodes: u64) -> Cluster {
+        let ids = || (1..=nodes).map(NodeId);
+        let node = |id: NodeId| {
+            let mut node = liveness(id.0, ids().filter(|other| *other != id));
+            ids().for_each(|other| node.link_up(other));
+            node
+        };
+        Cluster {
+            nodes: ids().map(node).collect(),
+            now: Mono(1_000_000_000),
+            under_way: VecDeque::new(),
+            way: |_, _| Some(Duration::from_millis(1)),
+            syncs: vec![Duration::from_millis(1); nodes as usize],
+            fitness: vec![Fitness::Fit; nodes as usize],
+        }
+    }
+
+    /// Lets seconds pass. Returns the nodes that had better not lead then, by their own account.
+    fn run(&mut self, seconds: u32) -> Vec<u64> {
+        for _ in 0..seconds * 10 {
+            for at in 0..self.nodes.len() {
+                let mut out = Vec::new();
+                let logs = LogTimes { synced: Some(self.syncs[at]), ..LogTimes::default() };
+                self.nodes[at].observe(logs);
+                self.nodes[at].tick(self.now, &mut out);
+                self.carry_out(at, out);
+            }
+            let end = self.now + HEARTBEAT;
+            while let Some(next) = (0..self.under_way.len()).min_by_key(|i| self.under_way[*i].0)
+                && self.under_way[next].0 < end
+                && let Some((at, from, to, message)) = self.under_way.remove(next)
+            {
+                let (mut out, to) = (Vec::new(), to.0 as usize - 1);
+                self.nodes[to].heard(from, &message, at, &mut out);
+                self.now = at;
+                self.carry_out(to, out);
+            }
+            self.now = end;
+        }
+        let impaired = self.fitness.iter().zip(1..).filter(|(fitness, _)| **fitness == Fitness::Impaired);
+        impaired.map(|(_, id)| id).collect()
+    }
+
+    fn carry_out(&mut self, at: usize, out: Vec<LivenessOutput>) {
+        let from = NodeId(at as u64 + 1);
+        for output in out {
+            match output {
+                LivenessOutput::Send(to, message) => {
+                    let way = (self.way)(from.0, to.0);
+                    self.under_way.extend(way.map(|way| (self.now + way, from, to, message)));
+                }
+                LivenessOutput::Fitness(node, fitness) if node == from => self.fitness[at] = fitness,
+                _ => {}
+            }
+        }
+    }
+}
+
+const NOBODY: [u64; 0] = [];
+
+#[test]
+fn a_slow_disk_is_seen_by_everybody_and_ends() {
+    let mut cluster = Cluster::new(3);
+    assert_eq!(cluster.run(5), NOBODY);
+    cluster.syncs[0] = Duration::from_millis(100);
+    assert_eq!(cluster.run(2), NOBODY);
+    assert_eq!(cluster.run(3), [1]);
+    for node in &cluster.nodes {
+        let health = node.health(NodeId(1), cluster.now);
+        assert_eq!(health.fitness.0, Fitness::Impaired);
+        let [(trouble, since)] = &health.troubles[..] else { panic!("{:?}", health.troubles) };
+        assert_eq!(trouble.measured, Some(Measured { us: 100_000, bound_us: 50_000 }));
+        assert!((4..6).contains(&cluster.now.since(*since).as_secs()), "{:?}", cluster.now.since(*since));
+    }
+    cluster.syncs[0] = Duration::from_millis(1);
+    assert_eq!(cluster.run(9), [1]);
+    assert_eq!(cluster.run(3), NOBODY);
+}
+
+#[test]
+fn a_node_behind_slow_links_is_slow_and_those_before_it_are_not() {
+    let mut cluster = Cluster::new(3);
+    cluster.way = |from, to| Some(Duration::from_millis(if from == 2 || to == 2 { 40 } else { 1 }));
+    assert_eq!(cluster.run(5), [2]);
+    let seen = cluster.nodes[0].health(NodeId(2), cluster.now);
+    assert_eq!(seen.round_trip, Some(Duration::from_millis(80)), "without the time for which the other node kept it");
+    assert_eq!(seen.troubles[0].0.by, [NodeId(1), NodeId(3)]);
+    cluster.way = |_, _| Some(Duration::from_millis(40));
+    assert_eq!(cluster.run(12), NOBODY, "all are");
+}
+
+#[test]
+fn who_reaches_everybody_leads_rather_than_two_that_are_cut_from_each_other() {
+    let mut cluster = Cluster::new(3);
+    cluster.run(2);
+    cluster.way = |from, to| (from + to != 4).then_some(Duration::from_millis(1));
+    assert_eq!(cluster.run(6), [1, 3]);
+    let seen = cluster.nodes[0].health(NodeId(3), cluster.now);
+    assert!(seen.silent.is_some());
+    assert_eq!(seen.reached_by, [NodeId(2)]);
+    // In one direction only: the node that hears is not answered.
+    cluster.way = |from, to| ((from, to) != (1, 3)).then_some(Duration::from_millis(1));
+    assert_eq!(cluster.run(15), [1, 3]);
+    cluster.way = |_, _| Some(Duration::from_millis(1));
+    assert_eq!(cluster.run(12), NOBODY);
+}
+
+#[test]
+fn a_node_that_dies_leaves_nobody_impaired() {
+    let mut cluster = Cluster::new(5);
+    cluster.run(2);
+    cluster.way = |from, to| (from != 5 && to != 5).then_some(Duration::from_millis(1));
+    (0..20).for_each(|_| assert_eq!(cluster.run(1), NOBODY));
+}

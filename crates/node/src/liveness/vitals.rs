@@ -1,0 +1,130 @@
+//! What this node measures of itself and of its way to the others, and what follows from that and from what they say.
+
+use super::{Liveness, LivenessOutput, Peer};
+use cluster::vitals::{Sign, Trouble, signs};
+use cluster::{Fitness, Vitals};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use stdx::{Mono, NodeId};
+
+/// What the logs of this node did since the last tick.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LogTimes {
+    /// How long a sync took on average, in the slowest log; `None` where none ended.
+    pub synced: Option<Duration>,
+    /// For how long one has been under way that has not ended.
+    pub syncing: Duration,
+    /// Bytes of entries for which the fullest log has room.
+    pub room_bytes: u64,
+}
+
+/// What is known of a node.
+#[derive(Clone, Debug)]
+pub struct Health {
+    /// For how long it has not been heard here; `None` while it is.
+    pub silent: Option<Duration>,
+    /// Nodes that it answers, by their own account.
+    pub reached_by: Vec<NodeId>,
+    /// Whether it can lead, as it says itself, and since when.
+    pub fitness: (Fitness, Mono),
+    /// What it measured lately.
+    pub vitals: Option<Arc<Vitals>>,
+    /// What a round trip from here takes.
+    pub round_trip: Option<Duration>,
+    /// Trouble that was seen for a while, and since when.
+    pub troubles: Vec<(Sign, Mono)>,
+}
+
+impl Peer {
+    /// It has heard what was sent at `echo`, and kept that for so long before it answered.
+    pub(super) fn answer(&mut self, echo: u64, held_us: Option<u64>, now: Mono) {
+        // Said before, or by a clock that has begun anew since.
+        if echo <= self.answered || echo > now.0 {
+            return;
+        }
+        (self.answered, self.unanswered) = (echo, Duration::ZERO);
+        if let Some(held) = held_us.map(Duration::from_micros) {
+            self.round_trips.add(now.since(Mono(echo)).saturating_sub(held));
+        }
+    }
+
+    fn is_alive(&self) -> bool {
+        self.link && self.heard
+    }
+}
+
+impl Liveness {
+    /// Takes what the logs did since the last tick. Returns whether they are to be synced also while there is nothing to write: otherwise
+    /// nobody would see that a disk is slow no more.
+    pub fn observe(&mut self, logs: LogTimes) -> bool {
+        self.room_bytes = logs.room_bytes;
+        // How long the sync that goes on will take is not known before it takes longer than usual.
+        let usual = self.syncs.median().unwrap_or_default();
+        if let Some(time) = logs.synced.max(Some(logs.syncing).filter(|time| *time > usual)) {
+            self.syncs.add(time);
+        }
+        self.judge.watches(self.shared.node, Trouble::SlowDisk)
+    }
+
+    /// What is known of a node, possibly this one.
+    #[must_use]
+    pub fn health(&self, node: NodeId, now: Mono) -> Health {
+        let is_me = node == self.shared.node;
+        let peer = self.peers.get(&node);
+        let reaches = |(id, peer): (&NodeId, &Peer)| {
+            let reaches = peer.is_alive() && peer.vitals.as_ref().is_some_and(|v| v.reaches.contains_key(&node));
+            reaches.then_some(*id)
+        };
+        let mine = || (self.fitness, self.fitness_since);
+        Health {
+            silent: self.silent_for(node, now),
+            reached_by: self.peers.iter().filter_map(reaches).collect(),
+            fitness: peer.map_or_else(mine, |peer| (peer.fitness, peer.fitness_since)),
+            vitals: if is_me { Some(Arc::new(self.vitals())) } else { peer.and_then(|peer| peer.vitals.clone()) },
+            round_trip: peer.and_then(|peer| peer.round_trips.median()),
+            troubles: self.judge.troubles().filter(|(s, _)| s.node == node).map(|(s, at)| (s.clone(), at)).collect(),
+        }
+    }
+
+    /// What this node tells the others of itself.
+    pub(super) fn vitals(&self) -> Vitals {
+        let answers = |peer: &Peer| peer.is_alive() && peer.answered > 0 && peer.unanswered <= self.timeout;
+        let reached = self.peers.iter().filter(|(_, peer)| answers(peer));
+        Vitals {
+            sync_us: self.syncs.median().map(micros),
+            room_bytes: self.room_bytes,
+            reaches: reached.map(|(id, peer)| (*id, peer.round_trips.median().map(micros))).collect(),
+        }
+    }
+
+    /// Finds out who is in trouble, and whether others had better lead in this node's place.
+    pub(super) fn judge_all(&mut self, mine: &Vitals, passed: Duration, now: Mono, out: &mut Vec<LivenessOutput>) {
+        let me = self.shared.node;
+        let nodes = self.peers.len() + 1;
+        let alive: BTreeMap<NodeId, &Peer> =
+            self.peers.iter().filter(|(_, peer)| peer.is_alive()).map(|(id, peer)| (*id, peer)).collect();
+        let theirs = alive.iter().filter_map(|(id, peer)| Some((*id, peer.vitals.as_deref()?)));
+        let views: BTreeMap<NodeId, &Vitals> = theirs.chain([(me, mine)]).collect();
+        self.judge.look(signs(&views, nodes), passed, now);
+        let alive: BTreeSet<NodeId> = alive.into_keys().chain([me]).collect();
+        self.impaired = self.judge.impaired(&alive, nodes).contains(&me);
+        self.update_fitness(now, out);
+    }
+
+    pub(super) fn update_fitness(&mut self, now: Mono, out: &mut Vec<LivenessOutput>) {
+        let fitness = match self.condition {
+            Fitness::Fit if self.impaired => Fitness::Impaired,
+            condition => condition,
+        };
+        if fitness != self.fitness {
+            (self.fitness, self.fitness_since) = (fitness, now);
+            out.push(LivenessOutput::Fitness(self.shared.node, fitness));
+        }
+    }
+}
+
+/// Whole microseconds.
+pub fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}

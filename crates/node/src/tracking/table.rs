@@ -1,0 +1,100 @@
+//! Which connections read which keys, and which want to hear of all keys with a prefix.
+
+use bytes::Bytes;
+use cluster::NamespaceId;
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+
+type Key = (NamespaceId, Bytes);
+/// Connections by their numbers.
+pub(super) type Readers = SmallVec<[u64; 2]>;
+
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    keys: BTreeMap<Key, Readers>,
+    /// Readers of all keys together.
+    pub(super) items: usize,
+    /// The key that was given up last: the next one follows it.
+    hand: Option<Key>,
+    prefixes: BTreeMap<Key, BTreeSet<u64>>,
+    /// How long the prefixes are, and how many have each length.
+    lengths: BTreeMap<usize, usize>,
+}
+
+impl Table {
+    pub(super) fn keys(&self) -> usize {
+        self.keys.len()
+    }
+
+    pub(super) fn prefixes(&self) -> usize {
+        self.prefixes.len()
+    }
+
+    pub(super) fn note(&mut self, reader: u64, namespace: NamespaceId, key: &[u8]) {
+        let readers = self.keys.entry((namespace, Bytes::copy_from_slice(key))).or_default();
+        if !readers.contains(&reader) {
+            readers.push(reader);
+            self.items += 1;
+        }
+    }
+
+    /// Forgets a key and gives who read it.
+    pub(super) fn take(&mut self, namespace: NamespaceId, key: &Bytes) -> Readers {
+        let readers = self.keys.remove(&(namespace, key.clone())).unwrap_or_default();
+        self.items -= readers.len();
+        readers
+    }
+
+    /// Gives one key up, each in its turn, to make room.
+    pub(super) fn give_up_one(&mut self) -> Option<(Bytes, Readers)> {
+        let behind = self.hand.take().and_then(|hand| self.keys.range((Excluded(hand), Unbounded)).next());
+        let (namespace, key) = behind.or_else(|| self.keys.first_key_value())?.0.clone();
+        let readers = self.take(namespace, &key);
+        self.hand = Some((namespace, key.clone()));
+        Some((key, readers))
+    }
+
+    /// Forgets all keys.
+    pub(super) fn clear(&mut self) {
+        (self.keys, self.items, self.hand) = (BTreeMap::new(), 0, None);
+    }
+
+    pub(super) fn add_prefix(&mut self, listener: u64, namespace: NamespaceId, prefix: &Bytes) {
+        let place = (namespace, prefix.clone());
+        if !self.prefixes.contains_key(&place) {
+            *self.lengths.entry(prefix.len()).or_default() += 1;
+        }
+        self.prefixes.entry(place).or_default().insert(listener);
+    }
+
+    pub(super) fn remove_prefix(&mut self, listener: u64, namespace: NamespaceId, prefix: &Bytes) {
+        let place = (namespace, prefix.clone());
+        let Some(listeners) = self.prefixes.get_mut(&place) else { return };
+        listeners.remove(&listener);
+        if !listeners.is_empty() {
+            return;
+        }
+        self.prefixes.remove(&place);
+        if let Some(count) = self.lengths.get_mut(&prefix.len()) {
+            *count -= 1;
+            if *count == 0 {
+                self.lengths.remove(&prefix.len());
+            }
+        }
+    }
+
+    /// The prefixes that a key begins with, and who wants to hear of them.
+    pub(super) fn prefixes_of(
+        &self,
+        namespace: NamespaceId,
+        key: &Bytes,
+    ) -> impl Iterator<Item = (Bytes, &BTreeSet<u64>)> {
+        let lengths = self.lengths.range(..=key.len());
+        lengths.filter_map(move |(length, _)| {
+            let prefix = key.slice(..*length);
+            let listeners = self.prefixes.get(&(namespace, prefix.clone()))?;
+            Some((prefix, listeners))
+        })
+    }
+}

@@ -1,0 +1,304 @@
+//! The watchers of one coordination keyspace on one node.
+//!
+//! ```text
+//!   events of the keyspace ──▶ Hub ── index by key ──▶ watchers in step ──▶ their stream's queue ──▶ client
+//!        (one tail)             │                                               │ full: the watcher falls behind
+//!                               └──────── bounded reads of the history ◀────────┘ or began in the past
+//! ```
+//!
+//! A *stream* is one client's connection for watching; it has any number of *watchers*. A watcher is either in step with the hub, and
+//! then found by the key of each event, or behind, and then served from the history when the queue of its stream is
+//! empty: a client that does not read costs the others nothing and holds a bounded queue.
+//!
+//! Invariants: a watcher gets every event of its range from its start on, once, in the order of revisions; the events of one revision are in
+//! one answer, unless the client allowed fragments; no answer claims a revision whose events are still to come.
+//!
+//! Not here: where events come from, and whether the client may watch them.
+
+mod index;
+mod range;
+mod shared;
+mod stream;
+#[cfg(test)]
+mod tests;
+
+pub use range::KeyRange;
+pub use stream::Next;
+
+use etcd::etcdserverpb::watch_request::RequestUnion;
+use etcd::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
+use index::{Index, WatcherId};
+use shared::Shared;
+use std::collections::{BTreeMap, BTreeSet};
+use stream::{Stream, Watcher};
+
+/// Number of a stream, never used twice.
+pub type StreamId = u64;
+
+/// All watchers of one keyspace on one node. `W` names the task of a stream; the shell chooses the type.
+#[derive(Debug)]
+pub struct Hub<W> {
+    /// Watchers in step have, or are about to be sent, every event up to here.
+    revision: i64,
+    streams: BTreeMap<StreamId, Stream<W>>,
+    index: Index,
+    /// Streams whose client waits to hear how far they are.
+    asking: BTreeSet<StreamId>,
+    next_stream: StreamId,
+}
+
+impl<W: Clone> Hub<W> {
+    /// A hub that will be told of every event after `revision`.
+    #[must_use]
+    pub fn new(revision: i64) -> Hub<W> {
+        Hub { revision, streams: BTreeMap::new(), index: Index::default(), asking: BTreeSet::new(), next_stream: 1 }
+    }
+
+    /// Up to where events have come.
+    #[must_use]
+    pub fn revision(&self) -> i64 {
+        self.revision
+    }
+
+    /// Watchers of all streams, and those of them that are behind.
+    #[must_use]
+    pub fn count(&self) -> (usize, usize) {
+        let of = |stream: &Stream<W>| (stream.watchers.len(), stream.behind.len());
+        self.streams.values().map(of).fold((0, 0), |(all, behind), (a, b)| (all + a, behind + b))
+    }
+
+    /// Whether there is any watcher.
+    #[must_use]
+    pub fn is_watched(&self) -> bool {
+        self.streams.values().any(|stream| !stream.watchers.is_empty())
+    }
+
+    /// Passes over events that no watcher waits for, up to `present`, a revision that the keyspace has reached: for a hub that was without
+    /// watchers. `wake` gets the streams that have something to send.
+    pub fn skip(&mut self, present: i64, wake: &mut Vec<W>) {
+        let wanted = self.streams.values().flat_map(|s| s.watchers.values()).map(|w| w.next).min();
+        let upto = wanted.map_or(present, |next| present.min(next - 1));
+        self.reach(self.revision.max(upto), BTreeSet::new(), wake);
+    }
+
+    /// Whether a stream may ask for more: its client reads what it is told.
+    #[must_use]
+    pub fn has_room(&self, id: StreamId) -> bool {
+        self.streams.get(&id).is_none_or(|s| s.queued_bytes < stream::QUEUE_BYTES_MAX)
+    }
+
+    /// Every stream.
+    pub fn everybody(&self, wake: &mut Vec<W>) {
+        wake.extend(self.streams.values().map(|s| s.wake.clone()));
+    }
+
+    /// A client begins to watch; `wake` is handed back when there is something for it.
+    pub fn open(&mut self, wake: W) -> StreamId {
+        let id = self.next_stream;
+        self.next_stream += 1;
+        self.streams.insert(id, Stream::new(wake));
+        id
+    }
+
+    /// A client is gone.
+    pub fn close(&mut self, id: StreamId) {
+        self.asking.remove(&id);
+        let Some(stream) = self.streams.remove(&id) else { return };
+        for (watch_id, watcher) in &stream.watchers {
+            self.index.remove(&watcher.range, (id, *watch_id));
+        }
+    }
+
+    /// A client asks for something. `present` is the revision that the keyspace has reached here: what it watches from now on comes after
+    /// it, and after what was told already.
+    pub fn request(&mut self, id: StreamId, request: WatchRequest, present: i64) {
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(create)) => self.create(id, create, present),
+            Some(RequestUnion::CancelRequest(cancel)) => self.cancel(id, cancel.watch_id, None),
+            Some(RequestUnion::ProgressRequest(_)) => {
+                if let Some(stream) = self.streams.get_mut(&id) {
+                    stream.progress_asked = true;
+                    stream.answer_progress(self.revision);
+                    self.asking.insert(id);
+                }
+            }
+            None => {}
+        }
+    }
+
+    /// Answers a client that it may not watch what it asked for.
+    pub fn refuse(&mut self, id: StreamId, why: &str) {
+        let header = Some(ResponseHeader { revision: self.revision, ..Default::default() });
+        if let Some(stream) = self.streams.get_mut(&id) {
+            stream.push(WatchResponse {
+                header,
+                watch_id: -1,
+                created: true,
+                canceled: true,
+                cancel_reason: why.to_owned(),
+                ..Default::default()
+            });
+        }
+    }
+
+    fn create(&mut self, id: StreamId, create: WatchCreateRequest, present: i64) {
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+        let present = present.max(self.revision);
+        let header = Some(ResponseHeader { revision: present, ..Default::default() });
+        let asked = create.watch_id;
+        let made = Watcher::new(create, present).and_then(|watcher| Ok((stream.choose_id(asked)?, watcher)));
+        let (watch_id, watcher) = match made {
+            Ok(made) => made,
+            Err(why) => return self.refuse(id, why),
+        };
+        stream.push(WatchResponse { header, watch_id, created: true, ..Default::default() });
+        if watcher.next > self.revision {
+            self.index.insert(watcher.range.clone(), (id, watch_id));
+        } else {
+            stream.behind.insert((watcher.next, watch_id));
+        }
+        stream.watchers.insert(watch_id, watcher);
+    }
+
+    /// Ends a watcher, because its client or, with a reason, somebody else wants it.
+    pub fn cancel(&mut self, id: StreamId, watch_id: i64, reason: Option<&str>) {
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+        let Some(watcher) = stream.watchers.remove(&watch_id) else { return };
+        stream.behind.remove(&(watcher.next, watch_id));
+        self.index.remove(&watcher.range, (id, watch_id));
+        stream.push(WatchResponse {
+            header: Some(ResponseHeader { revision: self.revision, ..Default::default() }),
+            watch_id,
+            canceled: true,
+            cancel_reason: reason.unwrap_or_default().to_owned(),
+            ..Default::default()
+        });
+        stream.answer_progress(self.revision);
+    }
+
+    /// The keyspace's events after `revision()`, whole revisions up to the one in the header, or the news that they are
+    /// compacted. `wake` gets the streams that have something to send.
+    pub fn advance(&mut self, news: &WatchResponse, wake: &mut Vec<W>) {
+        if news.canceled {
+            return self.lose_track(news.compact_revision, wake);
+        }
+        let upto = news.header.as_ref().map_or(0, |h| h.revision);
+        if upto <= self.revision {
+            return;
+        }
+        let events = Shared::all(news);
+        let mut touched: Vec<(WatcherId, &Shared<'_>)> = Vec::new();
+        for shared in &events {
+            let Some(kv) = &shared.event.kv else { continue };
+            self.index.watchers_of(&kv.key, |watcher| touched.push((watcher, shared)));
+        }
+        // The events of each watcher stay in their order.
+        touched.sort_by_key(|(watcher, _)| *watcher);
+        let mut streams = BTreeSet::new();
+        for own in touched.chunk_by(|(one, _), (other, _)| one == other) {
+            let Some(((id, watch_id), _)) = own.first().copied() else { continue };
+            let Some(stream) = self.streams.get_mut(&id) else { continue };
+            let Some(watcher) = stream.watchers.get_mut(&watch_id) else { continue };
+            if stream.queued_bytes >= stream::QUEUE_BYTES_MAX {
+                // What it has not been sent begins with the first event of this round.
+                watcher.next = watcher.next.max(self.revision + 1);
+                stream.behind.insert((watcher.next, watch_id));
+                self.index.remove(&watcher.range, (id, watch_id));
+                continue;
+            }
+            let chosen = own.iter().filter_map(|(_, event)| watcher.choose(event)).collect();
+            if stream.deliver(watch_id, chosen, upto) {
+                streams.insert(id);
+            }
+        }
+        self.reach(upto, streams, wake);
+    }
+
+    /// Every event up to `revision` has been given out: tells those who asked how far they are, and wakes them and `streams`.
+    fn reach(&mut self, revision: i64, mut streams: BTreeSet<StreamId>, wake: &mut Vec<W>) {
+        self.revision = revision;
+        self.asking.retain(|id| {
+            let Some(stream) = self.streams.get_mut(id) else { return false };
+            if stream.answer_progress(revision) {
+                streams.insert(*id);
+            }
+            stream.progress_asked
+        });
+        wake.extend(streams.iter().filter_map(|id| self.streams.get(id)).map(|s| s.wake.clone()));
+    }
+
+    /// Events after `revision()` are gone: every watcher finds out for itself from the history what it missed.
+    fn lose_track(&mut self, compact_revision: i64, wake: &mut Vec<W>) {
+        for (id, stream) in &mut self.streams {
+            for (watch_id, watcher) in &mut stream.watchers {
+                if self.index.remove(&watcher.range, (*id, *watch_id)) {
+                    watcher.next = watcher.next.max(self.revision + 1);
+                    stream.behind.insert((watcher.next, *watch_id));
+                }
+            }
+            wake.push(stream.wake.clone());
+        }
+        self.revision = self.revision.max(compact_revision - 1);
+    }
+
+    /// What the task of a stream does next.
+    pub fn next(&mut self, id: StreamId) -> Next {
+        let Some(stream) = self.streams.get_mut(&id) else { return Next::Wait };
+        if let Some(response) = stream.pop() {
+            return Next::Send(Box::new(response));
+        }
+        match stream.behind.first() {
+            Some((next, _)) => Next::Read { after: next - 1 },
+            None => Next::Wait,
+        }
+    }
+
+    /// The answer to `Next::Read`: events after `after`, as in `advance`.
+    pub fn caught_up(&mut self, id: StreamId, after: i64, news: &WatchResponse) {
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+        let upto = news.header.as_ref().map_or(0, |h| h.revision);
+        let asked = stream.behind.range((after + 1, i64::MIN)..).copied().collect::<Vec<_>>();
+        let events = Shared::all(news);
+        for (next, watch_id) in asked {
+            // The rest is read again when the client has read this.
+            if stream.queued_bytes >= stream::QUEUE_BYTES_MAX {
+                break;
+            }
+            let Some(watcher) = stream.watchers.get_mut(&watch_id) else { continue };
+            if news.canceled {
+                if next < news.compact_revision {
+                    stream.behind.remove(&(next, watch_id));
+                    stream.watchers.remove(&watch_id);
+                    stream.push(WatchResponse {
+                        header: Some(ResponseHeader { revision: self.revision, ..Default::default() }),
+                        watch_id,
+                        canceled: true,
+                        compact_revision: news.compact_revision,
+                        ..Default::default()
+                    });
+                }
+                continue;
+            }
+            stream.behind.remove(&(next, watch_id));
+            let is_watched = |e: &&Shared<'_>| e.event.kv.as_ref().is_some_and(|kv| watcher.range.contains(&kv.key));
+            let chosen = events.iter().filter(is_watched).filter_map(|e| watcher.choose(e)).collect();
+            watcher.next = next.max(upto + 1);
+            if watcher.next > self.revision {
+                self.index.insert(watcher.range.clone(), (id, watch_id));
+            } else {
+                stream.behind.insert((watcher.next, watch_id));
+            }
+            stream.deliver(watch_id, chosen, upto);
+        }
+        stream.answer_progress(self.revision);
+    }
+
+    /// Tells the watchers that want it, and had no event since the last time, how far they are.
+    pub fn progress(&mut self, wake: &mut Vec<W>) {
+        for stream in self.streams.values_mut() {
+            if stream.notify_progress(self.revision) {
+                wake.push(stream.wake.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! One client's stream: its watchers, and the answers it has not read yet.
+
+use super::KeyRange;
+use super::shared::Shared;
+use etcd::Error;
+use etcd::etcdserverpb::watch_create_request::FilterType;
+use etcd::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
+use etcd::mvccpb::{Event, event::EventType};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// Bytes of answers that may wait for one client; then its watchers fall behind and are served from the history when it reads again.
+pub(super) const QUEUE_BYTES_MAX: usize = 1 << 20;
+/// An answer of more bytes is cut where the client allows it.
+const FRAGMENT_BYTES: usize = 1 << 20;
+/// What an event takes besides its keys and values, about.
+const EVENT_BYTES: usize = 200;
+
+/// What the task of a stream does next.
+#[derive(Debug, PartialEq)]
+pub enum Next {
+    /// Send this.
+    Send(Box<WatchResponse>),
+    /// Read events after this revision from the history, and hand them to `Hub::caught_up`.
+    Read {
+        /// The last revision that is not wanted.
+        after: i64,
+    },
+    /// Nothing until it is woken.
+    Wait,
+}
+
+#[derive(Debug)]
+pub(super) struct Watcher {
+    pub range: KeyRange,
+    /// Events before this revision are not for it.
+    pub next: i64,
+    filters: Vec<i32>,
+    prev_kv: bool,
+    fragment: bool,
+    progress_notify: bool,
+    /// It had an event since the last notification of progress.
+    told: bool,
+}
+
+impl Watcher {
+    pub fn new(create: WatchCreateRequest, present: i64) -> Result<Watcher, &'static str> {
+        let range = KeyRange::new(create.key, create.range_end).ok_or("mvcc: watcher range is empty")?;
+        let next = match create.start_revision {
+            0 => present + 1,
+            start if start < 0 => return Err(Error::Compacted.text()),
+            start => start,
+        };
+        Ok(Watcher {
+            range,
+            next,
+            filters: create.filters,
+            prev_kv: create.prev_kv,
+            fragment: create.fragment,
+            progress_notify: create.progress_notify,
+            told: false,
+        })
+    }
+
+    /// The event as this watcher gets it, if it does.
+    pub fn choose(&self, shared: &Shared<'_>) -> Option<Event> {
+        let event = shared.event;
+        let unwanted = if event.r#type == EventType::Put as i32 { FilterType::Noput } else { FilterType::Nodelete };
+        let old = event.kv.as_ref().is_none_or(|kv| kv.mod_revision < self.next);
+        if old || self.filters.contains(&(unwanted as i32)) {
+            return None;
+        }
+        Some(shared.copy(self.prev_kv))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Stream<W> {
+    pub wake: W,
+    pub watchers: BTreeMap<i64, Watcher>,
+    /// Watchers that are served from the history, by the revision they need next.
+    pub behind: BTreeSet<(i64, i64)>,
+    /// The client asked how far the stream is, and is told when all watchers are in step.
+    pub progress_asked: bool,
+    pub queued_bytes: usize,
+    queue: VecDeque<WatchResponse>,
+    next_id: i64,
+}
+
+fn size_bytes(event: &Event) -> usize {
+    let kvs = event.kv.iter().chain(&event.prev_kv);
+    kvs.map(|kv| kv.key.len() + kv.value.len() + EVENT_BYTES).sum()
+}
+
+fn response_bytes(response: &WatchResponse) -> usize {
+    EVENT_BYTES + response.events.iter().map(size_bytes).sum::<usize>()
+}
+
+impl<W> Stream<W> {
+    pub fn new(wake: W) -> Stream<W> {
+        Stream {
+            wake,
+            watchers: BTreeMap::new(),
+            behind: BTreeSet::new(),
+            progress_asked: false,
+            queued_bytes: 0,
+            queue: VecDeque::new(),
+            next_id: 0,
+        }
+    }
+
+    /// The number of a new watcher: the one asked for, or the next free one for 0.
+    pub fn choose_id(&mut self, asked: i64) -> Result<i64, &'static str> {
+        if asked != 0 {
+            let taken = self.watchers.contains_key(&asked);
+            return if taken { Err("mvcc: duplicate watch ID provided on the WatchStream") } else { Ok(asked) };
+        }
+        while self.watchers.contains_key(&self.next_id) {
+            self.next_id += 1;
+        }
+        self.next_id += 1;
+        Ok(self.next_id - 1)
+    }
+
+    pub fn push(&mut self, response: WatchResponse) {
+        self.queued_bytes += response_bytes(&response);
+        self.queue.push_back(response);
+    }
+
+    pub fn pop(&mut self) -> Option<WatchResponse> {
+        let response = self.queue.pop_front()?;
+        self.queued_bytes -= response_bytes(&response);
+        if self.queue.is_empty() {
+            // Its room, too: most streams are told something now and then, and some very much at once.
+            self.queue = VecDeque::new();
+        }
+        Some(response)
+    }
+
+    /// Queues events for a watcher; whether there are any. All of its events up to `upto` have come with them.
+    pub fn deliver(&mut self, watch_id: i64, events: Vec<Event>, upto: i64) -> bool {
+        let Some(watcher) = self.watchers.get_mut(&watch_id).filter(|_| !events.is_empty()) else { return false };
+        watcher.told = true;
+        let header = Some(ResponseHeader { revision: upto, ..Default::default() });
+        let whole = WatchResponse { header, watch_id, events, ..Default::default() };
+        if !watcher.fragment {
+            self.push(whole);
+            return true;
+        }
+        let mut part = WatchResponse { events: Vec::new(), ..whole.clone() };
+        let mut bytes = 0;
+        for event in whole.events {
+            bytes += size_bytes(&event);
+            if bytes > FRAGMENT_BYTES && !part.events.is_empty() {
+                bytes = size_bytes(&event);
+                let events = std::mem::take(&mut part.events);
+                self.push(WatchResponse { events, fragment: true, ..part.clone() });
+            }
+            part.events.push(event);
+        }
+        self.push(part);
+        true
+    }
+
+    /// Whether nothing up to `revision` is still to come for any watcher, and none waits for a revision after the next.
+    fn is_in_step(&self, revision: i64) -> bool {
+        self.behind.is_empty() && self.watchers.values().all(|w| w.next <= revision + 1)
+    }
+
+    /// Answers the client's question how far the stream is, if it asked and the answer would be true.
+    pub fn answer_progress(&mut self, revision: i64) -> bool {
+        if !self.progress_asked || !self.is_in_step(revision) {
+            return false;
+        }
+        self.progress_asked = false;
+        self.push(progress(-1, revision));
+        true
+    }
+
+    /// Tells watchers how far they are, if they want it and had no event for a while.
+    pub fn notify_progress(&mut self, revision: i64) -> bool {
+        let behind: BTreeSet<i64> = self.behind.iter().map(|(_, id)| *id).collect();
+        let mut due = Vec::new();
+        for (id, watcher) in &mut self.watchers {
+            let told = std::mem::take(&mut watcher.told);
+            if watcher.progress_notify && !told && !behind.contains(id) && watcher.next <= revision + 1 {
+                due.push(*id);
+            }
+        }
+        let any = !due.is_empty();
+        due.into_iter().for_each(|id| self.push(progress(id, revision)));
+        any
+    }
+}
+
+fn progress(watch_id: i64, revision: i64) -> WatchResponse {
+    let header = Some(ResponseHeader { revision, ..Default::default() });
+    WatchResponse { header, watch_id, ..Default::default() }
+}

@@ -1,0 +1,78 @@
+//! Who is heard, since when the others are not, and whose disk is full: what placement goes by.
+
+use cluster::Fitness;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use stdx::{Mono, NodeId};
+
+/// The nodes as this worker was told of them.
+#[derive(Debug, Default)]
+pub struct Presence {
+    heard: BTreeSet<NodeId>,
+    silent_since: BTreeMap<NodeId, Mono>,
+    full: BTreeSet<u64>,
+}
+
+impl Presence {
+    /// A node is linked and heard.
+    pub fn found(&mut self, node: NodeId) {
+        self.heard.insert(node);
+        self.silent_since.remove(&node);
+    }
+
+    /// A node is not heard any more.
+    pub fn lost(&mut self, node: NodeId, now: Mono) {
+        self.heard.remove(&node);
+        self.silent_since.entry(node).or_insert(now);
+    }
+
+    /// A node says whether it can lead, and if not, why.
+    pub fn fitness(&mut self, node: NodeId, fitness: Fitness) {
+        if fitness == Fitness::Full {
+            self.full.insert(node.0);
+        } else {
+            self.full.remove(&node.0);
+        }
+    }
+
+    /// Nodes whose disk is full.
+    pub fn full(&self) -> &BTreeSet<u64> {
+        &self.full
+    }
+
+    /// For how long each of `nodes` has been silent; those that are heard are left out. One that was never heard counts from the first
+    /// time that it is asked for.
+    pub fn silent(&mut self, nodes: impl Iterator<Item = u64>, now: Mono) -> BTreeMap<u64, Duration> {
+        let unheard = nodes.filter(|id| !self.heard.contains(&NodeId(*id)));
+        unheard.map(|id| (id, now.since(*self.silent_since.entry(NodeId(id)).or_insert(now)))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silence_is_counted_from_when_it_began() {
+        let at = |s: u64| Mono(s * 1_000_000_000);
+        let mut presence = Presence::default();
+        presence.found(NodeId(1));
+        presence.lost(NodeId(2), at(5));
+        presence.lost(NodeId(2), at(7));
+        let silent =
+            |presence: &mut Presence, s| presence.silent([1, 2, 3].into_iter(), at(s)).into_iter().collect::<Vec<_>>();
+        assert_eq!(silent(&mut presence, 10), [(2, Duration::from_secs(5)), (3, Duration::ZERO)]);
+        presence.found(NodeId(2));
+        assert_eq!(silent(&mut presence, 12), [(3, Duration::from_secs(2))]);
+    }
+
+    #[test]
+    fn a_disk_is_full_until_its_node_says_otherwise() {
+        let mut presence = Presence::default();
+        presence.fitness(NodeId(1), Fitness::Full);
+        presence.fitness(NodeId(2), Fitness::Unfit);
+        assert_eq!(*presence.full(), BTreeSet::from([1]));
+        presence.fitness(NodeId(1), Fitness::Unfit);
+        assert!(presence.full().is_empty());
+    }
+}

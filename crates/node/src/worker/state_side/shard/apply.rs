@@ -1,0 +1,130 @@
+//! What was decided becomes state here: entries of the log, memberships and snapshots.
+
+use super::check::Word;
+use super::{Shard, Step};
+use crate::io::StateOutput;
+use crate::worker::entry::Payload;
+use bytes::Bytes;
+use consensus::{Entry, EntryKind};
+use storage::EngineError;
+
+impl<R: Clone> Shard<R> {
+    /// Raft accepted a snapshot whose data is the state here: a fence from before ends.
+    pub fn accepted(&mut self, index: u64, out: &mut Vec<StateOutput<R>>) {
+        assert!(self.applied.index >= index, "Raft accepts a snapshot only after its data is installed");
+        if self.fenced && std::mem::take(&mut self.rebuilt) {
+            self.fenced = false;
+            self.handle.set_fenced(false);
+            out.push(StateOutput::Restored(self.handle.id));
+        }
+    }
+
+    /// A membership in force from `index` on, to be stored with the state there.
+    pub fn membership(&mut self, index: u64, encoded: Bytes) {
+        self.membership.push_back((index, encoded));
+    }
+
+    /// Applies committed entries and answers who waited for them.
+    ///
+    /// # Errors
+    /// When the engine fails or an entry does not decode: the replica must be fenced.
+    pub fn commit(&mut self, mut entries: Vec<Entry>, out: &mut Vec<StateOutput<R>>) -> Step {
+        while let Some((at, word)) = entries.iter().enumerate().find_map(|(at, entry)| Some((at, Word::of(entry)?))) {
+            // Replicas are compared as they stand behind this very entry.
+            let rest = entries.split_off(at + 1);
+            let index = entries[at].index;
+            self.apply(entries, out)?;
+            if self.applied.index == index {
+                self.learn(index, word, out)?;
+            }
+            entries = rest;
+        }
+        self.apply(entries, out)
+    }
+
+    fn apply(&mut self, entries: Vec<Entry>, out: &mut Vec<StateOutput<R>>) -> Step {
+        let mut batches = Vec::with_capacity(entries.len());
+        let mut done = Vec::with_capacity(entries.len());
+        let mut applied = self.applied.clone();
+        // Those that a snapshot overtook: its own is as new as it is.
+        while self.membership.front().is_some_and(|(at, _)| *at <= applied.index) {
+            self.membership.pop_front();
+        }
+        for entry in entries {
+            // A snapshot may have brought the replica past entries that the log delivers later.
+            if entry.index <= applied.index {
+                continue;
+            }
+            assert_eq!(
+                entry.index,
+                applied.index + 1,
+                "entries are applied one after another, none twice and none left out"
+            );
+            (applied.index, applied.term) = (entry.index, entry.term);
+            let mut payload = None;
+            if entry.kind == EntryKind::Normal && !entry.data.is_empty() {
+                let mut p = Payload::decode(entry.data)
+                    .map_err(|e| EngineError::Damaged(format!("entry {}: {e}", entry.index)))?;
+                applied.stamp_ms = applied.stamp_ms.max(p.stamp.0);
+                batches.push(std::mem::take(&mut p.batch));
+                payload = Some(p);
+            }
+            while self.membership.front().is_some_and(|(at, _)| *at <= entry.index) {
+                if let Some((_, encoded)) = self.membership.pop_front() {
+                    applied.membership = encoded;
+                }
+            }
+            done.push((entry.index, entry.term, payload));
+        }
+        if done.is_empty() {
+            return Ok(());
+        }
+        match &self.handle.local {
+            Some(local) => {
+                let observe = || batches.iter().for_each(|b| local.directory.observe(b));
+                self.replica.apply_with(&batches, applied.clone(), observe)?;
+                local.streams.note(&batches);
+            }
+            None => self.replica.apply(&batches, applied.clone())?,
+        }
+        self.applied = applied;
+        self.handle.set_applied(self.applied.index);
+        self.split.note(&batches, self.handle.held());
+        for (index, term, payload) in done {
+            let mut begins = false;
+            if let Some(reign) = &mut self.reign
+                && reign.term == term
+            {
+                begins = !std::mem::replace(&mut reign.begun, true);
+                if let Some(p) = &payload
+                    && p.proposer == self.node
+                {
+                    self.overlay.retire(p.sequence);
+                    self.proven(p.sequence, out);
+                    out.extend(self.split.applied(p.sequence).map(|(to, word)| StateOutput::Tell(to, word)));
+                }
+            }
+            let changes = self.announce((index, term), payload.as_ref(), begins, out);
+            self.pending.applied(self.node, index, term, payload.as_ref(), |to, outcome| {
+                out.push(StateOutput::Reply(to, outcome))
+            });
+            // Behind the replies: a client that changes its own copy is told after its answer.
+            out.extend(changes.map(StateOutput::Changed));
+        }
+        self.serve_tails(out)
+    }
+
+    /// The replica was replaced by a snapshot, and its directory with it. One that is fenced stays so until Raft has accepted it.
+    ///
+    /// # Errors
+    /// When the engine cannot read.
+    pub fn installed(&mut self, out: &mut Vec<StateOutput<R>>) -> Step {
+        self.check.give_up();
+        self.applied = self.replica.applied();
+        self.rebuilt = self.fenced;
+        self.handle.set_applied(self.applied.index);
+        self.split.note(&[], self.handle.held());
+        self.pending.skipped(self.applied.index, |to, outcome| out.push(StateOutput::Reply(to, outcome)));
+        self.serve_tails(out)
+    }
+}

@@ -1,0 +1,382 @@
+//! Comparing the replicas of a shard. Now and then its leader says in the log which span of keys is next. Every replica
+//! keeps its state as it stands behind that entry, sums the span up in small steps, and has the leader write the checksum
+//! into the log as well. So all of them know what each holds, whoever leads, and one that differs from the majority finds
+//! that out by itself: it is damaged.
+//!
+//! ```text
+//!   leader ─ Span ─▶ log ─▶ replicas: freeze, sum up ─ Sum ─▶ leader ─▶ log ─▶ replicas: compare
+//! ```
+//!
+//! That is done from the level of the cluster on at which all nodes know it (`cluster::Feature::Comparing`): one that sums up
+//! in another way would be taken for damaged. An entry removes what it writes, so it changes nothing, and what a leader is
+//! told has the form of an order, which those refuse that do not know it.
+
+use super::{Shard, Step};
+use crate::io::{StateOutput, Task};
+use crate::worker::entry::Payload;
+use crate::worker::state_side::pending::Waiter;
+use bytes::Bytes;
+use command::Reply;
+use consensus::{Entry, EntryKind, Membership};
+use state::records::Kind;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use stdx::codec::{Put, Reader};
+use stdx::{Mono, NodeId, Rng, WallMs};
+use storage::{Batch, Checksum, EngineError, Op, Summed};
+
+/// How replicas are compared.
+#[derive(Clone, Copy, Debug)]
+pub struct CheckConfig {
+    /// How often those of each shard are; zero: only when somebody asks for it.
+    pub interval: Duration,
+    /// How long a replica that has its checksum waits for those of others. The spans of a shard are as far apart.
+    pub patience: Duration,
+    /// Keys and values of one span, in bytes. While a replica sums them up, it keeps what has changed since.
+    pub span_bytes: u64,
+}
+
+impl Default for CheckConfig {
+    fn default() -> Self {
+        CheckConfig {
+            interval: Duration::from_secs(24 * 3600),
+            patience: Duration::from_secs(30),
+            span_bytes: 64 << 20,
+        }
+    }
+}
+
+/// Bytes that are summed up with each tick: about a millisecond of the worker's time.
+const STEP_BYTES: u64 = 128 << 10;
+
+/// What a shard's leader is told, as an order, so that the replicas are compared at once.
+pub const CHECK: &[u8] = &[BEGIN];
+
+/// The record in which the log says something, and which is never there.
+const KEY: &[u8] = &[Kind::Check as u8, b'c', b'h', b'e', b'c', b'k'];
+
+// First bytes: persisted, and never used twice. Orders begin with a brace.
+const BEGIN: u8 = 1;
+const SPAN: u8 = 2;
+const SUM: u8 = 3;
+
+/// What is said, in the log or to a leader.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Word {
+    /// To a leader alone: all spans are to be compared, from now on.
+    Begin,
+    /// The span that ends with so many bytes behind the key `after` is compared.
+    Span { bytes: u64, after: Bytes },
+    /// What a node holds of the span that the entry at `index` began.
+    Sum { node: NodeId, index: u64, checksum: u64 },
+}
+
+impl Word {
+    /// The word in what a leader is told; `None` for orders, and for words of later versions.
+    pub fn decode(bytes: &Bytes) -> Option<Word> {
+        let mut r = Reader::new(bytes.clone());
+        let word = match r.u8().ok()? {
+            BEGIN => Word::Begin,
+            SPAN => Word::Span { bytes: r.varint().ok()?, after: r.bytes().ok()? },
+            SUM => Word::Sum { node: NodeId(r.varint().ok()?), index: r.varint().ok()?, checksum: r.u64().ok()? },
+            _ => return None,
+        };
+        r.finish().ok().map(|()| word)
+    }
+
+    fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        match self {
+            Word::Begin => out.put_u8(BEGIN),
+            Word::Span { bytes, after } => {
+                out.put_u8(SPAN);
+                out.put_varint(*bytes);
+                out.put_bytes(after);
+            }
+            Word::Sum { node, index, checksum } => {
+                out.put_u8(SUM);
+                out.put_varint(node.0);
+                out.put_varint(*index);
+                out.put_u64(*checksum);
+            }
+        }
+        out.into()
+    }
+
+    /// The effects of an entry that says it: none.
+    fn batch(&self) -> Batch {
+        let key = Bytes::from_static(KEY);
+        Batch { ops: vec![Op::Put(key.clone(), self.encode()), Op::Delete(key)] }
+    }
+
+    /// What an entry says. The last bytes of all others tell them apart, at no cost.
+    pub fn of(entry: &Entry) -> Option<Word> {
+        if entry.kind != EntryKind::Normal || !entry.data.ends_with(KEY) {
+            return None;
+        }
+        let payload = Payload::decode(entry.data.clone()).ok()?;
+        match payload.batch.ops.as_slice() {
+            [Op::Put(key, word), Op::Delete(_)] if key == KEY => Word::decode(word),
+            _ => None,
+        }
+    }
+}
+
+/// How far the check of a shard has come, as this replica knows it.
+#[derive(Default)]
+pub struct Check {
+    /// The next span begins behind this key; empty: at the first one.
+    after: Bytes,
+    /// When the leader begins it.
+    due_at: Option<Mono>,
+    round: Option<Round>,
+    /// Whether this replica knows that all were equal in every span since the first one.
+    all_equal: bool,
+}
+
+/// A span that is being compared.
+struct Round {
+    /// The entry that began it.
+    index: u64,
+    /// Until this replica has its own checksum.
+    making: Option<Checksum>,
+    sums: BTreeMap<NodeId, u64>,
+    /// How long others are waited for from then on.
+    until: Mono,
+    /// What was told of it.
+    found: Option<String>,
+}
+
+impl Check {
+    /// The state is not what it was: what was begun with it counts no more.
+    pub fn give_up(&mut self) {
+        (self.round, self.all_equal) = (None, false);
+    }
+}
+
+impl<R: Clone> Shard<R> {
+    /// This replica leads, and is told something.
+    pub(super) fn hear(
+        &mut self,
+        word: &Word,
+        task: Task<R>,
+        now: Mono,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) {
+        self.evaluations += 1;
+        let order = self.evaluations;
+        if *word == Word::Begin {
+            self.check = Check { due_at: Some(now), ..Check::default() };
+            self.reply_as_leader(order, task, Reply::OK, now, out);
+        } else {
+            self.say(word, vec![Waiter { order, task, reply: Reply::OK, wrote: true }], wall, rng, out);
+        }
+    }
+
+    /// Says something in the log, with an entry of its own.
+    fn say(
+        &mut self,
+        word: &Word,
+        waiters: Vec<Waiter<R>>,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) {
+        self.log_alone(word.batch(), waiters, wall, rng, out);
+    }
+
+    /// Begins the next span if this replica leads and it is time. Returns whether it did.
+    pub fn begin_span(
+        &mut self,
+        config: &CheckConfig,
+        now: Mono,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> bool {
+        if self.check.due_at.is_none() && !config.interval.is_zero() {
+            // Shards are spread over the time, also when all replicas have just been opened.
+            let spread_ms = u64::try_from(config.interval.as_millis()).unwrap_or(u64::MAX);
+            self.check.due_at = Some(now + Duration::from_millis(rng.below(spread_ms)));
+        }
+        if !self.evaluates() || self.check.due_at.is_none_or(|at| now < at) {
+            return false;
+        }
+        // Unless something comes of it, it is tried again then.
+        self.check.due_at = Some(now + config.patience);
+        // The only replica has nobody to be rebuilt from: damage that nobody meets is not to be looked for.
+        if self.members().voters.len() < 2 {
+            return false;
+        }
+        let word = Word::Span { bytes: config.span_bytes, after: self.check.after.clone() };
+        self.say(&word, Vec::new(), wall, rng, out);
+        true
+    }
+
+    /// The entry at `at`, the last one that is applied, says this.
+    ///
+    /// # Errors
+    /// As `compare`.
+    pub(super) fn learn(&mut self, at: u64, word: Word, out: &mut Vec<StateOutput<R>>) -> Step {
+        match word {
+            Word::Begin => Ok(()),
+            Word::Span { bytes, after } => {
+                self.compare(true, out)?;
+                // What cannot be read costs a check, no replica: see `sum_up`.
+                let snapshot = self.replica.snapshot().ok();
+                self.check.all_equal = snapshot.is_some() && (self.check.all_equal || after.is_empty());
+                self.check.round = snapshot.map(|snapshot| Round {
+                    index: at,
+                    making: Some(Checksum::new(snapshot, after, bytes)),
+                    sums: BTreeMap::new(),
+                    until: Mono(0),
+                    found: None,
+                });
+                Ok(())
+            }
+            Word::Sum { node, index, checksum } => {
+                // What it holds itself it knows better than the log, which may tell of an earlier life.
+                if let Some(round) = &mut self.check.round
+                    && round.index == index
+                    && node != self.node
+                {
+                    round.sums.insert(node, checksum);
+                }
+                self.compare(false, out)
+            }
+        }
+    }
+
+    /// Time has passed: goes on summing up, if it may, and ends what was waited for long enough. Returns whether it has
+    /// more to sum up.
+    ///
+    /// # Errors
+    /// As `compare`.
+    pub fn sum_up(
+        &mut self,
+        config: &CheckConfig,
+        may_step: bool,
+        now: Mono,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Result<bool, EngineError> {
+        let Some(round) = &mut self.check.round else { return Ok(false) };
+        let Some(making) = &mut round.making else {
+            if now >= round.until {
+                self.compare(true, out)?;
+                self.check.round = None;
+            }
+            return Ok(false);
+        };
+        if !may_step {
+            return Ok(true);
+        }
+        // Nobody is rebuilt for damage that is met here: all replicas read the same span now, and those that fail would
+        // forget together what they hold. The engine remembers it, and is set aside when enough other nodes are whole.
+        let Ok(step) = making.step(STEP_BYTES) else {
+            self.check.give_up();
+            return Ok(false);
+        };
+        let Some(Summed { checksum, last }) = step else { return Ok(true) };
+        (round.making, round.until) = (None, now + config.patience);
+        round.sums.insert(self.node, checksum);
+        let word = Word::Sum { node: self.node, index: round.index, checksum };
+        out.push(StateOutput::Tell(self.handle.id, word.encode()));
+        let pause = if last.is_some() { config.patience } else { config.interval };
+        self.check.due_at = (!pause.is_zero()).then(|| now + pause);
+        self.check.after = last.unwrap_or_default();
+        self.compare(false, out).map(|()| false)
+    }
+
+    /// Compares the checksums that are known; `at_last` when no more will come.
+    ///
+    /// # Errors
+    /// `Damaged` when this replica differs from the majority.
+    fn compare(&mut self, at_last: bool, out: &mut Vec<StateOutput<R>>) -> Step {
+        let members = self.members();
+        let Some(round) = &mut self.check.round else { return Ok(()) };
+        let (index, ours) = (round.index, round.sums.get(&self.node).copied());
+        let right = majority(&members, &round.sums);
+        let first = right.or_else(|| round.sums.values().next().copied());
+        let odd = round.sums.iter().filter(|(_, sum)| Some(**sum) != first).map(|(node, _)| node.to_string());
+        let odd: Vec<String> = odd.collect();
+        let is_complete = members.voters.iter().chain([&self.node]).all(|node| round.sums.contains_key(node));
+        let found = match right {
+            _ if odd.is_empty() => None,
+            Some(_) => Some(format!("{} differed from the majority behind entry {index}", odd.join(" "))),
+            None if at_last => {
+                Some(format!("replicas differed behind entry {index}, and no majority agreed: none is repaired"))
+            }
+            None => None,
+        };
+        if found.is_some() && found != round.found {
+            round.found.clone_from(&found);
+            out.push(StateOutput::Compared(self.handle.id, found));
+        }
+        if right.is_some() && ours.is_some() && ours != right {
+            return Err(EngineError::Damaged(format!("it differs from the majority behind entry {index}")));
+        }
+        if at_last {
+            self.check.all_equal &= is_complete && odd.is_empty();
+            if self.check.after.is_empty() && self.check.all_equal {
+                out.push(StateOutput::Compared(self.handle.id, None));
+            }
+        }
+        Ok(())
+    }
+
+    fn members(&self) -> Membership {
+        Membership::decode(self.applied.membership.clone()).unwrap_or_default()
+    }
+}
+
+/// The checksum that most voters have; most of both halves while members change.
+fn majority(members: &Membership, sums: &BTreeMap<NodeId, u64>) -> Option<u64> {
+    let most = |voters: &[NodeId], sum: u64| {
+        let agree = voters.iter().filter(|voter| sums.get(*voter) == Some(&sum)).count();
+        2 * agree > voters.len()
+    };
+    let outgoing = &members.voters_outgoing;
+    sums.values().copied().find(|sum| most(&members.voters, *sum) && (outgoing.is_empty() || most(outgoing, *sum)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_bytes() {
+        let span = Word::Span { bytes: 300, after: Bytes::from_static(b"k") };
+        let sum = Word::Sum { node: NodeId(2), index: 300, checksum: 7 };
+        let golden: [(Word, &[u8]); 3] = [
+            (Word::Begin, CHECK),
+            (span.clone(), &[2, 0xac, 2, 1, b'k']),
+            (sum, &[3, 2, 0xac, 2, 7, 0, 0, 0, 0, 0, 0, 0]),
+        ];
+        for (word, bytes) in golden {
+            assert_eq!(word.encode(), bytes);
+            assert_eq!(Word::decode(&word.encode()), Some(word));
+        }
+        assert_eq!(Word::decode(&Bytes::from_static(br#"{"order":"pause"}"#)), None);
+        let payload = Payload { proposer: NodeId(1), sequence: 1, stamp: WallMs(1), batch: span.batch() };
+        let mut entry = Entry { term: 1, index: 1, kind: EntryKind::Normal, data: payload.encode() };
+        assert_eq!(Word::of(&entry), Some(span));
+        entry.data = Payload { batch: Batch { ops: vec![Op::Delete(Bytes::from_static(KEY))] }, ..payload }.encode();
+        assert_eq!(Word::of(&entry), None);
+    }
+
+    #[test]
+    fn a_majority_is_one_of_all_voters() {
+        let mut members = Membership::of_voters([1, 2, 3].map(NodeId));
+        let sums = |sums: &[(u64, u64)]| -> BTreeMap<NodeId, u64> {
+            sums.iter().map(|(node, sum)| (NodeId(*node), *sum)).collect()
+        };
+        assert_eq!(majority(&members, &sums(&[(1, 7)])), None);
+        assert_eq!(majority(&members, &sums(&[(1, 7), (2, 8), (4, 7)])), None, "4 does not vote");
+        assert_eq!(majority(&members, &sums(&[(1, 7), (2, 8), (3, 8)])), Some(8));
+        members.voters_outgoing = [3, 4, 5].map(NodeId).to_vec();
+        assert_eq!(majority(&members, &sums(&[(1, 7), (2, 8), (3, 8)])), None);
+        assert_eq!(majority(&members, &sums(&[(2, 8), (3, 8), (5, 8)])), Some(8));
+    }
+}

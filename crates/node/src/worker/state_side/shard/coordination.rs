@@ -1,0 +1,116 @@
+//! A coordination keyspace on its shard: requests that wait for events, and what its leader does by itself.
+//!
+//! Events are read from applied state, so every replica tells them, whoever leads. A request that waits for some costs nothing until
+//! the keyspace's revision rises.
+
+use super::{IN_FLIGHT_MAX, Shard, Step};
+use crate::io::{ConsensusInput, StateOutput, Task};
+use command::{Coordinate, Fault, Work};
+use state::coordination::{Watched, read, revision};
+use std::time::Duration;
+use stdx::{Mono, Rng, WallMs};
+use storage::EngineError;
+
+/// Requests that wait for events of one keyspace on one node; one more is refused as overload. Each node needs one.
+const TAILS_MAX: usize = 1_024;
+
+/// A request that waits for events.
+pub(super) struct Tail<R> {
+    task: Task<R>,
+    after: i64,
+    until: Mono,
+}
+
+impl<R: Clone> Shard<R> {
+    /// Answers a request for events, or lets it wait for the next one.
+    pub(super) fn tail(&mut self, task: Task<R>, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
+        let Work::Coordinate(Coordinate::Events { after, wait_ms, .. }) = task.request.work else { return Ok(()) };
+        let until = now + Duration::from_millis(u64::from(wait_ms));
+        let tail = Tail { task, after, until };
+        let reached = revision(&self.replica.read());
+        match reached {
+            Ok(reached) if reached > after || until <= now || self.draining => return self.tell(vec![tail], out),
+            Ok(_) if self.tails.len() >= TAILS_MAX => {
+                out.push(StateOutput::Reply(tail.task.to, Err(Fault::Overloaded)));
+            }
+            _ => self.tails.push(tail),
+        }
+        reached.map(drop)
+    }
+
+    /// Answers these. When the replica cannot be read, those without an answer wait on: fencing it gives them back.
+    fn tell(&mut self, tails: Vec<Tail<R>>, out: &mut Vec<StateOutput<R>>) -> Step {
+        let mut tails = tails.into_iter();
+        while let Some(tail) = tails.next() {
+            let Work::Coordinate(request) = &tail.task.request.work else { continue };
+            let answer = read(&self.replica.read(), request);
+            match answer {
+                Ok(reply) => out.extend(reply.map(|reply| StateOutput::Reply(tail.task.to, Ok(reply)))),
+                Err(error) => {
+                    self.tails.push(tail);
+                    self.tails.extend(tails);
+                    return Err(error);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers those for whom there is something.
+    pub(super) fn serve_tails(&mut self, out: &mut Vec<StateOutput<R>>) -> Step {
+        if self.tails.is_empty() {
+            return Ok(());
+        }
+        let reached = revision(&self.replica.read())?;
+        self.end_tails(|tail| reached > tail.after, out)
+    }
+
+    /// Answers those who waited as long as they wanted to: there is nothing.
+    pub fn end_due_tails(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
+        self.end_tails(|tail| now >= tail.until, out)
+    }
+
+    /// Answers those that `which` names.
+    pub(super) fn end_tails(&mut self, which: impl Fn(&Tail<R>) -> bool, out: &mut Vec<StateOutput<R>>) -> Step {
+        if !self.tails.iter().any(&which) {
+            return Ok(());
+        }
+        let (ended, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut self.tails).into_iter().partition(which);
+        self.tails = rest;
+        self.tell(ended, out)
+    }
+
+    /// Gives back everyone who waits: this replica cannot be read.
+    pub(super) fn drop_tails(&mut self, out: &mut Vec<StateOutput<R>>) {
+        let tails = std::mem::take(&mut self.tails);
+        out.extend(tails.into_iter().map(|tail| StateOutput::Bounce(tail.task, self.leader)));
+    }
+
+    /// Ends leases whose time is over, and deletes what compaction left. Returns whether more is due.
+    pub fn tend(
+        &mut self,
+        now: Mono,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Result<bool, EngineError> {
+        if !self.evaluates() {
+            return Ok(false);
+        }
+        let elapsed = now.since(std::mem::replace(&mut self.tended_at, now));
+        let watched = Watched { elapsed, leads: self.handle.lease_valid(now) };
+        let env = self.env(0, 2, wall);
+        let limits = self.coordination;
+        let tended = self.build(rng, |builder, on| builder.tend(on, env, &limits, watched))?;
+        self.drop_empty_builder();
+        self.seal_if_large(wall, rng, out);
+        if tended.doubt {
+            // Nobody waits for this proof but the next step.
+            let token = self.next_token;
+            self.next_token += 1;
+            out.push(StateOutput::Consensus(ConsensusInput::Barrier { shard: self.handle.id, token }));
+        }
+        // Writers may keep the pipeline full for as long as they like: then the work goes on, but leaves them most of the time.
+        Ok(tended.more && self.pending.len() < IN_FLIGHT_MAX)
+    }
+}

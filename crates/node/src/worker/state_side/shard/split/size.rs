@@ -1,0 +1,150 @@
+//! How much a shard holds and is asked, and where its middle lies.
+
+use crate::io::StateOutput;
+use crate::worker::state_side::loads::report;
+use crate::worker::state_side::shard::{Shard, Step};
+use cluster::placement::{Load, Measured};
+use command::{Slot, SlotRange};
+use state::split;
+use std::time::Duration;
+use stdx::{Mono, ShardId};
+use storage::EngineError;
+
+/// Below this size, in bytes, what the engine says of a part of a shard is too coarse, and keys are counted instead.
+const COARSE_BYTES: u64 = 256 << 20;
+/// Requests are counted for so long: a burst is no reason to split a shard.
+const COUNTED: Duration = Duration::from_secs(60);
+
+/// How many requests a leader answers.
+#[derive(Debug, Default)]
+pub struct Rate {
+    /// When counting began, and how many there were before.
+    since: Option<(Mono, u64)>,
+    /// In a second, in the latest span that is over.
+    rate: u64,
+}
+
+impl Rate {
+    /// There were so many requests by now. Gives how many there are in a second.
+    fn count(&mut self, all: u64, now: Mono) -> u64 {
+        let (since, before) = *self.since.get_or_insert((now, all));
+        let passed = now.since(since);
+        if passed >= COUNTED {
+            self.rate = all.saturating_sub(before) / passed.as_secs().max(1);
+            self.since = Some((now, all));
+        }
+        self.rate
+    }
+}
+
+/// The first slot of the second half of what slots have; `None` if no slot leaves a quarter on either side.
+fn half(weights: &[(Slot, u64)]) -> Option<u16> {
+    let all: u64 = weights.iter().map(|(_, weight)| weight).sum();
+    let mut before = 0;
+    let parted = weights.windows(2).filter_map(|pair| {
+        let [(_, weight), (next, _)] = pair else { return None };
+        before += weight;
+        Some((before.min(all - before), next.0))
+    });
+    parted.max_by_key(|(smaller, _)| *smaller).filter(|(smaller, _)| smaller * 4 >= all && all > 0).map(|(_, at)| at)
+}
+
+impl<R: Clone> Shard<R> {
+    /// Tells the leader of the system shard if this one has too much.
+    pub(super) fn measure(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
+        let extent = self.handle.extent();
+        let slots = extent.slots;
+        let rate = self.split.rate.count(self.handle.uses().count(), now);
+        if !extent.may_split
+            || extent.forming
+            || extent.child.is_some()
+            || self.split.held.is_some_and(|held| held != slots)
+        {
+            return Ok(());
+        }
+        let rules = self.split.rules;
+        let size = self.bytes_of(slots)?;
+        let is_large = rules.split_above > 0 && size > rules.split_above;
+        let is_hot = rules.split_above_rate > 0 && rate > rules.split_above_rate;
+        if is_large || is_hot {
+            let rate = Measured { amount: rate, half: half(&self.handle.uses().latest(slots)) };
+            let size = Measured { amount: size, half: if is_large { self.half_of_size(slots, size)? } else { None } };
+            out.push(StateOutput::Tell(ShardId::SYSTEM, report(self.handle.id, &Load { slots, size, rate })));
+        }
+        Ok(())
+    }
+
+    /// Bytes in some slots, roughly.
+    fn bytes_of(&self, slots: SlotRange) -> Result<u64, EngineError> {
+        let ranges = split::ranges(&self.replica.read(), slots)?;
+        Ok(ranges.iter().map(|(start, end)| self.replica.approximate_bytes_between(start, end)).sum())
+    }
+
+    fn keys_of(&self, slots: SlotRange) -> Result<Vec<(Slot, u64)>, EngineError> {
+        let mut keys = split::keys_by_slot(&self.replica.read())?;
+        keys.retain(|(slot, _)| slots.contains(*slot));
+        Ok(keys)
+    }
+
+    /// The first slot of the second half of `all` bytes; `None` if no slot leaves a quarter on either side.
+    fn half_of_size(&self, slots: SlotRange, all: u64) -> Result<Option<u16>, EngineError> {
+        if all < COARSE_BYTES {
+            return Ok(half(&self.keys_of(slots)?));
+        }
+        let Some(at) = self.middle()? else { return Ok(None) };
+        let before = self.bytes_of(SlotRange { end: at - 1, ..slots })?;
+        Ok((before.min(all.saturating_sub(before)) * 4 >= all).then_some(at))
+    }
+
+    /// The slot from which on the shard has half of what it has; `None` when it holds a single one.
+    pub(super) fn middle(&self) -> Result<Option<u16>, EngineError> {
+        let slots = self.split.held.unwrap_or(self.handle.extent().slots);
+        if slots.start == slots.end {
+            return Ok(None);
+        }
+        let all = self.bytes_of(slots)?;
+        let (mut low, mut high) = (slots.start + 1, slots.end);
+        if all >= COARSE_BYTES {
+            while low < high {
+                let middle = low + (high - low) / 2;
+                let before = SlotRange { end: middle - 1, ..slots };
+                if self.bytes_of(before)? * 2 < all { low = middle + 1 } else { high = middle }
+            }
+            return Ok(Some(low));
+        }
+        let keys = self.keys_of(slots)?;
+        let all: u64 = keys.iter().map(|(_, keys)| keys).sum();
+        let mut passed = 0;
+        let half = keys.iter().find(|(_, keys)| {
+            passed += keys;
+            passed * 2 >= all
+        });
+        let at = half.filter(|_| all > 0).map_or(slots.start + (slots.end - slots.start) / 2, |(slot, _)| slot.0);
+        Ok(Some((at + 1).clamp(low, high)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slot_that_has_nearly_everything_is_not_halved() {
+        let half =
+            |weights: &[(u16, u64)]| half(&weights.iter().map(|(slot, n)| (Slot(*slot), *n)).collect::<Vec<_>>());
+        assert_eq!(half(&[(3, 10), (5, 10), (9, 10), (12, 10)]), Some(9));
+        assert_eq!(half(&[(3, 10), (5, 30)]), Some(5));
+        assert_eq!(half(&[(3, 10), (5, 31)]), None);
+        assert_eq!(half(&[(3, 10), (5, 100), (9, 10)]), None);
+        assert_eq!((half(&[]), half(&[(3, 10)])), (None, None));
+    }
+
+    #[test]
+    fn a_burst_does_not_count() {
+        let (mut rate, second) = (Rate::default(), |s: u64| Mono(s * 1_000_000_000));
+        assert_eq!(rate.count(5_000, second(10)), 0, "what was before is not of this reign");
+        assert_eq!(rate.count(605_000, second(20)), 0);
+        assert_eq!(rate.count(605_000, second(70)), 10_000);
+        assert_eq!(rate.count(605_000, second(130)), 0);
+    }
+}

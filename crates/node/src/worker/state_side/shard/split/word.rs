@@ -1,0 +1,109 @@
+//! What the leaders of two shards say to each other while one gives slots to the other. It has the form of an order, whose first byte is
+//! none of these.
+
+use bytes::Bytes;
+use command::SlotRange;
+use state::split::{Mark, put_slots, read_slots};
+use stdx::ShardId;
+use stdx::codec::{DecodeError, Put, Reader};
+use storage::Batch;
+
+/// What a shard's leader is told, as an order, to say where its middle is: the first slot of the second half.
+pub const MIDDLE: &[u8] = &[ASK_MIDDLE];
+
+// First bytes, none of which is used by `super::check`: never reuse one.
+const PART: u8 = 16;
+const HAS: u8 = 17;
+const OPEN: u8 = 18;
+const ASK_MIDDLE: u8 = 19;
+
+/// What is said.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Word {
+    /// To the new shard: a part of a copy, which makes it complete if it is the last one.
+    Part { from: ShardId, mark: Mark, is_last: bool, batch: Batch },
+    /// Back: it has that part. Number 0: it still forgets an earlier copy, and is to be told again.
+    Has(Mark),
+    /// To the new shard: it holds these slots from here on. This was the last part, and the old one's time is so far.
+    Open { last: Mark, slots: SlotRange, stamp_ms: u64 },
+    /// Where is the middle?
+    Middle,
+}
+
+impl Word {
+    /// The word in what a leader is told; `None` for anything else.
+    pub fn decode(bytes: &Bytes) -> Option<Word> {
+        if !(PART..=ASK_MIDDLE).contains(bytes.first()?) {
+            return None;
+        }
+        read(Reader::new(bytes.clone())).ok()
+    }
+
+    pub fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        match self {
+            Word::Part { from, mark, is_last, batch } => {
+                out.reserve(batch.size() + batch.ops.len() * 8 + 64);
+                out.put_u8(PART);
+                out.put_varint(u64::from(from.0));
+                mark.put(&mut out);
+                out.put_u8(u8::from(*is_last));
+                batch.encode(&mut out);
+            }
+            Word::Has(mark) => {
+                out.put_u8(HAS);
+                mark.put(&mut out);
+            }
+            Word::Open { last, slots, stamp_ms } => {
+                out.put_u8(OPEN);
+                last.put(&mut out);
+                put_slots(*slots, &mut out);
+                out.put_varint(*stamp_ms);
+            }
+            Word::Middle => out.put_u8(ASK_MIDDLE),
+        }
+        out.into()
+    }
+}
+
+fn read(mut r: Reader) -> Result<Word, DecodeError> {
+    let word = match r.u8()? {
+        PART => {
+            let from = u32::try_from(r.varint()?).map_err(|_| DecodeError::Malformed("a shard"))?;
+            let (mark, is_last) = (Mark::read(&mut r)?, r.u8()? != 0);
+            Word::Part { from: ShardId(from), mark, is_last, batch: Batch::decode(&mut r)? }
+        }
+        HAS => Word::Has(Mark::read(&mut r)?),
+        OPEN => Word::Open { last: Mark::read(&mut r)?, slots: read_slots(&mut r)?, stamp_ms: r.varint()? },
+        ASK_MIDDLE => Word::Middle,
+        _ => return Err(DecodeError::Malformed("a word about a split")),
+    };
+    r.finish().map(|()| word)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use storage::Op;
+
+    #[test]
+    fn golden_bytes() {
+        let mark = Mark { term: 7, copy: 1, part: 300 };
+        let batch = Batch { ops: vec![Op::Delete(Bytes::from_static(b"k"))] };
+        let golden: [(Word, &[u8]); 4] = [
+            (Word::Part { from: ShardId(2), mark, is_last: true, batch }, &[16, 2, 7, 1, 0xac, 2, 1, 1, 2, 1, b'k']),
+            (Word::Has(mark), &[17, 7, 1, 0xac, 2]),
+            (
+                Word::Open { last: mark, slots: SlotRange { start: 5, end: 300 }, stamp_ms: 9 },
+                &[18, 7, 1, 0xac, 2, 5, 0xac, 2, 9],
+            ),
+            (Word::Middle, MIDDLE),
+        ];
+        for (word, bytes) in golden {
+            assert_eq!(word.encode(), bytes);
+            assert_eq!(Word::decode(&word.encode()), Some(word));
+            assert!((0..bytes.len()).all(|cut| Word::decode(&Bytes::copy_from_slice(&bytes[..cut])).is_none()));
+        }
+        assert_eq!(Word::decode(&Bytes::from_static(br#"{"order":"pause"}"#)), None);
+    }
+}

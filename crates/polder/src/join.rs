@@ -1,0 +1,105 @@
+//! `polder join`: one node that comes into a cluster with the address of a member and a token. What else it has to know is assumed, or told
+//! by the cluster.
+
+use crate::cli::{EXIT_FAILED, EXIT_USAGE, JoinArgs};
+use crate::start::{load, serve};
+use server::config::{Config, Sources};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::process::ExitCode;
+
+/// Where members listen for other nodes unless they are told otherwise.
+const PEER_PORT: u16 = 8379;
+
+/// Runs the node until it is told to stop.
+pub fn run(args: &JoinArgs) -> ExitCode {
+    let member = with_port(&args.address);
+    let mut overrides = args.config.overrides.clone();
+    overrides.push(("join.address".to_owned(), member.clone()));
+    overrides.extend(args.token.iter().map(|token| ("join.token".to_owned(), token.clone())));
+    overrides.extend(args.data_dir.iter().map(|dir| ("data_dir".to_owned(), dir.display().to_string())));
+    // Without it others would be told of an address where they do not find this node.
+    let assumed = match own_address(&member) {
+        Ok(own) => assumed(own),
+        Err(error) => {
+            eprintln!("polder: there is no way to {member}: {error}");
+            return EXIT_FAILED.into();
+        }
+    };
+    let config = match load(Sources { file: args.config.config.clone(), overrides, assumed, ..Sources::default() }) {
+        Ok(config) => config,
+        Err(code) => return code,
+    };
+    if config.join.token.is_none() {
+        eprintln!("polder: a node joins with a token: `polder cluster token` makes one, on any node of the cluster");
+        return EXIT_USAGE.into();
+    }
+    serve(config)
+}
+
+/// The address with a port.
+fn with_port(address: &str) -> String {
+    match address.parse::<IpAddr>() {
+        Ok(ip) => SocketAddr::new(ip, PEER_PORT).to_string(),
+        Err(_) if address.contains(':') => address.to_owned(),
+        Err(_) => format!("{address}:{PEER_PORT}"),
+    }
+}
+
+/// This machine's address on the way to a member. Nothing is sent for it.
+fn own_address(member: &str) -> io::Result<IpAddr> {
+    let member = member.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
+    let any: IpAddr = if member.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0))?;
+    socket.connect(member)?;
+    Ok(socket.local_addr()?.ip())
+}
+
+/// Where a node listens whose cluster is on other machines: where these reach it. That the network may be trusted was decided when they
+/// were started.
+fn assumed(own: IpAddr) -> Vec<(&'static str, String)> {
+    let Some(Config { listen, .. }) = server::config::load(&Sources::default()).ok().filter(|_| !own.is_loopback())
+    else {
+        return Vec::new();
+    };
+    let listeners = [
+        ("listen.redis", listen.redis),
+        ("listen.redis_cluster", listen.redis_cluster),
+        ("listen.peer", listen.peer),
+        ("listen.http", listen.http),
+        ("listen.etcd", listen.etcd),
+    ];
+    let addresses = listeners.map(|(key, address)| (key, SocketAddr::new(own, address.port()).to_string()));
+    addresses.into_iter().chain([("protected_mode", "false".to_owned())]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_needs_no_port() {
+        for (written, meant) in [
+            ("10.0.0.1", "10.0.0.1:8379"),
+            ("10.0.0.1:9", "10.0.0.1:9"),
+            ("n1.example", "n1.example:8379"),
+            ("n1:9", "n1:9"),
+            ("::1", "[::1]:8379"),
+            ("[::1]:9", "[::1]:9"),
+        ] {
+            assert_eq!(with_port(written), meant);
+        }
+        assert_eq!(server::config::load(&Sources::default()).unwrap().listen.peer.port(), PEER_PORT);
+    }
+
+    #[test]
+    fn a_node_listens_where_its_cluster_reaches_it() {
+        assert_eq!(own_address("127.0.0.1:8379").unwrap(), IpAddr::from([127, 0, 0, 1]));
+        assert!(assumed(IpAddr::from([127, 0, 0, 1])).is_empty(), "what is on this machine alone stays so");
+        let token = format!("4.orders.{}", "0a".repeat(20));
+        let (assumed, overrides) = (assumed(IpAddr::from([10, 0, 0, 4])), vec![("join.token".to_owned(), token)]);
+        let config = server::config::load(&Sources { assumed, overrides, ..Sources::default() }).unwrap();
+        assert_eq!((config.node.0, config.advertise.peer.as_str()), (4, "10.0.0.4:8379"));
+        assert_eq!(config.advertise.etcd, "10.0.0.4:2379");
+    }
+}

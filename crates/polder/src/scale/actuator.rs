@@ -1,0 +1,137 @@
+//! Who starts and stops machines: a command, a web hook, or the supervisor of a development cluster.
+
+use crate::cli::print;
+use crate::http;
+use std::process::{Command, Stdio};
+use std::sync::mpsc::Sender;
+use std::time::Duration;
+
+/// A hook may have to ask somebody else before it answers.
+const HOOK_LIMIT: Duration = Duration::from_secs(30);
+
+/// Where a web hook is.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Hook {
+    /// `host:port`.
+    address: String,
+    path: String,
+}
+
+impl Hook {
+    /// Reads `http://host:port/path`.
+    pub fn parse(url: &str) -> Result<Hook, String> {
+        let rest = url.strip_prefix("http://").ok_or("write http://host:port/path; https is for --exec with curl")?;
+        let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
+        if host.is_empty() {
+            return Err("the host is missing: write http://host:port/path".to_owned());
+        }
+        let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        let address = if has_port { host.to_owned() } else { format!("{host}:80") };
+        Ok(Hook { address, path: format!("/{path}") })
+    }
+}
+
+/// What the supervisor of a development cluster hears.
+#[derive(Debug)]
+pub enum News {
+    /// Something to show.
+    Say(String),
+    /// So many nodes shall run.
+    Nodes(usize),
+}
+
+/// What is asked of an actuator. It may be asked the same again: what is done already is done.
+#[derive(Clone, Copy, Debug)]
+pub struct Wish<'a> {
+    /// How many nodes shall run.
+    pub nodes: usize,
+    /// Why.
+    pub reason: &'a str,
+    /// The node that is to be switched off; it holds nothing. Without one, nodes are to be started.
+    pub remove: Option<u64>,
+}
+
+/// Who changes the number of nodes.
+#[derive(Debug)]
+pub enum Actuator {
+    /// Nobody: decisions are only said.
+    Nobody,
+    /// A command for the shell, which finds what is wanted in its environment.
+    Exec(String),
+    /// A web hook, which gets it as JSON.
+    Http(Hook),
+    /// The supervisor of a development cluster.
+    Dev(Sender<News>),
+}
+
+impl Actuator {
+    /// Passes a wish on.
+    ///
+    /// # Errors
+    /// Why it was not fulfilled, in words.
+    pub fn act(&self, wish: &Wish<'_>) -> Result<(), String> {
+        match self {
+            Actuator::Nobody => Ok(()),
+            Actuator::Exec(command) => execute(command, wish),
+            Actuator::Http(hook) => {
+                let body = serde_json::json!({ "nodes": wish.nodes, "reason": wish.reason, "remove": wish.remove });
+                match http::post(&hook.address, &hook.path, &body.to_string(), HOOK_LIMIT) {
+                    Ok(response) if (200..300).contains(&response.code) => Ok(()),
+                    Ok(response) => Err(format!("the hook answers {}: {}", response.code, response.body.trim_end())),
+                    Err(error) => Err(format!("the hook cannot be asked: {error}")),
+                }
+            }
+            // A node that is forgotten ends by itself.
+            Actuator::Dev(_) if wish.remove.is_some() => Ok(()),
+            Actuator::Dev(supervisor) => {
+                supervisor.send(News::Nodes(wish.nodes)).map_err(|_| "the development cluster ends".to_owned())
+            }
+        }
+    }
+
+    /// Says something to whoever watches.
+    pub fn say(&self, text: &str) {
+        match self {
+            // Without a supervisor nobody is left to hear it.
+            Actuator::Dev(supervisor) => drop(supervisor.send(News::Say(text.to_owned()))),
+            _ => print(&format!("{text}\n")),
+        }
+    }
+}
+
+/// The variables do not begin with POLDER_: a node that the command starts would take them for settings.
+fn execute(command: &str, wish: &Wish<'_>) -> Result<(), String> {
+    let status = Command::new("sh")
+        .args(["-c", command])
+        .env("SCALE_NODES", wish.nodes.to_string())
+        .env("SCALE_REASON", wish.reason)
+        .env("SCALE_REMOVE", wish.remove.map_or_else(String::new, |node| node.to_string()))
+        .stdin(Stdio::null())
+        .status();
+    match status {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(format!("the command ended with {status}")),
+        Err(error) => Err(format!("the command cannot be started: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hooks_are_plain_http() {
+        let hook = |url| Hook::parse(url).map(|hook| format!("{} {}", hook.address, hook.path));
+        assert_eq!(hook("http://ops:8080/scale?who=polder").unwrap(), "ops:8080 /scale?who=polder");
+        assert_eq!(hook("http://ops").unwrap(), "ops:80 /");
+        assert!(hook("https://ops/").is_err() && hook("http:///scale").is_err());
+    }
+
+    #[test]
+    fn a_command_hears_what_is_wanted_and_may_fail() {
+        let wish = Wish { nodes: 4, reason: "calm", remove: Some(5) };
+        let exec = |command: &str| Actuator::Exec(command.to_owned()).act(&wish);
+        assert_eq!(exec(r#"test "$SCALE_NODES $SCALE_REASON $SCALE_REMOVE" = "4 calm 5""#), Ok(()));
+        assert_eq!(exec("exit 3").unwrap_err(), "the command ended with exit status: 3");
+    }
+}

@@ -1,0 +1,113 @@
+//! Which of several controllers acts: the one whose lease holds a key in the cluster's own coordination keyspace. When
+//! it is gone, the lease ends and another one takes over.
+
+use super::ANSWER_LIMIT;
+use crate::http;
+use serde_json::{Value, json};
+use server::ClusterMap;
+
+/// `polder/scaler`, in base64 as etcd's JSON has keys.
+const KEY: &str = "cG9sZGVyL3NjYWxlcg==";
+/// So long after its last sign of life another controller takes over. A command of `--exec` that takes longer may
+/// overlap with that one's: both are asked for a number of nodes, not for one more.
+const LEASE_SECONDS: u32 = 60;
+
+/// The part of one controller.
+#[derive(Debug, Default)]
+pub struct Lock {
+    /// Its lease, as etcd's JSON writes numbers.
+    lease: Option<String>,
+}
+
+impl Lock {
+    /// Whether this controller is the one that acts, for some seconds at least.
+    ///
+    /// # Errors
+    /// Why that is not known, in words.
+    pub fn hold(&mut self, map: &ClusterMap) -> Result<bool, String> {
+        let mut why = "no node serves etcd's protocol".to_owned();
+        for node in map.nodes.values().filter(|node| !node.etcd.is_empty()) {
+            match self.hold_at(&node.etcd) {
+                Ok(holds) => return Ok(holds),
+                Err(error) => why = error,
+            }
+        }
+        Err(format!("who acts is not known: {why}"))
+    }
+
+    fn hold_at(&mut self, address: &str) -> Result<bool, String> {
+        if let Some(lease) = &self.lease {
+            let renewed = call(address, "lease/keepalive", &json!({ "ID": lease }))?;
+            if !has_time_left(&renewed)? {
+                self.lease = None;
+            }
+        }
+        let lease = match &self.lease {
+            Some(lease) => lease.clone(),
+            None => {
+                let granted = call(address, "lease/grant", &json!({ "TTL": LEASE_SECONDS }))?;
+                granted["ID"].as_str().ok_or("a lease has no number")?.to_owned()
+            }
+        };
+        self.lease = Some(lease.clone());
+        let answer = call(address, "kv/txn", &claim(&lease))?;
+        Ok(is_holder(&answer, &lease))
+    }
+}
+
+/// Whether a lease goes on, by the answer to its renewal. A stream tells of errors within itself: whoever took one for
+/// the end of the lease would wait for his own key.
+fn has_time_left(renewed: &Value) -> Result<bool, String> {
+    match renewed["error"]["message"].as_str() {
+        Some(why) => Err(why.to_owned()),
+        // Zeros are left out.
+        None => Ok(!renewed["result"]["TTL"].is_null()),
+    }
+}
+
+/// Takes the key if nobody has it; else says who does.
+fn claim(lease: &str) -> Value {
+    json!({
+        "compare": [{ "key": KEY, "target": "CREATE", "result": "EQUAL", "create_revision": "0" }],
+        "success": [{ "request_put": { "key": KEY, "lease": lease } }],
+        "failure": [{ "request_range": { "key": KEY } }],
+    })
+}
+
+fn is_holder(answer: &Value, lease: &str) -> bool {
+    let holder = &answer["responses"][0]["response_range"]["kvs"][0]["lease"];
+    answer["succeeded"] == true || holder == lease
+}
+
+fn call(address: &str, method: &str, request: &Value) -> Result<Value, String> {
+    match http::post(address, &format!("/v3/{method}"), &request.to_string(), ANSWER_LIMIT) {
+        Ok(response) if response.code == 200 => {
+            serde_json::from_str(&response.body).map_err(|e| format!("{address} answers no JSON: {e}"))
+        }
+        Ok(response) => Err(format!("{address} answers {}: {}", response.code, response.body.trim_end())),
+        Err(error) => Err(format!("{address} cannot be asked: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_has_the_key_acts() {
+        let is_holder = |answer: &str| is_holder(&serde_json::from_str(answer).unwrap(), "7");
+        assert!(is_holder(r#"{"header": {}, "succeeded": true, "responses": [{"response_put": {}}]}"#));
+        let held_by =
+            |lease| format!(r#"{{"responses": [{{"response_range": {{"kvs": [{{"lease": "{lease}"}}]}}}}]}}"#);
+        assert!(is_holder(&held_by(7)) && !is_holder(&held_by(8)));
+        assert!(!is_holder("{}"));
+    }
+
+    #[test]
+    fn a_lease_that_could_not_be_renewed_has_not_ended() {
+        let has_time_left = |answer: &str| has_time_left(&serde_json::from_str(answer).unwrap());
+        assert_eq!(has_time_left(r#"{"result": {"ID": "7", "TTL": "60"}}"#), Ok(true));
+        assert_eq!(has_time_left(r#"{"result": {"ID": "7"}}"#), Ok(false));
+        assert_eq!(has_time_left(r#"{"error": {"message": "no leader"}}"#), Err("no leader".to_owned()));
+    }
+}

@@ -1,0 +1,131 @@
+//! What the nodes have to do: their metrics, read again and again.
+
+use super::ANSWER_LIMIT;
+use crate::http;
+use server::ClusterMap;
+use server::scaling::{Fleet, Load};
+use std::collections::{BTreeMap, VecDeque};
+use std::thread;
+use std::time::Instant;
+
+/// Rates are taken over so many intervals between readings, so that a moment's work starts no machine.
+const INTERVALS: usize = 6;
+
+/// What a node said at one moment.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    at: Instant,
+    /// Counters.
+    cpu_us: f64,
+    commands: f64,
+    cores: f64,
+    /// What needs no earlier reading.
+    now: Load,
+}
+
+impl Reading {
+    /// Reads a page of metrics; `None` when something is missing, as on a node of an older version.
+    fn parse(page: &str, at: Instant) -> Option<Reading> {
+        let value = |name: &str| {
+            let of =
+                |line: &str| line.strip_prefix("polder_")?.strip_prefix(name)?.strip_prefix(' ')?.parse::<f64>().ok();
+            page.lines().find_map(of)
+        };
+        let (used, free) = (value("disk_used_bytes")?, value("disk_free_bytes")?);
+        let now = Load {
+            memory: value("resident_bytes")? / value("memory_bytes")?.max(1.0),
+            disk_used: used as u64,
+            disk_total: (used + free) as u64,
+            ..Load::default()
+        };
+        let (cpu_us, commands) = (value("cpu_microseconds_total")?, value("commands_total")?);
+        Some(Reading { at, cpu_us, commands, cores: value("cores")?.max(1.0), now })
+    }
+
+    /// The load since an earlier reading of the same process.
+    fn since(&self, earlier: &Reading) -> Load {
+        let seconds = (self.at - earlier.at).as_secs_f64().max(0.001);
+        let cpu = (self.cpu_us - earlier.cpu_us) / 1e6 / seconds / self.cores;
+        Load { cpu, requests: (self.commands - earlier.commands) / seconds, ..self.now }
+    }
+}
+
+fn ask(address: &str) -> Option<Reading> {
+    let response = http::get(address, "/metrics", ANSWER_LIMIT).ok().filter(|r| r.code == 200)?;
+    Reading::parse(&response.body, Instant::now())
+}
+
+/// The latest readings of each node.
+#[derive(Debug, Default)]
+pub struct Meter {
+    readings: BTreeMap<u64, VecDeque<Reading>>,
+}
+
+impl Meter {
+    /// Asks every node. The load of one that does not answer, or did so for the first time, is unknown.
+    pub fn fleet(&mut self, map: &ClusterMap) -> Fleet {
+        let answers: BTreeMap<u64, Option<Reading>> = thread::scope(|scope| {
+            let asked = map.nodes.iter().map(|(id, node)| (*id, scope.spawn(move || ask(&node.http))));
+            // All of them are asked before the first answer is waited for.
+            let asked: Vec<_> = asked.collect();
+            asked.into_iter().map(|(id, answer)| (id, answer.join().ok().flatten())).collect()
+        });
+        self.readings.retain(|id, _| map.nodes.contains_key(id));
+        let mut fleet = Fleet { replicas: map.largest_factor(), ..Fleet::default() };
+        for (id, answer) in answers {
+            let load = self.add(id, answer);
+            let nodes = if map.draining.contains(&id) { &mut fleet.draining } else { &mut fleet.nodes };
+            nodes.insert(id, load);
+        }
+        fleet
+    }
+
+    fn add(&mut self, id: u64, answer: Option<Reading>) -> Option<Load> {
+        let readings = self.readings.entry(id).or_default();
+        let Some(reading) = answer else {
+            readings.clear();
+            return None;
+        };
+        // Counters that fell are those of another process.
+        if readings.back().is_some_and(|last| reading.cpu_us < last.cpu_us || reading.commands < last.commands) {
+            readings.clear();
+        }
+        let load = readings.front().map(|first| reading.since(first));
+        readings.push_back(reading);
+        if readings.len() > INTERVALS {
+            readings.pop_front();
+        }
+        load
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    fn page(cpu_us: u64, commands: u64) -> String {
+        format!(
+            "# HELP polder_cores Processors.\npolder_cores 2\npolder_resident_bytes 25\npolder_memory_bytes 100\n\
+             polder_disk_used_bytes 30\npolder_disk_free_bytes 70\npolder_cpu_microseconds_total {cpu_us}\n\
+             polder_commands_total {commands}\npolder_commands_total_of_others 5\n"
+        )
+    }
+
+    #[test]
+    fn rates_need_two_readings_of_one_process() {
+        let (mut meter, begun) = (Meter::default(), Instant::now());
+        let mut read = |second, cpu_us, commands| {
+            let at = begun + Duration::from_secs(second);
+            meter.add(1, Some(Reading::parse(&page(cpu_us, commands), at).unwrap()))
+        };
+        assert_eq!(read(0, 0, 0), None);
+        let expected = Load { cpu: 0.5, memory: 0.25, requests: 20.0, disk_used: 30, disk_total: 100 };
+        assert_eq!(read(5, 5_000_000, 100), Some(expected));
+        assert_eq!(read(10, 10_000_000, 200), Some(expected));
+        assert_eq!(read(15, 1, 1), None, "it was started again");
+        assert!(read(20, 2, 2).is_some());
+        assert!(meter.add(1, None).is_none() && meter.readings[&1].is_empty());
+        assert!(Reading::parse("polder_cores 2\n", begun).is_none());
+    }
+}

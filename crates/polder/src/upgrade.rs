@@ -1,0 +1,312 @@
+//! `polder cluster upgrade`: which node is to be restarted next with a later version, whether now, and the end of the
+//! upgrade. What is decided is `server::upgrade`'s; here the nodes are asked, and people are told.
+
+use crate::cli::{EXIT_NOT_NOW, UpgradeArgs, print};
+use crate::cluster::names;
+use crate::http;
+use crate::scale::{Failure, map, order};
+use crate::status::Status;
+use crate::table::{align, row};
+use server::upgrade::{Advice, Found, Program, advise, latest};
+use server::{ClusterMap, Level, Order};
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// A node that lives answers in milliseconds; the rest is for a slow network.
+const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+/// What others have, a replica applies after a heartbeat at the latest. One that has not after so many looks is behind.
+const LOOKS: u32 = 5;
+const LOOK_PAUSE: Duration = Duration::from_millis(200);
+/// Pause between two looks at a cluster that is waited for.
+const WAIT_PAUSE: Duration = Duration::from_secs(1);
+/// Nodes promise to know a level within seconds.
+const RISE_LIMIT: Duration = Duration::from_secs(60);
+
+/// The cluster as it was found.
+struct Look {
+    map: ClusterMap,
+    found: BTreeMap<u64, Found>,
+}
+
+/// Carries the command out.
+pub fn run(address: &str, args: &UpgradeArgs) -> ExitCode {
+    let done = if args.finish { finish(address) } else { guide(address, args.wait) };
+    done.unwrap_or_else(|failure| {
+        eprintln!("polder: {}", failure.message);
+        failure.code.into()
+    })
+}
+
+/// Says what to do next; with `wait` not before something can be done.
+fn guide(address: &str, wait: bool) -> Result<ExitCode, Failure> {
+    let mut told = String::new();
+    loop {
+        let obstacles = match look(address) {
+            Ok(look) => {
+                let newest = newest(&look.found);
+                let advice = advise(&look.map, &look.found, &newest);
+                if advice.obstacles.is_empty() || !wait {
+                    print(&render(&look, &advice, &newest));
+                    let may_go_on = advice.obstacles.is_empty();
+                    return Ok(if may_go_on { ExitCode::SUCCESS } else { EXIT_NOT_NOW.into() });
+                }
+                advice.obstacles.join("; ")
+            }
+            // It may be the very node that is being restarted.
+            Err(failure) if wait => failure.message,
+            Err(failure) => return Err(failure),
+        };
+        if obstacles != told {
+            eprintln!("waiting: {obstacles}");
+            told = obstacles;
+        }
+        thread::sleep(WAIT_PAUSE);
+    }
+}
+
+/// The latest program that a node runs, or this one.
+fn newest(found: &BTreeMap<u64, Found>) -> Program {
+    let ours = Program { version: env!("CARGO_PKG_VERSION").to_owned(), knows: Level::LATEST };
+    latest(found.values().map(|node| &node.program).chain([&ours])).unwrap_or(&ours).clone()
+}
+
+/// Has the cluster rise to the level that all nodes know, and waits until it is there.
+fn finish(address: &str) -> Result<ExitCode, Failure> {
+    let Look { map: before, found } = look(address)?;
+    let level = level_for_all(&before, &found).map_err(Failure::usage)?;
+    if level <= before.level {
+        print(&format!("The cluster is at level {} already: nothing is left to do.\n", before.level));
+        return Ok(ExitCode::SUCCESS);
+    }
+    order(address, &Order::Raise { level })?;
+    let end = Instant::now() + RISE_LIMIT;
+    loop {
+        let now = map(address)?;
+        if now.level >= level {
+            print(&format!("The cluster is at level {level}{}\n", gains(before.level, level)));
+            return Ok(ExitCode::SUCCESS);
+        }
+        if Instant::now() > end {
+            let why = waits(&now).unwrap_or_else(|| "somebody withdrew the order".to_owned());
+            return Err(Failure::failed(format!("the cluster is still at level {}: {why}", now.level)));
+        }
+        thread::sleep(LOOK_PAUSE);
+    }
+}
+
+/// The level that every node knows, when all run the same program.
+fn level_for_all(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Result<Level, String> {
+    if let Some(id) = map.nodes.keys().find(|id| !found.contains_key(id)) {
+        return Err(format!(
+            "n{id} does not answer, and nothing was changed\n    start it, or take it out with `polder cluster forget {id}`"
+        ));
+    }
+    let programs = || found.values().map(|node| &node.program);
+    let Some(newest) = latest(programs()) else { return Err("the cluster has no nodes".to_owned()) };
+    if let Some((id, node)) = found.iter().find(|(_, node)| node.program.is_before(newest)) {
+        return Err(format!(
+            "n{id} still runs {}, and nothing was changed\n    restart it with {} first",
+            named(&node.program),
+            named(newest)
+        ));
+    }
+    Ok(programs().map(|program| program.knows).min().unwrap_or_default())
+}
+
+/// Asks every node twice: what one had at first, all have a moment later, unless they are behind.
+fn look(address: &str) -> Result<Look, Failure> {
+    let map = map(address)?;
+    let mut reached: BTreeMap<u32, u64> = BTreeMap::new();
+    for shard in ask_all(&map).values().flat_map(|status| &status.shards) {
+        let applied = reached.entry(shard.id).or_default();
+        *applied = shard.applied.max(*applied);
+    }
+    let mut looks = 0;
+    loop {
+        let answers = ask_all(&map);
+        let found = answers.into_iter().map(|(id, status)| (id, judge(&map, id, &status, &reached)));
+        let found: BTreeMap<u64, Found> = found.collect();
+        looks += 1;
+        if looks == LOOKS || found.values().all(|node| node.behind.is_empty()) {
+            return Ok(Look { map, found });
+        }
+        thread::sleep(LOOK_PAUSE);
+    }
+}
+
+/// What each node says that answers.
+fn ask_all(map: &ClusterMap) -> BTreeMap<u64, Status> {
+    let ask = |address: &str| {
+        let answer = http::get(address, "/status", ANSWER_LIMIT).ok().filter(|answer| answer.code == 200)?;
+        Status::parse(&answer.body).ok()
+    };
+    thread::scope(|scope| {
+        // All of them are asked before the first answer is waited for.
+        let asked: Vec<_> = map.nodes.iter().map(|(id, node)| (*id, scope.spawn(move || ask(&node.http)))).collect();
+        asked.into_iter().filter_map(|(id, answer)| Some((id, answer.join().ok().flatten()?))).collect()
+    })
+}
+
+fn judge(map: &ClusterMap, id: u64, status: &Status, reached: &BTreeMap<u32, u64>) -> Found {
+    let applied = |shard: u32| status.shards.iter().find(|s| s.id == shard).map_or(0, |s| s.applied);
+    let hosted = map.shards.iter().filter(|(_, record)| record.replicas.contains(&id)).map(|(shard, _)| *shard);
+    Found {
+        program: Program { version: status.version.clone(), knows: Level(status.knows).max(Level::FIRST) },
+        ready: status.ready,
+        leads: status.shards.iter().filter(|s| s.leader() == Some(id)).map(|s| s.id).collect(),
+        behind: hosted.filter(|shard| reached.get(shard).is_some_and(|others| applied(*shard) < *others)).collect(),
+    }
+}
+
+fn named(program: &Program) -> String {
+    format!("Polder {} (level {})", program.version, program.knows)
+}
+
+/// `: what a higher level enables`, as far as this program knows.
+fn gains(from: Level, to: Level) -> String {
+    let all: Vec<_> = from.gains(to).collect();
+    if all.is_empty() { ".".to_owned() } else { format!(": {}.", all.join("; ")) }
+}
+
+/// For what a rise waits.
+fn waits(map: &ClusterMap) -> Option<String> {
+    let rise = map.rise.as_ref()?;
+    let missing: Vec<u64> = map.nodes.keys().filter(|id| !rise.promised.contains(id)).copied().collect();
+    Some(format!("level {} waits until {} promised to know it", rise.to, names('n', &missing)))
+}
+
+fn render(look: &Look, advice: &Advice, newest: &Program) -> String {
+    let Look { map, found } = look;
+    let mut nodes = vec![row([&"node", &"version", &"knows", &"leads", &"state"])];
+    for id in map.nodes.keys() {
+        let name = format!("n{id}");
+        let Some(node) = found.get(id) else {
+            nodes.push(row([&name, &"-", &"-", &"-", &"no answer"]));
+            continue;
+        };
+        let state = match node {
+            Found { ready: false, .. } => "not ready",
+            Found { behind, .. } if !behind.is_empty() => "catches up",
+            Found { .. } => "ready",
+        };
+        let Program { version, knows } = &node.program;
+        nodes.push(row([&name, version, &format!("level {knows}"), &node.leads.len(), &state]));
+    }
+    let mut lines = align(&nodes);
+    lines.push(String::new());
+    if !advice.obstacles.is_empty() {
+        lines.push(format!("Restart no node now: {}.", advice.obstacles.join("; ")));
+    }
+    lines.extend(waits(map).map(|why| format!("The upgrade is being finished: {why}.")));
+    if let Some((next, later)) = advice.outdated.split_first() {
+        let when = if advice.obstacles.is_empty() { "Restart" } else { "Then restart" };
+        lines.push(format!("{when} n{next} with {}.", named(newest)));
+        if !advice.interrupted.is_empty() {
+            lines.push(format!("Meanwhile nobody serves {}.", names('s', &advice.interrupted)));
+        }
+        if !later.is_empty() {
+            lines.push(format!("After it: {}.", names('n', later)));
+        }
+    } else if let Ok(level) = level_for_all(map, found)
+        && map.rise.is_none()
+    {
+        let all = format!("Every node runs {}", named(newest));
+        if level > map.level {
+            lines.push(format!("{all}, and the cluster is at level {}.", map.level));
+            lines
+                .push("Until the upgrade is finished, each node can go back to the version that it ran before.".into());
+            lines.push(format!(
+                "`polder cluster upgrade --finish` raises the level to {level}{}",
+                gains(map.level, level)
+            ));
+        } else {
+            lines.push(format!("{all}, and the cluster is at level {}: nothing is left to do.", map.level));
+        }
+    }
+    lines.join("\n") + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Three nodes with one shard, which the second leads, and what each of them runs.
+    fn look(level: u32, knows: [u32; 3]) -> Look {
+        let node = r#"{"peer":"","redis":"","redis_cluster":"","http":""}"#;
+        let json = format!(
+            r#"{{"version":1,"nodes":{{"1":{node},"2":{node},"3":{node}}},
+                "namespaces":{{"0":{{"name":"system","layout":"system","replication_factor":3}}}},
+                "shards":{{"0":{{"namespace":0,"slots":{{"start":0,"end":9}},"replicas":[2,1,3],"epoch":1}}}},"level":{level}}}"#
+        );
+        let map = ClusterMap::from_json(json.as_bytes()).unwrap();
+        let status = |id: u64, knows: u32| {
+            let applied = if id == 3 { 6 } else { 7 };
+            let json = format!(
+                r#"{{"node":{id},"version":"0.{knows}.0","knows":{knows},"ready":true,"shards":[{{"id":0,"leader":2,"applied":{applied}}}]}}"#
+            );
+            Status::parse(&json).unwrap()
+        };
+        let reached = BTreeMap::from([(0, 6)]);
+        let found = (1..).zip(knows).map(|(id, knows)| (id, judge(&map, id, &status(id, knows), &reached))).collect();
+        Look { map, found }
+    }
+
+    fn told(look: &Look, knows: u32) -> String {
+        let newest = Program { version: format!("0.{knows}.0"), knows: Level(knows) };
+        render(look, &advise(&look.map, &look.found, &newest), &newest)
+    }
+
+    #[test]
+    fn an_upgrade_from_beginning_to_end() {
+        let begun = "\
+node  version  knows    leads  state
+n1    0.1.0    level 1  0      ready
+n2    0.1.0    level 1  1      ready
+n3    0.2.0    level 2  0      ready
+
+Restart n1 with Polder 0.2.0 (level 2).
+After it: n2.
+";
+        assert_eq!(told(&look(1, [1, 1, 2]), 2), begun);
+        let upgraded = told(&look(1, [2, 2, 2]), 2);
+        let end = "\
+Every node runs Polder 0.2.0 (level 2), and the cluster is at level 1.
+Until the upgrade is finished, each node can go back to the version that it ran before.
+`polder cluster upgrade --finish` raises the level to 2: the replicas of each shard are compared in the background.
+";
+        assert!(upgraded.ends_with(end), "{upgraded}");
+        let finished = told(&look(2, [2, 2, 2]), 2);
+        assert!(finished.ends_with("and the cluster is at level 2: nothing is left to do.\n"), "{finished}");
+    }
+
+    #[test]
+    fn who_is_missing_is_waited_for() {
+        let mut away = look(1, [1, 1, 2]);
+        let third = away.found.remove(&3).unwrap();
+        let said = told(&away, 2);
+        let expected =
+            "Restart no node now: n3 does not answer.\nThen restart n1 with Polder 0.2.0 (level 2).\nAfter it: n2.\n";
+        assert!(said.ends_with(expected), "{said}");
+        let reached = BTreeMap::from([(0, 8)]);
+        let status = Status::parse(r#"{"shards":[{"id":0,"applied":7}]}"#).unwrap();
+        assert_eq!(judge(&away.map, 3, &status, &reached).behind, [0].into());
+        assert!(level_for_all(&away.map, &away.found).unwrap_err().starts_with("n3 does not answer"));
+        away.found.insert(3, third);
+        let why = level_for_all(&away.map, &away.found).unwrap_err();
+        assert!(why.starts_with("n1 still runs Polder 0.1.0 (level 1)"), "{why}");
+        assert_eq!(level_for_all(&away.map, &look(1, [2, 2, 2]).found), Ok(Level(2)));
+    }
+
+    #[test]
+    fn a_rise_says_for_whom_it_waits() {
+        let mut rising = look(1, [2, 2, 2]);
+        let json =
+            String::from_utf8_lossy(&rising.map.to_json()).replacen('{', r#"{"rise":{"to":2,"promised":[1,3]},"#, 1);
+        rising.map = ClusterMap::from_json(json.as_bytes()).unwrap();
+        let said = told(&rising, 2);
+        let expected = "\n\nThe upgrade is being finished: level 2 waits until n2 promised to know it.\n";
+        assert!(said.ends_with(expected), "{said}");
+    }
+}

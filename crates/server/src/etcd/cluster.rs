@@ -1,0 +1,59 @@
+//! The members of the cluster, as etcd's clients look for them.
+
+use super::call::Call;
+use super::status::{self, not_here};
+use cluster::{NodeRecord, Order};
+use etcd::Error;
+use etcd::etcdserverpb::*;
+use tonic::Status;
+
+/// What to do instead of adding members here.
+const JOIN: &str = "a node joins when it is started with the addresses of others in its configuration";
+
+fn urls(address: &str) -> Vec<String> {
+    if address.is_empty() { Vec::new() } else { vec![format!("http://{address}")] }
+}
+
+fn member(id: u64, record: &NodeRecord) -> Member {
+    Member {
+        id,
+        name: format!("n{id}"),
+        peer_ur_ls: urls(&record.peer),
+        client_ur_ls: urls(&record.etcd),
+        is_learner: false,
+    }
+}
+
+fn members(call: &Call) -> Vec<Member> {
+    call.api.node.shared.table().map.nodes.iter().map(|(id, record)| member(*id, record)).collect()
+}
+
+/// The nodes. A member's number is the node's.
+pub async fn member_list(call: Call, _: MemberListRequest) -> Result<MemberListResponse, Status> {
+    Ok(MemberListResponse { header: None, members: members(&call) })
+}
+
+pub async fn member_add(_: Call, _: MemberAddRequest) -> Result<MemberAddResponse, Status> {
+    Err(not_here(JOIN))
+}
+
+/// Forgets a node, which has to be drained or dead: nothing is to be lost by this.
+pub async fn member_remove(call: Call, request: MemberRemoveRequest) -> Result<MemberRemoveResponse, Status> {
+    let node = &call.api.node;
+    if !node.shared.table().map.nodes.contains_key(&request.id) {
+        return Err(status::of(Error::MemberNotFound));
+    }
+    match node.order(&Order::Forget { node: request.id }).await {
+        Ok(Ok(())) => Ok(MemberRemoveResponse { header: None, members: members(&call) }),
+        Ok(Err(refused)) => Err(Status::failed_precondition(format!("Polder: {}", refused.why))),
+        Err(fault) => Err(status::of_fault(&fault)),
+    }
+}
+
+pub async fn member_update(_: Call, _: MemberUpdateRequest) -> Result<MemberUpdateResponse, Status> {
+    Err(not_here(JOIN))
+}
+
+pub async fn member_promote(_: Call, _: MemberPromoteRequest) -> Result<MemberPromoteResponse, Status> {
+    Err(not_here(JOIN))
+}

@@ -1,0 +1,83 @@
+//! Connections of the etcd port: HTTP/2 for gRPC, HTTP/1 for JSON.
+
+use super::authority;
+use super::rpc::Service;
+use super::streams::Streams;
+use crate::client::told;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, watch};
+
+/// Pause after a failed accept: the usual cause is that the process has too many files open.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Calls under way on one connection. Clients share one, and those that wait for a lock must not keep others from giving it back.
+const STREAMS_MAX: u32 = 65_536;
+/// Bytes that a client may send before they are read. Of small messages h2 lets half as many wait, each taken for 256,
+/// and ends the connection when there are more: all calls may begin at once.
+const WINDOW_BYTES: u32 = STREAMS_MAX * 512;
+/// A connection on which nothing came for so long is asked whether its client is there.
+const ALIVE_INTERVAL: Duration = Duration::from_secs(60);
+/// How long the client has to say so.
+const ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the head of an HTTP/1 request may take.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Serves until `stop` says so. Of more than `connections_max` clients the last ones wait to be accepted.
+pub async fn serve(listener: TcpListener, service: Service, connections_max: usize, mut stop: watch::Receiver<bool>) {
+    let room = Arc::new(Semaphore::new(connections_max));
+    loop {
+        let Ok(permit) = room.clone().acquire_owned().await else { return };
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            () = told(&mut stop) => return,
+        };
+        match accepted {
+            Ok((stream, _)) => {
+                let connection = connection(stream, service.clone(), stop.clone());
+                tokio::spawn(async move {
+                    connection.await;
+                    drop(permit);
+                });
+            }
+            Err(error) => {
+                tracing::warn!(%error, "a client could not be accepted");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn connection(stream: TcpStream, service: Service, mut stop: watch::Receiver<bool>) {
+    // Answers are written whole: waiting for more to send would only delay them.
+    if stream.set_nodelay(true).is_err() {
+        return;
+    }
+    let mut streams = Streams::default();
+    let mut builder = Builder::new(streams.begun());
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        // gRPC has no use for it.
+        .auto_date_header(false)
+        .max_concurrent_streams(STREAMS_MAX)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .keep_alive_interval(ALIVE_INTERVAL)
+        .keep_alive_timeout(ALIVE_TIMEOUT);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(authority::Connection::new(stream)), service));
+    let ended = tokio::select! {
+        ended = streams.serve(connection.as_mut()) => ended,
+        () = told(&mut stop) => {
+            // What was asked is answered; the client is told to ask elsewhere from now on.
+            connection.as_mut().graceful_shutdown();
+            streams.serve(connection.as_mut()).await
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "a connection of the etcd port ended");
+    }
+}

@@ -1,0 +1,129 @@
+//! The etcd v3 API: gRPC and its JSON form, on one port.
+//!
+//! ```text
+//!   HTTP/2: gRPC ─┐                                    ┌─ read here, under a lease
+//!   HTTP/1: JSON ─┴─ rpc ─▶ kv, lease, lock, … ─▶ Call ┴─ worker or Dispatcher ─▶ the shard's leader
+//!                      └──▶ watch ─▶ node::watch::Hub ◀── tail: events as the local replica applies them
+//! ```
+//!
+//! A service's method is one function from a request to an answer; `rpc` serves it in both forms, and completes the headers of its
+//! answers. Any node serves any request. A connection and its calls are one task (`streams`).
+//!
+//! Invariants: `cluster_id` and `member_id` never change, `raft_term` never falls; errors have etcd's texts and codes.
+//!
+//! Not here: what a request to the keyspace means (`state::coordination`), which watcher gets an event (`node::watch`).
+
+mod auth;
+mod authority;
+mod call;
+mod cluster;
+mod codec;
+mod connections;
+mod election;
+mod header;
+mod http;
+mod json;
+mod kv;
+mod lease;
+mod line;
+mod lock;
+mod maintenance;
+mod meter;
+mod rpc;
+mod snapshot;
+mod status;
+mod streams;
+mod unary;
+mod watch;
+
+use crate::node::Node;
+use auth::{root, user};
+use axum::Router;
+use axum::routing::get;
+use call::Api;
+use rpc::{Methods, Service};
+use std::sync::Arc;
+use tokio::net::TcpListener;
+use tokio::sync::watch::Receiver;
+
+/// The version of etcd whose API this is. Clients turn features on by it.
+const VERSION: &str = "3.5.13";
+/// The same as etcd says it of a cluster.
+const CLUSTER_VERSION: &str = "3.5.0";
+
+/// Serves until `stop` says so, and then what is under way.
+pub async fn serve(node: Arc<Node>, listener: TcpListener, stop: Receiver<bool>) {
+    let connections_max = node.config.limits.max_etcd_clients;
+    let api = Arc::new(Api::new(node));
+    tokio::spawn(watch::tail(api.clone()));
+    connections::serve(listener, service(&api), connections_max, stop).await;
+}
+
+fn service(api: &Arc<Api>) -> Service {
+    let plain = Router::new()
+        .route("/version", get(http::version))
+        .route("/health", get(http::health))
+        .route("/livez", get(|| async { "ok\n" }))
+        .route("/readyz", get(http::ready))
+        .route("/metrics", get(http::metrics))
+        .with_state(api.clone());
+    methods(Methods::new(api.clone())).into_service(plain)
+}
+
+/// Every method with its name in gRPC and its paths in JSON.
+fn methods(methods: Methods) -> Methods {
+    methods
+        .unary("etcdserverpb.KV/Range", &["kv/range"], kv::range)
+        .stream("etcdserverpb.KV/RangeStream", &["kv/range/stream"], kv::range_stream)
+        .unary("etcdserverpb.KV/Put", &["kv/put"], kv::put)
+        .unary("etcdserverpb.KV/DeleteRange", &["kv/deleterange"], kv::delete_range)
+        .unary("etcdserverpb.KV/Txn", &["kv/txn"], kv::txn)
+        .unary("etcdserverpb.KV/Compact", &["kv/compaction"], kv::compact)
+        .stream("etcdserverpb.Watch/Watch", &["watch"], watch::watch)
+        .unary("etcdserverpb.Lease/LeaseGrant", &["lease/grant"], lease::grant)
+        .unary("etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], lease::revoke)
+        .stream("etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], lease::keep_alive)
+        .unary("etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], lease::time_to_live)
+        .unary("etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], lease::leases)
+        .unary("etcdserverpb.Cluster/MemberList", &["cluster/member/list"], cluster::member_list)
+        .unary("etcdserverpb.Cluster/MemberAdd", &["cluster/member/add"], root(cluster::member_add))
+        .unary("etcdserverpb.Cluster/MemberRemove", &["cluster/member/remove"], root(cluster::member_remove))
+        .unary("etcdserverpb.Cluster/MemberUpdate", &["cluster/member/update"], root(cluster::member_update))
+        .unary("etcdserverpb.Cluster/MemberPromote", &["cluster/member/promote"], root(cluster::member_promote))
+        .unary("etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], maintenance::alarm)
+        .unary("etcdserverpb.Maintenance/Status", &["maintenance/status"], user(maintenance::status))
+        .unary("etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], root(maintenance::defragment))
+        .unary("etcdserverpb.Maintenance/Hash", &["maintenance/hash"], root(maintenance::hash))
+        .unary("etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], root(maintenance::hash_kv))
+        .stream("etcdserverpb.Maintenance/Snapshot", &["maintenance/snapshot"], root(snapshot::snapshot))
+        .unary(
+            "etcdserverpb.Maintenance/MoveLeader",
+            &["maintenance/transfer-leadership"],
+            root(maintenance::move_leader),
+        )
+        .unary("etcdserverpb.Maintenance/Downgrade", &["maintenance/downgrade"], root(maintenance::downgrade))
+        .unary("v3lockpb.Lock/Lock", &["lock/lock"], lock::lock)
+        .unary("v3lockpb.Lock/Unlock", &["lock/unlock"], lock::unlock)
+        .unary("v3electionpb.Election/Campaign", &["election/campaign"], election::campaign)
+        .unary("v3electionpb.Election/Proclaim", &["election/proclaim"], election::proclaim)
+        .unary("v3electionpb.Election/Leader", &["election/leader"], election::leader)
+        .stream("v3electionpb.Election/Observe", &["election/observe"], election::observe)
+        .unary("v3electionpb.Election/Resign", &["election/resign"], election::resign)
+        .unary("etcdserverpb.Auth/AuthEnable", &["auth/enable"], auth::enable)
+        .unary("etcdserverpb.Auth/AuthDisable", &["auth/disable"], auth::disable)
+        .unary("etcdserverpb.Auth/AuthStatus", &["auth/status"], auth::status)
+        .unary("etcdserverpb.Auth/Authenticate", &["auth/authenticate"], auth::authenticate)
+        .unary("etcdserverpb.Auth/UserAdd", &["auth/user/add"], auth::user_add)
+        .unary("etcdserverpb.Auth/UserGet", &["auth/user/get"], auth::user_get)
+        .unary("etcdserverpb.Auth/UserList", &["auth/user/list"], auth::user_list)
+        .unary("etcdserverpb.Auth/UserDelete", &["auth/user/delete"], auth::user_delete)
+        .unary("etcdserverpb.Auth/UserChangePassword", &["auth/user/changepw"], auth::user_change_password)
+        .unary("etcdserverpb.Auth/UserGrantRole", &["auth/user/grant"], auth::user_grant_role)
+        .unary("etcdserverpb.Auth/UserRevokeRole", &["auth/user/revoke"], auth::user_revoke_role)
+        .unary("etcdserverpb.Auth/RoleAdd", &["auth/role/add"], auth::role_add)
+        .unary("etcdserverpb.Auth/RoleGet", &["auth/role/get"], auth::role_get)
+        .unary("etcdserverpb.Auth/RoleList", &["auth/role/list"], auth::role_list)
+        .unary("etcdserverpb.Auth/RoleDelete", &["auth/role/delete"], auth::role_delete)
+        .unary("etcdserverpb.Auth/RoleGrantPermission", &["auth/role/grant"], auth::role_grant_permission)
+        .unary("etcdserverpb.Auth/RoleRevokePermission", &["auth/role/revoke"], auth::role_revoke_permission)
+}

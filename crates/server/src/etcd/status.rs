@@ -1,0 +1,74 @@
+//! Errors of the keyspace and faults of the cluster, as etcd's clients know them.
+
+use command::Fault;
+use etcd::Error;
+use std::fmt::Display;
+use tonic::{Code, Status};
+
+/// An error of etcd's.
+pub fn of(error: Error) -> Status {
+    Status::new(Code::from_i32(error.code() as i32), error.text())
+}
+
+/// The error that a refusal names. One of a later version keeps its text.
+pub fn of_text(text: &str) -> Status {
+    match (Error::from_text(text), Fault::of_line(text)) {
+        (Some(error), _) => of(error),
+        (None, Some(fault)) => of_fault(&fault),
+        (None, None) => Status::unknown(text),
+    }
+}
+
+/// What a client is told of a fault: whether it may try again is in the code and the text, as etcd has them.
+pub fn of_fault(fault: &Fault) -> Status {
+    of(match fault {
+        Fault::NoLeader => Error::NoLeader,
+        Fault::NotLeader { .. } | Fault::Overwritten | Fault::Unblocked => Error::LeaderChanged,
+        // Nobody knows whether a write happened, as after every time-out of etcd's.
+        Fault::OutcomeUnknown | Fault::Deadline => Error::Timeout,
+        Fault::Overloaded => Error::TooManyRequests,
+        Fault::DiskFull => Error::NoSpace,
+        Fault::Fenced => Error::Unhealthy,
+        Fault::ShuttingDown => Error::Stopped,
+        Fault::TooLarge(_) => Error::RequestTooLarge,
+    })
+}
+
+/// Whether somebody was refused for who it is, not for what it asked.
+pub fn is_refusal(status: &Status) -> bool {
+    let refusals = [Error::UserEmpty, Error::InvalidAuthToken, Error::PermissionDenied];
+    refusals.iter().any(|refusal| status.message() == refusal.text())
+}
+
+/// An error as the reason why a watcher is canceled: clients look for exactly this text to know that they have to log in again.
+pub fn reason(status: &Status) -> String {
+    format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
+}
+
+/// The error in a reason.
+pub fn of_reason(reason: &str) -> Status {
+    of_text(reason.split_once(" desc = ").map_or(reason, |(_, text)| text))
+}
+
+/// Something that no client can cause.
+pub fn internal(why: &dyn Display) -> Status {
+    Status::internal(why.to_string())
+}
+
+/// A method that this cluster has no use for; `why` says what to do instead.
+pub fn not_here(why: &str) -> Status {
+    Status::unimplemented(format!("Polder: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_reads_as_in_go() {
+        let status = of(Error::InvalidAuthToken);
+        assert_eq!(reason(&status), "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token");
+        assert_eq!(of_reason(&reason(&status)).code(), Code::Unauthenticated);
+        assert_eq!(of_reason("mvcc: watcher range is empty").message(), "mvcc: watcher range is empty");
+    }
+}

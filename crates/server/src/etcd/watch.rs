@@ -1,0 +1,295 @@
+//! Watching: one tail of the keyspace's events for the whole node, which wakes the streams of clients.
+
+use super::call::{Api, By, Call};
+use super::rpc::{Answers, Requests};
+use super::status::{is_refusal, of, of_reason, reason};
+use crate::clock;
+use bytes::Bytes;
+use command::{Coordinate, Right};
+use etcd::Error;
+use etcd::etcdserverpb::watch_create_request::FilterType;
+use etcd::etcdserverpb::watch_request::RequestUnion;
+use etcd::etcdserverpb::{StatusResponse, WatchCreateRequest, WatchRequest, WatchResponse};
+use etcd::mvccpb::Event;
+use futures_util::stream;
+use node::watch::{Hub, Next, StreamId};
+use parking_lot::Mutex;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, OnceCell};
+use tokio_stream::StreamExt as _;
+use tonic::Status;
+
+/// Bytes of events that are read at once.
+const READ_BYTES: u32 = 1 << 20;
+/// How long the tail waits for events before it asks again.
+const TAIL_WAIT_MS: u32 = 5_000;
+/// Pause after a read that failed, or gave nothing: the replica may be about to be rebuilt, or just have been.
+const RETRY: Duration = Duration::from_millis(100);
+/// How often it is looked whether streams are to end.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a watcher that wants to hear of progress may hear nothing, as in etcd.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
+
+type SharedHub = Arc<Mutex<Hub<Arc<Notify>>>>;
+
+/// The watchers of this node.
+#[derive(Debug, Default)]
+pub struct Watching {
+    /// Made when the keyspace's revision is known.
+    hub: OnceCell<SharedHub>,
+    /// There is a watcher where there was none.
+    wanted: Notify,
+}
+
+impl Watching {
+    async fn hub(&self, api: &Api) -> Result<SharedHub, Status> {
+        let begin = || async { present(api).await.map(|revision| Arc::new(Mutex::new(Hub::new(revision)))) };
+        self.hub.get_or_try_init(begin).await.cloned()
+    }
+
+    /// Watchers, and those of them that are behind.
+    pub fn count(&self) -> (usize, usize) {
+        self.hub.get().map_or((0, 0), |hub| hub.lock().count())
+    }
+}
+
+/// The revision that the local replica has reached.
+async fn present(api: &Api) -> Result<i64, Status> {
+    let status: StatusResponse = api.ask(Coordinate::Status, By::Here).await?;
+    Ok(status.header.map_or(0, |h| h.revision))
+}
+
+fn wake(all: &[Arc<Notify>]) {
+    all.iter().for_each(|stream| stream.notify_one());
+}
+
+/// Brings the keyspace's events to the watchers for as long as the node serves. Without watchers nothing is read.
+pub async fn tail(api: Arc<Api>) {
+    tokio::spawn(mind(api.clone()));
+    while !api.node.is_refusing() {
+        if let Err(status) = follow(&api).await {
+            tracing::debug!(%status, "events of the coordination keyspace could not be read");
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+}
+
+async fn follow(api: &Api) -> Result<(), Status> {
+    let hub = api.watching.hub(api).await?;
+    if !hub.lock().is_watched() {
+        api.watching.wanted.notified().await;
+        let present = present(api).await?;
+        let mut woken = Vec::new();
+        hub.lock().skip(present, &mut woken);
+        wake(&woken);
+    }
+    let after = hub.lock().revision();
+    let news = Coordinate::Events { after, max_bytes: READ_BYTES, wait_ms: TAIL_WAIT_MS };
+    let news: WatchResponse = api.ask(news, By::Here).await?;
+    let mut woken = Vec::new();
+    hub.lock().advance(&news, &mut woken);
+    wake(&woken);
+    Ok(())
+}
+
+/// Wakes streams that are to end, and tells watchers from time to time how far they are.
+async fn mind(api: Arc<Api>) {
+    let mut progress_at = clock::now() + PROGRESS_INTERVAL;
+    let mut had_leader = true;
+    while !api.node.is_stopping() {
+        tokio::time::sleep(LOOK_INTERVAL).await;
+        let Some(hub) = api.watching.hub.get() else { continue };
+        let has_leader = api.has_leader();
+        let mut woken = Vec::new();
+        if api.node.is_refusing() || (had_leader && !has_leader) {
+            hub.lock().everybody(&mut woken);
+        }
+        had_leader = has_leader;
+        if clock::now() >= progress_at {
+            progress_at = clock::now() + PROGRESS_INTERVAL;
+            hub.lock().progress(&mut woken);
+        }
+        wake(&woken);
+    }
+}
+
+/// One client's stream.
+struct Session {
+    call: Call,
+    hub: SharedHub,
+    id: StreamId,
+    wake: Arc<Notify>,
+    /// The client has read something.
+    room: Notify,
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.hub.lock().close(self.id);
+    }
+}
+
+/// Hears a client for as long as its stream lasts.
+type Listening = Pin<Box<dyn Future<Output = Status> + Send>>;
+
+/// A stream has no task of its own, and costs nothing while there is nothing to tell. It ends as soon as its client is gone, whatever it does.
+pub async fn watch(call: Call, requests: Requests<WatchRequest>) -> Result<Answers<WatchResponse>, Status> {
+    let hub = call.api.watching.hub(&call.api).await?;
+    let wake = Arc::new(Notify::new());
+    let id = hub.lock().open(wake.clone());
+    let session = Arc::new(Session { call, hub, id, wake, room: Notify::new() });
+    let listening: Listening = Box::pin(session.clone().listen(requests));
+    let answers = stream::unfold(Some((session, listening)), |open| async move {
+        let (session, mut listening) = open?;
+        let answer = tokio::select! {
+            // Answers that are there go first, and together.
+            biased;
+            answer = session.tell() => answer,
+            status = &mut listening => Err(status),
+        };
+        let goes_on = answer.is_ok();
+        Some((answer, goes_on.then_some((session, listening))))
+    });
+    Ok(Box::pin(answers))
+}
+
+impl Session {
+    /// Takes what the client asks for, until it cannot be found out whether it may. A client that asks and does not read is not heard.
+    async fn listen(self: Arc<Self>, mut requests: Requests<WatchRequest>) -> Status {
+        while let Some(Ok(request)) = requests.next().await {
+            while !self.hub.lock().has_room(self.id) {
+                self.room.notified().await;
+            }
+            let admitted = match &request.request_union {
+                // Boxed, so that it takes no room in the streams that have nothing to ask.
+                Some(RequestUnion::CreateRequest(create)) => Box::pin(self.admit(create)).await,
+                _ => Ok(0),
+            };
+            match admitted {
+                Ok(present) => self.hub.lock().request(self.id, request, present),
+                Err(status) if is_refusal(&status) => self.hub.lock().refuse(self.id, &reason(&status)),
+                Err(status) => return status,
+            }
+            self.wake.notify_one();
+            self.call.api.watching.wanted.notify_one();
+        }
+        // One who has nothing more to ask still listens; what it asked need not stay in memory.
+        drop(requests);
+        std::future::pending().await
+    }
+
+    /// Whether the client may watch this, and the revision at this moment.
+    async fn admit(&self, create: &WatchCreateRequest) -> Result<i64, Status> {
+        let key = if create.key.is_empty() { Bytes::from_static(b"\0") } else { create.key.clone() };
+        self.call.check(Right::Watch { key, range_end: create.range_end.clone() }).await
+    }
+
+    /// What the client is told next, once there is something; or why the stream ends.
+    async fn tell(&self) -> Result<WatchResponse, Status> {
+        loop {
+            if let Some(status) = self.end() {
+                return Err(status);
+            }
+            let next = self.hub.lock().next(self.id);
+            match next {
+                Next::Send(answer) => {
+                    self.room.notify_one();
+                    return Ok(*answer);
+                }
+                // Boxed like a request.
+                Next::Read { after } => Box::pin(self.read(after)).await,
+                Next::Wait => self.wake.notified().await,
+            }
+        }
+    }
+
+    /// Reads on in the history. That may take long, for which the other streams of the connection need not wait.
+    async fn read(&self, after: i64) {
+        let api = self.call.api.clone();
+        let history = Coordinate::Events { after, max_bytes: READ_BYTES, wait_ms: 0 };
+        let news = tokio::spawn(async move { api.ask::<WatchResponse>(history, By::Here).await }).await;
+        let news = news.ok().and_then(Result::ok);
+        if let Some(news) = &news {
+            self.hub.lock().caught_up(self.id, after, news);
+        }
+        if !news.is_some_and(|news| goes_beyond(&news, after)) {
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Why the stream ends, if it does.
+    fn end(&self) -> Option<Status> {
+        if self.call.api.node.is_refusing() {
+            return Some(of(Error::Stopped));
+        }
+        (self.call.needs_leader && !self.call.api.has_leader()).then(|| of(Error::NoLeader))
+    }
+}
+
+/// Whether an answer from the history has anything. That of a replica which was rebuilt a moment ago may have nothing yet of what this
+/// node has told already.
+fn goes_beyond(news: &WatchResponse, after: i64) -> bool {
+    news.canceled || news.header.as_ref().is_some_and(|header| header.revision > after)
+}
+
+/// Watches a range from inside: events after `after`, without those of a filter.
+pub async fn events(
+    call: &Call,
+    key: &[u8],
+    range_end: &[u8],
+    after: i64,
+    without: Option<FilterType>,
+) -> Result<Events, Status> {
+    let create = WatchCreateRequest {
+        key: key.to_vec().into(),
+        range_end: range_end.to_vec().into(),
+        start_revision: after + 1,
+        filters: without.into_iter().map(|f| f as i32).collect(),
+        ..Default::default()
+    };
+    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let answers = watch(call.clone(), Box::pin(tokio_stream::once(Ok(request)))).await?;
+    Ok(Events { answers, ready: Vec::new().into_iter() })
+}
+
+/// Events that are watched from inside.
+pub struct Events {
+    answers: Answers<WatchResponse>,
+    ready: std::vec::IntoIter<Event>,
+}
+
+impl Events {
+    /// The next one.
+    pub async fn next(&mut self) -> Result<Event, Status> {
+        loop {
+            if let Some(event) = self.ready.next() {
+                return Ok(event);
+            }
+            let answer = self.answers.next().await.unwrap_or_else(|| Err(of(Error::WatchCanceled)))?;
+            if answer.canceled {
+                let why = &answer.cancel_reason;
+                return Err(if why.is_empty() { of(Error::Compacted) } else { of_reason(why) });
+            }
+            self.ready = answer.events.into_iter();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use etcd::etcdserverpb::ResponseHeader;
+
+    #[test]
+    fn a_replica_that_lags_has_to_be_asked_again() {
+        let news = |revision, canceled| {
+            let header = Some(ResponseHeader { revision, ..Default::default() });
+            WatchResponse { header, canceled, ..Default::default() }
+        };
+        assert!(goes_beyond(&news(8, false), 7) && goes_beyond(&news(3, true), 7));
+        assert!(!goes_beyond(&news(7, false), 7) && !goes_beyond(&news(3, false), 7));
+    }
+}

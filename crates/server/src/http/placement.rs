@@ -1,0 +1,119 @@
+//! Where replicas are to be, over HTTP: the cluster map, what moves, what would move next and why, and orders.
+
+use crate::clock;
+use crate::hosting::{Ordered, ordered};
+use crate::node::Node;
+use axum::Json;
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::IntoResponse;
+use bytes::Bytes;
+use cluster::placement::{Load, Seen, Stuck, plan, shortage, stuck};
+use cluster::{Feature, Order};
+use command::Reply;
+use node::{LOADS, MIDDLE};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use stdx::{NodeId, ShardId};
+
+/// The body of `GET /cluster/plan`.
+#[derive(Serialize)]
+pub struct PlanBody {
+    /// Nothing moves unless it is ordered.
+    paused: bool,
+    /// Shards that lost their majority, and whom they miss.
+    stuck: Vec<Stuck>,
+    /// Nodes that are not heard, with the replicas that they are to hold all the same.
+    silent: BTreeMap<u64, usize>,
+    /// Nodes that are given no replicas, because their disk is full.
+    full: BTreeSet<u64>,
+    /// Nodes that shall hold nothing, with the replicas that they still have, or may have while shards move.
+    draining: BTreeMap<u64, usize>,
+    /// Shards whose replicas are on their way, with the nodes that shall hold them.
+    moving: BTreeMap<u32, Vec<u64>>,
+    /// Shards that are being split, with the slot from which on another one is to have theirs.
+    splitting: BTreeMap<u32, u16>,
+    /// Nodes that can hold replicas, and how many it takes, if there are too few.
+    shortage: Option<(usize, usize)>,
+    /// What comes next, by the rules.
+    next: Vec<StepBody>,
+}
+
+#[derive(Serialize)]
+struct StepBody {
+    reason: String,
+    order: Order,
+}
+
+/// The cluster map as this node has it.
+pub async fn map(State(node): State<Arc<Node>>) -> impl IntoResponse {
+    ([(header::CONTENT_TYPE, "application/json")], node.shared.table().map.to_json())
+}
+
+/// Shards that have too much, as the leader of the system shard was told; none while it does not answer.
+async fn loads(node: &Node) -> BTreeMap<u32, Load> {
+    if !node.config.placement.may_split() || !node.shared.table().map.level.allows(Feature::Splits) {
+        return BTreeMap::new();
+    }
+    match node.ask_leader(ShardId::SYSTEM, Bytes::from_static(LOADS)).await {
+        Ok(Reply::Bulk(json)) => serde_json::from_slice(&json).unwrap_or_default(),
+        _ => BTreeMap::new(),
+    }
+}
+
+/// What moves and why. Made here, from the same map by the same rules as the leader of the system shard does.
+pub async fn show(State(node): State<Arc<Node>>) -> Json<PlanBody> {
+    let loads = loads(&node).await;
+    let map = &node.shared.table().map;
+    let now = clock::now();
+    let silent: BTreeMap<u64, Duration> =
+        map.nodes.keys().filter_map(|id| Some((*id, node.silent_for(NodeId(*id), now)?))).collect();
+    let wanted = |node: u64| map.shards.values().filter(|s| s.replicas.contains(&node)).count();
+    let full: BTreeSet<u64> = map.nodes.keys().copied().filter(|id| node.is_full(NodeId(*id))).collect();
+    let seen = Seen { silent: &silent, full: &full, loads: &loads };
+    let forming = map.shards.values().filter_map(|s| Some((s.forming.as_ref()?.from, s.slots)));
+    let steps = plan(map, seen, &node.config.placement).into_iter();
+    Json(PlanBody {
+        paused: map.placement_paused,
+        stuck: stuck(map, &silent),
+        silent: silent.keys().map(|id| (*id, wanted(*id))).filter(|(_, replicas)| *replicas > 0).collect(),
+        draining: map.draining.iter().map(|id| (*id, map.held(*id))).collect(),
+        moving: map.shards.iter().filter(|(_, s)| s.moving).map(|(id, s)| (*id, s.replicas.clone())).collect(),
+        splitting: forming.map(|(from, slots)| (from, slots.start)).collect(),
+        shortage: shortage(map, seen),
+        next: steps.map(|step| StepBody { reason: step.reason, order: step.order }).collect(),
+        full,
+    })
+}
+
+/// Carries out an order. What is refused was not done; without a leader nobody knows.
+pub async fn order(
+    State(node): State<Arc<Node>>,
+    Json(mut order): Json<Order>,
+) -> Result<&'static str, (StatusCode, String)> {
+    if order.is_for_leaders() {
+        return Err((StatusCode::CONFLICT, "only the leader of a shard knows that\n".to_owned()));
+    }
+    if let Order::Split { shard, at: at @ None } = &mut order {
+        let map = node.shared.table().map.clone();
+        // Without these the order is refused, and says why.
+        if map.level.allows(Feature::Splits) && map.shards.contains_key(shard) {
+            match node.ask_leader(ShardId(*shard), Bytes::from_static(MIDDLE)).await {
+                Ok(Reply::Integer(middle)) => *at = u16::try_from(middle).ok(),
+                answer => return outcome(ordered(answer)),
+            }
+        }
+    }
+    outcome(node.order(&order).await)
+}
+
+/// What became of an order, as HTTP says it.
+pub fn outcome(ordered: Ordered) -> Result<&'static str, (StatusCode, String)> {
+    match ordered {
+        Ok(Ok(())) => Ok("done\n"),
+        Ok(Err(refused)) => Err((StatusCode::CONFLICT, format!("{}\n", refused.why))),
+        Err(fault) => Err((StatusCode::SERVICE_UNAVAILABLE, format!("{fault}\n"))),
+    }
+}

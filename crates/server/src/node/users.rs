@@ -1,0 +1,102 @@
+//! The cluster's users on this node: putting newer ones in force, keeping them for the next start, and learning them when this node
+//! cannot know whether it has missed a change.
+//!
+//! Changes come by themselves, from the system shard's log or from other nodes. But a node that starts, or that was cut off, cannot tell
+//! silence from nothing having changed. So it asks the system shard's leader, and doubts what it knows until it is answered.
+
+use super::Node;
+use crate::clock;
+use crate::mailbox::{Mailbox, Waiter, Wakes};
+use access::Users;
+use bytes::Bytes;
+use cluster::{Layout, Request};
+use command::{Command, Reply, SessionId, Work};
+use node::Task;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Pause before the question is asked again: without a leader the answer takes as long as requests wait for one.
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+
+/// No user has a name with blanks.
+const NOBODY: &str = " ";
+
+impl Node {
+    /// Puts newer users in force.
+    pub fn adopt_users(&self, users: &Arc<Users>) {
+        if self.gateway.adopt_users(users) {
+            self.keep_users();
+        }
+    }
+
+    /// Keeps the users that are in force for the next start: they are so again before the system shard is there. Whoever saves last
+    /// saves the newest, whatever brought them here.
+    pub fn keep_users(&self) {
+        let _keeping = self.keeping_users.lock();
+        let users = self.gateway.users.get();
+        tracing::info!(version = users.version(), "users in force");
+        if let Err(error) = crate::datadir::save_users(&self.store, &users) {
+            tracing::warn!(%error, "the users could not be saved; they will be learned again");
+        }
+    }
+}
+
+/// Asks whenever there is reason to, and sets `Node::knows_users` once this node has known the cluster's users.
+pub async fn learn_users(node: Arc<Node>) {
+    if !*node.knows_users.borrow() {
+        tracing::info!("clients of the Redis ports are served when this node knows the cluster's users");
+    }
+    loop {
+        let users = loop {
+            match ask(&node).await {
+                Some(users) => break Arc::new(users),
+                None => tokio::time::sleep(ASK_AGAIN).await,
+            }
+        };
+        node.adopt_users(&users);
+        node.gateway.users.trust();
+        if !*node.knows_users.borrow() {
+            // Also those of a new cluster, which nobody ever changed: the next start needs no answer to serve.
+            node.keep_users();
+            node.knows_users.send_replace(true);
+        }
+        node.silence.notified().await;
+        // What is silent for the whole timeout was heard last before it.
+        node.gateway.users.doubt(clock::now() - node.config.raft.election_timeout);
+    }
+}
+
+/// The cluster's users as they are; `None` without an answer that can be read.
+///
+/// The answer to a change holds all of them. So the removal of a user whom no cluster can have is a question that leaders of every version
+/// understand: nodes of several ones work together while a cluster is upgraded.
+async fn ask(node: &Node) -> Option<Users> {
+    let system = node.shared.table().shards.values().find(|shard| shard.layout == Layout::System)?.id;
+    let words = ["acl", "deluser", NOBODY].map(|word| Bytes::from_static(word.as_bytes()));
+    let request = Request {
+        shard: system,
+        session: SessionId { node: node.id, client: 0 },
+        db: 0,
+        resp: 3,
+        timeout_ms: node.gateway.request_timeout_ms,
+        stale_ok: false,
+        user: None,
+        work: Work::Single(Command::parse(words.into_iter().collect()).ok()?),
+    };
+    let mailbox = Arc::new(Mailbox::default());
+    let mut wakes = Wakes::default();
+    let to = Waiter::Client { mailbox: mailbox.clone(), slot: 0, part: 0 };
+    node.submit_elsewhere([Task::new(request, clock::now(), to)], &mut wakes);
+    wakes.finish(&node.peers);
+    let mut deliveries = Vec::with_capacity(1);
+    // Nothing but the answer is put into this mailbox, and it comes by the deadline.
+    poll_fn(|cx| mailbox.poll(cx, &mut deliveries)).await;
+    match deliveries.pop()?.answer.ok()? {
+        Reply::Array(parts) => match &parts[..] {
+            [_, Reply::Bulk(encoded)] => Users::decode(encoded).ok(),
+            _ => None,
+        },
+        _ => None,
+    }
+}

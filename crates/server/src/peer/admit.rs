@@ -1,0 +1,66 @@
+//! Whether whoever introduces itself on the peer port is spoken with: members that are who they say they are, and those whom the cluster
+//! lets in.
+
+use crate::clock;
+use crate::node::Node;
+use cluster::{Applicant, Doubt, Life, NodeRecord, Refused, Skew, believe};
+use protocol::peer::Hello;
+
+/// What a node answers to an introduction.
+#[derive(Default)]
+pub struct Verdict {
+    /// Whether the cluster has such a node.
+    pub member: bool,
+    /// Why this process is not it.
+    pub refused: Option<Refused>,
+}
+
+impl Verdict {
+    const MEMBER: Verdict = Verdict { member: true, refused: None };
+
+    /// Who is not believed at this moment may be later: the process before it has died, and its death is not noticed yet.
+    pub fn doubted(member: bool, why: impl ToString) -> Verdict {
+        Verdict { member, refused: Some(Refused::for_now(why)) }
+    }
+}
+
+/// Judges an introduction. `last` is the process of that node that this one spoke with last, and whether its connection stands.
+pub async fn judge(node: &Node, theirs: &Hello, last: Option<(Life, bool)>) -> Verdict {
+    if theirs.node == node.id {
+        return Verdict::doubted(false, Doubt::Runs(node.id.0));
+    }
+    let known = node.shared.table().map.nodes.get(&theirs.node.0).cloned();
+    if let Some(record) = theirs.applies.clone() {
+        return apply(node, theirs, record, known).await;
+    }
+    let joined = known.as_ref().map_or(0, |known| known.joined);
+    let runs = last.is_some_and(|(_, stands)| stands) && node.alive(theirs.node);
+    let last = last.map(|(life, _)| life);
+    match believe(theirs.node.0, joined, last.as_ref(), runs, &theirs.life()) {
+        Ok(()) => Verdict { member: known.is_some(), refused: None },
+        Err(doubt) => Verdict::doubted(known.is_some(), doubt),
+    }
+}
+
+/// A node with an empty data directory wants to take part: a new one, or one that lost what it had.
+async fn apply(node: &Node, theirs: &Hello, record: NodeRecord, known: Option<NodeRecord>) -> Verdict {
+    let (directory, token) = (theirs.standing.directory, theirs.token.clone());
+    let applicant = Applicant { node: theirs.node.0, record, directory, token };
+    let order = match applicant.order(known.as_ref(), node.alive(theirs.node)) {
+        Ok(Some(order)) => order,
+        Ok(None) => return Verdict::MEMBER,
+        Err(doubt) => return Verdict::doubted(false, doubt),
+    };
+    if known.is_none()
+        && let Some(skew) = Skew::between(clock::wall(), theirs.wall)
+    {
+        let why = format!("the wall clock of its machine is {skew} that of {}; set it, and the node joins", node.id);
+        return Verdict::doubted(false, why);
+    }
+    match node.order(&order).await {
+        Ok(Ok(())) => Verdict::MEMBER,
+        Ok(Err(refused)) => Verdict { member: false, refused: Some(refused) },
+        // Without a leader. It says where it is once there is one.
+        Err(_) => Verdict { member: known.is_some() && theirs.token.is_none(), refused: None },
+    }
+}

@@ -1,0 +1,67 @@
+//! Nodes of two versions in one cluster: the earlier one is this program, acting as one that knows only the first level.
+
+#![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
+
+mod harness;
+
+use harness::{Cluster, eventually, http, order};
+use server::{ClusterMap, Level, Order};
+
+fn map(cluster: &Cluster, node: usize) -> ClusterMap {
+    ClusterMap::from_json(http(cluster.ports[node].http, "/cluster/map").1.as_bytes()).unwrap_or_default()
+}
+
+fn promised(cluster: &Cluster, node: usize) -> Vec<u64> {
+    map(cluster, node).rise.iter().flat_map(|rise| rise.promised.iter().copied()).collect()
+}
+
+impl Cluster {
+    fn restart_knowing(&mut self, node: usize, knows: Level) -> Result<(), String> {
+        self.stop_node(node);
+        self.knows = knows;
+        self.start_node(node).map_err(|error| error.to_string())
+    }
+}
+
+#[test]
+fn a_level_is_used_when_no_node_can_go_back_behind_it() {
+    let (first, latest) = (Level::FIRST, Level::LATEST);
+    let mut cluster = Cluster::start_knowing(first, 3, &[]);
+    assert_eq!(map(&cluster, 0).level, first, "what all founders know");
+
+    // Before anybody asked for more, a node goes on with the later version, and back.
+    for knows in [latest, first, latest] {
+        cluster.restart_knowing(0, knows).unwrap();
+        cluster.wait_ready();
+        assert_eq!(cluster.client(0).insist("SET a 1"), "+OK");
+    }
+
+    // Those that know the level promise, the others go on as they are: nobody uses it yet.
+    cluster.restart_knowing(1, latest).unwrap();
+    cluster.wait_ready();
+    assert_eq!(order(cluster.ports[2].http, &Order::Raise { level: latest }), (200, "done\n".to_owned()));
+    eventually("two nodes have promised", || promised(&cluster, 2) == [1, 2]);
+    assert_eq!(cluster.client(2).insist("INCR n"), ":1");
+    let refused = cluster.restart_knowing(1, first).unwrap_err();
+    assert!(refused.contains("its cluster was upgraded"), "{refused}");
+    cluster.knows = latest;
+    cluster.start_node(1).unwrap_or_else(|e| panic!("{e}"));
+    cluster.wait_ready();
+    assert!((0..3).all(|node| map(&cluster, node).level == first));
+
+    cluster.restart_knowing(2, latest).unwrap();
+    eventually("the level is raised on all nodes", || (0..3).all(|node| map(&cluster, node).level == latest));
+    cluster.wait_ready();
+    assert_eq!(cluster.client(2).insist("GET n"), "1");
+
+    // Neither with its data nor without can the earlier version take part from here on.
+    let refused = cluster.restart_knowing(2, first).unwrap_err();
+    assert!(refused.contains("its cluster was upgraded"), "{refused}");
+    std::fs::remove_dir_all(cluster.dir.path().join("n3")).unwrap();
+    let refused = cluster.start_node(2).unwrap_err().to_string();
+    assert!(refused.starts_with(&format!("the cluster is at level {latest}")), "{refused}");
+    cluster.knows = latest;
+    cluster.start_node(2).unwrap_or_else(|e| panic!("{e}"));
+    cluster.wait_ready();
+    assert_eq!(cluster.client(2).insist("GET n"), "1");
+}

@@ -1,0 +1,125 @@
+//! Nothing is committed that a majority of the members does not hold durably, whoever the members are at that moment; while they change,
+//! a majority of both halves. And whoever the cluster forgets votes nowhere any more.
+
+use super::{Broken, Print};
+use cluster::ClusterMap;
+use consensus::Membership;
+use std::collections::{BTreeMap, BTreeSet};
+use stdx::{NodeId, ShardId};
+
+/// Who the members are, and who may be one.
+#[derive(Default)]
+pub struct Members {
+    /// The memberships of all shards, each from the index of the entry that brought it.
+    shards: BTreeMap<ShardId, BTreeMap<u64, Membership>>,
+    /// The latest cluster map that somebody acts by: its version and its nodes.
+    cluster: (u64, BTreeSet<NodeId>),
+}
+
+impl Members {
+    /// Shards as they are founded.
+    pub fn new(founders: BTreeMap<ShardId, Vec<NodeId>>) -> Members {
+        let first = |voters| BTreeMap::from([(0, Membership::of_voters(voters))]);
+        let shards = founders.into_iter().map(|(shard, voters)| (shard, first(voters))).collect();
+        Members { shards, ..Members::default() }
+    }
+
+    /// A node acts by this cluster map.
+    pub fn adopted(&mut self, map: &ClusterMap) -> Result<(), Broken> {
+        if map.version <= self.cluster.0 {
+            return Ok(());
+        }
+        self.cluster = (map.version, map.nodes.keys().map(|id| NodeId(*id)).collect());
+        self.shards.keys().try_for_each(|shard| self.no_strangers(*shard))
+    }
+
+    /// Everybody who votes in a shard is a node of the cluster.
+    fn no_strangers(&self, shard: ShardId) -> Result<(), Broken> {
+        let (version, nodes) = &self.cluster;
+        let Some((_, members)) = self.shards.get(&shard).and_then(|known| known.last_key_value()) else {
+            return Ok(());
+        };
+        let mut voters = members.voters.iter().chain(&members.voters_outgoing);
+        match voters.find(|id| !nodes.contains(id)) {
+            Some(stranger) if !nodes.is_empty() => {
+                Err(format!("{stranger} votes in {shard}, and version {version} of the cluster map has no such node"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A node applied a change of members.
+    pub fn changed(&mut self, shard: ShardId, index: u64, members: Membership) -> Result<(), Broken> {
+        let known = self.shards.entry(shard).or_default();
+        match known.get(&index) {
+            Some(other) if *other != members => Err(format!(
+                "the members of {shard} from {index} on are {members:?} on one node and {other:?} on another"
+            )),
+            _ => {
+                known.insert(index, members);
+                self.no_strangers(shard)
+            }
+        }
+    }
+
+    /// Whether enough members hold an entry that was committed. A leader counts by the members that it has applied, and it applies one
+    /// change before it proposes the next: so they are those of the last change up to the entry, or of the one before that.
+    pub fn agree(&self, shard: ShardId, entry: &Print, holds: impl Fn(NodeId) -> bool) -> Result<(), Broken> {
+        let Some(known) = self.shards.get(&shard) else { return Ok(()) };
+        let most = |half: &[NodeId]| half.is_empty() || half.iter().filter(|id| holds(**id)).count() > half.len() / 2;
+        let mut candidates = known.range(..=entry.index).rev().take(2).map(|(_, members)| members);
+        if candidates.any(|m| most(&m.voters) && most(&m.voters_outgoing)) {
+            return Ok(());
+        }
+        let members = known.range(..=entry.index).next_back().map(|(_, members)| members.members()).unwrap_or_default();
+        let holders = members.iter().filter(|id| holds(**id)).count();
+        let (index, term, of) = (entry.index, entry.term, members.len());
+        Err(format!("entry {index} of {shard} in term {term} was committed on {holders} of {of} replicas"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SHARD: ShardId = ShardId(1);
+
+    fn ids(list: &[u64]) -> Vec<NodeId> {
+        list.iter().map(|id| NodeId(*id)).collect()
+    }
+
+    fn committed(members: &Members, index: u64, on: &[u64]) -> bool {
+        let entry = Print { index, term: 2, sum: 0 };
+        members.agree(SHARD, &entry, |id| on.contains(&id.0)).is_ok()
+    }
+
+    #[test]
+    fn an_entry_needs_a_majority_of_the_members_of_its_time() {
+        let mut members = Members::new(BTreeMap::from([(SHARD, ids(&[1, 2, 3]))]));
+        assert!(!committed(&members, 5, &[1]) && committed(&members, 5, &[1, 3]));
+        let joint = Membership { voters_outgoing: ids(&[1, 2, 3]), ..Membership::of_voters(ids(&[3, 4, 5])) };
+        assert_eq!(members.changed(SHARD, 6, joint.clone()), Ok(()));
+        assert_eq!(members.changed(SHARD, 8, Membership::of_voters(ids(&[3, 4, 5]))), Ok(()));
+        assert!(committed(&members, 9, &[3, 4]) && !committed(&members, 9, &[1, 2]), "they had both to agree");
+        assert!(committed(&members, 7, &[1, 2]), "the leader may not have applied the change yet");
+        assert!(members.changed(SHARD, 6, Membership::of_voters(ids(&[1]))).is_err());
+        assert_eq!(members.changed(SHARD, 6, joint), Ok(()));
+    }
+
+    #[test]
+    fn nobody_votes_whom_the_cluster_has_forgotten() {
+        let mut members = Members::new(BTreeMap::from([(SHARD, ids(&[1, 2, 3]))]));
+        let map = |version, nodes: &[u64]| {
+            let mut map = cluster::bootstrap(crate::node::records(4), 1);
+            map.nodes.retain(|id, _| nodes.contains(id));
+            map.version = version;
+            map
+        };
+        assert_eq!(members.adopted(&map(1, &[1, 2, 3, 4])), Ok(()));
+        assert_eq!(members.changed(SHARD, 5, Membership::of_voters(ids(&[1, 2, 4]))), Ok(()));
+        assert_eq!(members.adopted(&map(2, &[1, 2, 4])), Ok(()));
+        assert!(members.adopted(&map(3, &[1, 2])).is_err_and(|why| why.starts_with("n4 votes")));
+        assert_eq!(members.adopted(&map(2, &[])), Ok(()), "somebody is late");
+        assert!(members.changed(SHARD, 6, Membership::of_voters(ids(&[1, 2, 3]))).is_err());
+    }
+}

@@ -1,0 +1,169 @@
+//! What operators do to a cluster while it runs, as data: nodes join and leave, and all of them are upgraded. Few seeds draw any of it. It
+//! has a stream of chance of its own, so that the rest of a plan is as it would be without.
+
+use crate::fault::{Fault, Kind};
+use cluster::Level;
+use std::fmt;
+use std::time::Duration;
+use stdx::{NodeId, Rng};
+
+/// Sets the stream of chance apart from those of the plan.
+const STREAM: u64 = 0x7570_6b65_6570;
+/// One seed in so many has operators.
+const ONE_IN: u64 = 3;
+/// Nodes that join, and nodes that leave, at most.
+const NODES_MAX: u64 = 2;
+/// Replicas of a shard, where there are so many founders.
+const REPLICAS: u64 = 3;
+/// Before this nothing is done.
+const CALM_MS: u64 = 1_500;
+/// What happens to newcomers: plans draw their faults for founders.
+const TROUBLES: [Kind; 6] =
+    [Kind::Kill, Kind::KillAtEffect, Kind::KillInWrite, Kind::Pause, Kind::DiskLost, Kind::OneWayCut];
+/// How many of these each of them has, at most.
+const TROUBLES_MAX: u64 = 4;
+
+/// Everything that operators do.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Upkeep {
+    /// The highest level that the program of the founders knows. Later ones know the latest.
+    pub begins: Level,
+    /// What is done, each in its own time.
+    pub chores: Vec<Chore>,
+}
+
+/// Something that is done until it is done, whatever happens meanwhile.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Chore {
+    /// When it begins, after the start.
+    pub at: Duration,
+    /// What it is.
+    pub work: Work,
+    /// A number that decides the details.
+    pub dice: u64,
+}
+
+/// What is done.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Work {
+    /// A new node joins.
+    Join(NodeId),
+    /// A founder is drained and forgotten.
+    Leave(NodeId),
+    /// All nodes are restarted with a later program, and then the level is raised.
+    Upgrade,
+}
+
+impl Default for Upkeep {
+    fn default() -> Upkeep {
+        Upkeep { begins: Level::LATEST, chores: Vec::new() }
+    }
+}
+
+impl Upkeep {
+    /// That of a seed, for a cluster of so many founders with faults for so long.
+    pub fn draw(seed: u64, nodes: u64, faulty: Duration) -> Upkeep {
+        let mut rng = Rng::new(seed ^ STREAM);
+        let mut upkeep = Upkeep::default();
+        if !rng.one_in(ONE_IN) {
+            return upkeep;
+        }
+        let begin = |rng: &mut Rng| Duration::from_millis(CALM_MS + rng.below(faulty.as_millis() as u64 / 2));
+        let mut works: Vec<Work> = (1..=rng.below(NODES_MAX + 1)).map(|i| Work::Join(NodeId(nodes + i))).collect();
+        let (leaving, first) = (rng.below(NODES_MAX + 1), rng.below(nodes));
+        works.extend((0..leaving.min(nodes)).map(|i| Work::Leave(NodeId(1 + (first + i) % nodes))));
+        if works.is_empty() || rng.one_in(2) {
+            upkeep.begins = Level(rng.range(Level::FIRST.0.into(), Level::LATEST.0.into()) as u32);
+            works.push(Work::Upgrade);
+        }
+        upkeep.chores =
+            works.into_iter().map(|work| Chore { at: begin(&mut rng), work, dice: rng.next_u64() }).collect();
+        upkeep.fit(nodes);
+        upkeep
+    }
+
+    /// Leaves out what cannot be done with so many founders: shards keep their number of replicas.
+    pub fn fit(&mut self, nodes: u64) {
+        let joins = self.chores.iter().filter(|chore| matches!(chore.work, Work::Join(_))).count() as u64;
+        let mut spare = (nodes + joins).saturating_sub(nodes.min(REPLICAS));
+        self.chores.retain(|chore| match chore.work {
+            Work::Join(_) | Work::Upgrade => true,
+            Work::Leave(node) => {
+                let is_possible = node.0 <= nodes && spare > 0;
+                spare -= u64::from(is_possible);
+                is_possible
+            }
+        });
+        if !self.chores.iter().any(|chore| chore.work == Work::Upgrade) {
+            self.begins = Level::LATEST;
+        }
+    }
+
+    /// Faults of the nodes that join.
+    pub fn troubles(&self, seed: u64, faulty: Duration) -> Vec<Fault> {
+        let mut rng = Rng::new(seed.rotate_left(32) ^ STREAM);
+        let mut faults = Vec::new();
+        for chore in &self.chores {
+            let Work::Join(node) = chore.work else { continue };
+            let left = faulty.saturating_sub(chore.at).as_millis() as u64;
+            for _ in 0..rng.below(TROUBLES_MAX + 1) {
+                faults.push(Fault {
+                    at: chore.at + Duration::from_millis(rng.below(left.max(1))),
+                    kind: TROUBLES[rng.below(TROUBLES.len() as u64) as usize],
+                    node,
+                    peer: NodeId(1 + rng.below(node.0 - 1)),
+                    // Long enough for a disk to be lost.
+                    lasts: Duration::from_millis(rng.range(1_500, 4_000)),
+                    dice: rng.next_u64(),
+                });
+            }
+        }
+        faults
+    }
+}
+
+impl fmt::Display for Upkeep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.begins != Level::LATEST {
+            writeln!(f, "the founders know levels up to {}", self.begins)?;
+        }
+        self.chores.iter().try_for_each(|chore| writeln!(f, "  {:>8.3} s  {}", chore.at.as_secs_f64(), chore.work))
+    }
+}
+
+impl fmt::Display for Work {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Work::Join(node) => write!(f, "{node} joins"),
+            Work::Leave(node) => write!(f, "{node} is drained and forgotten"),
+            Work::Upgrade => write!(f, "all nodes are upgraded"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn enough_nodes_stay_for_all_replicas() {
+        let chore = |work| Chore { at: Duration::ZERO, work, dice: 0 };
+        let left = |nodes, works: &[Work]| {
+            let mut upkeep = Upkeep { begins: Level::FIRST, chores: works.iter().copied().map(chore).collect() };
+            upkeep.fit(nodes);
+            upkeep.chores.len()
+        };
+        let (leave, join) = (|node| Work::Leave(NodeId(node)), |node| Work::Join(NodeId(node)));
+        assert_eq!((left(3, &[leave(1)]), left(4, &[leave(1), leave(2)])), (0, 1));
+        assert_eq!((left(3, &[leave(1), join(4)]), left(1, &[leave(1), join(2)])), (2, 2));
+        assert_eq!(left(3, &[leave(5), join(6)]), 1, "there is no such founder");
+    }
+
+    #[test]
+    fn every_kind_of_work_is_drawn() {
+        let all: Vec<Upkeep> = (0..200).map(|seed| Upkeep::draw(seed, 3, Duration::from_secs(10))).collect();
+        let some = |is: fn(&Work) -> bool| all.iter().filter(|u| u.chores.iter().any(|c| is(&c.work))).count();
+        assert!(some(|w| matches!(w, Work::Join(_))) > 10 && some(|w| matches!(w, Work::Leave(_))) > 10);
+        assert!(some(|w| matches!(w, Work::Upgrade)) > 10 && some(|_| true) < 100);
+    }
+}

@@ -1,0 +1,333 @@
+//! Operators do what the plan has for them, and look again and again until it is done: nodes join, nodes are drained and forgotten, and all
+//! are restarted with a later program. They ask any node that runs, as they would over HTTP.
+
+use super::{Event, Slot, World};
+use crate::fault::{Counts, Kind};
+use crate::node::{SimNode, record};
+use crate::plan::Plan;
+use crate::upkeep::{Chore, Work};
+use cluster::upgrade::{Found, Program, advise};
+use cluster::{Applicant, Level, Order, Refused, TOKEN_SECRET_BYTES, Token};
+use command::{Fault, Reply};
+use std::time::Duration;
+use stdx::{NodeId, Rng, ShardId};
+
+/// How often operators look.
+const LOOK: Duration = Duration::from_millis(400);
+/// A token is good for longer than any history lasts.
+const TOKEN_TTL_MS: u64 = 24 * 3600 * 1000;
+/// Two nodes that lack at most so many entries of each other's shards have caught up.
+const BEHIND_ENTRIES: u64 = 100;
+/// A process that is restarted is away for up to so long, in milliseconds.
+const AWAY_MS_MAX: u64 = 1_500;
+/// Sets their stream of chance apart from others.
+const STREAM: u64 = 0x6f70_7321;
+
+/// All operators.
+pub struct Operators {
+    tasks: Vec<Task>,
+    rng: Rng,
+}
+
+/// A chore and how far it is.
+#[derive(Clone)]
+struct Task {
+    chore: Chore,
+    state: State,
+}
+
+#[derive(Clone)]
+enum State {
+    Joining(Joining),
+    Leaving(NodeId),
+    Upgrading(Upgrading),
+    Done,
+}
+
+/// A new node on its way into the cluster.
+#[derive(Clone)]
+struct Joining {
+    node: NodeId,
+    /// What it shows, if it shows anything.
+    token: Option<Token>,
+    /// Data directories that want to be the node: two where the machine was copied with its token.
+    directories: Vec<u64>,
+    /// Which of them were refused for good.
+    refused: Vec<bool>,
+    /// The one that was let in.
+    member: Option<u64>,
+}
+
+/// A cluster on its way to a later version.
+#[derive(Clone)]
+struct Upgrading {
+    /// Whether a node is restarted though others miss something.
+    careless: bool,
+    /// So many looks after the level was ordered to rise somebody goes back to the version from before.
+    regrets: Option<u64>,
+}
+
+impl Operators {
+    /// Those of a plan.
+    pub fn new(plan: &Plan) -> Operators {
+        let rng = Rng::new(plan.seed ^ STREAM);
+        let task = |chore: &Chore| Task { chore: *chore, state: State::of(chore) };
+        Operators { tasks: plan.upkeep.chores.iter().map(task).collect(), rng }
+    }
+}
+
+impl State {
+    fn of(chore: &Chore) -> State {
+        let mut rng = Rng::new(chore.dice);
+        match chore.work {
+            Work::Join(node) => {
+                let mut secret = [0; TOKEN_SECRET_BYTES];
+                secret.iter_mut().for_each(|byte| *byte = rng.next_u64() as u8);
+                let token = (!rng.one_in(3)).then(|| Token::new(node.0, "sim", secret));
+                let copies = if token.is_some() && rng.one_in(2) { 2 } else { 1 };
+                let directories = (0..copies).map(|_| rng.next_u64() | 1).collect();
+                State::Joining(Joining { node, token, directories, refused: vec![false; copies], member: None })
+            }
+            Work::Leave(node) => State::Leaving(node),
+            Work::Upgrade => {
+                let regrets = (!rng.one_in(3)).then(|| rng.below(6));
+                State::Upgrading(Upgrading { careless: rng.one_in(2), regrets })
+            }
+        }
+    }
+}
+
+impl Joining {
+    /// The places of the data directories that have not heard the last word.
+    fn applies(&self) -> impl Iterator<Item = usize> {
+        let all = self.directories.iter().zip(&self.refused).enumerate();
+        all.filter(|(_, (directory, refused))| !**refused && self.member != Some(**directory)).map(|(place, _)| place)
+    }
+}
+
+impl World {
+    /// Operators begin, if there are any.
+    pub(super) fn employ(&mut self) {
+        if !self.operators.tasks.is_empty() {
+            self.after(LOOK, Event::Operate);
+        }
+    }
+
+    /// What operators have not brought about yet; `None` when they are content.
+    pub fn undone(&self) -> Option<String> {
+        let open = self.operators.tasks.iter().find(|task| !matches!(task.state, State::Done));
+        open.map(|task| format!("operators wait: {}", task.chore.work))
+    }
+
+    /// Each chore whose time has come is looked at.
+    pub(super) fn operate(&mut self) {
+        for number in 0..self.operators.tasks.len() {
+            let Task { chore, state } = self.operators.tasks[number].clone();
+            if self.elapsed() < chore.at {
+                continue;
+            }
+            let state = match state {
+                State::Joining(joining) => self.join(joining),
+                State::Leaving(node) => self.let_go(node),
+                State::Upgrading(upgrading) => self.upgrade(upgrading),
+                State::Done => continue,
+            };
+            if matches!(state, State::Done) {
+                self.note(format!("operators: {}: done", chore.work));
+            }
+            self.operators.tasks[number].state = state;
+            self.apply(number);
+        }
+        if self.undone().is_some() {
+            self.after(LOOK, Event::Operate);
+        }
+    }
+
+    /// Any node that runs.
+    fn anybody(&mut self) -> Option<NodeId> {
+        let living = self.living();
+        living.get(self.operators.rng.below(living.len().max(1) as u64) as usize).copied()
+    }
+
+    /// Orders something by way of any node, and does not wait for what becomes of it.
+    fn suggest(&mut self, order: &Order) {
+        if let Some(by) = self.anybody() {
+            self.with(by, None, |node, now, _, out| node.suggest(order, now, out));
+        }
+    }
+
+    /// A new node starts when it was let in, and whoever came with a copy of its token was not.
+    fn join(&mut self, mut joining: Joining) -> State {
+        let map = self.map();
+        let id = joining.node;
+        match &joining.token {
+            Some(token) if !self.has_invited(&joining) => {
+                let (node, digest) = (id.0, token.digest());
+                self.suggest(&Order::Invite { node, digest, ttl_ms: TOKEN_TTL_MS, renew: true });
+            }
+            None if map.nodes.contains_key(&id.0) => joining.member = joining.directories.first().copied(),
+            _ => {}
+        }
+        if joining.member.is_none() {
+            return State::Joining(joining);
+        }
+        if !self.nodes.contains_key(&id) {
+            self.switch_on(id);
+        }
+        let takes_part = self.nodes.get(&id).is_some_and(|slot| slot.process.is_some());
+        if takes_part && joining.applies().next().is_none() {
+            self.counts.hit(Kind::Join);
+            return State::Done;
+        }
+        State::Joining(joining)
+    }
+
+    /// Whether the cluster knows the token with which a node comes.
+    fn has_invited(&self, joining: &Joining) -> bool {
+        let Some(token) = &joining.token else { return true };
+        self.map().admission.tokens.get(&joining.node.0).is_some_and(|known| known.digest == token.digest())
+    }
+
+    /// The machine of a new node is there. What it begins with it asks itself.
+    fn switch_on(&mut self, id: NodeId) {
+        let rng = &mut self.operators.rng;
+        let programs = [Level::LATEST, self.plan.upkeep.begins];
+        let program = programs[rng.below(programs.len() as u64) as usize];
+        // How wrong clocks are was counted for the founders.
+        let mut slot = Slot::draw(&self.plan.shape, program, rng, &mut Counts::default());
+        slot.founded = true;
+        self.nodes.insert(id, slot);
+        self.after(Duration::ZERO, Event::Start(id));
+    }
+
+    /// The data directories that want to be a new node apply, each to any node, which asks the cluster. They have no token before there is
+    /// one.
+    fn apply(&mut self, task: usize) {
+        let State::Joining(joining) = self.operators.tasks[task].state.clone() else { return };
+        if !self.has_invited(&joining) {
+            return;
+        }
+        for place in joining.applies() {
+            let Some(by) = self.anybody() else { return };
+            let asked = self.nodes.get(&by).and_then(|slot| slot.process.as_ref());
+            let Some(order) = asked.and_then(|process| application(process, &joining, place)) else { continue };
+            let number = (task as u64) << 8 | place as u64;
+            self.with(by, None, |node, now, _, out| node.order(number, &order, now, out));
+        }
+    }
+
+    /// The cluster has answered to an application.
+    pub(super) fn ordered(&mut self, number: u64, outcome: Result<Reply, Fault>) {
+        let (task, place) = ((number >> 8) as usize, (number & 0xff) as usize);
+        let Some(State::Joining(mut joining)) = self.operators.tasks.get(task).map(|task| task.state.clone()) else {
+            return;
+        };
+        let Some(directory) = joining.directories.get(place).copied() else { return };
+        let Ok(reply) = outcome else { return };
+        if let Reply::Error(line) = reply {
+            if joining.applies().any(|other| other == place) && Refused::of_line(&line).is_final {
+                self.counts.hit(Kind::TokenUsed);
+                self.note(format!("a copy of {} is refused", joining.node));
+                joining.refused[place] = true;
+            }
+        } else if joining.member.is_some_and(|member| member != directory) {
+            self.break_rule(format!("two data directories were let in as {}", joining.node));
+        } else {
+            joining.member = Some(directory);
+        }
+        self.operators.tasks[task].state = State::Joining(joining);
+    }
+
+    /// A node is drained, and forgotten as soon as the cluster lets it go: whoever asks too early is refused.
+    fn let_go(&mut self, id: NodeId) -> State {
+        let map = self.map();
+        if map.nodes.contains_key(&id.0) {
+            if !map.draining.contains(&id.0) {
+                self.suggest(&Order::Drain { node: id.0 });
+            }
+            self.suggest(&Order::Forget { node: id.0 });
+            return State::Leaving(id);
+        }
+        match self.nodes.get(&id) {
+            // It hears of it by itself.
+            Some(slot) if slot.process.is_some() || slot.disks.identity.is_some() => State::Leaving(id),
+            // With empty disks it would apply as a new node.
+            Some(_) => {
+                self.switch_off(id);
+                State::Done
+            }
+            None => State::Done,
+        }
+    }
+
+    /// Restarts the next node with the later program, and raises the level when all run it.
+    fn upgrade(&mut self, mut upgrading: Upgrading) -> State {
+        let map = self.map();
+        let running = self.nodes.iter().filter(|(_, slot)| !slot.paused);
+        let found = running.filter_map(|(id, slot)| Some((id.0, self.found(slot.program, slot.process.as_ref()?))));
+        let found = found.filter(|(id, _)| map.nodes.contains_key(id)).collect();
+        let advice = advise(&map, &found, &program(Level::LATEST));
+        if let Some(next) = advice.outdated.first() {
+            if upgrading.careless || advice.obstacles.is_empty() {
+                self.restart(NodeId(*next), Level::LATEST);
+            }
+            return State::Upgrading(upgrading);
+        }
+        if found.len() < map.nodes.len() {
+            return State::Upgrading(upgrading);
+        }
+        if map.level < Level::LATEST {
+            self.suggest(&Order::Raise { level: Level::LATEST });
+        } else if upgrading.regrets.is_none() {
+            self.counts.hit(Kind::Rise);
+            return State::Done;
+        }
+        upgrading.regrets = match upgrading.regrets {
+            Some(0) => {
+                if let Some(id) = self.anybody() {
+                    self.restart(id, self.plan.upkeep.begins);
+                }
+                None
+            }
+            regrets => regrets.map(|looks| looks - 1),
+        };
+        State::Upgrading(upgrading)
+    }
+
+    /// A node as the operator of an upgrade finds it.
+    fn found(&self, knows: Level, process: &SimNode) -> Found {
+        let table = process.table();
+        let leads = table.shards.values().filter(|shard| shard.leader().is_some_and(|id| process.is(id)));
+        let lags = |shard: &ShardId| {
+            let handle = &table.shards[shard];
+            handle.local.is_some() && handle.applied() + BEHIND_ENTRIES < self.invariants.committed(*shard)
+        };
+        Found {
+            program: program(knows),
+            ready: process.is_whole(),
+            leads: leads.map(|shard| shard.id.0).collect(),
+            behind: table.shards.keys().filter(|shard| lags(shard)).map(|shard| shard.0).collect(),
+        }
+    }
+
+    /// Restarts a node with another program.
+    fn restart(&mut self, id: NodeId, program: Level) {
+        self.note(format!("operators: {id} is restarted with a program for level {program}"));
+        self.run_program(id, program);
+        let away = Duration::from_millis(1 + self.operators.rng.below(AWAY_MS_MAX));
+        self.kill(id, away);
+    }
+}
+
+/// What a node orders for one of the data directories that want to be a new node.
+fn application(by: &SimNode, joining: &Joining, place: usize) -> Option<Order> {
+    let Joining { node, token, directories, .. } = joining;
+    let (record, directory) = (record(node.0), *directories.get(place)?);
+    let applicant = Applicant { node: node.0, record, directory, token: token.clone() };
+    applicant.order(by.table().map.nodes.get(&node.0), by.hears(*node)).ok()?
+}
+
+/// The program of which this is the highest level that it knows.
+fn program(knows: Level) -> Program {
+    Program { version: format!("0.{knows}.0"), knows }
+}

@@ -1,0 +1,140 @@
+//! The one who asks, and what that one may do.
+//!
+//! As in etcd, a transaction is checked with both of its branches, whichever is taken: what it does must not tell what its user may not
+//! read. Previous values are reads, and a lease takes its keys with it, so that whoever uses one must be allowed to write them all.
+
+use super::super::keyspace::Keyspace;
+use super::super::refuse;
+use super::super::span::Span;
+use super::{ROOT, authority, role, user};
+use crate::records::coordination::{attached_key, key_attached};
+use crate::records::{Kind, successor};
+use crate::reply::Outcome;
+use access::Token;
+use bytes::Bytes;
+use command::{Auth, Coordinate, Right};
+use etcd::Error;
+use etcd::authpb::Permission;
+use etcd::authpb::permission::Type;
+use etcd::etcdserverpb::request_op::Request;
+use etcd::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use std::ops::ControlFlow;
+use storage::EngineError;
+
+/// Refuses what the one with this token may not do. Without authentication everybody may do everything.
+pub(in super::super) fn permit(space: &Keyspace<'_>, token: Option<&Bytes>, work: &Coordinate) -> Outcome<()> {
+    if !space.head.guarded || is_open(work) {
+        return Ok(());
+    }
+    let asker = Asker::identify(space, token)?;
+    if asker.is_root() || asker.may(work)? { Ok(()) } else { refuse(Error::PermissionDenied) }
+}
+
+/// What needs no user: how one becomes one, and what nodes ask for themselves.
+fn is_open(work: &Coordinate) -> bool {
+    matches!(
+        work,
+        Coordinate::Events { .. }
+            | Coordinate::Status
+            | Coordinate::Auth(Auth::Status | Auth::Credentials(_) | Auth::Login { .. })
+    )
+}
+
+struct Asker<'s> {
+    space: &'s Keyspace<'s>,
+    name: String,
+    roles: Vec<String>,
+    /// Of all roles; none for who may do everything.
+    permissions: Vec<Permission>,
+}
+
+impl<'s> Asker<'s> {
+    /// A token is valid until its user gets another password, is deleted, or authentication is enabled anew.
+    fn identify(space: &'s Keyspace<'s>, token: Option<&Bytes>) -> Outcome<Asker<'s>> {
+        let Some(token) = token else { return refuse(Error::UserEmpty) };
+        let Some(token) = Token::open(token, &authority(space.view)?.secret) else {
+            return refuse(Error::InvalidAuthToken);
+        };
+        let user = user(space.view, &token.name)?.filter(|user| user.since <= token.revision);
+        let Some(user) = user else { return refuse(Error::InvalidAuthToken) };
+        let mut asker = Asker { space, name: token.name, roles: user.roles, permissions: Vec::new() };
+        if !asker.is_root() {
+            for name in &asker.roles {
+                asker.permissions.extend(role(space.view, name)?.unwrap_or_default().permissions);
+            }
+        }
+        Ok(asker)
+    }
+
+    fn is_root(&self) -> bool {
+        self.roles.iter().any(|role| role == ROOT)
+    }
+
+    fn may(&self, work: &Coordinate) -> Result<bool, EngineError> {
+        Ok(match work {
+            Coordinate::Range { request, .. } => self.has(Type::Read, &request.key, &request.range_end),
+            Coordinate::Put(request) => self.may_put(request)?,
+            Coordinate::DeleteRange(request) => self.may_delete(request),
+            Coordinate::Txn(request) => self.may_run(request)?,
+            Coordinate::LeaseRevoke(request) => self.has_attached(Type::Write, Some(request.id))?,
+            Coordinate::LeaseRenew(id) => self.has_attached(Type::Write, Some(*id))?,
+            Coordinate::LeaseTimeToLive(request) => !request.keys || self.has_attached(Type::Read, Some(request.id))?,
+            Coordinate::LeaseLeases => self.has_attached(Type::Read, None)?,
+            Coordinate::LeaseGrant(_) | Coordinate::Compact(_) => true,
+            Coordinate::Auth(Auth::UserGet(name)) => *name == self.name,
+            Coordinate::Auth(Auth::RoleGet(name)) => self.roles.contains(name),
+            Coordinate::Auth(Auth::Check(Right::User)) => true,
+            Coordinate::Auth(Auth::Check(Right::Watch { key, range_end })) => self.has(Type::Read, key, range_end),
+            Coordinate::HashKv(_) | Coordinate::Auth(_) | Coordinate::As { .. } => false,
+            Coordinate::Events { .. } | Coordinate::Status => true,
+        })
+    }
+
+    fn may_put(&self, request: &PutRequest) -> Result<bool, EngineError> {
+        Ok(self.has(Type::Write, &request.key, &Bytes::new())
+            && (!request.prev_kv || self.has(Type::Read, &request.key, &Bytes::new()))
+            && (request.lease == 0 || self.has_attached(Type::Write, Some(request.lease))?))
+    }
+
+    fn may_delete(&self, request: &DeleteRangeRequest) -> bool {
+        let DeleteRangeRequest { key, range_end, prev_kv } = request;
+        self.has(Type::Write, key, range_end) && (!prev_kv || self.has(Type::Read, key, range_end))
+    }
+
+    fn may_run(&self, request: &TxnRequest) -> Result<bool, EngineError> {
+        if !request.compare.iter().all(|compare| self.has(Type::Read, &compare.key, &compare.range_end)) {
+            return Ok(false);
+        }
+        for RequestOp { request } in request.success.iter().chain(&request.failure) {
+            let may = match request {
+                Some(Request::RequestRange(request)) => self.has(Type::Read, &request.key, &request.range_end),
+                Some(Request::RequestPut(request)) => self.may_put(request)?,
+                Some(Request::RequestDeleteRange(request)) => self.may_delete(request),
+                Some(Request::RequestTxn(request)) => self.may_run(request)?,
+                None => true,
+            };
+            if !may {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether permissions cover every key that hangs on a lease, or on any.
+    fn has_attached(&self, wanted: Type, lease: Option<i64>) -> Result<bool, EngineError> {
+        let first = lease.map_or_else(|| Bytes::from_static(&[Kind::Attached as u8]), |id| attached_key(id, b""));
+        let mut all = true;
+        self.space.view.scan(&first, &successor(&first), &mut |record, _| {
+            all = self.has(wanted, &Bytes::copy_from_slice(key_attached(record)), &Bytes::new());
+            if all { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        Ok(all)
+    }
+
+    /// Whether permissions of a kind, taken together, cover the keys that a request names.
+    fn has(&self, wanted: Type, key: &Bytes, range_end: &Bytes) -> bool {
+        let permits = |p: &&Permission| p.perm_type == wanted as i32 || p.perm_type == Type::Readwrite as i32;
+        let spans = self.permissions.iter().filter(permits).map(|p| Span::new(&p.key, &p.range_end));
+        Span::new(key, range_end).is_covered_by(spans)
+    }
+}

@@ -1,0 +1,79 @@
+//! Compaction: a request draws the line at once; what lies behind it is deleted in steps, each as cheap as what it deletes.
+
+use super::keyspace::Keyspace;
+use super::revision::size;
+use super::{header, refuse};
+use crate::records::coordination::{Change, HEAD_KEY, deleted_key, former_key, revision_key};
+use crate::records::damaged;
+use crate::reply::Outcome;
+use crate::txn::Txn;
+use bytes::Bytes;
+use etcd::Error;
+use etcd::etcdserverpb::{CompactionRequest, CompactionResponse};
+use std::collections::BTreeSet;
+use storage::EngineError;
+
+/// Draws the line: nothing before the revision can be read from here on.
+pub(crate) fn compact(txn: &mut Txn<'_>, request: &CompactionRequest) -> Outcome<CompactionResponse> {
+    let mut head = Keyspace::open(txn)?.head;
+    match request.revision {
+        revision if revision <= head.compacted => return refuse(Error::Compacted),
+        revision if revision > head.revision => return refuse(Error::FutureRevision),
+        revision => head.compacted = revision,
+    }
+    txn.put(Bytes::from_static(&HEAD_KEY), head.encode());
+    Ok(CompactionResponse { header: header(head.revision) })
+}
+
+/// Deletes what compaction made superfluous, up to about `max` records. Whether more is left.
+///
+/// A revision's changes name what they replaced, so nothing is searched for. The changes of the line itself stay: watchers may
+/// begin there. So does what the line's revision wrote and deleted again, until the line moves on.
+pub(crate) fn collect(txn: &mut Txn<'_>, max: usize) -> Result<bool, EngineError> {
+    let mut head = Keyspace::open(txn)?.head;
+    let mut deleted = 0;
+    let mut passing = passing(txn, head.collected)?;
+    while head.collected < head.compacted && deleted < max {
+        let revision = head.collected + 1;
+        let record = txn.get(&revision_key(revision))?;
+        let record = record.ok_or_else(|| damaged("a revision that was not compacted is missing"))?;
+        let changes = Change::decode_all(&record)?;
+        passing.drain(..).for_each(|key| txn.delete(former_key(&key, revision - 1)));
+        let written: BTreeSet<Bytes> = changes.iter().filter(|c| !c.deleted).map(|c| c.key.clone()).collect();
+        for Change { key, deleted: gone, replaced, freed } in changes {
+            if replaced == revision {
+                passing.push(key.clone());
+            } else if replaced != 0 {
+                txn.delete(former_key(&key, replaced));
+            }
+            if gone {
+                // A transaction may have written the key again: then this place is that version's.
+                if !written.contains(&key) {
+                    txn.delete(former_key(&key, revision));
+                }
+                let at = deleted_key(&key);
+                // A later deletion of the same key has taken the place.
+                if txn.get(&at)?.as_deref() == Some(&revision.to_be_bytes()) {
+                    txn.delete(at);
+                }
+            }
+            head.bytes = head.bytes.saturating_sub(freed);
+            deleted += 3;
+        }
+        let before = revision_key(revision - 1);
+        head.bytes = head.bytes.saturating_sub(size(&before, &record));
+        txn.delete(Bytes::copy_from_slice(&before));
+        (head.collected, deleted) = (revision, deleted + 1);
+    }
+    if deleted > 0 {
+        txn.put(Bytes::from_static(&HEAD_KEY), head.encode());
+    }
+    Ok(head.collected < head.compacted)
+}
+
+/// The keys that a revision wrote and deleted again.
+fn passing(txn: &Txn<'_>, revision: i64) -> Result<Vec<Bytes>, EngineError> {
+    let Some(record) = txn.get(&revision_key(revision))? else { return Ok(Vec::new()) };
+    let changes = Change::decode_all(&record)?;
+    Ok(changes.into_iter().filter(|change| change.replaced == revision).map(|change| change.key).collect())
+}

@@ -1,0 +1,60 @@
+//! What watchers are told: the changes of whole revisions, in order.
+
+use super::keyspace::Keyspace;
+use super::range::ANSWER_BYTES_MAX;
+use super::{header, key_value};
+use crate::records::coordination::{Change, revision_key};
+use crate::records::damaged;
+use etcd::etcdserverpb::WatchResponse;
+use etcd::mvccpb::event::EventType;
+use etcd::mvccpb::{Event, KeyValue};
+use storage::EngineError;
+
+/// Events of the revisions after `after`, whole revisions until they take `max_bytes`; at least one if there is any. The header
+/// names the last revision whose events are all told. A revision that deleted very much leaves out what the last of its keys held. The
+/// answer says up to which revision the history is compacted, and is canceled when some of the events are.
+pub(crate) fn events(space: &Keyspace<'_>, after: i64, max_bytes: usize) -> Result<WatchResponse, EngineError> {
+    let mut answer = WatchResponse { compact_revision: space.head.compacted, ..WatchResponse::default() };
+    let first = after.max(0).saturating_add(1);
+    if first < space.head.compacted {
+        answer.canceled = true;
+        answer.header = header(space.head.revision);
+        return Ok(answer);
+    }
+    let (mut told, mut bytes) = (after.min(space.head.revision), 0);
+    // The first revision is that of the empty keyspace.
+    for revision in first..=space.head.revision {
+        if bytes > 0 && bytes >= max_bytes {
+            break;
+        }
+        told = revision;
+        let Some(changes) = space.view.get(&revision_key(revision))? else {
+            if revision == 1 {
+                continue;
+            }
+            return Err(damaged("a revision of a coordination keyspace is missing"));
+        };
+        for change in Change::decode_all(&changes)? {
+            let event = event(space, revision, change, bytes < ANSWER_BYTES_MAX)?;
+            bytes += prost::Message::encoded_len(&event);
+            answer.events.push(event);
+        }
+    }
+    answer.header = header(told);
+    Ok(answer)
+}
+
+/// One event; `with_prev` says whether there is room for what the key held before.
+fn event(space: &Keyspace<'_>, revision: i64, change: Change, with_prev: bool) -> Result<Event, EngineError> {
+    let Change { key, deleted, replaced, .. } = change;
+    let before = if replaced == 0 || !with_prev { None } else { space.written(&key, replaced)? };
+    let prev_kv = before.map(|stored| key_value(key.clone(), stored));
+    if deleted {
+        let kv = KeyValue { key, mod_revision: revision, ..KeyValue::default() };
+        return Ok(Event { r#type: EventType::Delete as i32, kv: Some(kv), prev_kv });
+    }
+    let stored = space.written(&key, revision)?;
+    let stored =
+        stored.ok_or_else(|| damaged("a version that a revision of a coordination keyspace wrote is missing"))?;
+    Ok(Event { r#type: EventType::Put as i32, kv: Some(key_value(key, stored)), prev_kv })
+}

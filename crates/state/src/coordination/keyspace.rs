@@ -1,0 +1,185 @@
+//! Reading a coordination keyspace: keys as they are, and as they were at any revision that compaction left.
+
+use super::span::Span;
+use crate::records::Kind;
+use crate::records::coordination::{
+    Current, Former, HEAD_KEY, Head, Stored, current_key, deleted_key, former_key, user_key,
+};
+use crate::records::damaged;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use storage::{EngineError, View};
+
+/// Keys that a walk through the past looks up together.
+const PAGE_KEYS: usize = 256;
+
+/// What a walk is shown: the key, and what it holds.
+pub(crate) type Visit<'v> = &'v mut dyn FnMut(&[u8], Stored) -> ControlFlow<()>;
+
+/// A coordination keyspace at one state of its shard.
+#[derive(Clone, Copy)]
+pub(crate) struct Keyspace<'a> {
+    pub(crate) view: &'a dyn View,
+    /// Its numbers.
+    pub(crate) head: Head,
+    /// Whether values that lie outside of their keys' records are wanted, too.
+    pub(crate) values: bool,
+}
+
+impl<'a> Keyspace<'a> {
+    /// The keyspace in `view`.
+    pub(crate) fn open(view: &'a dyn View) -> Result<Keyspace<'a>, EngineError> {
+        let head = view.get(&HEAD_KEY)?.map_or(Ok(Head::default()), |value| Head::decode(&value))?;
+        Ok(Keyspace::at(view, head))
+    }
+
+    /// The keyspace in `view`, whose numbers are known.
+    pub(crate) fn at(view: &'a dyn View, head: Head) -> Keyspace<'a> {
+        Keyspace { view, head, values: true }
+    }
+
+    /// The same for who does not look at values: large ones are not read, and appear empty.
+    pub(crate) fn without_values(self) -> Keyspace<'a> {
+        Keyspace { values: false, ..self }
+    }
+
+    /// What a key holds.
+    pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Stored>, EngineError> {
+        let record = self.view.get(&current_key(key))?;
+        record.map(|record| self.resolve(key, &record)).transpose()
+    }
+
+    /// What the Current record of a key means.
+    pub(crate) fn resolve(&self, key: &[u8], record: &Bytes) -> Result<Stored, EngineError> {
+        match Current::decode(record)? {
+            Current::Inline(stored) => Ok(stored),
+            Current::Outside(stored, _) if !self.values => Ok(stored),
+            Current::Outside(stored, _) => {
+                let version = self.version(key, stored.modified)?;
+                version.ok_or_else(|| damaged("a value of a coordination keyspace is missing"))
+            }
+        }
+    }
+
+    /// What `revision` wrote under a key, when that is not what the key holds at present.
+    fn version(&self, key: &[u8], revision: i64) -> Result<Option<Stored>, EngineError> {
+        let former = self.view.get(&former_key(key, revision))?;
+        Ok(former.map(|record| Former::decode(&record)).transpose()?.and_then(|former| former.stored))
+    }
+
+    /// What `revision` wrote under a key, if compaction left it.
+    pub(crate) fn written(&self, key: &[u8], revision: i64) -> Result<Option<Stored>, EngineError> {
+        match self.get(key)?.filter(|stored| stored.modified == revision) {
+            Some(stored) => Ok(Some(stored)),
+            None => self.version(key, revision),
+        }
+    }
+
+    /// What a key held at `revision`; `record` is its Current record, if it exists.
+    fn held_at(&self, key: &[u8], record: Option<&Bytes>, revision: i64) -> Result<Option<Stored>, EngineError> {
+        if let Some(record) = record {
+            let (Current::Inline(stored) | Current::Outside(stored, _)) = Current::decode(record)?;
+            if stored.modified <= revision {
+                return self.resolve(key, record).map(Some);
+            }
+        }
+        let (first, end) = (former_key(key, 0), former_key(key, revision.saturating_add(1)));
+        let mut found = None;
+        self.view.scan_reverse(&first, &end, &mut |_, record| {
+            found = Some(record.clone());
+            ControlFlow::Break(())
+        })?;
+        let former = found.map(|record| Former::decode(&record)).transpose()?;
+        Ok(former.filter(|former| !former.deleted).and_then(|former| former.stored))
+    }
+
+    /// Shows the keys of a span at `revision`, in order, until `visit` breaks.
+    pub(crate) fn walk(&self, span: &Span, revision: i64, visit: Visit<'_>) -> Result<(), EngineError> {
+        match span {
+            Span::One(key) => {
+                let record = self.view.get(&current_key(key))?;
+                let held = match &record {
+                    Some(record) if revision >= self.head.revision => Some(self.resolve(key, record)?),
+                    None if revision >= self.head.revision => None,
+                    _ => self.held_at(key, record.as_ref(), revision)?,
+                };
+                if let Some(stored) = held {
+                    let _ = visit(key, stored);
+                }
+                Ok(())
+            }
+            Span::Range { start, end } if revision >= self.head.revision => {
+                self.walk_present(start, end.as_ref(), visit)
+            }
+            Span::Range { start, end } => self.walk_past(start.clone(), end.as_ref(), revision, visit),
+        }
+    }
+
+    fn walk_present(&self, start: &[u8], end: Option<&Bytes>, visit: Visit<'_>) -> Result<(), EngineError> {
+        let mut damage = None;
+        self.scan(Kind::Current, start, end, &mut |record, value| match self.resolve(user_key(record), value) {
+            Ok(stored) => visit(user_key(record), stored),
+            Err(error) => {
+                damage = Some(error);
+                ControlFlow::Break(())
+            }
+        })?;
+        damage.map_or(Ok(()), Err)
+    }
+
+    /// The keys of the past are those that exist and those that were deleted since; both lie in order.
+    fn walk_past(
+        &self,
+        mut start: Bytes,
+        end: Option<&Bytes>,
+        revision: i64,
+        visit: Visit<'_>,
+    ) -> Result<(), EngineError> {
+        loop {
+            let mut page: BTreeMap<Bytes, Option<Bytes>> = BTreeMap::new();
+            let mut whole_until: Option<Bytes> = None;
+            for kind in [Kind::Current, Kind::Deleted] {
+                let mut seen = 0;
+                self.scan(kind, &start, end, &mut |record, value| {
+                    let key = Bytes::copy_from_slice(user_key(record));
+                    let record = (kind == Kind::Current).then(|| value.clone());
+                    page.entry(key.clone()).or_insert(record);
+                    seen += 1;
+                    if seen < PAGE_KEYS {
+                        return ControlFlow::Continue(());
+                    }
+                    whole_until = Some(whole_until.take().map_or(key.clone(), |until| until.min(key)));
+                    ControlFlow::Break(())
+                })?;
+            }
+            for (key, record) in &page {
+                if whole_until.as_ref().is_some_and(|until| key > until) {
+                    break;
+                }
+                if let Some(stored) = self.held_at(key, record.as_ref(), revision)?
+                    && visit(key, stored).is_break()
+                {
+                    return Ok(());
+                }
+            }
+            match whole_until {
+                Some(until) => start = [&until[..], b"\0"].concat().into(),
+                None => return Ok(()),
+            }
+        }
+    }
+
+    fn scan(
+        &self,
+        kind: Kind,
+        start: &[u8],
+        end: Option<&Bytes>,
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), EngineError> {
+        let at = |key: &[u8]| if kind == Kind::Current { current_key(key) } else { deleted_key(key) };
+        let end = end.map_or_else(|| Bytes::copy_from_slice(&[kind as u8 + 1]), |end| at(end));
+        let start = at(start);
+        if start < end { self.view.scan(&start, &end, visit) } else { Ok(()) }
+    }
+}

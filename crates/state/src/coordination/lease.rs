@@ -1,0 +1,162 @@
+//! Leases: granted, renewed and revoked; a lease takes its keys with it.
+
+use super::keyspace::Keyspace;
+use super::leases::Leases;
+use super::range::{ANSWER_BYTES_MAX, weight};
+use super::revision::Revision;
+use super::{Limits, header, refuse};
+use crate::ctx::Ctx;
+use crate::records::coordination::{HEAD_KEY, Lease, attached_key, key_attached, lease_key, lease_of};
+use crate::records::{Kind, damaged, successor};
+use crate::reply::Outcome;
+use bytes::Bytes;
+use etcd::Error;
+use etcd::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse,
+    LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+};
+use std::ops::ControlFlow;
+use storage::{EngineError, View};
+
+/// The longest time a lease may have, in seconds, as in etcd.
+const TTL_S_MAX: i64 = 9_000_000_000;
+/// Bytes of effects after which the rest of a lease's keys is left to another revision: some 10,000 keys.
+pub(crate) const REVOKED_BYTES_MAX: usize = 8 << 20;
+/// Bytes of keys that are read for one revision: deleting a key writes it at least five times, so more would not fit.
+const REVOKED_KEYS_BYTES_MAX: usize = REVOKED_BYTES_MAX / 2;
+
+/// The leader's times of leases, read when first asked for.
+pub(crate) fn leases<'c>(ctx: &'c mut Ctx<'_>) -> Outcome<&'c mut Leases> {
+    let txn = ctx.txn()?;
+    if txn.overlay.numbers.leases.is_none() {
+        let loaded = Leases::load(&Keyspace::open(txn)?)?;
+        txn.overlay.numbers.leases = Some(loaded);
+    }
+    Ok(txn.overlay.numbers.leases.get_or_insert_default())
+}
+
+pub(crate) fn grant(ctx: &mut Ctx<'_>, request: &LeaseGrantRequest, limits: &Limits) -> Outcome<LeaseGrantResponse> {
+    if request.ttl > TTL_S_MAX {
+        return refuse(Error::LeaseTtlTooLarge);
+    }
+    let ttl = request.ttl.max(limits.lease_ttl_s_min);
+    let mut id = request.id;
+    while id == 0 {
+        let drawn = (ctx.rng.next_u64() >> 1) as i64;
+        id = if ctx.get(&lease_key(drawn))?.is_none() { drawn } else { 0 };
+    }
+    if ctx.get(&lease_key(id))?.is_some() {
+        return refuse(Error::LeaseExists);
+    }
+    let mut head = Keyspace::open(ctx.txn()?)?.head;
+    if head.leases >= limits.leases {
+        return refuse(Error::TooManyRequests);
+    }
+    leases(ctx)?.insert(id, ttl);
+    let txn = ctx.txn()?;
+    head.leases += 1;
+    txn.put(Bytes::copy_from_slice(&lease_key(id)), Lease { ttl_s: ttl }.encode());
+    txn.put(Bytes::from_static(&HEAD_KEY), head.encode());
+    Ok(LeaseGrantResponse { header: header(head.revision), id, ttl, error: String::new() })
+}
+
+/// Gives a lease its whole time again. An unknown one has none.
+pub(crate) fn renew(ctx: &mut Ctx<'_>, id: i64) -> Outcome<LeaseKeepAliveResponse> {
+    let revision = Keyspace::open(ctx.txn()?)?.head.revision;
+    let ttl = leases(ctx)?.renew(id).unwrap_or(0);
+    Ok(LeaseKeepAliveResponse { header: header(revision), id, ttl })
+}
+
+pub(crate) fn time_to_live(ctx: &mut Ctx<'_>, request: &LeaseTimeToLiveRequest) -> Outcome<LeaseTimeToLiveResponse> {
+    let remaining = leases(ctx)?.remaining_s(request.id);
+    let space = Keyspace::open(ctx.txn()?)?;
+    let mut answer = LeaseTimeToLiveResponse {
+        header: header(space.head.revision),
+        id: request.id,
+        ttl: remaining.unwrap_or(-1),
+        granted_ttl: 0,
+        keys: Vec::new(),
+    };
+    if let Some(lease) = space.view.get(&lease_key(request.id))? {
+        answer.granted_ttl = Lease::decode(&lease)?.ttl_s;
+        if request.keys {
+            let (keys, whole) = attached(&space, request.id, ANSWER_BYTES_MAX)?;
+            if !whole {
+                return refuse(Error::RequestTooLarge);
+            }
+            answer.keys = keys;
+        }
+    }
+    Ok(answer)
+}
+
+/// All leases: their numbers, in the order of these as unsigned ones, and what was granted.
+pub(crate) fn granted(view: &dyn View) -> Result<Vec<(i64, Lease)>, EngineError> {
+    let mut leases = Vec::new();
+    let mut damage = None;
+    view.scan(&[Kind::Lease as u8], &[Kind::Lease as u8 + 1], &mut |key, value| {
+        match (lease_of(key), Lease::decode(value)) {
+            (Some(id), Ok(lease)) => leases.push((id, lease)),
+            (_, Err(error)) => damage = Some(error),
+            (None, _) => damage = Some(damaged("a lease's key is cut")),
+        }
+        ControlFlow::Continue(())
+    })?;
+    damage.map_or(Ok(leases), Err)
+}
+
+/// All leases.
+pub(crate) fn list(space: &Keyspace<'_>) -> Result<LeaseLeasesResponse, EngineError> {
+    let leases = granted(space.view)?.into_iter().map(|(id, _)| LeaseStatus { id }).collect();
+    Ok(LeaseLeasesResponse { header: header(space.head.revision), leases })
+}
+
+/// The keys of a lease, in their order, as far as an answer of `bytes_max` would hold them; and whether these are all.
+fn attached(space: &Keyspace<'_>, id: i64, bytes_max: usize) -> Result<(Vec<Bytes>, bool), EngineError> {
+    let (mut keys, mut bytes) = (Vec::new(), 0);
+    let first = attached_key(id, b"");
+    space.view.scan(&first, &successor(&first), &mut |record, _| {
+        let key = key_attached(record);
+        bytes += weight(key.len());
+        if bytes > bytes_max {
+            return ControlFlow::Break(());
+        }
+        keys.push(Bytes::copy_from_slice(key));
+        ControlFlow::Continue(())
+    })?;
+    Ok((keys, bytes <= bytes_max))
+}
+
+/// Ends a lease and deletes its keys, in their order and in one revision. Of one with very many keys the rest follows: the lease is
+/// over at once, and whoever tends the keyspace comes back to it.
+pub(crate) fn revoke(ctx: &mut Ctx<'_>, id: i64) -> Outcome<LeaseRevokeResponse> {
+    if ctx.get(&lease_key(id))?.is_none() {
+        return refuse(Error::LeaseNotFound);
+    }
+    let mut revision = Revision::begin(ctx.txn()?)?;
+    let limit = revision.effects_bytes() + REVOKED_BYTES_MAX;
+    let (keys, mut whole) = attached(&revision.keyspace(), id, REVOKED_KEYS_BYTES_MAX)?;
+    for key in keys {
+        if revision.effects_bytes() >= limit {
+            whole = false;
+            break;
+        }
+        if let Some(before) = revision.present(&key)? {
+            revision.delete(&key, &before)?;
+        }
+    }
+    let reached = revision.commit();
+    leases(ctx)?.remove(id);
+    let txn = ctx.txn()?;
+    let at = Bytes::copy_from_slice(&lease_key(id));
+    if whole {
+        let mut head = Keyspace::open(txn)?.head;
+        head.leases = head.leases.saturating_sub(1);
+        txn.delete(at);
+        txn.put(Bytes::from_static(&HEAD_KEY), head.encode());
+    } else {
+        txn.put(at, Lease { ttl_s: 0 }.encode());
+        leases(ctx)?.insert(id, 0);
+    }
+    Ok(LeaseRevokeResponse { header: header(reached) })
+}

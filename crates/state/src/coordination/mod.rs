@@ -1,0 +1,262 @@
+//! A coordination keyspace: etcd's data model as the state of a shard.
+//!
+//! ```text
+//!   Coordinate ─▶ evaluate ─▶ Revision: put, delete ─▶ records 40 to 46 ─▶ one entry, one revision for each request
+//!       └ reads ─▶ read ─▶ Keyspace: get, walk at any revision ─▶ answer        (applied state alone)
+//! ```
+//!
+//! Every request that changes keys is one revision, a number that rises by one. What was before stays readable until compaction.
+//! The answer is the message of etcd's API, encoded; a refusal is the text of an `etcd::Error`.
+//!
+//! Invariants: a request that is refused has left nothing; nothing is held in memory for a key that exists; nothing is answered to
+//! someone who may not know it. Not here: which member answers, and the streams of watchers.
+
+mod auth;
+mod compaction;
+mod events;
+mod hash;
+mod keyspace;
+mod lease;
+mod leases;
+mod lengths;
+mod range;
+mod revision;
+mod span;
+mod tend;
+mod txn;
+mod write;
+
+pub use hash::KeyHash;
+pub use tend::{Tended, Watched};
+
+pub(crate) use leases::Leases;
+
+use crate::ctx::Ctx;
+use crate::env::Env;
+use crate::proposal::{Evaluated, Leading, ProposalBuilder};
+use crate::records::coordination::{Head, Stored};
+use crate::reply::{Outcome, Stop};
+use crate::txn::Txn;
+use bytes::Bytes;
+use command::{Coordinate, Reply};
+use etcd::Error;
+use etcd::etcdserverpb::{ResponseHeader, StatusResponse};
+use etcd::mvccpb::KeyValue;
+use keyspace::Keyspace;
+use revision::Revision;
+use std::time::Duration;
+use storage::{EngineError, View};
+
+/// What a coordination keyspace accepts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Limits {
+    /// Bytes of a request, as it is encoded.
+    pub request_bytes: usize,
+    /// Operations of a transaction; those inside another one count against what that leaves over.
+    pub operations: usize,
+    /// Bytes of keys, values and history at which nothing more is added; what was begun below may end above.
+    pub quota_bytes: u64,
+    /// The shortest time a lease gets, in seconds.
+    pub lease_ttl_s_min: i64,
+    /// Leases at once: the leader keeps about 100 bytes for each.
+    pub leases: u64,
+    /// History that is kept, in revisions; older ones are compacted. `None`: whatever their number.
+    pub keep_revisions: Option<u64>,
+    /// History that is kept, in time; older revisions are compacted. `None`: whatever their age.
+    pub keep_history: Option<Duration>,
+}
+
+impl Default for Limits {
+    /// As etcd's defaults, but for the quota and for history, of which an hour is kept.
+    fn default() -> Limits {
+        Limits {
+            request_bytes: 3 << 19,
+            operations: 128,
+            quota_bytes: 100 << 30,
+            lease_ttl_s_min: 2,
+            leases: 1_000_000,
+            keep_revisions: None,
+            keep_history: Some(Duration::from_secs(3600)),
+        }
+    }
+}
+
+/// Answers from applied state alone; `None` for what only the leader's evaluation can answer. The caller has made sure that the view is
+/// recent enough for the level of consistency asked for.
+///
+/// # Errors
+/// When the engine cannot read.
+pub fn read(view: &dyn View, work: &Coordinate) -> Result<Option<Reply>, EngineError> {
+    match answer(view, work) {
+        Ok(reply) => Ok(reply),
+        Err(Stop::Reply(reply)) => Ok(Some(reply)),
+        Err(Stop::Engine(error)) => Err(error),
+    }
+}
+
+fn answer(view: &dyn View, work: &Coordinate) -> Outcome<Option<Reply>> {
+    let (token, work) = work.asked();
+    lengths::check(work).or_else(refuse)?;
+    let space = || -> Outcome<Keyspace<'_>> {
+        let space = Keyspace::open(view)?;
+        auth::permit(&space, token, work)?;
+        Ok(space)
+    };
+    Ok(Some(match work {
+        Coordinate::Range { request, page_bytes } => {
+            range::check(request).or_else(refuse)?;
+            encode(range::range(&space()?, request, *page_bytes as usize)?)
+        }
+        Coordinate::LeaseLeases => encode(lease::list(&space()?)?),
+        Coordinate::Events { after, max_bytes, .. } => encode(events::events(&space()?, *after, *max_bytes as usize)?),
+        Coordinate::HashKv(request) => encode(hash::hash_kv(&space()?, request)?),
+        Coordinate::Status => encode(status(&space()?)),
+        Coordinate::Auth(request) if request.is_read() => return auth::read(&space()?, request),
+        Coordinate::Auth(_)
+        | Coordinate::As { .. }
+        | Coordinate::Put(_)
+        | Coordinate::DeleteRange(_)
+        | Coordinate::Txn(_)
+        | Coordinate::Compact(_)
+        | Coordinate::LeaseGrant(_)
+        | Coordinate::LeaseRevoke(_)
+        | Coordinate::LeaseRenew(_)
+        | Coordinate::LeaseTimeToLive(_) => return Ok(None),
+    }))
+}
+
+/// The revision that a keyspace has reached.
+///
+/// # Errors
+/// When the engine cannot read.
+pub fn revision(view: &dyn View) -> Result<i64, EngineError> {
+    Ok(Keyspace::open(view)?.head.revision)
+}
+
+/// Every lease by its number, with the seconds that it was granted. One that has ended, and whose keys are being deleted, has none.
+///
+/// # Errors
+/// When the engine cannot read.
+pub fn leases(view: &dyn View) -> Result<Vec<(i64, i64)>, EngineError> {
+    Ok(lease::granted(view)?.into_iter().map(|(id, lease)| (id, lease.ttl_s)).collect())
+}
+
+fn status(space: &Keyspace<'_>) -> StatusResponse {
+    let bytes = i64::try_from(space.head.bytes).unwrap_or(i64::MAX);
+    StatusResponse {
+        header: header(space.head.revision),
+        db_size: bytes,
+        db_size_in_use: bytes,
+        ..StatusResponse::default()
+    }
+}
+
+impl ProposalBuilder {
+    /// Evaluates a request to a coordination keyspace.
+    ///
+    /// # Errors
+    /// When the engine cannot read; the replica is then to be fenced and the builder dropped.
+    pub fn coordinate(
+        &mut self,
+        on: &mut Leading<'_>,
+        env: Env,
+        limits: &Limits,
+        work: &Coordinate,
+    ) -> Result<Evaluated, EngineError> {
+        self.run(on, env, |ctx| evaluate(ctx, limits, work))
+    }
+}
+
+fn evaluate(ctx: &mut Ctx<'_>, limits: &Limits, asked: &Coordinate) -> Outcome {
+    let (token, work) = asked.asked();
+    let head = check(ctx, limits, token, work)?;
+    match work {
+        Coordinate::Put(request) => {
+            let space = Keyspace::at(ctx.txn()?, head);
+            write::check_lease(&space, request)?.or_else(refuse)?;
+            write::check_kept(&space, request)?.or_else(refuse)?;
+            let mut revision = Revision::after(ctx.txn()?, head);
+            let answer = write::put(&mut revision, request)?;
+            revision.commit();
+            Ok(encode(answer))
+        }
+        Coordinate::DeleteRange(request) => revise(ctx, |revision| write::delete_range(revision, request)).map(encode),
+        Coordinate::Txn(request) => revise(ctx, |revision| txn::run(revision, request)).map(encode),
+        Coordinate::Compact(request) => compaction::compact(ctx.txn()?, request).map(encode),
+        Coordinate::LeaseGrant(request) => lease::grant(ctx, request, limits).map(encode),
+        Coordinate::LeaseRevoke(request) => lease::revoke(ctx, request.id).map(encode),
+        Coordinate::LeaseRenew(id) => lease::renew(ctx, *id).map(encode),
+        Coordinate::LeaseTimeToLive(request) => lease::time_to_live(ctx, request).map(encode),
+        Coordinate::Auth(request) if !request.is_read() => whole(ctx, |txn| auth::change(txn, request)),
+        Coordinate::Auth(_)
+        | Coordinate::As { .. }
+        | Coordinate::Range { .. }
+        | Coordinate::LeaseLeases
+        | Coordinate::Events { .. }
+        | Coordinate::HashKv(_)
+        | Coordinate::Status => Ok(read(ctx.txn()?, asked)?.unwrap_or(Reply::Null)),
+    }
+}
+
+/// What can be refused before it is looked at what the keyspace holds. Gives the keyspace's numbers.
+fn check(ctx: &mut Ctx<'_>, limits: &Limits, token: Option<&Bytes>, work: &Coordinate) -> Outcome<Head> {
+    if work.size_bytes() > limits.request_bytes {
+        return refuse(Error::RequestTooLarge);
+    }
+    lengths::check(work).or_else(refuse)?;
+    let wrong = match work {
+        Coordinate::Put(request) => write::check_put(request),
+        Coordinate::DeleteRange(request) => write::check_delete(request),
+        Coordinate::Txn(request) => txn::check(request, limits),
+        _ => Ok(()),
+    };
+    wrong.or_else(refuse)?;
+    let space = Keyspace::open(ctx.txn()?)?;
+    if work.adds() && space.head.bytes >= limits.quota_bytes {
+        return refuse(Error::NoSpace);
+    }
+    auth::permit(&space, token, work)?;
+    Ok(space.head)
+}
+
+/// Carries out changes as one revision, or none of them when their effects turn out too large.
+fn revise<T>(ctx: &mut Ctx<'_>, changes: impl FnOnce(&mut Revision<'_, '_>) -> Outcome<T>) -> Outcome<T> {
+    whole(ctx, |txn| {
+        let mut revision = Revision::begin(txn)?;
+        let answer = changes(&mut revision)?;
+        revision.commit();
+        Ok(answer)
+    })
+}
+
+/// Carries out changes, or none of them when they are refused.
+fn whole<T>(ctx: &mut Ctx<'_>, changes: impl FnOnce(&mut Txn<'_>) -> Outcome<T>) -> Outcome<T> {
+    let txn = ctx.txn()?;
+    txn.save();
+    let outcome = changes(txn);
+    if outcome.is_ok() {
+        txn.keep()
+    } else {
+        txn.undo()
+    }
+    outcome
+}
+
+/// Ends a request with an error that etcd's clients know.
+fn refuse<T>(error: Error) -> Outcome<T> {
+    Err(Stop::Reply(Reply::error(error.text())))
+}
+
+fn encode(message: impl prost::Message) -> Reply {
+    Reply::Bulk(message.encode_to_vec().into())
+}
+
+/// The header of an answer, as far as the keyspace knows it.
+fn header(revision: i64) -> Option<ResponseHeader> {
+    Some(ResponseHeader { revision, ..ResponseHeader::default() })
+}
+
+fn key_value(key: Bytes, stored: Stored) -> KeyValue {
+    let Stored { modified, created, version, lease, value } = stored;
+    KeyValue { key, create_revision: created, mod_revision: modified, version, value, lease }
+}

@@ -1,0 +1,185 @@
+//! Range: keys of a span at a revision, filtered, in some order, up to a limit.
+
+use super::keyspace::Keyspace;
+use super::span::Span;
+use super::{header, key_value, refuse};
+use crate::records::coordination::Stored;
+use crate::reply::Outcome;
+use bytes::Bytes;
+use etcd::Error;
+use etcd::etcdserverpb::range_request::{SortOrder, SortTarget};
+use etcd::etcdserverpb::{RangeRequest, RangeResponse};
+use etcd::mvccpb::KeyValue;
+use std::cmp::Ordering;
+use std::ops::ControlFlow;
+
+/// The most an answer that is not read in pages may hold, in bytes.
+pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// What a key takes in an answer besides its name and value, in bytes, roughly.
+const KEY_OVERHEAD_BYTES: usize = 32;
+
+/// The revision that a request asks for: 0 or less is the present.
+///
+/// Errors when it does not exist yet, or any more.
+pub(crate) fn revision_at(space: &Keyspace<'_>, revision: i64) -> Result<i64, Error> {
+    match revision {
+        ..=0 => Ok(space.head.revision),
+        revision if revision > space.head.revision => Err(Error::FutureRevision),
+        revision if revision < space.head.compacted => Err(Error::Compacted),
+        revision => Ok(revision),
+    }
+}
+
+/// Whether a request is one that can be answered, whatever the keyspace holds.
+pub(crate) fn check(request: &RangeRequest) -> Result<(), Error> {
+    if request.key.is_empty() {
+        return Err(Error::EmptyKey);
+    }
+    let known = SortOrder::try_from(request.sort_order).is_ok() && SortTarget::try_from(request.sort_target).is_ok();
+    if known { Ok(()) } else { Err(Error::InvalidSortOption) }
+}
+
+/// Answers a request. With `page_bytes` the answer ends after about so many bytes with `more` set, and counts only what it
+/// passed; without, it is whole or refused.
+pub(crate) fn range(space: &Keyspace<'_>, request: &RangeRequest, page_bytes: usize) -> Outcome<RangeResponse> {
+    let revision = revision_at(space, request.revision).or_else(refuse)?;
+    let order = Order::of(request);
+    let paged = page_bytes > 0 && order.is_none();
+    let limit = usize::try_from(request.limit).unwrap_or(0);
+    let most = match order {
+        _ if limit == 0 => usize::MAX,
+        None => limit,
+        // A quirk of etcd: without a direction, it orders only what the limit and one more let through.
+        Some(_) if request.sort_order() == SortOrder::None && !is_filtered(request) => limit + 1,
+        Some(_) => usize::MAX,
+    };
+    let mut found = Found { kvs: Vec::new(), bytes: 0, limit, most, order };
+    let (mut count, mut more, mut too_large) = (0, false, false);
+    let blind = request.count_only || (request.keys_only && request.sort_target() != SortTarget::Value);
+    let space = if blind { space.without_values() } else { *space };
+    let mut next = Some((space, Span::new(&request.key, &request.range_end)));
+    while let Some((space, span)) = next.take() {
+        space.walk(&span, revision, &mut |key, stored| {
+            if paged && found.bytes >= page_bytes {
+                more = true;
+                return ControlFlow::Break(());
+            }
+            count += 1;
+            if !request.count_only && passes(request, &stored) {
+                more |= !found.take(key, stored, request.keys_only);
+            }
+            too_large = found.bytes > ANSWER_BYTES_MAX;
+            if too_large {
+                return ControlFlow::Break(());
+            }
+            if space.values && found.is_full() {
+                // What lies behind is only counted: its values may be more than fit into memory.
+                next = span.behind(key).map(|rest| (space.without_values(), rest));
+                return ControlFlow::Break(());
+            }
+            ControlFlow::Continue(())
+        })?;
+    }
+    if too_large {
+        return refuse(Error::RequestTooLarge);
+    }
+    more |= found.cut();
+    if request.keys_only {
+        found.kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
+    }
+    Ok(RangeResponse { header: header(space.head.revision), kvs: found.kvs, more, count })
+}
+
+fn is_filtered(request: &RangeRequest) -> bool {
+    let RangeRequest { min_mod_revision, max_mod_revision, min_create_revision, max_create_revision, .. } = request;
+    [min_mod_revision, max_mod_revision, min_create_revision, max_create_revision].into_iter().any(|r| *r != 0)
+}
+
+fn passes(request: &RangeRequest, stored: &Stored) -> bool {
+    let within = |revision: i64, min: i64, max: i64| (min == 0 || revision >= min) && (max == 0 || revision <= max);
+    within(stored.modified, request.min_mod_revision, request.max_mod_revision)
+        && within(stored.created, request.min_create_revision, request.max_create_revision)
+}
+
+/// An order other than that of the keys.
+#[derive(Clone, Copy)]
+struct Order {
+    by: SortTarget,
+    descending: bool,
+}
+
+impl Order {
+    /// `None` when the keys' own order is asked for. Without a direction a target other than the key means ascending.
+    fn of(request: &RangeRequest) -> Option<Order> {
+        let order = Order { by: request.sort_target(), descending: request.sort_order() == SortOrder::Descend };
+        (order.by != SortTarget::Key || order.descending).then_some(order)
+    }
+
+    fn compare(self, a: &KeyValue, b: &KeyValue) -> Ordering {
+        let ascending = match self.by {
+            SortTarget::Key => a.key.cmp(&b.key),
+            SortTarget::Version => a.version.cmp(&b.version),
+            SortTarget::Create => a.create_revision.cmp(&b.create_revision),
+            SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
+            SortTarget::Value => a.value.cmp(&b.value),
+        };
+        if self.descending { ascending.reverse() } else { ascending }
+    }
+}
+
+/// What an answer will hold: never more than twice the limit at once.
+struct Found {
+    kvs: Vec<KeyValue>,
+    bytes: usize,
+    /// 0 for none.
+    limit: usize,
+    /// Keys that are looked at before they are put into order.
+    most: usize,
+    order: Option<Order>,
+}
+
+impl Found {
+    /// Whether no key that comes can be part of the answer.
+    fn is_full(&self) -> bool {
+        self.kvs.len() >= self.most
+    }
+
+    /// Takes a key in; false when the limit left it out.
+    fn take(&mut self, key: &[u8], mut stored: Stored, keys_only: bool) -> bool {
+        let by_value = self.order.is_some_and(|order| order.by == SortTarget::Value);
+        if keys_only && !by_value {
+            stored.value = Bytes::new();
+        }
+        if self.is_full() {
+            return false;
+        }
+        self.bytes += weight(key.len() + stored.value.len());
+        self.kvs.push(key_value(Bytes::copy_from_slice(key), stored));
+        if self.limit > 0 && self.kvs.len() >= self.limit.saturating_mul(2).max(PRUNED_MIN) {
+            return !self.cut();
+        }
+        true
+    }
+
+    /// Brings what was found into order and leaves out what exceeds the limit; whether there was any.
+    fn cut(&mut self) -> bool {
+        if let Some(order) = self.order {
+            self.kvs.sort_by(|a, b| order.compare(a, b));
+        }
+        let excess = self.limit > 0 && self.kvs.len() > self.limit;
+        if excess {
+            let gone = self.kvs.drain(self.limit..).map(|kv| weight(kv.key.len() + kv.value.len()));
+            self.bytes -= gone.sum::<usize>();
+        }
+        excess
+    }
+}
+
+/// Keys that are collected at least before they are put into order to leave some out.
+const PRUNED_MIN: usize = 64;
+
+/// What keys and values of so many bytes count in an answer.
+pub(crate) fn weight(bytes: usize) -> usize {
+    bytes + KEY_OVERHEAD_BYTES
+}

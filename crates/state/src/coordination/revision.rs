@@ -1,0 +1,169 @@
+//! Writing a coordination keyspace: all changes of one request become one revision.
+
+use super::keyspace::Keyspace;
+use crate::records::coordination::{
+    Change, Current, Former, HEAD_KEY, Head, INLINE_BYTES_MAX, Stored, attached_key, current_key, deleted_key,
+    former_key, revision_key,
+};
+use crate::txn::Txn;
+use bytes::Bytes;
+use storage::EngineError;
+
+/// The revision that a request writes, as it grows. One without changes leaves no trace.
+pub(crate) struct Revision<'t, 'a> {
+    txn: &'t mut Txn<'a>,
+    /// As before this revision, but for the count of bytes.
+    head: Head,
+    /// The value of the revision's record.
+    changes: Vec<u8>,
+}
+
+/// What a key holds, as it is stored.
+pub(crate) struct Present {
+    record: Bytes,
+    /// All but the value, when that lies outside.
+    head: Stored,
+    outside: Option<u64>,
+}
+
+impl<'t, 'a> Revision<'t, 'a> {
+    /// The revision after the last one proposed.
+    pub(crate) fn begin(txn: &'t mut Txn<'a>) -> Result<Revision<'t, 'a>, EngineError> {
+        let head = Keyspace::open(txn)?.head;
+        Ok(Revision::after(txn, head))
+    }
+
+    /// The same for who knows the keyspace's numbers.
+    pub(crate) fn after(txn: &'t mut Txn<'a>, head: Head) -> Revision<'t, 'a> {
+        Revision { txn, head, changes: Vec::new() }
+    }
+
+    /// The number it will have.
+    fn number(&self) -> i64 {
+        self.head.revision + 1
+    }
+
+    /// The number that an answer names: this revision's if it changed something.
+    pub(crate) fn reached(&self) -> i64 {
+        if self.changes.is_empty() { self.head.revision } else { self.number() }
+    }
+
+    /// The keyspace with what was changed so far.
+    pub(crate) fn keyspace(&self) -> Keyspace<'_> {
+        let head = Head { revision: self.reached(), ..self.head };
+        Keyspace::at(&*self.txn, head)
+    }
+
+    /// Bytes of effects of the entry under construction.
+    pub(crate) fn effects_bytes(&self) -> usize {
+        self.txn.draft.size() + self.changes.len()
+    }
+
+    /// What a key holds.
+    pub(crate) fn present(&self, key: &[u8]) -> Result<Option<Present>, EngineError> {
+        let Some(record) = self.txn.get(&current_key(key))? else { return Ok(None) };
+        let (head, outside) = match Current::decode(&record)? {
+            Current::Inline(stored) => (stored, None),
+            Current::Outside(stored, bytes) => (stored, Some(bytes)),
+        };
+        Ok(Some(Present { record, head, outside }))
+    }
+
+    /// The same with its value, wherever that lies.
+    pub(crate) fn whole(&self, key: &[u8], present: &Present) -> Result<Stored, EngineError> {
+        self.keyspace().resolve(key, &present.record)
+    }
+
+    /// Sets a key that holds `before`.
+    pub(crate) fn put(&mut self, key: &Bytes, value: Bytes, lease: i64, before: Option<&Present>) {
+        let number = self.number();
+        let old = before.map(|b| &b.head);
+        let stored = Stored {
+            modified: number,
+            created: old.map_or(number, |old| old.created),
+            version: old.map_or(1, |old| old.version + 1),
+            lease,
+            value,
+        };
+        let (replaced, freed) = before.map_or((0, 0), |before| self.retire(key, before));
+        Change { key: key.clone(), deleted: false, replaced, freed }.encode(&mut self.changes);
+        self.attach(key, old.map_or(0, |old| old.lease), lease);
+        if stored.value.len() > INLINE_BYTES_MAX {
+            self.store(former_key(key, number), stored.encode());
+            self.store(current_key(key), stored.encode_outside());
+        } else {
+            self.store(current_key(key), stored.encode());
+        }
+    }
+
+    /// Deletes a key that holds `before`.
+    pub(crate) fn delete(&mut self, key: &Bytes, before: &Present) -> Result<(), EngineError> {
+        let number = self.number();
+        let (replaced, mut freed) = self.retire(key, before);
+        let at = former_key(key, number);
+        if replaced == number {
+            // A transaction inside wrote the key in this very revision: watchers are to see that, too.
+            let record = Former::encode_deleted(self.txn.get(&at)?.as_ref());
+            self.txn.put(at, record);
+        } else {
+            let record = Former::encode_deleted(None);
+            freed += size(&at, &record);
+            self.store(at, record);
+        }
+        Change { key: key.clone(), deleted: true, replaced, freed }.encode(&mut self.changes);
+        self.attach(key, before.head.lease, 0);
+        self.txn.delete(current_key(key));
+        self.txn.put(deleted_key(key), Bytes::copy_from_slice(&number.to_be_bytes()));
+        Ok(())
+    }
+
+    /// Keeps what a key held for readers of the past. Says which revision had written it and how much compaction will free.
+    fn retire(&mut self, key: &[u8], before: &Present) -> (i64, u64) {
+        let at = former_key(key, before.head.modified);
+        self.head.bytes = self.head.bytes.saturating_sub(size(&current_key(key), &before.record));
+        let freed = match before.outside {
+            // It lies there already.
+            Some(bytes) => size(&at, &before.head.encode()) + bytes,
+            None => {
+                let freed = size(&at, &before.record);
+                self.store(at, before.record.clone());
+                freed
+            }
+        };
+        (before.head.modified, freed)
+    }
+
+    fn store(&mut self, key: Bytes, record: Bytes) {
+        self.head.bytes += size(&key, &record);
+        self.txn.put(key, record);
+    }
+
+    fn attach(&mut self, key: &[u8], old: i64, new: i64) {
+        if old == new {
+            return;
+        }
+        if old != 0 {
+            self.txn.delete(attached_key(old, key));
+        }
+        if new != 0 {
+            self.txn.put(attached_key(new, key), Bytes::new());
+        }
+    }
+
+    /// Ends it, and says which revision the keyspace has reached.
+    pub(crate) fn commit(mut self) -> i64 {
+        let reached = self.reached();
+        if !self.changes.is_empty() {
+            let changes = Bytes::from(std::mem::take(&mut self.changes));
+            self.store(Bytes::copy_from_slice(&revision_key(reached)), changes);
+            self.head.revision = reached;
+            self.txn.put(Bytes::from_static(&HEAD_KEY), self.head.encode());
+        }
+        reached
+    }
+}
+
+/// What a record counts against the quota, bytes.
+pub(crate) fn size(key: &[u8], value: &[u8]) -> u64 {
+    (key.len() + value.len()) as u64
+}

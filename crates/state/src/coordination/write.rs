@@ -1,0 +1,105 @@
+//! Put and DeleteRange.
+
+use super::keyspace::Keyspace;
+use super::range::ANSWER_BYTES_MAX;
+use super::revision::Revision;
+use super::span::Span;
+use super::{header, key_value, refuse};
+use crate::ctx::EFFECTS_LIMIT_BYTES;
+use crate::records::coordination::{Lease, lease_key};
+use crate::reply::Outcome;
+use bytes::Bytes;
+use etcd::Error;
+use etcd::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse};
+use std::ops::ControlFlow;
+use storage::EngineError;
+
+/// Whether a put can be carried out, whatever the keyspace holds.
+pub(crate) fn check_put(request: &PutRequest) -> Result<(), Error> {
+    match request {
+        _ if request.key.is_empty() => Err(Error::EmptyKey),
+        _ if request.ignore_value && !request.value.is_empty() => Err(Error::ValueProvided),
+        _ if request.ignore_lease && request.lease != 0 => Err(Error::LeaseProvided),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a deletion can be carried out, whatever the keyspace holds.
+pub(crate) fn check_delete(request: &DeleteRangeRequest) -> Result<(), Error> {
+    if request.key.is_empty() { Err(Error::EmptyKey) } else { Ok(()) }
+}
+
+/// Whether the key exists from which a put keeps something.
+pub(crate) fn check_kept(space: &Keyspace<'_>, request: &PutRequest) -> Result<Result<(), Error>, EngineError> {
+    let missing = (request.ignore_value || request.ignore_lease) && space.get(&request.key)?.is_none();
+    Ok(if missing { Err(Error::KeyNotFound) } else { Ok(()) })
+}
+
+/// Whether the lease exists on which a put hangs its key.
+pub(crate) fn check_lease(space: &Keyspace<'_>, request: &PutRequest) -> Result<Result<(), Error>, EngineError> {
+    if request.lease == 0 {
+        return Ok(Ok(()));
+    }
+    let lease = space.view.get(&lease_key(request.lease))?.map(|lease| Lease::decode(&lease)).transpose()?;
+    // One without time has ended, and its keys are being deleted.
+    Ok(lease.filter(|lease| lease.ttl_s > 0).map(drop).ok_or(Error::LeaseNotFound))
+}
+
+/// Sets a key, after all checks.
+pub(crate) fn put(revision: &mut Revision<'_, '_>, request: &PutRequest) -> Outcome<PutResponse> {
+    let before = revision.present(&request.key)?;
+    if before.is_none() && (request.ignore_value || request.ignore_lease) {
+        // It was there when the transaction began, and the transaction itself deleted it.
+        return refuse(Error::KeyNotFound);
+    }
+    // What was there is read whole only where it is needed: large values lie elsewhere.
+    let old = match &before {
+        Some(before) if request.prev_kv || request.ignore_value || request.ignore_lease => {
+            Some(revision.whole(&request.key, before)?)
+        }
+        _ => None,
+    };
+    let kept = |keep: bool| old.as_ref().filter(|_| keep);
+    let value = kept(request.ignore_value).map_or_else(|| request.value.clone(), |old| old.value.clone());
+    let lease = kept(request.ignore_lease).map_or(request.lease, |old| old.lease);
+    revision.put(&request.key, value, lease, before.as_ref());
+    let prev_kv = old.filter(|_| request.prev_kv).map(|old| key_value(request.key.clone(), old));
+    Ok(PutResponse { header: header(revision.reached()), prev_kv })
+}
+
+/// Deletes the keys of a span, in their order.
+pub(crate) fn delete_range(
+    revision: &mut Revision<'_, '_>,
+    request: &DeleteRangeRequest,
+) -> Outcome<DeleteRangeResponse> {
+    let space = revision.keyspace().without_values();
+    let (mut keys, mut bytes) = (Vec::new(), 0);
+    space.walk(&Span::new(&request.key, &request.range_end), space.head.revision, &mut |key, _| {
+        bytes += key.len();
+        keys.push(Bytes::copy_from_slice(key));
+        if bytes > EFFECTS_LIMIT_BYTES { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    if bytes > EFFECTS_LIMIT_BYTES {
+        return refuse(Error::RequestTooLarge);
+    }
+    let (mut prev_kvs, mut answer_bytes) = (Vec::new(), 0);
+    for key in &keys {
+        let Some(before) = revision.present(key)? else { continue };
+        if request.prev_kv {
+            let stored = revision.whole(key, &before)?;
+            answer_bytes += key.len() + stored.value.len();
+            prev_kvs.push(key_value(key.clone(), stored));
+        }
+        revision.delete(key, &before)?;
+        bounded(revision)?;
+        if answer_bytes > ANSWER_BYTES_MAX {
+            return refuse(Error::RequestTooLarge);
+        }
+    }
+    Ok(DeleteRangeResponse { header: header(revision.reached()), deleted: keys.len() as i64, prev_kvs })
+}
+
+/// One log entry holds all effects of a request.
+pub(crate) fn bounded(revision: &Revision<'_, '_>) -> Outcome<()> {
+    if revision.effects_bytes() > EFFECTS_LIMIT_BYTES { refuse(Error::RequestTooLarge) } else { Ok(()) }
+}

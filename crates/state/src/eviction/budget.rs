@@ -1,0 +1,221 @@
+//! How much a namespace may hold, and how much a shard of it does: one record of the shard.
+//!
+//! What is counted is the logical size: keys and values of Meta and Sub records. It is counted only while there is a limit. When one
+//! is set, the shard is read through once in bounded steps; what is written before the place reached is counted with each change, and
+//! what lies behind it when the reading comes there. Every replica knows the sum, so the next leader goes on with it.
+
+use super::policy::Policy;
+use crate::records::{Kind, damaged};
+use bytes::Bytes;
+use std::ops::ControlFlow;
+use stdx::codec::{Put, Reader};
+use storage::{EngineError, View};
+
+/// What an empty shard counts as, bytes: a limit below it admits no write.
+const SHARD_BYTES: u64 = 1024;
+
+/// `maxmemory-samples` of Redis.
+const SAMPLES: u8 = 5;
+
+/// The record.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Budget {
+    /// `maxmemory` of the whole namespace in bytes; 0 for none.
+    pub limit: u64,
+    /// Shards that share it evenly.
+    pub shards: u16,
+    /// `maxmemory-policy`.
+    pub policy: Policy,
+    /// `maxmemory-samples`.
+    pub samples: u8,
+    /// Keys that made room so far.
+    pub evicted: u64,
+    /// Records counted so far, bytes.
+    bytes: u64,
+    /// Of those, about how many wait for background deletion.
+    waste: u64,
+    /// Records before this key are counted.
+    reached: Bytes,
+}
+
+impl Default for Budget {
+    fn default() -> Budget {
+        Budget {
+            limit: 0,
+            shards: 1,
+            policy: Policy::NoEviction,
+            samples: SAMPLES,
+            evicted: 0,
+            bytes: 0,
+            waste: 0,
+            reached: Bytes::new(),
+        }
+    }
+}
+
+/// The record's key.
+pub(crate) const BUDGET_KEY: [u8; 1] = [Kind::Budget as u8];
+
+/// Where the records that are counted begin and end.
+const FIRST: [u8; 1] = [Kind::Meta as u8];
+const END: [u8; 1] = [Kind::Expiry as u8];
+
+impl Budget {
+    /// One of `shards` shards that hold `limit` bytes together.
+    #[must_use]
+    pub fn new(limit: u64, shards: u16, policy: Policy) -> Budget {
+        Budget { limit, shards: shards.max(1), policy, ..Budget::default() }
+    }
+
+    /// The budget of a shard; without a record there is no limit.
+    ///
+    /// # Errors
+    /// When the engine cannot read, or the record does not decode.
+    pub fn read(view: &dyn View) -> Result<Budget, EngineError> {
+        view.get(&BUDGET_KEY)?.map_or_else(|| Ok(Budget::default()), Budget::decode)
+    }
+
+    fn decode(value: Bytes) -> Result<Budget, EngineError> {
+        let cut = |_| damaged("a budget that is cut short");
+        let mut r = Reader::new(value);
+        let (limit, shards) = (r.varint().map_err(cut)?, r.varint().map_err(cut)?);
+        let (policy, samples) = (r.u8().map_err(cut)?, r.u8().map_err(cut)?);
+        Ok(Budget {
+            limit,
+            shards: u16::try_from(shards).ok().filter(|n| *n > 0).ok_or_else(|| damaged("a budget of no shards"))?,
+            policy: Policy::of_number(policy).ok_or_else(|| damaged("a budget with an unknown policy"))?,
+            samples,
+            evicted: r.varint().map_err(cut)?,
+            bytes: r.varint().map_err(cut)?,
+            waste: r.varint().map_err(cut)?,
+            reached: r.bytes().map_err(cut)?,
+        })
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        out.put_varint(self.limit);
+        out.put_varint(u64::from(self.shards));
+        out.extend_from_slice(&[self.policy as u8, self.samples]);
+        for number in [self.evicted, self.bytes, self.waste] {
+            out.put_varint(number);
+        }
+        out.put_bytes(&self.reached);
+        out.into()
+    }
+
+    /// The logical size of the shard's data, bytes.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        SHARD_BYTES + self.bytes.saturating_sub(self.waste)
+    }
+
+    /// Whether the shard holds more than its share.
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.limit > 0 && self.size() > self.limit / u64::from(self.shards)
+    }
+
+    /// Whether the shard holds more than its share and no key makes room.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.is_exceeded() && self.policy == Policy::NoEviction
+    }
+
+    /// Changes the limit. Nothing is counted without one.
+    pub(crate) fn set_limit(&mut self, limit: u64, shards: u16) {
+        if (self.limit == 0) != (limit == 0) {
+            (self.bytes, self.waste, self.reached) = (0, 0, Bytes::new());
+        }
+        (self.limit, self.shards) = (limit, shards.max(1));
+    }
+
+    /// The shard is one of two that share what it had alone.
+    pub(crate) fn halve(&mut self) {
+        self.shards = self.shards.saturating_mul(2);
+    }
+
+    /// What was counted is not what the shard holds.
+    pub(crate) fn count_anew(&mut self) {
+        (self.evicted, self.bytes, self.waste, self.reached) = (0, 0, 0, Bytes::new());
+    }
+
+    /// Whether a record is among those counted so far.
+    pub(crate) fn counts(&self, key: &[u8]) -> bool {
+        self.limit > 0 && FIRST[..] <= *key && *key < self.reached[..]
+    }
+
+    /// Whether everything is counted.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.limit == 0 || self.reached == END[..]
+    }
+
+    /// Records of `old` bytes became `new` ones.
+    pub(crate) fn change(&mut self, old: usize, new: usize) {
+        self.bytes = (self.bytes + new as u64).saturating_sub(old as u64);
+    }
+
+    /// About so many bytes are left to background deletion.
+    pub(crate) fn discard(&mut self, bytes: u64) {
+        self.waste += bytes;
+    }
+
+    /// Part `of` a whole of the living bytes are.
+    pub(crate) fn discard_part(&mut self, part: u64, whole: u64) {
+        let living = u128::from(self.bytes.saturating_sub(self.waste));
+        self.waste += u64::try_from(living * u128::from(part) / u128::from(whole.max(1))).unwrap_or(u64::MAX);
+    }
+
+    /// Background deletion removed so many bytes.
+    pub(crate) fn swept(&mut self, bytes: u64) {
+        self.bytes = self.bytes.saturating_sub(bytes);
+        self.waste = self.waste.saturating_sub(bytes);
+    }
+
+    /// Nothing waits for background deletion: what was thought to was an estimate.
+    pub(crate) fn all_swept(&mut self) {
+        self.waste = 0;
+    }
+
+    /// Counts the next `max` records of `view` and gives how many there were.
+    pub(crate) fn count(&mut self, view: &dyn View, max: usize) -> Result<usize, EngineError> {
+        let start = if self.reached.is_empty() { Bytes::from_static(&FIRST) } else { self.reached.clone() };
+        let (mut records, mut bytes, mut reached) = (0, 0, Bytes::from_static(&END));
+        view.scan(&start, &END, &mut |key, value| {
+            if records == max {
+                reached = Bytes::copy_from_slice(key);
+                return ControlFlow::Break(());
+            }
+            records += 1;
+            bytes += key.len() + value.len();
+            ControlFlow::Continue(())
+        })?;
+        self.bytes += bytes as u64;
+        self.reached = reached;
+        Ok(records)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Budget, Policy};
+    use bytes::Bytes;
+
+    #[test]
+    fn golden_bytes() {
+        let budget = Budget {
+            limit: 300,
+            shards: 16,
+            policy: Policy::VolatileTtl,
+            samples: 5,
+            evicted: 1,
+            bytes: 2,
+            waste: 3,
+            reached: Bytes::from_static(b"0"),
+        };
+        assert_eq!(budget.encode(), &b"\xac\x02\x10\x07\x05\x01\x02\x03\x010"[..]);
+        assert_eq!(Budget::decode(budget.encode()), Ok(budget));
+        for bad in [&b""[..], b"\x00\x00\x00\x05\x00\x00\x00\x00", b"\x00\x01\x08\x05\x00\x00\x00\x00"] {
+            assert!(Budget::decode(Bytes::copy_from_slice(bad)).is_err());
+        }
+    }
+}

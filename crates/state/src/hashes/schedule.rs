@@ -1,0 +1,141 @@
+//! When fields of a larger hash expire: a Due record for each field that does, in the order of time. A small hash becomes a large
+//! one when a field of it gets an expiry.
+
+use crate::ctx::{Ctx, owned};
+use crate::members::Spilled;
+use crate::records::{self, FieldTimes, Home, KeyBuf, Name, Part, Record, damaged, successor};
+use crate::reply::{Outcome, Stop};
+use bytes::Bytes;
+use std::ops::ControlFlow;
+use stdx::codec::Reader;
+
+/// Fields past their time that HLEN subtracts; beyond it, until they are removed, some are counted.
+pub(super) const OVERDUE_COUNTED_MAX: usize = 10_000;
+
+/// A field that expires, and when.
+pub(super) type Due = (u64, Bytes);
+
+/// The fields of one hash that expire.
+#[derive(Clone, Debug)]
+pub(super) struct Schedule {
+    prefix: KeyBuf,
+    /// How many there are.
+    pub(super) count: u64,
+    /// None of them expires before this: records of those that did are not read over again.
+    from_ms: u64,
+}
+
+impl Schedule {
+    /// Of a hash without such fields.
+    pub(super) fn new(name: &Name, home: Home) -> Schedule {
+        let prefix = records::sub_prefix(name.keyspace(), home.slot, home.version);
+        Schedule { prefix: records::sub_key(&prefix, Part::Due, &[]), count: 0, from_ms: u64::MAX }
+    }
+
+    /// Of the hash that a record holds: their number follows that of all fields.
+    pub(super) fn of(name: &Name, record: &Record, spilled: &Spilled) -> Outcome<Schedule> {
+        let mut schedule = Schedule::new(name, spilled.home);
+        if let Some(times) = record.head.fields {
+            let mut body = Reader::new(record.body.slice(Home::LEN..));
+            let counts = body.varint().and_then(|_| body.varint());
+            schedule.count = counts.map_err(|_| broken("a hash without the number of its fields that expire"))?;
+            schedule.from_ms = times.next_ms;
+        }
+        Ok(schedule)
+    }
+
+    fn key(&self, at_ms: u64, field: &[u8]) -> KeyBuf {
+        let mut key = self.prefix.clone();
+        key.extend_from_slice(&at_ms.to_be_bytes());
+        key.extend_from_slice(field);
+        key
+    }
+
+    /// Moves a field from one time to another; `None` is never.
+    pub(super) fn change(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        field: &[u8],
+        old_ms: Option<u64>,
+        new_ms: Option<u64>,
+    ) -> Outcome<()> {
+        if old_ms == new_ms {
+            return Ok(());
+        }
+        if let Some(at) = old_ms {
+            self.count = self.count.saturating_sub(1);
+            ctx.txn()?.delete(owned(&self.key(at, field)));
+        }
+        if let Some(at) = new_ms {
+            self.count += 1;
+            self.from_ms = self.from_ms.min(at);
+            ctx.txn()?.put(owned(&self.key(at, field)), Bytes::new());
+        }
+        Ok(())
+    }
+
+    /// What the head says of a hash with `fields` fields.
+    pub(super) fn times(&self, ctx: &Ctx<'_>, fields: u64) -> Outcome<Option<FieldTimes>> {
+        if self.count == 0 {
+            return Ok(None);
+        }
+        let mut next = None;
+        self.each(ctx, |due| {
+            next = Some(due.0);
+            ControlFlow::Break(())
+        })?;
+        let mut last = (self.count < fields).then_some(u64::MAX);
+        if last.is_none() {
+            ctx.scan_reverse(&self.prefix, &successor(&self.prefix), &mut |key, _| {
+                last = self.split(key).map(|(at, _)| at);
+                ControlFlow::Break(())
+            })?;
+        }
+        match (next, last) {
+            (Some(next_ms), Some(last_ms)) => Ok(Some(FieldTimes { next_ms, last_ms })),
+            _ => Err(broken("a hash with fewer fields that expire than it counts")),
+        }
+    }
+
+    /// At most `max` fields whose time is past, the first ones first.
+    pub(super) fn overdue(&self, ctx: &Ctx<'_>, max: usize) -> Outcome<Vec<Due>> {
+        let mut overdue = Vec::new();
+        if self.count == 0 || max == 0 || !ctx.is_past(self.from_ms) {
+            return Ok(overdue);
+        }
+        self.each(ctx, |due| {
+            if !ctx.is_past(due.0) {
+                return ControlFlow::Break(());
+            }
+            overdue.push(due);
+            if overdue.len() < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        Ok(overdue)
+    }
+
+    /// How many fields are hidden because their time is past.
+    pub(super) fn hidden(&self, ctx: &Ctx<'_>) -> Outcome<u64> {
+        Ok(self.overdue(ctx, OVERDUE_COUNTED_MAX)?.len() as u64)
+    }
+
+    fn each(&self, ctx: &Ctx<'_>, mut visit: impl FnMut(Due) -> ControlFlow<()>) -> Outcome<()> {
+        let mut bad = false;
+        ctx.scan(&self.key(self.from_ms, &[]), &successor(&self.prefix), &mut |key, _| match self.split(key) {
+            Some(due) => visit(due),
+            None => {
+                bad = true;
+                ControlFlow::Break(())
+            }
+        })?;
+        if bad { Err(broken("a field that expires at no time")) } else { Ok(()) }
+    }
+
+    fn split(&self, key: &[u8]) -> Option<Due> {
+        let (at, field) = key.get(self.prefix.len()..)?.split_first_chunk::<8>()?;
+        Some((u64::from_be_bytes(*at), Bytes::copy_from_slice(field)))
+    }
+}
+
+fn broken(what: &str) -> Stop {
+    damaged(what).into()
+}

@@ -1,0 +1,214 @@
+//! Keyspace notifications: what subscribers are told of changed keys, in the words of Redis.
+//!
+//! Which events are told is a number of the shard itself (`System::Notifications`), so every leader knows it, and a change of it
+//! has its place among the writes. What is to be told is collected beside the entry under construction and leaves when that is
+//! applied: nothing is told of what was not committed.
+
+use crate::records::{System, system_key};
+use crate::txn::decode_number;
+use bytes::Bytes;
+use storage::{EngineError, View};
+
+/// A kind of event, with its letter in `notify-keyspace-events`. The numbers are bits of what is stored: none is given another
+/// meaning.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u64)]
+pub(crate) enum Class {
+    /// `g`: commands on keys of any type.
+    Generic = 1 << 0,
+    /// `$`
+    String = 1 << 1,
+    /// `l`
+    List = 1 << 2,
+    /// `s`
+    Set = 1 << 3,
+    /// `h`
+    Hash = 1 << 4,
+    /// `z`
+    SortedSet = 1 << 5,
+    /// `x`: an expired key was deleted.
+    Expired = 1 << 6,
+    /// `e`: a key made room.
+    Evicted = 1 << 7,
+    /// `t`
+    Stream = 1 << 8,
+    /// `n`: there is a key that was not there.
+    New = 1 << 10,
+}
+
+/// What happened to a key, in the word of Redis.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Event {
+    pub(crate) class: Class,
+    pub(crate) name: &'static str,
+}
+
+impl Event {
+    pub(crate) const fn generic(name: &'static str) -> Event {
+        Event { class: Class::Generic, name }
+    }
+
+    pub(crate) const fn string(name: &'static str) -> Event {
+        Event { class: Class::String, name }
+    }
+
+    pub(crate) const fn list(name: &'static str) -> Event {
+        Event { class: Class::List, name }
+    }
+
+    pub(crate) const fn set(name: &'static str) -> Event {
+        Event { class: Class::Set, name }
+    }
+
+    pub(crate) const fn hash(name: &'static str) -> Event {
+        Event { class: Class::Hash, name }
+    }
+
+    pub(crate) const fn sorted_set(name: &'static str) -> Event {
+        Event { class: Class::SortedSet, name }
+    }
+
+    pub(crate) const fn stream(name: &'static str) -> Event {
+        Event { class: Class::Stream, name }
+    }
+
+    /// There is a key that was not there.
+    pub(crate) const NEW: Event = Event { class: Class::New, name: "new" };
+    /// A key whose time had come was deleted.
+    pub(crate) const EXPIRED: Event = Event { class: Class::Expired, name: "expired" };
+    /// A key was removed to make room.
+    pub(crate) const EVICTED: Event = Event { class: Class::Evicted, name: "evicted" };
+}
+
+/// Letters and bits, in the order in which Redis shows them.
+const LETTERS: [(u8, u64); 11] = [
+    (b'g', Class::Generic as u64),
+    (b'$', Class::String as u64),
+    (b'l', Class::List as u64),
+    (b's', Class::Set as u64),
+    (b'h', Class::Hash as u64),
+    (b'z', Class::SortedSet as u64),
+    (b'x', Class::Expired as u64),
+    (b'e', Class::Evicted as u64),
+    (b't', Class::Stream as u64),
+    // Events of modules: there are none.
+    (b'd', 1 << 9),
+    (b'n', Class::New as u64),
+];
+/// `A`: all but `n`.
+const ALL: u64 = (1 << 10) - 1;
+/// `K`: on a channel of the key.
+const BY_KEY: u64 = 1 << 16;
+/// `E`: on a channel of the event.
+const BY_EVENT: u64 = 1 << 17;
+
+/// Which events are told, and where: the value of `notify-keyspace-events`.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Notified(pub(crate) u64);
+
+impl Notified {
+    /// The events that a shard tells.
+    pub(crate) fn read(view: &dyn View) -> Result<Notified, EngineError> {
+        let stored = view.get(&system_key(System::Notifications))?;
+        Ok(Notified(stored.map(|v| decode_number(&v)).transpose()?.unwrap_or(0)))
+    }
+
+    /// Reads the letters of the setting.
+    ///
+    /// # Errors
+    /// What is wrong with them.
+    pub fn parse(letters: &str) -> Result<Notified, &'static str> {
+        letters.bytes().try_fold(Notified(0), |Notified(bits), letter| {
+            let bit = match letter {
+                b'A' => ALL,
+                b'K' => BY_KEY,
+                b'E' => BY_EVENT,
+                b'm' => return Err("Polder does not tell of keys that a read did not find (class m)."),
+                _ => match LETTERS.iter().find(|(l, _)| *l == letter) {
+                    Some((_, bit)) => *bit,
+                    None => return Err("Invalid event class character. Use 'Ag$lshzxeKEtdn'."),
+                },
+            };
+            Ok(Notified(bits | bit))
+        })
+    }
+
+    /// The letters, in the order of Redis.
+    #[must_use]
+    pub fn letters(self) -> String {
+        let all = self.0 & ALL == ALL;
+        let classes = LETTERS.into_iter().filter(|(_, bit)| self.0 & bit != 0 && !(all && bit & ALL != 0));
+        let forms = [(b'K', BY_KEY), (b'E', BY_EVENT)].into_iter().filter(|(_, bit)| self.0 & bit != 0);
+        all.then_some('A').into_iter().chain(classes.chain(forms).map(|(letter, _)| letter.into())).collect()
+    }
+
+    pub(crate) fn tells(self, class: Class) -> bool {
+        self.0 & class as u64 != 0 && self.0 & (BY_KEY | BY_EVENT) != 0
+    }
+
+    /// What is published of an event.
+    pub(crate) fn notices(self, event: Event, db: u16, key: &[u8]) -> impl Iterator<Item = Notice> {
+        let notice = |bit: u64, form: &str, name: &[u8], payload: Bytes| {
+            (self.0 & bit != 0).then(|| {
+                let mut channel = format!("__{form}@{db}__:").into_bytes();
+                channel.extend_from_slice(name);
+                Notice { channel: channel.into(), payload, origin: Origin::Event }
+            })
+        };
+        let event = event.name.as_bytes();
+        let by_key = notice(BY_KEY, "keyspace", key, Bytes::from_static(event));
+        let by_event = notice(BY_EVENT, "keyevent", event, Bytes::copy_from_slice(key));
+        by_key.into_iter().chain(by_event)
+    }
+}
+
+/// A message for the subscribers of a channel of the shard's namespace.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Notice {
+    /// Of an event `__keyspace@DB__:KEY` or `__keyevent@DB__:EVENT`.
+    pub channel: Bytes,
+    /// Of an event its name, or the key.
+    pub payload: Bytes,
+    /// What led to it.
+    pub origin: Origin,
+}
+
+/// What leads to a message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Origin {
+    /// Something happened to a key.
+    Event,
+    /// PUBLISH in a script.
+    Publish,
+    /// SPUBLISH in a script.
+    ShardPublish,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Class, Notified};
+
+    fn check(letters: &str, shown: Result<&str, &str>) {
+        let read = Notified::parse(letters).map(Notified::letters);
+        assert_eq!(read.as_deref().map_err(|why| why.split(' ').next().unwrap()), shown, "{letters}");
+    }
+
+    #[test]
+    fn letters_are_read_and_shown_as_redis_does() {
+        check("", Ok(""));
+        check("KEA", Ok("AKE"));
+        check("g$lshzxetd", Ok("A"));
+        check("Ex", Ok("xE"));
+        check("gnKE", Ok("gnKE"));
+        check("nAK", Ok("AnK"));
+        check("KEZ", Err("Invalid"));
+        check("KEm", Err("Polder"));
+    }
+
+    #[test]
+    fn without_a_form_nothing_is_told() {
+        assert!(!Notified::parse("A").unwrap().tells(Class::List));
+        assert!(Notified::parse("AK").unwrap().tells(Class::List));
+        assert!(!Notified::parse("AK").unwrap().tells(Class::New));
+    }
+}

@@ -1,0 +1,108 @@
+//! Values that are too large to be decoded whole: what their bytes are made of, for those who read them from a stream, and a run of their
+//! items as a value of its own.
+
+use super::reader::{Read, Reader};
+use super::stream::Form;
+use super::writer::put_length;
+use super::{Malformed, Stream, Value, is_sound, kind, value};
+use bytes::Bytes;
+
+/// What an item of a value is made of.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Atom {
+    /// A number in the encoding of lengths.
+    Length,
+    /// A string in any of its encodings.
+    String,
+    /// A score of eight bytes.
+    Double,
+    /// A score as text behind its length in one byte, of which 253 to 255 have no text.
+    TextDouble,
+}
+
+/// What a value's bytes are made of.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Shape {
+    /// So many bytes, and one string: a string, or a small collection packed into one.
+    One(u64),
+    /// So many bytes, how many items there are, and the items.
+    Items(u64, &'static [Atom]),
+    /// The nodes of a stream as items of two strings, and what stands behind them.
+    Stream {
+        /// Numbers behind the last ID, and entries read by each group (Redis 7.0).
+        is_counted: bool,
+        /// When consumers were active (Redis 7.2).
+        is_active: bool,
+    },
+}
+
+/// What the bytes behind a type are made of; `None` for a type that is not known.
+#[must_use]
+pub fn shape(kind: u8) -> Option<Shape> {
+    use Atom::{Double, Length, String, TextDouble};
+    Some(match kind {
+        kind::STRING
+        | kind::HASH_ZIPMAP
+        | kind::LIST_ZIPLIST
+        | kind::SET_INTSET
+        | kind::ZSET_ZIPLIST
+        | kind::HASH_ZIPLIST
+        | kind::HASH_LISTPACK
+        | kind::ZSET_LISTPACK
+        | kind::SET_LISTPACK => Shape::One(0),
+        // In front stands when the first field expires.
+        kind::HASH_EXPIRING_LISTPACK => Shape::One(8),
+        kind::HASH_EXPIRING => Shape::Items(8, &[Length, String, String]),
+        kind::LIST | kind::SET | kind::QUICKLIST => Shape::Items(0, &[String]),
+        kind::HASH => Shape::Items(0, &[String, String]),
+        kind::ZSET => Shape::Items(0, &[String, Double]),
+        kind::ZSET_TEXT => Shape::Items(0, &[String, TextDouble]),
+        kind::QUICKLIST_2 => Shape::Items(0, &[Length, String]),
+        kind::STREAM | kind::STREAM_2 | kind::STREAM_3 => {
+            Shape::Stream { is_counted: kind != kind::STREAM, is_active: kind == kind::STREAM_3 }
+        }
+        _ => return None,
+    })
+}
+
+/// A run of so many items of a value as a value: some of its elements, or of a stream's entries. `head` is what stands in front of the
+/// number of items.
+///
+/// # Errors
+/// As `decode`.
+pub fn decode_items(kind: u8, head: &[u8], count: u64, items: &Bytes) -> Result<Value, Malformed> {
+    if form(kind).is_some() {
+        let mut reader = Reader::new(items.clone());
+        let entries = Stream::read_nodes(&mut reader, count)?;
+        let stream = Stream { entries, ..Stream::default() };
+        return if reader.is_empty() { Ok(Value::Stream(stream)) } else { Err(Malformed::Value) };
+    }
+    let mut body = Vec::with_capacity(head.len() + items.len() + 9);
+    body.extend_from_slice(head);
+    if !matches!(shape(kind), Some(Shape::One(_))) {
+        put_length(&mut body, count);
+    }
+    body.extend_from_slice(items);
+    let mut reader = Reader::new(body.into());
+    let value = value(&mut reader, kind)?;
+    if reader.is_empty() && is_sound(&value) { Ok(value) } else { Err(Malformed::Value) }
+}
+
+/// What stands behind the nodes of a stream, as a stream without entries.
+///
+/// # Errors
+/// As `decode`.
+pub fn decode_stream_rest(kind: u8, rest: &Bytes) -> Read<Stream> {
+    let mut reader = Reader::new(rest.clone());
+    let stream = Stream::read_without_entries(&mut reader, form(kind).ok_or(Malformed::Value)?)?;
+    if reader.is_empty() { Ok(stream) } else { Err(Malformed::Value) }
+}
+
+fn form(kind: u8) -> Option<Form> {
+    match kind {
+        kind::STREAM => Some(Form::First),
+        kind::STREAM_2 => Some(Form::Counted),
+        kind::STREAM_3 => Some(Form::Active),
+        _ => None,
+    }
+}

@@ -1,0 +1,387 @@
+//! Records of a coordination keyspace: what stands under a key, what stood there before, and what each revision changed.
+//!
+//! A key's present value is one record under the key itself, so reading it is one lookup. When it is replaced, that record moves, as it
+//! is, to a place under key and revision. A revision names the keys it changed and which older version each change made superfluous, so
+//! that compaction walks revisions and never searches keys.
+
+use super::{Kind, damaged};
+use bytes::Bytes;
+use stdx::codec::{DecodeError, Put, Reader};
+use storage::EngineError;
+
+/// The key of the keyspace's own numbers.
+pub const HEAD_KEY: [u8; 1] = [Kind::Head as u8];
+
+/// The key of what says which revision the keyspace had when.
+pub const NOTES_KEY: [u8; 1] = [Kind::Notes as u8];
+
+/// Version of the keyspace's numbers. Another one is refused.
+const HEAD_VERSION: u8 = 1;
+/// The same numbers of a keyspace that is for its users alone: whoever does not know of users must not serve it.
+const GUARDED_VERSION: u8 = 2;
+/// Version of what says which revision the keyspace had when. Another one is refused.
+const NOTES_VERSION: u8 = 1;
+
+/// The keyspace's own numbers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Head {
+    /// The revision of the last change; 1 in an empty keyspace.
+    pub revision: i64,
+    /// Nothing before this revision can be read; -1 until the first compaction.
+    pub compacted: i64,
+    /// What compaction makes superfluous is deleted up to this revision.
+    pub collected: i64,
+    /// Bytes of values and history, keys included: what the quota counts.
+    pub bytes: u64,
+    /// Leases that exist.
+    pub leases: u64,
+    /// Whether only users may do anything.
+    pub guarded: bool,
+}
+
+impl Default for Head {
+    fn default() -> Head {
+        Head { revision: 1, compacted: -1, collected: 1, bytes: 0, leases: 0, guarded: false }
+    }
+}
+
+impl Head {
+    /// The record's value.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let mut out = Vec::with_capacity(32);
+        out.put_u8(if self.guarded { GUARDED_VERSION } else { HEAD_VERSION });
+        let (revision, compacted, collected) =
+            (self.revision as u64, (self.compacted + 1) as u64, self.collected as u64);
+        [revision, compacted, collected, self.bytes, self.leases].iter().for_each(|n| out.put_varint(*n));
+        out.into()
+    }
+
+    /// Reads the record's value.
+    ///
+    /// # Errors
+    /// When it does not decode.
+    pub fn decode(value: &Bytes) -> Result<Head, EngineError> {
+        let read = |r: &mut Reader| -> Result<Head, DecodeError> {
+            let guarded = match r.u8()? {
+                HEAD_VERSION => false,
+                GUARDED_VERSION => true,
+                _ => return Err(DecodeError::Malformed("unknown version")),
+            };
+            let (revision, compacted, collected) = (number(r)?, number(r)? - 1, number(r)?);
+            Ok(Head { revision, compacted, collected, bytes: r.varint()?, leases: r.varint()?, guarded })
+        };
+        whole(value, "the head of a coordination keyspace", read)
+    }
+}
+
+/// One version of a key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Stored {
+    /// The revision that wrote it.
+    pub modified: i64,
+    /// The revision in which the key came to be.
+    pub created: i64,
+    /// How often the key was written since, that time included.
+    pub version: i64,
+    /// The lease it hangs on; 0 for none.
+    pub lease: i64,
+    /// The value.
+    pub value: Bytes,
+}
+
+/// A value of more bytes than this lies in a Former record from the start, so that it need not move when it is replaced: a request may
+/// then delete hundreds of thousands of keys, and still fit into an entry of the log.
+pub const INLINE_BYTES_MAX: usize = 256;
+
+// The first byte of Current and Former records. Persisted.
+const VALUE: u8 = 0;
+const OUTSIDE: u8 = 1;
+const DELETED_HERE: u8 = 2;
+
+/// What a Current record says.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Current {
+    /// Everything.
+    Inline(Stored),
+    /// All but the value, of which it has the length: it is in the Former record of that revision.
+    Outside(Stored, u64),
+}
+
+impl Stored {
+    /// The value of a record that holds all of it.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let mut out = self.encode_head(VALUE, self.value.len());
+        out.extend_from_slice(&self.value);
+        out.into()
+    }
+
+    /// The value of a Current record that leaves the value to a Former one.
+    #[must_use]
+    pub fn encode_outside(&self) -> Bytes {
+        let mut out = self.encode_head(OUTSIDE, 10);
+        out.put_varint(self.value.len() as u64);
+        out.into()
+    }
+
+    fn encode_head(&self, form: u8, room: usize) -> Vec<u8> {
+        let mut out = Vec::with_capacity(room + 24);
+        out.put_u8(form);
+        for n in [self.modified, self.created, self.version, self.lease] {
+            out.put_varint(n as u64);
+        }
+        out
+    }
+
+    fn read(r: &mut Reader) -> Result<Stored, DecodeError> {
+        let (modified, created, version, lease) = (number(r)?, number(r)?, number(r)?, r.varint()? as i64);
+        Ok(Stored { modified, created, version, lease, value: Bytes::new() })
+    }
+
+    fn read_whole(r: &mut Reader) -> Result<Stored, DecodeError> {
+        let head = Stored::read(r)?;
+        Ok(Stored { value: r.take(r.remaining())?, ..head })
+    }
+}
+
+impl Current {
+    /// Reads the value of a Current record.
+    ///
+    /// # Errors
+    /// When it does not decode.
+    pub fn decode(value: &Bytes) -> Result<Current, EngineError> {
+        whole(value, "a key of a coordination keyspace", |r| match r.u8()? {
+            VALUE => Stored::read_whole(r).map(Current::Inline),
+            OUTSIDE => Ok(Current::Outside(Stored::read(r)?, r.varint()?)),
+            _ => Err(DecodeError::Malformed("unknown form")),
+        })
+    }
+}
+
+/// What a Former record says.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Former {
+    /// Whether the key was deleted in this revision.
+    pub deleted: bool,
+    /// What the revision wrote, unless it did nothing but delete.
+    pub stored: Option<Stored>,
+}
+
+impl Former {
+    /// The record of a deletion; `written` is that of the same revision, if it wrote the key before.
+    #[must_use]
+    pub fn encode_deleted(written: Option<&Bytes>) -> Bytes {
+        let rest = written.and_then(|w| w.get(1..)).unwrap_or_default();
+        [&[DELETED_HERE], rest].concat().into()
+    }
+
+    /// Reads the value of a Former record.
+    ///
+    /// # Errors
+    /// When it does not decode.
+    pub fn decode(value: &Bytes) -> Result<Former, EngineError> {
+        whole(value, "an earlier version in a coordination keyspace", |r| {
+            let deleted = match r.u8()? {
+                VALUE => false,
+                DELETED_HERE => true,
+                _ => return Err(DecodeError::Malformed("unknown form")),
+            };
+            let stored = (r.remaining() > 0).then(|| Stored::read_whole(r)).transpose()?;
+            Ok(Former { deleted, stored })
+        })
+    }
+}
+
+/// A lease.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Lease {
+    /// How long it lives without being renewed, in seconds. 0: it has ended, and its keys are being deleted.
+    pub ttl_s: i64,
+}
+
+impl Lease {
+    /// The record's value.
+    #[must_use]
+    pub fn encode(self) -> Bytes {
+        let mut out = Vec::new();
+        out.put_varint(self.ttl_s as u64);
+        out.into()
+    }
+
+    /// Reads the record's value.
+    ///
+    /// # Errors
+    /// When it does not decode.
+    pub fn decode(value: &Bytes) -> Result<Lease, EngineError> {
+        whole(value, "a lease", |r| Ok(Lease { ttl_s: number(r)? }))
+    }
+}
+
+/// A revision that the keyspace had, and when.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Note {
+    /// The shard's time, in milliseconds since the epoch.
+    pub time_ms: u64,
+    /// The last revision at that time.
+    pub revision: i64,
+}
+
+impl Note {
+    /// The value of the record with these notes.
+    #[must_use]
+    pub fn encode_all(notes: &[Note]) -> Bytes {
+        let mut out = vec![NOTES_VERSION];
+        for Note { time_ms, revision } in notes {
+            out.put_varint(*time_ms);
+            out.put_varint(*revision as u64);
+        }
+        out.into()
+    }
+
+    /// Reads the record's value.
+    ///
+    /// # Errors
+    /// When it does not decode.
+    pub fn decode_all(value: &Bytes) -> Result<Vec<Note>, EngineError> {
+        whole(value, "which revision a coordination keyspace had when", |r| {
+            if r.u8()? != NOTES_VERSION {
+                return Err(DecodeError::Malformed("unknown version"));
+            }
+            let mut out = Vec::new();
+            while r.remaining() > 0 {
+                out.push(Note { time_ms: r.varint()?, revision: number(r)? });
+            }
+            Ok(out)
+        })
+    }
+}
+
+/// What a revision did to one key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Change {
+    /// The key.
+    pub key: Bytes,
+    /// Whether it was deleted.
+    pub deleted: bool,
+    /// The revision of the version that this ended; 0 for none.
+    pub replaced: i64,
+    /// Bytes of the records that compaction deletes for it.
+    pub freed: u64,
+}
+
+const PUT: u8 = 0;
+const DELETED: u8 = 1;
+
+impl Change {
+    /// Appends it to the value of its revision's record.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        out.put_u8(if self.deleted { DELETED } else { PUT });
+        out.put_bytes(&self.key);
+        out.put_varint(self.replaced as u64);
+        out.put_varint(self.freed);
+    }
+
+    /// Reads the value of a Revision record.
+    ///
+    /// # Errors
+    /// When it does not decode.
+    pub fn decode_all(value: &Bytes) -> Result<Vec<Change>, EngineError> {
+        whole(value, "a revision of a coordination keyspace", |r| {
+            let mut out = Vec::new();
+            while r.remaining() > 0 {
+                let deleted = match r.u8()? {
+                    PUT => false,
+                    DELETED => true,
+                    _ => return Err(DecodeError::Malformed("unknown kind of change")),
+                };
+                out.push(Change { deleted, key: r.bytes()?, replaced: number(r)?, freed: r.varint()? });
+            }
+            Ok(out)
+        })
+    }
+}
+
+/// A revision or a version: a number that fits the positive half of its type.
+fn number(r: &mut Reader) -> Result<i64, DecodeError> {
+    i64::try_from(r.varint()?).map_err(|_| DecodeError::Malformed("a revision beyond 63 bits"))
+}
+
+pub(super) fn whole<T>(
+    value: &Bytes,
+    what: &str,
+    read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
+) -> Result<T, EngineError> {
+    let mut r = Reader::new(value.clone());
+    let out = read(&mut r).map_err(|e| damaged(&format!("{what}: {e}")))?;
+    r.finish().map_err(|e| damaged(&format!("{what}: {e}")))?;
+    Ok(out)
+}
+
+pub(super) fn prefixed(kind: Kind, parts: &[&[u8]]) -> Bytes {
+    let mut out = Vec::with_capacity(1 + parts.iter().map(|p| p.len()).sum::<usize>());
+    out.push(kind as u8);
+    parts.iter().for_each(|part| out.extend_from_slice(part));
+    out.into()
+}
+
+/// The key of the record that holds a key's present value.
+#[must_use]
+pub fn current_key(key: &[u8]) -> Bytes {
+    prefixed(Kind::Current, &[key])
+}
+
+/// The key of the record that says in which revision a key was deleted last.
+#[must_use]
+pub fn deleted_key(key: &[u8]) -> Bytes {
+    prefixed(Kind::Deleted, &[key])
+}
+
+/// The key of the version of `key` that `revision` wrote, once it is replaced or deleted. The length stands in front, so that the
+/// versions of one key lie together and no other's between them.
+#[must_use]
+pub fn former_key(key: &[u8], revision: i64) -> Bytes {
+    prefixed(Kind::Former, &[&(key.len() as u32).to_be_bytes(), key, &revision.to_be_bytes()])
+}
+
+/// The key of what a revision changed.
+#[must_use]
+pub fn revision_key(revision: i64) -> [u8; 9] {
+    numbered(Kind::Revision, revision)
+}
+
+/// The key of a lease.
+#[must_use]
+pub fn lease_key(id: i64) -> [u8; 9] {
+    numbered(Kind::Lease, id)
+}
+
+/// The number in the key of a lease.
+#[must_use]
+pub fn lease_of(key: &[u8]) -> Option<i64> {
+    Some(i64::from_be_bytes(key.get(1..)?.try_into().ok()?))
+}
+
+/// The key of the record that hangs `key` on a lease; with an empty key, where those of the lease begin.
+#[must_use]
+pub fn attached_key(id: i64, key: &[u8]) -> Bytes {
+    prefixed(Kind::Attached, &[&id.to_be_bytes(), key])
+}
+
+fn numbered(kind: Kind, n: i64) -> [u8; 9] {
+    let mut out = [kind as u8; 9];
+    out[1..].copy_from_slice(&n.to_be_bytes());
+    out
+}
+
+/// The user's key in the key of a Current or Deleted record.
+#[must_use]
+pub fn user_key(record: &[u8]) -> &[u8] {
+    record.get(1..).unwrap_or_default()
+}
+
+/// The user's key in the key of an Attached record.
+#[must_use]
+pub fn key_attached(record: &[u8]) -> &[u8] {
+    record.get(9..).unwrap_or_default()
+}

@@ -1,0 +1,449 @@
+//! Splitting a shard: what of its records goes with the slots that it gives away, and how the logs of both shards say so.
+//!
+//! ```text
+//!   the old shard                                        the new one
+//!     records up to a key, and what changed of them ───▶ the same records, and how many parts came
+//!     "it holds s slots less, and who has them"          …
+//!     (what is left of them is garbage)            ───▶  "it holds s slots"
+//! ```
+//!
+//! Not here: when which of it happens (crate `node`).
+
+use crate::directory::read_directory;
+use crate::eviction::{BUDGET_KEY, Budget};
+use crate::records::{self, KeyBuf, Kind, Name, damaged, slot_of_record, slots_range, successor};
+use bytes::Bytes;
+use command::{Slot, SlotRange};
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+use stdx::ShardId;
+use stdx::codec::{DecodeError, Put, Reader};
+use storage::{Batch, EngineError, Op, View};
+
+// The second byte of a split record's key. Persisted: never reuse one.
+const HELD: u8 = 0x01;
+const GIVEN: u8 = 0x02;
+const WITHHELD: u8 = 0x03;
+const TAKEN: u8 = 0x04;
+
+/// Which slots the shard holds; without it all that the cluster map says: it was never split.
+pub(crate) const HELD_KEY: [u8; 2] = [Kind::Split as u8, HELD];
+const GIVEN_KEY: [u8; 2] = [Kind::Split as u8, GIVEN];
+const WITHHELD_KEY: [u8; 2] = [Kind::Split as u8, WITHHELD];
+const TAKEN_KEY: [u8; 2] = [Kind::Split as u8, TAKEN];
+
+/// Records that are looked at for one part of a copy at most, those that stay behind included: some milliseconds.
+const PASSED_MAX: usize = 20_000;
+/// Records that one step of emptying a shard deletes.
+const CLEARED_MAX: usize = 10_000;
+
+/// A part of a copy, in the order in which they are made.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct Mark {
+    /// The term of the leader that makes the copy.
+    pub term: u64,
+    /// Which of its copies it is.
+    pub copy: u64,
+    /// The part's number, from 1.
+    pub part: u64,
+}
+
+/// Slots that were given away, until everybody asks the shard that has them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Given {
+    /// To whom.
+    pub to: ShardId,
+    /// The last part of the copy.
+    pub last: Mark,
+    /// Which.
+    pub slots: SlotRange,
+}
+
+/// How much of a copy a shard has that is being formed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Taken {
+    /// The latest part.
+    pub mark: Mark,
+    /// Whether it completes the copy.
+    pub is_last: bool,
+}
+
+impl Mark {
+    /// Whether both are parts of one copy.
+    #[must_use]
+    pub fn is_of(self, other: Mark) -> bool {
+        (self.term, self.copy) == (other.term, other.copy)
+    }
+
+    /// Appends it.
+    pub fn put(self, out: &mut Vec<u8>) {
+        [self.term, self.copy, self.part].into_iter().for_each(|number| out.put_varint(number));
+    }
+
+    /// Reads what `put` wrote.
+    ///
+    /// # Errors
+    /// When it is cut short.
+    pub fn read(r: &mut Reader) -> Result<Mark, DecodeError> {
+        Ok(Mark { term: r.varint()?, copy: r.varint()?, part: r.varint()? })
+    }
+}
+
+/// Appends a range of slots.
+pub fn put_slots(slots: SlotRange, out: &mut Vec<u8>) {
+    out.put_varint(u64::from(slots.start));
+    out.put_varint(u64::from(slots.end));
+}
+
+/// Reads what `put_slots` wrote.
+///
+/// # Errors
+/// When it is cut short, or no range.
+pub fn read_slots(r: &mut Reader) -> Result<SlotRange, DecodeError> {
+    let (start, end) = (u16::try_from(r.varint()?), u16::try_from(r.varint()?));
+    match (start, end) {
+        (Ok(start), Ok(end)) if start <= end && end <= SlotRange::ALL.end => Ok(SlotRange { start, end }),
+        _ => Err(DecodeError::Malformed("a range of slots")),
+    }
+}
+
+fn read_record<T>(
+    view: &dyn View,
+    key: &[u8],
+    read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
+) -> Result<Option<T>, EngineError> {
+    let Some(value) = view.get(key)? else { return Ok(None) };
+    read(&mut Reader::new(value)).map(Some).map_err(|_| damaged("a record about a split does not decode"))
+}
+
+/// The slots that a shard holds; `None` when that is what the cluster map says.
+///
+/// # Errors
+/// When the engine cannot read, as everywhere here.
+pub fn held(view: &dyn View) -> Result<Option<SlotRange>, EngineError> {
+    read_record(view, &HELD_KEY, read_slots)
+}
+
+/// What the shard gave away, and not everybody may know yet.
+///
+/// # Errors
+/// As `held`.
+pub fn given(view: &dyn View) -> Result<Option<Given>, EngineError> {
+    read_record(view, &GIVEN_KEY, |r| {
+        let to = ShardId(u32::try_from(r.varint()?).map_err(|_| DecodeError::Malformed("a shard"))?);
+        Ok(Given { to, last: Mark::read(r)?, slots: read_slots(r)? })
+    })
+}
+
+/// Whether the shard has said that it will never give anything to this one.
+///
+/// # Errors
+/// As `held`.
+pub fn is_withheld(view: &dyn View, from: ShardId) -> Result<bool, EngineError> {
+    let latest = read_record(view, &WITHHELD_KEY, Reader::varint)?;
+    Ok(latest.is_some_and(|latest| u64::from(from.0) <= latest))
+}
+
+/// How much a shard that is being formed has.
+///
+/// # Errors
+/// As `held`.
+pub fn taken(view: &dyn View) -> Result<Option<Taken>, EngineError> {
+    read_record(view, &TAKEN_KEY, |r| Ok(Taken { mark: Mark::read(r)?, is_last: r.u8()? != 0 }))
+}
+
+/// Reads which slots a change says that the shard holds.
+pub(crate) fn held_after(key: &[u8], value: &Bytes) -> Option<SlotRange> {
+    if *key == HELD_KEY { read_slots(&mut Reader::new(value.clone())).ok() } else { None }
+}
+
+/// Whether a record goes with these slots: what lies in them, and what every shard of a namespace has.
+#[must_use]
+pub fn goes_with(key: &[u8], slots: SlotRange) -> bool {
+    if let Some(slot) = slot_of_record(key) {
+        return slots.contains(slot);
+    }
+    let is = |kind: Kind| key.first() == Some(&(kind as u8));
+    let is_shared =
+        is(Kind::System) || is(Kind::Directory) || is(Kind::Script) || is(Kind::Library) || is(Kind::Budget);
+    // A database that was flushed left something in every slot.
+    is_shared || is(Kind::Garbage) && matches!(records::Garbage::of_key(key), Some(records::Garbage::Keyspace(_)))
+}
+
+/// Where records go on that may go with the slots, behind one that does not.
+fn next_of(key: &[u8], slots: SlotRange) -> Option<KeyBuf> {
+    let by_slot = [Kind::Count, Kind::Meta, Kind::Sub].into_iter().find(|kind| key.first() == Some(&(*kind as u8)))?;
+    let (slot, keyspace) = (slot_of_record(key)?, key.get(1..5)?);
+    if slot > Slot(slots.end) {
+        return Some(successor(&key[..5]));
+    }
+    let keyspace = keyspace.iter().fold(0, |number, byte| number << 8 | u32::from(*byte));
+    Some(slots_range(by_slot, keyspace, slots).0)
+}
+
+/// What a shard has in some slots, on its way to another one, while it changes: its records in the order of their keys, and every change of
+/// those that left already. All parts together, in order, make what the slots held when the last one was made.
+#[derive(Debug)]
+pub struct Copying {
+    slots: SlotRange,
+    /// Records from this key on did not leave yet; `None` when all have.
+    next: Option<Bytes>,
+    /// What changed of the others since the last part.
+    changes: VecDeque<Op>,
+    changed_bytes: usize,
+}
+
+impl Copying {
+    /// Nothing has left.
+    #[must_use]
+    pub fn new(slots: SlotRange) -> Copying {
+        Copying { slots, next: Some(Bytes::new()), changes: VecDeque::new(), changed_bytes: 0 }
+    }
+
+    /// Takes note of batches that were applied to the shard; all are to come here, in order.
+    pub fn note(&mut self, batches: &[Batch]) {
+        for op in batches.iter().flat_map(|batch| &batch.ops) {
+            let concerns = match op {
+                Op::Put(key, _) | Op::Delete(key) => {
+                    self.next.as_ref().is_none_or(|next| key < next) && goes_with(key, self.slots)
+                }
+                // It deletes in the copy what it deleted here: there are no other records.
+                Op::DeleteRange(..) => true,
+            };
+            if concerns {
+                self.changed_bytes += size(op);
+                self.changes.push_back(op.clone());
+            }
+        }
+    }
+
+    /// The next part, with about `max_bytes`; `view` is the shard as of the latest batch that was noted.
+    ///
+    /// # Errors
+    /// As `held`.
+    pub fn part(&mut self, view: &dyn View, max_bytes: usize) -> Result<Batch, EngineError> {
+        let (mut ops, mut bytes) = (Vec::new(), 0);
+        while bytes < max_bytes
+            && let Some(op) = self.changes.pop_front()
+        {
+            bytes += size(&op);
+            ops.push(op);
+        }
+        self.changed_bytes -= bytes;
+        // What is read now is newer than every change that was noted.
+        if self.changes.is_empty()
+            && let Some(next) = self.next.take()
+        {
+            self.next = read_on(view, self.slots, &next, max_bytes.saturating_sub(bytes), &mut ops)?;
+        }
+        Ok(Batch { ops })
+    }
+
+    /// Whether every record has left, so that only changes are left to come.
+    #[must_use]
+    pub fn is_through(&self) -> bool {
+        self.next.is_none()
+    }
+
+    /// Bytes of changes that did not leave yet.
+    #[must_use]
+    pub fn changed_bytes(&self) -> usize {
+        self.changed_bytes
+    }
+}
+
+fn size(op: &Op) -> usize {
+    match op {
+        Op::Put(a, b) | Op::DeleteRange(a, b) => a.len() + b.len(),
+        Op::Delete(key) => key.len(),
+    }
+}
+
+/// Reads the next records that go with the slots, from the key `from` on, until they have `max_bytes`. Gives where to go on; `None` when
+/// these were the last ones.
+fn read_on(
+    view: &dyn View,
+    slots: SlotRange,
+    from: &[u8],
+    max_bytes: usize,
+    ops: &mut Vec<Op>,
+) -> Result<Option<Bytes>, EngineError> {
+    let end = [Kind::Expiry as u8 + 1];
+    let (mut from, mut bytes, mut passed) = (KeyBuf::from_slice(from), 0, 0);
+    loop {
+        let (mut next, mut is_full) = (None, false);
+        view.scan(&from, &end, &mut |key, value| {
+            is_full = bytes >= max_bytes || passed >= PASSED_MAX;
+            if is_full {
+                next = Some(KeyBuf::from_slice(key));
+                return ControlFlow::Break(());
+            }
+            passed += 1;
+            if goes_with(key, slots) {
+                bytes += key.len() + value.len();
+                ops.push(Op::Put(Bytes::copy_from_slice(key), value.clone()));
+                return ControlFlow::Continue(());
+            }
+            next = next_of(key, slots);
+            if next.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        match next {
+            Some(next) if !is_full => from = next,
+            next => return Ok(next.map(|next| Bytes::copy_from_slice(&next))),
+        }
+    }
+}
+
+/// The effects of an entry by which a shard that holds `left` from there on gives slots away. What it has in them is garbage.
+///
+/// # Errors
+/// As `held`.
+pub fn give(view: &dyn View, left: SlotRange, given: &Given) -> Result<Batch, EngineError> {
+    let (mut held, mut record) = (Vec::new(), Vec::new());
+    put_slots(left, &mut held);
+    record.put_varint(u64::from(given.to.0));
+    given.last.put(&mut record);
+    put_slots(given.slots, &mut record);
+    // A sharded namespace has one database.
+    let keyspace = read_directory(view)?[0];
+    let mut ops = vec![
+        put(&HELD_KEY, held),
+        put(&GIVEN_KEY, record),
+        Op::Put(records::garbage_slots(keyspace, given.slots), Bytes::new()),
+    ];
+    let mut budget = Budget::read(view)?;
+    if budget.limit > 0 {
+        let (mut part, mut whole) = (0, 0);
+        for (slot, keys) in keys_by_slot(view)? {
+            whole += keys;
+            part += if given.slots.contains(slot) { keys } else { 0 };
+        }
+        budget.halve();
+        budget.discard_part(part, whole);
+        ops.push(Op::Put(Bytes::from_static(&BUDGET_KEY), budget.encode()));
+    }
+    Ok(Batch { ops })
+}
+
+/// Everybody asks the shard that has the slots.
+#[must_use]
+pub fn forget_given() -> Batch {
+    Batch { ops: vec![Op::Delete(Bytes::from_static(&GIVEN_KEY))] }
+}
+
+/// The shard will never give anything to this one, nor to earlier ones.
+#[must_use]
+pub fn withhold(from: ShardId) -> Batch {
+    let mut latest = Vec::new();
+    latest.put_varint(u64::from(from.0));
+    Batch { ops: vec![put(&WITHHELD_KEY, latest)] }
+}
+
+/// A part of a copy, with the note that it came.
+#[must_use]
+pub fn take(mut part: Batch, taken: Taken) -> Batch {
+    let mut record = Vec::new();
+    taken.mark.put(&mut record);
+    record.put_u8(u8::from(taken.is_last));
+    part.ops.push(put(&TAKEN_KEY, record));
+    part
+}
+
+/// Takes a step towards an empty shard; `None` when it is empty.
+///
+/// # Errors
+/// As `held`.
+pub fn clear(view: &dyn View) -> Result<Option<Batch>, EngineError> {
+    let (mut records, mut end) = (0, Bytes::from_static(&[u8::MAX]));
+    view.scan(&[], &end.clone(), &mut |key, _| {
+        if records == CLEARED_MAX {
+            end = Bytes::copy_from_slice(key);
+            return ControlFlow::Break(());
+        }
+        records += 1;
+        ControlFlow::Continue(())
+    })?;
+    Ok((records > 0).then(|| Batch { ops: vec![Op::DeleteRange(Bytes::new(), end)] }))
+}
+
+/// The effects of an entry from which on a shard that was being formed holds its slots.
+///
+/// # Errors
+/// As `held`.
+pub fn open(view: &dyn View, slots: SlotRange) -> Result<Batch, EngineError> {
+    let mut held = Vec::new();
+    put_slots(slots, &mut held);
+    let mut ops = vec![put(&HELD_KEY, held), Op::Delete(Bytes::from_static(&TAKEN_KEY))];
+    let mut budget = Budget::read(view)?;
+    if budget.limit > 0 {
+        budget.halve();
+        budget.count_anew();
+        ops.push(Op::Put(Bytes::from_static(&BUDGET_KEY), budget.encode()));
+    }
+    Ok(Batch { ops })
+}
+
+fn put(key: &'static [u8], value: Vec<u8>) -> Op {
+    Op::Put(Bytes::from_static(key), value.into())
+}
+
+/// How many keys each slot has.
+///
+/// # Errors
+/// As `held`.
+pub fn keys_by_slot(view: &dyn View) -> Result<Vec<(Slot, u64)>, EngineError> {
+    let (start, end) = records::count_range(read_directory(view)?[0]);
+    let mut all = Vec::new();
+    view.scan(&start, &end, &mut |key, value| {
+        let keys = value.as_ref().try_into().map_or(0, u64::from_be_bytes);
+        all.extend(slot_of_record(key).map(|slot| (slot, keys)));
+        ControlFlow::Continue(())
+    })?;
+    Ok(all)
+}
+
+/// Where the keys of some slots lie, and the parts of their values.
+///
+/// # Errors
+/// As `held`.
+pub fn ranges(view: &dyn View, slots: SlotRange) -> Result<[(KeyBuf, KeyBuf); 2], EngineError> {
+    let keyspace = read_directory(view)?[0];
+    Ok([Kind::Meta, Kind::Sub].map(|kind| slots_range(kind, keyspace, slots)))
+}
+
+/// Whether a shard that holds these slots has a key.
+pub(crate) fn holds(held: Option<SlotRange>, name: &Name) -> bool {
+    held.is_none_or(|held| held.contains(Slot(name.slot())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeMap;
+    use storage::MemEngine;
+
+    #[test]
+    fn golden_bytes() {
+        let slots = SlotRange { start: 300, end: 16_383 };
+        let mark = Mark { term: 7, copy: 1, part: 300 };
+        let given = Given { to: ShardId(19), last: mark, slots };
+        let view = MemEngine::new();
+        let batch = give(&view, SlotRange { start: 0, end: 299 }, &given).unwrap();
+        let (taken, withheld) = (take(Batch::default(), Taken { mark, is_last: true }), withhold(ShardId(300)));
+        let all: BTreeMap<&[u8], &[u8]> = batch
+            .ops
+            .iter()
+            .chain(&taken.ops)
+            .chain(&withheld.ops)
+            .map(|op| if let Op::Put(key, value) = op { (&key[..], &value[..]) } else { panic!("{op:?}") })
+            .collect();
+        let expected: [(&[u8], &[u8]); 5] = [
+            (b"\x04\x04\x00\x00\x00\x00\x01\x2c\x3f\xff", b""),
+            (b"\x09\x01", b"\x00\xab\x02"),
+            (b"\x09\x02", b"\x13\x07\x01\xac\x02\xac\x02\xff\x7f"),
+            (b"\x09\x03", b"\xac\x02"),
+            (b"\x09\x04", b"\x07\x01\xac\x02\x01"),
+        ];
+        assert_eq!(all, BTreeMap::from(expected));
+    }
+}

@@ -1,0 +1,154 @@
+//! A shard that gives slots away while it is used: what arrives, and what is left.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod support;
+
+use bytes::Bytes;
+use command::{Reply, SlotRange, slot_of};
+use state::records::{Kind, slot_of_record};
+use state::split::{Copying, Given, Mark, give, goes_with, open};
+use state::{Budget, Layout};
+use std::collections::BTreeSet;
+use stdx::{Rng, ShardId};
+use storage::Op;
+use support::{MapView, Pace, Shard, command, integrity, text};
+
+const GIVEN: SlotRange = SlotRange { start: 7_000, end: 16_383 };
+const LEFT: SlotRange = SlotRange { start: 0, end: 6_999 };
+const KEYS: u64 = 60;
+
+fn run(shard: &mut Shard, line: &str) -> Reply {
+    shard.run(&command(&text::words(line)).unwrap())
+}
+
+/// Changes something: keys of every type, small and spilled, that expire and are flushed.
+fn change(shard: &mut Shard, rng: &mut Rng) {
+    let (key, n) = (rng.below(KEYS), rng.below(1_000));
+    shard.env.now_ms += rng.below(20);
+    let line = match rng.below(40) {
+        0..5 => format!("SET s{key} {n}"),
+        5..9 => format!("SET s{key} {n} PX {}", 1 + rng.below(3_000)),
+        9..14 => format!("HSET h{key} f{n} \"v\"*{}", rng.below(80)),
+        14..18 => format!("ZADD z{key} {n} m{n}"),
+        18..23 => format!("RPUSH l{key} \"e\"*{}", rng.below(200)),
+        23..26 => format!("XADD x{key} * f \"v\"*{}", rng.below(100)),
+        26 => format!("LPOP l{key} 5"),
+        27..30 => format!("DEL s{key}"),
+        30 => format!("DEL h{key}"),
+        31 => format!("DEL l{key}"),
+        32 => format!("HEXPIRE h{key} 1 FIELDS 1 f{n}"),
+        33 => format!("EVAL \"return {n}\" 0"),
+        34 if rng.one_in(20) => "FLUSHALL".to_owned(),
+        34 | 35 => {
+            shard.expire(10);
+            return;
+        }
+        _ => {
+            shard.collect(7);
+            return;
+        }
+    };
+    run(shard, &line);
+}
+
+/// Lets a shard be used while a part of it is copied, until the copy is complete.
+fn copied(shard: &mut Shard, rng: &mut Rng) -> MapView {
+    let (mut copying, mut copy) = (Copying::new(GIVEN), MapView::default());
+    shard.settle();
+    shard.applied = Some(Vec::new());
+    let max_bytes = rng.range(100, 5_000) as usize;
+    loop {
+        // It changes no faster than it is copied.
+        let changes = if copying.changed_bytes() > max_bytes { 0 } else { rng.below(6) };
+        (0..changes).for_each(|_| change(shard, rng));
+        let is_last = copying.is_through() && rng.one_in(5);
+        if is_last {
+            shard.settle();
+        }
+        copying.note(&shard.applied.replace(Vec::new()).unwrap());
+        while is_last && copying.changed_bytes() > 0 {
+            copy.apply(&copying.part(&shard.base, max_bytes).unwrap());
+        }
+        if is_last {
+            return copy;
+        }
+        copy.apply(&copying.part(&shard.base, max_bytes).unwrap());
+    }
+}
+
+/// The names that a shard shows, in every way.
+fn names(shard: &mut Shard) -> BTreeSet<Bytes> {
+    shard.env.now_ms += 10_000;
+    while shard.expire(100).removed > 0 {}
+    shard.settle();
+    let bulk = |reply| if let Reply::Bulk(name) = reply { name } else { panic!("{reply:?}") };
+    let Reply::Array(keys) = run(shard, "KEYS *") else { panic!("no names") };
+    let keys: BTreeSet<Bytes> = keys.into_iter().map(bulk).collect();
+    assert_eq!(run(shard, "DBSIZE"), Reply::Integer(keys.len() as i64));
+    let Reply::Array(page) = run(shard, "SCAN 0 COUNT 100000") else { panic!("no page") };
+    assert_eq!(page[0], Reply::bulk(b"0"));
+    let Reply::Array(scanned) = page[1].clone() else { panic!("no names") };
+    assert_eq!(scanned.into_iter().map(bulk).collect::<BTreeSet<_>>(), keys);
+    keys
+}
+
+fn clean(shard: &mut Shard) {
+    while shard.collect(50).more {}
+    shard.settle();
+    integrity::check(&shard.base, Layout::Sharded);
+    integrity::check_clean(&shard.base);
+}
+
+#[test]
+fn each_key_is_in_one_of_both_shards_as_it_was() {
+    for seed in 0..60 {
+        let mut rng = Rng::new(seed);
+        let mut old = Shard::new(Layout::Sharded, Pace { group: 3, lag: 2 }, seed);
+        let is_limited = seed % 3 == 0;
+        if is_limited {
+            run(&mut old, "CONFIG SET maxmemory 100000000 shards 16");
+        }
+        (0..rng.below(1_500)).for_each(|_| change(&mut old, &mut rng));
+        let copy = copied(&mut old, &mut rng);
+        let expected = old.base.0.iter().filter(|(key, _)| goes_with(key, GIVEN));
+        assert!(expected.eq(copy.0.iter()), "seed {seed}");
+
+        let mut new = Shard::new(Layout::Sharded, Pace { group: 3, lag: 2 }, seed);
+        (new.env, new.base, new.follower) = (old.env, copy.clone(), copy);
+        let batch = open(&new.base, GIVEN).unwrap();
+        new.say(&batch);
+        let last = Mark { term: 1, copy: 1, part: 1 };
+        let batch = give(&old.base, LEFT, &Given { to: ShardId(19), last, slots: GIVEN }).unwrap();
+        old.say(&batch);
+        assert_eq!((old.directory.held(), new.directory.held()), (Some(LEFT), Some(GIVEN)));
+
+        // What was given away waits for deletion, and nobody sees it.
+        let (left, given) = (names(&mut old), names(&mut new));
+        assert!(left.iter().all(|name| LEFT.contains(slot_of(name))), "seed {seed}");
+        assert!(given.iter().all(|name| GIVEN.contains(slot_of(name))), "seed {seed}");
+        clean(&mut old);
+        clean(&mut new);
+        assert!(!old.base.0.keys().any(|key| slot_of_record(key).is_some_and(|slot| GIVEN.contains(slot))));
+        assert_eq!((names(&mut old), names(&mut new)), (left, given), "seed {seed}");
+        if is_limited {
+            let shares = [&old, &new].map(|shard| Budget::read(&shard.base).unwrap().shards);
+            assert_eq!(shares, [32, 32], "together they may hold what one did");
+        }
+    }
+}
+
+/// The next reign of the old shard begins its copy anew, and the new shard forgets what it has.
+#[test]
+fn a_shard_is_emptied_in_steps() {
+    let mut shard = Shard::new(Layout::Sharded, Pace { group: 1, lag: 0 }, 1);
+    (0..12_000).for_each(|n| drop(run(&mut shard, &format!("SET k{n} v"))));
+    let mut steps = 0;
+    while let Some(step) = state::split::clear(&shard.base).unwrap() {
+        assert!(matches!(&step.ops[..], [Op::DeleteRange(..)]));
+        shard.base.apply(&step);
+        steps += 1;
+    }
+    assert!(steps > 1 && shard.base.0.is_empty());
+    assert!(!goes_with(&[Kind::Split as u8, 1], GIVEN));
+}

@@ -1,0 +1,570 @@
+//! Ranges of the engine that walks have read, kept in memory for the next walk over the same keys. To begin a walk in the engine
+//! costs a search in each of its tables, many times what reading a few neighbours costs then.
+//!
+//! ```text
+//!   keys of a replica    ├──── range ────┤      ├─ range ─┤├──── range ────┤
+//!   a walk                      ├───────▶···gap···▶─────────────▶
+//!                                 memory   engine    memory
+//! ```
+//!
+//! A range holds every pair that the engine has between two keys. Only what a walk has visited is kept: reading ahead could cross any
+//! number of deleted keys. Neighbours grow together while they are small.
+//!
+//! Coherence. Ranges say what the engine says, so a table above hides what is out of date. A flush brings them up to date after the
+//! engine has its changes and before it takes the tables away. What a walk found in the engine meanwhile, or had begun
+//! to look for before, is not kept.
+
+use super::merge::{Below, Direction, Layers, Span, Visit};
+use super::table::Slot;
+use crate::EngineError;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quick_cache::sync::Cache as QuickCache;
+use quick_cache::{OptionsBuilder, Weighter};
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+use std::hash::{BuildHasherDefault, Hasher};
+use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// Bytes of keys and values after which a range ends: few enough to copy them when one pair changes.
+const RANGE_BYTES: usize = if cfg!(test) { 48 } else { 4096 };
+
+/// Memory of a range beyond its pairs: its bounds here and in the index, while they are short, its slot in the cache, four allocations.
+const RANGE_OVERHEAD_BYTES: usize = 400;
+
+/// A walk leaves at most this part of the cache behind, so that a long one does not push out all others.
+const LARGEST_PART: usize = 16;
+
+/// With fewer ranges nobody looks for those that left the cache.
+const TIDY_MIN: usize = 64;
+
+/// A walk that has met so many gaps asks the engine for the rest at once.
+const GAPS_MAX: usize = 4;
+
+type Key = SmallVec<[u8; 64]>;
+
+/// Every pair of the engine from `start` to before `end`.
+struct Range {
+    start: Key,
+    end: Key,
+    pairs: Pairs,
+}
+
+/// Keys and values one after another in one buffer.
+#[derive(Default)]
+struct Pairs {
+    bytes: Bytes,
+    places: Vec<Place>,
+}
+
+#[derive(Clone, Copy)]
+struct Place {
+    key: u32,
+    value: u32,
+    end: u32,
+}
+
+/// Pairs as they come.
+#[derive(Default)]
+struct Gathered {
+    bytes: Vec<u8>,
+    places: Vec<Place>,
+}
+
+/// All ranges of a node, whoever they belong to. The least useful ones leave when there are too many.
+pub(crate) struct RangeCache {
+    map: QuickCache<u64, Arc<Range>, ByBytes, BuildHasherDefault<Spread>>,
+    next: AtomicU64,
+    largest: usize,
+}
+
+/// The ranges of one incarnation of a replica.
+#[derive(Default)]
+pub(crate) struct Ranges(Mutex<Index>);
+
+#[derive(Default)]
+struct Index {
+    /// Numbers in the cache, by the first key. Some may be gone from there, as many as are left at most. Ranges do not overlap.
+    by_start: BTreeMap<Key, u64>,
+    /// How many were left when those that are gone were last forgotten.
+    kept: usize,
+    /// Counts the changes of the engine.
+    changes: u64,
+    /// Whether ranges are being brought up to date.
+    changing: bool,
+}
+
+/// The engine below a replica, with what is remembered of it.
+pub(crate) struct Remembered<'a, E> {
+    pub(crate) cache: &'a RangeCache,
+    pub(crate) ranges: &'a Ranges,
+    pub(crate) engine: E,
+}
+
+/// What is known at the near end of a walk.
+enum Found {
+    Range(Arc<Range>),
+    /// Nothing up to this key, and how often the engine had changed.
+    Gap(Key, u64),
+}
+
+#[derive(Clone)]
+struct ByBytes;
+
+impl Weighter<u64, Arc<Range>> for ByBytes {
+    fn weight(&self, _: &u64, range: &Arc<Range>) -> u64 {
+        let long = |bound: &Key| if bound.spilled() { bound.len() } else { 0 };
+        let bounds = 2 * long(&range.start) + long(&range.end);
+        (range.pairs.bytes.len() + range.pairs.places.len() * size_of::<Place>() + bounds + RANGE_OVERHEAD_BYTES) as u64
+    }
+}
+
+/// Numbers are given in turn; the table wants them spread.
+#[derive(Default)]
+struct Spread(u64);
+
+impl Hasher for Spread {
+    fn finish(&self) -> u64 {
+        self.0
+    }
+    fn write(&mut self, bytes: &[u8]) {
+        bytes.iter().for_each(|byte| self.write_u64(u64::from(*byte)));
+    }
+    fn write_u64(&mut self, number: u64) {
+        self.0 = (self.0 ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32);
+    }
+}
+
+/// The first key behind `key`.
+fn after(key: &[u8]) -> Key {
+    let mut next = Key::with_capacity(key.len() + 1);
+    next.extend_from_slice(key);
+    next.push(0);
+    next
+}
+
+impl Pairs {
+    fn get(&self, place: Place) -> (&[u8], Bytes) {
+        let Place { key, value, end } = place;
+        (&self.bytes[key as usize..value as usize], self.bytes.slice(value as usize..end as usize))
+    }
+
+    fn key(&self, place: Place) -> &[u8] {
+        &self.bytes[place.key as usize..place.value as usize]
+    }
+
+    fn visit(&self, from: &[u8], to: &[u8], direction: Direction, visit: Visit<'_>) -> ControlFlow<()> {
+        let first = self.places.partition_point(|place| self.key(*place) < from);
+        let last = self.places.partition_point(|place| self.key(*place) < to);
+        let mut see = |place: &Place| {
+            let (key, value) = self.get(*place);
+            visit(key, &value)
+        };
+        let mut inside = self.places[first..last.max(first)].iter();
+        match direction {
+            Direction::Ascending => inside.try_for_each(&mut see),
+            Direction::Descending => inside.rev().try_for_each(&mut see),
+        }
+    }
+}
+
+impl Gathered {
+    fn push(&mut self, key: &[u8], value: &[u8]) {
+        let at = self.bytes.len() as u32;
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(value);
+        let value = at + key.len() as u32;
+        self.places.push(Place { key: at, value, end: self.bytes.len() as u32 });
+    }
+
+    fn push_all(&mut self, pairs: &Pairs) {
+        pairs.places.iter().for_each(|place| {
+            let (key, value) = pairs.get(*place);
+            self.push(key, &value);
+        });
+    }
+
+    /// The pairs in ascending order, when they came in this one.
+    fn finish(mut self, direction: Direction) -> Pairs {
+        if direction == Direction::Descending {
+            self.places.reverse();
+        }
+        self.places.shrink_to_fit();
+        Pairs { bytes: Bytes::from(self.bytes.into_boxed_slice()), places: self.places }
+    }
+}
+
+impl Range {
+    fn len(&self) -> usize {
+        self.pairs.bytes.len()
+    }
+
+    /// Both as one; `next` begins where this ends.
+    fn joined(&self, next: &Range) -> Range {
+        let mut gathered = Gathered::default();
+        gathered.push_all(&self.pairs);
+        gathered.push_all(&next.pairs);
+        Range { start: self.start.clone(), end: next.end.clone(), pairs: gathered.finish(Direction::Ascending) }
+    }
+
+    /// This range after the engine took these changes.
+    fn changed<'t>(&self, changes: impl Iterator<Item = (&'t [u8], &'t Slot)>) -> Range {
+        let mut gathered = Gathered::default();
+        let mut old = self.pairs.places.iter().map(|place| self.pairs.get(*place)).peekable();
+        for (key, slot) in changes {
+            while let Some((kept, value)) = old.next_if(|(kept, _)| *kept < key) {
+                gathered.push(kept, &value);
+            }
+            old.next_if(|(kept, _)| *kept == key);
+            if let Some(value) = &slot.value {
+                gathered.push(key, value);
+            }
+        }
+        old.for_each(|(kept, value)| gathered.push(kept, &value));
+        Range { start: self.start.clone(), end: self.end.clone(), pairs: gathered.finish(Direction::Ascending) }
+    }
+}
+
+impl RangeCache {
+    /// A cache of `capacity` bytes.
+    pub(crate) fn new(capacity: u64) -> RangeCache {
+        let items = (capacity / RANGE_BYTES as u64) as usize;
+        let options = OptionsBuilder::new()
+            .estimated_items_capacity(items.max(1))
+            .weight_capacity(capacity.max(1))
+            .build()
+            .expect("both required options are set above");
+        let map = QuickCache::with_options(options, ByBytes, Default::default(), Default::default());
+        RangeCache { map, next: AtomicU64::new(0), largest: capacity as usize / LARGEST_PART }
+    }
+
+    /// Bytes of memory, overhead included.
+    pub(crate) fn memory(&self) -> u64 {
+        self.map.weight()
+    }
+
+    fn add(&self, range: Range) -> u64 {
+        let number = self.next.fetch_add(1, Relaxed);
+        self.map.insert(number, Arc::new(range));
+        number
+    }
+}
+
+impl Index {
+    /// The last range that begins within `bounds`; forgets those that left the cache.
+    fn last(&mut self, cache: &RangeCache, bounds: (Bound<&[u8]>, Bound<&[u8]>)) -> Option<Arc<Range>> {
+        loop {
+            let (start, number) = self.by_start.range::<[u8], _>(bounds).next_back()?;
+            if let Some(range) = cache.map.get(number) {
+                return Some(range);
+            }
+            let gone = start.clone();
+            self.by_start.remove(&gone);
+        }
+    }
+
+    /// Forgets all that left the cache when that may be half: whoever walks in one direction never meets them again.
+    fn tidy(&mut self, cache: &RangeCache) {
+        if self.by_start.len() > 2 * self.kept.max(TIDY_MIN) {
+            self.by_start.retain(|_, number| cache.map.peek(number).is_some());
+            self.kept = self.by_start.len();
+        }
+    }
+
+    fn forget(&mut self, cache: &RangeCache, start: &Key) {
+        if let Some(number) = self.by_start.remove(start) {
+            cache.map.remove(&number);
+        }
+    }
+}
+
+impl Ranges {
+    /// What is known at the end of `from..to` where a walk in this direction begins.
+    fn find(&self, cache: &RangeCache, from: &[u8], to: &[u8], direction: Direction) -> Found {
+        let mut index = self.0.lock();
+        match direction {
+            Direction::Ascending => {
+                let before = index.last(cache, (Bound::Unbounded, Bound::Included(from)));
+                if let Some(range) = before.filter(|range| &range.end[..] > from) {
+                    return Found::Range(range);
+                }
+                let next = index.by_start.range::<[u8], _>((Bound::Excluded(from), Bound::Excluded(to))).next();
+                Found::Gap(next.map_or_else(|| Key::from_slice(to), |(start, _)| start.clone()), index.changes)
+            }
+            Direction::Descending => match index.last(cache, (Bound::Unbounded, Bound::Excluded(to))) {
+                Some(range) if &range.end[..] >= to => Found::Range(range),
+                Some(range) if &range.end[..] > from => Found::Gap(range.end.clone(), index.changes),
+                _ => Found::Gap(Key::from_slice(from), index.changes),
+            },
+        }
+    }
+
+    /// Keeps a range that was read when the engine had changed so often, unless it has changed since.
+    fn add(&self, cache: &RangeCache, mut range: Range, changes: u64) {
+        let mut index = self.0.lock();
+        if index.changing || index.changes != changes || range.start >= range.end {
+            return;
+        }
+        let before = index.last(cache, (Bound::Unbounded, Bound::Excluded(&range.end)));
+        if let Some(before) = before {
+            // Somebody else read the same meanwhile.
+            if before.end > range.start {
+                return;
+            }
+            if before.end == range.start && before.len() + range.len() <= RANGE_BYTES {
+                index.forget(cache, &before.start);
+                range = before.joined(&range);
+            }
+        }
+        let next = index.by_start.get(&range.end).and_then(|number| cache.map.get(number));
+        if let Some(next) = next.filter(|next| next.len() + range.len() <= RANGE_BYTES) {
+            index.forget(cache, &next.start);
+            range = range.joined(&next);
+        }
+        let start = range.start.clone();
+        let number = cache.add(range);
+        index.by_start.insert(start, number);
+        index.tidy(cache);
+    }
+
+    /// The engine has taken changes, which `layers` gives for a span.
+    pub(super) fn absorb<'t>(&self, cache: &RangeCache, layers: impl Fn(Span<'_>) -> Layers<'t>) {
+        let known: Vec<(Key, u64)> = {
+            let mut index = self.0.lock();
+            (index.changes, index.changing) = (index.changes + 1, true);
+            index.by_start.iter().map(|(start, number)| (start.clone(), *number)).collect()
+        };
+        for (start, number) in known {
+            let changed = cache.map.peek(&number).map(|range| {
+                let mut changes = layers(Span { start: &range.start, end: Some(&range.end) }).peekable();
+                changes.peek().is_some().then(|| range.changed(changes))
+            });
+            let changed = match changed {
+                Some(None) => continue,
+                Some(Some(range)) => Some(range).filter(|range| range.len() <= 2 * RANGE_BYTES),
+                None => None,
+            };
+            let mut index = self.0.lock();
+            index.forget(cache, &start);
+            if let Some(range) = changed {
+                let number = cache.add(range);
+                index.by_start.insert(start, number);
+            }
+        }
+        self.0.lock().changing = false;
+    }
+}
+
+impl<E: Below> Remembered<'_, E> {
+    /// Visits what the engine has in a gap, and keeps it. Returns whether the walk goes on.
+    fn fill(&self, gap: Span<'_>, direction: Direction, changes: u64, visit: Visit<'_>) -> Result<bool, EngineError> {
+        let (from, to) = (Key::from_slice(gap.start), Key::from_slice(gap.end.unwrap_or_default()));
+        let mut keeper = Keeper {
+            near: if direction == Direction::Ascending { from.clone() } else { to.clone() },
+            gathered: Gathered::default(),
+            direction,
+            room: Some(self.cache.largest),
+            keep: &mut |range| self.ranges.add(self.cache, range, changes),
+        };
+        let mut goes_on = true;
+        self.engine.walk(gap, direction, &mut |key, value| {
+            keeper.see(key, value);
+            let flow = visit(key, value);
+            if flow.is_break() {
+                goes_on = false;
+                keeper.close(keeper.behind(key));
+            }
+            flow
+        })?;
+        if goes_on {
+            keeper.close(if direction == Direction::Ascending { to } else { from });
+        }
+        Ok(goes_on)
+    }
+}
+
+/// Cuts what a walk reads into ranges.
+struct Keeper<'k> {
+    /// Where the range that is being gathered begins, in the direction of the walk.
+    near: Key,
+    gathered: Gathered,
+    direction: Direction,
+    /// Bytes that may still be kept; `None` when the walk has left enough behind.
+    room: Option<usize>,
+    keep: &'k mut dyn FnMut(Range),
+}
+
+impl Keeper<'_> {
+    fn see(&mut self, key: &[u8], value: &Bytes) {
+        let Some(room) = self.room else { return };
+        let bytes = key.len() + value.len();
+        if bytes > RANGE_BYTES || bytes > room || self.gathered.bytes.len() + bytes > RANGE_BYTES {
+            self.close(self.before(key));
+        }
+        // What is too large stays outside, and costs the bounds of the ranges beside it.
+        let is_outside = bytes > RANGE_BYTES;
+        self.room = room.checked_sub(if is_outside { RANGE_OVERHEAD_BYTES + 3 * key.len() } else { bytes });
+        if self.room.is_none() {
+            return;
+        }
+        if is_outside {
+            self.near = self.behind(key);
+        } else {
+            self.gathered.push(key, value);
+        }
+    }
+
+    /// The bound between a key and those that the walk met before it.
+    fn before(&self, key: &[u8]) -> Key {
+        if self.direction == Direction::Ascending { Key::from_slice(key) } else { after(key) }
+    }
+
+    /// The bound between a key and those that the walk meets after it.
+    fn behind(&self, key: &[u8]) -> Key {
+        if self.direction == Direction::Ascending { after(key) } else { Key::from_slice(key) }
+    }
+
+    /// The range ends here, and the next one begins.
+    fn close(&mut self, far: Key) {
+        if self.room.is_none() {
+            return;
+        }
+        let pairs = std::mem::take(&mut self.gathered).finish(self.direction);
+        let near = std::mem::replace(&mut self.near, far.clone());
+        let (start, end) = if self.direction == Direction::Ascending { (near, far) } else { (far, near) };
+        (self.keep)(Range { start, end, pairs });
+    }
+}
+
+impl<E: Below> Below for Remembered<'_, E> {
+    fn walk(&self, span: Span<'_>, direction: Direction, visit: Visit<'_>) -> Result<(), EngineError> {
+        let Some(end) = span.end else { return self.engine.walk(span, direction, visit) };
+        let (mut from, mut to) = (Key::from_slice(span.start), Key::from_slice(end));
+        let mut gaps = 0;
+        while from < to {
+            let far = match self.ranges.find(self.cache, &from, &to, direction) {
+                Found::Range(range) => {
+                    if range.pairs.visit(&from, &to, direction, visit).is_break() {
+                        return Ok(());
+                    }
+                    if direction == Direction::Ascending { range.end.clone() } else { range.start.clone() }
+                }
+                Found::Gap(..) if gaps == GAPS_MAX => {
+                    return self.engine.walk(Span { start: &from, end: Some(&to) }, direction, visit);
+                }
+                Found::Gap(far, changes) => {
+                    gaps += 1;
+                    let (start, end) = if direction == Direction::Ascending { (&from, &far) } else { (&far, &to) };
+                    if !self.fill(Span { start, end: Some(end) }, direction, changes, visit)? {
+                        return Ok(());
+                    }
+                    far
+                }
+            };
+            if direction == Direction::Ascending { from = far } else { to = far }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+    use std::collections::BTreeMap;
+
+    /// Pairs that count how often they are walked.
+    struct Counted {
+        pairs: BTreeMap<Vec<u8>, Bytes>,
+        walks: Cell<usize>,
+    }
+
+    impl Below for &Counted {
+        fn walk(&self, span: Span<'_>, direction: Direction, visit: Visit<'_>) -> Result<(), EngineError> {
+            self.walks.set(self.walks.get() + 1);
+            let mut inside = self.pairs.range(span.start.to_vec()..span.end.unwrap().to_vec());
+            let _ = match direction {
+                Direction::Ascending => inside.try_for_each(|(k, v)| visit(k, v)),
+                Direction::Descending => inside.rev().try_for_each(|(k, v)| visit(k, v)),
+            };
+            Ok(())
+        }
+    }
+
+    /// The keys that a walk meets, and how often it asked the engine.
+    fn walked(below: &Remembered<'_, &Counted>, span: (&[u8], &[u8]), up: bool, most: usize) -> (Vec<u8>, usize) {
+        let mut keys = Vec::new();
+        let before = below.engine.walks.get();
+        let direction = if up { Direction::Ascending } else { Direction::Descending };
+        let span = Span { start: span.0, end: Some(span.1) };
+        below
+            .walk(span, direction, &mut |key, value| {
+                assert_eq!(value[..], [key[0], 7]);
+                keys.push(key[0]);
+                if keys.len() == most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            })
+            .unwrap();
+        (keys, below.engine.walks.get() - before)
+    }
+
+    #[test]
+    fn ranges_that_left_the_cache_are_forgotten() {
+        let cache = RangeCache::new(64 << 10);
+        let ranges = Ranges::default();
+        for i in 0..100_000u32 {
+            let (start, end) = (Key::from_slice(&(2 * i).to_be_bytes()), Key::from_slice(&(2 * i + 1).to_be_bytes()));
+            let mut gathered = Gathered::default();
+            gathered.push(&start, &[7; 100]);
+            ranges.add(&cache, Range { start, end, pairs: gathered.finish(Direction::Ascending) }, 0);
+        }
+        let (known, left) = (ranges.0.lock().by_start.len(), cache.map.len());
+        assert!(left > 10 && known <= 2 * left.max(TIDY_MIN) + 1, "{known} are known, {left} are left");
+    }
+
+    #[test]
+    fn long_names_between_large_values_count() {
+        const CAPACITY: usize = 64 << 10;
+        const NAME_BYTES: usize = 1000;
+        let (cache, ranges) = (RangeCache::new(CAPACITY as u64), Ranges::default());
+        let name = |n: u32| Key::from_iter(n.to_be_bytes().into_iter().chain([7; NAME_BYTES]));
+        for i in 0..1000 {
+            ranges.add(&cache, Range { start: name(2 * i), end: name(2 * i + 1), pairs: Pairs::default() }, 0);
+        }
+        let left = cache.map.len();
+        assert!(left * 3 * NAME_BYTES <= CAPACITY, "{left} ranges are left");
+    }
+
+    #[test]
+    fn what_was_read_needs_no_engine() {
+        let pairs = (0..100u8).step_by(10).map(|k| (vec![k], Bytes::from(vec![k, 7]))).collect();
+        let engine = Counted { pairs, walks: Cell::new(0) };
+        let (cache, ranges) = (RangeCache::new(1 << 20), Ranges::default());
+        let below = Remembered { cache: &cache, ranges: &ranges, engine: &engine };
+        assert_eq!(walked(&below, (&[15], &[200]), true, 2), (vec![20, 30], 1));
+        assert_eq!(walked(&below, (&[15], &[200]), true, 2), (vec![20, 30], 0));
+        assert_eq!(walked(&below, (&[17], &[31]), false, 9), (vec![30, 20], 1), "who knows what is behind 30?");
+        assert_eq!(walked(&below, (&[17], &[31]), false, 9), (vec![30, 20], 0));
+        assert_eq!(walked(&below, (&[0], &[16]), false, 1), (vec![10], 1));
+        assert_eq!(walked(&below, (&[10], &[30]), true, 9), (vec![10, 20], 0), "neighbours are one range");
+        assert_eq!(walked(&below, (&[0], &[60]), true, 9), (vec![0, 10, 20, 30, 40, 50], 2), "both gaps are filled");
+        assert_eq!(walked(&below, (&[0], &[60]), false, 9), (vec![50, 40, 30, 20, 10, 0], 0));
+    }
+
+    #[test]
+    fn a_long_walk_leaves_only_a_part_behind() {
+        let pairs = (0..=255u8).map(|k| (vec![k], Bytes::from(vec![k, 7]))).collect();
+        let engine = Counted { pairs, walks: Cell::new(0) };
+        let (cache, ranges) = (RangeCache::new(60_000), Ranges::default());
+        let cache = RangeCache { largest: 90, ..cache };
+        let below = Remembered { cache: &cache, ranges: &ranges, engine: &engine };
+        assert_eq!(walked(&below, (&[0], &[255]), true, 999).0.len(), 255);
+        assert_eq!(walked(&below, (&[0], &[30]), true, 999).1, 0);
+        assert_eq!(
+            walked(&below, (&[0], &[255]), true, 999),
+            ((0..255).collect(), 1),
+            "it begins in memory and goes on in the engine"
+        );
+    }
+}
