@@ -1,4 +1,4 @@
-"""Runs the rows and writes the table into docs/benchmarks.md."""
+"""Runs the rows and writes their tables into the documentation."""
 
 import argparse
 import datetime
@@ -8,11 +8,14 @@ import subprocess
 from pathlib import Path
 
 from .generators import redis_benchmark_words
-from .rows import ROWS, Bench
+from .results import Bench
+from .rows import ROWS
 from .systems import version
 
 ROOT = Path(__file__).resolve().parents[2]
-DOCUMENT = ROOT / "docs/benchmarks.md"
+# Rows that have a page of their own; the others are on the first.
+PAGES = {"docs/benchmarks.md": [], "docs/etcd-benchmarks.md": ["coordination"]}
+PAGES["docs/benchmarks.md"] = [name for name in ROWS if name not in sum(PAGES.values(), [])]
 BEGIN, END = "<!-- measured: written by `cargo xtask bench` -->", "<!-- end of what is measured -->"
 QUICK_SCALE = 0.1
 
@@ -21,7 +24,8 @@ def machine():
     """What it ran on."""
     model = next((line.split(":")[1].strip() for line in open("/proc/cpuinfo") if line.startswith("model name")), "?")
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / (1 << 30)
-    return f"{os.cpu_count()} cores ({model}), {memory:.0f} GiB, Linux {platform.release()}"
+    kernel = platform.release().split("-")[0]
+    return f"{os.cpu_count()} cores ({model}), {memory:.0f} GiB, Linux {kernel}"
 
 
 def commit():
@@ -40,7 +44,7 @@ def table(results):
 
 
 def measured(results, runs, scale):
-    """The part of the document that is written by this program."""
+    """The part of a page that is written by this program."""
     facts = [
         f"Measured {datetime.date.today().isoformat()} at commit `{commit()}` on {machine()}.",
         f"Peers: {version(['redis-server', '--version'])}; {version(['etcd', '--version'])}.",
@@ -61,20 +65,27 @@ def main():
     parser.add_argument("--quick", action="store_true")
     options = parser.parse_args()
     bench = Bench(options.runs, QUICK_SCALE if options.quick else 1)
-    results = []
+    results = {}
     for name in options.rows or ROWS:
         print(f"── {name}", flush=True)
+        results[name] = []
         for result in ROWS[name](bench):
             print(f"  {result.work}: {result.ours}  |  {result.beside}  |  {result.ratio}", flush=True)
-            results.append(result)
-    text = measured(results, options.runs, bench.scale)
-    print("\n" + table(results))
-    if options.only_print or options.rows or options.quick:
-        return
-    document = DOCUMENT.read_text(encoding="utf-8")
-    before, rest = document.split(BEGIN)
-    DOCUMENT.write_text(before + text + rest.split(END)[1], encoding="utf-8")
-    print(f"\nwritten to {DOCUMENT.relative_to(ROOT)}")
+            results[name].append(result)
+    for page, names in PAGES.items():
+        found = [result for name in names for result in results.get(name, [])]
+        if found:
+            print("\n" + table(found))
+        if results.keys() >= set(names) and not (options.only_print or options.quick):
+            write(page, measured(found, options.runs, bench.scale))
+
+
+def write(page, text):
+    """Replaces what was measured on a page."""
+    document = ROOT / page
+    before, rest = document.read_text(encoding="utf-8").split(BEGIN)
+    document.write_text(before + text + rest.split(END)[1], encoding="utf-8")
+    print(f"\nwritten to {page}")
 
 
 if __name__ == "__main__":

@@ -37,41 +37,43 @@ def _with_cpu(system, body):
 
 
 def redis_benchmark_words(test, clients, requests, pipeline=1, sharded=False):
-    """The arguments after the port."""
-    words = ["-t", test, "-c", str(clients), "-n", str(requests), "-P", str(pipeline), "-d", str(VALUE_BYTES)]
-    return [*words, "-r", str(KEYS), *(["--cluster"] if sharded else []), "--csv"]
+    """The arguments after the port. `test` is the name of one of its tests, or the words of a command."""
+    words = ["-c", str(clients), "-n", str(requests), "-P", str(pipeline), "-d", str(VALUE_BYTES)]
+    words += ["-r", str(KEYS), *(["--cluster"] if sharded else []), "--csv"]
+    return [*words, "-t", test] if isinstance(test, str) else [*words, *test]
 
 
 def redis_benchmark(system, test, clients, requests, pipeline=1, sharded=False):
-    """redis-benchmark against a system."""
+    """redis-benchmark against a system. An error reply ends it."""
 
     def body():
         port = system.cluster_port if sharded else system.port
         words = ["redis-benchmark", "-p", str(port), *redis_benchmark_words(test, clients, requests, pipeline, sharded)]
         done = subprocess.run(words, capture_output=True, text=True, timeout=600, check=False)
-        for line in done.stdout.splitlines():
-            cells = [cell.strip('"') for cell in line.split(",")]
-            if cells[0].lower() == test and len(cells) == 8:
-                return float(cells[1]), float(cells[4]), float(cells[6]), requests
+        # After the heads of the columns there is one line: the test's name, then its figures.
+        lines = [line.split(",") for line in done.stdout.splitlines() if line.startswith('"') and '"test"' not in line]
+        if done.returncode == 0 and lines and len(lines[-1]) >= 8:
+            figures = [float(cell.strip('"')) for cell in lines[-1][-7:]]
+            return figures[0], figures[3], figures[5], requests
         raise RuntimeError(f"redis-benchmark: {done.stdout[-300:]}{done.stderr[-300:]}")
 
     return _with_cpu(system, body)
 
 
-def load(system, job, seconds, clients=64):
+def load(system, job, seconds, clients=64, *options):
     """The project's closed loop. The CPU of its unmeasured second is paid for by the requests of that second."""
     warmup = 1
 
     def body():
         words = [LOAD, job, "--ports", str(system.port), "--clients", str(clients), "--seconds", str(seconds)]
-        words += ["--warmup", str(warmup), "--keys", str(KEYS), "--value", str(VALUE_BYTES)]
+        words += ["--warmup", str(warmup), "--keys", str(KEYS), "--value", str(VALUE_BYTES), *options]
         result = json.loads(subprocess.run(words, capture_output=True, text=True, timeout=600, check=True).stdout)
         return result["rate"], result["p50_ms"], result["p99_ms"], result["rate"] * (seconds + warmup)
 
     return _with_cpu(system, body)
 
 
-def fill(port, job, keys):
+def fill(port, job, keys, value=VALUE_BYTES):
     """Writes every key of a key space once."""
-    words = [LOAD, job, "--ports", str(port), "--keys", str(keys), "--value", str(VALUE_BYTES)]
+    words = [LOAD, job, "--ports", str(port), "--keys", str(keys), "--value", str(value)]
     subprocess.run(words, check=True, stdout=subprocess.DEVNULL, timeout=3600)

@@ -1,14 +1,15 @@
 """The rows of the table: what runs, beside what, and what should be reached."""
 
+import re
 import signal
 import subprocess
 import time
-from dataclasses import dataclass, field
 
 from e2e.harness import cluster, proc
 
-from . import generators
+from . import coordination, generators, moves, structures
 from .generators import redis_benchmark
+from .results import Result, rates, rate
 from .systems import Etcd, Polder, Redis, serving
 
 MIB = 1 << 20
@@ -19,56 +20,10 @@ REPLAYED_KEYS = 100_000
 LOAD_SECONDS = 5
 IDLE_SECONDS = 10
 IDLE_SHARDS = 1_000
+# What planning may take, in milliseconds.
+PLAN_MS = 100
 # A group without traffic for ten seconds sleeps.
 HIBERNATION_SECONDS = 15
-
-
-@dataclass
-class Result:
-    """One line of the table. `reached` compares with the issue's least; `None` where it sets none."""
-
-    work: str
-    ours: str
-    beside: str
-    ratio: str
-    least: str
-    reached: bool | None
-    details: list[str] = field(default_factory=list)
-
-
-class Bench:
-    """How often and how much."""
-
-    def __init__(self, runs, scale=1.0):
-        self.runs = runs
-        self.scale = scale
-
-    def size(self, number):
-        """A number of requests or keys, scaled."""
-        return max(1000, int(number * self.scale))
-
-    def alternate(self, ours, beside, body):
-        """Runs both sides in turn; the medians of each."""
-        mine, theirs = [], []
-        for run in range(self.runs):
-            for system, samples in ((ours, mine), (beside, theirs)):
-                samples.append(body(system))
-                s = samples[-1]
-                print(f"    {run + 1} {system.name}: {s.rate:.0f}/s, p50 {s.p50:.2f} ms, {s.cpu:.1f} µs CPU", flush=True)
-        return generators.median(mine), generators.median(theirs)
-
-
-def _rate(sample):
-    return f"{sample.rate:,.0f}/s · p50 {sample.p50:.2f} · p99 {sample.p99:.2f} ms · {sample.cpu:.1f} µs CPU"
-
-
-def _rates(work, pair, least, cpu_most=None):
-    """A row that compares rates, and CPU per request with a bound."""
-    mine, theirs = pair
-    ratio = mine.rate / theirs.rate
-    reached = ratio >= least and (cpu_most is None or mine.cpu <= cpu_most)
-    wanted = f"{least:g} ×" + (f", ≤ {cpu_most:g} µs CPU" if cpu_most else "")
-    return Result(work, _rate(mine), _rate(theirs), f"{ratio:.2f} ×", wanted, reached)
 
 
 def plain(bench):
@@ -84,22 +39,22 @@ def plain(bench):
         for system in (ours, theirs):
             redis_benchmark(system, "set", 50, bench.size(300_000), 16)
             system.settle()
-        yield _rates("SET, 50 connections, three nodes", compare("set", 50, 200_000), 0.40, 45)
-        yield _rates("SET, 50 connections, pipeline 16, three nodes", compare("set", 50, 1_000_000, 16), 0.40, 12)
+        yield rates("SET, 50 connections, three nodes", compare("set", 50, 200_000), 0.40, 45)
+        yield rates("SET, 50 connections, pipeline 16, three nodes", compare("set", 50, 1_000_000, 16), 0.40, 12)
         for system in (ours, theirs):
             system.settle()
-        yield _rates("GET, linearizable, 50 connections", compare("get", 50, 400_000), 1.0, 8)
-        yield _rates("GET, linearizable, pipeline 16", compare("get", 50, 2_000_000, 16), 0.7)
+        yield rates("GET, linearizable, 50 connections", compare("get", 50, 400_000), 1.0, 8)
+        yield rates("GET, linearizable, pipeline 16", compare("get", 50, 2_000_000, 16), 0.7)
         mine, other = compare("set", 1, 10_000)
         factor = mine.p50 / other.p50
-        yield Result("SET, one connection: p50", _rate(mine), _rate(other), f"{factor:.2f} × the p50", "≤ 2.5 ×", factor <= 2.5)
+        yield Result("SET, one connection: p50", rate(mine), rate(other), f"{factor:.2f} × the p50", "≤ 2.5 ×", factor <= 2.5)
 
 
 def one(bench):
     """SET over 50 connections on one node."""
     with Polder(nodes=1) as ours, Redis() as theirs:
         pair = bench.alternate(ours, theirs, lambda s: redis_benchmark(s, "set", 50, bench.size(200_000)))
-        yield _rates("SET, 50 connections, one node", pair, 0.9)
+        yield rates("SET, 50 connections, one node", pair, 0.9)
 
 
 def sharded(bench):
@@ -112,7 +67,7 @@ def sharded(bench):
             pair = bench.alternate(
                 ours, theirs, lambda s, t=test, n=requests: redis_benchmark(s, t, 64, bench.size(n), sharded=True)
             )
-            yield _rates(f"{test.upper()}, 64 clients, sharded port", pair, least)
+            yield rates(f"{test.upper()}, 64 clients, sharded port", pair, least)
 
 
 def etcd(bench):
@@ -120,7 +75,7 @@ def etcd(bench):
     with Polder() as ours, Etcd() as theirs:
         jobs = {ours: "redis-set", theirs: "etcd-put"}
         pair = bench.alternate(ours, theirs, lambda s: generators.load(s, jobs[s], LOAD_SECONDS))
-        row = _rates("SET beside etcd put, 64 clients, three nodes", pair, 4)
+        row = rates("SET beside etcd put, 64 clients, three nodes", pair, 4)
         share = pair[0].cpu / pair[1].cpu
         row.least += ", ≤ 0.25 × its CPU"
         row.ratio += f", {share:.2f} × CPU"
@@ -191,6 +146,14 @@ def reopen(bench):
     yield Result(f"Reopen a node with {keys:,} keys", shown, beside, "", "≤ 1 s", max(ours.values()) <= 1.0)
 
 
+def plan(_bench):
+    """How long it takes to say where the replicas of many shards should be."""
+    words = ["cargo", "run", "--quiet", "--release", "--package", "cluster", "--example", "plan"]
+    done = subprocess.run(words, capture_output=True, text=True, check=True, timeout=1800)
+    for event, changes, took in re.findall(r"(.+): (.+) in ([\d.]+) ms", done.stdout):
+        yield Result(f"Plan for nine nodes, {event}: {changes}", f"{took} ms", "", "", f"≤ {PLAN_MS} ms", float(took) <= PLAN_MS)
+
+
 def _reopen_polder(keys, probe):
     """One node: filled and stopped, then started again, killed with something to replay, and started again."""
     with cluster.DevCluster(nodes=1) as dev:
@@ -216,4 +179,18 @@ def _reopen_polder(keys, probe):
     return {"after a clean stop": after_stop, "after kill -9": after_kill}
 
 
-ROWS = {"plain": plain, "one": one, "sharded": sharded, "etcd": etcd, "memory": memory, "idle": idle, "reopen": reopen}
+ROWS = {
+    "plain": plain,
+    "one": one,
+    "sharded": sharded,
+    "structures": structures.work,
+    "depth": structures.depth,
+    "delete": structures.delete,
+    "etcd": etcd,
+    "memory": memory,
+    "idle": idle,
+    "reopen": reopen,
+    "move": moves.rows,
+    "plan": plan,
+    "coordination": coordination.rows,
+}

@@ -48,6 +48,16 @@ class Polder:
         quiet(self.pids)
 
 
+class Coordination(Polder):
+    """The same, for clients of etcd: they connect to the node that leads the namespace `coordination`."""
+
+    @property
+    def port(self):
+        """The leader's port for etcd's protocol."""
+        leader = proc.wait_for("a leader", lambda: _some(self.cluster.leader("coordination")), 30)[0]
+        return self.cluster.nodes[leader].etcd
+
+
 class Redis:
     """redis-server alone, or Redis Cluster with three masters and three replicas."""
 

@@ -4,6 +4,7 @@ Each case ends in a typed error or a closed connection, and after each the rest 
 """
 
 import random
+import re
 import resource
 import shutil
 import socket
@@ -13,6 +14,8 @@ import time
 from pathlib import Path
 
 from .harness import cluster, proc
+from .harness.client import SAFE, UNKNOWN
+from .harness.proc import TIME_SCALE
 from .harness.report import main
 from .harness.resp import Connection, Lost, ReplyError, ask, encode
 
@@ -29,6 +32,8 @@ UNREAD_REPLIES = 500
 UNREAD_GROWTH_MAX = 256 * MIB
 KEY_MAX = 65_000
 VALUE_MAX = 64 * MIB
+# How often a value of that size is sent, at most.
+ATTEMPTS = 5 if proc.SHARED else 1
 
 MALFORMED = {
     "bulk length is no number": b"*1\r\n$abc\r\n",
@@ -207,8 +212,8 @@ def limits(case, _):
     with Connection(case.port, timeout=30) as connection:
         case.report.equal("a key of 65,000 bytes", connection.call("SET", b"k" * KEY_MAX, "v"), "OK")
         value = bytes(range(256)) * (VALUE_MAX // 256)
-        case.report.equal("a value of 64 MiB", connection.call("SET", "large", value), "OK")
-        case.report.check("it reads back equal", connection.call("GET", "large") == value)
+        case.report.equal("a value of 64 MiB", _large(connection, value), "OK")
+        case.report.check("it reads back equal", ask(case.port, "GET", "large", timeout=30) == value)
         connection.call("DEL", "large", b"k" * KEY_MAX)
     for what, words in (("a longer key", (b"k" * (KEY_MAX + 1), "v")), ("a value over 64 MiB", ("large", b"v" * (VALUE_MAX + 1)))):
         with Connection(case.port, timeout=30) as connection:
@@ -219,21 +224,33 @@ def limits(case, _):
             case.report.check(f"{what} is refused", isinstance(reply, ReplyError), reply)
 
 
+def _large(connection, value):
+    """Writes a large value. A disk that takes seconds for it costs a leader its place, and clients are told to try again."""
+    for _ in range(ATTEMPTS):
+        reply = connection.pipeline([("SET", "large", value)])[0]
+        if getattr(reply, "code", None) not in (*SAFE, UNKNOWN):
+            break
+        time.sleep(1.0)
+    return getattr(reply, "text", reply)
+
+
 def idle(case, _):
     """Ten thousand idle connections; one more client is served."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    count = min(IDLE_CONNECTIONS, hard - SPARE_DESCRIPTORS)
+    # With few descriptors the node takes fewer clients than it was told to.
+    clients_max = int(ask(case.port, "CONFIG", "GET", "maxclients")[1])
+    count = min(IDLE_CONNECTIONS, hard - SPARE_DESCRIPTORS, clients_max - SPARE_DESCRIPTORS)
     if count < IDLE_CONNECTIONS:
         case.report.skip(f"{IDLE_CONNECTIONS} idle connections", f"this machine allows {hard} descriptors; {count} are used")
     before = proc.rss_bytes(case.system.pid(0))
     held = []
     try:
         for _ in range(count):
-            held.append(socket.create_connection(("127.0.0.1", case.port), timeout=10))
+            held.append(socket.create_connection(("127.0.0.1", case.port), timeout=10 * TIME_SCALE))
         began = time.monotonic()
         case.report.equal(f"served beside {count} idle connections", ask(case.port, "PING"), "PONG")
-        case.report.check("at once", time.monotonic() - began < 1.0, f"{time.monotonic() - began:.2f} s")
+        case.report.within("it is answered", time.monotonic() - began, 1.0)
         held[-1].sendall(b"PING\r\n")
         case.report.equal("the last of them is served", held[-1].recv(100), b"+PONG\r\n")
         grown = proc.rss_bytes(case.system.pid(0)) - before
@@ -245,7 +262,7 @@ def idle(case, _):
 
 def never_reads(case, name):
     """A client that asks for much and never reads."""
-    leader = case.system.leader("default")
+    leader = case.system.wait_leader()
     other = (leader + 1) % len(case.system.nodes)
     ask(case.port, "SET", "unread", b"x" * MIB)
     for index, role in ((leader, "the shard's leader"), (other, "another node")):
@@ -333,7 +350,7 @@ def newer_format(folder):
     """Raises the format number in the data directory's identity file."""
     identity = identity_file(folder)
     text = identity.read_text(encoding="utf-8")
-    changed = text.replace('"format": 1', '"format": 99').replace("format = 1", "format = 99")
+    changed = re.sub(r'"format": \d+', '"format": 99', text)
     if changed == text:
         raise RuntimeError(f"{identity} names no format this test knows: {text!r}")
     identity.write_text(changed, encoding="utf-8")
@@ -386,7 +403,11 @@ def configuration(report, scratch):
     path.write_text(FIVE_MISTAKES, encoding="utf-8")
     for command in (["config", "check"], ["start"]):
         done = subprocess.run(
-            [str(cluster.BINARY), *command, "--config", str(path)], capture_output=True, text=True, timeout=20, check=False
+            [str(cluster.BINARY), *command, "--config", str(path)],
+            capture_output=True,
+            text=True,
+            timeout=20 * TIME_SCALE,
+            check=False,
         )
         output = done.stdout + done.stderr
         name = " ".join(command)
@@ -405,6 +426,7 @@ def start():
 def body(report):
     """The part."""
     with start() as system:
+        system.settle()
         case = Case(report, system)
         for one in (malformed, truncated, random_bytes, mutated, arity, types, inline, pipelines, idle, never_reads):
             case(one)

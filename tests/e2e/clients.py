@@ -1,11 +1,13 @@
 """Real clients: redis-benchmark, redis-py and the Rust crate `redis`, on both ports."""
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
 
 from .harness import cluster
+from .harness.proc import SHARED, TIME_SCALE
 from .harness.report import main
 
 CLIENTS = Path(__file__).resolve().parents[1] / "clients"
@@ -16,13 +18,22 @@ BENCHMARKS = "ping,set,get,incr,hset,mset"
 REQUESTS_PLAIN = 20_000
 REQUESTS_PIPELINED = 100_000
 TIMEOUT_SECONDS = 240
+# What a client is told while another node takes over, which needs no fault where the machine stands still, and what it says itself when
+# that takes longer than it waits: it may try again. Not so after a wrong answer.
+PASSING = re.compile("CLUSTERDOWN|TRYAGAIN|UNKNOWNOUTCOME|[Tt]imed out|Timeout|TimedOut|Resource temporarily unavailable")
+WRONG = re.compile("AssertionError|panicked")
+ATTEMPTS = 3 if SHARED else 1
 
 
 def run(report, name, command):
     """Runs a client to its end; what it prints matters only when it fails."""
-    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False)
-    output = done.stdout + done.stderr
-    clean = done.returncode == 0 and "Error" not in output
+    for attempt in range(1, ATTEMPTS + 1):
+        done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS * TIME_SCALE, check=False)
+        output = done.stdout + done.stderr
+        clean = done.returncode == 0 and "Error" not in output
+        if clean or attempt == ATTEMPTS or WRONG.search(output) or not (passing := PASSING.search(output)):
+            break
+        report.note(f"{name} met {passing[0]} and runs again")
     report.check(name, clean, f"exit {done.returncode}: {output[-600:]}")
     return output
 
@@ -54,7 +65,7 @@ def body(report):
         benchmark(report, "redis-benchmark -P 16", plain, 16)
         benchmark(report, "redis-benchmark --cluster", sharded, 1, "--cluster")
         benchmark(report, "redis-benchmark --cluster -P 16", sharded, 16, "--cluster")
-        report.check("every node is still ready", all(system.ready(node.index) for node in system.nodes))
+        report.becomes("every node is still ready", lambda: all(system.ready(node.index) for node in system.nodes), True)
         report.equal("stops cleanly", system.stop(), 0)
 
 

@@ -14,9 +14,10 @@ import threading
 import time
 from dataclasses import dataclass
 
-from .harness import cluster, proc
+from .harness import cluster
 from .harness.client import SAFE, UNKNOWN, Client
 from .harness.history import History
+from .harness.proc import SLOWNESS, TIME_SCALE
 from .harness.report import main
 from .harness.resp import Lost, NotSent, ReplyError
 from .harness.slots import tag_for
@@ -38,11 +39,11 @@ WRITE_PAUSE = 0.010
 READ_PAUSE = 0.010
 RETRY_PAUSE = 0.005
 # A plain client waits long enough to notice a request that the cluster swallowed; a cluster client, which talks to
-# the stopped leader itself, has to give up early.
+# the stopped leader itself, has to give up early: what it waits is part of what is measured. So only a slow machine widens it.
 PLAIN_TIMEOUT = 4.0
-SHARDED_TIMEOUT = 0.5
-# How long a shard may take before the test gives up on it.
-GIVE_UP_SECONDS = 20.0
+SHARDED_TIMEOUT = 0.5 * SLOWNESS / TIME_SCALE
+# How long a shard may take before the test gives up on it: longer than any bound.
+GIVE_UP_SECONDS = 20.0 * TIME_SCALE
 # Leadership has to rest this long before a leader is aimed at.
 REST_SECONDS = 2.0
 
@@ -88,7 +89,7 @@ class Load:
         """Stops all clients."""
         self.stop.set()
         for thread in self.threads:
-            thread.join(PLAIN_TIMEOUT + 5)
+            thread.join((PLAIN_TIMEOUT + 5) * TIME_SCALE)
 
     def _guard(self, body, target, number):
         try:
@@ -179,8 +180,8 @@ def fault(system, load, groups, pause):
     A group counts only if its term rose: then the fault did hit its leader, and not a node that led a moment before.
     """
     system.wait_ready()
-    system.settle(REST_SECONDS)
-    victim = proc.wait_for("a leader that all nodes agree on", lambda: _some(system.leader("default")), 30)[0]
+    system.rest(REST_SECONDS)
+    victim = system.wait_leader()
     hit = led_by(system, groups, victim)
     pid = system.pid(victim)
     since = time.monotonic()
@@ -216,10 +217,6 @@ def _resume(pid):
         pass
 
 
-def _some(value):
-    return None if value is None else [value]
-
-
 def groups_of(system):
     """One group for the co-located shard, and one for each shard of the sharded namespace."""
     groups = [Group("default", "d", False, 0)]
@@ -236,15 +233,22 @@ def final_values(system, groups, history):
     sharded = {group.tag: group.sharded for group in groups}
     for key in list(history.counters):
         client = clients[sharded[key[1 : key.index("}")]]]
-        values[key] = proc.wait_for(f"a read of {key}", lambda c=client, k=key: _try_get(c, k), 20)[0]
+        values[key] = client.patiently("GET", key)
     return values
 
 
-def _try_get(client, key):
-    try:
-        return [client.call("GET", key)]
-    except (NotSent, Lost, ReplyError):
-        return None
+def check_history(report, system, load, what=""):
+    """What clients were told, and what is left of it, once they have stopped."""
+    history = load.history
+    report.note(
+        f"{what}{history.writes} acknowledged writes, {history.reads} reads, {history.refused} refused, "
+        f"{history.unknown} unknown outcomes, slowest write {load.slowest:.2f} s"
+    )
+    report.check(f"{what}writers and readers made progress", history.writes > 1000 and history.reads > 1000)
+    report.equal(f"{what}unexpected errors", load.surprises[:5], [])
+    report.equal(f"{what}stale reads", history.stale[:5], [])
+    report.equal(f"{what}reads of values never written", history.invented[:5], [])
+    report.equal(f"{what}acknowledged writes lost", history.lost(final_values(system, load.groups, history))[:5], [])
 
 
 def judge(report, what, series, bounds):
@@ -256,13 +260,14 @@ def judge(report, what, series, bounds):
     report.note("  each: " + " ".join(f"{gap:.2f}" for gap in series))
     if cluster.against_redis():
         return
-    for name, value, bound in (("median", median, bounds[0]), ("worst", worst, bounds[1])):
-        report.within(f"{what}: {name}", value, bound)
+    report.within(f"{what}: median", median, bounds[0], standstill=0)
+    report.within(f"{what}: worst", worst, bounds[1])
 
 
 def body(report):
     """The part."""
-    with cluster.start() as system:
+    # How long a takeover lasts follows from the nodes' settings.
+    with cluster.start(as_shipped=True) as system:
         groups = groups_of(system)
         load = Load(system, groups)
         load.start()
@@ -289,25 +294,16 @@ def body(report):
         system.wait_ready()
         time.sleep(1.0)
         load.finish()
-        history = load.history
-        report.note(
-            f"{history.writes} acknowledged writes, {history.reads} reads, {history.refused} refused, "
-            f"{history.unknown} unknown outcomes, slowest write {load.slowest:.2f} s"
-        )
         if misses:
             report.note(f"{misses} more faults hit a node that led no longer")
-        report.check("writers and readers made progress", history.writes > 1000 and history.reads > 1000)
-        report.equal("unexpected errors", load.surprises[:5], [])
-        report.equal("stale reads", history.stale[:5], [])
-        report.equal("reads of values never written", history.invented[:5], [])
-        report.equal("acknowledged writes lost", history.lost(final_values(system, groups, history))[:5], [])
+        check_history(report, system, load)
         for kind, bounds in (("kill", KILL_BOUNDS), ("pause", PAUSE_BOUNDS)):
             judge(report, f"plain port, write after a leader {kind}", series[kind][0], bounds)
             judge(report, f"sharded port, write after a leader {kind}", series[kind][1], bounds)
         code = system.stop()
         report.equal("stops cleanly", code, 0)
         system.start()
-        report.equal("lost after a restart", history.lost(final_values(system, groups, history))[:5], [])
+        report.equal("lost after a restart", load.history.lost(final_values(system, groups, load.history))[:5], [])
 
 
 if __name__ == "__main__":

@@ -3,23 +3,30 @@
 import json
 import signal
 import subprocess
+import time
 
 from .harness import cluster, proc
+from .harness.proc import TIME_SCALE
 from .harness.report import main
-from .harness.resp import Connection, Lost, NotSent, ReplyError, ask
+from .harness.resp import ATTEMPTS, PASSING, RETRY_SECONDS, Connection, Lost, NotSent, ReplyError, ask
 
 # What `cargo run --release` runs, with a folder and ports that disturb nobody.
 COMMAND = ["cargo", "run", "--quiet", "--release", "--"]
 
 WRITES_DURING_FAILURE = 200
-READY_SECONDS = 10.0
+# How long they may take.
+WRITES_SECONDS = 30.0
 BACK_SECONDS = 15.0
 
 
 def cli(port, *words, cluster_mode=False):
-    """redis-cli as a user types it; returns what it prints."""
+    """redis-cli as a user types it, and types it again when told to; returns what it prints."""
     command = ["redis-cli", *(["-c"] if cluster_mode else []), "-p", str(port), *words]
-    return subprocess.run(command, capture_output=True, text=True, timeout=30, check=False).stdout.strip()
+    for attempt in range(1, ATTEMPTS + 1):
+        said = subprocess.run(command, capture_output=True, text=True, timeout=30 * TIME_SCALE, check=False).stdout.strip()
+        if attempt == ATTEMPTS or not said.removeprefix("(error) ").startswith(PASSING):
+            return said
+        time.sleep(RETRY_SECONDS)
 
 
 def set_and_get(report, system):
@@ -41,41 +48,44 @@ def read_back(report, system, when):
 
 def redirects(report, system):
     """A cluster client is redirected; one that does not route is served anyway on the plain port."""
-    moved = 0
-    for node in system.nodes:
-        try:
-            ask(node.cluster, "GET", "sharded:0")
-        except ReplyError as error:
-            moved += error.code == "MOVED"
-    report.equal("all nodes but the owner answer MOVED", moved, len(system.nodes) - 1)
+    report.becomes("all nodes but the owner answer MOVED", lambda: sum(map(_moves, system.nodes)), len(system.nodes) - 1)
     slots = ask(system.nodes[0].cluster, "CLUSTER", "SLOTS")
     covered = sum(row[1] - row[0] + 1 for row in slots)
     report.equal("CLUSTER SLOTS covers all slots", covered, 16384)
-    report.check("leaders are spread over the nodes", len({row[2][1] for row in slots}) == len(system.nodes), slots)
+    masters = lambda: len({row[2][1] for row in ask(system.nodes[0].cluster, "CLUSTER", "SLOTS")})
+    report.becomes("leaders are spread over the nodes", masters, len(system.nodes))
+
+
+def _moves(node):
+    """Whether a node sends a cluster client elsewhere."""
+    try:
+        ask(node.cluster, "GET", "sharded:0")
+    except ReplyError as error:
+        return error.code == "MOVED"
+    return False
 
 
 def writes_go_on(report, system, victim):
     """kill -9 of one child: writes through the others go on, and the child is started again."""
     others = [node for node in system.nodes if node.index != victim]
     pid = system.signal(victim, signal.SIGKILL)
-    done, refused = 0, []
-    while done < WRITES_DURING_FAILURE and len(refused) < 2000:
+    done, refused, end = 0, [], time.monotonic() + WRITES_SECONDS * TIME_SCALE
+    while done < WRITES_DURING_FAILURE and time.monotonic() < end:
         try:
             with Connection(others[done % len(others)].redis) as connection:
                 connection.call("SET", f"during:{victim}:{done}", done)
             done += 1
         except (ReplyError, NotSent, Lost) as error:
             refused.append(str(error))
+            time.sleep(0.01)
     report.check(f"writes go on without node {victim}", done == WRITES_DURING_FAILURE, refused[-3:])
     report.note(f"{len(refused)} writes were refused while node {victim} was replaced as leader")
     proc.wait_for("the node to be started again", lambda: system.pid(victim) not in (None, pid), BACK_SECONDS)
     system.wait_ready(BACK_SECONDS)
     code, _ = system.get(victim, "/livez")
     report.equal(f"node {victim} is back", code, 200)
-    keys = [("GET", f"during:{victim}:{n}") for n in range(WRITES_DURING_FAILURE)]
-    with Connection(system.nodes[victim].redis) as connection:
-        values = [int(value) for value in connection.pipeline(keys)]
-    report.equal("it returns what was written without it", values, list(range(WRITES_DURING_FAILURE)))
+    values = ask(system.nodes[victim].redis, "MGET", *(f"during:{victim}:{n}" for n in range(WRITES_DURING_FAILURE)))
+    report.equal("it returns what was written without it", [int(value or -1) for value in values], list(range(WRITES_DURING_FAILURE)))
 
 
 def status_command(report, system):
@@ -97,7 +107,7 @@ def body(report):
         system.settle()
         redirects(report, system)
         status_command(report, system)
-        leader = system.leader("default")
+        leader = system.wait_leader()
         writes_go_on(report, system, leader)
         writes_go_on(report, system, (leader + 1) % len(system.nodes))
         report.equal("Ctrl-C exits with 0", system.stop(), 0)

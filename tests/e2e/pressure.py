@@ -1,6 +1,6 @@
-"""What a node does under pressure: a disk that stands still, and a node that is told to end while clients pipeline.
+"""What a node does under pressure: a disk that stands still, one that is slow, and a node that is told to end while clients pipeline.
 
-The disk is a file with a file system of its own, which `fsfreeze` stops: every write and sync waits until it is thawed.
+The disk that stands still is a file with a file system of its own, which `fsfreeze` stops: every write and sync waits until it is thawed.
 """
 
 import os
@@ -16,14 +16,22 @@ from .disks import MIB
 from .harness import cluster, proc
 from .harness.client import SAFE, UNKNOWN, Client
 from .harness.nodes import Nodes
+from .harness.proc import TIME_SCALE
 from .harness.report import main
 from .harness.resp import Connection, Lost, NotSent, ReplyError, encode
+from .harness.syncs import SlowSyncs
 
 SETTINGS = {"limits.log.segment": "4MiB", "limits.log.reserve": "8MiB"}
 
 FREEZE_SECONDS = 10.0
 # From the freeze to the next acknowledged write: two seconds until the stall is believed, and handing over.
 STALL_SECONDS = 4.0
+# How long a sync takes on a slow disk. Those of the others must take less than a quarter of that.
+SLOW_SYNC_MS = 100
+# Until leadership has left it: it must be slow for three seconds. And until it is back: the disk must be well for ten, and leadership is
+# offered every five.
+LEAVE_SECONDS = 10.0
+RETURN_SECONDS = 30.0
 # Between the arrivals of clients that have nothing on its way yet.
 ARRIVAL_PAUSE = 0.1
 DISK_BYTES = 512 * MIB
@@ -105,7 +113,7 @@ class Counters:
     def __exit__(self, *_):
         self.stop.set()
         for thread in self.threads:
-            thread.join(self.timeout + 5)
+            thread.join((self.timeout + 5) * TIME_SCALE)
 
     def _client(self, number):
         return Client([node.redis for node in self.system.nodes], number, self.timeout)
@@ -143,7 +151,7 @@ class Counters:
             arrivals[-1].start()
             number += 1
         for arrival in arrivals:
-            arrival.join(self.timeout + 5)
+            arrival.join((self.timeout + 5) * TIME_SCALE)
 
     def _write_once(self, number):
         client, key, began = self._client(number), f"pressure:arrival:{number}", time.monotonic()
@@ -181,22 +189,10 @@ class Counters:
         """Keys that hold less than was acknowledged."""
         client, found = self._client(0), []
         for key, wanted in list(self.acknowledged.items()):
-            value = proc.wait_for(f"a read of {key}", lambda k=key: _attempt(client, "GET", k), 20)[0]
+            value = client.patiently("GET", key)
             if int(value or 0) < wanted:
                 found.append(f"{key}: {value} of {wanted}")
         return found
-
-
-def _attempt(client, *words):
-    try:
-        return [client.call(*words)]
-    except (NotSent, Lost, ReplyError):
-        return None
-
-
-def leader_of(system):
-    """The place of the node that leads the co-located shard."""
-    return proc.wait_for("a leader", lambda: [place] if (place := system.leader()) is not None else None, 30)[0]
 
 
 def stalled_disk(report):
@@ -211,8 +207,8 @@ def stalled_disk(report):
             with Nodes(SETTINGS, disks=[disk.mount, *folders[1:]]) as system:
                 try:
                     system.start()
-                    proc.wait_for("the first node to lead", lambda: system.leader() == 0, 30)
-                    system.settle(1.0)
+                    system.wait_led_by(0)
+                    system.settle()
                     _stall(report, system, disk)
                 finally:
                     disk.thaw()
@@ -230,22 +226,81 @@ def _stall(report, system, disk):
         disk.freeze()
         frozen = time.monotonic()
         time.sleep(FREEZE_SECONDS)
-        leader = system.leader()
+        report.becomes("a stalled disk: leadership is elsewhere", lambda: system.leader() not in (0, None), True)
         disk.thaw()
         time.sleep(2.0)
     took = load.next_write(frozen)
     report.note(f"next acknowledged write {took:.2f} s after the disk stood still; the slowest answer took {load.slowest:.2f} s")
     report.note(f"{sum(load.acknowledged.values())} writes; other answers: {load.answers}")
     report.within("a stalled disk: writes go on", took, STALL_SECONDS)
-    report.check("a stalled disk: leadership is elsewhere", leader not in (0, None), leader)
     report.check("a stalled disk: the node says so", "the disk stalls" in system.log(0)[mark:])
     report.equal("a stalled disk: no stale read", load.wrong[:5], [])
     report.equal("a stalled disk: nothing is lost", load.lost(), [])
     report.equal("a stalled disk: every process lives", system.dead(), {})
     system.wait_caught_up(0)
-    proc.wait_for("the first node to lead again", lambda: system.leader() == 0, 30)
+    system.wait_led_by(0)
     report.check("a stalled disk: the node is whole again and leads again", True)
     report.equal("a stalled disk: stops cleanly", system.stop(signal.SIGTERM), 0)
+
+
+class SlowableNodes(Nodes):
+    """Nodes whose syncs take as long as the test says."""
+
+    def __init__(self, syncs):
+        super().__init__(SETTINGS)
+        self.syncs = syncs
+
+    def launcher(self, index):
+        """The words that start the program with the library that delays its syncs."""
+        return [*self.syncs.launcher(index), *self.command]
+
+
+def leading(system, index):
+    """How many shards a node leads by its own account; `None` when it does not answer."""
+    status = system.status(index)
+    return sum(shard["leader"] == status["node"] for shard in status["shards"]) if status else None
+
+
+def states(system, index):
+    """The state of one node as each node sees it."""
+    views = [system.status(observer) or {"nodes": []} for observer in range(system.count)]
+    return [node["state"] for view in views for node in view["nodes"] if node["id"] == index + 1]
+
+
+def shown_status(system, index):
+    """What `polder status` says when it asks one node."""
+    address = f"{system.nodes[index].host}:{system.nodes[index].http}"
+    return subprocess.run([*system.command, "status", "--http", address], capture_output=True, text=True, check=True).stdout
+
+
+def slow_disk(report):
+    """Syncs of the leader's log take long for a while: others lead meanwhile, and everybody says why."""
+    if not shutil.which("cc"):
+        report.skip("a slow disk", "the library that delays syncs needs a C compiler")
+        return
+    with SlowSyncs() as syncs, SlowableNodes(syncs) as system:
+        system.start()
+        proc.wait_for("the first node to lead", lambda: system.leader() == 0, 30)
+        system.settle()
+        with Counters(system) as load:
+            time.sleep(1.0)
+            began = time.monotonic()
+            syncs.delay(0, SLOW_SYNC_MS)
+            report.becomes("a slow disk: its node leads nothing", lambda: leading(system, 0), 0, LEAVE_SECONDS)
+            report.note(f"leadership left {time.monotonic() - began:.1f} s after syncs began to take {SLOW_SYNC_MS} ms")
+            report.becomes("a slow disk: all nodes see it", lambda: states(system, 0), ["slow"] * system.count)
+            lines = shown_status(system, 1).splitlines()
+            why = [line for line in lines if line.startswith("n1 is ")]
+            report.note(f"`polder status` says: {why}")
+            said = [line for line in why if line.startswith("n1 is slow: a sync of its log takes ") and ", by n1 for " in line]
+            report.check("a slow disk: `polder status` says why", said, str(lines))
+            syncs.delay(0, 0)
+            report.becomes("a disk that is well again: its node leads", lambda: system.leader() == 0, True, RETURN_SECONDS)
+            report.becomes("a disk that is well again: all nodes see it", lambda: states(system, 0), ["alive"] * system.count)
+        report.note(f"{sum(load.acknowledged.values())} writes, the slowest took {load.slowest:.2f} s; other answers: {load.answers}")
+        report.equal("a slow disk: no stale read", load.wrong[:5], [])
+        report.equal("a slow disk: nothing is lost", load.lost(), [])
+        report.equal("a slow disk: stops cleanly", system.stop(signal.SIGTERM), 0)
 
 
 class Pipelines:
@@ -269,7 +324,7 @@ class Pipelines:
     def __exit__(self, *_):
         self.stop.set()
         for thread in self.threads:
-            thread.join(20)
+            thread.join(20 * TIME_SCALE)
 
     def _run(self, number):
         home, last = number, 0
@@ -311,10 +366,10 @@ def rolling_restart(report):
     """SIGTERM of each node in turn, the leader first, under clients that pipeline."""
     with Nodes(SETTINGS) as system:
         system.start()
-        proc.wait_for("the first node to lead", lambda: system.leader() == 0, 30)
-        codes, took = [], []
+        system.settle()
+        leader, codes, took = system.wait_leader(), [], []
         with Pipelines(system) as load:
-            for index in range(system.count):
+            for index in sorted(range(system.count), key=lambda index: index != leader):
                 time.sleep(1.0)
                 began = time.monotonic()
                 codes.append(system.stop_node(index))
@@ -329,7 +384,7 @@ def rolling_restart(report):
         report.equal("a rolling restart: no outcome is unknown", load.unknown, 0)
         report.equal("a rolling restart: replies come in order", load.disorder[:5], [])
         client = Client([node.redis for node in system.nodes], 0, 8.0)
-        values = [int(client.call("GET", f"drain:{number}") or 0) for number in range(PIPELINES)]
+        values = [int(client.patiently("GET", f"drain:{number}") or 0) for number in range(PIPELINES)]
         report.equal("a rolling restart: what was not answered was not done", values, load.done)
         report.equal("a rolling restart: stops cleanly", system.stop(signal.SIGTERM), 0)
 
@@ -341,6 +396,7 @@ def body(report):
         return
     report.run("a rolling restart", rolling_restart, report)
     report.run("a disk that stalls", stalled_disk, report)
+    report.run("a slow disk", slow_disk, report)
 
 
 if __name__ == "__main__":

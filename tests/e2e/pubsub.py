@@ -1,14 +1,20 @@
-"""Channels across nodes: redis-py in both protocols, order, transactions, shard channels, and a subscriber that does not read."""
+"""Channels across nodes: redis-py in both protocols, order, transactions, shard channels, events of keys, and a subscriber that does
+not read."""
 
 import time
 
 import redis
 
 from .harness import cluster
+from .harness.proc import TIME_SCALE
 from .harness.report import main
 from .harness.resp import Connection, ReplyError, ask
 
-WAIT_SECONDS = 5.0
+WAIT_SECONDS = 5.0 * TIME_SCALE
+# As they come, clients send again what is not answered within five seconds: then a message is heard twice.
+PATIENT = {"socket_timeout": WAIT_SECONDS}
+# How long nothing has to come for silence.
+SILENCE_SECONDS = 0.2 * TIME_SCALE
 ORDERED = 500
 # Beyond 8 MB at once, and within what one test may send.
 PAYLOAD = b"x" * 100_000
@@ -37,7 +43,7 @@ def confirmed(channel, count):
 def across_nodes(report, ports, protocol):
     """Whoever subscribes anywhere hears what is published anywhere, each in order."""
     name = f"RESP{protocol}"
-    nodes = [redis.Redis(port=port, protocol=protocol, decode_responses=True) for port in ports]
+    nodes = [redis.Redis(port=port, protocol=protocol, decode_responses=True, **PATIENT) for port in ports]
     heard = [node.pubsub() for node in nodes]
     for channel in heard:
         channel.subscribe("news", "other")
@@ -61,6 +67,8 @@ def across_nodes(report, ports, protocol):
         pipe.set("pubsub:told", "yes").publish("other", "done").get("pubsub:told")
         report.equal(f"{name}: a transaction publishes", pipe.execute()[::2], [True, "yes"])
     report.equal(f"{name}: and all hear it", [messages(c, 1) for c in heard], [[("other", "done")]] * len(heard))
+    nodes[1].eval("return redis.call('PUBLISH', 'other', 'script')", 0)
+    report.equal(f"{name}: so does a script", [messages(c, 1) for c in heard], [[("other", "script")]] * len(heard))
     for channel in heard:
         channel.close()
 
@@ -108,11 +116,49 @@ def shard_channels(report, system):
                 report.equal(f"{words[0]} elsewhere is redirected", error.text, f"MOVED {slot} 127.0.0.1:{owner}")
         report.equal("SPUBLISH at the owner", ask(owner, "SPUBLISH", "channel", "x"), 1)
         report.equal("is heard", here.read(), [b"smessage", b"channel", b"x"])
+        ask(owner, "EVAL", "return redis.call('SPUBLISH', KEYS[1], 'script')", 1, "channel")
+        report.equal("so is a script's", here.read(), [b"smessage", b"channel", b"script"])
         report.equal("PUBLISH on the sharded port", ask(other, "PUBLISH", "channel", "y"), 0)
     with Connection(system.nodes[1].redis) as c:
         c.call("SSUBSCRIBE", "channel")
         ask(system.nodes[0].redis, "SPUBLISH", "channel", "z")
         report.equal("a shard channel on the plain port", c.read(), [b"smessage", b"channel", b"z"])
+
+
+def events_of_keys(report, ports, what):
+    """What is set on one node holds on all: each change is told once and in order, on every node; on the sharded port on the one that
+    leads the key, since cluster clients subscribe on each."""
+    nodes = [redis.Redis(port=port, decode_responses=True, **PATIENT) for port in ports]
+    nodes[0].config_set("notify-keyspace-events", "KEA")
+    report.equal(f"{what}: the setting is everybody's", [n.config_get("notify-keyspace-events") for n in nodes], [{"notify-keyspace-events": "AKE"}] * len(nodes))
+    heard = [node.pubsub() for node in nodes]
+    for channel in heard:
+        channel.psubscribe("__keyspace@0__:{e}*", "__keyevent@0__:expired")
+    report.check(f"{what}: subscriptions are confirmed", all(confirmed(channel, 2) for channel in heard))
+    writer = redis.RedisCluster(host="127.0.0.1", port=ports[0], **PATIENT) if what == "sharded" else nodes[1]
+    writer.set("{e}k", "1")
+    writer.rpush("{e}l", "a")
+    writer.lpop("{e}l")
+    writer.append("{e}k", "2")
+    writer.pexpire("{e}k", 50)
+    told = [("l", "rpush"), ("l", "lpop"), ("l", "del"), ("k", "append"), ("k", "expire"), ("k", "expired")]
+    wanted = [("__keyspace@0__:{e}k", "set")] + [(f"__keyspace@0__:{{e}}{key}", event) for key, event in told]
+    wanted.append(("__keyevent@0__:expired", "{e}k"))
+    if what == "sharded":
+        owner = writer.get_node_from_key("{e}").port
+        wanted_on = {port: wanted if port == owner else [] for port in ports}
+    else:
+        wanted_on = dict.fromkeys(ports, wanted)
+    for port, channel in zip(ports, heard):
+        # What is told besides breaks the silence below.
+        told_here = messages(channel, len(wanted_on[port]))
+        report.equal(f"{what}: node {ports.index(port)} tells what it should, once and in order", told_here, wanted_on[port])
+    nodes[2].config_set("notify-keyspace-events", "")
+    writer.set("{e}k", "1")
+    said = [channel.get_message(timeout=SILENCE_SECONDS) for channel in heard]
+    report.equal(f"{what}: silence after the end", said, [None] * len(heard))
+    for channel in heard:
+        channel.close()
 
 
 def slow_subscriber(report, port):
@@ -125,8 +171,8 @@ def slow_subscriber(report, port):
             publisher.call("PUBLISH", "flood", PAYLOAD)
             heard += quick.read() == [b"message", b"flood", PAYLOAD]
         report.equal("who reads hears everything", heard, FLOOD)
-        report.equal("who does not is closed", ask(port, "PUBSUB", "NUMSUB", "flood"), [b"flood", 1])
         report.within("100 MB through one channel", time.monotonic() - began, 10.0)
+        report.becomes("who does not is closed", lambda: ask(port, "PUBSUB", "NUMSUB", "flood"), [b"flood", 1])
 
 
 def body(report):
@@ -139,6 +185,8 @@ def body(report):
         resp3_on_one_connection(report, ports[0])
         refusals(report, ports[0])
         shard_channels(report, system)
+        events_of_keys(report, ports, "plain")
+        events_of_keys(report, [node.cluster for node in system.nodes], "sharded")
         slow_subscriber(report, ports[2])
         report.equal("stops cleanly", system.stop(), 0)
 

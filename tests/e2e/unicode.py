@@ -9,6 +9,7 @@ from pathlib import Path
 
 from .harness import cluster
 from .harness.client import Client
+from .harness.proc import SHARED, TIME_SCALE
 from .harness.report import main
 from .harness.resp import Connection, ReplyError, ask, encode
 from .harness.slots import slot_of
@@ -19,6 +20,9 @@ FIELDS = (
 ).split()
 RECORDS_LEAST = 30_000
 BATCH = 500
+TIMEOUT_SECONDS = 300
+# A leader that changes meanwhile costs redis-cli errors, and where the machine stands still that needs no fault: it tries again.
+ATTEMPTS = 3 if SHARED else 1
 
 
 def records():
@@ -31,11 +35,25 @@ def records():
 
 
 def pipe(port, items):
-    """Loads records through `redis-cli --pipe` and returns what it says at its end."""
+    """Loads records through `redis-cli --pipe`; what it says at its end, and what it should say."""
     words = [["HSET", key, *(word for pair in fields.items() for word in pair)] for key, fields in items]
     data = b"".join(encode(*command) for command in words)
-    done = subprocess.run(["redis-cli", "-p", str(port), "--pipe"], input=data, capture_output=True, timeout=300, check=False)
-    return (done.stdout + done.stderr).decode().strip().splitlines()[-1]
+    command = ["redis-cli", "-p", str(port), "--pipe", "--pipe-timeout", str(round(30 * TIME_SCALE))]
+    done = subprocess.run(command, input=data, capture_output=True, timeout=TIMEOUT_SECONDS * TIME_SCALE, check=False)
+    said = (done.stdout + done.stderr).decode().strip() or "nothing"
+    return said.splitlines()[-1], f"errors: 0, replies: {len(items)}"
+
+
+def load(report, system, name, groups):
+    """Loads what `groups()` gives for each port."""
+    for attempt in range(1, ATTEMPTS + 1):
+        said = {port: pipe(port, items) for port, items in groups().items()}
+        if attempt == ATTEMPTS or all(got == wanted for got, wanted in said.values()):
+            break
+        report.note(f"redis-cli --pipe on {name} port had errors and runs again: {said}")
+        system.settle()
+    for port, (got, wanted) in said.items():
+        report.equal(f"redis-cli --pipe on {name} port {port}", got, wanted)
 
 
 def owners(system):
@@ -56,7 +74,7 @@ def by_owner(system, data):
     return groups
 
 
-def differences(port, items, fallback=None):
+def differences(port, items, fallback):
     """Keys whose hash, read through a port, is not the record's. `fallback` reads those that moved meanwhile."""
     wrong = []
     with Connection(port, timeout=30) as connection:
@@ -64,9 +82,9 @@ def differences(port, items, fallback=None):
             batch = items[start : start + BATCH]
             replies = connection.pipeline([("HGETALL", key) for key, _ in batch])
             for (key, fields), reply in zip(batch, replies, strict=True):
-                if isinstance(reply, ReplyError) and fallback:
-                    reply = fallback.call("HGETALL", key)
-                if isinstance(reply, ReplyError) or _as_hash(reply) != fields:
+                if isinstance(reply, ReplyError):
+                    reply = fallback.patiently("HGETALL", key)
+                if _as_hash(reply) != fields:
                     wrong.append(f"{key}: {reply!r:.120}")
     return wrong
 
@@ -80,7 +98,8 @@ def verify(report, system, data, when):
     """Compares everything on both ports, the plain one through every node."""
     items = list(data.items())
     for node in system.nodes:
-        report.equal(f"{when}: plain port of node {node.index} returns every record", differences(node.redis, items)[:3], [])
+        wrong = differences(node.redis, items, Client([node.redis], timeout=30))
+        report.equal(f"{when}: plain port of node {node.index} returns every record", wrong[:3], [])
     report.equal(f"{when}: DBSIZE", ask(system.nodes[0].redis, "DBSIZE"), len(data))
     client = Client([node.cluster for node in system.nodes], timeout=30)
     wrong = []
@@ -95,11 +114,8 @@ def body(report):
     report.check(f"{len(data)} records", len(data) > RECORDS_LEAST)
     with cluster.start() as system:
         system.settle()
-        said = pipe(system.nodes[-1].redis, data.items())
-        report.equal("redis-cli --pipe on a plain port", said, f"errors: 0, replies: {len(data)}")
-        for port, group in by_owner(system, data).items():
-            said = pipe(port, group)
-            report.equal(f"redis-cli --pipe on sharded port {port}", said, f"errors: 0, replies: {len(group)}")
+        load(report, system, "plain", lambda: {system.nodes[-1].redis: data.items()})
+        load(report, system, "sharded", lambda: by_owner(system, data))
         verify(report, system, data, "after loading")
         system.kill_everything()
         system.start()

@@ -3,6 +3,7 @@
 import random
 import time
 
+from . import proc
 from .resp import Connection, Lost, NotSent, ReplyError
 
 # Errors that promise that nothing was written; docs/errors.md.
@@ -18,13 +19,14 @@ MOVED_MAX = 6
 class Client:
     """Talks to one of `ports` and moves on to another when it fails; follows MOVED on the sharded ports."""
 
-    def __init__(self, ports, home=0, timeout=3.0, faithful=False):
+    def __init__(self, ports, home=0, timeout=3.0, faithful=False, source=None):
         """`faithful`: goes back to the port it began with as soon as that is not suspect any more. Without that, clients
         that fail gather over time at a node that did not."""
         self.ports = list(ports)
         self.port = self.ports[home % len(self.ports)]
         self.home = self.port if faithful else None
         self.timeout = timeout
+        self.source = source
         self.connections = {}
         self.suspects = {}
 
@@ -45,11 +47,36 @@ class Client:
                 raise
         raise ReplyError("CLUSTERDOWN the redirects go in circles")
 
+    def patiently(self, *words, seconds=20):
+        """The answer to a command that may happen twice, which is sent until there is one."""
+
+        def attempt():
+            try:
+                return [self.call(*words)]
+            except (NotSent, Lost, ReplyError):
+                return None
+
+        return proc.wait_for(f"an answer to {words[0]} {words[1]}", attempt, seconds)[0]
+
+    def pipeline(self, commands):
+        """One attempt at several commands for one shard; the first error reply is raised, whatever became of the others."""
+        self.call("EXISTS", commands[0][1])
+        connection = self._connection()
+        try:
+            replies = connection.pipeline(commands)
+        except Lost:
+            self._drop(suspect=True)
+            raise
+        for reply in replies:
+            if isinstance(reply, ReplyError):
+                raise reply
+        return replies
+
     def _connection(self):
         connection = self.connections.get(self.port)
         if connection is None:
             try:
-                connection = Connection(self.port, timeout=self.timeout)
+                connection = Connection(self.port, timeout=self.timeout, source=self.source)
             except NotSent:
                 self._drop(suspect=True)
                 raise

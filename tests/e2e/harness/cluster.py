@@ -4,6 +4,7 @@
 what Redis does, not for what Polder happens to do; see docs/testing.md.
 """
 
+import http.client
 import json
 import os
 import shutil
@@ -18,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from . import proc
+from .proc import SHARED, TIME_SCALE
 from .resp import Lost, NotSent, ReplyError, ask
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -27,13 +29,29 @@ BINARY = Path(os.environ.get("E2E_BIN", ROOT / "target/release/polder"))
 CLUSTER_OFFSET = 1000
 PEER_OFFSET = 2000
 HTTP_OFFSET = 3000
+ETCD_OFFSET = -4000
+KINDS = (0, CLUSTER_OFFSET, PEER_OFFSET, HTTP_OFFSET, ETCD_OFFSET)
 
 READY_SECONDS = 60.0
 # Connections that redis-server takes in the reference run.
 CLIENTS_MAX = 11_000
 STOP_SECONDS = 30.0
-# Leaders are balanced every few seconds: leadership that has not moved for longer than that stays where it is.
-REST_SECONDS = 6.0
+# Once the nodes lead that the cluster map prefers, all have heard of it within the first time. Where one of them does not come to lead,
+# leadership that has not moved for the second time stays where it is: by then it was offered to that node twice.
+SETTLED_SECONDS = 1.0
+REST_SECONDS = 25.0
+LEADER_SECONDS = 30.0
+
+# Settings of nodes on a shared machine, which may stand still for a second or two. As they are shipped, they would then take one another
+# for dead, and requests would run out of time: errors that docs/errors.md allows, and that most tests are not about. A request ends before
+# its client gives up (`resp.Connection`), and so says what became of it.
+REQUEST_SECONDS = min(max(round(4 * TIME_SCALE), 12), 20)
+PATIENCE = {
+    "POLDER_RAFT_ELECTION_TIMEOUT": "3s",
+    "POLDER_TIMEOUTS_LEADER_WAIT": "10s",
+    "POLDER_TIMEOUTS_REQUEST": f"{REQUEST_SECONDS}s",
+    "POLDER_LIMITS_SCRIPT_TIME": "5s",
+}
 
 
 @dataclass
@@ -45,6 +63,8 @@ class Node:
     cluster: int
     http: int
     peer: int
+    etcd: int = 0
+    host: str = "127.0.0.1"
 
 
 def against_redis():
@@ -81,6 +101,15 @@ class _Owned:
         if self.owns_data and not os.environ.get("E2E_KEEP_DATA"):
             shutil.rmtree(self.data, ignore_errors=True)
 
+    def wait_leader(self, namespace="default", shard=0):
+        """The index of the node that leads a shard, as soon as all agree."""
+
+        def agreed():
+            leader = self.leader(namespace, shard)
+            return None if leader is None else [leader]
+
+        return proc.wait_for("a leader that all nodes agree on", agreed, LEADER_SECONDS)[0]
+
     def show_log(self, lines=40):
         """Prints the ends of the logs, for a failure's reader."""
         for log in [self.data / "output.log", *sorted(self.data.glob("data/n*/log.txt"))]:
@@ -90,16 +119,17 @@ class _Owned:
 
 
 class DevCluster(_Owned):
-    """`polder dev` on a free port range with data in a temporary folder."""
+    """`polder dev` on a free port range with data in a temporary folder. `as_shipped`: without `PATIENCE`, whatever the machine."""
 
-    def __init__(self, nodes=3, data=None, command=None, arguments=(), environment=None):
+    def __init__(self, nodes=3, data=None, command=None, arguments=(), environment=None, base=None, as_shipped=False):
         super().__init__(data)
-        self.environment = {**os.environ, **(environment or {})}
+        patience = PATIENCE if SHARED and not as_shipped else {}
+        self.environment = {**os.environ, **patience, **(environment or {})}
         self.count = nodes
         self.command = command or [str(BINARY)]
         self.arguments = list(arguments)
-        offsets = [kind + i for kind in (0, CLUSTER_OFFSET, PEER_OFFSET, HTTP_OFFSET) for i in range(nodes)]
-        self.base = proc.free_base_port(offsets)
+        offsets = [kind + i for kind in KINDS for i in range(nodes)]
+        self.base = base or proc.free_base_port(offsets)
         self.nodes = [
             Node(
                 i,
@@ -107,6 +137,7 @@ class DevCluster(_Owned):
                 self.base + CLUSTER_OFFSET + i,
                 self.base + HTTP_OFFSET + i,
                 self.base + PEER_OFFSET + i,
+                self.base + ETCD_OFFSET + i,
             )
             for i in range(nodes)
         ]
@@ -150,7 +181,7 @@ class DevCluster(_Owned):
         else:
             self.process.send_signal(how)
         try:
-            return self.process.wait(STOP_SECONDS)
+            return self.process.wait(STOP_SECONDS * TIME_SCALE)
         finally:
             self.kill_everything()
 
@@ -194,10 +225,10 @@ class DevCluster(_Owned):
         return pid
 
     def get(self, index, path, timeout=2.0):
-        """An HTTP GET: status code and body."""
-        url = f"http://127.0.0.1:{self.nodes[index].http}{path}"
+        """An HTTP GET: status code and body. `TIME_SCALE` widens `timeout`."""
+        url = f"http://{self.nodes[index].host}:{self.nodes[index].http}{path}"
         try:
-            with urllib.request.urlopen(url, timeout=timeout) as answer:
+            with urllib.request.urlopen(url, timeout=timeout * TIME_SCALE) as answer:
                 return answer.status, answer.read()
         except urllib.error.HTTPError as error:
             return error.code, error.read()
@@ -207,14 +238,14 @@ class DevCluster(_Owned):
         try:
             code, body = self.get(index, "/status")
             return json.loads(body) if code == 200 else None
-        except (OSError, ValueError):
+        except (OSError, ValueError, http.client.HTTPException):
             return None
 
     def ready(self, index):
         """Whether `/readyz` says yes."""
         try:
             return self.get(index, "/readyz")[0] == 200
-        except (OSError, ValueError):
+        except (OSError, ValueError, http.client.HTTPException):
             return False
 
     def wait_ready(self, seconds=READY_SECONDS):
@@ -227,18 +258,33 @@ class DevCluster(_Owned):
 
         proc.wait_for("every node to be ready", settled, seconds)
 
-    def settle(self, rest=REST_SECONDS):
-        """Waits until leadership has not moved for `rest` seconds: after a start it is spread over the nodes first."""
+    def settle(self):
+        """Waits until leadership stays where it is: after a start it goes to the nodes that the cluster map prefers."""
+        seen, since = None, time.monotonic()
+
+        def stays():
+            nonlocal seen, since
+            now = self._leaders()
+            if now != seen:
+                seen, since = now, time.monotonic()
+            enough = SETTLED_SECONDS if all(leader == preferred for leader, preferred in now) else REST_SECONDS
+            return all(leader is not None for leader, _ in now) and time.monotonic() - since > enough
+
+        proc.wait_for("leadership to settle", stays, READY_SECONDS, every=0.2)
+
+    def rest(self, seconds):
+        """Waits until leadership has not moved for so long, wherever it is."""
 
         def rests():
             before = self._leaders()
-            time.sleep(rest)
-            return None not in before and before == self._leaders()
+            time.sleep(seconds)
+            return all(leader is not None for leader, _ in before) and before == self._leaders()
 
         proc.wait_for("leadership to rest", rests, READY_SECONDS)
 
     def _leaders(self):
-        return [shard["leader"] for name in ("default", "cluster") for shard in self.shards(name)]
+        """The leader of each shard, and the preferred one."""
+        return [(shard["leader"], shard["replicas"][0]) for shard in self.shards()]
 
     def _settled(self, index):
         status = self.status(index) if self.ready(index) else None
@@ -249,14 +295,14 @@ class DevCluster(_Owned):
             and all(shard["leader"] is not None for shard in status["shards"])
         )
 
-    def shards(self, namespace):
-        """The shards of a namespace, each as the node sees it that knows its latest term."""
+    def shards(self, namespace=None):
+        """The shards of a namespace, or all, each as the node sees it that knows its latest term."""
         latest = {}
         for index in range(self.count):
             status = self.status(index)
             for shard in status["shards"] if status else []:
                 known = latest.get(shard["id"])
-                if shard["namespace"] == namespace and (known is None or shard["term"] > known["term"]):
+                if namespace in (None, shard["namespace"]) and (known is None or shard["term"] > known["term"]):
                     latest[shard["id"]] = shard
         if not latest:
             raise TimeoutError("no node answers /status")
@@ -282,7 +328,7 @@ class DevCluster(_Owned):
             status = self.status(index)
             if status:
                 shards = [s for s in status["shards"] if s["namespace"] == namespace]
-                votes.add(shards[shard]["leader"])
+                votes.add(shards[shard]["leader"] if shard < len(shards) else None)
         return self.index_of(votes.pop()) if len(votes) == 1 and None not in votes else None
 
 
@@ -292,13 +338,13 @@ class ReferenceRedis(_Owned):
     One server stands behind all three nodes' plain ports. Servers that die are started again, as `polder dev` does.
     """
 
-    def __init__(self, nodes=3, data=None, with_cluster=True, fsync="always", **_):
+    def __init__(self, nodes=3, data=None, with_cluster=True, fsync="always", base=None, **_):
         super().__init__(data)
         self.count = nodes
         self.with_cluster = with_cluster
         self.fsync = fsync
         sharded = [CLUSTER_OFFSET + i for i in range(6)]
-        self.base = proc.free_base_port([0, *sharded, *(10000 + s for s in sharded)])
+        self.base = base or proc.free_base_port([0, *sharded, *(10000 + s for s in sharded)])
         self.nodes = [Node(i, self.base, self.base + CLUSTER_OFFSET + i, 0, 0) for i in range(nodes)]
         self.ports = [self.base] + ([self.base + s for s in sharded] if with_cluster else [])
         self.servers = {}
@@ -361,7 +407,7 @@ class ReferenceRedis(_Owned):
         self.watching.clear()
         for server in self.servers.values():
             server.send_signal(how)
-        return max(server.wait(STOP_SECONDS) for server in self.servers.values())
+        return max(server.wait(STOP_SECONDS * TIME_SCALE) for server in self.servers.values())
 
     def kill_everything(self):
         """kill -9 of every server; the data stays."""
@@ -392,7 +438,10 @@ class ReferenceRedis(_Owned):
         """Waits until every server answers."""
         proc.wait_for("every server", lambda: all(map(self._answers, self.ports)), seconds)
 
-    def settle(self, rest=0):
+    def settle(self):
+        """Nothing moves here."""
+
+    def rest(self, seconds):
         """Nothing moves here."""
 
     def leader(self, namespace="default", shard=0):

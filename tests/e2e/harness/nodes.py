@@ -1,22 +1,33 @@
 """A cluster whose nodes are processes of their own, so that one can stay down while its files are changed."""
 
+import os
 import signal
 import subprocess
 
 from . import proc
 from .cluster import READY_SECONDS, STOP_SECONDS, DevCluster
+from .proc import TIME_SCALE
+from .resp import Lost, NotSent, ReplyError, ask
+
+# The first of the groups that nodes run in.
+GROUPS = 20_000
 
 # How long a node may take to be whole again.
 REBUILD_SECONDS = 25.0
+# How long a node may take to lead what it is preferred for: it is offered that after 5 s, and after twice as long each time that this
+# came to nothing.
+LEAD_SECONDS = 40.0
 
 
 class Nodes(DevCluster):
-    """Three nodes with given settings, each a process of its own that stays down once it is killed."""
+    """Nodes with given settings, each a process of its own that stays down once it is killed."""
 
-    def __init__(self, settings, disks=None):
-        super().__init__()
+    def __init__(self, settings, disks=None, nodes=3, later=0, base=None, as_shipped=False, zones=None):
+        super().__init__(nodes + later, base=base, as_shipped=as_shipped)
+        self.founders = self.count = nodes
         self.settings = settings
         self.disks = disks
+        self.zones = zones
         self.processes = {}
 
     def data_of(self, index):
@@ -36,6 +47,12 @@ class Nodes(DevCluster):
             raise
         return self
 
+    def join_node(self):
+        """Starts one more node, which knows the founders and is known to nobody; its index."""
+        self.count += 1
+        self.start_node(self.count - 1)
+        return self.count - 1
+
     def start_node(self, index):
         """Starts one node and does not wait for it."""
         self.folder(index).mkdir(parents=True, exist_ok=True)
@@ -44,49 +61,67 @@ class Nodes(DevCluster):
         words = [word for key, value in self.settings.items() for word in ("--set", f"{key}={value}")]
         with open(self.folder(index) / "log.txt", "ab") as log:
             self.processes[index] = subprocess.Popen(
-                [*self.command, "start", "--config", str(config), *words],
+                [*self.launcher(index), "start", "--config", str(config), *words, *self.options(index)],
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 stdin=subprocess.DEVNULL,
                 env=self.environment,
+                group=self.group(index) if os.geteuid() == 0 else None,
             )
+
+    def launcher(self, index):
+        """The words that start the program as one of the nodes."""
+        return self.command
+
+    def options(self, index):
+        """Further words for the program as one of the nodes."""
+        return []
+
+    @staticmethod
+    def group(index):
+        """The group that a node's process runs in, by which its packets are told from others'."""
+        return GROUPS + index
 
     def _config(self, index):
         lines = [f"node = {index + 1}", 'cluster = "disks"', f'data_dir = "{self.data_of(index)}"', "workers = 1"]
         lines += ["[listen]", *self._endpoints(self.nodes[index])]
-        for node in self.nodes:
+        for node in {*range(self.founders), index}:
+            node = self.nodes[node]
             lines += [f"[peers.{node.index + 1}]", *self._endpoints(node)]
+            lines += [f'zone = "{self.zones[node.index]}"'] if self.zones else []
         return "\n".join(lines) + "\n"
 
     @staticmethod
     def _endpoints(node):
-        ports = {"redis": node.redis, "redis_cluster": node.cluster, "peer": node.peer, "http": node.http}
-        return [f'{name} = "127.0.0.1:{port}"' for name, port in ports.items()]
+        ports = {"redis": node.redis, "redis_cluster": node.cluster, "peer": node.peer, "http": node.http, "etcd": node.etcd}
+        return [f'{name} = "{node.host}:{port}"' for name, port in ports.items()]
 
     def stop_node(self, index):
         """SIGTERM to one node, which stays down; its exit code."""
         process = self.processes.pop(index)
         process.send_signal(signal.SIGTERM)
-        return process.wait(STOP_SECONDS)
+        return process.wait(STOP_SECONDS * TIME_SCALE)
 
     def kill_node(self, index):
         """kill -9 of one node, which stays down."""
-        process = self.processes.pop(index)
-        process.kill()
-        process.wait()
+        self.kill_nodes([index])
+
+    def kill_nodes(self, indices):
+        """kill -9 of some nodes at once, which stay down."""
+        for index in indices:
+            self.processes[index].kill()
+        for index in indices:
+            self.processes.pop(index).wait()
 
     def kill_everything(self):
         """kill -9 of all nodes; the data stays."""
-        for process in self.processes.values():
-            process.kill()
-        for index in list(self.processes):
-            self.processes.pop(index).wait()
+        self.kill_nodes(list(self.processes))
 
     def stop(self, how=signal.SIGTERM):
         """A signal to every node; returns the highest exit code."""
         for process in self.processes.values():
             process.send_signal(how)
-        code = max(process.wait(STOP_SECONDS) for process in self.processes.values())
+        code = max(process.wait(STOP_SECONDS * TIME_SCALE) for process in self.processes.values())
         self.processes.clear()
         return code
 
@@ -107,6 +142,19 @@ class Nodes(DevCluster):
             return all(map(self._settled, range(self.count)))
 
         proc.wait_for("every node to be ready", settled, seconds)
+
+    def wait_led_by(self, index):
+        """Waits until the node that is preferred for the co-located shard leads it. Somebody writes meanwhile: where nobody does, a shard
+        may sleep under any leader."""
+
+        def leads():
+            try:
+                ask(self.nodes[index].redis, "SET", "awake", "yes")
+            except (NotSent, Lost, ReplyError):
+                pass
+            return self.leader() == index
+
+        proc.wait_for(f"node {index + 1} to lead", leads, LEAD_SECONDS, every=0.5)
 
     def mark(self, index):
         """How much one node has logged so far."""

@@ -3,15 +3,46 @@
 import os
 import random
 import socket
-import threading
+import statistics
 import time
 from pathlib import Path
 
 TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 
+# A bit of work, and how long an ordinary machine takes for it that has nothing else to do.
+WORK = 1_000_000
+WORK_SECONDS = 0.04
+# However slow the machine is, a check that fails should do so today.
+SLOWNESS_MAX = 8.0
 
-# A shared build machine may stand still for as long as a bound on times: E2E_TIME_SCALE, which .ci/run sets, widens them.
-TIME_SCALE = float(os.environ.get("E2E_TIME_SCALE", "1"))
+
+def _work():
+    """Seconds that the bit of work takes."""
+    began, total = time.perf_counter(), 0
+    for number in range(WORK):
+        total += number
+    return time.perf_counter() - began
+
+
+def _slowness():
+    """How many times slower than an ordinary machine this one is just now; never less than 1."""
+    return min(max(statistics.median(_work() for _ in range(5)) / WORK_SECONDS, 1.0), SLOWNESS_MAX)
+
+
+# A shared build machine may stand still for as long as a bound on times, and be several times slower for a while. E2E_TIME_SCALE,
+# which .ci/run sets, widens all bounds and waits; where it is set, so does how slow the machine is when a part begins.
+SHARED = "E2E_TIME_SCALE" in os.environ
+SLOWNESS = _slowness() if SHARED else 1.0
+TIME_SCALE = round(float(os.environ.get("E2E_TIME_SCALE", "1")) * SLOWNESS, 1)
+# How long such a machine may stand still in the middle of what is measured once: a few seconds more say nothing there.
+STANDSTILL_SECONDS = 5.0 if SHARED else 0.0
+
+
+def seconds_left(most, spare=0):
+    """How long this part may go on: `most`, or until `spare` seconds before the moment by which `cargo xtask test --minutes` wants every
+    part to be at its end."""
+    end = os.environ.get("E2E_END")
+    return max(float(end) - time.time() - spare, 1) if end else most
 
 
 def wait_for(what, condition, seconds, every=0.05):
@@ -20,11 +51,13 @@ def wait_for(what, condition, seconds, every=0.05):
     seconds *= TIME_SCALE
     end = time.monotonic() + seconds
     while True:
+        # The last look begins when the time is up: this process may have stood still since the one before.
+        over = time.monotonic() > end
         value = condition()
         if value:
             return value
-        if time.monotonic() > end:
-            raise TimeoutError(f"waited {seconds} s for {what}")
+        if over:
+            raise TimeoutError(f"waited {seconds:g} s for {what}")
         time.sleep(every)
 
 
@@ -39,20 +72,40 @@ def port_is_free(port):
             return False
 
 
-_ports_given = set()
-_ports_lock = threading.Lock()
+# Sockets that are named after the ports of this process's clusters. No two in a network namespace have the same name, so nobody else
+# who runs these tests is given such a port while the cluster is down; and none outlives its process.
+_ports_given = []
+
+
+def _reserve(port):
+    """The socket that reserves a port; `None` when somebody has it."""
+    name = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    try:
+        name.bind(f"\0polder-e2e-port-{port}")
+        if port_is_free(port):
+            return name
+    except OSError:
+        pass
+    name.close()
+    return None
 
 
 def free_base_port(offsets):
-    """A port number P below the ephemeral range such that P + o is free for each offset, and was not given to another cluster
-    of this run."""
+    """A port number P below the ephemeral range such that P + o is free for each offset, and is given to no other cluster, whichever
+    process of these tests runs it."""
     for _ in range(500):
         base = random.randrange(15000, 32000 - max(offsets))
-        wanted = {base + o for o in offsets}
-        with _ports_lock:
-            if _ports_given.isdisjoint(wanted) and all(map(port_is_free, wanted)):
-                _ports_given.update(wanted)
-                return base
+        names = []
+        for offset in set(offsets):
+            name = _reserve(base + offset)
+            if name is None:
+                break
+            names.append(name)
+        else:
+            _ports_given.extend(names)
+            return base
+        for name in names:
+            name.close()
     raise RuntimeError("no free port range was found")
 
 

@@ -6,8 +6,15 @@ import signal
 import sys
 import time
 import traceback
+from pathlib import Path
 
-from .proc import TIME_SCALE
+from .proc import STANDSTILL_SECONDS, TIME_SCALE, seconds_left
+
+PARTS = Path(__file__).resolve().parents[1]
+
+
+class Ended(BaseException):
+    """The part was told to end, or its time is up: no case may take that for a failure of its own and let the next one begin."""
 
 
 class Report:
@@ -35,12 +42,24 @@ class Report:
         """Records whether two values are equal."""
         return self.check(name, got == wanted, f"got {_short(got)}, wanted {_short(wanted)}")
 
-    def within(self, name, seconds, bound):
-        """Records whether something took at most `bound` seconds, widened by `TIME_SCALE`; what exceeds the bound as it
-        stands is printed either way."""
+    def within(self, name, seconds, bound, standstill=STANDSTILL_SECONDS):
+        """Records whether something took at most `bound` seconds, widened by `TIME_SCALE`, and by how long a shared machine may stand
+        still: a median of many times needs no such allowance. What exceeds the bound as it stands is printed either way."""
         if seconds > bound:
             self.note(f"{name}: ABOVE THE BOUND, {seconds:.2f} s where {bound} s is promised")
-        return self.check(f"{name} within {bound * TIME_SCALE:g} s", seconds <= bound * TIME_SCALE, f"{seconds:.2f} s")
+        widened = bound * TIME_SCALE + standstill
+        return self.check(f"{name} within {widened:.3g} s", seconds <= widened, f"{seconds:.2f} s")
+
+    def becomes(self, name, value, wanted, seconds=10.0):
+        """Records whether `value()` is what is wanted within so many seconds, widened by `TIME_SCALE`: for what is true only a moment
+        later."""
+        end = time.monotonic() + seconds * TIME_SCALE
+        while True:
+            over = time.monotonic() > end
+            got = value()
+            if got == wanted or over:
+                return self.equal(name, got, wanted)
+            time.sleep(0.05)
 
     def count(self, passed, name=""):
         """Adds checks that another runner did."""
@@ -91,14 +110,27 @@ def _short(value):
     return text if len(text) <= 160 else text[:157] + "..."
 
 
+def _end(how, frame):
+    """What hangs is named: the last of the parts' own lines that the main thread was in."""
+    signal.alarm(0)
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    own = [at for at in traceback.extract_stack(frame) if Path(at.filename).parent == PARTS]
+    where = f"{Path(own[-1].filename).name}:{own[-1].lineno}, in {own[-1].name}" if own else "no line of its own"
+    raise Ended(f"{'its time was up' if how == signal.SIGALRM else 'it was told to end'} at {where}")
+
+
 def main(part, body):
     """Runs `body(report)` and exits with the verdict."""
-    # Told to end, unwind as after an error, so that no cluster is left behind.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    # Both unwind as an error does, so that no cluster is left behind, and keep what was found until then.
+    signal.signal(signal.SIGTERM, _end)
+    signal.signal(signal.SIGALRM, _end)
+    signal.alarm(round(seconds_left(0)))
     report = Report(part)
+    if TIME_SCALE != 1:
+        print(f"  bounds and waits are {TIME_SCALE:g} times as long as on a quiet machine", flush=True)
     try:
         body(report)
-    except Exception as error:  # noqa: BLE001 - reported as the part's failure
+    except (Exception, Ended) as error:  # noqa: BLE001 - reported as the part's failure
         traceback.print_exc()
         report.check("the part ran to its end", False, f"{type(error).__name__}: {error}")
     sys.exit(report.finish())
