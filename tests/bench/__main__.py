@@ -14,7 +14,12 @@ from .systems import version
 
 ROOT = Path(__file__).resolve().parents[2]
 # Rows that have a page of their own; the others are on the first.
-PAGES = {"docs/benchmarks.md": [], "docs/etcd-benchmarks.md": ["coordination"]}
+PAGES = {
+    "docs/benchmarks.md": [],
+    "docs/structure-benchmarks.md": ["structures", "depth", "delete"],
+    "docs/placement-benchmarks.md": ["move", "hot", "plan"],
+    "docs/etcd-benchmarks.md": ["coordination"],
+}
 PAGES["docs/benchmarks.md"] = [name for name in ROWS if name not in sum(PAGES.values(), [])]
 BEGIN, END = "<!-- measured: written by `cargo xtask bench` -->", "<!-- end of what is measured -->"
 QUICK_SCALE = 0.1

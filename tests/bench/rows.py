@@ -7,7 +7,7 @@ import time
 
 from e2e.harness import cluster, proc
 
-from . import coordination, generators, moves, structures
+from . import coordination, generators, hot, moves, structures
 from .generators import redis_benchmark
 from .results import Result, rates, rate
 from .systems import Etcd, Polder, Redis, serving
@@ -191,6 +191,7 @@ ROWS = {
     "idle": idle,
     "reopen": reopen,
     "move": moves.rows,
+    "hot": hot.rows,
     "plan": plan,
     "coordination": coordination.rows,
 }

@@ -7,6 +7,7 @@ and version it belongs to and is checked byte by byte.
 import os
 import random
 import shutil
+import signal
 import subprocess
 import threading
 import time
@@ -184,6 +185,7 @@ def one_full(report, system, mounts):
         report.within(f"{name}: every write is answered", slowest, REFUSAL_SECONDS)
         report.equal(f"{name}: reads are right", model.wrong(), [])
         report.becomes(f"{name}: it leads nothing", lambda v=victim: _leads(system, v), 0)
+        report.becomes(f"{name}: `polder status` says so", lambda v=victim: f"n{v + 1} is full: " in system.admin(2, "status")[1], True)
         ballast.unlink()
         system.wait_caught_up(victim)
         report.check(f"{name}: it catches up when there is room", not system.dead(), system.dead())
@@ -317,6 +319,7 @@ def damaged_log(report, system, models):
     """One bit in the middle of an old, full log segment while others write, and of several while nobody does."""
     victim = 2
     since = _damage_log(system, victim, 1)
+    _shown_alone(report, system, victim)
     with Background(models) as load:
         _rebuilt(report, system, victim, since, "damaged log")
         time.sleep(1.0)
@@ -326,6 +329,7 @@ def damaged_log(report, system, models):
     _rely_on(report, system, victim, models, "after a damaged log")
     time.sleep(ASLEEP_SECONDS)
     since = _damage_log(system, victim, 8)
+    system.start_node(victim)
     _rebuilt(report, system, victim, since, "damaged log, nobody writes")
     for model in models:
         for number in range(KEYS // 10):
@@ -333,8 +337,21 @@ def damaged_log(report, system, models):
     system.wait_caught_up(victim)
 
 
+def _shown_alone(report, system, victim):
+    """What a node with a damaged log says while the others are paused: with them it is rebuilt before anybody could ask."""
+    others = [process for index, process in system.processes.items() if index != victim]
+    for process in others:
+        process.send_signal(signal.SIGSTOP)
+    try:
+        system.start_node(victim)
+        report.becomes("damaged log: `polder status` says so", lambda: "is fenced: damaged" in system.admin(victim, "status")[1], True)
+    finally:
+        for process in others:
+            process.send_signal(signal.SIGCONT)
+
+
 def _damage_log(system, victim, count):
-    """Stops a node, changes its oldest log segments and starts it; where its messages begin, and when it was."""
+    """Stops a node and changes its oldest log segments; where its next messages begin, and when it was."""
     system.kill_node(victim)
     segments = sorted(system.data_of(victim).glob("log-0/*.log"), key=lambda path: int(path.stem))
     if len(segments) < count + 2:
@@ -342,9 +359,7 @@ def _damage_log(system, victim, count):
     for segment in segments[:count]:
         flip(segment, segment.stat().st_size // 2)
     _wait_for_leaders(system, victim)
-    mark, began = system.mark(victim), time.monotonic()
-    system.start_node(victim)
-    return mark, began
+    return system.mark(victim), time.monotonic()
 
 
 def _rebuilt(report, system, victim, since, name):

@@ -7,11 +7,10 @@ import subprocess
 import time
 
 from .harness import cluster, proc
-from .harness.nodes import Nodes
+from .harness.nodes import Nodes, order
 from .harness.proc import TIME_SCALE
 from .harness.report import main
 from .harness.resp import Lost, NotSent, ReplyError, ask
-from .placement import order
 
 # The exit code of a node that the others refuse.
 REFUSED = 6

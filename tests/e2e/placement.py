@@ -5,16 +5,15 @@ counter, as in `kills`.
 
 import collections
 import json
-import subprocess
 import threading
 import time
 
 from .harness import cluster, proc
-from .harness.nodes import Nodes
+from .harness.library import Application
+from .harness.nodes import Nodes, order
 from .harness.proc import TIME_SCALE
 from .harness.report import main
 from .harness.resp import ReplyError
-from .harness.versions import Model
 from .kills import KILL_BOUNDS, Load, check_history, groups_of, led_by
 
 NODES = 5
@@ -60,19 +59,11 @@ def wait_placed(system, index, without):
     return proc.wait_for(f"all replicas to be elsewhere than on {without}", placed, SETTLE_SECONDS, every=0.25)
 
 
-def order(system, index, *words):
-    """`polder cluster …`, asked of one node: exit code and what it says."""
-    http = f"127.0.0.1:{system.nodes[index].http}"
-    command = [*system.command, "cluster", *words, "--http", http]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=30 * TIME_SCALE)
-    return done.returncode, done.stdout + done.stderr
-
-
 class Writers:
-    """One client for each kind of port that writes the next version of one key after the other, until told to stop."""
+    """One client of redis-py for each kind of port that writes the next version of one key after the other, until told to stop."""
 
     def __init__(self, system):
-        self.models = [Model(system, sharded, VALUE, name) for sharded, name in ((False, "plain"), (True, "sharded"))]
+        self.models = [Application(system, sharded, VALUE, name) for sharded, name in ((False, "plain"), (True, "sharded"))]
         self.stopping = threading.Event()
         self.errors = collections.Counter()
         self.threads = [threading.Thread(target=self._write, args=(model,)) for model in self.models]
@@ -99,12 +90,13 @@ class Writers:
 
 
 def _check(report, system, what, holders, writers):
+    system_members = NODES if sum(map(bool, holders.values())) >= NODES else REPLICAS
     missing = [
         shard
         for shard in set().union(*holders.values())
-        if sum(shard in shards for shards in holders.values()) != REPLICAS
+        if sum(shard in shards for shards in holders.values()) != (REPLICAS if shard else system_members)
     ]
-    report.equal(f"{what}: every shard has {REPLICAS} replicas", missing, [])
+    report.equal(f"{what}: every shard has all its replicas", missing, [])
     surprises = {code: count for code, count in writers.errors.items() if code not in RETRYABLE}
     report.equal(f"{what}: errors that clients are not told to expect", surprises, {})
     for model in writers.models:
@@ -119,8 +111,8 @@ def lost_and_drained(report):
         system.start()
         writers = Writers(system)
         with writers:
-            plan = proc.wait_for("a plan", lambda: held(system, 0)[1], 10)
-            report.equal("in a new cluster nothing moves", (plan["moving"], plan["next"]), ({}, []))
+            holders = wait_placed(system, 0, [])
+            report.check("each of five nodes is a member of the system shard", all(0 in shards for shards in holders.values()), holders)
             began = time.monotonic()
             system.kill_node(4)
             holders = wait_placed(system, 0, [5])
@@ -183,6 +175,35 @@ def grown_and_shrunk(report):
         system.start_node(4)
         ended = system.processes.pop(4).wait(30 * TIME_SCALE)
         report.check("a forgotten node does not start again", ended != 0, system.log(4)[-300:])
+
+
+class InRegions(Nodes):
+    """The first node is in one region, the others are in another one."""
+
+    def options(self, index):
+        """Each knows its own."""
+        return ["--set", f"region={'eu' if index else 'us'}"]
+
+
+def kept_in_a_region(report):
+    """A namespace leaves a region under load, and does not go back there when a node dies."""
+
+    def nodes_of_default():
+        return sorted(system.shards("default")[0]["replicas"])
+
+    with InRegions({**SETTINGS, "namespaces.cluster.shards": 2}, nodes=4) as system:
+        system.start()
+        with Writers(system) as writers:
+            code, said = order(system, 0, "reside", "default", "us")
+            report.check("a region with too few nodes is refused", code == 2 and "add a node first" in said, said)
+            report.becomes("a namespace is ordered into a region", lambda: order(system, 0, "reside", "default", "eu")[0], 0)
+            report.becomes("and moves there", nodes_of_default, [2, 3, 4], SETTLE_SECONDS)
+            holders = wait_placed(system, 0, [])
+        _check(report, system, "kept in a region", holders, writers)
+        system.kill_node(3)
+        report.becomes("all else leaves a dead node", lambda: (held(system, 0)[0] or {}).get(4), {1}, SETTLE_SECONDS)
+        said = order(system, 0, "plan")[1]
+        report.check("the plan says what is missing", "2 nodes in the regions of namespace default" in said, said)
 
 
 def zone_lost(report):
@@ -265,6 +286,7 @@ def body(report):
         return
     report.run("a node lost, a node drained", lost_and_drained, report)
     report.run("nodes join and leave", grown_and_shrunk, report)
+    report.run("a namespace is kept in a region", kept_in_a_region, report)
     report.run("a zone is lost", zone_lost, report)
 
 

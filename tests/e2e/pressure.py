@@ -227,6 +227,7 @@ def _stall(report, system, disk):
         frozen = time.monotonic()
         time.sleep(FREEZE_SECONDS)
         report.becomes("a stalled disk: leadership is elsewhere", lambda: system.leader() not in (0, None), True)
+        report.becomes("a stalled disk: `polder status` says so", lambda: "n1 is slow: " in system.admin(1, "status")[1], True)
         disk.thaw()
         time.sleep(2.0)
     took = load.next_write(frozen)
@@ -267,12 +268,6 @@ def states(system, index):
     return [node["state"] for view in views for node in view["nodes"] if node["id"] == index + 1]
 
 
-def shown_status(system, index):
-    """What `polder status` says when it asks one node."""
-    address = f"{system.nodes[index].host}:{system.nodes[index].http}"
-    return subprocess.run([*system.command, "status", "--http", address], capture_output=True, text=True, check=True).stdout
-
-
 def slow_disk(report):
     """Syncs of the leader's log take long for a while: others lead meanwhile, and everybody says why."""
     if not shutil.which("cc"):
@@ -289,7 +284,7 @@ def slow_disk(report):
             report.becomes("a slow disk: its node leads nothing", lambda: leading(system, 0), 0, LEAVE_SECONDS)
             report.note(f"leadership left {time.monotonic() - began:.1f} s after syncs began to take {SLOW_SYNC_MS} ms")
             report.becomes("a slow disk: all nodes see it", lambda: states(system, 0), ["slow"] * system.count)
-            lines = shown_status(system, 1).splitlines()
+            lines = system.admin(1, "status")[1].splitlines()
             why = [line for line in lines if line.startswith("n1 is ")]
             report.note(f"`polder status` says: {why}")
             said = [line for line in why if line.startswith("n1 is slow: a sync of its log takes ") and ", by n1 for " in line]

@@ -1,4 +1,4 @@
-"""Shards are split while cluster clients of redis-py write and read: every value is right all the while, and no client sees an error that
+"""Shards are split and merged while cluster clients of redis-py write and read: every value is right all the while, and no client sees an error that
 its library does not overcome by itself. Then all nodes are killed at once, and everything is there.
 """
 
@@ -9,10 +9,10 @@ import threading
 import redis
 
 from .harness import cluster, proc
-from .harness.nodes import Nodes
+from .harness.library import Application, Library
+from .harness.nodes import Nodes, order
 from .harness.report import main
-from .harness.versions import Model
-from .placement import order
+from .harness.resp import Lost, ReplyError
 
 # Few, so that each split concerns many keys.
 SHARDS = 2
@@ -24,24 +24,10 @@ KEYS = 250
 VALUE = 2_000
 # The new shard takes what is copied to it, and clients wait for some tenths of a second at most.
 SPLIT_SECONDS = 30.0
+MERGE_MIB = 16
 
 
-class Library:
-    """redis-py's cluster client in the place of our own, with nothing but its own retries."""
-
-    def __init__(self, port):
-        self.redis = redis.RedisCluster(host="127.0.0.1", port=port)
-
-    def call(self, *words):
-        """One command, as applications send it."""
-        return self.redis.execute_command(*words)
-
-    def close(self):
-        """Closes all connections."""
-        self.redis.close()
-
-
-class Application(Model):
+class Checker(Application):
     """Writes the next version of one key after the other, and reads another one each time."""
 
     def __init__(self, system, number):
@@ -50,20 +36,16 @@ class Application(Model):
         self.found = []
         self.writes = 0
 
-    def _connected(self):
-        if self.client is None:
-            self.client = Library(self.system.nodes[self.number % len(self.system.nodes)].cluster)
-        return self.client
-
     def run(self, stopping):
         """Goes on until told to stop, or until something is not as it should be."""
         draw = random.Random(self.number)
         try:
             while not (stopping.is_set() or self.found):
                 error = self.write(self.writes % KEYS)
-                self.found += [error] if error else self.wrong([self.key(draw.randrange(min(self.writes + 1, KEYS)))])
+                key = self.key(draw.randrange(min(self.writes + 1, KEYS)))
+                self.found += [error] if error else self._judge(key, self.client.call("GET", key))
                 self.writes += 1
-        except redis.RedisError as error:
+        except (Lost, ReplyError) as error:
             self.found.append(f"{type(error).__name__}: {error}")
 
 
@@ -74,24 +56,24 @@ def able(system):
 
 
 def shards_of(system, index):
-    """The slots of each shard of the namespace, as one node sees it; `None` while one is being split."""
+    """The slots of each shard of the namespace, as one node sees it; `None` while one is being split or merged."""
     status, plan = system.status(index), order(system, index, "plan")[1]
-    if not status or "is being split" in plan:
+    if not status or " is being " in plan:
         return None
     return {shard["id"]: tuple(shard["slots"]) for shard in status["shards"] if shard["namespace"] == "cluster"}
 
 
-def split(report, system, what, *words):
-    """Orders a split and waits until every node knows its outcome; the slots of all shards then."""
-    before = len(shards_of(system, 0) or ())
-    code, said = order(system, 0, "split", *words)
+def reshape(report, system, what, verb, *words):
+    """Orders a split or a merge and waits until every node knows its outcome; the slots of all shards then."""
+    wanted = len(shards_of(system, 0) or ()) + (1 if verb == "split" else -1)
+    code, said = order(system, 0, verb, *words)
     report.check(f"{what}: it is ordered", code == 0, said)
 
     def done():
         seen = [shards_of(system, index) for index in range(len(system.nodes))]
-        return seen[0] if seen[0] and len(seen[0]) == before + 1 and all(one == seen[0] for one in seen) else None
+        return seen[0] if seen[0] and len(seen[0]) == wanted and all(one == seen[0] for one in seen) else None
 
-    shards = proc.wait_for(f"{what}: every node to know one more shard", done, SPLIT_SECONDS, every=0.1)
+    shards = proc.wait_for(f"{what}: every node to know the new shards", done, SPLIT_SECONDS, every=0.1)
     slots = sorted(shards.values())
     joined = all(left[1] + 1 == right[0] for left, right in zip(slots, slots[1:], strict=False))
     report.check(f"{what}: every slot has one shard", (slots[0][0], slots[-1][1]) == (0, 16_383) and joined, slots)
@@ -99,10 +81,10 @@ def split(report, system, what, *words):
 
 
 def under_load(report):
-    """Several splits, one of a shard that came of another one; then kill -9 of every node."""
+    """Several splits, one of a shard that came of another one, and two merges; then kill -9 of every node."""
     with Nodes(SETTINGS) as system:
         system.start()
-        applications = [Application(system, number) for number in range(CLIENTS)]
+        applications = [Checker(system, number) for number in range(CLIENTS)]
         stopping = threading.Event()
         threads = [threading.Thread(target=application.run, args=(stopping,)) for application in applications]
         for thread in threads:
@@ -110,14 +92,18 @@ def under_load(report):
         try:
             wait_writes(applications, KEYS)
             proc.wait_for("every node to have said that it can split shards", lambda: able(system), 10)
-            shards = split(report, system, "in the middle", str(FIRST_SHARD))
+            shards = reshape(report, system, "in the middle", "split", str(FIRST_SHARD))
             halves = [end - start for start, end in sorted(shards.values())[:2]]
             report.check("in the middle: both have about as many slots", max(halves) < 2 * min(halves), halves)
             wait_writes(applications, KEYS)
-            shards = split(report, system, "at a slot", str(FIRST_SHARD + 1), "--at", "9000")
+            shards = reshape(report, system, "at a slot", "split", str(FIRST_SHARD + 1), "--at", "9000")
             report.equal("at a slot: it is the first of the new shard", shards[max(shards)][0], 9_000)
             wait_writes(applications, KEYS)
-            split(report, system, "once more", str(max(shards)))
+            shards = reshape(report, system, "once more", "split", str(max(shards)))
+            wait_writes(applications, KEYS)
+            reshape(report, system, "and back", "merge", str(max(shards)))
+            wait_writes(applications, KEYS)
+            reshape(report, system, "one that the cluster was founded with", "merge", str(FIRST_SHARD + 1))
             wait_writes(applications, KEYS)
         finally:
             stopping.set()
@@ -141,13 +127,22 @@ def under_load(report):
 
         def counted():
             # Each node counts what it leads; which ones lead something a client learns when it connects.
-            library = Library(system.nodes[0].cluster)
+            library = Library(system.nodes, True)
             try:
-                return library.redis.dbsize(target_nodes=redis.RedisCluster.PRIMARIES)
+                return library.connect().dbsize(target_nodes=redis.RedisCluster.PRIMARIES)
             finally:
                 library.close()
 
         report.becomes("and no key is there twice", counted, keys)
+
+        # The slot of this tag is one of the last.
+        large = Application(system, True, 1 << 20, "{a}")
+        for number in range(MERGE_MIB + 1):
+            large.write_patiently(number)
+        last, _ = max(shards_of(system, 0).items(), key=lambda shard: shard[1])
+        code, said = order(system, 2, "merge", str(last))
+        report.check("a large shard is not merged", code == 1 and f"more than {MERGE_MIB} MiB" in said, said)
+        report.equal("and serves as before", large.wrong(), [])
 
 
 def wait_writes(applications, writes):
@@ -166,7 +161,7 @@ def body(report):
     if cluster.against_redis():
         report.skip("splits", "Redis Cluster moves slots from node to node, one by one and when it is told to")
         return
-    report.run("shards are split under load", under_load, report)
+    report.run("shards are split and merged under load", under_load, report)
 
 
 if __name__ == "__main__":

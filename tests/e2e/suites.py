@@ -4,7 +4,8 @@ Suites expect their server where Redis listens by default, so each run has a net
 ports. What is left out stands in tests/suites with its reason.
 
     python3 -m e2e.suites               the runs of every day
-    python3 -m e2e.suites all           all runs
+    python3 -m e2e.suites all           all runs without faults
+    python3 -m e2e.suites kills         those of frameworks, while a leader is killed every 20 s
     python3 -m e2e.suites RUN...        those named
 """
 
@@ -18,10 +19,12 @@ import tempfile
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from contextlib import nullcontext
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from .harness import cluster, namespace, proc, skips
+from .harness.faults import Faults, crashed
 from .harness.nodes import Nodes
 from .harness.proc import TIME_SCALE
 from .harness.report import main
@@ -45,6 +48,7 @@ PROGRAM_SECONDS = 200
 HANG_SECONDS = 600
 # Stands for the tests that had no time.
 REST = "the rest"
+KILL_EVERY_SECONDS = 20
 
 
 @dataclass(frozen=True)
@@ -66,6 +70,8 @@ class Run:
     etcd: bool = False
     # What has to remain of the tests that apply: those that a suite does not leave out by itself for a server of this version.
     share: float = 0.97
+    # Whether leaders are killed meanwhile.
+    kills: bool = False
 
 
 def redis_py(name, protocol, port, files, daily=True):
@@ -102,6 +108,7 @@ RUNS = (
     Run("python-etcd3", "etcd3-0.12.0", ("-p", "no:hypothesispytest", "tests"), "python-etcd3.txt", etcd=True, share=0.9),
     Run("Rust etcd-client", "etcd-client", ("client", "namespace"), "rust-etcd-client.txt", etcd=True, share=0.85),
 )
+WITH_KILLS = tuple(replace(run, name=f"{run.name} with kills", kills=True) for run in RUNS if run.name in ("rq", "django-redis"))
 
 
 class Pifpaf(Nodes):
@@ -165,7 +172,10 @@ def inside(run, result, only):
     with server(run) as system:
         # Then the first node leads the keyspace: suites for etcd ask no other one, and want to move leadership from there.
         system.settle()
-        code = (run_rust if run.source == "etcd-client" else run_pytest)(run, result, only)
+        with Faults(system, crashed, KILL_EVERY_SECONDS / 2) if run.kills else nullcontext() as faults:
+            code = (run_rust if run.source == "etcd-client" else run_pytest)(run, result, only)
+        if faults:
+            print(f"{faults.count} leaders killed")
         return code or system.stop()
 
 
@@ -231,6 +241,13 @@ def run_program(command):
     return code, said.decode(errors="replace")
 
 
+def count_kills(report, run, printed):
+    """Suites know one node, which mostly leads: a test that meets its death sees a connection break, and is run again."""
+    kills, reruns = (sum(map(int, re.findall(rf"(\d+) {what}", printed))) for what in ("leaders killed", "rerun"))
+    report.check(f"{run.name}: leaders were killed meanwhile", kills > 0)
+    report.note(f"{run.name}: {kills} leaders killed, {reruns} times a test was run again")
+
+
 def judge(report, run, outcomes, printed):
     """Says what became of a run; returns how many of the tests that apply are left out, and how many there are."""
     verdicts = Counter(verdict for verdict, _ in outcomes.values())
@@ -254,10 +271,14 @@ def judge(report, run, outcomes, printed):
 def body(report, names=()):
     """The part."""
     runs = [run for run in RUNS if run.name in names or "all" in names or (not names and run.daily)]
+    runs += WITH_KILLS if "kills" in names else ()
     runs = [run for run in runs if not (run.etcd and cluster.against_redis())]
     end = time.monotonic() + proc.seconds_left(PART_SECONDS * (2 if names else 1), SPARE_SECONDS)
     with tempfile.TemporaryDirectory(prefix="polder-suites-") as scratch, ThreadPoolExecutor(RUNS_AT_ONCE) as pool:
         done = list(pool.map(lambda run: run_alone(run, scratch, end - AGAIN_SECONDS), runs))
+        for run, (_, printed) in zip(runs, done):
+            if run.kills:
+                count_kills(report, run, printed)
         done = [run_again(report, run, scratch, end, *results) for run, results in zip(runs, done)]
     counts = {run: judge(report, run, *results) for run, results in zip(runs, done)}
     whole = [run for run, (outcomes, _) in zip(runs, done) if REST not in outcomes]
@@ -275,5 +296,5 @@ def body(report, names=()):
 
 if __name__ == "__main__":
     if sys.argv[1:2] == ["--inside"]:
-        sys.exit(inside(next(run for run in RUNS if run.name == sys.argv[2]), sys.argv[3], sys.argv[4:]))
+        sys.exit(inside(next(run for run in RUNS + WITH_KILLS if run.name == sys.argv[2]), sys.argv[3], sys.argv[4:]))
     main("suites", lambda report: body(report, sys.argv[1:]))

@@ -22,11 +22,10 @@ from .etcd import ask, b64
 from .harness import cluster, proc
 from .harness.client import Client
 from .harness.history import History
-from .harness.nodes import REBUILD_SECONDS, Nodes
+from .harness.nodes import REBUILD_SECONDS, Nodes, order
 from .harness.proc import TIME_SCALE
 from .harness.report import main
 from .kills import Load, check_history, groups_of
-from .placement import order
 
 GIVEN = os.environ.get("E2E_OLD_BIN")
 OLD = Path(GIVEN or cluster.ROOT / ".cache/old/polder").resolve()

@@ -94,6 +94,12 @@ const PARTS: &[Part] = &[
         "the same with every protocol, and with asyncio",
     ),
     e2e(
+        "suites-kills",
+        "e2e.suites kills",
+        &[Need::Python, Need::ClientSuites, Need::Binary],
+        "those of RQ and django-redis while a leader is killed every 20 s",
+    ),
+    e2e(
         "bullmq",
         "e2e.bullmq",
         &[Need::Python, Need::BullMq, Need::Binary],
@@ -130,6 +136,7 @@ const PARTS: &[Part] = &[
         &[Need::Python, Need::Etcd, Need::Binary],
         "etcdctl with the answers of etcd, watchers, a lock whose holder pauses",
     ),
+    e2e("etcd-3.5", "e2e.etcd", &[Need::Python, Need::LaterEtcd, Need::Binary], "the same with etcdctl and etcd 3.5"),
     e2e(
         "etcd-perf",
         "e2e.etcd_perf",
@@ -173,6 +180,12 @@ const PARTS: &[Part] = &[
         "etcd's users and roles, and every way around their permissions",
     ),
     e2e(
+        "etcd-keyspaces",
+        "e2e.etcd_keyspaces",
+        &[Need::Python, Need::Etcd, Need::Binary],
+        "several keyspaces, each with its own users, quota and history",
+    ),
+    e2e(
         "import",
         "e2e.import_redis",
         &[Need::Python, Need::PythonClients, Need::Redis, Need::Binary],
@@ -181,7 +194,7 @@ const PARTS: &[Part] = &[
     e2e(
         "placement",
         "e2e.placement",
-        &[Need::Python, Need::Binary],
+        &[Need::Python, Need::PythonClients, Need::Binary],
         "a node is lost for good, another one drained, a zone fails, under load",
     ),
     e2e(
@@ -194,7 +207,13 @@ const PARTS: &[Part] = &[
         "splits",
         "e2e.splits",
         &[Need::Python, Need::PythonClients, Need::Binary],
-        "shards are split under redis-py, then every node is killed",
+        "shards are split and merged under redis-py, then every node is killed",
+    ),
+    e2e(
+        "recovery",
+        "e2e.recovery",
+        &[Need::Python, Need::PythonClients, Need::Binary],
+        "three of five nodes are gone for good, and two go on",
     ),
     e2e(
         "upgrade",
@@ -224,6 +243,8 @@ const PARTS: &[Part] = &[
 const NAMED_ONLY: &[&str] = &[
     "nemesis-long",
     "suites-all",
+    "suites-kills",
+    "etcd-3.5",
     "bullmq",
     "etcd-perf",
     "etcd-many",
@@ -246,7 +267,7 @@ const SEEDS_RUN_TWICE: u32 = 50;
 /// `cargo xtask test`.
 pub fn run(options: &Options) -> Outcome {
     if options.list {
-        PARTS.iter().for_each(|part| println!("{:<12} {}", part.name, part.about));
+        PARTS.iter().for_each(|part| println!("{:<15} {}", part.name, part.about));
         return Ok(());
     }
     let parts = choose(&options.parts)?;
@@ -337,6 +358,9 @@ fn perform(part: &Part, needs: &[Need], against: Option<&str>, end: Option<Syste
             let program = setup::python(needs).to_string_lossy().into_owned();
             let mut child = command(&program, ["-u", "-m"].into_iter().chain(module.split(' ')));
             child.env("E2E_TARGET", against.unwrap_or("polder"));
+            if needs.contains(&Need::LaterEtcd) {
+                child.env("PATH", path_with(setup::LATER_ETCD));
+            }
             let seconds = end.and_then(|end| end.duration_since(UNIX_EPOCH).ok()).map(|since| since.as_secs());
             child.envs(seconds.map(|seconds| ("E2E_END", seconds.to_string())));
             match printed.map(|path| redirect(&mut child, path)) {
@@ -416,7 +440,7 @@ fn fuzz(name: &'static str) -> Row {
         // The binding to Lua leaks 16 bytes with every script that it compiles; nothing here is about leaks.
         child
             .args([format!("-max_total_time={FUZZ_SECONDS}"), "-detect_leaks=0".to_owned()])
-            .env("PATH", path_with_tools());
+            .env("PATH", path_with("tools/bin"));
         // The toolchain of this program must not win over `+nightly`.
         child.env_remove("RUSTUP_TOOLCHAIN").env_remove("CARGO");
         if let Err(error) = execute(&mut child) {
@@ -427,9 +451,10 @@ fn fuzz(name: &'static str) -> Row {
     Row::of(name, began.elapsed(), Ok(passed))
 }
 
-fn path_with_tools() -> std::ffi::OsString {
+/// `PATH` with the programs of a folder of the cache in front.
+fn path_with(folder: &str) -> std::ffi::OsString {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let tools = [setup::cache().join("tools/bin")];
+    let tools = [setup::cache().join(folder)];
     std::env::join_paths(tools.into_iter().chain(std::env::split_paths(&path))).unwrap_or(path)
 }
 

@@ -14,7 +14,9 @@ pub const STEPS: &[Step] = &[
     ("architecture: edges between crates", architecture::check),
     ("architecture: what sources may name", sources::check),
     ("mutants: each still has its place", mutants::check),
-    ("lints", || execute(&mut cargo("clippy --workspace --all-targets --quiet -- -D warnings"))),
+    ("lints", || {
+        execute_quoting(&mut cargo("clippy --workspace --all-targets --quiet -- -D warnings"), &["error", "-->"])
+    }),
     ("fuzz targets: they compile", fuzz_targets),
     ("documentation", || execute(cargo("doc --no-deps --workspace --quiet").env("RUSTDOCFLAGS", "-D warnings"))),
     ("tests", tests),

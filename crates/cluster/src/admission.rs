@@ -4,7 +4,6 @@
 //! his token up: of two who show the same one, the log has one first.
 
 use crate::identity::Doubt;
-use crate::level::Feature;
 use crate::map::{ClusterMap, NodeRecord};
 use crate::order::{NODES_MAX, Order, Refusal};
 use access::Digest;
@@ -204,22 +203,6 @@ impl ClusterMap {
         self.nodes.keys().copied().chain(invited).max().unwrap_or(0) + 1
     }
 
-    /// Makes sure that every node that may lead the system shard knows what an order is about.
-    ///
-    /// # Errors
-    /// `NoTokensYet`, `NoSplitsYet`.
-    pub fn permits(&self, order: &Order) -> Result<(), Refusal> {
-        match order {
-            Order::Invite { .. } | Order::Join { .. } | Order::Admission { by_token: true }
-                if !self.level.allows(Feature::Tokens) =>
-            {
-                Err(Refusal::NoTokensYet)
-            }
-            Order::Split { .. } if !self.level.allows(Feature::Splits) => Err(Refusal::NoSplitsYet),
-            _ => Ok(()),
-        }
-    }
-
     /// Keeps a token for a node that is to come.
     pub(crate) fn invite(
         &mut self,
@@ -260,7 +243,7 @@ impl ClusterMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::level::Level;
+    use crate::level::{Feature, Level};
     use crate::testing::{map, node};
 
     const NOW: WallMs = WallMs(1_700_000_000_000);
@@ -364,8 +347,8 @@ mod tests {
     #[test]
     fn tokens_wait_until_every_node_knows_them() {
         let early = ClusterMap { level: Level(Feature::Tokens as u32 - 1), ..map(&["", "", ""]) };
-        assert_eq!(invite(&early, &token(4, 1), false), Err(Refusal::NoTokensYet));
-        assert_eq!(early.after(&Order::Admission { by_token: true }), Err(Refusal::NoTokensYet));
+        assert_eq!(invite(&early, &token(4, 1), false), Err(Refusal::NotYet(Feature::Tokens)));
+        assert_eq!(early.after(&Order::Admission { by_token: true }), Err(Refusal::NotYet(Feature::Tokens)));
         assert_eq!(early.after(&Order::Admission { by_token: false }), Ok(None), "that is how it is");
     }
 

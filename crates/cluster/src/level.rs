@@ -10,7 +10,7 @@
 //! nobody uses the level. So no program ever meets what it cannot read, whenever a node goes back to an earlier one.
 
 use crate::map::ClusterMap;
-use crate::order::Refusal;
+use crate::order::{Order, Refusal};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -31,6 +31,22 @@ pub enum Feature {
     Tokens = 3,
     /// Shards that give slots to new ones. Who does not know them would found the wrong groups, and serve what is elsewhere.
     Splits = 4,
+    /// Shards that begin empty in a cluster that runs, as further coordination keyspaces do.
+    Keyspaces = 5,
+    /// Shards that give all their slots to a neighbour, and end.
+    Merges = 6,
+    /// Namespaces that are kept in some regions. A planner that does not know of it would move them elsewhere.
+    Residency = 7,
+    /// The system shard has more members in a larger cluster. A planner that does not know of it would take them away again.
+    SystemGrows = 8,
+}
+
+impl Feature {
+    /// What it enables, for people.
+    #[must_use]
+    pub fn enables(self) -> &'static str {
+        ENABLED.iter().find(|(feature, _)| *feature == self).map_or("", |(_, what)| what)
+    }
 }
 
 /// What each level enables, from the second on, for people. The first one is what every version understands.
@@ -38,6 +54,10 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Comparing, "the replicas of each shard are compared in the background"),
     (Feature::Tokens, "new nodes can be let in by token"),
     (Feature::Splits, "shards can be split"),
+    (Feature::Keyspaces, "coordination keyspaces can be created and changed"),
+    (Feature::Merges, "shards can be merged"),
+    (Feature::Residency, "namespaces can be kept in regions"),
+    (Feature::SystemGrows, "the system shard grows with the cluster"),
 ];
 
 impl Level {
@@ -87,6 +107,23 @@ pub struct Rise {
 }
 
 impl ClusterMap {
+    /// Whether the cluster's level allows an order.
+    ///
+    /// # Errors
+    /// When a node may not know what it means.
+    pub fn permits(&self, order: &Order) -> Result<(), Refusal> {
+        let needed = match order {
+            Order::Invite { .. } | Order::Join { .. } | Order::Admission { by_token: true } => Feature::Tokens,
+            Order::Split { .. } => Feature::Splits,
+            Order::CreateKeyspace { .. } | Order::LimitKeyspace { .. } => Feature::Keyspaces,
+            Order::Lose { emptied, .. } if !emptied.is_empty() => Feature::Keyspaces,
+            Order::Merge { .. } => Feature::Merges,
+            Order::Reside { .. } => Feature::Residency,
+            _ => return Ok(()),
+        };
+        if self.level.allows(needed) { Ok(()) } else { Err(Refusal::NotYet(needed)) }
+    }
+
     /// The level that a node has to know which comes to this cluster.
     #[must_use]
     pub fn required(&self) -> Level {
@@ -133,8 +170,7 @@ impl ClusterMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::order::Order;
-    use crate::testing::{map, node};
+    use crate::testing::{after, map, node};
 
     #[test]
     fn every_level_enables_one_thing() {
@@ -149,10 +185,6 @@ mod tests {
     /// A cluster from before there were levels.
     fn early() -> ClusterMap {
         ClusterMap { level: Level::FIRST, ..map(&["", "", ""]) }
-    }
-
-    fn after(map: &ClusterMap, order: Order) -> ClusterMap {
-        map.after(&order).unwrap().unwrap_or_else(|| panic!("{order:?} changes something"))
     }
 
     #[test]

@@ -10,18 +10,22 @@
 //! ```
 //!
 //! How many nodes there should be is another such function (`scaling`), which a controller outside of the nodes asks; so is
-//! which node may be restarted with a later version (`upgrade`), and who is slow (`vitals`).
+//! which node may be restarted with a later version (`upgrade`), who is slow (`vitals`), and how shards go on that lost their majority
+//! (`recovery`).
 //!
 //! Not here: Raft itself (`consensus`), how frames are encoded (`protocol`), who executes a change (`node`).
 
 mod admission;
 mod identity;
+mod keyspace;
 mod leaving;
 mod level;
 mod map;
+mod merge;
 mod message;
 mod order;
 pub mod placement;
+pub mod recovery;
 mod refused;
 pub mod scaling;
 mod split;
@@ -34,11 +38,13 @@ pub mod vitals;
 pub use admission::{Admission, Applicant, Invitation, TOKEN_SECRET_BYTES, Token};
 pub use command::{SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
 pub use identity::{CLOCKS_APART_MAX, Doubt, Life, Skew, believe};
+pub use keyspace::{DEFAULT_KEYSPACE, Retention};
 pub use level::{Feature, Level, Rise};
 pub use map::{
-    ClusterMap, Forming, Layout, NamespaceId, NamespaceRecord, NodeRecord, SHARDS_DEFAULT, SHARDS_MAX, ShardRecord,
-    bootstrap,
+    ClusterMap, Forming, Layout, NamespaceId, NamespaceRecord, NodeRecord, Retired, SHARDS_DEFAULT, SHARDS_MAX,
+    ShardRecord, bootstrap,
 };
+pub use merge::Merging;
 pub use message::{
     Changes, Fitness, ForwardedReply, Pause, PeerMessage, Publication, Request, SnapshotChunk, SnapshotId, Unblock,
 };

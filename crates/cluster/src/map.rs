@@ -1,7 +1,9 @@
 //! The cluster map: nodes, namespaces and shards, as one versioned value held in the system shard.
 
 use crate::admission::{Admission, is_zero};
+use crate::keyspace::Retention;
 use crate::level::{Level, Rise};
+use crate::merge::Merging;
 use crate::scaling::Policy;
 use crate::unknown::Unknown;
 use crate::{SLOT_COUNT, SlotRange};
@@ -27,6 +29,9 @@ pub struct NodeRecord {
     /// Failure domain; empty when unknown.
     #[serde(default)]
     pub zone: String,
+    /// Where its data is, as far as rules of residency care; empty when unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub region: String,
     /// The version of the map with which its data directory joined; 0 for a founder's. A directory with a lower one was replaced.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub joined: u64,
@@ -41,7 +46,17 @@ impl NodeRecord {
     #[must_use]
     pub fn at(host: &str, ports: [u16; 5]) -> NodeRecord {
         let [peer, redis, redis_cluster, http, etcd] = ports.map(|port| format!("{host}:{port}"));
-        NodeRecord { peer, redis, redis_cluster, http, etcd, zone: String::new(), joined: 0, engine: 0 }
+        NodeRecord {
+            peer,
+            redis,
+            redis_cluster,
+            http,
+            etcd,
+            zone: String::new(),
+            region: String::new(),
+            joined: 0,
+            engine: 0,
+        }
     }
 
     /// The form in which it travels.
@@ -90,6 +105,15 @@ pub struct NamespaceRecord {
     pub layout: Layout,
     /// How many replicas each of its shards should have.
     pub replication_factor: u8,
+    /// Only nodes of these regions are given replicas; without any, all are.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub regions: BTreeSet<String>,
+}
+
+impl NamespaceRecord {
+    pub(crate) fn new(name: &str, layout: Layout, replication_factor: u8) -> NamespaceRecord {
+        NamespaceRecord { name: name.into(), layout, replication_factor, regions: BTreeSet::new() }
+    }
 }
 
 /// The form of a range of slots in the map.
@@ -100,11 +124,12 @@ pub(crate) struct SlotRangeForm {
     end: u16,
 }
 
-/// How a shard comes to be that is to take slots from another one.
+/// How a shard comes to be in a cluster that runs.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Forming {
-    /// The shard that holds the slots until then.
-    pub from: u32,
+    /// The shard that holds the slots until then; `None` where the new one begins empty, and is formed as soon as it has a leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<u32>,
     /// The nodes that may found the group, with the numbers of their engines. Each does so once: one that lost its engine has another.
     pub founders: BTreeMap<u64, u64>,
 }
@@ -127,15 +152,74 @@ pub struct ShardRecord {
     /// The members when the move began, while it lasts: without a majority of them nobody can carry it out.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub from: Vec<u64>,
-    /// Set while another shard serves its slots.
+    /// Set until it serves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forming: Option<Forming>,
     /// It comes of another shard: a replica whose state does not say which slots it holds has not got them yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub split_off: bool,
+    /// It began empty after the cluster was founded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub created: bool,
+    /// Another shard was merged into it: a replica whose state does not say which slots it holds lacks some.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub grown: bool,
+    /// Set while it gives all its slots to its neighbour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub merging: Option<Merging>,
+    /// The name of the coordination keyspace that it is; the default one needs none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keyspace: Option<String>,
+    /// How much it keeps as a coordination keyspace.
+    #[serde(default, skip_serializing_if = "Retention::is_unsaid")]
+    pub retention: Retention,
 }
 
+/// What is remembered of a shard whose slots another one has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Retired {
+    /// The namespace that it belonged to.
+    pub namespace: NamespaceId,
+    /// The first of its slots.
+    pub first_slot: u16,
+    /// Whether the cluster was founded with it.
+    pub founded: bool,
+}
+
+/// Of the shards that came and went, so many are remembered: requests that name one are under way for seconds.
+const RETIRED_MAX: usize = 64;
+
 impl ShardRecord {
+    /// A shard as a cluster is founded with it.
+    #[must_use]
+    pub fn new(namespace: NamespaceId, slots: SlotRange, replicas: Vec<u64>) -> ShardRecord {
+        ShardRecord {
+            namespace,
+            slots,
+            replicas,
+            epoch: 1,
+            moving: false,
+            from: Vec::new(),
+            forming: None,
+            split_off: false,
+            created: false,
+            grown: false,
+            merging: None,
+            keyspace: None,
+            retention: Retention::default(),
+        }
+    }
+
+    /// The shard that serves its slots while it is being formed.
+    #[must_use]
+    pub fn parent(&self) -> Option<u32> {
+        self.forming.as_ref()?.from
+    }
+
+    fn is_founded(&self) -> bool {
+        !self.split_off && !self.created
+    }
+
     /// Whether a node with this engine, which holds nothing of the shard, may found its group. Any other one joins it.
     #[must_use]
     pub fn may_found(&self, node: NodeId, engine: u64) -> bool {
@@ -172,9 +256,12 @@ pub struct ClusterMap {
     /// Where the level is to rise, until it is there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rise: Option<Rise>,
-    /// The number of the next shard; 0 where none was ever split. No number is used twice, because its nodes may remember it.
+    /// The number of the next shard or merge; 0 where shards never changed. No number is used twice, because its nodes may remember it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub next_shard: u32,
+    /// Shards whose slots others have, by number.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub retired: BTreeMap<u32, Retired>,
     /// What a later version wrote and this one has no field for.
     #[serde(skip)]
     pub(crate) unknown: Unknown,
@@ -200,26 +287,65 @@ impl ClusterMap {
 
     /// Shards that serve a namespace, by number.
     pub fn shards_of(&self, namespace: NamespaceId) -> impl Iterator<Item = (ShardId, &ShardRecord)> {
-        let serves = move |s: &ShardRecord| s.namespace == namespace && s.forming.is_none();
+        let serves = move |s: &ShardRecord| s.namespace == namespace && s.parent().is_none();
         self.shards.iter().filter(move |(_, s)| serves(s)).map(|(id, s)| (ShardId(*id), s))
     }
 
     /// The shard that is being formed out of another one.
     #[must_use]
     pub fn child_of(&self, shard: ShardId) -> Option<(ShardId, &ShardRecord)> {
-        let is_child = |s: &ShardRecord| s.forming.as_ref().is_some_and(|forming| forming.from == shard.0);
-        self.shards.iter().find(|(_, s)| is_child(s)).map(|(id, s)| (ShardId(*id), s))
+        self.shards.iter().find(|(_, s)| s.parent() == Some(shard.0)).map(|(id, s)| (ShardId(*id), s))
     }
 
-    /// Whether a shard was being formed, and is not to be any more.
+    /// Whether a shard is no more: it was given up, merged or deleted, and nobody needs its replicas.
     #[must_use]
-    pub fn has_abandoned(&self, shard: ShardId) -> bool {
+    pub fn is_gone(&self, shard: ShardId) -> bool {
         shard.0 < self.next_shard && !self.shards.contains_key(&shard.0)
     }
 
     /// The shards with which the cluster was founded, each with its namespace and its first slot, which stay as they are.
     pub fn founded(&self) -> impl Iterator<Item = (u32, NamespaceId, u16)> {
-        self.shards.iter().filter(|(_, s)| !s.split_off).map(|(id, s)| (*id, s.namespace, s.slots.start))
+        let present =
+            self.shards.iter().filter(|(_, s)| s.is_founded()).map(|(id, s)| (*id, s.namespace, s.slots.start));
+        let retired = self.retired.iter().filter(|(_, s)| s.founded).map(|(id, s)| (*id, s.namespace, s.first_slot));
+        present.chain(retired).collect::<BTreeSet<_>>().into_iter()
+    }
+
+    /// The namespace of a shard, also of one that retired lately.
+    #[must_use]
+    pub fn namespace_of(&self, shard: ShardId) -> Option<NamespaceId> {
+        self.shards.get(&shard.0).map(|s| s.namespace).or_else(|| self.retired.get(&shard.0).map(|s| s.namespace))
+    }
+
+    /// Whether a shard's namespace has this layout.
+    #[must_use]
+    pub fn has_layout(&self, shard: &ShardRecord, layout: Layout) -> bool {
+        self.namespaces.get(&shard.namespace).is_some_and(|namespace| namespace.layout == layout)
+    }
+
+    /// Whether a node is in one of the regions that a namespace is kept in.
+    #[must_use]
+    pub fn may_hold(&self, node: u64, namespace: NamespaceId) -> bool {
+        let regions = self.namespaces.get(&namespace).map(|n| &n.regions).filter(|regions| !regions.is_empty());
+        regions.is_none_or(|regions| self.nodes.get(&node).is_some_and(|node| regions.contains(&node.region)))
+    }
+
+    /// A number that no shard and no merge has had.
+    pub(crate) fn next_number(&mut self) -> u32 {
+        let number = self.shards.last_key_value().map_or(0, |(last, _)| last + 1).max(self.next_shard);
+        self.next_shard = number + 1;
+        number
+    }
+
+    /// Takes a shard off the map whose slots another one has.
+    pub(crate) fn retire(&mut self, shard: u32) {
+        let Some(record) = self.shards.remove(&shard) else { return };
+        let passing: Vec<u32> = self.retired.iter().filter(|(_, s)| !s.founded).map(|(id, _)| *id).collect();
+        if passing.len() >= RETIRED_MAX {
+            self.retired.remove(&passing[0]);
+        }
+        let (namespace, first_slot) = (record.namespace, record.slots.start);
+        self.retired.insert(shard, Retired { namespace, first_slot, founded: record.is_founded() });
     }
 
     /// The namespace with this name.
@@ -250,15 +376,8 @@ pub fn bootstrap(nodes: BTreeMap<u64, NodeRecord>, sharded: u16) -> ClusterMap {
     let sharded = sharded.clamp(1, SHARDS_MAX);
     let ids: Vec<u64> = nodes.keys().copied().collect();
     let factor = REPLICATION_FACTOR.min(ids.len());
-    let record = |namespace, slots, first: usize| ShardRecord {
-        namespace,
-        slots,
-        replicas: (0..factor).map(|i| ids[(first + i) % ids.len()]).collect(),
-        epoch: 1,
-        moving: false,
-        from: Vec::new(),
-        forming: None,
-        split_off: false,
+    let record = |namespace, slots, first: usize| {
+        ShardRecord::new(namespace, slots, (0..factor).map(|i| ids[(first + i) % ids.len()]).collect())
     };
     let all = SlotRange::ALL;
     let mut shards = BTreeMap::from([(0, record(0, all, 0)), (1, record(1, all, 0))]);
@@ -268,8 +387,7 @@ pub fn bootstrap(nodes: BTreeMap<u64, NodeRecord>, sharded: u16) -> ClusterMap {
         shards.insert(u32::from(i) + 2, record(2, slots, usize::from(i) % ids.len()));
     }
     shards.insert(u32::from(sharded) + 2, record(3, all, 0));
-    let namespace =
-        |name: &str, layout| NamespaceRecord { name: name.into(), layout, replication_factor: factor as u8 };
+    let namespace = |name: &str, layout| NamespaceRecord::new(name, layout, factor as u8);
     ClusterMap {
         version: 1,
         nodes,
@@ -280,14 +398,8 @@ pub fn bootstrap(nodes: BTreeMap<u64, NodeRecord>, sharded: u16) -> ClusterMap {
             (3, namespace("coordination", Layout::Coordination)),
         ]),
         shards,
-        draining: BTreeSet::new(),
-        placement_paused: false,
-        scaling: None,
-        admission: Admission::default(),
         level: Level::LATEST,
-        rise: None,
-        next_shard: 0,
-        unknown: Unknown::default(),
+        ..ClusterMap::default()
     }
 }
 

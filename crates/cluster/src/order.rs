@@ -1,10 +1,14 @@
 //! Changes of the cluster map that somebody asks for. They travel as JSON to the leader of the system shard, which carries each out
 //! against the map as it stands there, or refuses it.
 
-use crate::SlotRange;
+mod refusal;
+
+pub use refusal::Refusal;
+
 use crate::admission::{Invitation, Token};
-use crate::level::{Feature, Level};
-use crate::map::{ClusterMap, NodeRecord, SHARDS_MAX, ShardRecord};
+use crate::keyspace::Retention;
+use crate::level::Level;
+use crate::map::{ClusterMap, NodeRecord, ShardRecord};
 use crate::refused::Refused;
 use crate::scaling::Policy;
 use bytes::Bytes;
@@ -117,6 +121,56 @@ pub enum Order {
         /// The shard.
         shard: u32,
     },
+    /// A small shard of a sharded namespace gives all its slots to the one that has those before them, and ends.
+    Merge {
+        /// The shard that ends.
+        shard: u32,
+    },
+    /// A merge is over, says the leader of the shard whose log decided it.
+    EndMerge {
+        /// The shard that was to end.
+        shard: u32,
+        /// Which merge it was (`Merging::number`).
+        number: u32,
+        /// Whether the neighbour has its slots. Otherwise it keeps them.
+        merged: bool,
+    },
+    /// There shall be another coordination keyspace, on a shard of its own.
+    CreateKeyspace {
+        /// What clients choose it by.
+        name: String,
+        /// How much it keeps.
+        #[serde(default)]
+        retention: Retention,
+    },
+    /// A coordination keyspace shall keep so much; what this does not say stays as it is.
+    LimitKeyspace {
+        /// The keyspace.
+        name: String,
+        /// How much it keeps.
+        retention: Retention,
+    },
+    /// A coordination keyspace ends, with its keys, leases and users.
+    DeleteKeyspace {
+        /// The keyspace.
+        name: String,
+    },
+    /// The replicas of a namespace shall be on nodes of these regions; without any, anywhere.
+    Reside {
+        /// The namespace.
+        namespace: String,
+        /// The regions.
+        regions: BTreeSet<String>,
+    },
+    /// Nodes are gone for good with whatever they held: the last step of a recovery (`crate::recovery`).
+    Lose {
+        /// The nodes.
+        nodes: BTreeSet<u64>,
+        /// Shards of which nothing is left. Empty ones take their place.
+        emptied: BTreeSet<u32>,
+        /// The newest map that a survivor acts by, as JSON: the system shard may have lost it.
+        latest: String,
+    },
     /// The number of nodes follows this policy; without one it is a person's decision.
     Scale {
         /// The policy.
@@ -142,7 +196,7 @@ impl Order {
     /// Whether it tells what a shard's log says: from anybody but the shard's leader it could be untrue.
     #[must_use]
     pub fn is_for_leaders(&self) -> bool {
-        matches!(self, Order::Placed { .. } | Order::Formed { .. } | Order::Abandon { .. })
+        matches!(self, Order::Placed { .. } | Order::Formed { .. } | Order::Abandon { .. } | Order::EndMerge { .. })
     }
 
     /// The form in which it travels.
@@ -150,150 +204,6 @@ impl Order {
     pub fn to_json(&self) -> Bytes {
         serde_json::to_vec(self).expect("numbers and lists always have a JSON form").into()
     }
-}
-
-/// Why an order is not carried out. Nothing was changed.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Refusal {
-    /// There is no such node.
-    #[error("there is no node {0}")]
-    NoNode(u64),
-    /// There is no such shard.
-    #[error("there is no shard {0}")]
-    NoShard(u32),
-    /// The record changed since the order was made.
-    #[error("shard {shard} was placed again meanwhile: its epoch is {epoch}")]
-    Outdated {
-        /// The shard.
-        shard: u32,
-        /// Its epoch.
-        epoch: u64,
-    },
-    /// A shard needs replicas, each on a node of its own.
-    #[error("replicas need different nodes, and at least one")]
-    NotDistinct,
-    /// There is no such namespace.
-    #[error("there is no namespace {0:?}")]
-    NoNamespace(String),
-    /// Another node is reached there.
-    #[error("{address} is an address of node {node}")]
-    AddressTaken {
-        /// The address.
-        address: String,
-        /// Whose it is.
-        node: u64,
-    },
-    /// It may be needed.
-    #[error("node {node} still holds {replicas} replicas; drain it first")]
-    StillHolds {
-        /// The node.
-        node: u64,
-        /// How many shards have a replica there.
-        replicas: usize,
-    },
-    /// Without it their keys would be gone.
-    #[error("node {node} has the only replica of {}, which would be gone with it; drain it while it runs", names(.shards))]
-    HoldsOnly {
-        /// The node.
-        node: u64,
-        /// The shards.
-        shards: Vec<u32>,
-    },
-    /// It may have to help.
-    #[error("node {0} holds nothing, but may be needed until the shards that move have arrived; try again then")]
-    MayBeNeeded(u64),
-    /// Nobody comes in without one.
-    #[error("node {0} is new, and needs a token to join: `polder cluster token --node {0}` makes one")]
-    TokenNeeded(u64),
-    /// Nobody made it, or a later one took its place.
-    #[error("the cluster knows no such token for node {0}; `polder cluster token` makes a new one")]
-    TokenUnknown(u64),
-    /// It lets one node in.
-    #[error(
-        "this token has let node {0} in already, and is good for one data_dir: if node {0} lost its data, start it without a token; a new node \
-         needs another one, which `polder cluster token` makes"
-    )]
-    TokenUsed(u64),
-    /// Nobody came in time.
-    #[error("this token for node {0} has expired; `polder cluster token` makes a new one")]
-    TokenExpired(u64),
-    /// Each number is one node's.
-    #[error("node {0} is there, or is on its way with another token; a new node needs another number")]
-    NumberTaken(u64),
-    /// Somebody made it by hand.
-    #[error("a token is known by its SHA-256, in 64 hexadecimal digits")]
-    NoDigest,
-    /// There is a limit.
-    #[error("{NODES_MAX} tokens are waiting for their nodes; more are possible when one was used or has expired")]
-    TooManyTokens,
-    /// More would not bear more failures, only cost more.
-    #[error("{0} replicas are not possible: from 1 to {REPLICAS_MAX}")]
-    Replicas(u8),
-    /// Everything that is wrong with it.
-    #[error("this policy cannot be followed: {}", .0.join("; "))]
-    Policy(Vec<String>),
-    /// A leader of an earlier version would not heed them.
-    #[error(
-        "tokens are possible from level {} of the cluster on; `polder cluster upgrade` says how it gets there",
-        Feature::Tokens as u32
-    )]
-    NoTokensYet,
-    /// A node of an earlier version would not know where the slots went.
-    #[error(
-        "shards can be split from level {} of the cluster on; `polder cluster upgrade` says how it gets there",
-        Feature::Splits as u32
-    )]
-    NoSplitsYet,
-    /// Whoever writes the map has to know what it says.
-    #[error("the leader of the system shard knows levels up to {latest}, not {0}", latest = Level::LATEST)]
-    UnknownLevel(Level),
-    /// There is a limit.
-    #[error("a cluster has {NODES_MAX} nodes at most")]
-    TooManyNodes,
-    /// It has no slots that could go elsewhere.
-    #[error("shard {0} belongs to no namespace that is spread over shards")]
-    NotSharded(u32),
-    /// One thing after the other.
-    #[error("shard {0} is being formed or split")]
-    Splitting(u32),
-    /// Both shards need a slot.
-    #[error("shard {shard} holds the slots {} to {}, and can be split from {} on", .slots.start, .slots.end, .slots.start + 1)]
-    Slot {
-        /// The shard.
-        shard: u32,
-        /// Its slots.
-        slots: SlotRange,
-    },
-    /// There is a limit.
-    #[error("a namespace has {SHARDS_MAX} shards at most")]
-    TooManyShards,
-    /// Nobody could tell whether it founds the new shard for the first time.
-    #[error("node {0} was not heard since the cluster was founded; try again when it runs")]
-    Unaware(u64),
-    /// What is left could not hold all replicas.
-    #[error(
-        "{left} nodes that are not being drained would be left for shards of {replicas} replicas; add a node first"
-    )]
-    TooFewNodes {
-        /// Nodes that are not drained.
-        left: usize,
-        /// The largest replication factor.
-        replicas: usize,
-    },
-}
-
-impl Refusal {
-    /// Whether a node that applies would be refused again, whatever the cluster does meanwhile.
-    #[must_use]
-    pub fn is_final(&self) -> bool {
-        use Refusal::{NumberTaken, TokenExpired, TokenNeeded, TokenUnknown, TokenUsed};
-        matches!(self, TokenNeeded(_) | TokenUnknown(_) | TokenUsed(_) | TokenExpired(_) | NumberTaken(_))
-    }
-}
-
-/// `s4 s9`.
-fn names(ids: &[u32]) -> String {
-    ids.iter().map(|id| format!("s{id}")).collect::<Vec<_>>().join(" ")
 }
 
 /// Carries out an order as it travels, against the map as it is stored: the new record, or `None` when nothing changes.
@@ -328,27 +238,7 @@ impl ClusterMap {
         self.permits(order)?;
         let mut map = self.clone();
         match order {
-            Order::Place { shard, replicas, epoch } => {
-                if let Some(stranger) = replicas.iter().find(|id| !self.nodes.contains_key(id)) {
-                    return Err(Refusal::NoNode(*stranger));
-                }
-                if replicas.is_empty() || replicas.iter().collect::<BTreeSet<_>>().len() != replicas.len() {
-                    return Err(Refusal::NotDistinct);
-                }
-                let record = record(&mut map, *shard)?;
-                if record.epoch != *epoch {
-                    return Err(Refusal::Outdated { shard: *shard, epoch: record.epoch });
-                }
-                if record.forming.is_some() {
-                    return Err(Refusal::Splitting(*shard));
-                }
-                let others = |a: &[u64], b: &[u64]| a.iter().any(|id| !b.contains(id));
-                let before = std::mem::replace(&mut record.replicas, replicas.clone());
-                if !record.moving && (others(replicas, &before) || others(&before, replicas)) {
-                    (record.moving, record.from) = (true, before);
-                }
-                record.epoch += 1;
-            }
+            Order::Place { shard, replicas, epoch } => map.place(*shard, replicas, *epoch)?,
             Order::Placed { shard, epoch } => {
                 let record = record(&mut map, *shard)?;
                 // What was reached for an earlier placement says nothing about this one.
@@ -388,6 +278,13 @@ impl ClusterMap {
             Order::Split { shard, at } => map.split(*shard, *at)?,
             Order::Formed { shard } => map.formed(*shard),
             Order::Abandon { shard } => map.abandon(*shard),
+            Order::Merge { shard } => map.merge(*shard)?,
+            Order::EndMerge { shard, number, merged } => map.end_merge(*shard, *number, *merged),
+            Order::CreateKeyspace { name, retention } => map.create_keyspace(name, *retention)?,
+            Order::LimitKeyspace { name, retention } => map.limit_keyspace(name, *retention)?,
+            Order::DeleteKeyspace { name } => map.delete_keyspace(name)?,
+            Order::Reside { namespace, regions } => map.reside(namespace, regions)?,
+            Order::Lose { nodes, emptied, latest } => map.lose(nodes, emptied, latest)?,
             Order::Pause => map.placement_paused = true,
             Order::Resume => map.placement_paused = false,
             Order::Scale { policy } => {
@@ -440,6 +337,44 @@ impl ClusterMap {
         Ok(())
     }
 
+    fn place(&mut self, shard: u32, replicas: &[u64], epoch: u64) -> Result<(), Refusal> {
+        replicas.iter().try_for_each(|node| self.known(*node))?;
+        if replicas.is_empty() || replicas.iter().collect::<BTreeSet<_>>().len() != replicas.len() {
+            return Err(Refusal::NotDistinct);
+        }
+        let old = self.shards.get(&shard).ok_or(Refusal::NoShard(shard))?;
+        if old.epoch != epoch {
+            return Err(Refusal::Outdated { shard, epoch: old.epoch });
+        }
+        if old.forming.is_some() {
+            return Err(Refusal::Splitting(shard));
+        }
+        let mut newcomers = replicas.iter().filter(|node| !old.replicas.contains(node));
+        if let Some(outsider) = newcomers.find(|node| !self.may_hold(**node, old.namespace)) {
+            return Err(Refusal::OutsideRegions(*outsider));
+        }
+        let record = record(self, shard)?;
+        let others = |a: &[u64], b: &[u64]| a.iter().any(|id| !b.contains(id));
+        let before = std::mem::replace(&mut record.replicas, replicas.to_vec());
+        if !record.moving && (others(replicas, &before) || others(&before, replicas)) {
+            (record.moving, record.from) = (true, before);
+        }
+        record.epoch += 1;
+        Ok(())
+    }
+
+    fn reside(&mut self, name: &str, regions: &BTreeSet<String>) -> Result<(), Refusal> {
+        let found = self.namespaces.iter_mut().find(|(_, namespace)| namespace.name == name);
+        let (&id, namespace) = found.ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
+        namespace.regions.clone_from(regions);
+        let replicas = namespace.replication_factor;
+        let nodes = self.nodes.keys().filter(|n| !self.draining.contains(n) && self.may_hold(**n, id)).count();
+        if !regions.is_empty() && nodes < usize::from(replicas) {
+            return Err(Refusal::TooFewInRegions { nodes, replicas });
+        }
+        Ok(())
+    }
+
     fn replicate(&mut self, namespace: Option<&str>, replicas: u8) -> Result<(), Refusal> {
         if replicas == 0 || replicas > REPLICAS_MAX {
             return Err(Refusal::Replicas(replicas));
@@ -457,7 +392,7 @@ impl ClusterMap {
         Ok(())
     }
 
-    fn known(&self, node: u64) -> Result<(), Refusal> {
+    pub(crate) fn known(&self, node: u64) -> Result<(), Refusal> {
         if self.nodes.contains_key(&node) { Ok(()) } else { Err(Refusal::NoNode(node)) }
     }
 

@@ -5,10 +5,13 @@
 //!
 //! 1. *repair*: no replica on a node that has been silent for `Rules::repair_after`;
 //! 2. *drain*: none on a node that is to be switched off;
-//! 3. *factor*: as many replicas as the namespace wants;
-//! 4. *zones*: no two replicas in one zone where another zone has a node;
-//! 5. *balance*: of each namespace, nodes hold as many replicas as each other, give or take one, and are to lead as many shards;
-//! 6. *split*: no shard holds, or is asked, more than `Rules` say (placement/split.rs).
+//! 3. *factor*: as many replicas as the namespace wants; of the system shard three and five, as nodes come;
+//! 4. *regions*: no replica outside of those that its namespace is kept in;
+//! 5. *zones*: no two replicas in one zone where another zone has a node;
+//! 6. *balance*: of each namespace, nodes hold as many replicas as each other, give or take one, and are to lead as many shards;
+//! 7. *split*: no shard holds, or is asked, more than `Rules` say (placement/split.rs);
+//! 8. *weight*: no node holds far more bytes, or answers far more requests, than another one (placement/weight.rs);
+//! 9. *merge*: no two neighbours that are both small and quiet (placement/merge.rs).
 //!
 //! While a node is silent and may still come back, only the first two apply: nothing is evened out that a restart undoes.
 //!
@@ -19,11 +22,15 @@
 //! change out is for the shard's own leader, which makes members of the newcomers before it lets anybody go. A shard without a
 //! majority has no leader: it is left as it is until enough of its nodes are back, and keeps no other one waiting.
 
+mod merge;
 mod split;
+mod weight;
 
+pub use merge::MERGE_BYTES_MAX;
 pub use split::{Load, Measured};
 
-use crate::map::{ClusterMap, NamespaceId, ShardRecord};
+use crate::level::Feature;
+use crate::map::{ClusterMap, Layout, NamespaceId, ShardRecord};
 use crate::order::Order;
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -45,6 +52,8 @@ pub struct Rules {
     pub split_above: u64,
     /// One that answers more requests in a second, over a minute, is split; 0: none is for that.
     pub split_above_rate: u64,
+    /// Whether neighbours that are both cold are merged, down to as many shards as the namespace was founded with.
+    pub merge: bool,
 }
 
 impl Rules {
@@ -57,7 +66,7 @@ impl Rules {
 
 impl Default for Rules {
     fn default() -> Rules {
-        Rules { repair_after: Duration::from_secs(30), moves_max: 2, split_above: 0, split_above_rate: 0 }
+        Rules { repair_after: Duration::from_secs(30), moves_max: 2, split_above: 0, split_above_rate: 0, merge: false }
     }
 }
 
@@ -68,15 +77,18 @@ pub struct Seen<'a> {
     pub silent: &'a BTreeMap<u64, Duration>,
     /// Nodes whose disk is full.
     pub full: &'a BTreeSet<u64>,
-    /// What was measured of shards. Those that nobody would split may be missing.
+    /// What was measured of shards. Those that are cold (`Load::is_cold`) are missing.
     pub loads: &'a BTreeMap<u32, Load>,
+    /// Whether every leader has had the time to measure and to say so since anything changed. Until then a shard that is missing may be
+    /// anything.
+    pub measured: bool,
 }
 
 impl<'a> From<&'a BTreeMap<u64, Duration>> for Seen<'a> {
     fn from(silent: &'a BTreeMap<u64, Duration>) -> Seen<'a> {
         static NONE: BTreeSet<u64> = BTreeSet::new();
         static NO_LOADS: BTreeMap<u32, Load> = BTreeMap::new();
-        Seen { silent, full: &NONE, loads: &NO_LOADS }
+        Seen { silent, full: &NONE, loads: &NO_LOADS, measured: false }
     }
 }
 
@@ -105,7 +117,8 @@ pub fn plan<'a>(map: &'a ClusterMap, seen: impl Into<Seen<'a>>, rules: &'a Rules
     let mut room = rules.moves_max.saturating_sub(moving);
     let mut steps = Vec::new();
     let in_doubt = seen.silent.values().any(|silent| *silent < rules.repair_after);
-    let look: [Rule<'a>; 5] = [Planner::repair, Planner::drain, Planner::factor, Planner::spread, Planner::balance];
+    let look: [Rule<'a>; 6] =
+        [Planner::repair, Planner::drain, Planner::factor, Planner::reside, Planner::spread, Planner::balance];
     for (rule, look) in look.into_iter().enumerate().take(if in_doubt { URGENT } else { look.len() }) {
         for (id, shard) in &led {
             // A shard on its way to a node that died or is to go is placed anew; any other one is left to finish.
@@ -121,8 +134,31 @@ pub fn plan<'a>(map: &'a ClusterMap, seen: impl Into<Seen<'a>>, rules: &'a Rules
             return steps;
         }
     }
+    if moving > 0 || in_doubt {
+        return Vec::new();
+    }
     // Who leads is changed when everything is in its place: it costs no data. A split makes a copy, and what it leaves is placed anew.
-    if moving == 0 && !in_doubt { planner.lead().or_else(|| planner.split()).into_iter().collect() } else { Vec::new() }
+    if let Some(step) = planner.lead().or_else(|| planner.split()) {
+        return vec![step];
+    }
+    if !seen.measured || rules.moves_max == 0 || map.shards.values().any(|s| s.forming.is_some() || s.merging.is_some())
+    {
+        return Vec::new();
+    }
+    planner.weigh().map_or_else(|| planner.merge().into_iter().collect(), Vec::from)
+}
+
+/// Namespaces in whose regions too few nodes can hold replicas, by name: how many there are, and how many it takes.
+#[must_use]
+pub fn regional_shortages<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>) -> BTreeMap<String, (usize, usize)> {
+    let usable = usable(map, seen.into());
+    let kept = map.namespaces.iter().filter(|(_, namespace)| !namespace.regions.is_empty());
+    kept.filter_map(|(id, namespace)| {
+        let able = usable.iter().filter(|node| map.may_hold(**node, *id)).count();
+        let wanted = usize::from(namespace.replication_factor);
+        (able < wanted).then(|| (namespace.name.clone(), (able, wanted)))
+    })
+    .collect()
 }
 
 /// What is missing when there are fewer nodes to hold replicas than shards want: how many there are, and how many it takes.
@@ -231,8 +267,35 @@ impl<'a> Planner<'a> {
         self.replace(id, shard, leaving, |to| format!("node {leaving} is being drained; node {to} takes its replica"))
     }
 
+    /// How many replicas a shard should have. Nothing is repaired without the system shard, so that one has more where they bear more
+    /// failures: five take five zones, or one zone could be a majority.
+    fn wanted(&self, shard: &ShardRecord) -> usize {
+        let map = self.map;
+        let factor = map.namespaces.get(&shard.namespace).map_or(1, |n| usize::from(n.replication_factor));
+        if !map.has_layout(shard, Layout::System) || !map.level.allows(Feature::SystemGrows) {
+            return factor;
+        }
+        let staying =
+            || map.nodes.iter().filter(|(id, _)| !map.draining.contains(id) && map.may_hold(**id, shard.namespace));
+        // A node without a zone is one of its own.
+        let living = staying().filter(|(id, _)| !self.is_dead(**id));
+        let zones: BTreeSet<_> = living.map(|(id, node)| (&node.zone, node.zone.is_empty().then_some(id))).collect();
+        factor.max(match (zones.len(), staying().count()) {
+            (5.., _) => 5,
+            (_, 3..) => 3,
+            _ => 1,
+        })
+    }
+
+    fn reside(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
+        let outside = shard.replicas.iter().copied().find(|n| !self.map.may_hold(*n, shard.namespace))?;
+        let reason =
+            |to: u64| format!("node {outside} is outside of the namespace's regions; node {to} takes its replica");
+        self.replace(id, shard, outside, reason)
+    }
+
     fn factor(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
-        let wanted = self.map.namespaces.get(&shard.namespace).map_or(1, |n| usize::from(n.replication_factor));
+        let wanted = self.wanted(shard);
         if shard.replicas.len() < wanted {
             let to = self.best(shard.namespace, &shard.replicas)?;
             let replicas = shard.replicas.iter().copied().chain([to]).collect();
@@ -244,7 +307,8 @@ impl<'a> Planner<'a> {
             // all.
             let first = *shard.replicas.first()?;
             let is_crowded = |n: u64| self.conflicts(n, &shard.replicas) > 1;
-            let useless = |n: u64| (self.is_dead(n), self.map.draining.contains(&n), is_crowded(n), n != first);
+            let is_to_go = |n: u64| self.map.draining.contains(&n) || !self.map.may_hold(n, shard.namespace);
+            let useless = |n: u64| (self.is_dead(n), is_to_go(n), is_crowded(n), n != first);
             let from =
                 shard.replicas.iter().copied().max_by_key(|n| (useless(*n), self.held(shard.namespace, *n), *n))?;
             let replicas = shard.replicas.iter().copied().filter(|n| *n != from).collect();
@@ -302,9 +366,8 @@ impl<'a> Planner<'a> {
             let to = able.min_by_key(|n| (led(shard, *n), *n))?;
             let (has, gets) = (led(shard, first), led(shard, to));
             (first != to && (has >= gets + 2 || !stays(self.map, self.seen, first))).then(|| {
-                let order = [to].into_iter().chain(shard.replicas.iter().copied().filter(|n| *n != to)).collect();
                 let reason = format!("node {to} is to lead {gets} shards of the namespace, and node {first} {has}");
-                place(*id, shard, order, reason)
+                place(*id, shard, led_by(shard, to), reason)
             })
         };
         let may_turn = |shard: &ShardRecord| shard.forming.is_none() && self.has_majority(shard);
@@ -320,7 +383,7 @@ impl<'a> Planner<'a> {
     /// Where one more replica is best: in a zone of its own, then where there are fewest of the namespace, then fewest of all.
     fn best(&self, namespace: NamespaceId, others: &[u64]) -> Option<u64> {
         let all = |node: u64| self.load.range((node, 0)..=(node, NamespaceId::MAX)).map(|(_, n)| n).sum::<usize>();
-        let free = self.usable.iter().copied().filter(|n| !others.contains(n));
+        let free = self.usable.iter().copied().filter(|n| !others.contains(n) && self.map.may_hold(*n, namespace));
         free.min_by_key(|n| (self.conflicts(*n, others), self.held(namespace, *n), all(*n), *n))
     }
 
@@ -348,6 +411,10 @@ impl<'a> Planner<'a> {
 
 fn swapped(shard: &ShardRecord, from: u64, to: u64) -> Vec<u64> {
     shard.replicas.iter().map(|n| if *n == from { to } else { *n }).collect()
+}
+
+fn led_by(shard: &ShardRecord, leader: u64) -> Vec<u64> {
+    [leader].into_iter().chain(shard.replicas.iter().copied().filter(|n| *n != leader)).collect()
 }
 
 fn place(id: u32, shard: &ShardRecord, replicas: Vec<u64>, reason: String) -> Step {

@@ -12,44 +12,52 @@
 use crate::map::{ClusterMap, Forming, Layout, SHARDS_MAX, ShardRecord};
 use crate::order::Refusal;
 use crate::{Slot, SlotRange};
-use stdx::ShardId;
 
 impl ClusterMap {
     /// A new shard, on the nodes of `shard`, is to take its slots from `at` on.
     pub(crate) fn split(&mut self, shard: u32, at: Option<u16>) -> Result<(), Refusal> {
-        let old = self.shards.get(&shard).ok_or(Refusal::NoShard(shard))?;
-        if self.namespaces.get(&old.namespace).is_none_or(|n| n.layout != Layout::Sharded) {
-            return Err(Refusal::NotSharded(shard));
-        }
-        if old.forming.is_some() || self.child_of(ShardId(shard)).is_some() {
-            return Err(Refusal::Splitting(shard));
-        }
+        let old = self.unengaged(shard)?;
         let at = at.filter(|at| *at > old.slots.start && old.slots.contains(Slot(*at)));
         let Some(start) = at else { return Err(Refusal::Slot { shard, slots: old.slots }) };
         if self.shards.values().filter(|s| s.namespace == old.namespace).count() >= usize::from(SHARDS_MAX) {
             return Err(Refusal::TooManyShards);
         }
+        let mut record = ShardRecord::new(old.namespace, SlotRange { start, ..old.slots }, old.replicas.clone());
+        // Another node is to lead it.
+        record.replicas.rotate_left(1);
+        self.form(record, Some(shard))
+    }
+
+    /// The record of a shard that can be split or merged now.
+    pub(crate) fn unengaged(&self, shard: u32) -> Result<&ShardRecord, Refusal> {
+        let record = self.shards.get(&shard).ok_or(Refusal::NoShard(shard))?;
+        if !self.has_layout(record, Layout::Sharded) {
+            return Err(Refusal::NotSharded(shard));
+        }
+        if record.forming.is_some() || self.trades_slots(shard) {
+            return Err(Refusal::Splitting(shard));
+        }
+        Ok(record)
+    }
+
+    /// Whether a shard is on either side of a split or a merge.
+    pub(crate) fn trades_slots(&self, shard: u32) -> bool {
+        self.shards.iter().any(|(id, record)| {
+            let partner = record.parent().or(record.merging.map(|merging| merging.into));
+            partner.is_some_and(|partner| partner == shard || *id == shard)
+        })
+    }
+
+    /// Adds a shard whose nodes found its group; it takes its slots `from` another one, or begins empty.
+    pub(crate) fn form(&mut self, record: ShardRecord, from: Option<u32>) -> Result<(), Refusal> {
         if let Some((unaware, _)) = self.nodes.iter().find(|(_, node)| node.engine == 0) {
             return Err(Refusal::Unaware(*unaware));
         }
         let engine = |node: &u64| self.nodes.get(node).map(|record| (*node, record.engine));
-        let founders = old.replicas.iter().filter_map(engine).collect();
-        let mut replicas = old.replicas.clone();
-        // Another node is to lead it.
-        replicas.rotate_left(1);
-        let record = ShardRecord {
-            namespace: old.namespace,
-            slots: SlotRange { start, end: old.slots.end },
-            replicas,
-            epoch: 1,
-            moving: false,
-            from: Vec::new(),
-            forming: Some(Forming { from: shard, founders }),
-            split_off: true,
-        };
-        let number = self.shards.last_key_value().map_or(0, |(last, _)| last + 1).max(self.next_shard);
-        self.next_shard = number + 1;
-        self.shards.insert(number, record);
+        let forming = Some(Forming { from, founders: record.replicas.iter().filter_map(engine).collect() });
+        let number = self.next_number();
+        self.shards
+            .insert(number, ShardRecord { forming, split_off: from.is_some(), created: from.is_none(), ..record });
         Ok(())
     }
 
@@ -57,7 +65,7 @@ impl ClusterMap {
     pub(crate) fn formed(&mut self, shard: u32) {
         let Some(record) = self.shards.get_mut(&shard) else { return };
         let start = record.slots.start;
-        if let Some(old) = record.forming.take().and_then(|forming| self.shards.get_mut(&forming.from)) {
+        if let Some(old) = record.forming.take().and_then(|forming| self.shards.get_mut(&forming.from?)) {
             old.slots.end = start - 1;
         }
     }
@@ -109,7 +117,7 @@ mod tests {
         let forming = split(&map(&["", "", ""]), 2, 300).unwrap();
         let abandoned = forming.after(&Order::Abandon { shard: 19 }).unwrap().unwrap();
         assert!(abandoned.child_of(ShardId(2)).is_none());
-        assert_eq!([18, 19, 20].map(|shard| abandoned.has_abandoned(ShardId(shard))), [false, true, false]);
+        assert_eq!([18, 19, 20].map(|shard| abandoned.is_gone(ShardId(shard))), [false, true, false]);
         assert!(split(&abandoned, 2, 300).unwrap().shards.contains_key(&20));
     }
 
@@ -137,7 +145,7 @@ mod tests {
             assert_eq!(split(&forming, shard, 500), Err(Refusal::Splitting(shard)));
         }
         let early = ClusterMap { level: Level(Feature::Splits as u32 - 1), ..map.clone() };
-        assert_eq!(split(&early, 2, 300), Err(Refusal::NoSplitsYet));
+        assert_eq!(split(&early, 2, 300), Err(Refusal::NotYet(Feature::Splits)));
         let place = Order::Place { shard: 19, replicas: vec![1, 2], epoch: 1 };
         assert_eq!(forming.after(&place), Err(Refusal::Splitting(19)));
     }

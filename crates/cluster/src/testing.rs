@@ -1,6 +1,7 @@
 //! Maps for tests.
 
 use crate::map::{ClusterMap, NodeRecord, SHARDS_DEFAULT, bootstrap};
+use crate::order::Order;
 
 /// A new cluster with a node in each of these zones.
 pub fn map(zones: &[&str]) -> ClusterMap {
@@ -10,4 +11,9 @@ pub fn map(zones: &[&str]) -> ClusterMap {
 /// A node.
 pub fn node(id: u64, zone: &str) -> NodeRecord {
     NodeRecord { zone: zone.into(), engine: id, ..NodeRecord::at(&format!("n{id}"), [1, 2, 3, 4, 5]) }
+}
+
+/// The map after an order that changes it.
+pub fn after(map: &ClusterMap, order: Order) -> ClusterMap {
+    map.after(&order).unwrap().unwrap_or_else(|| panic!("{order:?} changes something"))
 }

@@ -19,6 +19,8 @@ pub struct SlotRange {
 impl SlotRange {
     /// Every slot.
     pub const ALL: SlotRange = SlotRange { start: 0, end: SLOT_COUNT - 1 };
+    /// No slot.
+    pub const NONE: SlotRange = SlotRange { start: 1, end: 0 };
 
     /// Whether the slot is one of them.
     #[must_use]

@@ -64,11 +64,11 @@ pub fn boot<D: Disk>(
     let mut handles = BTreeMap::new();
     let mut rebuilt = Vec::new();
     create_missing(node, &map, store, origin)?;
-    for replica in store.replicas().iter().filter(|replica| map.has_abandoned(replica.shard())) {
+    for replica in store.replicas().iter().filter(|replica| map.is_gone(replica.shard())) {
         store.remove_replica(replica.shard())?;
     }
     for (worker, (_, recovered)) in workers.iter_mut().zip(logs) {
-        let abandoned = recovered.groups.keys().filter(|shard| map.has_abandoned(**shard));
+        let abandoned = recovered.groups.keys().filter(|shard| map.is_gone(**shard));
         worker.first.records.extend(abandoned.map(|shard| Record::Remove { shard: *shard }));
     }
     for (id, record) in &map.shards {

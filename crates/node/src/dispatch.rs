@@ -255,7 +255,8 @@ impl<R> Dispatcher<R> {
     fn overtaken(&mut self, order: u64, task: &Task<R>, out: &mut Vec<DispatchOutput<R>>) {
         let Some(queue) = self.parked.get_mut(&task.request.shard) else { return };
         let table = self.shared.table();
-        let is_sharded = table.shards.get(&task.request.shard).is_some_and(|s| s.layout == Layout::Sharded);
+        let namespace = table.map.namespace_of(task.request.shard).and_then(|id| table.map.namespaces.get(&id));
+        let is_sharded = namespace.is_some_and(|namespace| namespace.layout == Layout::Sharded);
         // Slots may part at any time.
         let is_apart = |p: &Parked<R>| is_sharded && is_elsewhere(&p.task, task);
         let earlier = |p: &Parked<R>| p.order < order && sequence(&p.task) == sequence(task) && !is_apart(p);
@@ -339,6 +340,9 @@ impl<R> Dispatcher<R> {
             return;
         }
         let table = self.shared.table();
+        if table.map.retired.contains_key(&task.request.shard.0) {
+            return self.park(Parked { order, task, since, not_before: now }, out);
+        }
         let Some(handle) = table.shards.get(&task.request.shard) else {
             out.push(DispatchOutput::Reply(task.to, Err(Fault::NoLeader)));
             return;

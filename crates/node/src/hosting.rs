@@ -22,7 +22,7 @@ pub struct Adoption {
     pub hosted: Vec<ReplicaBoot>,
     /// Where the shards shall be whose replicas are here already: for their consensus side.
     pub placed: Vec<(ShardId, Placement)>,
-    /// Shards that were never formed and are not to be: their replicas go, for their consensus side.
+    /// Shards that are no more: their replicas go, for their consensus side.
     pub abandoned: Vec<ShardId>,
     /// Where everything is, for everybody.
     pub table: RouteTable,
@@ -51,8 +51,8 @@ pub fn adopt(
     now: Mono,
 ) -> Result<Adoption, EngineError> {
     let mut handles = table.shards.clone();
-    handles.retain(|shard, handle| !map.has_abandoned(*shard) || handle.local.is_some());
-    let abandoned = handles.keys().copied().filter(|shard| map.has_abandoned(*shard)).collect();
+    handles.retain(|shard, handle| !map.is_gone(*shard) || handle.local.is_some());
+    let abandoned = handles.keys().copied().filter(|shard| map.is_gone(*shard)).collect();
     let (mut hosted, mut placed) = (Vec::new(), Vec::new());
     for (id, record) in &map.shards {
         let shard = ShardId(*id);
@@ -104,7 +104,7 @@ fn introduced(
 #[must_use]
 pub fn without(table: &RouteTable, shard: ShardId, now: Mono) -> RouteTable {
     let mut handles = table.shards.clone();
-    if table.map.has_abandoned(shard) {
+    if table.map.is_gone(shard) {
         handles.remove(&shard);
     } else if let Some(handle) = handles.get_mut(&shard) {
         *handle = renewed(handle, None, now);
@@ -139,17 +139,7 @@ mod tests {
 
     #[test]
     fn who_lost_its_engine_does_not_found_a_group_again() {
-        let text = |i: u64, port: u64| format!("n{i}:{port}");
-        let record = |i| NodeRecord {
-            peer: text(i, 1),
-            redis: text(i, 2),
-            redis_cluster: text(i, 3),
-            http: text(i, 4),
-            etcd: text(i, 5),
-            zone: String::new(),
-            joined: 0,
-            engine: 70 + i,
-        };
+        let record = |i| NodeRecord { engine: 70 + i, ..NodeRecord::at(&format!("n{i}"), [1, 2, 3, 4, 5]) };
         let first = Arc::new(bootstrap((1..=3).map(|i| (i, record(i))).collect(), 1));
         let forming = after(&first, &Order::Split { shard: 2, at: Some(500) });
         let adopt_as = |engine, table: &RouteTable, map: &Arc<ClusterMap>, store: &Store| {

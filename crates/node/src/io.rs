@@ -143,8 +143,10 @@ pub enum ConsensusInput {
     Host(ReplicaBoot),
     /// The cluster map places a shard anew.
     Place(ShardId, Placement),
-    /// A shard was never formed, and is not to be: its replica goes.
+    /// A shard is no more: its replica goes.
     Abandon(ShardId),
+    /// An operator says that the shard's majority is gone for good, and that it goes on from the replica here (`cluster::recovery`).
+    DecideAlone(ShardId),
     /// The replica's data is damaged: it forgets everything and is rebuilt from a snapshot of its peers.
     Rebuild(ShardId, String),
     /// The log of this worker has no room (true), or has room again. Without room leaderships go to nodes that have some; if

@@ -2,7 +2,8 @@
 
 use crate::backlog::Streams;
 use crate::uses::Uses;
-use cluster::{ClusterMap, Feature, Layout, NamespaceId, Request, SLOT_COUNT, Slot, SlotRange};
+use cluster::recovery::LogEnd;
+use cluster::{ClusterMap, Feature, Layout, Merging, NamespaceId, Request, Retention, SLOT_COUNT, Slot, SlotRange};
 use command::{Command, Fault, Scope, Work};
 use parking_lot::{Mutex, RwLock};
 use state::{Directory, Env};
@@ -46,22 +47,48 @@ pub struct ShardHandle {
     time_from: Mutex<(u64, Option<Mono>)>,
     applied: AtomicU64,
     committed: AtomicU64,
+    log_end: Mutex<LogEnd>,
     extent: Mutex<Extent>,
-    split_off: AtomicBool,
+    /// Some of its slots come from another shard.
+    inherits: AtomicBool,
     uses: Uses,
 }
 
-/// What the cluster map says of the slots of a shard. Which it holds is for its own log to say.
+/// What the cluster map says of a shard. Which slots it holds is for its own log to say.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Extent {
     /// Those for which everybody asks it, or will once it is formed.
     pub slots: SlotRange,
-    /// Whether another shard still serves them.
+    /// Whether it does not serve yet.
     pub forming: bool,
     /// The shard that is being formed out of this one, and the slots that it is to have.
     pub child: Option<(ShardId, SlotRange)>,
     /// Whether every node knows what a split is.
     pub may_split: bool,
+    /// Where all its slots are to go.
+    pub merging: Option<Merging>,
+    /// The shard that is being merged into this one.
+    pub absorbs: Option<Absorbed>,
+    /// How much it keeps as a coordination keyspace.
+    pub retention: Retention,
+}
+
+/// A shard that is being merged into another one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Absorbed {
+    /// Which.
+    pub shard: ShardId,
+    /// Its slots.
+    pub slots: SlotRange,
+    /// The number of the merge.
+    pub number: u32,
+}
+
+impl Default for Extent {
+    fn default() -> Extent {
+        let (slots, retention) = (SlotRange::ALL, Retention::default());
+        Extent { slots, forming: false, child: None, may_split: false, merging: None, absorbs: None, retention }
+    }
 }
 
 /// The local replica of a shard.
@@ -119,8 +146,9 @@ impl ShardHandle {
             time_from: Mutex::default(),
             applied: AtomicU64::new(0),
             committed: AtomicU64::new(0),
-            extent: Mutex::new(Extent { slots: SlotRange::ALL, forming: false, child: None, may_split: false }),
-            split_off: AtomicBool::new(false),
+            log_end: Mutex::default(),
+            extent: Mutex::default(),
+            inherits: AtomicBool::new(false),
             uses: Uses::default(),
         }
     }
@@ -145,7 +173,7 @@ impl ShardHandle {
     /// Whether the shard takes slots over from another one, and the replica here is not so far that it has them.
     #[must_use]
     pub fn awaits_slots(&self) -> bool {
-        self.split_off.load(Acquire) && self.local.is_some() && self.held().is_none()
+        self.inherits.load(Acquire) && self.local.is_some() && self.held().is_none()
     }
 
     /// This handle in the place of another of the same shard, or beside that of another one of the same namespace: that somebody keeps
@@ -250,6 +278,17 @@ impl ShardHandle {
         self.committed.load(Acquire)
     }
 
+    /// Where the log of the local replica ends.
+    #[must_use]
+    pub fn log_end(&self) -> LogEnd {
+        *self.log_end.lock()
+    }
+
+    /// Publishes where the log of the local replica ends.
+    pub fn set_log_end(&self, end: LogEnd) {
+        *self.log_end.lock() = end;
+    }
+
     /// Records who leads in `term`; knowledge of an older term is ignored.
     pub fn set_leader(&self, leader: Option<NodeId>, term: u64, now: Mono) {
         if term < self.term.load(Acquire) {
@@ -296,8 +335,8 @@ pub struct RouteTable {
     by_slot: BTreeMap<NamespaceId, Vec<Arc<ShardHandle>>>,
     /// Those that serve a namespace, in slot order.
     by_namespace: BTreeMap<NamespaceId, Vec<Arc<ShardHandle>>>,
-    /// Those that are being formed.
-    forming: Vec<Arc<ShardHandle>>,
+    /// Those that are about to take slots from others.
+    taking: Vec<Arc<ShardHandle>>,
 }
 
 impl RouteTable {
@@ -319,25 +358,37 @@ impl RouteTable {
             by_slot.insert(*id, slots);
         }
         let mut by_namespace: BTreeMap<NamespaceId, Vec<Arc<ShardHandle>>> = BTreeMap::new();
-        let mut forming = Vec::new();
+        let mut taking = Vec::new();
+        let (mut children, mut absorbed) = (BTreeMap::new(), BTreeMap::new());
+        for (id, record) in &map.shards {
+            let (shard, slots) = (ShardId(*id), record.slots);
+            children.extend(record.parent().map(|parent| (parent, (shard, slots))));
+            absorbed.extend(record.merging.map(|Merging { into, number }| (into, Absorbed { shard, slots, number })));
+        }
         for (id, handle) in &shards {
-            // One that the map does not have any more was never formed.
-            if let Some(record) = map.shards.get(&id.0) {
-                let child = map.child_of(*id).map(|(child, record)| (child, record.slots));
-                let (slots, forming) = (record.slots, record.forming.is_some());
-                let may_split = map.level.allows(Feature::Splits);
-                *handle.extent.lock() = Extent { slots, forming, child, may_split };
-                handle.split_off.store(record.split_off, Release);
+            // The replica of one that the map does not have any more is about to go.
+            let Some(record) = map.shards.get(&id.0) else { continue };
+            let extent = Extent {
+                slots: record.slots,
+                forming: record.forming.is_some(),
+                child: children.get(&id.0).copied(),
+                may_split: map.level.allows(Feature::Splits),
+                merging: record.merging,
+                absorbs: absorbed.get(&id.0).copied(),
+                retention: record.retention,
+            };
+            handle.inherits.store(record.split_off || record.grown, Release);
+            *handle.extent.lock() = extent;
+            if extent.forming || extent.absorbs.is_some() {
+                taking.push(handle.clone());
             }
-            if handle.extent().forming {
-                forming.push(handle.clone());
-            } else {
+            if !extent.forming {
                 by_namespace.entry(handle.namespace).or_default().push(handle.clone());
             }
         }
         let first_slot = |handle: &Arc<ShardHandle>| map.shards.get(&handle.id.0).map(|record| record.slots.start);
         by_namespace.values_mut().for_each(|handles| handles.sort_by_key(first_slot));
-        RouteTable { map, shards, by_slot, by_namespace, forming }
+        RouteTable { map, shards, by_slot, by_namespace, taking }
     }
 
     /// The shard of a slot; a namespace that is not sharded has one shard for all of them.
@@ -349,14 +400,14 @@ impl RouteTable {
         }
     }
 
-    /// The shard that has a slot, as far as is known here. That is one that is being formed as soon as its replica here holds the slot:
+    /// The shard that has a slot, as far as is known here. That is one that takes it over as soon as its replica here holds the slot:
     /// the map says so a moment later, on each node at another time, and nodes that differ would send a client to and fro.
     #[must_use]
     pub fn holder(&self, namespace: NamespaceId, slot: Slot) -> Option<&Arc<ShardHandle>> {
         let holds = |shard: &&Arc<ShardHandle>| {
             shard.namespace == namespace && shard.held().is_some_and(|held| held.contains(slot))
         };
-        self.forming.iter().find(holds).or_else(|| self.shard(namespace, slot))
+        self.taking.iter().find(holds).or_else(|| self.shard(namespace, slot))
     }
 
     /// Shards that serve a namespace, in slot order.
@@ -364,7 +415,7 @@ impl RouteTable {
         self.by_namespace.get(&namespace).into_iter().flatten()
     }
 
-    /// All shards but those that are being formed. Their number rises whenever one gives slots to another.
+    /// All shards but those that are being formed, or are no more.
     pub fn serving(&self) -> impl Iterator<Item = &Arc<ShardHandle>> {
         self.by_namespace.values().flatten()
     }
@@ -383,12 +434,17 @@ impl RouteTable {
     /// # Errors
     /// When it is about all keys of a shard that was split since, or may have been: others would have to be asked, too.
     pub fn follow_slots(&self, request: &mut Request) -> Result<(), Fault> {
-        let Some(record) = self.map.shards.get(&request.shard.0).filter(|_| self.map.next_shard > 0) else {
+        if self.map.next_shard == 0 {
             return Ok(());
-        };
+        }
+        let Some(record) = self.map.shards.get(&request.shard.0) else { return self.follow_retired(request) };
         match request.work.scope() {
             Scope::Slot(slot) if !record.slots.contains(slot) => {
-                request.shard = self.shard(record.namespace, slot).map_or(request.shard, |holder| holder.id);
+                // It was sent ahead of the map, and those behind it go the same way.
+                let is_left =
+                    |s: &ShardHandle| s.extent().merging.is_some_and(|merging| merging.into == request.shard.0);
+                let holder = self.shard(record.namespace, slot).filter(|holder| !is_left(holder));
+                request.shard = holder.map_or(request.shard, |holder| holder.id);
                 Ok(())
             }
             Scope::Slots(slots) if slots != record.slots => Err(Fault::NotLeader { leader: None }),
@@ -396,6 +452,19 @@ impl RouteTable {
             Scope::Everything if self.by_slot.contains_key(&record.namespace) => Err(Fault::NotLeader { leader: None }),
             _ => Ok(()),
         }
+    }
+
+    /// The same for a shard that the map does not have.
+    fn follow_retired(&self, request: &mut Request) -> Result<(), Fault> {
+        let Some(retired) = self.map.retired.get(&request.shard.0) else { return Ok(()) };
+        let slot = match (request.work.scope(), &request.work) {
+            (Scope::Slot(slot), _) => Some(slot),
+            (Scope::Nothing, Work::Transaction { .. } | Work::Unwatch) => Some(Slot(retired.first_slot)),
+            _ => None,
+        };
+        let heir = slot.and_then(|slot| self.shard(retired.namespace, slot));
+        request.shard = heir.ok_or(Fault::NotLeader { leader: None })?.id;
+        Ok(())
     }
 }
 

@@ -398,3 +398,59 @@ fn who_does_not_know_of_the_split_does_not_read_half_of_the_keys() {
     bench.pass(Duration::from_secs(10));
     assert_eq!([reads(&bench, "DBSIZE"), reads(&bench, "GET {b}")], [None, Some(Reply::Null)]);
 }
+
+/// A bench on which the new shard, with one key, is to go back into the old one. That is merge 5.
+fn merging() -> Bench {
+    let mut bench = Bench::new();
+    bench.split();
+    bench.pass(Duration::from_secs(10));
+    bench.form();
+    assert_eq!(bench.run(NEW, "SET {a} 1"), ok());
+    bench.order(&Order::Merge { shard: NEW.0 });
+    bench
+}
+
+#[test]
+fn a_merge_goes_on_under_other_leaders_and_nothing_is_taken_twice() {
+    let mut bench = merging();
+    while bench.run(NEW, "GET {a}").is_some() {
+        bench.pass(TICK);
+    }
+    assert_eq!(bench.run(OLD, "GET {a}"), None, "nobody serves it for a moment");
+    bench.lead(NEW);
+    bench.lead(OLD);
+    bench.now = bench.now + Duration::from_secs(1);
+    bench.tell(vec![StateInput::Tick]);
+    bench.deliver(1);
+    let estate = bench.mail.back().cloned().unwrap();
+    bench.pass(Duration::from_secs(1));
+    assert_eq!(bench.run(OLD, "INCR {a}"), Some(Reply::Integer(2)));
+    bench.mail.push_back(estate);
+    bench.pass(Duration::from_secs(100));
+    assert_eq!(bench.run(OLD, "INCR {a}"), Some(Reply::Integer(3)));
+    bench.orders.dedup();
+    assert_eq!(bench.orders, [Order::EndMerge { shard: NEW.0, number: 5, merged: true }]);
+}
+
+#[test]
+fn a_merge_for_which_the_neighbour_is_not_ready_is_declined_for_good() {
+    let mut bench = merging();
+    bench.deaf = true;
+    bench.pass(Duration::from_secs(70));
+    bench.deaf = false;
+    bench.lead(NEW);
+    bench.pass(Duration::from_secs(5));
+    assert_eq!((bench.run(NEW, "GET {a}"), bench.run(OLD, "GET {a}")), (Some(Reply::bulk(b"1")), None));
+    bench.orders.dedup();
+    assert_eq!(bench.orders, [Order::EndMerge { shard: NEW.0, number: 5, merged: false }]);
+}
+
+#[test]
+fn what_is_sent_to_the_neighbour_overtakes_nothing() {
+    let (mut bench, mut client) = (merging(), Client::new());
+    bench.pass(Duration::from_secs(2));
+    assert_eq!(client.asks(&bench, "SET {a} 1"), [OLD]);
+    client.session.sent(OLD);
+    client.session.sent(NEW);
+    assert_eq!(client.asks(&bench, "SET {a} 1"), [NEW], "behind what is under way there");
+}

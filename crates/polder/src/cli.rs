@@ -1,7 +1,12 @@
 //! The command line.
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
-use server::SLOT_COUNT;
+mod cluster;
+
+pub use cluster::{
+    AdmissionMode, ClusterArgs, ClusterCommand, KeyspaceArgs, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs,
+};
+
+use clap::{Args, Parser, Subcommand};
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -64,6 +69,8 @@ pub enum Command {
     Import(ImportArgs),
     /// See and order where replicas are, and who may join
     Cluster(ClusterArgs),
+    /// Create, limit and delete keyspaces for etcd's clients
+    Keyspace(KeyspaceArgs),
     /// Let the number of nodes follow the load
     Scale(ScaleArgs),
     /// Run simulated clusters with faults and check what their clients saw
@@ -212,92 +219,6 @@ fn byte_count(text: &str) -> Result<u64, String> {
     };
     let count = text[..end].parse::<u64>().ok().and_then(|n| n.checked_mul(unit)).filter(|n| *n > 0);
     count.ok_or_else(|| "write a number of bytes, such as 50MB".to_owned())
-}
-
-#[derive(Args, Debug)]
-pub struct ClusterArgs {
-    /// HTTP address of any node
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379", global = true)]
-    pub http: String,
-    #[command(subcommand)]
-    pub command: ClusterCommand,
-}
-
-#[derive(Subcommand, Debug)]
-pub enum ClusterCommand {
-    /// Say which replicas move and which would be next, with the reasons
-    Plan,
-    /// Move everything away from a node, so that it can be switched off
-    Drain {
-        /// Its number
-        node: u64,
-    },
-    /// Let a node that was to be drained hold replicas again
-    Keep {
-        /// Its number
-        node: u64,
-    },
-    /// Take a node that holds nothing out of the cluster for good
-    Forget {
-        /// Its number
-        node: u64,
-    },
-    /// Say how many replicas each shard has
-    Replicas {
-        /// How many: 1, 3 or 5 for most
-        replicas: u8,
-        /// Only of this namespace [default: all of them]
-        #[arg(long, value_name = "NAME")]
-        namespace: Option<String>,
-    },
-    /// Split a shard of the namespace that is spread over shards, while it is used
-    Split {
-        /// Its number, as `polder status` shows it
-        shard: u32,
-        /// The first slot that goes to the new shard [default: the one that halves the data]
-        #[arg(long, value_name = "SLOT", value_parser = clap::value_parser!(u16).range(1..i64::from(SLOT_COUNT)))]
-        at: Option<u16>,
-    },
-    /// Move nothing unless it is ordered
-    Pause,
-    /// Let the rules place replicas again
-    Resume,
-    /// Compare the replicas of every shard now; what differs is rebuilt from the majority
-    Check,
-    /// Make a token that lets one new node in, once. It is printed here and nowhere else
-    Token {
-        /// For how long it is good, such as 30m
-        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
-        ttl: Duration,
-        /// The number of the new node, whose earlier token ends by this [default: the next free one]
-        #[arg(long, value_name = "N")]
-        node: Option<u64>,
-    },
-    /// Say who may become a node
-    Admission {
-        /// Whoever reaches a node and knows the cluster's name, or only who shows a token
-        mode: AdmissionMode,
-    },
-    /// Say which node to restart next with a new version, and whether now
-    Upgrade(UpgradeArgs),
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum AdmissionMode {
-    /// Every node that applies is let in
-    Open,
-    /// A new node needs a token
-    Token,
-}
-
-#[derive(Args, Debug)]
-pub struct UpgradeArgs {
-    /// Wait until a node may be restarted, or nothing is left to restart
-    #[arg(long)]
-    pub wait: bool,
-    /// Let the cluster use what the new version brought; after that no node can go back to the earlier one
-    #[arg(long, conflicts_with = "wait")]
-    pub finish: bool,
 }
 
 #[derive(Args, Debug)]

@@ -1,16 +1,17 @@
 //! `polder cluster`: where replicas are to be, and why; who may join.
 
-use crate::cli::{AdmissionMode, ClusterArgs, ClusterCommand, EXIT_FAILED, EXIT_USAGE, print};
-use crate::http::{self, Response};
-use crate::upgrade;
+use crate::admin::{self, Failure};
+use crate::cli::{AdmissionMode, ClusterArgs, ClusterCommand, print};
+use crate::{recover, upgrade};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
+use server::Order;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// An order is a write: it waits for a leader, if there is none.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+/// A merge is over in a moment, or is given up after a minute.
+const MERGE_LIMIT: Duration = Duration::from_secs(90);
 
 /// The body of `GET /cluster/plan`.
 #[derive(Default, Deserialize)]
@@ -23,6 +24,8 @@ struct Plan {
     draining: BTreeMap<u64, usize>,
     moving: BTreeMap<u32, Vec<u64>>,
     splitting: BTreeMap<u32, u16>,
+    merging: BTreeMap<u32, u32>,
+    regional_shortages: BTreeMap<String, (usize, usize)>,
     shortage: Option<(usize, usize)>,
     next: Vec<Step>,
 }
@@ -51,73 +54,65 @@ struct Made {
 }
 
 /// Asks a node, or orders something.
-pub fn run(args: &ClusterArgs) -> ExitCode {
+pub fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
     let address = &args.http;
-    let answer = match &args.command {
-        ClusterCommand::Upgrade(args) => return upgrade::run(address, args),
-        ClusterCommand::Plan => http::get(address, "/cluster/plan", ANSWER_LIMIT),
-        ClusterCommand::Check => http::post(address, "/cluster/check", "", ANSWER_LIMIT),
-        ClusterCommand::Token { ttl, node } => {
-            let wish = json!({ "ttl_ms": ttl.as_millis() as u64, "node": node });
-            http::post(address, "/cluster/tokens", &wish.to_string(), ANSWER_LIMIT)
-        }
-        command => http::post(address, "/cluster/orders", &order(command).to_string(), ANSWER_LIMIT),
+    let order = |order| {
+        admin::order(address, &order).map(|()| "done; `polder cluster plan` shows what follows from it\n".to_owned())
     };
-    match answer {
-        Ok(Response { code: 200, body }) => match &args.command {
-            ClusterCommand::Plan => match serde_json::from_str::<Plan>(&body) {
-                Ok(plan) => print(&render(&plan)),
-                Err(error) => return fail(&format!("the answer of {address} is not a plan: {error}")),
-            },
-            ClusterCommand::Token { .. } => match serde_json::from_str::<Made>(&body) {
-                Ok(made) => show(&made),
-                Err(error) => return fail(&format!("the answer of {address} is not a token: {error}")),
-            },
-            ClusterCommand::Check => print("replicas are being compared; `polder status` shows which differ\n"),
-            _ => print("done; `polder cluster plan` shows what follows from it\n"),
-        },
-        Ok(Response { code: 409, body }) => {
-            eprintln!("polder: refused, and nothing was changed: {}", body.trim_end());
-            return EXIT_USAGE.into();
+    let told = match args.command {
+        ClusterCommand::Upgrade(args) => return upgrade::run(address, &args),
+        ClusterCommand::Recover(args) => recover::run(address, &args)?,
+        ClusterCommand::Plan => render(&admin::get(address, "/cluster/plan")?),
+        ClusterCommand::Check => {
+            admin::post(address, "/cluster/check", "")?;
+            "replicas are being compared; `polder status` shows which differ\n".to_owned()
         }
-        Ok(Response { code, body }) => return fail(&format!("{address} answers {code}: {}", body.trim_end())),
-        Err(error) => return fail(&format!("{address} cannot be asked: {error}")),
-    }
-    ExitCode::SUCCESS
+        ClusterCommand::Token { ttl, node } => return token(address, ttl, node),
+        ClusterCommand::Merge { shard } => merge(address, shard)?,
+        ClusterCommand::Drain { node } => order(Order::Drain { node })?,
+        ClusterCommand::Keep { node } => order(Order::Keep { node })?,
+        ClusterCommand::Forget { node } => order(Order::Forget { node })?,
+        ClusterCommand::Replicas { replicas, namespace } => order(Order::Replicate { namespace, replicas })?,
+        ClusterCommand::Reside { namespace, regions, .. } => {
+            order(Order::Reside { namespace, regions: regions.into_iter().collect() })?
+        }
+        ClusterCommand::Admission { mode } => order(Order::Admission { by_token: mode == AdmissionMode::Token })?,
+        ClusterCommand::Split { shard, at } => order(Order::Split { shard, at })?,
+        ClusterCommand::Pause => order(Order::Pause)?,
+        ClusterCommand::Resume => order(Order::Resume)?,
+    };
+    print(&told);
+    Ok(ExitCode::SUCCESS)
 }
 
 /// The token alone goes to standard output, for scripts.
-fn show(made: &Made) {
-    print(&format!("{}\n", made.token));
-    let Made { node, address, .. } = made;
+fn token(address: &str, ttl: Duration, node: Option<u64>) -> Result<ExitCode, Failure> {
+    let wish = json!({ "ttl_ms": ttl.as_millis() as u64, "node": node });
+    let made = serde_json::from_str(&admin::post(address, "/cluster/tokens", &wish.to_string())?);
+    let Made { token, node, address } =
+        made.map_err(|e| Failure::failed(format!("the answer of {address} is not a token: {e}")))?;
+    print(&format!("{token}\n"));
     eprintln!("    lets node {node} in, once: POLDER_JOIN_TOKEN=… polder join {address}");
+    Ok(ExitCode::SUCCESS)
 }
 
-fn fail(why: &str) -> ExitCode {
-    eprintln!("polder: {why}\n    name the HTTP address of a running node with --http");
-    EXIT_FAILED.into()
-}
-
-/// What a command says to the node.
-fn order(command: &ClusterCommand) -> Value {
-    match command {
-        ClusterCommand::Plan | ClusterCommand::Check | ClusterCommand::Token { .. } | ClusterCommand::Upgrade(_) => {
-            Value::Null
-        }
-        ClusterCommand::Drain { node } => json!({ "order": "drain", "node": node }),
-        ClusterCommand::Keep { node } => json!({ "order": "keep", "node": node }),
-        ClusterCommand::Forget { node } => json!({ "order": "forget", "node": node }),
-        ClusterCommand::Replicas { replicas, namespace: None } => json!({ "order": "replicate", "replicas": replicas }),
-        ClusterCommand::Replicas { replicas, namespace } => {
-            json!({ "order": "replicate", "replicas": replicas, "namespace": namespace })
-        }
-        ClusterCommand::Admission { mode } => {
-            json!({ "order": "admission", "by_token": *mode == AdmissionMode::Token })
-        }
-        ClusterCommand::Split { shard, at: None } => json!({ "order": "split", "shard": shard }),
-        ClusterCommand::Split { shard, at } => json!({ "order": "split", "shard": shard, "at": at }),
-        ClusterCommand::Pause => json!({ "order": "pause" }),
-        ClusterCommand::Resume => json!({ "order": "resume" }),
+/// Orders a merge and waits for its end, because the shard may decline.
+fn merge(address: &str, shard: u32) -> Result<String, Failure> {
+    let before = admin::map(address)?.next_shard;
+    admin::order(address, &Order::Merge { shard })?;
+    let merged = admin::wait_for(MERGE_LIMIT, || {
+        let map = admin::map(address)?;
+        let record = map.shards.get(&shard);
+        let is_over = map.next_shard > before && record.is_none_or(|record| record.merging.is_none());
+        Ok(is_over.then_some(record.is_none()))
+    })?;
+    match merged {
+        Some(true) => Ok(format!("s{shard} is merged into its neighbour\n")),
+        Some(false) => Err(Failure::failed(format!(
+            "s{shard} stays as it is: it holds more than {} MiB, or its neighbour was not ready",
+            server::MERGE_BYTES_MAX >> 20
+        ))),
+        None => Err(Failure::failed(format!("s{shard} is still being merged; see `polder cluster plan`"))),
     }
 }
 
@@ -127,6 +122,9 @@ fn render(plan: &Plan) -> String {
         lines.push("Placement is paused: nothing moves before `polder cluster resume`.".to_owned());
     }
     lines.extend(plan.stuck.iter().map(explain));
+    if !plan.stuck.is_empty() {
+        lines.push("If they are gone for good, `polder cluster recover` says what it takes to go on.".to_owned());
+    }
     for (node, replicas) in &plan.silent {
         lines.push(format!("n{node} is not heard: {replicas} replicas are there."));
     }
@@ -144,6 +142,12 @@ fn render(plan: &Plan) -> String {
     }
     for (shard, at) in &plan.splitting {
         lines.push(format!("s{shard} is being split at slot {at}."));
+    }
+    for (shard, into) in &plan.merging {
+        lines.push(format!("s{shard} is being merged into s{into}."));
+    }
+    for (namespace, (able, wanted)) in &plan.regional_shortages {
+        lines.push(format!("{able} nodes in the regions of namespace {namespace} can hold replicas, and it wants {wanted}: start or add one there."));
     }
     if let Some((able, wanted)) = plan.shortage {
         lines.push(format!("{able} nodes can hold replicas, and shards want {wanted}: start or add one."));
@@ -178,7 +182,7 @@ mod tests {
         let plan = |json| render(&serde_json::from_str(json).unwrap());
         assert_eq!(plan("{}"), "Every replica is where it should be.\n");
         let body = r#"{"paused": true, "draining": {"4": 2, "5": 0}, "moving": {"7": [1, 2]}, "later": 1, "shortage": [2, 3],
-                       "splitting": {"3": 500},
+                       "splitting": {"3": 500}, "merging": {"5": 4},
                        "stuck": [{"shards": [2, 9], "missing": [6, 8], "needed": 1}, {"shards": [3], "missing": [6], "needed": 1}],
                        "silent": {"6": 3, "8": 2}, "full": [1],
                        "next": [{"reason": "shard 8: node 4 is being drained; node 1 takes its replica", "order": {}}]}"#;
@@ -186,6 +190,7 @@ mod tests {
 Placement is paused: nothing moves before `polder cluster resume`.
 s2 s9 lost the majority: n6 n8 not heard. Start 1 of n6 n8 again, with the data_dir as it was.
 s3 lost the majority: n6 not heard. Start n6 again, with the data_dir as it was.
+If they are gone for good, `polder cluster recover` says what it takes to go on.
 n6 is not heard: 3 replicas are there.
 n8 is not heard: 2 replicas are there.
 n1 is given no replicas: its disk is full.
@@ -193,6 +198,7 @@ n4 is being drained: 2 replicas are left.
 n5 is drained: it holds nothing and can be switched off.
 s7 moves to n1 n2.
 s3 is being split at slot 500.
+s5 is being merged into s4.
 2 nodes can hold replicas, and shards want 3: start or add one.
 next: shard 8: node 4 is being drained; node 1 takes its replica
 ";

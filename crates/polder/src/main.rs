@@ -6,7 +6,8 @@
 //!   polder join       ─▶ the same, for a node that comes into a cluster with a token
 //!   polder status     ─▶ GET /status of a node
 //!   polder import     ─▶ import: from a Redis or an RDB file into a cluster
-//!   polder cluster    ─▶ where replicas are to be: plan, drain, pause; who may join; rolling upgrades
+//!   polder cluster    ─▶ where replicas are to be: plan, drain, pause; who may join; rolling upgrades; recovery
+//!   polder keyspace   ─▶ coordination keyspaces, and how much each keeps
 //!   polder scale     ─▶ how many nodes there are to be: a controller outside of them, and a day to try a policy on
 //!   polder sim       histories of simulated clusters, by seed
 //!   polder config     check a file · print the annotated defaults
@@ -17,12 +18,15 @@
 //!
 //! Not here: signals of a single node and its drain (`server::run`).
 
+mod admin;
 mod cli;
 mod cluster;
 mod dev;
 mod http;
 mod import;
 mod join;
+mod keyspace;
+mod recover;
 mod scale;
 mod sim;
 mod start;
@@ -45,7 +49,8 @@ fn main() -> ExitCode {
         Command::Join(args) => join::run(&args),
         Command::Status(args) => status::run(&args),
         Command::Import(args) => import::run(&args),
-        Command::Cluster(args) => cluster::run(&args),
+        Command::Cluster(args) => admin::conclude(cluster::run(args)),
+        Command::Keyspace(args) => admin::conclude(keyspace::run(args)),
         Command::Scale(args) => scale::run(&args),
         Command::Sim(args) => sim::run_sim(&args),
         Command::Config(ConfigCommand::Check(args)) => start::check(&args),

@@ -1,5 +1,6 @@
 //! What a node says of its cluster, and `polder status`.
 
+use crate::admin::ANSWER_LIMIT;
 use crate::cli::{EXIT_FAILED, EXIT_NO_LEADER, StatusArgs, print};
 use crate::http;
 use crate::table::{align, row, span};
@@ -7,9 +8,6 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
-
-/// A node that lives answers in milliseconds; the rest is for a slow network.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
 /// The body of `GET /status`. Fields that a node of another version does not send are empty.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -26,6 +24,8 @@ pub struct Status {
     pub knows: u32,
     /// Whether it can serve.
     pub ready: bool,
+    /// Why it cannot, in words.
+    pub unready: Vec<String>,
     /// How replicas differed when they were last compared, in words.
     pub differences: Vec<String>,
     /// The nodes it knows.
@@ -43,6 +43,7 @@ pub struct NodeStatus {
     pub redis_cluster: String,
     pub http: String,
     pub zone: String,
+    pub region: String,
     /// Heard from lately; absent if the node that answered does not say.
     pub alive: Option<bool>,
     /// `alive`, or what is wrong with it; empty from an earlier version.
@@ -191,6 +192,7 @@ fn render(status: &Status) -> String {
             (state, _) => state,
         };
         let zone = if n.zone.is_empty() { "-" } else { &n.zone };
+        let zone = if n.region.is_empty() { zone.to_owned() } else { format!("{}/{zone}", n.region) };
         nodes.push(row([
             &format!("n{}", n.id),
             &state,
@@ -215,6 +217,7 @@ fn render(status: &Status) -> String {
     lines.push(String::new());
     lines.push(summary(status));
     lines.extend(status.nodes.iter().flat_map(NodeStatus::explain));
+    lines.extend(status.unready.iter().map(|why| format!("n{} is not ready: {why}", status.node)));
     lines.extend(status.differences.iter().map(|how| format!("REPLICAS DIFFERED: {how}")));
     if status.level < status.knows {
         let (level, knows) = (status.level, status.knows);

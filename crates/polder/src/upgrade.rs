@@ -1,10 +1,10 @@
 //! `polder cluster upgrade`: which node is to be restarted next with a later version, whether now, and the end of the
 //! upgrade. What is decided is `server::upgrade`'s; here the nodes are asked, and people are told.
 
+use crate::admin::{ANSWER_LIMIT, Failure, map, order};
 use crate::cli::{EXIT_NOT_NOW, UpgradeArgs, print};
 use crate::cluster::names;
 use crate::http;
-use crate::scale::{Failure, map, order};
 use crate::status::Status;
 use crate::table::{align, row};
 use server::upgrade::{Advice, Found, Program, advise, latest};
@@ -14,8 +14,6 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A node that lives answers in milliseconds; the rest is for a slow network.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 /// What others have, a replica applies after a heartbeat at the latest. One that has not after so many looks is behind.
 const LOOKS: u32 = 5;
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
@@ -31,12 +29,8 @@ struct Look {
 }
 
 /// Carries the command out.
-pub fn run(address: &str, args: &UpgradeArgs) -> ExitCode {
-    let done = if args.finish { finish(address) } else { guide(address, args.wait) };
-    done.unwrap_or_else(|failure| {
-        eprintln!("polder: {}", failure.message);
-        failure.code.into()
-    })
+pub fn run(address: &str, args: &UpgradeArgs) -> Result<ExitCode, Failure> {
+    if args.finish { finish(address) } else { guide(address, args.wait) }
 }
 
 /// Says what to do next; with `wait` not before something can be done.

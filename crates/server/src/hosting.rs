@@ -114,7 +114,9 @@ impl Node {
             by_worker[worker_of(shard, self.workers.len())].push(ConsensusInput::Place(shard, placement));
         }
         for shard in abandoned {
-            tracing::info!(%shard, "a shard that was being formed is given up");
+            if before.shards.get(&shard).is_some_and(|handle| handle.extent().forming) {
+                tracing::info!(%shard, "a shard that was being formed is given up");
+            }
             by_worker[worker_of(shard, self.workers.len())].push(ConsensusInput::Abandon(shard));
         }
         for (worker, mut inputs) in self.workers.iter().zip(by_worker) {

@@ -10,6 +10,9 @@
 //!   POST /cluster/orders  a change of the map: `cluster::Order`, JSON
 //!   POST /cluster/tokens  makes a token that lets a new node in
 //!   POST /cluster/check   compares the replicas of all shards
+//!   GET /recovery/logs    where the logs of this node's replicas end
+//!   POST /recovery/heir   these shards go on from this node's replicas alone
+//!   POST /recovery/led    200 when this shard has a leader that a majority follows
 //! ```
 
 mod check;
@@ -17,6 +20,7 @@ mod groups;
 mod health;
 mod machine;
 mod placement;
+mod recovery;
 mod tokens;
 
 use crate::clock;
@@ -62,6 +66,9 @@ pub async fn serve(node: Arc<Node>, listener: TcpListener) {
         .route("/cluster/orders", post(placement::order))
         .route("/cluster/tokens", post(tokens::make))
         .route("/cluster/check", post(check::begin))
+        .route("/recovery/logs", get(recovery::logs))
+        .route("/recovery/heir", post(recovery::heir))
+        .route("/recovery/led", post(recovery::led))
         .with_state(node);
     accept(app, listener).await;
 }
@@ -152,6 +159,8 @@ struct StatusBody {
     /// The highest level that this node knows.
     knows: u32,
     ready: bool,
+    /// Why it is not.
+    unready: Vec<String>,
     /// How replicas differed that were not found equal since.
     differences: Vec<String>,
     nodes: Vec<NodeBody>,
@@ -167,6 +176,7 @@ struct NodeBody {
     etcd: String,
     peer: String,
     zone: String,
+    region: String,
     alive: bool,
     state: NodeState,
     /// Why it is in that state, if it is not simply alive.
@@ -200,6 +210,7 @@ async fn status(State(node): State<Arc<Node>>) -> Json<StatusBody> {
             etcd: n.etcd.clone(),
             peer: n.peer.clone(),
             zone: n.zone.clone(),
+            region: n.region.clone(),
             alive: node.alive(NodeId(*id)),
             state: NodeState::of(&evidence),
             evidence,
@@ -219,13 +230,15 @@ async fn status(State(node): State<Arc<Node>>) -> Json<StatusBody> {
             hosted: s.local.is_some(),
         })
     });
+    let unready = reasons(&node);
     Json(StatusBody {
         node: node.id.0,
         cluster: node.config.cluster.clone(),
         version: VERSION,
         level: map.level.0,
         knows: node.config.knows.0,
-        ready: reasons(&node).is_empty(),
+        ready: unready.is_empty(),
+        unready,
         differences: node.differences().into_iter().map(|(shard, how)| format!("{shard}: {how}")).collect(),
         nodes: nodes.collect(),
         shards: shards.collect(),

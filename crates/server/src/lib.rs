@@ -35,6 +35,8 @@ mod telemetry;
 mod worker;
 
 /// What `GET /cluster/map` answers, and what is decided from it, for programs that steer a cluster from outside.
-pub use cluster::{ClusterMap, Level, Order, SLOT_COUNT, scaling, upgrade};
+pub use cluster::{
+    ClusterMap, Level, Order, Retention, SLOT_COUNT, placement::MERGE_BYTES_MAX, recovery, scaling, upgrade,
+};
 pub use error::StartError;
 pub use server::{Server, run};

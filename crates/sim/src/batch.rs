@@ -30,8 +30,8 @@ pub struct Summary {
     pub snapshots: u64,
     /// Replicas rebuilt.
     pub rebuilt: u64,
-    /// Splits of shards that were given up.
-    pub unsplit: u64,
+    /// Splits, merges and keyspaces that were given up, or deleted.
+    pub given_up: u64,
     /// Requests by workload.
     pub requests: BTreeMap<&'static str, u64>,
     /// Seeds with a history that no search decided.
@@ -51,7 +51,7 @@ impl Summary {
         self.counts.merge(&outcome.counts);
         self.snapshots += outcome.snapshots;
         self.rebuilt += outcome.rebuilt;
-        self.unsplit += outcome.unsplit;
+        self.given_up += outcome.given_up;
         for (name, n) in &outcome.requests {
             *self.requests.entry(name).or_default() += n;
         }
@@ -69,7 +69,7 @@ impl Summary {
         self.counts.merge(&other.counts);
         self.snapshots += other.snapshots;
         self.rebuilt += other.rebuilt;
-        self.unsplit += other.unsplit;
+        self.given_up += other.given_up;
         for (name, n) in other.requests {
             *self.requests.entry(name).or_default() += n;
         }
@@ -108,7 +108,7 @@ impl fmt::Display for Summary {
         }
         writeln!(f, "  {:<32}{:>12}", "(snapshots installed)", self.snapshots)?;
         writeln!(f, "  {:<32}{:>12}", "(replicas rebuilt)", self.rebuilt)?;
-        writeln!(f, "  {:<32}{:>12}", "(splits given up)", self.unsplit)
+        writeln!(f, "  {:<32}{:>12}", "(given up, or deleted)", self.given_up)
     }
 }
 

@@ -100,11 +100,15 @@ pub enum Kind {
     Rise,
     /// A shard was split.
     Split,
+    /// A shard was merged into its neighbour.
+    Merge,
+    /// A coordination keyspace was created.
+    Keyspace,
 }
 
 impl Kind {
     /// All of them, in the order of reports.
-    pub const ALL: [Kind; 46] = [
+    pub const ALL: [Kind; 48] = [
         Kind::Loss,
         Kind::Delay,
         Kind::Duplication,
@@ -151,6 +155,8 @@ impl Kind {
         Kind::Outdated,
         Kind::Rise,
         Kind::Split,
+        Kind::Merge,
+        Kind::Keyspace,
     ];
 
     /// Its name in reports.
@@ -203,11 +209,13 @@ impl Kind {
             Kind::Outdated => "earlier version refused",
             Kind::Rise => "level raised",
             Kind::Split => "shard split",
+            Kind::Merge => "shard merged",
+            Kind::Keyspace => "keyspace created",
         }
     }
 
     /// What a seed may draw as an event of its schedule; the others follow from rates, shape or other faults.
-    pub const SCHEDULED: [Kind; 30] = [
+    pub const SCHEDULED: [Kind; 32] = [
         Kind::Partition,
         Kind::PartialPartition,
         Kind::OneWayCut,
@@ -238,6 +246,8 @@ impl Kind {
         Kind::ClockStep,
         Kind::Move,
         Kind::Split,
+        Kind::Merge,
+        Kind::Keyspace,
     ];
 
     /// Destroys data on one node: the atlas decides whether it may happen.

@@ -83,6 +83,8 @@ pub struct Shape {
     pub split_above: u64,
     /// A new shard that takes nothing for so long is given up.
     pub split_patience: Duration,
+    /// A shard that holds more bytes declines to be merged.
+    pub merge_bytes: usize,
 }
 
 /// Chance.
@@ -168,6 +170,7 @@ impl Shape {
             check: true,
             split_above: 0,
             split_patience: Duration::from_secs(8),
+            merge_bytes: 1 << 20,
         }
     }
 
@@ -191,6 +194,7 @@ impl Shape {
             split_above: pick(rng, &[0, 0, 0, 30_000]),
             // Hardly longer than it takes to found a shard, so that some splits are given up.
             split_patience: Duration::from_secs(pick(rng, &[2, 8])),
+            merge_bytes: pick(rng, &[2_000, 1 << 20, 1 << 20]) as usize,
         }
     }
 }
@@ -227,6 +231,10 @@ fn schedule(shape: &Shape, faulty: Duration, rng: &mut Rng) -> Vec<Fault> {
     let mut kinds = Vec::new();
     for _ in 0..most {
         kinds.push(Kind::SCHEDULED[rng.below(Kind::SCHEDULED.len() as u64) as usize]);
+    }
+    // Slots that go and come back meet what they left behind.
+    if kinds.contains(&Kind::Merge) {
+        kinds.extend([Kind::Split, Kind::Merge]);
     }
     // Most seeds kill: many of the other faults show only in what a process finds when it starts again.
     if !rng.one_in(3) {

@@ -77,8 +77,8 @@ pub struct Outcome {
     pub snapshots: u64,
     /// Replicas rebuilt.
     pub rebuilt: u64,
-    /// Splits of shards that were given up.
-    pub unsplit: u64,
+    /// Splits, merges and keyspaces that were given up, or deleted.
+    pub given_up: u64,
     /// Requests by workload.
     pub requests: BTreeMap<&'static str, u64>,
     /// Histories of a workload that no search decided: no failure, and no proof either.
@@ -119,7 +119,7 @@ pub fn run(plan: &Plan) -> Outcome {
         counts: world.counts(),
         snapshots: world.transfers.0,
         rebuilt: world.transfers.1,
-        unsplit: world.splits().1,
+        given_up: world.given_up(),
         notes: std::mem::take(&mut world.notes),
         ..Outcome::default()
     };

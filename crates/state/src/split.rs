@@ -103,6 +103,7 @@ pub fn read_slots(r: &mut Reader) -> Result<SlotRange, DecodeError> {
     let (start, end) = (u16::try_from(r.varint()?), u16::try_from(r.varint()?));
     match (start, end) {
         (Ok(start), Ok(end)) if start <= end && end <= SlotRange::ALL.end => Ok(SlotRange { start, end }),
+        (Ok(start), Ok(end)) if (SlotRange { start, end }) == SlotRange::NONE => Ok(SlotRange::NONE),
         _ => Err(DecodeError::Malformed("a range of slots")),
     }
 }
@@ -299,18 +300,14 @@ fn read_on(
 /// # Errors
 /// As `held`.
 pub fn give(view: &dyn View, left: SlotRange, given: &Given) -> Result<Batch, EngineError> {
-    let (mut held, mut record) = (Vec::new(), Vec::new());
-    put_slots(left, &mut held);
+    let mut record = Vec::new();
     record.put_varint(u64::from(given.to.0));
     given.last.put(&mut record);
     put_slots(given.slots, &mut record);
     // A sharded namespace has one database.
     let keyspace = read_directory(view)?[0];
-    let mut ops = vec![
-        put(&HELD_KEY, held),
-        put(&GIVEN_KEY, record),
-        Op::Put(records::garbage_slots(keyspace, given.slots), Bytes::new()),
-    ];
+    let mut ops =
+        vec![hold(left), put(&GIVEN_KEY, record), Op::Put(records::garbage_slots(keyspace, given.slots), Bytes::new())];
     let mut budget = Budget::read(view)?;
     if budget.limit > 0 {
         let (mut part, mut whole) = (0, 0);
@@ -371,9 +368,7 @@ pub fn clear(view: &dyn View) -> Result<Option<Batch>, EngineError> {
 /// # Errors
 /// As `held`.
 pub fn open(view: &dyn View, slots: SlotRange) -> Result<Batch, EngineError> {
-    let mut held = Vec::new();
-    put_slots(slots, &mut held);
-    let mut ops = vec![put(&HELD_KEY, held), Op::Delete(Bytes::from_static(&TAKEN_KEY))];
+    let mut ops = vec![hold(slots), Op::Delete(Bytes::from_static(&TAKEN_KEY))];
     let mut budget = Budget::read(view)?;
     if budget.limit > 0 {
         budget.halve();
@@ -381,6 +376,13 @@ pub fn open(view: &dyn View, slots: SlotRange) -> Result<Batch, EngineError> {
         ops.push(Op::Put(Bytes::from_static(&BUDGET_KEY), budget.encode()));
     }
     Ok(Batch { ops })
+}
+
+/// The shard holds these slots from here on.
+pub(crate) fn hold(slots: SlotRange) -> Op {
+    let mut held = Vec::new();
+    put_slots(slots, &mut held);
+    put(&HELD_KEY, held)
 }
 
 fn put(key: &'static [u8], value: Vec<u8>) -> Op {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use command::{Reply, SlotRange, slot_of};
 use state::records::{Kind, slot_of_record};
 use state::split::{Copying, Given, Mark, give, goes_with, open};
-use state::{Budget, Layout};
+use state::{Budget, Layout, merge};
 use std::collections::BTreeSet;
 use stdx::{Rng, ShardId};
 use storage::Op;
@@ -24,6 +24,10 @@ fn run(shard: &mut Shard, line: &str) -> Reply {
 
 /// Changes something: keys of every type, small and spilled, that expire and are flushed.
 fn change(shard: &mut Shard, rng: &mut Rng) {
+    change_within(shard, SlotRange::ALL, rng);
+}
+
+fn change_within(shard: &mut Shard, slots: SlotRange, rng: &mut Rng) {
     let (key, n) = (rng.below(KEYS), rng.below(1_000));
     shard.env.now_ms += rng.below(20);
     let line = match rng.below(40) {
@@ -49,7 +53,10 @@ fn change(shard: &mut Shard, rng: &mut Rng) {
             return;
         }
     };
-    run(shard, &line);
+    let command = command(&text::words(&line)).unwrap();
+    if command.keys().all(|key| slots.contains(slot_of(key))) {
+        shard.run(&command);
+    }
 }
 
 /// Lets a shard be used while a part of it is copied, until the copy is complete.
@@ -151,4 +158,51 @@ fn a_shard_is_emptied_in_steps() {
     }
     assert!(steps > 1 && shard.base.0.is_empty());
     assert!(!goes_with(&[Kind::Split as u8, 1], GIVEN));
+}
+
+/// Keys with what they hold.
+fn dumps(shard: &mut Shard) -> Vec<(Bytes, Reply)> {
+    let names = names(shard);
+    let dump = |name: Bytes| (name.clone(), shard.run(&command(&[b"DUMP", &name[..]]).unwrap()));
+    names.into_iter().map(dump).collect()
+}
+
+/// Both have lived on their own: flushes gave them other keyspaces, and they numbered their collections alike.
+#[test]
+fn a_merged_shard_has_the_keys_of_both_as_they_were() {
+    for seed in 0..60 {
+        let mut rng = Rng::new(seed);
+        let [mut left, mut right] = [LEFT, GIVEN].map(|slots| {
+            let mut shard = Shard::new(Layout::Sharded, Pace { group: 3, lag: 2 }, seed);
+            run(&mut shard, "CONFIG SET maxmemory 100000000 shards 32");
+            (0..rng.below(2_000)).for_each(|_| change_within(&mut shard, slots, &mut rng));
+            shard
+        });
+        let mut both = [dumps(&mut left), dumps(&mut right)].concat();
+        both.sort_by(|a, b| a.0.cmp(&b.0));
+        right.say(&merge::retire());
+        assert_eq!(right.directory.held(), Some(SlotRange::NONE));
+        let estate = merge::estate(&right.base, GIVEN, usize::MAX).unwrap().unwrap();
+        let batch = merge::absorb(&left.base, 19, SlotRange::ALL, estate).unwrap();
+        left.say(&batch);
+        assert!(merge::is_closed(&left.base, 19).unwrap() && !merge::is_closed(&left.base, 20).unwrap());
+        clean(&mut left);
+        assert_eq!(dumps(&mut left), both, "seed {seed}");
+        assert_eq!(Budget::read(&left.base).unwrap().shards, 16, "it may hold what both did");
+        (0..500).for_each(|_| change(&mut left, &mut rng));
+        clean(&mut left);
+    }
+}
+
+#[test]
+fn slots_come_back_only_when_what_they_left_is_gone() {
+    let mut shard = Shard::new(Layout::Sharded, Pace { group: 1, lag: 0 }, 1);
+    run(&mut shard, "SET {a} \"v\"*100");
+    shard.settle();
+    assert_eq!(merge::estate(&shard.base, SlotRange::ALL, 100).unwrap(), None, "it holds too much");
+    let batch = give(&shard.base, LEFT, &Given { to: ShardId(19), last: Mark::default(), slots: GIVEN }).unwrap();
+    shard.say(&batch);
+    assert!(!merge::can_absorb(&shard.base).unwrap());
+    clean(&mut shard);
+    assert!(merge::can_absorb(&shard.base).unwrap());
 }

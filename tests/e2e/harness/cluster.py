@@ -41,6 +41,7 @@ STOP_SECONDS = 30.0
 SETTLED_SECONDS = 1.0
 REST_SECONDS = 25.0
 LEADER_SECONDS = 30.0
+ADMIN_SECONDS = 60.0
 
 # Settings of nodes on a shared machine, which may stand still for a second or two. As they are shipped, they would then take one another
 # for dead, and requests would run out of time: errors that docs/errors.md allows, and that most tests are not about. A request ends before
@@ -232,6 +233,12 @@ class DevCluster(_Owned):
                 return answer.status, answer.read()
         except urllib.error.HTTPError as error:
             return error.code, error.read()
+
+    def admin(self, index, *words):
+        """A subcommand of `polder`, asked of one node: exit code and what it says."""
+        command = [*self.command, *words, "--http", f"{self.nodes[index].host}:{self.nodes[index].http}"]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=ADMIN_SECONDS * TIME_SCALE)
+        return done.returncode, done.stdout + done.stderr
 
     def status(self, index):
         """`/status` as the node sees it; `None` when it does not answer."""

@@ -1,5 +1,6 @@
 """Leaders that die, or that their peers cannot hear, while a test goes on."""
 
+import signal
 import subprocess
 import threading
 from contextlib import contextmanager
@@ -51,6 +52,13 @@ def killed(system, victim):
         yield
     finally:
         system.start_node(victim)
+
+
+@contextmanager
+def crashed(system, victim):
+    """kill -9 of a node of a development cluster, which starts it again by itself."""
+    system.signal(victim, signal.SIGKILL)
+    yield
 
 
 @contextmanager

@@ -19,6 +19,11 @@ REBUILD_SECONDS = 25.0
 LEAD_SECONDS = 40.0
 
 
+def order(system, index, *words):
+    """`polder cluster …`, asked of one node: exit code and what it says."""
+    return system.admin(index, "cluster", *words)
+
+
 class Nodes(DevCluster):
     """Nodes with given settings, each a process of its own that stays down once it is killed."""
 

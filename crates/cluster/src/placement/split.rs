@@ -1,6 +1,6 @@
 //! Which shard is split next: one that holds too much, or is asked too much for one leader.
 //!
-//! This comes to an end by itself. No split is undone, each leaves at most three quarters in either shard, and what was measured counts
+//! This comes to an end by itself. No split is undone while it is needed, each leaves at most three quarters in either shard, and what was measured counts
 //! for the slots that the shard had then: both halves are measured anew before either is split again.
 
 use super::{Planner, Rules, Step};
@@ -63,7 +63,7 @@ impl Planner<'_> {
     pub(super) fn split(&self) -> Option<Step> {
         let shards = &self.map.shards;
         let may_split = self.rules.may_split() && self.map.level.allows(Feature::Splits);
-        if !may_split || shards.values().any(|s| s.forming.is_some()) {
+        if !may_split || shards.values().any(|s| s.forming.is_some() || s.merging.is_some()) {
             return None;
         }
         let most = SHARDS_PER_NODE * self.map.nodes.len();

@@ -1,18 +1,19 @@
 use super::*;
 use crate::level::{Feature, Level};
-use crate::testing::{map, node};
+use crate::testing::{after, map, node};
 use crate::{SLOT_COUNT, SlotRange};
 
 const LONG: Duration = Duration::from_secs(60);
 
 /// Carries plans out until there is nothing to do; a shard arrives at once if it has a leader, else never. Returns the number of
 /// replicas that moved.
-fn settle(map: &mut ClusterMap, silent: &BTreeMap<u64, Duration>) -> usize {
-    let rules = Rules::default();
+fn settle<'a>(map: &mut ClusterMap, seen: impl Into<Seen<'a>>) -> usize {
+    let (rules, seen) = (Rules::default(), seen.into());
+    let silent = seen.silent;
     let can_lead = |nodes: &[u64]| nodes.iter().filter(|n| !silent.contains_key(n)).count() * 2 > nodes.len();
     let mut moves = 0;
     for _ in 0..1_000 {
-        let steps = plan(map, silent, &rules);
+        let steps = plan(map, seen, &rules);
         assert!(steps.len() <= rules.moves_max);
         if steps.is_empty() {
             return moves;
@@ -54,7 +55,8 @@ fn a_new_cluster_is_as_the_rules_want_it() {
     for nodes in 1..=9 {
         // Round-robin leaves sixteen shards almost evenly on any number of nodes, and evenly on up to five.
         let moves = settle(&mut map(&vec![""; nodes]), &BTreeMap::new());
-        assert!(moves <= if nodes > 5 { 2 } else { 0 }, "{moves} moves on {nodes} nodes");
+        let grown = if nodes >= 5 { 2 } else { 0 };
+        assert!(moves - grown <= if nodes > 5 { 2 } else { 0 }, "{moves} moves on {nodes} nodes");
     }
 }
 
@@ -74,7 +76,7 @@ fn a_dead_node_is_replaced_only_after_a_while() {
     let held = loads(&map)[&5];
     assert!(held > 0);
     assert_eq!(plan(&map, &BTreeMap::from([(5, Duration::from_secs(10))]), &Rules::default()), []);
-    assert_eq!(settle(&mut map, &BTreeMap::from([(5, LONG)])), held);
+    assert_eq!(settle(&mut map, &BTreeMap::from([(5, LONG)])), held + 1, "the system shard goes back to three");
     assert_eq!(loads(&map)[&5], 0);
     assert!(is_even(&map, 1..=4));
 }
@@ -128,7 +130,7 @@ fn nothing_moves_without_a_place_to_go_or_while_it_is_paused() {
 fn a_shard_whose_new_replica_died_is_placed_again() {
     let mut map = map(&["", "", "", "", ""]);
     settle(&mut map, &BTreeMap::new());
-    let (id, shard) = map.shards.iter().next().map(|(id, s)| (*id, s.clone())).unwrap();
+    let (id, shard) = map.shards.iter().nth(1).map(|(id, s)| (*id, s.clone())).unwrap();
     let to = (1..=5).find(|n| !shard.replicas.contains(n)).unwrap();
     let order = Order::Place { shard: id, replicas: swapped(&shard, shard.replicas[2], to), epoch: shard.epoch };
     map = map.after(&order).unwrap().unwrap();
@@ -154,7 +156,11 @@ fn of_too_many_replicas_the_dead_one_goes() {
         let mut map = map(&["", "", ""]);
         map = map.after(&Order::Replicate { namespace: None, replicas: 2 }).unwrap().unwrap();
         settle(&mut map, &BTreeMap::from([(dead, LONG)]));
-        assert!(map.shards.values().all(|s| s.replicas.len() == 2 && !s.replicas.contains(&dead)), "{:?}", map.shards);
+        assert!(
+            map.shards.values().skip(1).all(|s| s.replicas.len() == 2 && !s.replicas.contains(&dead)),
+            "{:?}",
+            map.shards
+        );
     }
 }
 
@@ -329,4 +335,93 @@ fn the_shard_that_is_farthest_above_a_limit_is_split_first() {
     assert_eq!(plan(&map, Seen { loads: &loads, ..Seen::from(&nobody) }, &still), [], "nothing is to be copied");
     let early = ClusterMap { level: Level(Feature::Splits as u32 - 1), ..map.clone() };
     assert_eq!(next(&early, 1 << 30, 10_000), None, "a node may not know it");
+}
+
+#[test]
+fn the_system_shard_has_one_three_and_five_members_as_nodes_come() {
+    let members = |zones: [&str; 6]| {
+        let mut map = map(&zones[..1]);
+        [1, 2, 3, 4, 5, 6].map(|id| {
+            map.nodes.insert(id, node(id, zones[id as usize - 1]));
+            settle(&mut map, &BTreeMap::new());
+            map.shards[&0].replicas.len()
+        })
+    };
+    assert_eq!(members([""; 6]), [1, 1, 3, 3, 5, 5]);
+    assert_eq!(members(["a", "b", "c", "a", "a", "a"]), [1, 1, 3, 3, 3, 3], "of five, zone a would have most");
+}
+
+#[test]
+fn a_namespace_stays_in_its_regions_also_where_that_costs_a_replica() {
+    let mut map = map(&[""; 6]);
+    map.nodes.iter_mut().for_each(|(id, node)| node.region = if *id > 3 { "eu" } else { "us" }.into());
+    let reside = |region: &str| Order::Reside { namespace: "cluster".into(), regions: [region.to_owned()].into() };
+    assert_eq!(map.after(&reside("mars")), Err(crate::Refusal::TooFewInRegions { nodes: 0, replicas: 3 }));
+    map = after(&map, reside("eu"));
+    let dead = BTreeMap::from([(6, LONG)]);
+    for silent in [&BTreeMap::new(), &dead] {
+        settle(&mut map, silent);
+        assert!(map.shards_of(2).all(|(_, shard)| shard.replicas.iter().all(|node| *node > 3)));
+    }
+    assert_eq!(regional_shortages(&map, &dead), BTreeMap::from([("cluster".to_owned(), (2, 3))]));
+    let place = Order::Place { shard: 2, replicas: vec![4, 5, 1], epoch: map.shards[&2].epoch };
+    assert_eq!(map.after(&place), Err(crate::Refusal::OutsideRegions(1)));
+}
+
+/// What leaders say of the sharded namespace: bytes, and requests in a second.
+fn weights(map: &ClusterMap, mut of: impl FnMut(&ShardRecord) -> (u64, u64)) -> BTreeMap<u32, Load> {
+    let measured = |amount| Measured { amount, half: None };
+    let load = |slots, (size, rate)| Load { slots, size: measured(size), rate: measured(rate) };
+    map.shards_of(2).map(|(id, shard)| (id.0, load(shard.slots, of(shard)))).collect()
+}
+
+#[test]
+fn large_shards_and_busy_leaders_are_spread() {
+    let (mut map, nobody) = (map(&[""; 5]), BTreeMap::new());
+    settle(&mut map, &nobody);
+    // Node 1 holds all the large ones, and leads all the busy ones.
+    let loads = weights(&map, |s| (u64::from(s.replicas.contains(&1)) << 33, u64::from(s.replicas[0] == 1) * 9_000));
+    let most = |map: &ClusterMap, weighs: fn(&ShardRecord, &Load, u64) -> bool| {
+        (1..=5).map(|node| map.shards_of(2).filter(|(id, s)| weighs(s, &loads[&id.0], node)).count()).max().unwrap()
+    };
+    let heaviest = |map: &ClusterMap| {
+        let large = most(map, |shard, load, node| load.size.amount > 0 && shard.replicas.contains(&node));
+        (large, most(map, |shard, load, node| load.rate.amount > 0 && shard.replicas[0] == node))
+    };
+    let seen = Seen { loads: &loads, ..Seen::from(&nobody) };
+    assert_eq!((settle(&mut map, seen), heaviest(&map)), (0, (10, 4)), "not before all have measured");
+    settle(&mut map, Seen { measured: true, ..seen });
+    assert_eq!(heaviest(&map), (6, 2), "leaders are exchanged only between nodes that share two shards");
+}
+
+#[test]
+fn any_cluster_comes_to_rest_within_its_constraints() {
+    for seed in 0..300 {
+        let mut rng = stdx::Rng::new(seed);
+        let zones: Vec<&str> = (0..rng.range(4, 10)).map(|_| ["a", "b", "c", "d"][rng.below(4) as usize]).collect();
+        let mut map = map(&zones);
+        let dead: BTreeMap<u64, Duration> = rng.one_in(2).then(|| (rng.range(1, 5), LONG)).into_iter().collect();
+        let loads = weights(&map, |_| (rng.below(4).pow(3) << 30, rng.below(4).pow(3) * 1_000));
+        settle(&mut map, Seen { loads: &loads, measured: true, ..Seen::from(&dead) });
+        let zones_of = |nodes: Vec<&u64>| nodes.iter().map(|id| &map.nodes[id].zone).collect::<BTreeSet<_>>().len();
+        let living = zones_of(map.nodes.keys().filter(|id| !dead.contains_key(id)).collect());
+        for shard in map.shards.values() {
+            assert!(shard.replicas.len() == 3 && shard.replicas.iter().all(|id| !dead.contains_key(id)), "seed {seed}");
+            assert_eq!(zones_of(shard.replicas.iter().collect()), living.min(3), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn splits_are_undone_when_both_halves_are_cold() {
+    let (founded, nobody) = (map(&["", "", ""]), BTreeMap::new());
+    let mut split = after(&after(&founded, Order::Split { shard: 5, at: Some(3_500) }), Order::Formed { shard: 19 });
+    settle(&mut split, &nobody);
+    let next = |map: &ClusterMap, merge, rate| {
+        let loads = weights(map, |_| (0, rate));
+        let seen = Seen { loads: &loads, measured: true, ..Seen::from(&nobody) };
+        plan(map, seen, &Rules { merge, ..Rules::default() }).pop().map(|step| step.order)
+    };
+    assert_eq!(next(&split, true, 10), Some(Order::Merge { shard: 19 }));
+    assert_eq!([next(&split, false, 10), next(&split, true, 500), next(&founded, true, 10)], [None, None, None]);
 }

@@ -31,6 +31,7 @@ impl<L: OlderEntries> Group<L> {
         }
         self.clock.count();
         self.tick_newcomer();
+        self.tick_recovery();
         if self.is_leader() { self.tick_leader() } else { self.tick_follower() }
     }
 
@@ -89,7 +90,7 @@ impl<L: OlderEntries> Group<L> {
         self.may_campaign && self.is_log_durable() && backlog <= BACKLOG_MAX
     }
 
-    fn is_log_durable(&self) -> bool {
+    pub(super) fn is_log_durable(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         log.persisted == log.last_index() && log.unstable_snapshot().is_none()
     }
@@ -150,6 +151,7 @@ impl<L: OlderEntries> Group<L> {
                 if of_this_term && self.leader() == Some(from) =>
             {
                 self.clock.heard_leader(asked);
+                self.recover_at = None;
                 self.echo(mark, from, sent_at);
                 self.after_leader_spoke(from, pair, mark);
             }
@@ -375,6 +377,7 @@ impl<L: OlderEntries> Group<L> {
         let decided = !self.raw.raft.has_pending_conf() && !self.membership.is_joint() && !self.barriers.is_pending();
         let quiet = settled && decided && self.raw.raft.lead_transferee.is_none() && self.resign_at.is_none();
         match self.role() {
+            _ if self.recover_at.is_some() => false,
             Role::Leader => quiet && self.progress().iter().all(|p| p.matched == last && p.committed == last),
             Role::Follower => quiet && self.leader().is_some(),
             Role::PreCandidate | Role::Candidate => false,

@@ -6,6 +6,7 @@
 mod drive;
 mod lead;
 mod leave;
+mod recover;
 mod rejoin;
 mod settle;
 
@@ -95,6 +96,8 @@ pub struct Group<L: OlderEntries> {
     snapshots_asked: BTreeSet<NodeId>,
     may_campaign: bool,
     resign_at: Option<Mono>,
+    /// From when on this replica makes itself the only voter, unless it hears of a leader before.
+    recover_at: Option<Mono>,
     /// This replica holds nothing.
     newcomer: Option<Newcomer>,
     /// As leader: members that said that they hold nothing, and those of them that `ready` has not told yet.
@@ -143,6 +146,7 @@ impl<L: OlderEntries> Group<L> {
             snapshots_asked: BTreeSet::new(),
             may_campaign: true,
             resign_at: None,
+            recover_at: None,
             newcomer,
             rejoined: BTreeMap::new(),
             rejoined_news: Vec::new(),

@@ -160,6 +160,7 @@ impl Story {
                     group.hibernate();
                 }
             }
+            ("decide-alone", []) => group.decide_alone(now),
             ("wake", []) => group.wake(now),
             _ => panic!("unknown command: {command}"),
         }

@@ -63,7 +63,7 @@ pub struct Pipeline<M> {
     first: u64,
     entries: VecDeque<Entry<M>>,
     ways: SmallVec<[UnderWay; 2]>,
-    /// Shards were split since the first of those under way was sent.
+    /// Shards were split or merged since the first of those under way was sent.
     regrouped: bool,
     reads: usize,
     /// Bytes of replies that wait for earlier ones.
@@ -97,8 +97,7 @@ impl Blocked {
 
     /// Where it may wait: at the shard that it was sent to, or at the one that has its slot by now.
     pub fn places(&self, table: &RouteTable) -> impl Iterator<Item = ShardId> + use<> {
-        let namespace = table.shards.get(&self.shard).map(|shard| shard.namespace);
-        let holder = match (namespace, self.scope) {
+        let holder = match (table.map.namespace_of(self.shard), self.scope) {
             (Some(namespace), Scope::Slot(slot)) => table.shard(namespace, slot).map(|holder| holder.id),
             _ => None,
         };
@@ -166,7 +165,9 @@ impl<M> Pipeline<M> {
 
     /// Notes that another table is in force for this connection.
     pub fn sees(&mut self, old: &RouteTable, new: &RouteTable) {
-        self.regrouped |= !self.ways.is_empty() && old.serving().count() != new.serving().count();
+        let same =
+            || old.map.next_shard == new.map.next_shard && old.serving().map(|s| s.id).eq(new.serving().map(|s| s.id));
+        self.regrouped |= !self.ways.is_empty() && !same();
     }
 
     /// Whether requests are under way that went otherwise than they would go now, because this node began or ceased

@@ -74,7 +74,10 @@ impl Session {
     fn holder<'a>(&self, slot: Slot, cx: Context<'a>) -> Option<&'a Arc<ShardHandle>> {
         let former = cx.table.shard(self.namespace, slot)?;
         let holder = cx.table.holder(self.namespace, slot)?;
-        let would_overtake = self.under_way(former.id) > 0 && self.under_way(holder.id) == 0;
+        // What is under way to a neighbour that takes all slots may be about its own ones, and earlier.
+        let would_overtake = former.id != holder.id
+            && self.under_way(former.id) > 0
+            && (self.under_way(holder.id) == 0 || former.extent().merging.is_some());
         Some(if would_overtake { former } else { holder })
     }
 

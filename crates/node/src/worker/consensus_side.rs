@@ -245,6 +245,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             ConsensusInput::Host(boot) => self.host(boot, now, out),
             ConsensusInput::Place(shard, placement) => self.place(shard, placement, now),
             ConsensusInput::Abandon(shard) => self.dismiss(shard, now, out),
+            ConsensusInput::DecideAlone(shard) => self.with(shard, now, |slot| slot.group.decide_alone(now)),
             ConsensusInput::Fitness(node, fitness) => self.fitness(node, fitness, now),
             ConsensusInput::DiskFull(full) => {
                 self.disk_full = full;

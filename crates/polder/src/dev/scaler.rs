@@ -1,8 +1,9 @@
 //! The autoscaler of a development cluster: the controller of `polder scale run` in a thread of its own, with the
 //! supervisor as its actuator.
 
+use crate::admin::order;
 use crate::cli::EXIT_USAGE;
-use crate::scale::{Actuator, Controller, News, order};
+use crate::scale::{Actuator, Controller, News};
 use server::Order;
 use server::scaling::Policy;
 use std::sync::mpsc::{self, Receiver};

@@ -1,7 +1,7 @@
 //! Which of several controllers acts: the one whose lease holds a key in the cluster's own coordination keyspace. When
 //! it is gone, the lease ends and another one takes over.
 
-use super::ANSWER_LIMIT;
+use crate::admin::ANSWER_LIMIT;
 use crate::http;
 use serde_json::{Value, json};
 use server::ClusterMap;

@@ -1,6 +1,6 @@
 //! What the nodes have to do: their metrics, read again and again.
 
-use super::ANSWER_LIMIT;
+use crate::admin::ANSWER_LIMIT;
 use crate::http;
 use server::ClusterMap;
 use server::scaling::{Fleet, Load};

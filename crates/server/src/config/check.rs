@@ -3,7 +3,7 @@
 use super::error::{ConfigErrors, Origin};
 use super::settings::{self, show_duration, show_size};
 use super::source::{Values, Written};
-use super::typed::{Typed, record_of};
+use super::typed::Typed;
 use super::{Config, Listen};
 use cluster::NodeRecord;
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ pub(super) fn check(written: &Values, errors: &mut ConfigErrors) -> Option<Confi
         check_data_dir(&typed, &config.data_dir, errors);
     }
     let own = config.peers.get(&config.node.0).cloned();
-    Some(Config { advertise: own.unwrap_or_else(|| record_of(&listen, &config.zone)), warnings, ..config })
+    Some(Config { advertise: own.unwrap_or(config.advertise), warnings, ..config })
 }
 
 fn read_peers(written: &Values, listen: &Listen, errors: &mut ConfigErrors) -> BTreeMap<u64, NodeRecord> {
@@ -68,6 +68,7 @@ fn read_peers(written: &Values, listen: &Listen, errors: &mut ConfigErrors) -> B
             http: endpoint("http", listen.http.port()),
             etcd: endpoint("etcd", listen.etcd.port()),
             zone: fields.get("zone").map(|w| w.text.clone()).unwrap_or_default(),
+            region: fields.get("region").map(|w| w.text.clone()).unwrap_or_default(),
             joined: 0,
             engine: 0,
         };
@@ -75,9 +76,11 @@ fn read_peers(written: &Values, listen: &Listen, errors: &mut ConfigErrors) -> B
             let what = format!("[peers.{id}] does not say {}", missing.join(", "));
             errors.push(&at, what, "give host = \"10.0.0.2\" for the usual ports, or each of them as host:port");
         }
-        if let Some(zone) = fields.get("zone").filter(|w| !settings::is_name(&w.text)) {
-            let remedy = format!("write {}", settings::Kind::NameOrEmpty.describe());
-            errors.push(&zone.origin, format!("`peers.{id}.zone`: {:?} is not a name", zone.text), remedy);
+        for field in ["zone", "region"] {
+            if let Some(name) = fields.get(field).filter(|w| !settings::is_name(&w.text)) {
+                let remedy = format!("write {}", settings::Kind::NameOrEmpty.describe());
+                errors.push(&name.origin, format!("`peers.{id}.{field}`: {:?} is not a name", name.text), remedy);
+            }
         }
         peers.insert(*id, record);
     }

@@ -59,13 +59,11 @@ pub struct Config {
     pub advertise: NodeRecord,
     /// Every initial node of the cluster by number, this one included. One entry: a cluster of one node.
     pub peers: BTreeMap<u64, NodeRecord>,
-    /// Failure domain of this node; empty when unknown.
-    pub zone: String,
     /// Shards of namespace `cluster` of a new cluster; one that exists keeps its own.
     pub shards: u16,
     /// What a shard of a namespace may hold until CONFIG SET says something else.
     pub budgets: BTreeMap<NamespaceId, Budget>,
-    /// What namespace `coordination` may hold, history included.
+    /// What a coordination keyspace without a quota of its own may hold, history included.
     pub coordination_quota_bytes: u64,
     /// Timing of consensus.
     pub raft: Raft,

@@ -109,6 +109,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Where the log and the data live. Created if it is missing."),
     row("zone", Kind::NameOrEmpty, "",
         "Failure domain of this node (rack, availability zone); replicas are spread over zones."),
+    row("region", Kind::NameOrEmpty, "",
+        "Where this node's data is, such as eu-west. `polder cluster reside` keeps a namespace on the nodes of some regions."),
     row("protected_mode", Kind::Bool, "true",
         "Serve clients of other machines only once the default user has a password, and refuse to listen for anything else beyond loopback. Set to false only in a network where every machine may read and write everything."),
     row("workers", Kind::CountOrAuto { min: 1, max: THREADS_MAX }, "auto",
@@ -161,6 +163,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         "A shard of namespace `cluster` that holds more is split, while it is used; less than 256MiB counts as that. 0: none is for that. The same on every node."),
     row("placement.split_above_rate", Kind::Count { min: 0, max: 100_000_000 }, "0",
         "One that answers more requests in a second, over a minute, is split so that either half has its share. 0: none is for that. The same on every node."),
+    row("placement.merge", Kind::Bool, "false",
+        "Merge neighbouring shards of namespace `cluster` that both hold and are asked little, down to as many as it was founded with. The same on every node."),
     row("placement.check_every", duration(ms(0), ms(365 * 24 * 3_600_000)), "24h",
         "How often the replicas of each shard are compared in the background. A damaged one is rebuilt from the majority. 0: only on `polder cluster check`."),
     row("limits.max_clients", Kind::Count { min: 1, max: 1_000_000 }, "10000",
@@ -212,6 +216,7 @@ pub(super) const PEER_FIELDS: &[(&str, &str)] = &[
     ("http", "host:port of HTTP"),
     ("etcd", "host:port of etcd's protocol"),
     ("zone", "failure domain"),
+    ("region", "where its data is"),
 ];
 
 /// The row of a key.

@@ -100,13 +100,15 @@ impl<'a> Typed<'a> {
         let told = |key: &str| token.as_ref().filter(|_| !self.is_written(key));
         let node = told("node").map_or_else(|| self.number("node"), |token| token.node);
         let cluster = told("cluster").map_or_else(|| self.text("cluster"), |token| token.cluster.clone());
-        let zone = self.text("zone");
-        let advertise = record_of(&listen, &zone);
+        let advertise = record_of(&listen, self.text("zone"), self.text("region"));
         if peers.is_empty() {
             peers.insert(node, advertise.clone());
         }
         if let Some(own) = peers.get_mut(&node).filter(|own| own.zone.is_empty()) {
-            own.zone.clone_from(&zone);
+            own.zone.clone_from(&advertise.zone);
+        }
+        if let Some(own) = peers.get_mut(&node).filter(|own| own.region.is_empty()) {
+            own.region.clone_from(&advertise.region);
         }
         Config {
             protected_mode: self.flag("protected_mode"),
@@ -117,7 +119,6 @@ impl<'a> Typed<'a> {
             listen,
             advertise,
             peers,
-            zone,
             shards: u16::try_from(self.number("namespaces.cluster.shards")).unwrap_or(cluster::SHARDS_MAX),
             budgets: self.budgets(),
             coordination_quota_bytes: self.number("namespaces.coordination.quota"),
@@ -139,6 +140,7 @@ impl<'a> Typed<'a> {
                     bytes => bytes.max(SPLIT_ABOVE_MIN),
                 },
                 split_above_rate: self.number("placement.split_above_rate"),
+                merge: self.flag("placement.merge"),
             },
             copy_bytes_per_second: self.number("placement.bandwidth"),
             check_every: self.duration("placement.check_every"),
@@ -197,14 +199,15 @@ impl<'a> Typed<'a> {
 }
 
 /// How others reach a node that listens there.
-pub(super) fn record_of(listen: &Listen, zone: &str) -> NodeRecord {
+fn record_of(listen: &Listen, zone: String, region: String) -> NodeRecord {
     NodeRecord {
         peer: listen.peer.to_string(),
         redis: listen.redis.to_string(),
         redis_cluster: listen.redis_cluster.to_string(),
         http: listen.http.to_string(),
         etcd: listen.etcd.to_string(),
-        zone: zone.to_owned(),
+        zone,
+        region,
         joined: 0,
         engine: 0,
     }

@@ -4,10 +4,10 @@
 //! own, and tokens end.
 
 use super::call::Call;
+use super::port::qualified;
 use super::status::{internal, of};
 use crate::clock;
 use crate::server::fill_secret;
-use axum::http::HeaderMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -60,13 +60,11 @@ impl Hashing {
     }
 }
 
-/// The token that a request brings: in `token` over gRPC, in `authorization` over HTTP. One that has ended is like a wrong one.
-pub fn token(headers: &HeaderMap, life: Duration) -> Option<Bytes> {
-    let token = headers.get("token").or_else(|| headers.get("authorization"))?.as_bytes();
-    let token = token.strip_prefix(b"Bearer ").unwrap_or(token);
+/// A token as the keyspace is to see it: one that has ended is like a wrong one.
+pub fn unexpired(token: &[u8], life: Duration) -> Bytes {
     let is_valid = |issued_s: u64| clock::wall().0 / 1000 < issued_s.saturating_add(life.as_secs());
     let valid = access::Token::issued_s(token).is_some_and(is_valid);
-    Some(if valid { Bytes::copy_from_slice(token) } else { Bytes::new() })
+    if valid { Bytes::copy_from_slice(token) } else { Bytes::new() }
 }
 
 type Answering<A> = Pin<Box<dyn Future<Output = Result<A, Status>> + Send>>;
@@ -131,9 +129,23 @@ pub async fn status(call: Call, _: AuthStatusRequest) -> Result<AuthStatusRespon
     ask(&call, Auth::Status).await
 }
 
-/// Compares the password, then asks for the token: if the password was changed meanwhile, both again.
+/// Logs a user in: `KEYSPACE/USER` to that keyspace, with a token that leads there.
 pub async fn authenticate(call: Call, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
     let AuthenticateRequest { name, password } = request;
+    let Some((keyspace, user)) = name.split_once('/') else { return log_in(call, name, password).await };
+    let call = call.in_keyspace(keyspace)?;
+    let mut answer = match log_in(call.clone(), user.to_owned(), password).await {
+        // Told so, clients go on without a token, and would write to the default keyspace.
+        Err(status) if status.message() == Error::AuthNotEnabled.text() => AuthenticateResponse::default(),
+        answer => answer?,
+    };
+    answer.token = qualified(keyspace, &answer.token);
+    call.api.complete(&mut answer);
+    Ok(answer)
+}
+
+/// Compares the password, then asks for the token: if the password was changed meanwhile, both again.
+async fn log_in(call: Call, name: String, password: String) -> Result<AuthenticateResponse, Status> {
     let AuthStatusResponse { enabled, .. } = ask(&call, Auth::Status).await?;
     if !enabled {
         return Err(of(Error::AuthNotEnabled));
@@ -147,7 +159,7 @@ pub async fn authenticate(call: Call, request: AuthenticateRequest) -> Result<Au
             // What is no hash matches nothing.
             move || bcrypt::verify(&*password, &hash).unwrap_or(false)
         };
-        if !call.api.hashing.run(&call, compare).await? {
+        if !call.api.port.hashing.run(&call, compare).await? {
             return Err(of(Error::AuthFailed));
         }
         let login = Auth::Login { name: name.clone(), hash, issued_s: clock::wall().0 / 1000 };
@@ -165,7 +177,7 @@ async fn hash(call: &Call, password: String, hashed: &str) -> Result<String, Sta
         let is_hash = |hash: &String| hash.is_empty() || hash.parse::<bcrypt::HashParts>().is_ok();
         return hash.filter(is_hash).ok_or_else(|| of(Error::AuthFailed));
     }
-    let hash = call.api.hashing.run(call, move || bcrypt::non_truncating_hash(password, HASH_COST)).await?;
+    let hash = call.api.port.hashing.run(call, move || bcrypt::non_truncating_hash(password, HASH_COST)).await?;
     hash.map_err(|_| Status::unknown(PASSWORD_TOO_LONG))
 }
 

@@ -1,17 +1,16 @@
 //! One request of a client, and its way to the keyspace and back.
 
-use super::auth::{Hashing, token};
+use super::auth::unexpired;
 use super::header::Headed;
-use super::meter::Meter;
-use super::snapshot;
-use super::status::{internal, is_refusal, of_fault, of_text};
+use super::port::{Port, addressed};
+use super::status::{internal, is_refusal, no_keyspace, of_fault, of_text};
 use super::watch::Watching;
 use crate::clock;
 use crate::mailbox::{Answer, Mailbox, Waiter, Wakes};
 use crate::node::Node;
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use cluster::Request;
+use cluster::{Request, ShardRecord};
 use command::{Auth, Coordinate, Fault, Reply, Right, SessionId, Work};
 use etcd::etcdserverpb::{AuthStatusResponse, ResponseHeader};
 use node::{RouteTable, ShardHandle, Task};
@@ -20,14 +19,11 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use stdx::Mono;
+use stdx::{Mono, ShardId};
 use storage::Replica;
-use tokio::sync::Semaphore;
 use tonic::Status;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Name of the namespace that is served.
-const NAMESPACE: &str = "coordination";
 /// Numbers of calls begin here; below are connections of the Redis protocols. Each call is a session of its own: calls have no order.
 const FIRST_CALL: u64 = 1 << 63;
 
@@ -40,20 +36,17 @@ pub enum By {
     Here,
 }
 
-/// What all calls share.
+/// What all calls to one keyspace share.
 pub struct Api {
     /// The process.
     pub node: Arc<Node>,
     /// Watchers of this node.
     pub watching: Watching,
-    /// Calls by method and outcome.
-    pub meter: Meter,
-    /// Snapshots that may still be begun.
-    pub snapshots: Arc<Semaphore>,
-    /// The turn to hash the keyspace: a hash reads everything, and keeps it from being given back meanwhile.
-    pub hash_turn: Arc<Semaphore>,
-    /// Work on passwords.
-    pub hashing: Hashing,
+    /// What it shares with other keyspaces.
+    pub port: Arc<Port>,
+    /// The keyspace's name.
+    pub name: String,
+    shard: ShardId,
     cluster_id: u64,
     /// The highest term that was told to anybody.
     term: AtomicU64,
@@ -71,32 +64,47 @@ pub struct Call {
     token: Option<Bytes>,
 }
 
-/// The shard that holds the keyspace.
-pub fn shard(table: &RouteTable) -> Option<&Arc<ShardHandle>> {
-    let (namespace, _) = table.map.namespace(NAMESPACE)?;
-    table.shards_of(namespace).next()
-}
-
 impl Api {
-    pub fn new(node: Arc<Node>) -> Api {
+    pub fn new(port: Arc<Port>, name: &str, shard: ShardId, record: &ShardRecord) -> Api {
+        // Each keyspace has its own terms and revisions: to clients it is a cluster of its own.
+        let seed = if record.created { u64::from(shard.0) } else { 0 };
         Api {
-            cluster_id: xxh3_64(node.config.cluster.as_bytes()).max(1),
-            node,
+            cluster_id: xxh3_64_with_seed(port.node.config.cluster.as_bytes(), seed).max(1),
+            node: port.node.clone(),
             watching: Watching::default(),
-            meter: Meter::default(),
-            snapshots: Arc::new(Semaphore::new(snapshot::AT_ONCE_MAX)),
-            hash_turn: Arc::new(Semaphore::new(1)),
-            hashing: Hashing::default(),
+            port,
+            name: name.to_owned(),
+            shard,
             term: AtomicU64::new(1),
             calls: AtomicU64::new(FIRST_CALL),
         }
+    }
+
+    /// The shard that holds the keyspace.
+    pub fn shard<'t>(&self, table: &'t RouteTable) -> Option<&'t Arc<ShardHandle>> {
+        table.shards.get(&self.shard)
+    }
+
+    /// Whether the keyspace was not deleted.
+    pub fn exists(&self) -> bool {
+        !self.node.shared.table().map.is_gone(self.shard)
+    }
+
+    /// Bytes that the keyspace may hold.
+    pub fn quota_bytes(&self) -> u64 {
+        let own = self.shard(&self.node.shared.table()).and_then(|shard| shard.extent().retention.quota_bytes);
+        own.unwrap_or(self.node.config.coordination_quota_bytes)
     }
 
     /// Says in an answer's header who answers. The revision is the answer's own.
     pub fn complete(&self, answer: &mut impl Headed) {
         let Some(header) = answer.header() else { return };
         let header = header.get_or_insert_with(ResponseHeader::default);
-        let known = shard(&self.node.shared.table()).map_or(0, |s| s.term());
+        // A login may be answered by another keyspace than the one that was asked.
+        if header.cluster_id != 0 {
+            return;
+        }
+        let known = self.shard(&self.node.shared.table()).map_or(0, |s| s.term());
         header.cluster_id = self.cluster_id;
         header.member_id = self.node.id.0;
         header.raft_term = self.term.fetch_max(known, Relaxed).max(known);
@@ -111,7 +119,8 @@ impl Api {
             Coordinate::Events { wait_ms, .. } => Duration::from_millis(u64::from(*wait_ms)),
             _ => Duration::ZERO,
         };
-        decode(self.answer(work, by, patience).await.map_err(|fault| of_fault(&fault))?)
+        let refusal = |fault| if self.exists() { of_fault(&fault) } else { no_keyspace(&self.name) };
+        decode(self.answer(work, by, patience).await.map_err(refusal)?)
     }
 
     async fn answer(&self, work: Coordinate, by: By, patience: Duration) -> Answer {
@@ -139,7 +148,7 @@ impl Api {
         // Read after the request arrived: a lease that holds at this time covers it.
         let now = clock::now();
         let table = self.node.shared.table();
-        let shard = shard(&table).ok_or(Fault::NoLeader)?;
+        let shard = self.shard(&table).ok_or(Fault::NoLeader)?;
         if patience.is_zero()
             && let Some(reply) = read(shard, &work, by, now)
         {
@@ -170,14 +179,14 @@ impl Api {
     /// The replica of this node, if there is one that may be read.
     pub fn replica(&self) -> Option<Arc<Replica>> {
         let table = self.node.shared.table();
-        let shard = shard(&table).filter(|shard| !shard.fenced())?;
+        let shard = self.shard(&table).filter(|shard| !shard.fenced())?;
         shard.local.as_ref().map(|local| local.replica.clone())
     }
 
     /// Whether a majority follows a leader, as far as this node knows. A short election does not count.
     pub fn has_leader(&self) -> bool {
         let table = self.node.shared.table();
-        shard(&table).is_some_and(|s| {
+        self.shard(&table).is_some_and(|s| {
             s.leader().is_some() || clock::now().since(s.leaderless_since()) < self.node.config.timeouts.leader_wait
         })
     }
@@ -207,10 +216,22 @@ fn read(shard: &ShardHandle, work: &Coordinate, by: By, now: Mono) -> Option<Rep
 
 impl Call {
     /// A request that came with these headers.
-    pub fn new(api: Arc<Api>, headers: &HeaderMap) -> Call {
+    ///
+    /// # Errors
+    /// When they name no keyspace that there is.
+    pub fn new(port: &Arc<Port>, headers: &HeaderMap) -> Result<Call, Status> {
         let needs_leader = headers.get("hasleader").is_some_and(|v| v.as_bytes() == b"true");
-        let token = token(headers, api.node.config.timeouts.token);
-        Call { api, needs_leader, token }
+        let (keyspace, token) = addressed(headers)?;
+        let token = token.map(|token| unexpired(token.as_bytes(), port.node.config.timeouts.token));
+        Ok(Call { api: port.keyspace(keyspace)?, needs_leader, token })
+    }
+
+    /// The same client as a stranger to another keyspace.
+    ///
+    /// # Errors
+    /// When there is none of this name.
+    pub fn in_keyspace(&self, name: &str) -> Result<Call, Status> {
+        Ok(Call { api: self.api.port.keyspace(name)?, needs_leader: self.needs_leader, token: None })
     }
 
     /// A request as the client's own.

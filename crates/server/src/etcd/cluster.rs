@@ -2,7 +2,7 @@
 
 use super::call::Call;
 use super::status::{self, not_here};
-use cluster::{NodeRecord, Order};
+use cluster::{DEFAULT_KEYSPACE, NodeRecord, Order};
 use etcd::Error;
 use etcd::etcdserverpb::*;
 use tonic::Status;
@@ -40,6 +40,10 @@ pub async fn member_add(_: Call, _: MemberAddRequest) -> Result<MemberAddRespons
 /// Forgets a node, which has to be drained or dead: nothing is to be lost by this.
 pub async fn member_remove(call: Call, request: MemberRemoveRequest) -> Result<MemberRemoveResponse, Status> {
     let node = &call.api.node;
+    // The root of another keyspace is a tenant, and the nodes are everybody's.
+    if call.api.name != DEFAULT_KEYSPACE {
+        return Err(status::of(Error::PermissionDenied));
+    }
     if !node.shared.table().map.nodes.contains_key(&request.id) {
         return Err(status::of(Error::MemberNotFound));
     }

@@ -1,17 +1,36 @@
 //! What is asked of an etcd member over plain HTTP: its version, its health, its metrics.
 
-use super::call::{Api, By, shard};
+use super::call::{Api, By};
+use super::port::Port;
 use super::status::is_refusal;
 use super::{CLUSTER_VERSION, VERSION};
-use axum::extract::State;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use cluster::DEFAULT_KEYSPACE;
 use command::Coordinate;
 use etcd::etcdserverpb::{RangeRequest, RangeResponse, StatusResponse};
 use std::fmt::Write as _;
 use std::sync::Arc;
 
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
+
+/// The keyspace that is asked about: `?keyspace=NAME`, or the default one.
+pub struct About(Arc<Api>);
+
+impl FromRequestParts<Arc<Port>> for About {
+    type Rejection = (StatusCode, String);
+
+    async fn from_request_parts(parts: &mut Parts, port: &Arc<Port>) -> Result<About, Self::Rejection> {
+        let found = port.keyspace(parameter(&parts.uri, "keyspace").unwrap_or(DEFAULT_KEYSPACE));
+        found.map(About).map_err(|status| (StatusCode::NOT_FOUND, format!("{}\n", status.message())))
+    }
+}
+
+fn parameter<'u>(uri: &'u Uri, name: &str) -> Option<&'u str> {
+    uri.query()?.split('&').find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
+}
 
 /// `GET /version`.
 pub async fn version() -> impl IntoResponse {
@@ -30,12 +49,11 @@ async fn reads(api: &Api, by: By) -> Result<(), tonic::Status> {
 /// Whose health is asked for: the cluster's, or this node's alone. Whoever starts nodes again that are not well asks for the latter,
 /// because nothing is won by that while a majority is missing.
 fn asked(uri: &Uri) -> By {
-    let alone = uri.query().is_some_and(|query| query.split('&').any(|part| part == "serializable=true"));
-    if alone { By::Here } else { By::Leader }
+    if parameter(uri, "serializable") == Some("true") { By::Here } else { By::Leader }
 }
 
 /// `GET /health`: 200 when a linearizable read succeeds, with `?serializable=true` one of this node.
-pub async fn health(State(api): State<Arc<Api>>, uri: Uri) -> Response {
+pub async fn health(About(api): About, uri: Uri) -> Response {
     match reads(&api, asked(&uri)).await {
         Ok(()) => (JSON, r#"{"health":"true","reason":""}"#).into_response(),
         Err(status) => {
@@ -46,7 +64,7 @@ pub async fn health(State(api): State<Arc<Api>>, uri: Uri) -> Response {
 }
 
 /// `GET /readyz`: the cluster's health in words.
-pub async fn ready(State(api): State<Arc<Api>>) -> Response {
+pub async fn ready(About(api): About) -> Response {
     match reads(&api, By::Leader).await {
         Ok(()) => "ok\n".into_response(),
         Err(status) => (StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", status.message())).into_response(),
@@ -54,11 +72,11 @@ pub async fn ready(State(api): State<Arc<Api>>) -> Response {
 }
 
 /// `GET /metrics`: under the names that etcd's own alerts use.
-pub async fn metrics(State(api): State<Arc<Api>>) -> Response {
+pub async fn metrics(About(api): About) -> Response {
     let size = api.ask::<StatusResponse>(Coordinate::Status, By::Here).await.unwrap_or_default();
     let (watchers, slow) = api.watching.count();
     let table = api.node.shared.table();
-    let shard = shard(&table);
+    let shard = api.shard(&table);
     let leader = shard.and_then(|s| s.leader());
     let mut out = String::new();
     let mut line = |name: &str, kind: &str, help: &str, value: u64| {
@@ -72,16 +90,11 @@ pub async fn metrics(State(api): State<Arc<Api>>) -> Response {
     line("etcd_server_proposals_committed_total", "gauge", "Entries committed.", shard.map_or(0, |s| s.committed()));
     line("etcd_mvcc_db_total_size_in_bytes", "gauge", "Bytes of keys, values and history.", bytes(size.db_size));
     line("etcd_mvcc_db_total_size_in_use_in_bytes", "gauge", "The same.", bytes(size.db_size_in_use));
-    line(
-        "etcd_server_quota_backend_bytes",
-        "gauge",
-        "Bytes at which writes are refused.",
-        api.node.config.coordination_quota_bytes,
-    );
+    line("etcd_server_quota_backend_bytes", "gauge", "Bytes at which writes are refused.", api.quota_bytes());
     line("etcd_debugging_mvcc_watcher_total", "gauge", "Watchers.", watchers as u64);
     line("etcd_debugging_mvcc_slow_watcher_total", "gauge", "Watchers behind.", slow as u64);
     line("process_resident_memory_bytes", "gauge", "Resident memory.", api.node.gateway.usage().resident);
-    api.meter.write(&mut out);
+    api.port.meter.write(&mut out);
     ([("content-type", "text/plain; version=0.0.4")], out).into_response()
 }
 

@@ -1,7 +1,7 @@
 //! The state of this member.
 
 use super::VERSION;
-use super::call::{By, Call, decode, shard};
+use super::call::{By, Call, decode};
 use super::kv;
 use super::status::{internal, not_here, of};
 use command::{Coordinate, Right};
@@ -21,7 +21,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 pub async fn status(call: Call, _: StatusRequest) -> Result<StatusResponse, Status> {
     let size: StatusResponse = call.api.ask(Coordinate::Status, By::Here).await?;
     let table = call.api.node.shared.table();
-    let shard = shard(&table).ok_or_else(|| of(Error::NoLeader))?;
+    let shard = call.api.shard(&table).ok_or_else(|| of(Error::NoLeader))?;
     let leader = shard.leader();
     let mut errors = Vec::new();
     errors.extend(leader.is_none().then(|| Error::NoLeader.text().to_owned()));
@@ -40,7 +40,7 @@ pub async fn status(call: Call, _: StatusRequest) -> Result<StatusResponse, Stat
 
 /// Bytes that the keyspace may hold.
 fn quota(call: &Call) -> i64 {
-    i64::try_from(call.api.node.config.coordination_quota_bytes).unwrap_or(i64::MAX)
+    i64::try_from(call.api.quota_bytes()).unwrap_or(i64::MAX)
 }
 
 /// The alarm of a keyspace of this size, if it takes no more.
@@ -73,7 +73,7 @@ pub async fn defragment(_: Call, _: DefragmentRequest) -> Result<DefragmentRespo
 pub async fn hash_kv(call: Call, request: HashKvRequest) -> Result<HashKvResponse, Status> {
     let revision = request.revision;
     let Some(replica) = call.api.replica() else { return hash_parts(&call, revision).await };
-    let turn = call.api.hash_turn.clone().acquire_owned().await.map_err(|e| internal(&e))?;
+    let turn = call.api.port.hash_turn.clone().acquire_owned().await.map_err(|e| internal(&e))?;
     let work = call.on_behalf(Coordinate::HashKv(request));
     let hash = move || {
         let reply = replica.snapshot().and_then(|snapshot| coordination::read(&snapshot, &work));
@@ -122,7 +122,7 @@ pub async fn move_leader(call: Call, request: MoveLeaderRequest) -> Result<MoveL
     let target = NodeId(request.target_id);
     let (id, leader, is_member) = {
         let table = node.shared.table();
-        let shard = shard(&table).ok_or_else(|| of(Error::NoLeader))?;
+        let shard = call.api.shard(&table).ok_or_else(|| of(Error::NoLeader))?;
         (shard.id, shard.leader(), table.map.hosts(target, shard.id))
     };
     if leader != Some(node.id) {
@@ -134,7 +134,7 @@ pub async fn move_leader(call: Call, request: MoveLeaderRequest) -> Result<MoveL
     if target != node.id {
         node.worker(id).consensus.send(ConsensusInput::Transfer(id, target));
         let moved = async {
-            while shard(&node.shared.table()).and_then(|s| s.leader()) != Some(target) {
+            while call.api.shard(&node.shared.table()).and_then(|s| s.leader()) != Some(target) {
                 tokio::time::sleep(LOOK_INTERVAL).await;
             }
         };

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A service's method is one function from a request to an answer; `rpc` serves it in both forms, and completes the headers of its
-//! answers. Any node serves any request. A connection and its calls are one task (`streams`).
+//! answers. Any node serves any request, for any keyspace (`port`). A connection and its calls are one task (`streams`).
 //!
 //! Invariants: `cluster_id` and `member_id` never change, `raft_term` never falls; errors have etcd's texts and codes.
 //!
@@ -29,6 +29,7 @@ mod line;
 mod lock;
 mod maintenance;
 mod meter;
+mod port;
 mod rpc;
 mod snapshot;
 mod status;
@@ -40,7 +41,7 @@ use crate::node::Node;
 use auth::{root, user};
 use axum::Router;
 use axum::routing::get;
-use call::Api;
+use port::Port;
 use rpc::{Methods, Service};
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -54,20 +55,18 @@ const CLUSTER_VERSION: &str = "3.5.0";
 /// Serves until `stop` says so, and then what is under way.
 pub async fn serve(node: Arc<Node>, listener: TcpListener, stop: Receiver<bool>) {
     let connections_max = node.config.limits.max_etcd_clients;
-    let api = Arc::new(Api::new(node));
-    tokio::spawn(watch::tail(api.clone()));
-    connections::serve(listener, service(&api), connections_max, stop).await;
+    connections::serve(listener, service(&Arc::new(Port::new(node))), connections_max, stop).await;
 }
 
-fn service(api: &Arc<Api>) -> Service {
+fn service(port: &Arc<Port>) -> Service {
     let plain = Router::new()
         .route("/version", get(http::version))
         .route("/health", get(http::health))
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(http::ready))
         .route("/metrics", get(http::metrics))
-        .with_state(api.clone());
-    methods(Methods::new(api.clone())).into_service(plain)
+        .with_state(port.clone());
+    methods(Methods::new(port.clone())).into_service(plain)
 }
 
 /// Every method with its name in gRPC and its paths in JSON.

@@ -6,10 +6,11 @@
 //! Most calls are for unary methods over gRPC, and small. They are found by name and served by `unary`; everything else
 //! goes through a router, and over gRPC through tonic, which cost more than such a call.
 
-use super::call::{Api, Call};
+use super::call::Call;
 use super::codec::Frugal;
 use super::header::Headed;
 use super::json;
+use super::port::Port;
 use super::unary::{self, MESSAGE_BYTES_MAX, Outgoing};
 use axum::Router;
 use axum::body::{Body, Bytes};
@@ -80,15 +81,15 @@ type Unary = Box<dyn Fn(Request<Incoming>) -> Answering + Send + Sync>;
 
 /// The methods served so far.
 pub struct Methods {
-    api: Arc<Api>,
+    port: Arc<Port>,
     unary: HashMap<&'static str, Unary>,
     router: Router,
 }
 
 impl Methods {
     /// None.
-    pub fn new(api: Arc<Api>) -> Methods {
-        Methods { api, unary: HashMap::new(), router: Router::new() }
+    pub fn new(port: Arc<Port>) -> Methods {
+        Methods { port, unary: HashMap::new(), router: Router::new() }
     }
 
     /// Adds a method with its name, `package.Service/Method`, and its paths below the version in JSON.
@@ -101,12 +102,12 @@ impl Methods {
     where
         Fut: Future<Output = Result<A, Status>> + Send + 'static,
     {
-        let counted = self.api.meter.method(name, "unary");
+        let counted = self.port.meter.method(name, "unary");
         // Both forms run this.
-        let run = move |call: Call, request: Q| {
-            let (api, counted) = (call.api.clone(), counted.clone());
-            let answer = method(call, request);
+        let run = move |call: Result<Call, Status>, request: Q| {
+            let (begun, counted) = (call.map(|call| (call.api.clone(), method(call, request))), counted.clone());
             async move {
+                let (api, answer) = begun.inspect_err(|status| counted.count(status.code()))?;
                 let mut answer = answer.await;
                 if let Ok(answer) = &mut answer {
                     api.complete(answer);
@@ -115,15 +116,15 @@ impl Methods {
                 answer
             }
         };
-        let (of_grpc, api) = (run.clone(), self.api.clone());
+        let (of_grpc, port) = (run.clone(), self.port.clone());
         let grpc = move |http: Request<Incoming>| -> Answering {
-            let (run, call) = (of_grpc.clone(), Call::new(api.clone(), http.headers()));
+            let (run, call) = (of_grpc.clone(), Call::new(&port, http.headers()));
             Box::pin(async move { Ok(unary::serve(http, move |request| run(call, request)).await) })
         };
         self.unary.insert(name, Box::new(grpc));
-        let api = self.api.clone();
+        let port = self.port.clone();
         let json = move |headers: HeaderMap, body: Bytes| {
-            let (run, call) = (run.clone(), Call::new(api.clone(), &headers));
+            let (run, call) = (run.clone(), Call::new(&port, &headers));
             async move {
                 let request = match json::request::<Q>(&body) {
                     Ok(request) => request,
@@ -148,11 +149,11 @@ impl Methods {
     where
         Fut: Future<Output = Result<Answers<A>, Status>> + Send + 'static,
     {
-        let counted = self.api.meter.method(name, "bidi_stream");
-        let run = move |call: Call, requests: Requests<Q>| {
-            let (api, counted) = (call.api.clone(), counted.clone());
-            let answers = method(call, requests);
+        let counted = self.port.meter.method(name, "bidi_stream");
+        let run = move |call: Result<Call, Status>, requests: Requests<Q>| {
+            let (begun, counted) = (call.map(|call| (call.api.clone(), method(call, requests))), counted.clone());
             async move {
+                let (api, answers) = begun.inspect_err(|status| counted.count(status.code()))?;
                 let answers = answers.await;
                 counted.count(answers.as_ref().map_or_else(Status::code, |_| Code::Ok));
                 let complete = move |answer: Result<A, Status>| {
@@ -164,9 +165,9 @@ impl Methods {
                 answers.map(|answers| answers.map(complete))
             }
         };
-        let (of_grpc, api) = (run.clone(), self.api.clone());
+        let (of_grpc, port) = (run.clone(), self.port.clone());
         let grpc = move |http: Request| {
-            let (run, call) = (of_grpc.clone(), Call::new(api.clone(), http.headers()));
+            let (run, call) = (of_grpc.clone(), Call::new(&port, http.headers()));
             async move {
                 let handler = Handler(move |request: tonic::Request<tonic::Streaming<Q>>| {
                     let answers = run(call.clone(), Box::pin(request.into_inner()));
@@ -180,9 +181,9 @@ impl Methods {
             }
         };
         self.router = self.router.route(&format!("/{name}"), post(grpc));
-        let api = self.api.clone();
+        let port = self.port.clone();
         let json = move |headers: HeaderMap, body: Bytes| {
-            let (run, call) = (run.clone(), Call::new(api.clone(), &headers));
+            let (run, call) = (run.clone(), Call::new(&port, &headers));
             async move {
                 let requests: Requests<Q> = match json::requests::<Q>(&body) {
                     Ok(requests) => Box::pin(tokio_stream::iter(requests.into_iter().map(Ok))),

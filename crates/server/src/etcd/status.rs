@@ -55,6 +55,11 @@ pub fn internal(why: &dyn Display) -> Status {
     Status::internal(why.to_string())
 }
 
+/// A request is for a keyspace that there is not, or not any more.
+pub fn no_keyspace(name: &str) -> Status {
+    Status::failed_precondition(format!("Polder: there is no keyspace {name:?}; `polder keyspace list` names them"))
+}
+
 /// A method that this cluster has no use for; `why` says what to do instead.
 pub fn not_here(why: &str) -> Status {
     Status::unimplemented(format!("Polder: {why}"))

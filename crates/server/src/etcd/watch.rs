@@ -2,7 +2,7 @@
 
 use super::call::{Api, By, Call};
 use super::rpc::{Answers, Requests};
-use super::status::{is_refusal, of, of_reason, reason};
+use super::status::{is_refusal, no_keyspace, of, of_reason, reason};
 use crate::clock;
 use bytes::Bytes;
 use command::{Coordinate, Right};
@@ -66,9 +66,15 @@ fn wake(all: &[Arc<Notify>]) {
     all.iter().for_each(|stream| stream.notify_one());
 }
 
+/// Serves the watchers of a keyspace for as long as it exists and the node runs.
+pub async fn serve(api: Arc<Api>) {
+    let tail = tokio::spawn(tail(api.clone()));
+    mind(&api).await;
+    tail.abort();
+}
+
 /// Brings the keyspace's events to the watchers for as long as the node serves. Without watchers nothing is read.
-pub async fn tail(api: Arc<Api>) {
-    tokio::spawn(mind(api.clone()));
+async fn tail(api: Arc<Api>) {
     while !api.node.is_refusing() {
         if let Err(status) = follow(&api).await {
             tracing::debug!(%status, "events of the coordination keyspace could not be read");
@@ -96,15 +102,16 @@ async fn follow(api: &Api) -> Result<(), Status> {
 }
 
 /// Wakes streams that are to end, and tells watchers from time to time how far they are.
-async fn mind(api: Arc<Api>) {
+async fn mind(api: &Api) {
     let mut progress_at = clock::now() + PROGRESS_INTERVAL;
-    let mut had_leader = true;
-    while !api.node.is_stopping() {
+    let (mut had_leader, mut exists) = (true, true);
+    while exists && !api.node.is_stopping() {
         tokio::time::sleep(LOOK_INTERVAL).await;
+        exists = api.exists();
         let Some(hub) = api.watching.hub.get() else { continue };
         let has_leader = api.has_leader();
         let mut woken = Vec::new();
-        if api.node.is_refusing() || (had_leader && !has_leader) {
+        if !exists || api.node.is_refusing() || (had_leader && !has_leader) {
             hub.lock().everybody(&mut woken);
         }
         had_leader = has_leader;
@@ -224,6 +231,9 @@ impl Session {
     fn end(&self) -> Option<Status> {
         if self.call.api.node.is_refusing() {
             return Some(of(Error::Stopped));
+        }
+        if !self.call.api.exists() {
+            return Some(no_keyspace(&self.call.api.name));
         }
         (self.call.needs_leader && !self.call.api.has_leader()).then(|| of(Error::NoLeader))
     }

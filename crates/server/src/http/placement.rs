@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
-use cluster::placement::{Load, Seen, Stuck, plan, shortage, stuck};
+use cluster::placement::{Load, Seen, Stuck, plan, regional_shortages, shortage, stuck};
 use cluster::{Feature, Order};
 use command::Reply;
 use node::{LOADS, MIDDLE};
@@ -17,6 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{NodeId, ShardId};
+
+/// A plan is wanted most when the system shard has no leader: then it is made without what that one knows.
+const LOADS_LIMIT: Duration = Duration::from_millis(500);
 
 /// The body of `GET /cluster/plan`.
 #[derive(Serialize)]
@@ -35,6 +38,10 @@ pub struct PlanBody {
     moving: BTreeMap<u32, Vec<u64>>,
     /// Shards that are being split, with the slot from which on another one is to have theirs.
     splitting: BTreeMap<u32, u16>,
+    /// Shards that are being merged, with the one that is to have their slots.
+    merging: BTreeMap<u32, u32>,
+    /// The same as `shortage` within the regions of namespaces, by their names.
+    regional_shortages: BTreeMap<String, (usize, usize)>,
     /// Nodes that can hold replicas, and how many it takes, if there are too few.
     shortage: Option<(usize, usize)>,
     /// What comes next, by the rules.
@@ -52,28 +59,29 @@ pub async fn map(State(node): State<Arc<Node>>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, "application/json")], node.shared.table().map.to_json())
 }
 
-/// Shards that have too much, as the leader of the system shard was told; none while it does not answer.
-async fn loads(node: &Node) -> BTreeMap<u32, Load> {
-    if !node.config.placement.may_split() || !node.shared.table().map.level.allows(Feature::Splits) {
-        return BTreeMap::new();
+/// What shards hold and are asked, as the leader of the system shard was told; `None` while it does not answer.
+async fn loads(node: &Node) -> Option<BTreeMap<u32, Load>> {
+    if !node.shared.table().map.level.allows(Feature::Splits) {
+        return None;
     }
-    match node.ask_leader(ShardId::SYSTEM, Bytes::from_static(LOADS)).await {
-        Ok(Reply::Bulk(json)) => serde_json::from_slice(&json).unwrap_or_default(),
-        _ => BTreeMap::new(),
+    match tokio::time::timeout(LOADS_LIMIT, node.ask_leader(ShardId::SYSTEM, Bytes::from_static(LOADS))).await {
+        Ok(Ok(Reply::Bulk(json))) => serde_json::from_slice(&json).ok(),
+        _ => None,
     }
 }
 
 /// What moves and why. Made here, from the same map by the same rules as the leader of the system shard does.
 pub async fn show(State(node): State<Arc<Node>>) -> Json<PlanBody> {
     let loads = loads(&node).await;
+    let (measured, loads) = (loads.is_some(), loads.unwrap_or_default());
     let map = &node.shared.table().map;
     let now = clock::now();
     let silent: BTreeMap<u64, Duration> =
         map.nodes.keys().filter_map(|id| Some((*id, node.silent_for(NodeId(*id), now)?))).collect();
     let wanted = |node: u64| map.shards.values().filter(|s| s.replicas.contains(&node)).count();
     let full: BTreeSet<u64> = map.nodes.keys().copied().filter(|id| node.is_full(NodeId(*id))).collect();
-    let seen = Seen { silent: &silent, full: &full, loads: &loads };
-    let forming = map.shards.values().filter_map(|s| Some((s.forming.as_ref()?.from, s.slots)));
+    let seen = Seen { silent: &silent, full: &full, loads: &loads, measured };
+    let forming = map.shards.values().filter_map(|s| Some((s.parent()?, s.slots)));
     let steps = plan(map, seen, &node.config.placement).into_iter();
     Json(PlanBody {
         paused: map.placement_paused,
@@ -82,6 +90,8 @@ pub async fn show(State(node): State<Arc<Node>>) -> Json<PlanBody> {
         draining: map.draining.iter().map(|id| (*id, map.held(*id))).collect(),
         moving: map.shards.iter().filter(|(_, s)| s.moving).map(|(id, s)| (*id, s.replicas.clone())).collect(),
         splitting: forming.map(|(from, slots)| (from, slots.start)).collect(),
+        merging: map.shards.iter().filter_map(|(id, s)| Some((*id, s.merging?.into))).collect(),
+        regional_shortages: regional_shortages(map, seen),
         shortage: shortage(map, seen),
         next: steps.map(|step| StepBody { reason: step.reason, order: step.order }).collect(),
         full,

@@ -14,6 +14,8 @@ pub struct Members {
     shards: BTreeMap<ShardId, BTreeMap<u64, Membership>>,
     /// The latest cluster map that somebody acts by: its version and its nodes.
     cluster: (u64, BTreeSet<NodeId>),
+    /// Shards that are no more: nobody needs their votes.
+    gone: BTreeSet<ShardId>,
 }
 
 impl Members {
@@ -30,6 +32,7 @@ impl Members {
             return Ok(());
         }
         self.cluster = (map.version, map.nodes.keys().map(|id| NodeId(*id)).collect());
+        self.gone = (0..map.next_shard).map(ShardId).filter(|shard| map.is_gone(*shard)).collect();
         self.shards.keys().try_for_each(|shard| self.no_strangers(*shard))
     }
 
@@ -41,7 +44,7 @@ impl Members {
         };
         let mut voters = members.voters.iter().chain(&members.voters_outgoing);
         match voters.find(|id| !nodes.contains(id)) {
-            Some(stranger) if !nodes.is_empty() => {
+            Some(stranger) if !nodes.is_empty() && !self.gone.contains(&shard) => {
                 Err(format!("{stranger} votes in {shard}, and version {version} of the cluster map has no such node"))
             }
             _ => Ok(()),

@@ -130,10 +130,14 @@ impl Start {
                     repair_after: shape.repair_after,
                     moves_max: MOVES_MAX,
                     split_above: shape.split_above,
-                    split_above_rate: 0,
+                    ..Rules::default()
                 },
                 check: CheckConfig { interval: if shape.check { CHECK.interval } else { Duration::ZERO }, ..CHECK },
-                split: SplitConfig { part_bytes: shape.chunk_bytes as usize, patience: shape.split_patience },
+                split: SplitConfig {
+                    part_bytes: shape.chunk_bytes as usize,
+                    patience: shape.split_patience,
+                    merge_bytes: shape.merge_bytes,
+                },
                 level,
             };
             let state = StateSide::new(id, config, boot.states, rng.fork());

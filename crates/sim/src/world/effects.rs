@@ -187,7 +187,7 @@ impl World {
                 self.note(format!("{id} has rebuilt {shard}"));
             }
             NodeEffect::Released(shard) => {
-                self.counts.add(Kind::Move, u64::from(!self.map().has_abandoned(shard)));
+                self.counts.add(Kind::Move, u64::from(!self.map().is_gone(shard)));
                 self.note(format!("{id} has given its replica of {shard} up"));
             }
             // Every fault of a disk is one that checksums find: no data changes in silence.

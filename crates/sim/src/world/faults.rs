@@ -1,12 +1,12 @@
 //! Doing the faults of the plan.
 
+use super::reshape;
 use super::slot::{Doom, Slot, Stuck};
 use super::{Event, World, told};
 use crate::atlas::{NodeView, may_destroy};
 use crate::fault::{Fault, Kind};
 use crate::node::Disks;
 use crate::plan::CLOCK_STEP_MS_MAX;
-use cluster::{Layout, Order, ShardRecord, SlotRange};
 use std::time::Duration;
 use stdx::{NodeId, Rng};
 
@@ -49,8 +49,13 @@ impl World {
             | Kind::Pause
             | Kind::StuckState
             | Kind::StuckConsensus => self.process_fault(number, fault),
-            Kind::Move => self.order_move(fault),
-            Kind::Split => self.order_split(fault),
+            Kind::Move | Kind::Split | Kind::Merge | Kind::Keyspace => {
+                if let Some(order) = reshape::order(&self.map(), fault) {
+                    self.with(fault.node, None, |node, now, _, out| node.suggest(&order, now, out));
+                }
+                // It counts when it is carried out.
+                false
+            }
             _ => self.disk_fault(number, fault),
         };
         if counted {
@@ -58,36 +63,6 @@ impl World {
         }
         self.note(told(&fault));
         self.after(fault.lasts, Event::End(number));
-    }
-
-    /// Orders a replica to another node, or another node to lead. Counted when a replica has moved.
-    fn order_move(&mut self, fault: Fault) -> bool {
-        let map = self.map();
-        let Some((shard, record)) = map.shards.iter().nth(fault.dice as usize % map.shards.len()) else { return false };
-        let mut replicas = record.replicas.clone();
-        let others: Vec<u64> = map.nodes.keys().copied().filter(|id| !replicas.contains(id)).collect();
-        let at = (fault.dice >> 16) as usize % replicas.len();
-        match others.get((fault.dice >> 32) as usize % others.len().max(1)) {
-            Some(other) => replicas[at] = *other,
-            None => replicas.rotate_left(at),
-        }
-        let order = Order::Place { shard: *shard, replicas, epoch: record.epoch };
-        self.with(fault.node, None, |node, now, _, out| node.suggest(&order, now, out));
-        false
-    }
-
-    /// Orders a shard to be split anywhere. Counted when it is.
-    fn order_split(&mut self, fault: Fault) -> bool {
-        let map = self.map();
-        let is_sharded =
-            |s: &ShardRecord| map.namespaces.get(&s.namespace).is_some_and(|n| n.layout == Layout::Sharded);
-        let shards: Vec<_> = map.shards.iter().filter(|(_, s)| is_sharded(s) && s.forming.is_none()).collect();
-        let (shard, record) = shards[fault.dice as usize % shards.len()];
-        let SlotRange { start, end } = record.slots;
-        let at = start + 1 + (fault.dice >> 32) as u16 % (end - start).max(1);
-        let order = Order::Split { shard: *shard, at: Some(at) };
-        self.with(fault.node, None, |node, now, _, out| node.suggest(&order, now, out));
-        false
     }
 
     fn network_fault(&mut self, number: usize, fault: Fault) -> bool {

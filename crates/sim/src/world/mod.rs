@@ -6,6 +6,7 @@ mod effects;
 mod faults;
 mod membership;
 mod operators;
+mod reshape;
 mod slot;
 #[cfg(test)]
 mod tests;
@@ -202,17 +203,13 @@ impl World {
     pub fn counts(&self) -> Counts {
         let mut counts = self.counts.clone();
         counts.merge(&self.network.counts);
-        counts.add(Kind::Split, self.splits().0);
+        reshape::count(&self.map(), &mut counts);
         counts
     }
 
-    /// Splits that were carried out, and those that were given up.
-    pub fn splits(&self) -> (u64, u64) {
-        let map = self.map();
-        let wanted = map.next_shard.saturating_sub(self.founded.shards.len() as u32);
-        let split_off = map.shards.values().filter(|record| record.split_off);
-        let (forming, formed): (Vec<_>, Vec<_>) = split_off.partition(|record| record.forming.is_some());
-        (formed.len() as u64, u64::from(wanted) - (forming.len() + formed.len()) as u64)
+    /// Splits, merges and keyspaces that were given up, or deleted.
+    pub fn given_up(&self) -> u64 {
+        reshape::count(&self.map(), &mut Counts::default())
     }
 
     fn ids(&self) -> Vec<NodeId> {
@@ -357,6 +354,9 @@ impl World {
         }
         if let Some((id, _)) = map.shards.iter().find(|(_, record)| record.forming.is_some()) {
             return Some(format!("shard {id} is being formed"));
+        }
+        if let Some((id, _)) = map.shards.iter().find(|(_, record)| record.merging.is_some()) {
+            return Some(format!("shard {id} is being merged"));
         }
         let unwanted = |(id, slot): (&NodeId, &Slot)| {
             let table = slot.process.as_ref()?.table();

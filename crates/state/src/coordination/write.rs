@@ -5,7 +5,6 @@ use super::range::ANSWER_BYTES_MAX;
 use super::revision::Revision;
 use super::span::Span;
 use super::{header, key_value, refuse};
-use crate::ctx::EFFECTS_LIMIT_BYTES;
 use crate::records::coordination::{Lease, lease_key};
 use crate::reply::Outcome;
 use bytes::Bytes;
@@ -13,6 +12,10 @@ use etcd::Error;
 use etcd::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse};
 use std::ops::ControlFlow;
 use storage::EngineError;
+
+/// Effects of one request, in bytes: with its last change they fit one log entry. A key that is deleted stands in four records, and
+/// `etcdctl check perf` deletes 60,000 long ones at once.
+const REVISION_BYTES_MAX: usize = 96 << 20;
 
 /// Whether a put can be carried out, whatever the keyspace holds.
 pub(crate) fn check_put(request: &PutRequest) -> Result<(), Error> {
@@ -77,9 +80,9 @@ pub(crate) fn delete_range(
     space.walk(&Span::new(&request.key, &request.range_end), space.head.revision, &mut |key, _| {
         bytes += key.len();
         keys.push(Bytes::copy_from_slice(key));
-        if bytes > EFFECTS_LIMIT_BYTES { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        if bytes > REVISION_BYTES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
-    if bytes > EFFECTS_LIMIT_BYTES {
+    if bytes > REVISION_BYTES_MAX {
         return refuse(Error::RequestTooLarge);
     }
     let (mut prev_kvs, mut answer_bytes) = (Vec::new(), 0);
@@ -101,5 +104,5 @@ pub(crate) fn delete_range(
 
 /// One log entry holds all effects of a request.
 pub(crate) fn bounded(revision: &Revision<'_, '_>) -> Outcome<()> {
-    if revision.effects_bytes() > EFFECTS_LIMIT_BYTES { refuse(Error::RequestTooLarge) } else { Ok(()) }
+    if revision.effects_bytes() > REVISION_BYTES_MAX { refuse(Error::RequestTooLarge) } else { Ok(()) }
 }

@@ -75,7 +75,7 @@ impl Budget {
         view.get(&BUDGET_KEY)?.map_or_else(|| Ok(Budget::default()), Budget::decode)
     }
 
-    fn decode(value: Bytes) -> Result<Budget, EngineError> {
+    pub(crate) fn decode(value: Bytes) -> Result<Budget, EngineError> {
         let cut = |_| damaged("a budget that is cut short");
         let mut r = Reader::new(value);
         let (limit, shards) = (r.varint().map_err(cut)?, r.varint().map_err(cut)?);
@@ -132,6 +132,12 @@ impl Budget {
     /// The shard is one of two that share what it had alone.
     pub(crate) fn halve(&mut self) {
         self.shards = self.shards.saturating_mul(2);
+    }
+
+    /// The shard has the share of another one, too, which was one in so many; rather less than more.
+    pub(crate) fn add_share(&mut self, one_in: u16) {
+        let (own, other) = (u32::from(self.shards), u32::from(one_in));
+        self.shards = u16::try_from((own * other).div_ceil(own + other)).unwrap_or(self.shards);
     }
 
     /// What was counted is not what the shard holds.

@@ -178,6 +178,27 @@ pub fn slots_range(kind: Kind, keyspace: u32, slots: SlotRange) -> (KeyBuf, KeyB
 /// exists.
 #[must_use]
 pub fn slot_of_record(key: &[u8]) -> Option<Slot> {
+    place_of_slot(key).map(|at| Slot(u16_at(key, at)))
+}
+
+/// The keyspace of a record that lies in a slot.
+#[must_use]
+pub fn keyspace_of_record(key: &[u8]) -> Option<u32> {
+    place_of_slot(key).map(|at| u32_at(key, at - 4))
+}
+
+/// The key of the same record in another keyspace, if it lies in a slot; any other key as it is.
+#[must_use]
+pub fn in_keyspace(key: &[u8], keyspace: u32) -> Bytes {
+    let mut moved = key.to_vec();
+    if let Some(at) = place_of_slot(key) {
+        moved[at - 4..at].copy_from_slice(&keyspace.to_be_bytes());
+    }
+    moved.into()
+}
+
+/// Where the slot stands in a record's key; its keyspace stands before it.
+fn place_of_slot(key: &[u8]) -> Option<usize> {
     let at = match *key.first()? {
         kind if kind == Kind::Count as u8 || kind == Kind::Meta as u8 || kind == Kind::Sub as u8 => 1 + 4,
         kind if kind == Kind::Garbage as u8 && matches!(key.get(1), Some(&(GARBAGE_COLLECTION | GARBAGE_SPAN))) => {
@@ -186,7 +207,7 @@ pub fn slot_of_record(key: &[u8]) -> Option<Slot> {
         kind if kind == Kind::Expiry as u8 => EXPIRY_HEADER + 4,
         _ => return None,
     };
-    key.get(at..at + 2).map(|_| Slot(u16_at(key, at)))
+    key.get(at..at + 2).map(|_| at)
 }
 
 /// META records of a keyspace from a SCAN position (`slot << 32 | hash`) on.

@@ -16,8 +16,9 @@ pub use hash::key_hash;
 pub use key::{
     Garbage, KeyBuf, Name, Part, collection_range, count_key, count_range, directory_key, directory_range, expiry_key,
     expiry_start, function_key, garbage_collection, garbage_keyspace, garbage_range, garbage_slots, garbage_span,
-    library_key, library_range, locator_of_expiry, meta_of_locator, meta_position, meta_range, script_key,
-    script_range, slot_of_record, slots_range, sub_key, sub_prefix, sub_range, successor, system_key, user_key_of_meta,
+    in_keyspace, keyspace_of_record, library_key, library_range, locator_of_expiry, meta_of_locator, meta_position,
+    meta_range, script_key, script_range, slot_of_record, slots_range, sub_key, sub_prefix, sub_range, successor,
+    system_key, user_key_of_meta,
 };
 pub(crate) use value::damaged;
 pub use value::{FieldTimes, Flags, Head, Home, Record, Type, write_value};

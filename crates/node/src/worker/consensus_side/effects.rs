@@ -4,6 +4,7 @@ use super::Slot;
 use crate::io::{ConsensusOutput, StateEvent};
 use crate::worker::log_view::entry_to_log;
 use cluster::PeerMessage;
+use cluster::recovery::LogEnd;
 use consensus::{EntryKind, HardState, MembershipError, MessageKind, Persist, Ready, Role};
 use stdx::{Mono, NodeId, ShardId};
 use storage::Disk;
@@ -174,6 +175,11 @@ impl<D: Disk + Clone> Slot<D> {
         // The lease goes first: nobody may read under the lease of a term that has ended.
         self.handle.set_lease(self.group.lease_until().unwrap_or_default());
         self.handle.set_committed(self.group.commit_index());
+        let index = self.group.last_index();
+        // Entries are replaced by as many others only after an election, and the end is asked for when nobody leads.
+        if role.2.is_none() || self.handle.log_end().index != index {
+            self.handle.set_log_end(LogEnd { term: self.group.term_of(index).unwrap_or(0), index });
+        }
         if role != self.role {
             if role.0 == Role::Leader {
                 (self.balanced_at, self.led_since) = (now, now);

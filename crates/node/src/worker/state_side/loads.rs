@@ -1,4 +1,4 @@
-//! Shards that have too much, as their leaders tell the leader of the system shard, which plans by it. What they say has the form of an
+//! What shards hold and are asked, as their leaders tell the leader of the system shard, which plans by it. What they say has the form of an
 //! order, whose first byte is none of those.
 
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use stdx::{Mono, ShardId};
 
-/// What the leader of the system shard is told, as an order, to say which shards have too much. It answers with a JSON object of their
+/// What the leader of the system shard is told, as an order, to say which shards are not cold. It answers with a JSON object of their
 /// loads by number.
 pub const LOADS: &[u8] = &[ASK];
 

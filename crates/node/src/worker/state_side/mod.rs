@@ -93,7 +93,7 @@ impl<R: Clone> StateSide<R> {
         let first_snapshot = rng.next_u64() >> 1;
         StateSide {
             transfers: Transfers::new(node, config.transfer, first_snapshot),
-            system: SystemShard::new(node, config.nodes.clone(), config.shards, config.placement, config.level),
+            system: SystemShard::new(node, &config),
             presence: Presence::default(),
             node,
             shards: replicas
@@ -273,9 +273,10 @@ impl<R: Clone> StateSide<R> {
                 Ok(true) => drop(self.touched.insert(*id)),
                 Err(error) => self.failed |= fence(shard, &error, now, out),
             }
-            if shard.wake_due(wall) || shard.is_settling() || shard.may_split() {
+            if shard.wake_due(wall) || shard.is_settling() || shard.minds_slots(now) {
                 self.touched.insert(*id);
             }
+            shard.report_founded(now, out);
             if !shard.leads() || self.draining || now < shard.sweep_at || !shard.may_sweep(wall) {
                 continue;
             }

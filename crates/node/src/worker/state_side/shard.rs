@@ -105,7 +105,7 @@ pub struct Shard<R> {
     room: Room<R>,
     /// Requests that wait for events of a coordination keyspace.
     tails: Vec<Tail<R>>,
-    /// What a coordination keyspace accepts.
+    /// What a coordination keyspace accepts, unless the cluster map says otherwise.
     coordination: Limits,
     /// When its leases were last looked at.
     tended_at: Mono,
@@ -356,7 +356,7 @@ impl<R: Clone> Shard<R> {
         self.evaluations += 1;
         let order = self.evaluations;
         self.handle.uses().note(order, || task.request.work.scope());
-        if let Some(reply) = self.hear_of_split(task, wall, rng, out)? {
+        if let Some(reply) = self.hear_of_split(task, now, wall, rng, out)? {
             return Ok((order, Outcome::Read(reply)));
         }
         let env = self.env(task.request.db, task.request.resp, wall);
@@ -412,7 +412,7 @@ impl<R: Clone> Shard<R> {
             self.watches.resume(session);
         }
         self.scripts.act_for(task.request.user.as_ref());
-        let (limits, is_system) = (self.coordination, self.handle.layout == Layout::System);
+        let (limits, is_system) = (self.limits(), self.handle.layout == Layout::System);
         self.build(rng, |builder, on| {
             builder.on_behalf_of(session);
             match &task.request.work {
@@ -606,7 +606,11 @@ impl<R: Clone> Shard<R> {
     /// Deletes what has expired and what was left behind, in bounded steps, when this replica leads and is not busy.
     /// Returns whether more is due.
     pub fn sweep(&mut self, wall: WallMs, rng: &mut Rng) -> Result<bool, EngineError> {
-        if !self.evaluates() || self.pending.len() >= IN_FLIGHT_MAX || self.handle.awaits_slots() {
+        if !self.evaluates()
+            || self.pending.len() >= IN_FLIGHT_MAX
+            || self.handle.awaits_slots()
+            || self.split.is_retired()
+        {
             return Ok(false);
         }
         let env = self.env(0, 2, wall);

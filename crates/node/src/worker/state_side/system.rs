@@ -1,12 +1,13 @@
 //! The system shard's records of the cluster: changed by its leader, read by every replica as they are applied.
 
+use super::StateConfig;
 use super::loads::Loads;
 use super::presence::Presence;
 use super::shard::{MAP_KEY, Shard};
 use crate::io::StateOutput;
 use access::Users;
-use cluster::placement::{Rules, Seen, plan};
-use cluster::{ClusterMap, Level, NodeRecord, bootstrap};
+use cluster::placement::{Rules, Seen, Step, plan};
+use cluster::{ClusterMap, Level, NodeRecord, Order, bootstrap};
 use state::USERS_KEY;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +18,10 @@ use storage::{EngineError, View};
 /// How often the leader looks whether replicas should be elsewhere. It also looks when the map has changed: a move that is over
 /// makes room for the next.
 const PLAN_INTERVAL: Duration = Duration::from_secs(1);
+/// So long after a change every leader has counted requests for a minute, and has told this one.
+const MEASURED_AFTER: Duration = Duration::from_secs(120);
+/// Who has not planned for so long did not lead meanwhile, and was told nothing.
+const ABSENCE: Duration = Duration::from_secs(10);
 
 /// What this node knows of the system shard's records.
 pub struct SystemShard {
@@ -29,7 +34,11 @@ pub struct SystemShard {
     /// The level of a new cluster.
     level: Level,
     known: Option<Arc<ClusterMap>>,
-    /// Shards that have too much.
+    /// A keyspace whose group has not come about within this time is given up.
+    patience: Duration,
+    /// Since when this node has been planning by the same map.
+    steady_since: Mono,
+    /// What leaders have measured.
     pub loads: Loads,
     planned_at: Mono,
     /// The version of the map that was looked at last.
@@ -39,13 +48,15 @@ pub struct SystemShard {
 
 impl SystemShard {
     /// Nothing known yet.
-    pub fn new(node: NodeId, nodes: BTreeMap<u64, NodeRecord>, shards: u16, rules: Rules, level: Level) -> SystemShard {
+    pub fn new(node: NodeId, config: &StateConfig) -> SystemShard {
         SystemShard {
             node,
-            nodes,
-            shards,
-            rules,
-            level,
+            nodes: config.nodes.clone(),
+            shards: config.shards,
+            rules: config.placement,
+            level: config.level,
+            patience: config.split.patience,
+            steady_since: Mono(0),
             known: None,
             loads: Loads::default(),
             planned_at: Mono(0),
@@ -114,13 +125,19 @@ impl SystemShard {
         if known.version == self.planned && now.since(self.planned_at) < PLAN_INTERVAL {
             return Ok(());
         }
+        if known.version != self.planned || now.since(self.planned_at) >= ABSENCE {
+            self.steady_since = now;
+        }
         (self.planned_at, self.planned) = (now, known.version);
         // This node may have had no room to keep it, and nobody else would tell it again.
         out.push(StateOutput::MapChanged(known.clone()));
         let others = known.nodes.keys().copied().filter(|id| *id != self.node.0);
         let silent = presence.silent(others, now);
         let loads = self.loads.current(now);
-        for step in plan(&known, Seen { silent: &silent, full: presence.full(), loads: &loads }, &self.rules) {
+        let steady = now.since(self.steady_since);
+        let seen = Seen { silent: &silent, full: presence.full(), loads: &loads, measured: steady >= MEASURED_AFTER };
+        let given_up = (steady >= self.patience).then(|| unformed_keyspace(&known)).flatten();
+        for step in plan(&known, seen, &self.rules).into_iter().chain(given_up) {
             let mut changes = false;
             shard.amend_map(wall, rng, |stored| {
                 let after = cluster::carry_out(stored, &step.order.to_json(), wall);
@@ -133,4 +150,13 @@ impl SystemShard {
         }
         Ok(())
     }
+}
+
+/// Gives up a new keyspace that has no leader yet. It has served nobody; too many of its founders may have failed before they began.
+fn unformed_keyspace(map: &ClusterMap) -> Option<Step> {
+    let (name, shard, _) = map.keyspaces().find(|(.., record)| record.forming.is_some())?;
+    Some(Step {
+        order: Order::Abandon { shard: shard.0 },
+        reason: format!("keyspace {name} found no leader, and is given up"),
+    })
 }

@@ -41,7 +41,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Makes the file, and then sends it.
 pub async fn snapshot(call: Call, _: Requests<SnapshotRequest>) -> Result<Answers<SnapshotResponse>, Status> {
     let api = call.api.clone();
-    let turn = api.snapshots.clone().try_acquire_owned().map_err(|_| of(Error::TooManyRequests))?;
+    let turn = api.port.snapshots.clone().try_acquire_owned().map_err(|_| of(Error::TooManyRequests))?;
     let source = Source::open(call).await?;
     // Dropped with this call, when its client goes.
     let wanted = Arc::new(());

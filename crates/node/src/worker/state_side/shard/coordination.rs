@@ -5,8 +5,9 @@
 
 use super::{IN_FLIGHT_MAX, Shard, Step};
 use crate::io::{ConsensusInput, StateOutput, Task};
+use cluster::{Layout, Retention};
 use command::{Coordinate, Fault, Work};
-use state::coordination::{Watched, read, revision};
+use state::coordination::{Limits, Watched, read, revision};
 use std::time::Duration;
 use stdx::{Mono, Rng, WallMs};
 use storage::EngineError;
@@ -22,6 +23,21 @@ pub(super) struct Tail<R> {
 }
 
 impl<R: Clone> Shard<R> {
+    /// What this keyspace accepts and keeps.
+    pub(super) fn limits(&self) -> Limits {
+        let configured = self.coordination;
+        if self.handle.layout != Layout::Coordination {
+            return configured;
+        }
+        let Retention { quota_bytes, history_ms, revisions } = self.handle.extent().retention;
+        Limits {
+            quota_bytes: quota_bytes.unwrap_or(configured.quota_bytes),
+            keep_history: history_ms.map_or(configured.keep_history, |ms| (ms > 0).then(|| Duration::from_millis(ms))),
+            keep_revisions: revisions.map_or(configured.keep_revisions, |count| (count > 0).then_some(count)),
+            ..configured
+        }
+    }
+
     /// Answers a request for events, or lets it wait for the next one.
     pub(super) fn tail(&mut self, task: Task<R>, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
         let Work::Coordinate(Coordinate::Events { after, wait_ms, .. }) = task.request.work else { return Ok(()) };
@@ -100,7 +116,7 @@ impl<R: Clone> Shard<R> {
         let elapsed = now.since(std::mem::replace(&mut self.tended_at, now));
         let watched = Watched { elapsed, leads: self.handle.lease_valid(now) };
         let env = self.env(0, 2, wall);
-        let limits = self.coordination;
+        let limits = self.limits();
         let tended = self.build(rng, |builder, on| builder.tend(on, env, &limits, watched))?;
         self.drop_empty_builder();
         self.seal_if_large(wall, rng, out);

@@ -15,16 +15,19 @@
 //!
 //! Whether a shard gives slots to another one or never will is decided in its log as well, so the cluster map forgets no shard that has some.
 
+mod merge;
 mod size;
 mod word;
 
+use merge::Merge;
 use size::Rate;
 pub use word::MIDDLE;
 
 use super::{Reign, Shard, Step};
 use crate::io::{StateOutput, Task};
+use crate::shared::Extent;
 use bytes::Bytes;
-use cluster::placement::Rules;
+use cluster::placement::{MERGE_BYTES_MAX, Rules};
 use cluster::{Layout, Order};
 use command::{Fault, Reply, Scope, SlotRange, Work};
 use state::split::{self, Copying, Given, Mark, Taken};
@@ -33,18 +36,20 @@ use stdx::{Mono, Rng, ShardId, WallMs};
 use storage::{Batch, EngineError};
 use word::Word;
 
-/// How shards are split.
+/// How shards are split and merged.
 #[derive(Clone, Copy, Debug)]
 pub struct SplitConfig {
     /// Keys and values of one part of a copy, in bytes: a millisecond or two of both leaders' time.
     pub part_bytes: usize,
-    /// A new shard that takes nothing for so long is given up.
+    /// A new shard that takes nothing for so long is given up, and so is a merge for which the neighbour is not ready.
     pub patience: Duration,
+    /// A shard that holds more, in bytes, is not merged.
+    pub merge_bytes: usize,
 }
 
 impl Default for SplitConfig {
     fn default() -> Self {
-        SplitConfig { part_bytes: 256 << 10, patience: Duration::from_secs(60) }
+        SplitConfig { part_bytes: 256 << 10, patience: Duration::from_secs(60), merge_bytes: MERGE_BYTES_MAX }
     }
 }
 
@@ -79,6 +84,7 @@ pub struct Split {
     /// It holds others than before.
     regrouped: bool,
     giving: Option<Giving>,
+    merge: Merge,
     /// Copies begun in this reign.
     copies: u64,
     /// What another shard is told when the proposal of this sequence is applied.
@@ -127,6 +133,7 @@ impl Split {
             held,
             regrouped: false,
             giving: None,
+            merge: Merge::default(),
             copies: 0,
             owed: None,
             remind_at,
@@ -136,11 +143,19 @@ impl Split {
 
     /// Whether nothing may be evaluated: slots are being given away, or what was evaluated before they were is still to be dropped.
     pub fn pauses(&self) -> bool {
-        self.regrouped || self.giving.as_ref().is_some_and(|giving| !matches!(giving.pace, Pace::Used { .. }))
+        self.regrouped
+            || self.merge.pauses()
+            || self.giving.as_ref().is_some_and(|giving| !matches!(giving.pace, Pace::Used { .. }))
+    }
+
+    /// Whether the shard has given all its slots away. What it has of them must stay as it is.
+    pub fn is_retired(&self) -> bool {
+        self.held == Some(SlotRange::NONE)
     }
 
     /// Leadership ended, or began.
     pub fn rest(&mut self) {
+        self.merge = Merge::default();
         (self.giving, self.owed, self.copies, self.rate) = (None, None, 0, Rate::default());
     }
 
@@ -159,6 +174,7 @@ impl Split {
 
     /// An own proposal was refused. If it gave slots away, they stay for now.
     pub fn refused(&mut self, now: Mono) {
+        self.merge.refused();
         self.giving.iter_mut().filter(|giving| giving.pace == Pace::Given).for_each(|giving| giving.go_on(now));
     }
 
@@ -233,17 +249,30 @@ impl<R: Clone> Shard<R> {
         if !std::mem::take(&mut self.split.regrouped) || self.reign.is_none() {
             return;
         }
-        (self.split.giving, self.split.rate) = (None, Rate::default());
+        (self.split.giving, self.split.rate, self.split.merge) = (None, Rate::default(), Merge::default());
         self.split.remind_at = now;
         self.reset(Vec::new(), now);
         self.watches.spoil();
     }
 
-    /// Whether time alone may let a split go on.
-    pub fn may_split(&self) -> bool {
+    /// Whether time alone may give this replica something to do about its slots.
+    pub fn minds_slots(&self, now: Mono) -> bool {
+        let trades = |extent: Extent| extent.child.is_some() || extent.merging.is_some() || extent.absorbs.is_some();
         self.handle.layout == Layout::Sharded
             && self.leads()
-            && (self.split.held.is_some() || self.split.rules.may_split() || self.handle.extent().child.is_some())
+            && (self.split.held.is_some()
+                || self.split.pauses()
+                || now >= self.split.measure_at
+                || trades(self.handle.extent()))
+    }
+
+    /// A shard that begins empty needs nothing but a leader to be formed.
+    pub fn report_founded(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
+        let begins_empty = || self.handle.extent().forming && self.split.held.is_none() && !self.handle.awaits_slots();
+        if self.leads() && now >= self.split.remind_at && begins_empty() {
+            self.split.remind_at = now + REMIND;
+            out.push(StateOutput::Tell(ShardId::SYSTEM, Order::Formed { shard: self.handle.id.0 }.to_json()));
+        }
     }
 
     /// As the leader, does what the cluster map wants of this shard's slots.
@@ -257,7 +286,7 @@ impl<R: Clone> Shard<R> {
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) -> Step {
-        if !self.may_split() || self.handle.awaits_slots() {
+        if !self.minds_slots(now) || self.handle.awaits_slots() {
             return Ok(());
         }
         let extent = self.handle.extent();
@@ -267,11 +296,13 @@ impl<R: Clone> Shard<R> {
             Some((to, slots)) => self.give(to, slots, now, wall, rng, out)?,
             None => self.split.giving = None,
         }
+        self.pursue_merge(&extent, now, wall, rng, out)?;
         if now >= self.split.remind_at {
+            self.remind_of_merge(&extent, out)?;
             self.split.remind_at = now + REMIND;
             self.remind(wall, rng, out)?;
         }
-        if self.split.rules.may_split() && now >= self.split.measure_at {
+        if now >= self.split.measure_at {
             self.split.measure_at = now + MEASURE;
             self.measure(now, out)?;
         }
@@ -364,13 +395,14 @@ impl<R: Clone> Shard<R> {
         Ok(())
     }
 
-    /// This replica leads, and is told something about a split. The answer, if it is that.
+    /// This replica leads, and is told something about a split or a merge. The answer, if it is that.
     ///
     /// # Errors
     /// As `pursue_split`.
     pub(super) fn hear_of_split(
         &mut self,
         task: &Task<R>,
+        now: Mono,
         wall: WallMs,
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
@@ -382,6 +414,8 @@ impl<R: Clone> Shard<R> {
                 let middle = self.middle()?.map(|slot| Reply::Integer(slot.into()));
                 return Ok(Some(middle.unwrap_or_else(|| Reply::error("ERR the shard holds a single slot"))));
             }
+            Some(Word::Ready { number }) => self.hear_ready(number, now, out)?,
+            Some(Word::Estate(estate)) => self.hear_estate(estate)?,
             // Of what is on its way nobody knows yet what becomes of it: the word is said again.
             Some(_) if !self.pending.is_empty() || !self.handle.awaits_slots() => {}
             Some(Word::Part { from, mark, is_last, batch }) => {

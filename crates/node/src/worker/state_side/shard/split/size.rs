@@ -50,12 +50,13 @@ fn half(weights: &[(Slot, u64)]) -> Option<u16> {
 }
 
 impl<R: Clone> Shard<R> {
-    /// Tells the leader of the system shard if this one has too much.
+    /// Tells the leader of the system shard what this one holds and is asked, unless that is next to nothing.
     pub(super) fn measure(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
         let extent = self.handle.extent();
         let slots = extent.slots;
         let rate = self.split.rate.count(self.handle.uses().count(), now);
         if !extent.may_split
+            || self.split.rules.moves_max == 0
             || extent.forming
             || extent.child.is_some()
             || self.split.held.is_some_and(|held| held != slots)
@@ -63,13 +64,15 @@ impl<R: Clone> Shard<R> {
             return Ok(());
         }
         let rules = self.split.rules;
-        let size = self.bytes_of(slots)?;
+        let at_least = if self.split.merge.is_too_large { self.split.config.merge_bytes as u64 } else { 0 };
+        let size = self.bytes_of(slots)?.max(at_least);
         let is_large = rules.split_above > 0 && size > rules.split_above;
         let is_hot = rules.split_above_rate > 0 && rate > rules.split_above_rate;
-        if is_large || is_hot {
-            let rate = Measured { amount: rate, half: half(&self.handle.uses().latest(slots)) };
-            let size = Measured { amount: size, half: if is_large { self.half_of_size(slots, size)? } else { None } };
-            out.push(StateOutput::Tell(ShardId::SYSTEM, report(self.handle.id, &Load { slots, size, rate })));
+        let rate = Measured { amount: rate, half: if is_hot { half(&self.handle.uses().latest(slots)) } else { None } };
+        let size = Measured { amount: size, half: if is_large { self.half_of_size(slots, size)? } else { None } };
+        let load = Load { slots, size, rate };
+        if !load.is_cold(&rules) {
+            out.push(StateOutput::Tell(ShardId::SYSTEM, report(self.handle.id, &load)));
         }
         Ok(())
     }

@@ -1,0 +1,169 @@
+//! Coordination keyspaces, as the cluster map tells them: each is a shard of the namespace `coordination`, with a name and with limits of
+//! its own.
+
+use crate::SlotRange;
+use crate::map::{ClusterMap, Layout, NamespaceId, NamespaceRecord, ShardRecord};
+use crate::order::Refusal;
+use serde::{Deserialize, Serialize};
+use stdx::ShardId;
+
+/// The keyspace of clients that name none.
+pub const DEFAULT_KEYSPACE: &str = "default";
+/// Keyspaces of a cluster at most: the leader of each looks after its leases ten times a second.
+pub(crate) const KEYSPACES_MAX: usize = 1_024;
+/// The longest name, as that of a label in DNS.
+pub(crate) const NAME_BYTES_MAX: usize = 63;
+const NAMESPACE: &str = "coordination";
+
+/// How much a keyspace keeps. What is not said is as the nodes are configured.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Retention {
+    /// Bytes of keys, values and history at which nothing more is added.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quota_bytes: Option<u64>,
+    /// Older revisions are compacted; 0: none is for its age.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history_ms: Option<u64>,
+    /// All but so many of the latest revisions are compacted; 0: none is for their number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revisions: Option<u64>,
+}
+
+impl Retention {
+    pub(crate) fn is_unsaid(&self) -> bool {
+        *self == Retention::default()
+    }
+
+    /// This, and `other` where this says nothing.
+    fn or(self, other: Retention) -> Retention {
+        Retention {
+            quota_bytes: self.quota_bytes.or(other.quota_bytes),
+            history_ms: self.history_ms.or(other.history_ms),
+            revisions: self.revisions.or(other.revisions),
+        }
+    }
+}
+
+fn is_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'))
+}
+
+impl ClusterMap {
+    /// Every keyspace with its name, the oldest first. Those that are being formed are among them, and serve nobody.
+    pub fn keyspaces(&self) -> impl Iterator<Item = (&str, ShardId, &ShardRecord)> {
+        let all = self.shards.iter().filter(|(_, record)| self.has_layout(record, Layout::Coordination));
+        all.map(|(id, record)| (record.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE), ShardId(*id), record))
+    }
+
+    /// The keyspace of a name.
+    ///
+    /// # Errors
+    /// When there is none.
+    pub fn keyspace(&self, name: &str) -> Result<(ShardId, &ShardRecord), Refusal> {
+        let found = self.keyspaces().find(|(known, ..)| *known == name);
+        found.map(|(_, id, record)| (id, record)).ok_or_else(|| Refusal::NoKeyspace(name.to_owned()))
+    }
+
+    pub(crate) fn create_keyspace(&mut self, name: &str, retention: Retention) -> Result<(), Refusal> {
+        if !is_name(name) {
+            return Err(Refusal::KeyspaceName(name.to_owned()));
+        }
+        if self.keyspace(name).is_ok() {
+            return Err(Refusal::KeyspaceExists(name.to_owned()));
+        }
+        if self.keyspaces().count() >= KEYSPACES_MAX {
+            return Err(Refusal::TooManyKeyspaces);
+        }
+        // The map does not say who lives, but placement keeps other shards on such nodes. It spreads this one later.
+        let beside = self.keyspaces().map(|(.., record)| record).chain(self.shards.values()).next();
+        let replicas = beside.ok_or(Refusal::NoShard(ShardId::SYSTEM.0))?.replicas.clone();
+        let record = ShardRecord::new(self.coordination_namespace(), SlotRange::ALL, replicas);
+        self.form(ShardRecord { keyspace: Some(name.to_owned()), retention, ..record }, None)
+    }
+
+    /// The namespace of keyspaces; a cluster that was founded without one gets it here.
+    fn coordination_namespace(&mut self) -> NamespaceId {
+        if let Some((id, _)) = self.namespace(NAMESPACE) {
+            return id;
+        }
+        let id = self.namespaces.last_key_value().map_or(0, |(last, _)| last + 1);
+        let record = NamespaceRecord::new(NAMESPACE, Layout::Coordination, self.largest_factor() as u8);
+        self.namespaces.insert(id, record);
+        id
+    }
+
+    pub(crate) fn limit_keyspace(&mut self, name: &str, retention: Retention) -> Result<(), Refusal> {
+        let (shard, _) = self.keyspace(name)?;
+        self.shards.entry(shard.0).and_modify(|record| record.retention = retention.or(record.retention));
+        Ok(())
+    }
+
+    pub(crate) fn delete_keyspace(&mut self, name: &str) -> Result<(), Refusal> {
+        if name == DEFAULT_KEYSPACE {
+            return Err(Refusal::DefaultKeyspace);
+        }
+        let (shard, _) = self.keyspace(name)?;
+        self.shards.remove(&shard.0);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::order::Order;
+    use crate::testing::{after, map};
+
+    fn create(name: &str) -> Order {
+        Order::CreateKeyspace {
+            name: name.into(),
+            retention: Retention { quota_bytes: Some(7), ..Retention::default() },
+        }
+    }
+
+    #[test]
+    fn a_name_that_is_used_again_is_another_shard() {
+        let map = map(&["", "", ""]);
+        let created = after(&after(&map, create("shop")), Order::Formed { shard: 19 });
+        assert_eq!(
+            created.keyspaces().map(|(name, id, _)| (name, id.0)).collect::<Vec<_>>(),
+            [("default", 18), ("shop", 19)]
+        );
+        assert!(created.founded().eq(map.founded()));
+        let again = after(&after(&created, Order::DeleteKeyspace { name: "shop".into() }), create("shop"));
+        assert_eq!((again.keyspace("shop").unwrap().0, again.is_gone(ShardId(19))), (ShardId(20), true));
+    }
+
+    #[test]
+    fn limits_that_are_not_named_stay() {
+        let retention = Retention { revisions: Some(9), ..Retention::default() };
+        let map = after(&after(&map(&[""]), create("shop")), Order::LimitKeyspace { name: "shop".into(), retention });
+        assert_eq!(map.shards[&19].retention, Retention { quota_bytes: Some(7), ..retention });
+    }
+
+    #[test]
+    fn what_cannot_be_is_refused() {
+        let map = map(&[""]);
+        for name in ["", "Shop", "a/b", "a.b", &"x".repeat(64)] {
+            assert_eq!(map.after(&create(name)), Err(Refusal::KeyspaceName(name.into())));
+        }
+        assert_eq!(map.after(&create("default")), Err(Refusal::KeyspaceExists("default".into())));
+        let delete = |name: &str| map.after(&Order::DeleteKeyspace { name: name.into() });
+        assert_eq!(
+            (delete("default"), delete("x")),
+            (Err(Refusal::DefaultKeyspace), Err(Refusal::NoKeyspace("x".into())))
+        );
+    }
+
+    #[test]
+    fn a_cluster_that_was_founded_without_any_can_have_one() {
+        let mut map = map(&["", "", ""]);
+        map.shards.remove(&18);
+        map.namespaces.remove(&3);
+        let created = after(&map, create("default"));
+        assert_eq!(created.keyspace("default").unwrap().1.replicas, [1, 2, 3]);
+        assert!(created.founded().eq(map.founded()));
+    }
+}

@@ -1,0 +1,84 @@
+//! Merging a shard into its neighbour, as the cluster map tells it.
+//!
+//! ```text
+//!   Merge ─▶ the shard is merging ─┬─ its log: it holds nothing ─▶ the neighbour's log: it holds all that ─▶ EndMerge, merged
+//!                                  └─ its log: it keeps everything ────────────────────────────────────────▶ EndMerge
+//! ```
+//!
+//! Until the end both have their own slots on the map, and neither is split or merged otherwise.
+
+use crate::map::ClusterMap;
+use crate::order::Refusal;
+use serde::{Deserialize, Serialize};
+
+/// Where a shard's slots are to go.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Merging {
+    /// The shard that has the slots before its own.
+    pub into: u32,
+    /// Tells this merge from earlier ones, and from splits: it is drawn from the numbers of shards.
+    pub number: u32,
+}
+
+impl ClusterMap {
+    /// A shard is to give its slots to the one before it.
+    pub(crate) fn merge(&mut self, shard: u32) -> Result<(), Refusal> {
+        let record = self.unengaged(shard)?;
+        let before = self.shards_of(record.namespace).find(|(_, other)| other.slots.end + 1 == record.slots.start);
+        let (into, _) = before.ok_or(Refusal::NoNeighbour(shard))?;
+        self.unengaged(into.0)?;
+        let merging = Merging { into: into.0, number: self.next_number() };
+        self.shards.entry(shard).and_modify(|record| record.merging = Some(merging));
+        Ok(())
+    }
+
+    /// The merge of this number is over. What is said of an earlier one changes nothing.
+    pub(crate) fn end_merge(&mut self, shard: u32, number: u32, merged: bool) {
+        let Some(record) = self.shards.get_mut(&shard) else { return };
+        let Some(merging) = record.merging.take_if(|merging| merging.number == number) else { return };
+        let end = record.slots.end;
+        if merged && let Some(heir) = self.shards.get_mut(&merging.into) {
+            (heir.slots.end, heir.grown) = (end, true);
+            self.retire(shard);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::order::{Order, Refusal};
+    use crate::testing::{after, map};
+    use crate::{ClusterMap, SlotRange};
+    use stdx::ShardId;
+
+    #[test]
+    fn the_neighbour_has_the_slots_and_the_cluster_is_the_same() {
+        let map = map(&["", "", ""]);
+        let merging = after(&map, Order::Merge { shard: 3 });
+        assert_eq!(merging.shards[&2], map.shards[&2]);
+        let merged = after(&merging, Order::EndMerge { shard: 3, number: 19, merged: true });
+        assert_eq!(merged.shards[&2].slots, SlotRange { start: 0, end: 2047 });
+        assert!(merged.is_gone(ShardId(3)) && merged.founded().eq(map.founded()));
+        assert_eq!(merged.namespace_of(ShardId(3)), Some(2));
+        assert_eq!(ClusterMap::from_json(&merged.to_json()), Ok(merged));
+    }
+
+    #[test]
+    fn what_is_said_of_an_earlier_merge_ends_no_later_one() {
+        let end = |merged| Order::EndMerge { shard: 3, number: 19, merged };
+        let map = map(&["", "", ""]);
+        let declined = after(&after(&map, Order::Merge { shard: 3 }), end(false));
+        assert_eq!(declined.shards, map.shards);
+        let again = after(&declined, Order::Merge { shard: 3 });
+        assert_eq!((again.after(&end(true)), again.after(&end(false))), (Ok(None), Ok(None)));
+    }
+
+    #[test]
+    fn a_shard_trades_slots_with_one_other_at_a_time() {
+        let map = after(&map(&["", "", ""]), Order::Merge { shard: 5 });
+        let merge = |shard| map.after(&Order::Merge { shard }).err();
+        assert_eq!([4, 5, 6].map(merge), [4, 5, 5].map(|shard| Some(Refusal::Splitting(shard))));
+        assert_eq!([1, 2, 7].map(merge), [Some(Refusal::NotSharded(1)), Some(Refusal::NoNeighbour(2)), None]);
+        assert_eq!(map.after(&Order::Split { shard: 4, at: Some(2_500) }), Err(Refusal::Splitting(4)));
+    }
+}

@@ -1,0 +1,179 @@
+//! Why an order is not carried out, in words for whoever gave it.
+
+use super::{NODES_MAX, REPLICAS_MAX};
+use crate::SlotRange;
+use crate::keyspace::{KEYSPACES_MAX, NAME_BYTES_MAX};
+use crate::level::{Feature, Level};
+use crate::map::SHARDS_MAX;
+
+/// Why an order is not carried out. Nothing was changed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Refusal {
+    /// There is no such node.
+    #[error("there is no node {0}")]
+    NoNode(u64),
+    /// There is no such shard.
+    #[error("there is no shard {0}")]
+    NoShard(u32),
+    /// The record changed since the order was made.
+    #[error("shard {shard} was placed again meanwhile: its epoch is {epoch}")]
+    Outdated {
+        /// The shard.
+        shard: u32,
+        /// Its epoch.
+        epoch: u64,
+    },
+    /// A shard needs replicas, each on a node of its own.
+    #[error("replicas need different nodes, and at least one")]
+    NotDistinct,
+    /// There is no such namespace.
+    #[error("there is no namespace {0:?}")]
+    NoNamespace(String),
+    /// Another node is reached there.
+    #[error("{address} is an address of node {node}")]
+    AddressTaken {
+        /// The address.
+        address: String,
+        /// Whose it is.
+        node: u64,
+    },
+    /// It may be needed.
+    #[error("node {node} still holds {replicas} replicas; drain it first")]
+    StillHolds {
+        /// The node.
+        node: u64,
+        /// How many shards have a replica there.
+        replicas: usize,
+    },
+    /// Without it their keys would be gone.
+    #[error("node {node} has the only replica of {}, which would be gone with it; drain it while it runs", names(.shards))]
+    HoldsOnly {
+        /// The node.
+        node: u64,
+        /// The shards.
+        shards: Vec<u32>,
+    },
+    /// It may have to help.
+    #[error("node {0} holds nothing, but may be needed until the shards that move have arrived; try again then")]
+    MayBeNeeded(u64),
+    /// Nobody comes in without one.
+    #[error("node {0} is new, and needs a token to join: `polder cluster token --node {0}` makes one")]
+    TokenNeeded(u64),
+    /// Nobody made it, or a later one took its place.
+    #[error("the cluster knows no such token for node {0}; `polder cluster token` makes a new one")]
+    TokenUnknown(u64),
+    /// It lets one node in.
+    #[error(
+        "this token has let node {0} in already, and is good for one data_dir: if node {0} lost its data, start it without a token; a new node \
+         needs another one, which `polder cluster token` makes"
+    )]
+    TokenUsed(u64),
+    /// Nobody came in time.
+    #[error("this token for node {0} has expired; `polder cluster token` makes a new one")]
+    TokenExpired(u64),
+    /// Each number is one node's.
+    #[error("node {0} is there, or is on its way with another token; a new node needs another number")]
+    NumberTaken(u64),
+    /// Somebody made it by hand.
+    #[error("a token is known by its SHA-256, in 64 hexadecimal digits")]
+    NoDigest,
+    /// There is a limit.
+    #[error("{NODES_MAX} tokens are waiting for their nodes; more are possible when one was used or has expired")]
+    TooManyTokens,
+    /// More would not bear more failures, only cost more.
+    #[error("{0} replicas are not possible: from 1 to {REPLICAS_MAX}")]
+    Replicas(u8),
+    /// Everything that is wrong with it.
+    #[error("this policy cannot be followed: {}", .0.join("; "))]
+    Policy(Vec<String>),
+    /// A node of an earlier version would not know what it means.
+    #[error("{} from level {} of the cluster on; `polder cluster upgrade` says how it gets there", .0.enables(), *.0 as u32)]
+    NotYet(Feature),
+    /// Whoever writes the map has to know what it says.
+    #[error("the leader of the system shard knows levels up to {latest}, not {0}", latest = Level::LATEST)]
+    UnknownLevel(Level),
+    /// There is a limit.
+    #[error("a cluster has {NODES_MAX} nodes at most")]
+    TooManyNodes,
+    /// It has no slots that could go elsewhere.
+    #[error("shard {0} belongs to no namespace that is spread over shards")]
+    NotSharded(u32),
+    /// One thing after the other.
+    #[error("shard {0} is being formed, split or merged")]
+    Splitting(u32),
+    /// Both shards need a slot.
+    #[error("shard {shard} holds the slots {} to {}, and can be split from {} on", .slots.start, .slots.end, .slots.start + 1)]
+    Slot {
+        /// The shard.
+        shard: u32,
+        /// Its slots.
+        slots: SlotRange,
+    },
+    /// There is a limit.
+    #[error("a namespace has {SHARDS_MAX} shards at most")]
+    TooManyShards,
+    /// Nobody could tell whether it founds the new shard for the first time.
+    #[error("node {0} was not heard since the cluster was founded; try again when it runs")]
+    Unaware(u64),
+    /// A shard is merged into the one with the slots before its own.
+    #[error("shard {0} holds the first slots; merge the one behind it into it instead")]
+    NoNeighbour(u32),
+    /// There is no such keyspace.
+    #[error("there is no keyspace {0:?}")]
+    NoKeyspace(String),
+    /// Each name is one keyspace's.
+    #[error("there is a keyspace {0:?} already")]
+    KeyspaceExists(String),
+    /// It stands in headers, tokens and names of users.
+    #[error("{0:?} cannot name a keyspace: write 1 to {NAME_BYTES_MAX} lower-case letters, digits, - and _")]
+    KeyspaceName(String),
+    /// Clients that name none use it.
+    #[error("the default keyspace cannot be deleted")]
+    DefaultKeyspace,
+    /// There is a limit.
+    #[error("a cluster has {KEYSPACES_MAX} keyspaces at most")]
+    TooManyKeyspaces,
+    /// The replicas would have nowhere to go.
+    #[error(
+        "{nodes} nodes that are not being drained are in these regions, and shards have {replicas} replicas; add a node first"
+    )]
+    TooFewInRegions {
+        /// Nodes that may hold the namespace.
+        nodes: usize,
+        /// Its replication factor.
+        replicas: u8,
+    },
+    /// The shard's namespace is kept in other regions.
+    #[error("node {0} is outside of the regions of the shard's namespace")]
+    OutsideRegions(u64),
+    /// There is nothing to go on from.
+    #[error("no replica of shard {0} is left, and it cannot begin empty; one of its nodes has to come back")]
+    NothingLeft(u32),
+    /// What is to be taken for the cluster map is none.
+    #[error("{0}")]
+    NoMap(String),
+    /// What is left could not hold all replicas.
+    #[error(
+        "{left} nodes that are not being drained would be left for shards of {replicas} replicas; add a node first"
+    )]
+    TooFewNodes {
+        /// Nodes that are not drained.
+        left: usize,
+        /// The largest replication factor.
+        replicas: usize,
+    },
+}
+
+impl Refusal {
+    /// Whether a node that applies would be refused again, whatever the cluster does meanwhile.
+    #[must_use]
+    pub fn is_final(&self) -> bool {
+        use Refusal::{NumberTaken, TokenExpired, TokenNeeded, TokenUnknown, TokenUsed};
+        matches!(self, TokenNeeded(_) | TokenUnknown(_) | TokenUsed(_) | TokenExpired(_) | NumberTaken(_))
+    }
+}
+
+/// `s4 s9`.
+fn names(ids: &[u32]) -> String {
+    ids.iter().map(|id| format!("s{id}")).collect::<Vec<_>>().join(" ")
+}

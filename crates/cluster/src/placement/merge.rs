@@ -1,0 +1,57 @@
+//! Which shard is merged next: a cold one into a cold neighbour.
+//!
+//! Cold is less than a quarter of what a shard is split for, so what was merged is not split again before it has doubled.
+
+use super::{Load, Planner, Rules, Step};
+use crate::level::Feature;
+use crate::map::{Layout, NamespaceId, ShardRecord};
+use crate::order::Order;
+use stdx::ShardId;
+
+/// Keys and values of a shard that can be merged into another one, in bytes: they are one entry of its log, for which both stand still.
+pub const MERGE_BYTES_MAX: usize = 16 << 20;
+/// A cold shard takes less than so many bytes on disk, where they are compressed.
+const COLD_BYTES: u64 = MERGE_BYTES_MAX as u64 / 4;
+/// And it answers fewer requests in a second.
+const COLD_RATE: u64 = 100;
+
+impl Load {
+    /// Whether the shard weighs nothing for any rule. Its leader does not speak of it then: idle shards cost no messages.
+    #[must_use]
+    pub fn is_cold(&self, rules: &Rules) -> bool {
+        let is_below = |amount: u64, cold: u64, split: u64| amount < cold && (split == 0 || amount * 4 < split);
+        is_below(self.size.amount, COLD_BYTES, rules.split_above)
+            && is_below(self.rate.amount, COLD_RATE, rules.split_above_rate)
+    }
+}
+
+impl Planner<'_> {
+    pub(super) fn merge(&self) -> Option<Step> {
+        if !self.rules.merge || !self.map.level.allows(Feature::Merges) {
+            return None;
+        }
+        let mut sharded = self.map.namespaces.iter().filter(|(_, namespace)| namespace.layout == Layout::Sharded);
+        sharded.find_map(|(id, _)| self.merge_in(*id))
+    }
+
+    /// The neighbours with the fewest slots come first: splits are undone from the last one back.
+    fn merge_in(&self, namespace: NamespaceId) -> Option<Step> {
+        let mut shards: Vec<_> = self.map.shards_of(namespace).collect();
+        if shards.len() <= self.map.founded().filter(|(_, of, _)| *of == namespace).count() {
+            return None;
+        }
+        shards.sort_by_key(|(_, shard)| shard.slots.start);
+        let is_cold = |(id, shard): &(ShardId, &ShardRecord)| {
+            self.has_majority(shard)
+                && !shard.replicas.iter().any(|node| self.seen.full.contains(node))
+                && self.seen.loads.get(&id.0).is_none_or(|load| load.is_cold(self.rules))
+        };
+        let cold = shards.iter().zip(&shards[1..]).filter(|(left, right)| is_cold(left) && is_cold(right));
+        let ((into, _), (shard, _)) = cold.min_by_key(|((_, left), (_, right))| right.slots.end - left.slots.start)?;
+        let reason = format!(
+            "shard {}: it and its neighbour hold and are asked little; shard {} takes its slots",
+            shard.0, into.0
+        );
+        Some(Step { order: Order::Merge { shard: shard.0 }, reason })
+    }
+}

@@ -1,0 +1,109 @@
+//! Nodes that hold equally many shards may still hold unequal data, or answer unequal requests. Then a heavy node gives a heavy shard to a
+//! light node, and takes a light one for it, so that the counts stay as they are.
+//!
+//! This comes to an end by itself: each exchange closes at least a quarter of the gap between the two, and small gaps are left.
+
+use super::{Load, Planner, Step, led_by, place, swapped};
+use crate::map::{Layout, NamespaceId, ShardRecord};
+
+/// A gap is left alone that is less than one part in so many of what the heavier node has.
+const TOLERATED_ONE_IN: u64 = 5;
+
+/// What is evened out.
+#[derive(Clone, Copy)]
+enum Weight {
+    /// Requests in a second, which weigh on the leader.
+    Requests,
+    /// Bytes, which weigh on every replica.
+    Bytes,
+}
+
+impl Weight {
+    fn of(self, load: &Load) -> u64 {
+        match self {
+            Weight::Requests => load.rate.amount,
+            Weight::Bytes => load.size.amount,
+        }
+    }
+
+    fn lies_on(self, shard: &ShardRecord, node: u64) -> bool {
+        match self {
+            Weight::Requests => shard.replicas.first() == Some(&node),
+            Weight::Bytes => shard.replicas.contains(&node),
+        }
+    }
+
+    /// A smaller gap is not worth an election, or a copy.
+    fn gap_min(self) -> u64 {
+        match self {
+            Weight::Requests => 1_000,
+            Weight::Bytes => 1 << 30,
+        }
+    }
+
+    fn told(self, amount: u64) -> String {
+        match self {
+            Weight::Requests => format!("answers {amount} requests a second"),
+            Weight::Bytes => format!("holds {} MiB", amount >> 20),
+        }
+    }
+}
+
+impl Planner<'_> {
+    /// The two halves of an exchange. Leaders come first: they cost no data.
+    pub(super) fn weigh(&self) -> Option<[Step; 2]> {
+        let weights = [Some(Weight::Requests), (self.rules.moves_max >= 2).then_some(Weight::Bytes)];
+        let mut sharded = self.map.namespaces.iter().filter(|(_, namespace)| namespace.layout == Layout::Sharded);
+        sharded.find_map(|(id, _)| weights.into_iter().flatten().find_map(|weight| self.even_out(*id, weight)))
+    }
+
+    fn even_out(&self, namespace: NamespaceId, weight: Weight) -> Option<[Step; 2]> {
+        let total = |node: u64| self.borne(namespace, weight, node).map(|(amount, ..)| amount).sum::<u64>();
+        let able = self.usable.iter().filter(|node| self.map.may_hold(**node, namespace));
+        let mut nodes: Vec<(u64, u64)> = able.map(|node| (total(*node), *node)).collect();
+        nodes.sort_unstable();
+        let (most, heavy) = nodes.pop()?;
+        let is_far = |least: u64| most - least >= weight.gap_min().max(most / TOLERATED_ONE_IN);
+        nodes.into_iter().take_while(|(least, _)| is_far(*least)).find_map(|(least, light)| {
+            let movable = |from: u64, to: u64| {
+                let borne = self.borne(namespace, weight, from);
+                borne.filter_map(move |(amount, id, shard)| Some((amount, id, self.shifted(weight, shard, from, to)?)))
+            };
+            let gap = most - least;
+            let back = movable(light, heavy).min()?;
+            let gap_after = |amount: u64| gap.abs_diff(2 * amount.saturating_sub(back.0));
+            let forth = movable(heavy, light).min_by_key(|(amount, ..)| gap_after(*amount))?;
+            let (has, gets) = (weight.told(most), weight.told(least));
+            let reason =
+                format!("node {heavy} {has} and node {light} {gets}; they exchange shards {} and {}", forth.1, back.1);
+            let step = |(_, id, replicas)| place(id, &self.map.shards[&id], replicas, reason.clone());
+            (gap_after(forth.0) <= gap - gap / 4).then(|| [forth, back].map(step))
+        })
+    }
+
+    /// The shards that weigh on a node, each with how much.
+    fn borne(
+        &self,
+        namespace: NamespaceId,
+        weight: Weight,
+        node: u64,
+    ) -> impl Iterator<Item = (u64, u32, &ShardRecord)> {
+        let own = self.map.shards_of(namespace).filter(move |(_, shard)| weight.lies_on(shard, node));
+        own.map(move |(id, shard)| (self.seen.loads.get(&id.0).map_or(0, |load| weight.of(load)), id.0, shard))
+    }
+
+    /// The replicas with which a shard weighs on `to` instead of `from`, if no other rule is against them.
+    fn shifted(&self, weight: Weight, shard: &ShardRecord, from: u64, to: u64) -> Option<Vec<u64>> {
+        if shard.moving || !self.has_majority(shard) {
+            return None;
+        }
+        match (weight, shard.replicas.contains(&to)) {
+            (Weight::Requests, true) => Some(led_by(shard, to)),
+            (Weight::Bytes, false) => {
+                let others: Vec<u64> = shard.replicas.iter().copied().filter(|node| *node != from).collect();
+                (self.conflicts(to, &others) <= self.conflicts(from, &others)).then(|| swapped(shard, from, to))
+            }
+            _ => None,
+        }
+    }
+}

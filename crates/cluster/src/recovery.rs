@@ -1,0 +1,177 @@
+//! Going on without a majority: what an operator does when most replicas of some shards are gone for good.
+//!
+//! ```text
+//!   the survivors' logs ─ assess ─▶ an heir for each such shard ─ it decides alone ─▶ Order::Lose ─▶ placement makes replicas anew
+//! ```
+//!
+//! This is outside of the promise about acknowledged writes: what only the lost nodes had is gone, and what an heir has counts as decided
+//! whether it was or not. So nothing here happens by itself.
+
+use crate::map::{ClusterMap, ShardRecord};
+use crate::order::Refusal;
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use stdx::ShardId;
+
+/// By so much the version of the map rises: should lost nodes come back with changes of their own, theirs is still the older one, and they end.
+const VERSION_LEAP: u64 = 1 << 20;
+
+/// The last entry of a log. Of two logs the one with the greater end has everything of the other that was decided (Raft, 5.4.1).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct LogEnd {
+    /// Its term.
+    pub term: u64,
+    /// Its index.
+    pub index: u64,
+}
+
+/// Where the logs of a node's whole replicas end, by shard.
+pub type Logs = BTreeMap<u32, LogEnd>;
+
+/// What becomes of the shards that have no majority without the lost nodes.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Recovery {
+    /// Shards that go on from one survivor: its node, and where its log ends.
+    pub heirs: BTreeMap<u32, (u64, LogEnd)>,
+    /// Shards of which nothing is left.
+    pub emptied: BTreeSet<u32>,
+}
+
+/// What it takes to go on with these survivors alone.
+///
+/// # Errors
+/// When nothing is left of the system shard, or a shard lost its majority in the middle of a split or a merge: then nobody can tell which of
+/// the two has the slots.
+pub fn assess(map: &ClusterMap, survivors: &BTreeMap<u64, Logs>) -> Result<Recovery, Refusal> {
+    let mut recovery = Recovery::default();
+    for (shard, record) in &map.shards {
+        let end = |node: &u64| survivors.get(node)?.get(shard).copied();
+        let decides = |voters: &[u64]| voters.is_empty() || voters.iter().filter_map(end).count() > voters.len() / 2;
+        if decides(&record.replicas) && decides(&record.from) {
+            continue;
+        }
+        if map.trades_slots(*shard) {
+            return Err(Refusal::Splitting(*shard));
+        }
+        let members = record.replicas.iter().chain(&record.from);
+        match members.filter_map(|node| Some((end(node)?, Reverse(*node)))).max() {
+            Some((end, Reverse(node))) => drop(recovery.heirs.insert(*shard, (node, end))),
+            None if *shard == ShardId::SYSTEM.0 => return Err(Refusal::NothingLeft(*shard)),
+            None => drop(recovery.emptied.insert(*shard)),
+        }
+    }
+    Ok(recovery)
+}
+
+impl ClusterMap {
+    /// Takes nodes off the map with whatever they hold.
+    pub(crate) fn lose(&mut self, lost: &BTreeSet<u64>, emptied: &BTreeSet<u32>, latest: &str) -> Result<(), Refusal> {
+        let latest = ClusterMap::from_json(latest.as_bytes()).map_err(Refusal::NoMap)?;
+        if latest.version > self.version {
+            *self = latest;
+        }
+        lost.iter().try_for_each(|node| self.known(*node))?;
+        self.version = self.version.saturating_add(VERSION_LEAP).min(u64::MAX / 2);
+        self.nodes.retain(|node, _| !lost.contains(node));
+        self.draining.retain(|node| !lost.contains(node));
+        emptied.iter().try_for_each(|shard| self.begin_empty(*shard))?;
+        let is_hit = |record: &ShardRecord| record.replicas.iter().chain(&record.from).any(|node| lost.contains(node));
+        for (shard, record) in self.shards.iter_mut().filter(|(_, record)| is_hit(record)) {
+            record.replicas.retain(|node| !lost.contains(node));
+            record.from.retain(|node| !lost.contains(node));
+            if record.replicas.is_empty() {
+                record.replicas.clone_from(&record.from);
+            }
+            if record.replicas.is_empty() {
+                return Err(Refusal::NothingLeft(*shard));
+            }
+            record.moving = true;
+            record.epoch += 1;
+            // Whoever founds a group must do so with the same members as the others did.
+            record.forming.iter_mut().for_each(|forming| forming.founders.clear());
+        }
+        Ok(())
+    }
+
+    /// An empty shard takes the place of another one. It has another number, so that nothing of the old one is taken for its own.
+    fn begin_empty(&mut self, shard: u32) -> Result<(), Refusal> {
+        let old = self.shards.get(&shard).ok_or(Refusal::NoShard(shard))?.clone();
+        if self.trades_slots(shard) {
+            return Err(Refusal::Splitting(shard));
+        }
+        let allowed = self.nodes.keys().copied().filter(|node| self.may_hold(*node, old.namespace));
+        let replicas: Vec<u64> = allowed.take(old.replicas.len()).collect();
+        if shard == ShardId::SYSTEM.0 || replicas.is_empty() {
+            return Err(Refusal::NothingLeft(shard));
+        }
+        let record = ShardRecord::new(old.namespace, old.slots, replicas);
+        self.form(ShardRecord { keyspace: old.keyspace, retention: old.retention, ..record }, None)?;
+        self.retire(shard);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::order::Order;
+    use crate::testing::{after, map};
+
+    /// Nodes whose logs are the longer the higher their number is.
+    fn survivors(map: &ClusterMap, nodes: &[u64]) -> BTreeMap<u64, Logs> {
+        let logs = |node: u64| {
+            let held = map.shards.iter().filter(|(_, record)| record.replicas.contains(&node));
+            held.map(|(shard, _)| (*shard, LogEnd { term: 2, index: node })).collect()
+        };
+        nodes.iter().map(|node| (*node, logs(*node))).collect()
+    }
+
+    fn lose(nodes: &[u64], emptied: &[u32], latest: &ClusterMap) -> Order {
+        let latest = String::from_utf8(latest.to_json().into()).unwrap();
+        Order::Lose { nodes: nodes.iter().copied().collect(), emptied: emptied.iter().copied().collect(), latest }
+    }
+
+    #[test]
+    fn only_shards_without_a_majority_are_touched() {
+        let mut map = map(&["", "", "", "", ""]);
+        // On nodes 1 2 3, 2 3 4, 3 4 5, 4 5 1 and 5 1 2.
+        map.shards.retain(|id, _| (2..7).contains(id));
+        let recovery = assess(&map, &survivors(&map, &[1, 2])).unwrap();
+        let heirs: Vec<_> = recovery.heirs.iter().map(|(shard, (node, _))| (*shard, *node)).collect();
+        assert_eq!((heirs, recovery.emptied), (vec![(3, 2), (5, 1)], BTreeSet::from([4])));
+
+        assert_eq!(map.after(&lose(&[3, 4, 5], &[], &map)), Err(Refusal::NothingLeft(4)), "nobody agreed to that");
+        let left = after(&map, lose(&[3, 4, 5], &[4], &map));
+        let replicas: Vec<_> = left.shards.iter().map(|(id, record)| (*id, record.replicas.clone())).collect();
+        assert_eq!(replicas, [(2, vec![1, 2]), (3, vec![2]), (5, vec![1]), (6, vec![1, 2]), (7, vec![1, 2])]);
+        assert_eq!(left.shards[&7].slots, map.shards[&4].slots);
+        assert!(left.is_gone(ShardId(4)) && left.founded().eq(map.founded()));
+    }
+
+    #[test]
+    fn a_later_term_counts_for_more_than_a_longer_log() {
+        let map =
+            after(&map(&["", "", "", "", ""]), Order::Place { shard: 0, replicas: vec![1, 2, 3, 4, 5], epoch: 1 });
+        let mut logs = survivors(&map, &[1, 2]);
+        assert_eq!(assess(&map, &logs).unwrap().heirs[&0].0, 2);
+        logs.get_mut(&1).unwrap().insert(0, LogEnd { term: 3, index: 1 });
+        assert_eq!(assess(&map, &logs).unwrap().heirs[&0].0, 1);
+    }
+
+    #[test]
+    fn what_survivors_know_of_the_map_is_not_lost_with_the_system_shard() {
+        let stored = map(&["", "", ""]);
+        let latest = after(&stored, Order::Pause);
+        let left = after(&stored, lose(&[2, 3], &[], &latest));
+        assert!(left.placement_paused && left.version > latest.version);
+    }
+
+    #[test]
+    fn what_nobody_can_tell_is_refused() {
+        let map = map(&["", "", "", ""]);
+        assert_eq!(assess(&map, &survivors(&map, &[4])), Err(Refusal::NothingLeft(0)));
+        let merging = after(&map, Order::Merge { shard: 3 });
+        assert_eq!(assess(&merging, &survivors(&map, &[1])), Err(Refusal::Splitting(2)));
+    }
+}

@@ -1,0 +1,179 @@
+//! Merging a small shard into its neighbour while both are used.
+//!
+//! ```text
+//!   leader of the shard that ends ◀── Ready ── the neighbour's leader, again and again
+//!          │ evaluates nothing until all it proposed is applied
+//!          ├─▶ its log: it holds no slot       (or: it declines, because it holds too much or waited too long)
+//!          └─────────────────────── Estate ──▶ evaluates nothing until all it proposed is applied
+//!                                                └─▶ its log: the records, and that it holds their slots ─▶ EndMerge ─▶ cluster map
+//! ```
+//!
+//! Why nothing is lost, whoever fails when: an estate leaves only a leader that has applied the entry by which the shard retired, after which
+//! its records never change, so every later leader can send the same. The neighbour takes it in one entry, and that entry closes the merge: no
+//! estate is taken twice. The shard's replicas go only when the map has heard of that. A shard that has declined never retires for that merge.
+
+use super::RESEND;
+use super::word::{Estate, Word};
+use crate::io::StateOutput;
+use crate::shared::{Absorbed, Extent};
+use crate::worker::state_side::shard::{Shard, Step};
+use cluster::{Merging, Order};
+use command::SlotRange;
+use state::merge;
+use stdx::{Mono, Rng, ShardId, WallMs};
+use storage::{Batch, EngineError};
+
+/// What a leader does about a merge, on either side of it.
+#[derive(Debug, Default)]
+pub struct Merge {
+    halt: Option<Halt>,
+    /// For which merge it has been waiting for the neighbour, and since when.
+    waits: Option<(u32, Mono)>,
+    /// The estate is not sent again before.
+    resend_at: Mono,
+    /// It was too large for a merge, whatever it seems to take on disk.
+    pub is_too_large: bool,
+}
+
+/// Why nothing is evaluated.
+#[derive(Debug)]
+enum Halt {
+    /// The shard retires for the merge of this number when nothing of it is on its way.
+    Retire(u32),
+    /// It takes an estate then.
+    Absorb(Estate),
+    /// The entry that does either is on its way.
+    Logged,
+}
+
+impl Merge {
+    pub fn pauses(&self) -> bool {
+        self.halt.is_some()
+    }
+
+    /// An own proposal was refused. The neighbour's next word begins it again.
+    pub fn refused(&mut self) {
+        self.halt = None;
+    }
+}
+
+impl<R: Clone> Shard<R> {
+    /// The neighbour would take what this shard has.
+    pub(super) fn hear_ready(&mut self, number: u32, now: Mono, out: &mut Vec<StateOutput<R>>) -> Step {
+        let extent = self.handle.extent();
+        let Some(merging) = self.open_merging(&extent)?.filter(|merging| merging.number == number) else {
+            return Ok(());
+        };
+        if !self.split.is_retired() {
+            self.split.merge.halt = Some(Halt::Retire(number));
+        } else if now >= self.split.merge.resend_at
+            && let Some(records) = merge::estate(&self.replica.read(), extent.slots, usize::MAX)?
+        {
+            self.split.merge.resend_at = now + RESEND;
+            let estate = Estate { number, stamp_ms: self.applied.stamp_ms, records };
+            out.push(StateOutput::Tell(ShardId(merging.into), Word::Estate(estate).encode()));
+        }
+        Ok(())
+    }
+
+    /// The neighbour has retired.
+    pub(super) fn hear_estate(&mut self, estate: Estate) -> Step {
+        if self.open_absorbed(&self.handle.extent())?.is_some_and(|absorbed| absorbed.number == estate.number) {
+            self.split.merge.halt = Some(Halt::Absorb(estate));
+        }
+        Ok(())
+    }
+
+    /// The merge in which this shard is to end, unless its log has closed it: the map here may be an old one.
+    fn open_merging(&self, extent: &Extent) -> Result<Option<Merging>, EngineError> {
+        let Some(merging) = extent.merging else { return Ok(None) };
+        Ok((!merge::is_closed(&self.replica.read(), merging.number)?).then_some(merging))
+    }
+
+    /// The same for the merge in which it is to take slots.
+    fn open_absorbed(&self, extent: &Extent) -> Result<Option<Absorbed>, EngineError> {
+        let Some(absorbed) = extent.absorbs else { return Ok(None) };
+        Ok((!merge::is_closed(&self.replica.read(), absorbed.number)?).then_some(absorbed))
+    }
+
+    /// Logs what is due.
+    pub(super) fn pursue_merge(
+        &mut self,
+        extent: &Extent,
+        now: Mono,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Step {
+        let stands_still = self.pending.is_empty() && self.builder.is_none();
+        let (batch, wall) = match self.split.merge.halt.take_if(|halt| stands_still && !matches!(halt, Halt::Logged)) {
+            Some(Halt::Retire(number)) => (self.retirement(extent, number)?, wall),
+            Some(Halt::Absorb(estate)) => {
+                // What expired there stays expired.
+                let wall = wall.max(WallMs(estate.stamp_ms));
+                (self.absorption(extent, estate)?, wall)
+            }
+            Some(Halt::Logged) | None => (self.impatience(extent, now)?, wall),
+        };
+        if let Some(batch) = batch {
+            self.log_alone(batch, Vec::new(), wall, rng, out);
+        }
+        Ok(())
+    }
+
+    /// The entry by which the shard retires, or declines because it holds too much.
+    fn retirement(&mut self, extent: &Extent, number: u32) -> Result<Option<Batch>, EngineError> {
+        if self.open_merging(extent)?.is_none_or(|merging| merging.number != number) {
+            return Ok(None);
+        }
+        if merge::estate(&self.replica.read(), extent.slots, self.split.config.merge_bytes)?.is_none() {
+            self.split.merge.is_too_large = true;
+            return Ok(Some(merge::close(number)));
+        }
+        self.split.merge.halt = Some(Halt::Logged);
+        Ok(Some(merge::retire()))
+    }
+
+    /// The entry by which the shard takes an estate.
+    fn absorption(&mut self, extent: &Extent, estate: Estate) -> Result<Option<Batch>, EngineError> {
+        let Some(absorbed) = self.open_absorbed(extent)?.filter(|absorbed| absorbed.number == estate.number) else {
+            return Ok(None);
+        };
+        self.split.merge.halt = Some(Halt::Logged);
+        let held = SlotRange { end: absorbed.slots.end, ..extent.slots };
+        merge::absorb(&self.replica.read(), estate.number, held, estate.records).map(Some)
+    }
+
+    /// The entry by which the shard declines because its neighbour has not been ready for long.
+    fn impatience(&mut self, extent: &Extent, now: Mono) -> Result<Option<Batch>, EngineError> {
+        let Some(Merging { number, .. }) = self.open_merging(extent)? else { return Ok(None) };
+        // A shard that evaluates has no retirement on its way.
+        if !self.evaluates() || self.split.is_retired() {
+            return Ok(None);
+        }
+        let waits = &mut self.split.merge.waits;
+        waits.take_if(|(waited_for, _)| *waited_for != number);
+        waits.get_or_insert((number, now));
+        let over = waits.take_if(|(_, since)| now.since(*since) >= self.split.config.patience);
+        Ok(over.map(|_| merge::close(number)))
+    }
+
+    /// Says what follows from this shard's state, to those whose part it is.
+    pub(super) fn remind_of_merge(&self, extent: &Extent, out: &mut Vec<StateOutput<R>>) -> Step {
+        let end = |shard: ShardId, number, merged| {
+            StateOutput::Tell(ShardId::SYSTEM, Order::EndMerge { shard: shard.0, number, merged }.to_json())
+        };
+        if let Some(Merging { number, .. }) = extent.merging
+            && self.open_merging(extent)?.is_none()
+        {
+            out.push(end(self.handle.id, number, false));
+        }
+        let Some(Absorbed { shard, number, .. }) = extent.absorbs else { return Ok(()) };
+        if self.open_absorbed(extent)?.is_none() {
+            out.push(end(shard, number, true));
+        } else if self.evaluates() && merge::can_absorb(&self.replica.read())? {
+            out.push(StateOutput::Tell(shard, Word::Ready { number }.encode()));
+        }
+        Ok(())
+    }
+}

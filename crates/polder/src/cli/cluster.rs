@@ -1,0 +1,170 @@
+//! The command line of `polder cluster` and `polder keyspace`.
+
+use super::{byte_count, duration};
+use clap::{Args, Subcommand, ValueEnum};
+use server::SLOT_COUNT;
+use std::time::Duration;
+
+#[derive(Args, Debug)]
+pub struct ClusterArgs {
+    /// HTTP address of any node
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379", global = true)]
+    pub http: String,
+    #[command(subcommand)]
+    pub command: ClusterCommand,
+}
+
+#[derive(Subcommand, Debug)]
+pub enum ClusterCommand {
+    /// Say which replicas move and which would be next, with the reasons
+    Plan,
+    /// Move everything away from a node, so that it can be switched off
+    Drain {
+        /// Its number
+        node: u64,
+    },
+    /// Let a node that was to be drained hold replicas again
+    Keep {
+        /// Its number
+        node: u64,
+    },
+    /// Take a node that holds nothing out of the cluster for good
+    Forget {
+        /// Its number
+        node: u64,
+    },
+    /// Say how many replicas each shard has
+    Replicas {
+        /// How many: 1, 3 or 5 for most
+        replicas: u8,
+        /// Only of this namespace [default: all of them]
+        #[arg(long, value_name = "NAME")]
+        namespace: Option<String>,
+    },
+    /// Split a shard of the namespace that is spread over shards, while it is used
+    Split {
+        /// Its number, as `polder status` shows it
+        shard: u32,
+        /// The first slot that goes to the new shard [default: the one that halves the data]
+        #[arg(long, value_name = "SLOT", value_parser = clap::value_parser!(u16).range(1..i64::from(SLOT_COUNT)))]
+        at: Option<u16>,
+    },
+    /// Merge a small shard into the one that has the slots before its own, while both are used
+    Merge {
+        /// Its number, as `polder status` shows it
+        shard: u32,
+    },
+    /// Keep the replicas of a namespace on the nodes of some regions
+    Reside {
+        /// The namespace
+        namespace: String,
+        /// The regions, as the nodes' setting `region` names them
+        #[arg(value_name = "REGION", required_unless_present = "anywhere")]
+        regions: Vec<String>,
+        /// Let its replicas be on any node again
+        #[arg(long, conflicts_with = "regions")]
+        anywhere: bool,
+    },
+    /// Go on without nodes that are gone for good and held the majority of some shards; explains first what is lost
+    Recover(RecoverArgs),
+    /// Move nothing unless it is ordered
+    Pause,
+    /// Let the rules place replicas again
+    Resume,
+    /// Compare the replicas of every shard now; what differs is rebuilt from the majority
+    Check,
+    /// Make a token that lets one new node in, once. It is printed here and nowhere else
+    Token {
+        /// For how long it is good, such as 30m
+        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
+        ttl: Duration,
+        /// The number of the new node, whose earlier token ends by this [default: the next free one]
+        #[arg(long, value_name = "N")]
+        node: Option<u64>,
+    },
+    /// Say who may become a node
+    Admission {
+        /// Whoever reaches a node and knows the cluster's name, or only who shows a token
+        mode: AdmissionMode,
+    },
+    /// Say which node to restart next with a new version, and whether now
+    Upgrade(UpgradeArgs),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum AdmissionMode {
+    /// Every node that applies is let in
+    Open,
+    /// A new node needs a token
+    Token,
+}
+
+#[derive(Args, Debug)]
+pub struct UpgradeArgs {
+    /// Wait until a node may be restarted, or nothing is left to restart
+    #[arg(long)]
+    pub wait: bool,
+    /// Let the cluster use what the new version brought; after that no node can go back to the earlier one
+    #[arg(long, conflicts_with = "wait")]
+    pub finish: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct RecoverArgs {
+    /// The numbers of all nodes that are gone for good
+    #[arg(value_name = "NODE", required = true)]
+    pub nodes: Vec<u64>,
+    /// Do it, although acknowledged writes may be lost; without this it is only explained
+    #[arg(long)]
+    pub accept_data_loss: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct KeyspaceArgs {
+    /// HTTP address of any node
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379", global = true)]
+    pub http: String,
+    #[command(subcommand)]
+    pub command: KeyspaceCommand,
+}
+
+#[derive(Subcommand, Debug)]
+pub enum KeyspaceCommand {
+    /// Name all keyspaces, with their limits
+    List,
+    /// Make a keyspace with revisions, leases and users of its own
+    Create {
+        /// Lower-case letters, digits, - and _
+        name: String,
+        #[command(flatten)]
+        keeps: RetentionArgs,
+    },
+    /// Change how much a keyspace keeps; what is not named stays as it is
+    Limit {
+        /// The keyspace
+        name: String,
+        #[command(flatten)]
+        keeps: RetentionArgs,
+    },
+    /// End a keyspace with everything in it
+    Delete {
+        /// The keyspace
+        name: String,
+        /// Its keys, leases and users cannot be brought back
+        #[arg(long, required = true)]
+        accept_data_loss: bool,
+    },
+}
+
+#[derive(Args, Debug)]
+pub struct RetentionArgs {
+    /// Keys, values and history at which writes are refused, such as 8GiB [default: namespaces.coordination.quota]
+    #[arg(long, value_name = "BYTES", value_parser = byte_count)]
+    pub quota: Option<u64>,
+    /// Compact revisions that are older, such as 30m; 0s: none for its age [default: 1h]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub history: Option<Duration>,
+    /// Compact all but so many revisions, a thousand at a time; 0: none for their number [default: 0]
+    #[arg(long, value_name = "N")]
+    pub revisions: Option<u64>,
+}

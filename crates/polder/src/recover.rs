@@ -1,0 +1,120 @@
+//! `polder cluster recover`: going on without nodes that held the majority of some shards. What is decided is `server::recovery`'s; here the
+//! survivors are asked, people are told, and, if they insist, it is done.
+
+use crate::admin::{self, Failure};
+use crate::cli::{RecoverArgs, print};
+use crate::cluster::names;
+use crate::status::Status;
+use crate::table::{align, row};
+use serde_json::json;
+use server::recovery::{Logs, Recovery, assess};
+use server::{ClusterMap, Order};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// An heir waits for some election timeouts, and applies its whole log.
+const LEAD_LIMIT: Duration = Duration::from_secs(300);
+
+/// Explains a recovery, and carries it out if that is wanted; the last words.
+pub fn run(address: &str, args: &RecoverArgs) -> Result<String, Failure> {
+    let lost: BTreeSet<u64> = args.nodes.iter().copied().collect();
+    let (map, survivors) = survey(address, &lost)?;
+    let refused = |refusal| Failure::usage(format!("this cannot be recovered, and nothing was changed: {refusal}"));
+    let recovery = assess(&map, &survivors).map_err(refused)?;
+    if recovery == Recovery::default() {
+        let instead = "their replicas are made anew by themselves, and `polder cluster forget` takes them out";
+        return Err(Failure::usage(format!("every shard has a majority without these nodes: {instead}")));
+    }
+    let latest = String::from_utf8_lossy(&map.to_json()).into_owned();
+    let order = Order::Lose { nodes: lost, emptied: recovery.emptied.clone(), latest };
+    // The last step must not turn out impossible when the first cannot be taken back.
+    map.after(&order).map_err(refused)?;
+    print(&explain(&map, &args.nodes, &recovery));
+    if !args.accept_data_loss {
+        return Ok("Nothing was changed. To do it, repeat the command with --accept-data-loss.\n".to_owned());
+    }
+    inherit(&map, &recovery)?;
+    admin::order(address, &order)?;
+    Ok("Done. Add nodes now: `polder cluster plan` says what is missing.\n".to_owned())
+}
+
+/// The newest map that a survivor has, and the logs of all of them. Each has to answer, and none may hear a node that is called lost.
+fn survey(address: &str, lost: &BTreeSet<u64>) -> Result<(ClusterMap, BTreeMap<u64, Logs>), Failure> {
+    let mut map = admin::map(address)?;
+    if let Some(stranger) = lost.iter().find(|node| !map.nodes.contains_key(node)) {
+        return Err(Failure::usage(format!("there is no node {stranger}")));
+    }
+    let runs = |node: u64| {
+        Failure::usage(format!("n{node} runs, and nothing was changed: only nodes that are gone for good can be lost"))
+    };
+    if let Some(node) = lost.iter().find(|node| admin::map(&map.nodes[node].http).is_ok()) {
+        return Err(runs(*node));
+    }
+    let mut survivors = BTreeMap::new();
+    while let Some((&node, record)) =
+        map.nodes.iter().find(|(id, _)| !lost.contains(id) && !survivors.contains_key(*id))
+    {
+        let silent = |_| {
+            Failure::usage(format!(
+                "n{node} does not answer, and may have the latest writes: start it, or name it as lost, too"
+            ))
+        };
+        let status: Status = admin::get(&record.http, "/status").map_err(silent)?;
+        if let Some(heard) = status.nodes.iter().find(|other| lost.contains(&other.id) && other.alive == Some(true)) {
+            return Err(runs(heard.id));
+        }
+        survivors.insert(node, admin::get(&record.http, "/recovery/logs")?);
+        let theirs = admin::map(&record.http)?;
+        if theirs.version > map.version {
+            map = theirs;
+        }
+    }
+    Ok((map, survivors))
+}
+
+fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery) -> String {
+    let mut rows = vec![row([&"shard", &"namespace", &"slots", &"goes on"])];
+    for (shard, record) in &map.shards {
+        let fate = match recovery.heirs.get(shard) {
+            Some((node, end)) => format!("from n{node}, whose log ends at entry {} of term {}", end.index, end.term),
+            None if recovery.emptied.contains(shard) => "EMPTY: no replica is left".to_owned(),
+            None => continue,
+        };
+        let namespace = map.namespaces.get(&record.namespace).map_or("", |namespace| &namespace.name);
+        rows.push(row([
+            &format!("s{shard}"),
+            &namespace,
+            &format!("{}-{}", record.slots.start, record.slots.end),
+            &fate,
+        ]));
+    }
+    let (lost, table) = (names('n', lost), align(&rows).join("\n"));
+    format!(
+        "Without {lost} these shards have no majority:\n\n{table}\n\n\
+         Acknowledged writes that only {lost} had are lost, and writes that were never acknowledged may take effect.\n\
+         Revisions and fencing tokens may be given out a second time. An emptied keyspace has no users, and is open to all.\n\
+         {lost} must never start again with their data: together they would be a second cluster.\n\n"
+    )
+}
+
+/// Has every heir decide alone, and waits until each of these shards has a leader.
+fn inherit(map: &ClusterMap, recovery: &Recovery) -> Result<(), Failure> {
+    let mut shards_of: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
+    for (shard, (node, _)) in &recovery.heirs {
+        shards_of.entry(&map.nodes[node].http).or_default().push(*shard);
+    }
+    for (address, shards) in &shards_of {
+        admin::post(address, "/recovery/heir", &json!(shards).to_string())?;
+    }
+    let is_led = |address: &str, shard: &u32| admin::post(address, "/recovery/led", &shard.to_string()).is_ok();
+    for (address, shards) in &mut shards_of {
+        let led = admin::wait_for(LEAD_LIMIT, || {
+            while shards.pop_if(|shard| is_led(address, shard)).is_some() {}
+            Ok(shards.is_empty().then_some(()))
+        })?;
+        led.ok_or_else(|| {
+            Failure::failed(format!("nobody leads {} yet; the same command goes on", names('s', shards)))
+        })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,113 @@
+"""Several coordination keyspaces in one cluster: nothing of one shows in another, and each has its own users, quota and history."""
+
+import json
+import urllib.error
+import urllib.request
+
+from .etcd import WAIT_SECONDS, Running, Side, ask, b64
+from .harness import cluster, proc
+from .harness.nodes import Nodes
+from .harness.proc import TIME_SCALE
+from .harness.report import main
+
+SHOP, MILL = "--user=shop/root:secret", "--user=mill/root:secret"
+
+
+def post(node, path, body, **headers):
+    """A request in JSON with headers; its answer, or its error."""
+    named = {name.replace("_", "-"): value for name, value in headers.items()}
+    request = urllib.request.Request(f"http://{node.host}:{node.etcd}/v3/{path}", json.dumps(body).encode(), named)
+    try:
+        with urllib.request.urlopen(request, timeout=WAIT_SECONDS * TIME_SCALE) as answer:
+            return json.load(answer)
+    except urllib.error.HTTPError as error:
+        return json.load(error)
+
+
+def apart(report, system, sides):
+    """Keys, revisions, leases and events."""
+    watcher = Running(sides[2], f"{SHOP} watch k --rev=1")
+    for side, user, value in zip(sides, ("", MILL, SHOP), ("default", "mill", "shop")):
+        side.run(f"{user} put k {value}")
+    values = [sides[0].run(f"{user} get k --print-value-only")[1] for user in ("", MILL, SHOP)]
+    report.equal("the name of the user chooses the keyspace", values, ["default\n", "mill\n", "shop\n"])
+    report.becomes("a watcher hears of its own only", lambda: watcher.lines, ["PUT\n", "k\n", "shop\n"])
+    watcher.end()
+    found = [post(system.nodes[1], "kv/range", {"key": b64("k")}, polder_keyspace=name) for name in ("shop", "mill")]
+    report.equal("so does a header", [one["kvs"][0]["value"] for one in found], [b64("shop"), b64("mill")])
+    report.equal("each counts its own revisions", [one["header"]["revision"] for one in found], ["2", "2"])
+    report.equal("and is a cluster of its own", len({one["header"]["cluster_id"] for one in found}), 2)
+    sides[0].run(f"{SHOP} lease grant 600", keep="lease")
+    report.check("a lease is unknown elsewhere", "lease not found" in sides[0].run(f"{MILL} put l 1 --lease={{lease}}")[2])
+    code, _, said = sides[0].run("--user=shoq/root:secret put k astray")
+    report.check("a name that is misspelt leads nowhere", code != 0 and 'no keyspace "shoq"' in said, said)
+    report.check("a tenant removes no node", "permission denied" in sides[0].run(f"{MILL} member remove 3")[2])
+
+
+def guarded(report, system, side):
+    """Users and tokens."""
+    for user in (SHOP, MILL):
+        for words in ("user add root:secret", "user grant-role root root", "auth enable"):
+            side.run(f"{user} {words}")
+    report.equal("its user gets in", side.run(f"{SHOP} get k --print-value-only")[1], "shop\n")
+    report.check("not with a wrong password", "authentication failed" in side.run("--user=shop/root:guess get k")[2])
+    node = system.nodes[0]
+    token = post(node, "auth/authenticate", {"name": "mill/root", "password": "secret"})["token"]
+    attempts = {
+        "a header alone": ({"polder_keyspace": "shop"}, "user name is empty"),
+        "the token from before there were users": ({"authorization": "shop:"}, "invalid auth token"),
+        "another keyspace's token": ({"authorization": token.replace("mill:", "shop:")}, "invalid auth token"),
+    }
+    for name, (headers, refusal) in attempts.items():
+        answer = post(node, "kv/range", {"key": b64("k")}, **headers)
+        report.check(f"nor with {name}", refusal in answer.get("message", ""), answer)
+    report.equal("the default keyspace is as open as it was", side.run("get k --print-value-only")[1], "default\n")
+
+
+def limited(report, system, side):
+    """A quota that is reached, and history that makes room by itself."""
+    put = lambda user: side.run(f"{user} put large", said="x" * 600_000)[2]
+    report.equal("a quota is reached", [put(MILL) for _ in range(3)], ["", "", "Error: etcdserver: mvcc: database space exceeded"])
+    report.equal("by that keyspace alone", [put(SHOP) for _ in range(3)], [""] * 3)
+    system.admin(1, "keyspace", "limit", "mill", "--history", "1s")
+    report.becomes("a shorter history lifts it", lambda: put(MILL), "", 20)
+    report.equal("others keep theirs", side.run(f"{SHOP} get k --rev=2 --print-value-only")[1], "shop\n")
+    listed = [line.split()[:5] for line in system.admin(0, "keyspace", "list")[1].splitlines()]
+    report.equal("the list has both limits", listed[-1], ["mill", "s5", "1.00", "MiB", "1s"])
+
+
+def deleted(report, system, side):
+    """A keyspace ends under a watcher; its name is used again."""
+    watcher = Running(side, f"{SHOP} watch k --rev=1")
+    proc.wait_for("the watcher", lambda: watcher.lines, WAIT_SECONDS)
+    report.equal("nothing is deleted in passing", system.admin(0, "keyspace", "delete", "shop")[0], 2)
+    report.equal("a keyspace is deleted", system.admin(0, "keyspace", "delete", "shop", "--accept-data-loss")[0], 0)
+    report.becomes("its watchers end", lambda: watcher.process.poll() is not None, True)
+    watcher.end()
+    report.becomes("and so does its health", lambda: ask(side.endpoint, "/health?keyspace=shop"), None)
+    report.equal("its name is free", system.admin(0, "keyspace", "create", "shop")[0], 0)
+    report.equal("for an empty one", side.run(f"{SHOP} get k"), (0, "", ""))
+
+
+def body(report):
+    """The part's checks."""
+    if cluster.against_redis():
+        return report.skip("etcd-keyspaces", "there is nothing of it in Redis")
+    with Nodes({"namespaces.cluster.shards": 1}) as system:
+        system.start()
+        sides = [Side(f"http://{node.host}:{node.etcd}") for node in system.nodes]
+        # It is refused until the map has heard from every node.
+        report.becomes("a keyspace is created", lambda: system.admin(0, "keyspace", "create", "shop")[0], 0)
+        report.equal("and one with a quota", system.admin(1, "keyspace", "create", "mill", "--quota", "1MiB")[0], 0)
+        system.settle()
+        report.run("apart", apart, report, system, sides)
+        report.run("guarded", guarded, report, system, sides[1])
+        report.run("limited", limited, report, system, sides[1])
+        system.kill_everything()
+        system.start()
+        report.becomes("after kill -9 of all nodes", lambda: sides[2].run(f"{SHOP} get k --print-value-only")[1], "shop\n")
+        report.run("deleted", deleted, report, system, sides[1])
+
+
+if __name__ == "__main__":
+    main("etcd-keyspaces", body)
