@@ -167,6 +167,9 @@ pub struct ShardRecord {
     /// Set while it gives all its slots to its neighbour.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub merging: Option<Merging>,
+    /// The number of the latest recovery in which it went on from one survivor: after that it holds what the map says, whatever its log did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered: Option<u32>,
     /// The name of the coordination keyspace that it is; the default one needs none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keyspace: Option<String>,
@@ -205,6 +208,7 @@ impl ShardRecord {
             created: false,
             grown: false,
             merging: None,
+            recovered: None,
             keyspace: None,
             retention: Retention::default(),
         }

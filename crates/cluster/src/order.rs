@@ -117,6 +117,7 @@ pub enum Order {
         shard: u32,
     },
     /// A shard that was being formed is not wanted any more, says the leader of the one that would have given it slots, and never will.
+    /// One that begins empty, and found no leader, is founded anew by this.
     Abandon {
         /// The shard.
         shard: u32,
@@ -166,10 +167,10 @@ pub enum Order {
     Lose {
         /// The nodes.
         nodes: BTreeSet<u64>,
+        /// Shards that go on from one survivor.
+        inherited: BTreeSet<u32>,
         /// Shards of which nothing is left. Empty ones take their place.
         emptied: BTreeSet<u32>,
-        /// The newest map that a survivor acts by, as JSON: the system shard may have lost it.
-        latest: String,
     },
     /// The number of nodes follows this policy; without one it is a person's decision.
     Scale {
@@ -206,18 +207,30 @@ impl Order {
     }
 }
 
-/// Carries out an order as it travels, against the map as it is stored: the new record, or `None` when nothing changes.
+/// Carries out an order as it travels, against the map as it is stored: the new record, or `None` when nothing changes. `known` is the map
+/// that this node acts by. It counts where it is newer: the system shard may have lost that one with its majority.
 ///
 /// # Errors
 /// The line that answers whoever ordered it (`Refused::of_line`).
-pub fn carry_out(stored: Option<&[u8]>, order: &[u8], now: WallMs) -> Result<Option<Bytes>, String> {
-    try_carry_out(stored, order, now).map_err(|refused| refused.line())
+pub fn carry_out(
+    stored: Option<&[u8]>,
+    known: Option<&ClusterMap>,
+    order: &[u8],
+    now: WallMs,
+) -> Result<Option<Bytes>, String> {
+    try_carry_out(stored, known, order, now).map_err(|refused| refused.line())
 }
 
-fn try_carry_out(stored: Option<&[u8]>, order: &[u8], now: WallMs) -> Result<Option<Bytes>, Refused> {
+fn try_carry_out(
+    stored: Option<&[u8]>,
+    known: Option<&ClusterMap>,
+    order: &[u8],
+    now: WallMs,
+) -> Result<Option<Bytes>, Refused> {
     let order: Order = serde_json::from_slice(order).map_err(|e| Refused::for_now(format!("that is no order: {e}")))?;
     let stored = stored.ok_or_else(|| Refused::for_now("the cluster has no map yet; try again"))?;
     let map = ClusterMap::from_json(stored).map_err(Refused::for_now)?;
+    let map = known.filter(|known| known.version > map.version).unwrap_or(&map);
     Ok(map.after_at(&order, now)?.map(|map| map.to_json()))
 }
 
@@ -277,14 +290,14 @@ impl ClusterMap {
             Order::Replicate { namespace, replicas } => map.replicate(namespace.as_deref(), *replicas)?,
             Order::Split { shard, at } => map.split(*shard, *at)?,
             Order::Formed { shard } => map.formed(*shard),
-            Order::Abandon { shard } => map.abandon(*shard),
+            Order::Abandon { shard } => map.abandon(*shard)?,
             Order::Merge { shard } => map.merge(*shard)?,
             Order::EndMerge { shard, number, merged } => map.end_merge(*shard, *number, *merged),
             Order::CreateKeyspace { name, retention } => map.create_keyspace(name, *retention)?,
             Order::LimitKeyspace { name, retention } => map.limit_keyspace(name, *retention)?,
             Order::DeleteKeyspace { name } => map.delete_keyspace(name)?,
             Order::Reside { namespace, regions } => map.reside(namespace, regions)?,
-            Order::Lose { nodes, emptied, latest } => map.lose(nodes, emptied, latest)?,
+            Order::Lose { nodes, inherited, emptied } => map.lose(nodes, inherited, emptied)?,
             Order::Pause => map.placement_paused = true,
             Order::Resume => map.placement_paused = false,
             Order::Scale { policy } => {

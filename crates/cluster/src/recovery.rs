@@ -7,12 +7,13 @@
 //! This is outside of the promise about acknowledged writes: what only the lost nodes had is gone, and what an heir has counts as decided
 //! whether it was or not. So nothing here happens by itself.
 
+use crate::level::Feature;
 use crate::map::{ClusterMap, ShardRecord};
 use crate::order::Refusal;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use stdx::ShardId;
+use stdx::{NodeId, ShardId};
 
 /// By so much the version of the map rises: should lost nodes come back with changes of their own, theirs is still the older one, and they end.
 const VERSION_LEAP: u64 = 1 << 20;
@@ -41,8 +42,7 @@ pub struct Recovery {
 /// What it takes to go on with these survivors alone.
 ///
 /// # Errors
-/// When nothing is left of the system shard, or a shard lost its majority in the middle of a split or a merge: then nobody can tell which of
-/// the two has the slots.
+/// When nothing is left of the system shard, or of one in the middle of a split or a merge: then nobody can tell which of the two has the slots.
 pub fn assess(map: &ClusterMap, survivors: &BTreeMap<u64, Logs>) -> Result<Recovery, Refusal> {
     let mut recovery = Recovery::default();
     for (shard, record) in &map.shards {
@@ -51,13 +51,12 @@ pub fn assess(map: &ClusterMap, survivors: &BTreeMap<u64, Logs>) -> Result<Recov
         if decides(&record.replicas) && decides(&record.from) {
             continue;
         }
-        if map.trades_slots(*shard) {
-            return Err(Refusal::Splitting(*shard));
-        }
         let members = record.replicas.iter().chain(&record.from);
         match members.filter_map(|node| Some((end(node)?, Reverse(*node)))).max() {
             Some((end, Reverse(node))) => drop(recovery.heirs.insert(*shard, (node, end))),
-            None if *shard == ShardId::SYSTEM.0 => return Err(Refusal::NothingLeft(*shard)),
+            None if *shard == ShardId::SYSTEM.0 || map.trades_slots(*shard) => {
+                return Err(Refusal::NothingLeft(*shard));
+            }
             None => drop(recovery.emptied.insert(*shard)),
         }
     }
@@ -66,16 +65,22 @@ pub fn assess(map: &ClusterMap, survivors: &BTreeMap<u64, Logs>) -> Result<Recov
 
 impl ClusterMap {
     /// Takes nodes off the map with whatever they hold.
-    pub(crate) fn lose(&mut self, lost: &BTreeSet<u64>, emptied: &BTreeSet<u32>, latest: &str) -> Result<(), Refusal> {
-        let latest = ClusterMap::from_json(latest.as_bytes()).map_err(Refusal::NoMap)?;
-        if latest.version > self.version {
-            *self = latest;
-        }
+    pub(crate) fn lose(
+        &mut self,
+        lost: &BTreeSet<u64>,
+        inherited: &BTreeSet<u32>,
+        emptied: &BTreeSet<u32>,
+    ) -> Result<(), Refusal> {
         lost.iter().try_for_each(|node| self.known(*node))?;
-        self.version = self.version.saturating_add(VERSION_LEAP).min(u64::MAX / 2);
+        self.version += VERSION_LEAP;
         self.nodes.retain(|node, _| !lost.contains(node));
         self.draining.retain(|node| !lost.contains(node));
         emptied.iter().try_for_each(|shard| self.begin_empty(*shard))?;
+        // An heir may have missed a split or a merge. Where shards never changed, it cannot have.
+        let recovered = (self.next_shard > 0 && self.level.allows(Feature::Merges)).then(|| self.next_number());
+        for shard in inherited {
+            self.shards.entry(*shard).and_modify(|record| record.recovered = recovered);
+        }
         let is_hit = |record: &ShardRecord| record.replicas.iter().chain(&record.from).any(|node| lost.contains(node));
         for (shard, record) in self.shards.iter_mut().filter(|(_, record)| is_hit(record)) {
             record.replicas.retain(|node| !lost.contains(node));
@@ -95,14 +100,16 @@ impl ClusterMap {
     }
 
     /// An empty shard takes the place of another one. It has another number, so that nothing of the old one is taken for its own.
-    fn begin_empty(&mut self, shard: u32) -> Result<(), Refusal> {
+    pub(crate) fn begin_empty(&mut self, shard: u32) -> Result<(), Refusal> {
         let old = self.shards.get(&shard).ok_or(Refusal::NoShard(shard))?.clone();
-        if self.trades_slots(shard) {
-            return Err(Refusal::Splitting(shard));
+        // Placement keeps the system shard on nodes that live. Where its regions have no node left, it begins elsewhere, and is moved later.
+        let mut replicas: Vec<u64> = self.nodes.keys().copied().collect();
+        if replicas.iter().any(|node| self.may_hold(*node, old.namespace)) {
+            replicas.retain(|node| self.may_hold(*node, old.namespace));
         }
-        let allowed = self.nodes.keys().copied().filter(|node| self.may_hold(*node, old.namespace));
-        let replicas: Vec<u64> = allowed.take(old.replicas.len()).collect();
-        if shard == ShardId::SYSTEM.0 || replicas.is_empty() {
+        replicas.sort_by_key(|node| !self.hosts(NodeId(*node), ShardId::SYSTEM));
+        replicas.truncate(old.replicas.len());
+        if shard == ShardId::SYSTEM.0 || self.trades_slots(shard) || replicas.is_empty() {
             return Err(Refusal::NothingLeft(shard));
         }
         let record = ShardRecord::new(old.namespace, old.slots, replicas);
@@ -127,9 +134,12 @@ mod tests {
         nodes.iter().map(|node| (*node, logs(*node))).collect()
     }
 
-    fn lose(nodes: &[u64], emptied: &[u32], latest: &ClusterMap) -> Order {
-        let latest = String::from_utf8(latest.to_json().into()).unwrap();
-        Order::Lose { nodes: nodes.iter().copied().collect(), emptied: emptied.iter().copied().collect(), latest }
+    fn lose(nodes: &[u64], emptied: &[u32]) -> Order {
+        Order::Lose {
+            nodes: nodes.iter().copied().collect(),
+            inherited: [].into(),
+            emptied: emptied.iter().copied().collect(),
+        }
     }
 
     #[test]
@@ -141,8 +151,8 @@ mod tests {
         let heirs: Vec<_> = recovery.heirs.iter().map(|(shard, (node, _))| (*shard, *node)).collect();
         assert_eq!((heirs, recovery.emptied), (vec![(3, 2), (5, 1)], BTreeSet::from([4])));
 
-        assert_eq!(map.after(&lose(&[3, 4, 5], &[], &map)), Err(Refusal::NothingLeft(4)), "nobody agreed to that");
-        let left = after(&map, lose(&[3, 4, 5], &[4], &map));
+        assert_eq!(map.after(&lose(&[3, 4, 5], &[])), Err(Refusal::NothingLeft(4)), "nobody agreed to that");
+        let left = after(&map, lose(&[3, 4, 5], &[4]));
         let replicas: Vec<_> = left.shards.iter().map(|(id, record)| (*id, record.replicas.clone())).collect();
         assert_eq!(replicas, [(2, vec![1, 2]), (3, vec![2]), (5, vec![1]), (6, vec![1, 2]), (7, vec![1, 2])]);
         assert_eq!(left.shards[&7].slots, map.shards[&4].slots);
@@ -163,7 +173,9 @@ mod tests {
     fn what_survivors_know_of_the_map_is_not_lost_with_the_system_shard() {
         let stored = map(&["", "", ""]);
         let latest = after(&stored, Order::Pause);
-        let left = after(&stored, lose(&[2, 3], &[], &latest));
+        let order = lose(&[2, 3], &[]).to_json();
+        let left = crate::carry_out(Some(&stored.to_json()), Some(&latest), &order, stdx::WallMs(1)).unwrap().unwrap();
+        let left = ClusterMap::from_json(&left).unwrap();
         assert!(left.placement_paused && left.version > latest.version);
     }
 
@@ -172,6 +184,6 @@ mod tests {
         let map = map(&["", "", "", ""]);
         assert_eq!(assess(&map, &survivors(&map, &[4])), Err(Refusal::NothingLeft(0)));
         let merging = after(&map, Order::Merge { shard: 3 });
-        assert_eq!(assess(&merging, &survivors(&map, &[1])), Err(Refusal::Splitting(2)));
+        assert_eq!(assess(&merging, &survivors(&map, &[1])), Err(Refusal::NothingLeft(3)));
     }
 }

@@ -61,7 +61,7 @@ mod tests {
         let closed = open.after(&Order::Admission { by_token: true }).unwrap().unwrap();
         let refused = |map: &ClusterMap, number: u64| {
             let order = Order::Admit { node: 4, record: node(number, "") }.to_json();
-            carry_out(Some(&map.to_json()), &order, WallMs(1)).map_err(|line| Refused::of_line(&line))
+            carry_out(Some(&map.to_json()), None, &order, WallMs(1)).map_err(|line| Refused::of_line(&line))
         };
         let taken = Refused { is_final: false, why: "n3:1 is an address of node 3".to_owned() };
         assert_eq!(refused(&open, 3), Err(taken));

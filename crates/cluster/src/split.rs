@@ -70,11 +70,14 @@ impl ClusterMap {
         }
     }
 
-    /// A shard that was being formed never gets any.
-    pub(crate) fn abandon(&mut self, shard: u32) {
-        if self.shards.get(&shard).is_some_and(|record| record.forming.is_some()) {
-            self.shards.remove(&shard);
+    /// A shard that was being formed never gets any. One that was to begin empty has another try.
+    pub(crate) fn abandon(&mut self, shard: u32) -> Result<(), Refusal> {
+        match self.shards.get(&shard).and_then(|record| record.forming.as_ref()) {
+            Some(Forming { from: Some(_), .. }) => drop(self.shards.remove(&shard)),
+            Some(Forming { from: None, .. }) => self.begin_empty(shard)?,
+            None => {}
         }
+        Ok(())
     }
 }
 

@@ -49,6 +49,7 @@ pub struct ShardHandle {
     committed: AtomicU64,
     log_end: Mutex<LogEnd>,
     extent: Mutex<Extent>,
+    map: Mutex<Option<Arc<ClusterMap>>>,
     /// Some of its slots come from another shard.
     inherits: AtomicBool,
     uses: Uses,
@@ -69,6 +70,8 @@ pub struct Extent {
     pub merging: Option<Merging>,
     /// The shard that is being merged into this one.
     pub absorbs: Option<Absorbed>,
+    /// The number of the latest recovery in which it went on from one survivor.
+    pub recovered: Option<u32>,
     /// How much it keeps as a coordination keyspace.
     pub retention: Retention,
 }
@@ -87,7 +90,16 @@ pub struct Absorbed {
 impl Default for Extent {
     fn default() -> Extent {
         let (slots, retention) = (SlotRange::ALL, Retention::default());
-        Extent { slots, forming: false, child: None, may_split: false, merging: None, absorbs: None, retention }
+        Extent {
+            slots,
+            forming: false,
+            child: None,
+            may_split: false,
+            merging: None,
+            absorbs: None,
+            recovered: None,
+            retention,
+        }
     }
 }
 
@@ -148,6 +160,7 @@ impl ShardHandle {
             committed: AtomicU64::new(0),
             log_end: Mutex::default(),
             extent: Mutex::default(),
+            map: Mutex::default(),
             inherits: AtomicBool::new(false),
             uses: Uses::default(),
         }
@@ -157,6 +170,11 @@ impl ShardHandle {
     #[must_use]
     pub fn extent(&self) -> Extent {
         *self.extent.lock()
+    }
+
+    /// That map itself.
+    pub(crate) fn map(&self) -> Option<Arc<ClusterMap>> {
+        self.map.lock().clone()
     }
 
     /// What it is asked here.
@@ -375,10 +393,12 @@ impl RouteTable {
                 may_split: map.level.allows(Feature::Splits),
                 merging: record.merging,
                 absorbs: absorbed.get(&id.0).copied(),
+                recovered: record.recovered,
                 retention: record.retention,
             };
             handle.inherits.store(record.split_off || record.grown, Release);
             *handle.extent.lock() = extent;
+            *handle.map.lock() = Some(map.clone());
             if extent.forming || extent.absorbs.is_some() {
                 taking.push(handle.clone());
             }

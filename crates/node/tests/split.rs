@@ -454,3 +454,21 @@ fn what_is_sent_to_the_neighbour_overtakes_nothing() {
     client.session.sent(NEW);
     assert_eq!(client.asks(&bench, "SET {a} 1"), [NEW], "behind what is under way there");
 }
+
+#[test]
+fn a_survivor_that_missed_a_split_holds_what_the_map_says() {
+    let mut bench = Bench::new();
+    assert_eq!((bench.run(OLD, "SET {a} 1"), bench.run(OLD, "SET {b} 1")), (ok(), ok()));
+    // Neither log has a word of it.
+    bench.deaf = true;
+    bench.split();
+    bench.order(&Order::Formed { shard: NEW.0 });
+    assert_eq!(bench.run(NEW, "GET {a}"), None);
+    bench.order(&Order::Lose { nodes: [].into(), inherited: [OLD.0, NEW.0].into(), emptied: [].into() });
+    bench.pass(Duration::from_secs(2));
+    assert_eq!((bench.run(OLD, "GET {a}"), bench.run(NEW, "GET {a}")), (None, Some(Reply::Null)));
+    bench.deaf = false;
+    bench.order(&Order::Merge { shard: NEW.0 });
+    bench.pass(Duration::from_secs(2));
+    assert_eq!((bench.run(OLD, "GET {a}"), bench.run(OLD, "GET {b}")), (Some(Reply::Null), Some(Reply::bulk(b"1"))));
+}

@@ -9,7 +9,7 @@ use server::{ClusterMap, Order, Retention};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// A new keyspace has a leader within a second, or is given up after a minute.
+/// A new keyspace has a leader within a second, unless nodes fail.
 const CREATE_LIMIT: Duration = Duration::from_secs(60);
 
 /// Carries the command out.

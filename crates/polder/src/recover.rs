@@ -25,8 +25,11 @@ pub fn run(address: &str, args: &RecoverArgs) -> Result<String, Failure> {
         let instead = "their replicas are made anew by themselves, and `polder cluster forget` takes them out";
         return Err(Failure::usage(format!("every shard has a majority without these nodes: {instead}")));
     }
-    let latest = String::from_utf8_lossy(&map.to_json()).into_owned();
-    let order = Order::Lose { nodes: lost, emptied: recovery.emptied.clone(), latest };
+    let order = Order::Lose {
+        nodes: lost,
+        inherited: recovery.heirs.keys().copied().collect(),
+        emptied: recovery.emptied.clone(),
+    };
     // The last step must not turn out impossible when the first cannot be taken back.
     map.after(&order).map_err(refused)?;
     print(&explain(&map, &args.nodes, &recovery));

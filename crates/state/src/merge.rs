@@ -105,3 +105,17 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, estate: Batch) -> R
     }
     Ok(Batch { ops })
 }
+
+/// The effects of the entry by which a shard that went on from one survivor holds the slots that the cluster map says, and closes the
+/// recovery of this number. What it has behind them it gave away in an entry that was lost.
+///
+/// # Errors
+/// As `estate`.
+pub fn reconcile(view: &dyn View, number: u32, slots: SlotRange) -> Result<Batch, EngineError> {
+    let mut ops = [vec![split::hold(slots)], close(number).ops, split::forget_given().ops].concat();
+    if slots.end < SlotRange::ALL.end {
+        let behind = SlotRange { start: slots.end + 1, ..SlotRange::ALL };
+        ops.push(Op::Put(records::garbage_slots(read_directory(view)?[0], behind), Bytes::new()));
+    }
+    Ok(Batch { ops })
+}

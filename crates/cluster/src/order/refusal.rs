@@ -149,9 +149,6 @@ pub enum Refusal {
     /// There is nothing to go on from.
     #[error("no replica of shard {0} is left, and it cannot begin empty; one of its nodes has to come back")]
     NothingLeft(u32),
-    /// What is to be taken for the cluster map is none.
-    #[error("{0}")]
-    NoMap(String),
     /// What is left could not hold all replicas.
     #[error(
         "{left} nodes that are not being drained would be left for shards of {replicas} replicas; add a node first"

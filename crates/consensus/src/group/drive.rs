@@ -161,7 +161,7 @@ impl<L: OlderEntries> Group<L> {
             _ => {}
         }
         if kind == MessageKind::Snapshot {
-            self.refresh_membership(self.commit_index());
+            self.refresh_membership();
         }
         Ok(())
     }

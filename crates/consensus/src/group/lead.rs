@@ -130,7 +130,7 @@ impl<L: OlderEntries> Group<L> {
         }
         self.run(|raw| raw.apply_conf_change(&change.to_raft()))
             .map_err(|e| MembershipError::Invalid(e.to_string()))?;
-        self.refresh_membership(entry.index);
+        self.refresh_membership();
         if self.is_leader() && !self.membership.is_voter(self.config.id) {
             self.leave_leadership();
         }

@@ -4,7 +4,7 @@
 //! ```text
 //!   replica                                   leader
 //!      │ Leaving(question) ─────────────────▶ a majority confirms that it leads still (a read barrier)
-//!      ◀───────────────── Released(question)  the sender is no member, no change of members is open, and a majority knows of the last one
+//!      ◀───────────────── Released(question)  the sender is no member, no change of members is open, and a majority has the last one on disk
 //!      │ nothing was heard of a leader since the question: it may go
 //! ```
 //!
@@ -14,9 +14,9 @@
 use super::Group;
 use crate::barrier::Barrier;
 use crate::log::OlderEntries;
-use crate::membership::majority;
 use crate::message::{Message, MessageKind};
 use bytes::Bytes;
+use raft::eraftpb::Entry;
 use stdx::{Mono, NodeId};
 
 /// Whether this replica may go.
@@ -53,8 +53,8 @@ impl<L: OlderEntries> Group<L> {
     }
 
     pub(super) fn heard_leaving(&mut self, message: Message) {
-        if self.is_leader()
-            && !self.may_need(message.from)
+        if !self.membership.members().contains(&message.from)
+            && self.secure_membership()
             && let Some(barrier) = self.barriers.open()
         {
             self.questions.insert(barrier, message);
@@ -63,13 +63,21 @@ impl<L: OlderEntries> Group<L> {
 
     /// Whether a node is a member, is about to become one, or is one to so many that they could not elect a leader without it.
     fn may_need(&self, node: NodeId) -> bool {
+        self.membership.members().contains(&node) || !self.is_membership_secure()
+    }
+
+    /// As leader, sees to it that a majority will not forget who the members are; whether that is so. Nobody may go before: a replica counts
+    /// votes by the last change that it knows to be decided, and what is decided reaches its disk only together with a further entry.
+    pub fn secure_membership(&mut self) -> bool {
+        if self.membership_witness.is_none() {
+            self.membership_witness = self.append(Entry::default()).ok().map(|position| position.index);
+        }
+        self.is_membership_secure()
+    }
+
+    fn is_membership_secure(&self) -> bool {
         let is_open = self.raw.raft.has_pending_conf() || self.membership.is_joint();
-        let knows = |id: &&NodeId| {
-            let told = self.raw.raft.prs().get(id.0).map_or(0, |p| p.committed_index);
-            **id == self.config.id || told >= self.membership_since
-        };
-        let voters = &self.membership.voters;
-        is_open || self.membership.members().contains(&node) || voters.iter().filter(knows).count() < majority(voters)
+        self.is_leader() && !is_open && self.membership_witness.is_some_and(|witness| witness <= self.commit_index())
     }
 
     /// Answers those questions whose barrier passed, and forgets those whose barrier was lost: they are asked again.

@@ -76,8 +76,8 @@ pub struct Group<L: OlderEntries> {
     outbox: Outbox,
     barriers: Barriers,
     membership: Membership,
-    /// An entry from which on it is in force.
-    membership_since: u64,
+    /// As leader: an entry that was appended while it was in force. Whoever has that one durably knows that the membership is decided.
+    membership_witness: Option<u64>,
     /// The hard state as last handed out to be persisted.
     saved: HardState,
     /// Role, term and leader as last told by a `Ready`.
@@ -135,7 +135,7 @@ impl<L: OlderEntries> Group<L> {
             outbox: Outbox::default(),
             barriers: Barriers::default(),
             membership: restored.membership,
-            membership_since: restored.applied,
+            membership_witness: None,
             saved: restored.hard_state,
             told: (Role::Follower, restored.hard_state.term, None),
             emitted: restored.applied,

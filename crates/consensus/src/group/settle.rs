@@ -48,6 +48,7 @@ impl<L: OlderEntries> Group<L> {
                 self.lease.begin(self.clock.now);
                 self.clock.trust();
                 self.own_first = self.last_index();
+                self.membership_witness = Some(self.own_first);
                 self.broadcast = self.last_index();
                 self.commit_told = self.commit_index();
             }
@@ -85,9 +86,9 @@ impl<L: OlderEntries> Group<L> {
         self.raw.raft.msgs = messages;
     }
 
-    /// The membership is another one from entry `index` on.
-    pub(super) fn refresh_membership(&mut self, index: u64) {
-        self.membership_since = index;
+    /// The membership is another one from here on.
+    pub(super) fn refresh_membership(&mut self) {
+        self.membership_witness = None;
         self.membership = Membership::from_raft(&self.raw.raft.prs().conf().to_conf_state());
         self.forget_lives_of_removed();
     }

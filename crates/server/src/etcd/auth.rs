@@ -133,10 +133,15 @@ pub async fn status(call: Call, _: AuthStatusRequest) -> Result<AuthStatusRespon
 pub async fn authenticate(call: Call, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
     let AuthenticateRequest { name, password } = request;
     let Some((keyspace, user)) = name.split_once('/') else { return log_in(call, name, password).await };
-    let call = call.in_keyspace(keyspace)?;
+    // Told so, clients go on without a token, and would write to the default keyspace.
+    let is_open = |status: &Status| status.message() == Error::AuthNotEnabled.text();
+    let call = match call.in_keyspace(keyspace) {
+        Ok(call) => call,
+        // The slash may be a part of the name.
+        Err(unknown) => return log_in(call, name, password).await.map_err(|e| if is_open(&e) { unknown } else { e }),
+    };
     let mut answer = match log_in(call.clone(), user.to_owned(), password).await {
-        // Told so, clients go on without a token, and would write to the default keyspace.
-        Err(status) if status.message() == Error::AuthNotEnabled.text() => AuthenticateResponse::default(),
+        Err(status) if is_open(&status) => AuthenticateResponse::default(),
         answer => answer?,
     };
     answer.token = qualified(keyspace, &answer.token);

@@ -84,6 +84,7 @@ impl World {
 
     /// A process has heard of a newer cluster map.
     pub(super) fn adopted(&mut self, id: NodeId, before: &ClusterMap, after: &ClusterMap) {
+        self.latest = self.map();
         let Some(slot) = self.nodes.get_mut(&id) else { return };
         if let Some(identity) = &mut slot.disks.identity {
             identity.level = identity.level.max(after.level);

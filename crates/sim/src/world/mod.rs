@@ -106,6 +106,8 @@ pub struct World {
     plan: Plan,
     /// As the cluster is founded.
     founded: Arc<ClusterMap>,
+    /// The newest one that a process has had, whether it runs or not.
+    latest: Arc<ClusterMap>,
     /// Virtual time, by a clock that nobody in the cluster has.
     pub now: Mono,
     agenda: Agenda,
@@ -149,6 +151,7 @@ impl World {
             clients: Clients::new(&plan, rng.fork()),
             operators: Operators::new(&plan),
             invariants: Invariants::new(members, plan.shape.flush_bytes),
+            latest: Arc::new(map.clone()),
             founded: Arc::new(map),
             now: BEGIN,
             agenda: Agenda::default(),
@@ -340,10 +343,12 @@ impl World {
         self.clients.unanswered().map(|client| format!("client {client} was not answered since the cluster was healed"))
     }
 
-    /// The newest cluster map that a process has.
+    /// The newest cluster map that a process has, or had.
     fn map(&self) -> Arc<ClusterMap> {
         let maps = self.nodes.values().filter_map(|slot| Some(slot.process.as_ref()?.table().map.clone()));
-        maps.max_by_key(|map| map.version).unwrap_or_else(|| self.founded.clone())
+        maps.max_by_key(|map| map.version)
+            .filter(|map| map.version > self.latest.version)
+            .unwrap_or_else(|| self.latest.clone())
     }
 
     /// What keeps replicas from being where the rules want them; `None` when they are there.

@@ -47,8 +47,8 @@ fn moved(map: &ClusterMap, shard: u32, record: &ShardRecord, dice: u64) -> Order
 /// or deleted.
 pub fn count(map: &ClusterMap, counts: &mut Counts) -> u64 {
     let present = |fits: fn(&ShardRecord) -> bool| map.shards.values().filter(|record| fits(record)).count() as u64;
-    let (merged, split_and_merged) =
-        (map.retired.len() as u64, map.retired.values().filter(|s| !s.founded).count() as u64);
+    let ended = || map.retired.values().filter(|s| map.namespaces[&s.namespace].layout == Layout::Sharded);
+    let (merged, split_and_merged) = (ended().count() as u64, ended().filter(|s| !s.founded).count() as u64);
     counts.add(Kind::Split, present(|s| s.split_off && s.forming.is_none()) + split_and_merged);
     counts.add(Kind::Merge, merged);
     counts.add(Kind::Keyspace, present(|s| s.created && s.forming.is_none()));

@@ -116,6 +116,8 @@ impl<D: Disk + Clone> Slot<D> {
                     self.group.transfer_leader(to, now);
                 }
             }
+            // Once the map says so, those who were members may be switched off.
+            Next::Done if !self.group.secure_membership() => {}
             Next::Done => {
                 let (shard, epoch) = (self.handle.id.0, self.placement.epoch);
                 out.push(ConsensusOutput::Order(Order::Placed { shard, epoch }));

@@ -16,8 +16,8 @@ pub const LOADS: &[u8] = &[ASK];
 const REPORT: u8 = 24;
 const ASK: u8 = 25;
 
-/// So long a report counts: leaders measure several times meanwhile.
-const LASTS: Duration = Duration::from_secs(30);
+/// So long a report counts: the shard's next leader has counted its requests by then.
+const LASTS: Duration = Duration::from_secs(100);
 
 /// What was reported.
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ mod tests {
         let ask = Work::Order(Bytes::from_static(LOADS));
         let Some(Reply::Bulk(json)) = loads.hear(&ask, second(20)) else { panic!("no answer") };
         assert_eq!(serde_json::from_slice::<BTreeMap<u32, Load>>(&json).unwrap(), BTreeMap::from([(2, load)]));
-        assert_eq!(loads.current(second(40)), BTreeMap::new());
+        assert_eq!(loads.current(second(110)), BTreeMap::new());
         assert_eq!(loads.hear(&Work::Order(Bytes::from_static(b"{}")), second(1)), None, "that is an order");
     }
 }

@@ -413,6 +413,7 @@ impl<R: Clone> Shard<R> {
         }
         self.scripts.act_for(task.request.user.as_ref());
         let (limits, is_system) = (self.limits(), self.handle.layout == Layout::System);
+        let known = if is_system { self.handle.map() } else { None };
         self.build(rng, |builder, on| {
             builder.on_behalf_of(session);
             match &task.request.work {
@@ -422,9 +423,9 @@ impl<R: Clone> Shard<R> {
                 Work::Transaction { commands, .. } => builder.execute(on, env, Transaction { commands }),
                 Work::Watch { keys, .. } => builder.watch(on, env, session, keys),
                 Work::Coordinate(request) => builder.coordinate(on, env, &limits, request),
-                Work::Order(order) if is_system => {
-                    builder.amend(on, env, MAP_KEY, |stored| cluster::carry_out(stored, order, WallMs(env.now_ms)))
-                }
+                Work::Order(order) if is_system => builder.amend(on, env, MAP_KEY, |stored| {
+                    cluster::carry_out(stored, known.as_deref(), order, WallMs(env.now_ms))
+                }),
                 Work::Order(_) => {
                     builder.amend(on, env, MAP_KEY, |_| Err("ERR orders are for the system shard".to_owned()))
                 }

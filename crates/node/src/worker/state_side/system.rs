@@ -34,7 +34,7 @@ pub struct SystemShard {
     /// The level of a new cluster.
     level: Level,
     known: Option<Arc<ClusterMap>>,
-    /// A keyspace whose group has not come about within this time is given up.
+    /// A shard that begins empty, and has no leader within this time, is founded anew.
     patience: Duration,
     /// Since when this node has been planning by the same map.
     steady_since: Mono,
@@ -136,11 +136,12 @@ impl SystemShard {
         let loads = self.loads.current(now);
         let steady = now.since(self.steady_since);
         let seen = Seen { silent: &silent, full: presence.full(), loads: &loads, measured: steady >= MEASURED_AFTER };
-        let given_up = (steady >= self.patience).then(|| unformed_keyspace(&known)).flatten();
-        for step in plan(&known, seen, &self.rules).into_iter().chain(given_up) {
+        let anew = (steady >= self.patience).then(|| found_anew(&known)).flatten();
+        let in_force = shard.handle.map();
+        for step in plan(&known, seen, &self.rules).into_iter().chain(anew) {
             let mut changes = false;
             shard.amend_map(wall, rng, |stored| {
-                let after = cluster::carry_out(stored, &step.order.to_json(), wall);
+                let after = cluster::carry_out(stored, in_force.as_deref(), &step.order.to_json(), wall);
                 changes = matches!(after, Ok(Some(_)));
                 after
             })?;
@@ -152,11 +153,11 @@ impl SystemShard {
     }
 }
 
-/// Gives up a new keyspace that has no leader yet. It has served nobody; too many of its founders may have failed before they began.
-fn unformed_keyspace(map: &ClusterMap) -> Option<Step> {
-    let (name, shard, _) = map.keyspaces().find(|(.., record)| record.forming.is_some())?;
+/// Another try for a shard that begins empty and has served nobody yet: too many of its founders may have failed before they began.
+fn found_anew(map: &ClusterMap) -> Option<Step> {
+    let (&shard, _) = map.shards.iter().find(|(_, record)| record.created && record.forming.is_some())?;
     Some(Step {
-        order: Order::Abandon { shard: shard.0 },
-        reason: format!("keyspace {name} found no leader, and is given up"),
+        order: Order::Abandon { shard },
+        reason: format!("shard {shard}: it found no leader, and is founded anew"),
     })
 }

@@ -257,7 +257,9 @@ impl<R: Clone> Shard<R> {
 
     /// Whether time alone may give this replica something to do about its slots.
     pub fn minds_slots(&self, now: Mono) -> bool {
-        let trades = |extent: Extent| extent.child.is_some() || extent.merging.is_some() || extent.absorbs.is_some();
+        let trades = |extent: Extent| {
+            extent.child.is_some() || extent.merging.is_some() || extent.absorbs.is_some() || extent.recovered.is_some()
+        };
         self.handle.layout == Layout::Sharded
             && self.leads()
             && (self.split.held.is_some()
@@ -286,10 +288,13 @@ impl<R: Clone> Shard<R> {
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) -> Step {
-        if !self.minds_slots(now) || self.handle.awaits_slots() {
+        if !self.minds_slots(now) {
             return Ok(());
         }
         let extent = self.handle.extent();
+        if self.reconciles(&extent, wall, rng, out)? || self.handle.awaits_slots() {
+            return Ok(());
+        }
         let holds =
             |slots: SlotRange| self.split.held.is_none_or(|held| held.start <= slots.start && slots.end <= held.end);
         match extent.child.filter(|(_, slots)| holds(*slots)) {
@@ -423,7 +428,10 @@ impl<R: Clone> Shard<R> {
             }
             Some(Word::Open { last, slots, stamp_ms }) => {
                 let taken = split::taken(&self.replica.read())?;
-                assert_eq!(taken, Some(Taken { mark: last, is_last: true }), "what was given away is here");
+                // All that was given away is here, unless it was lost with a majority, and an operator has accepted that.
+                if taken != Some(Taken { mark: last, is_last: true }) && self.handle.extent().recovered.is_none() {
+                    return Ok(Some(Reply::OK));
+                }
                 let batch = split::open(&self.replica.read(), slots)?;
                 // What expired there stays expired.
                 let wall = wall.max(WallMs(stamp_ms));

@@ -44,6 +44,8 @@ enum Halt {
     Absorb(Estate),
     /// The entry that does either is on its way.
     Logged,
+    /// After a recovery it is taking the slots of the cluster map for its own.
+    Reconcile,
 }
 
 impl Merge {
@@ -96,6 +98,36 @@ impl<R: Clone> Shard<R> {
         Ok((!merge::is_closed(&self.replica.read(), absorbed.number)?).then_some(absorbed))
     }
 
+    /// After a recovery the shard's log may lack a split or a merge that the cluster map has, and the map is right. Whether that is still to
+    /// be logged: then nothing else is done about slots.
+    pub(super) fn reconciles(
+        &mut self,
+        extent: &Extent,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Result<bool, EngineError> {
+        let Some(number) = extent.recovered else { return Ok(false) };
+        // What was under way at the recovery comes to its end first.
+        let trades = [
+            extent.child.map(|(child, _)| child.0),
+            extent.merging.map(|m| m.number),
+            extent.absorbs.map(|a| a.number),
+        ];
+        let is_trading = extent.forming || trades.into_iter().flatten().any(|trade| trade < number);
+        if is_trading || merge::is_closed(&self.replica.read(), number)? {
+            return Ok(false);
+        }
+        if merge::can_absorb(&self.replica.read())? {
+            self.split.merge.halt = Some(Halt::Reconcile);
+            if self.pending.is_empty() && self.builder.is_none() && !self.is_settling() {
+                let batch = merge::reconcile(&self.replica.read(), number, extent.slots)?;
+                self.log_alone(batch, Vec::new(), wall, rng, out);
+            }
+        }
+        Ok(true)
+    }
+
     /// Logs what is due.
     pub(super) fn pursue_merge(
         &mut self,
@@ -113,7 +145,7 @@ impl<R: Clone> Shard<R> {
                 let wall = wall.max(WallMs(estate.stamp_ms));
                 (self.absorption(extent, estate)?, wall)
             }
-            Some(Halt::Logged) | None => (self.impatience(extent, now)?, wall),
+            Some(Halt::Logged | Halt::Reconcile) | None => (self.impatience(extent, now)?, wall),
         };
         if let Some(batch) = batch {
             self.log_alone(batch, Vec::new(), wall, rng, out);
@@ -139,6 +171,10 @@ impl<R: Clone> Shard<R> {
         let Some(absorbed) = self.open_absorbed(extent)?.filter(|absorbed| absorbed.number == estate.number) else {
             return Ok(None);
         };
+        // Whoever said that it is ready may have been a leader of the past.
+        if !merge::can_absorb(&self.replica.read())? {
+            return Ok(None);
+        }
         self.split.merge.halt = Some(Halt::Logged);
         let held = SlotRange { end: absorbed.slots.end, ..extent.slots };
         merge::absorb(&self.replica.read(), estate.number, held, estate.records).map(Some)
