@@ -183,12 +183,8 @@ impl Applicant {
         let Applicant { node, record, directory, token } = self;
         match (token, known) {
             (None, Some(_)) if runs => Err(Doubt::Runs(node)),
-            // It needs nobody's leave, and the cluster may need it to elect a leader.
-            (None, Some(known))
-                if *known == (NodeRecord { joined: known.joined, engine: known.engine, ..record.clone() }) =>
-            {
-                Ok(None)
-            }
+            // It needs nobody's leave, and the cluster may need it to elect a leader. Its zone and region it tells when there is one.
+            (None, Some(known)) if known.addresses().eq(record.addresses()) => Ok(None),
             (None, _) => Ok(Some(Order::Admit { node, record })),
             (Some(token), _) => Ok(Some(Order::Join { node, record, directory, token })),
         }
@@ -368,5 +364,13 @@ mod tests {
         assert!(joined.nodes.contains_key(&4));
         assert_eq!(ClusterMap::from_json(&joined.to_json()).unwrap(), joined);
         assert!(admit(&closed.after(&Order::Admission { by_token: false }).unwrap().unwrap(), 4).is_ok());
+    }
+
+    /// Founders that know only their own zone would otherwise wait for a leader, which cannot be elected without them.
+    #[test]
+    fn a_member_at_its_addresses_needs_no_leader_to_take_part() {
+        let order = |record| Applicant { node: 2, record, directory: 7, token: None }.order(Some(&node(2, "")), false);
+        assert!(matches!(order(NodeRecord { region: "eu".into(), ..node(2, "a") }), Ok(None)));
+        assert!(matches!(order(node(9, "")), Ok(Some(Order::Admit { .. }))));
     }
 }

@@ -41,7 +41,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 /// How long one question may take.
-const ASK_LIMIT: Duration = Duration::from_secs(1);
+pub const ASK_LIMIT: Duration = Duration::from_secs(1);
 /// Pause between two rounds of questions, which doubles up to the longest: nodes that start together find each other within a few.
 const ROUND_PAUSE: Duration = Duration::from_millis(20);
 const ROUND_PAUSE_MAX: Duration = Duration::from_millis(200);

@@ -2,8 +2,10 @@
 //! lets in.
 
 use crate::clock;
+use crate::founding::ASK_LIMIT;
 use crate::node::Node;
 use cluster::{Applicant, Doubt, Life, NodeRecord, Refused, Skew, believe};
+use command::Fault;
 use protocol::peer::Hello;
 
 /// What a node answers to an introduction.
@@ -57,7 +59,8 @@ async fn apply(node: &Node, theirs: &Hello, record: NodeRecord, known: Option<No
         let why = format!("the wall clock of its machine is {skew} that of {}; set it, and the node joins", node.id);
         return Verdict::doubted(false, why);
     }
-    match node.order(&order).await {
+    // It has to hear something before it gives up: the leader that this waits for may need its vote.
+    match tokio::time::timeout(ASK_LIMIT / 2, node.order(&order)).await.unwrap_or(Err(Fault::Deadline)) {
         Ok(Ok(())) => Verdict::MEMBER,
         Ok(Err(refused)) => Verdict { member: false, refused: Some(refused) },
         // Without a leader. It says where it is once there is one.
