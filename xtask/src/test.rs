@@ -74,6 +74,18 @@ const PARTS: &[Part] = &[
     ),
     e2e("kills", "e2e.kills", &[Need::Python, Need::Binary], "leaders killed and paused under load"),
     e2e("pressure", "e2e.pressure", &[Need::Python, Need::Binary], "a rolling restart, disks that stall or are slow"),
+    part(
+        "nemesis",
+        Body::Nemesis(&[]),
+        &[Need::Namespaces, Need::Binary, Need::Nemesis],
+        "the simulator's workloads and checkers against real processes: three minutes with every fault",
+    ),
+    part(
+        "nemesis-long",
+        Body::Nemesis(&["--runs", "6", "--seconds", "250", "--overlap"]),
+        &[Need::Namespaces, Need::Binary, Need::Nemesis],
+        "the same for twenty-five minutes: clusters of three and five, faults that overlap",
+    ),
     Part {
         beside: true,
         ..e2e("tcl", "e2e.tcl", &[Need::Python, Need::Tcl, Need::RedisSource, Need::Binary], "Redis's own tests")
@@ -224,18 +236,6 @@ const PARTS: &[Part] = &[
     e2e("pause", "e2e.pause", &[Need::Python, Need::Binary], "CLIENT PAUSE holds on every node"),
     e2e("caching", "e2e.caching", &[Need::Python, Need::Binary], "clients that keep copies hear of every change"),
     e2e("bad-input", "e2e.bad_input", &[Need::Python, Need::Binary], "malformed, oversized, foreign, misbehaving"),
-    part(
-        "nemesis",
-        Body::Nemesis(&[]),
-        &[Need::Namespaces, Need::Binary, Need::Nemesis],
-        "the simulator's workloads and checkers against real processes: three minutes with every fault",
-    ),
-    part(
-        "nemesis-long",
-        Body::Nemesis(&["--runs", "6", "--seconds", "250", "--overlap"]),
-        &[Need::Namespaces, Need::Binary, Need::Nemesis],
-        "the same for twenty-five minutes: clusters of three and five, faults that overlap",
-    ),
     e2e("disks", "e2e.disks", &[Need::Python, Need::Binary], "disks that fill up and rot, a replica that lags"),
 ];
 
