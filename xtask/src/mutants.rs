@@ -17,9 +17,9 @@ pub struct Options {
     /// Only the mutants whose names begin so; all without any. Their rows of the table in the docs are written anew
     #[arg(value_name = "NAME")]
     names: Vec<String>,
-    /// Seconds that the simulator gets for each mutant
-    #[arg(long, default_value_t = 300)]
-    seconds: u64,
+    /// Seeds that the simulator gets for each mutant
+    #[arg(long, default_value_t = 3000)]
+    seeds: u64,
     /// The first seed
     #[arg(long, default_value_t = 1)]
     first: u64,
@@ -32,8 +32,6 @@ const LIST: &str = "crates/sim/mutants.toml";
 const DOCUMENT: &str = "docs/internals/simulation.md";
 const BEGIN: &str = "<!-- mutants: written by `cargo xtask mutants` -->";
 const END: &str = "<!-- end of the mutants -->";
-/// More seeds than any run gets through.
-const SEEDS: u64 = 1_000_000;
 /// What a mutant's build may read of the workspace.
 const COPIED: &[&str] = &["Cargo.toml", "Cargo.lock", ".cargo", "crates", "tests", "xtask"];
 
@@ -109,7 +107,8 @@ pub fn run(options: &Options) -> Outcome {
         return Err(format!("no mutant's name begins with {:?}", options.names));
     }
     let tree = copy()?;
-    let (mut rows, mut failed) = (Vec::new(), Vec::new());
+    let when = date_and_commit()?;
+    let mut failed = Vec::new();
     let mut most_seeds = 0;
     for mutant in &chosen {
         let verdict = match hunt_mutant(mutant, &tree, options) {
@@ -131,15 +130,15 @@ pub fn run(options: &Options) -> Outcome {
                 failed.push(mutant.name.as_str());
             }
         }
-        rows.push((*mutant, verdict));
+        // At once: a run takes an hour, and may be interrupted.
+        write_row(&mutants, &mutant.name, row(mutant, &verdict, &when))?;
     }
     // The same seeds accuse nobody who is innocent.
-    let innocent = hunt(&tree, options.first, most_seeds.max(1), u64::MAX)?;
+    let innocent = hunt(&tree, options.first, most_seeds.max(1))?;
     if let Verdict::Caught { seed, what, .. } = &innocent {
         return Err(format!("seed {seed} fails without any mutation: {what}"));
     }
     println!("the core itself passes all {most_seeds} seeds that were needed");
-    write_table(&mutants, &rows)?;
     println!("{} passed, {} failed", chosen.len() - failed.len(), failed.len());
     if failed.is_empty() { Ok(()) } else { Err(format!("not caught: {}", failed.join(", "))) }
 }
@@ -164,7 +163,7 @@ fn hunt_mutant(mutant: &Mutant, tree: &Path, options: &Options) -> Outcome<Verdi
         originals.push((path.clone(), fs::read_to_string(&path).map_err(|e| e.to_string())?));
         fs::write(&path, changed).map_err(|e| e.to_string())?;
     }
-    let verdict = hunt(tree, options.first, SEEDS, options.seconds);
+    let verdict = hunt(tree, options.first, options.seeds);
     for (path, text) in originals.into_iter().rev() {
         fs::write(path, text).map_err(|e| e.to_string())?;
     }
@@ -172,7 +171,7 @@ fn hunt_mutant(mutant: &Mutant, tree: &Path, options: &Options) -> Outcome<Verdi
 }
 
 /// Builds what stands in the tree and lets the simulator loose on it.
-fn hunt(tree: &Path, first: u64, seeds: u64, seconds: u64) -> Outcome<Verdict> {
+fn hunt(tree: &Path, first: u64, seeds: u64) -> Outcome<Verdict> {
     let target = root().join("target/mutants/build");
     let mut build = cargo("build --release --quiet --offline -p sim --example hunt");
     build.current_dir(tree).env("CARGO_TARGET_DIR", &target).env("CARGO_PROFILE_RELEASE_DEBUG", "0");
@@ -180,7 +179,7 @@ fn hunt(tree: &Path, first: u64, seeds: u64, seconds: u64) -> Outcome<Verdict> {
     output(&mut build)?;
     let program = target.join("release/examples/hunt");
     let mut hunt = Command::new(&program);
-    hunt.args([first, seeds, seconds].map(|n| n.to_string())).stderr(Stdio::null());
+    hunt.args([first, seeds].map(|n| n.to_string())).stderr(Stdio::null());
     let text = output(&mut hunt)?;
     parse(text.trim()).ok_or_else(|| format!("the hunt ended with {text:?}"))
 }
@@ -199,22 +198,22 @@ fn parse(line: &str) -> Option<Verdict> {
     }
 }
 
-/// Writes the rows of what was run into the table, and leaves the others as they are.
-fn write_table(all: &[Mutant], ran: &[(&Mutant, Verdict)]) -> Outcome {
+fn date_and_commit() -> Outcome<String> {
     let commit = output(&mut command("git", ["describe", "--always", "--dirty"]))?;
     let date = output(&mut command("date", ["-u", "+%Y-%m-%d"]))?;
-    let when = format!("{}, {}", date.trim(), commit.trim());
+    Ok(format!("{}, {}", date.trim(), commit.trim()))
+}
+
+/// Writes the row of a mutant into the table, and leaves the others as they are.
+fn write_row(all: &[Mutant], name: &str, row: String) -> Outcome {
     let path = root().join(DOCUMENT);
     let document = fs::read_to_string(&path).map_err(|e| format!("{DOCUMENT}: {e}"))?;
     let parts = document
         .split_once(BEGIN)
         .and_then(|(before, rest)| rest.split_once(END).map(|(table, after)| (before, table, after)));
     let (before, table, after) = parts.ok_or_else(|| format!("{DOCUMENT} lacks the marks around the table"))?;
-    let rows = ran.iter().map(|(mutant, verdict)| (mutant.name.as_str(), row(mutant, verdict, &when))).collect();
-    let text = renewed(table, all, &rows);
-    fs::write(&path, format!("{before}{BEGIN}\n\n{text}\n{END}{after}")).map_err(|e| format!("{DOCUMENT}: {e}"))?;
-    println!("written to {DOCUMENT}");
-    Ok(())
+    let text = renewed(table, all, &BTreeMap::from([(name, row)]));
+    fs::write(&path, format!("{before}{BEGIN}\n\n{text}\n{END}{after}")).map_err(|e| format!("{DOCUMENT}: {e}"))
 }
 
 /// One row of the table.
