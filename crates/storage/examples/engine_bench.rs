@@ -12,7 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use stdx::{Rng, ShardId};
-use storage::{Applied, Batch, Engine, FjallEngine, FjallOptions, Op, Purpose, Replica, Store, StoreOptions, View};
+use storage::{
+    Applied, Batch, Change, Engine, FjallEngine, FjallOptions, Op, Purpose, Replica, Store, StoreOptions, View,
+};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -72,9 +74,9 @@ fn sorted_ingest(dir: &Path, keys: u64) -> Outcome<()> {
     let mut all: Vec<Bytes> = (0..keys).map(key).collect();
     all.sort();
     let mut rng = Rng::new(1);
-    let pairs: Vec<_> = all.into_iter().map(|k| (k, Some(value(&mut rng)))).collect();
+    let pairs: Vec<_> = all.into_iter().map(|k| (k, value(&mut rng))).collect();
     let start = Instant::now();
-    engine.ingest(Purpose::State, &mut pairs.into_iter())?;
+    engine.ingest(Purpose::State, &mut pairs.iter().map(|(k, v)| Change::put(k, v)))?;
     let took = start.elapsed();
     println!("sorted ingest of all at once: {took:.2?}, disk {}", mib(engine.disk_bytes()));
     Ok(())
@@ -273,7 +275,8 @@ fn small_ingests(dir: &Path) -> Outcome<()> {
     for round in 0..rounds {
         let mut keys: Vec<Bytes> = (0..100).map(|n| key((round * 100 + n) % 20_000)).collect();
         keys.sort();
-        engine.ingest(Purpose::State, &mut keys.into_iter().map(|k| (k, Some(value(&mut rng)))))?;
+        let pairs: Vec<_> = keys.into_iter().map(|k| (k, value(&mut rng))).collect();
+        engine.ingest(Purpose::State, &mut pairs.iter().map(|(k, v)| Change::put(k, v)))?;
         most = most.max(engine.first_level_tables());
     }
     println!(

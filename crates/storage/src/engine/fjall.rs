@@ -281,21 +281,24 @@ impl Tree {
         remove_tables(self.keyspace.path(), version.id(), |number| number >= first && !is_part(number))
     }
 
-    fn ingest(&self, changes: &mut dyn Iterator<Item = Change>) -> Result<Result<(), EngineError>, fjall::Error> {
+    fn ingest(&self, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<Result<(), EngineError>, fjall::Error> {
         let mut ingestion = self.keyspace.start_ingestion()?;
-        let mut last: Option<Bytes> = None;
-        for (key, value) in changes {
-            if last.as_ref().is_some_and(|last| *last >= key) {
+        let (mut last, mut key) = (Vec::new(), Vec::new());
+        for (number, change) in changes.enumerate() {
+            key.clear();
+            key.extend_from_slice(change.prefix);
+            key.extend_from_slice(change.key);
+            if number > 0 && last >= key {
                 return Ok(Err(EngineError::Damaged("ingestion is not sorted".into())));
             }
             if key.len() > MAX_ENGINE_KEY_BYTES {
                 return Ok(Err(EngineError::Damaged("a key is too long".into())));
             }
-            match value {
-                Some(value) => ingestion.write(key.as_ref(), value.as_ref())?,
-                None => ingestion.write_tombstone(key.as_ref())?,
+            match change.value {
+                Some(value) => ingestion.write(&key[..], value)?,
+                None => ingestion.write_tombstone(&key[..])?,
             }
-            last = Some(key);
+            std::mem::swap(&mut last, &mut key);
         }
         ingestion.finish()?;
         Ok(Ok(()))
@@ -340,7 +343,7 @@ impl Engine for FjallEngine {
         })
     }
 
-    fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change>) -> Result<(), EngineError> {
+    fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), EngineError> {
         if let Some(error @ EngineError::Damaged(_)) = self.compactor.error() {
             return Err(error);
         }

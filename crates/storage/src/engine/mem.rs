@@ -1,6 +1,7 @@
 //! An engine in memory for tests and the simulator. Clones share the contents, so a clone kept aside plays the disk
 //! that survives when everything else is dropped.
 
+use super::value::copied;
 use super::{Change, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
 use crate::{EngineError, View};
 use bytes::Bytes;
@@ -174,8 +175,9 @@ impl Engine for MemEngine {
         self.view().faults.iter().find_map(full).map_or(Ok(()), Err)
     }
 
-    fn ingest(&self, _: Purpose, changes: &mut dyn Iterator<Item = Change>) -> Result<(), EngineError> {
-        let changes: Vec<Change> = changes.collect();
+    fn ingest(&self, _: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), EngineError> {
+        let kept = |change: Change<'_>| (Bytes::from([change.prefix, change.key].concat()), change.value.map(copied));
+        let changes: Vec<_> = changes.map(kept).collect();
         if changes.windows(2).any(|pair| pair[0].0 >= pair[1].0) {
             return Err(EngineError::Damaged("ingestion is not sorted".into()));
         }

@@ -21,13 +21,34 @@ pub use fjall::{FjallEngine, FjallOptions};
 pub use mem::{Fault, MemEngine};
 
 use crate::{EngineError, View};
-use bytes::Bytes;
 
 /// Longest key an engine stores, in bytes, its prefix included (the tables of fjall hold lengths in 16 bits).
 pub const MAX_ENGINE_KEY_BYTES: usize = u16::MAX as usize;
 
-/// A change to be ingested: a key and its value, or `None` to remove the key.
-pub type Change = (Bytes, Option<Bytes>);
+/// A change to be ingested. Its key comes in two parts, which the engine joins as it copies them.
+#[derive(Clone, Copy, Debug)]
+pub struct Change<'a> {
+    /// What the key begins with.
+    pub prefix: &'a [u8],
+    /// The rest of the key.
+    pub key: &'a [u8],
+    /// `None` removes the key.
+    pub value: Option<&'a [u8]>,
+}
+
+impl<'a> Change<'a> {
+    /// Sets a key.
+    #[must_use]
+    pub fn put(key: &'a [u8], value: &'a [u8]) -> Change<'a> {
+        Change { prefix: &[], key, value: Some(value) }
+    }
+
+    /// Removes a key.
+    #[must_use]
+    pub fn removal(key: &'a [u8]) -> Change<'a> {
+        Change { prefix: &[], key, value: None }
+    }
+}
 
 /// What an ingestion is for. The more easily it is done without, the more of the disk it leaves free for the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,7 +74,7 @@ pub trait Engine: View + Send + Sync + 'static {
     /// # Errors
     /// `Full` when there is no room, and `Damaged` for unsorted or oversized keys: then nothing changed. After `Io`
     /// nothing is visible in this process, but a later open may find the changes in place.
-    fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change>) -> Result<(), EngineError>;
+    fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), EngineError>;
 
     /// The state as of this moment, unaffected by later changes. It keeps the space of what it can see, so drop it soon.
     ///

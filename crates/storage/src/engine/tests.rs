@@ -1,6 +1,7 @@
 //! What `Engine` promises, checked on both engines, and what only the one on disk can get wrong.
 
 use super::*;
+use bytes::Bytes;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Duration;
@@ -20,7 +21,18 @@ fn on_disk(path: &Path) -> FjallEngine {
 }
 
 fn ingest(engine: &dyn Engine, changes: &[(&str, Option<&str>)]) -> Result<(), EngineError> {
-    engine.ingest(Purpose::State, &mut changes.iter().map(|(k, v)| (b(k), v.map(b))))
+    ingest_all(engine, changes.iter().map(|(k, v)| (b(k), v.map(b))))
+}
+
+fn ingest_all(
+    engine: &dyn Engine,
+    changes: impl IntoIterator<Item = (Bytes, Option<Bytes>)>,
+) -> Result<(), EngineError> {
+    let changes = Vec::from_iter(changes);
+    engine.ingest(
+        Purpose::State,
+        &mut changes.iter().map(|(key, value)| Change { prefix: &[], key, value: value.as_deref() }),
+    )
 }
 
 fn keys(view: &dyn View, start: &str, end: &str) -> String {
@@ -53,13 +65,13 @@ fn keeps_its_promises(engine: &dyn Engine) {
     assert!(matches!(ingest(engine, &[("y", Some("")), ("x", Some(""))]), Err(EngineError::Damaged(_))));
     assert!(matches!(ingest(engine, &[("x", Some("")), ("x", Some(""))]), Err(EngineError::Damaged(_))));
     let long = Bytes::from(vec![b'k'; MAX_ENGINE_KEY_BYTES + 1]);
-    assert!(engine.ingest(Purpose::State, &mut std::iter::once((long, None))).is_err());
+    assert!(ingest_all(engine, std::iter::once((long, None))).is_err());
     let longest = Bytes::from(vec![b'k'; MAX_ENGINE_KEY_BYTES]);
-    engine.ingest(Purpose::State, &mut std::iter::once((longest.clone(), Some(b("v"))))).unwrap();
+    ingest_all(engine, std::iter::once((longest.clone(), Some(b("v"))))).unwrap();
     assert_eq!(engine.get(&longest).unwrap(), Some(b("v")));
     takes_any_key(engine, &longest);
     takes_any_key(engine.snapshot().unwrap().as_ref(), &longest);
-    engine.ingest(Purpose::State, &mut std::iter::empty()).unwrap();
+    ingest_all(engine, std::iter::empty()).unwrap();
     assert_eq!(keys(engine, "a", "e"), "b=2 c=1 d=2");
     assert!(engine.approximate_bytes(b"", &[0xff]) > 0);
     engine.compact();
@@ -113,7 +125,7 @@ fn newer_ingestions_win_across_reopening_and_compaction() {
             let value = ((k + round) % 3 != 0).then(|| b(&format!("{round}")));
             (b(&format!("key{k:03}")), value)
         });
-        engine.ingest(Purpose::State, &mut changes.into_iter()).unwrap();
+        ingest_all(&engine, changes).unwrap();
         for k in 0..200u32 {
             let expected = ((k + round) % 3 != 0).then(|| b(&format!("{round}")));
             assert_eq!(engine.get(format!("key{k:03}").as_bytes()).unwrap(), expected, "round {round} key {k}");
@@ -127,12 +139,11 @@ fn many_small_ingestions_do_not_pile_up() {
     let engine = on_disk(dir.path());
     let mut highest = 0;
     for i in 0..200u32 {
-        engine
-            .ingest(
-                Purpose::State,
-                &mut (0..10u32).map(|k| (b(&format!("{:05}", (k * 7919 + i * 31) % 5000 + k * 5000)), Some(b("v")))),
-            )
-            .unwrap();
+        ingest_all(
+            &engine,
+            (0..10u32).map(|k| (b(&format!("{:05}", (k * 7919 + i * 31) % 5000 + k * 5000)), Some(b("v")))),
+        )
+        .unwrap();
         highest = highest.max(engine.first_level_tables());
     }
     assert!(highest <= 17, "{highest} tables in the first level");
@@ -148,7 +159,7 @@ fn merged_tables_are_deleted_at_once() {
     let engine = on_disk(dir.path());
     for i in 0..8u32 {
         let changes = (0..100u32).map(|k| (b(&format!("key{k:03}")), Some(b(&format!("{i}")))));
-        engine.ingest(Purpose::State, &mut changes.into_iter()).unwrap();
+        ingest_all(&engine, changes).unwrap();
     }
     while engine.first_level_tables() >= 4 {
         std::thread::yield_now();
@@ -167,7 +178,7 @@ fn a_snapshot_outlives_merges() {
     let engine = on_disk(dir.path());
     let write = |value: &str| {
         let changes = (0..100u32).map(|k| (b(&format!("key{k:03}")), Some(b(value))));
-        engine.ingest(Purpose::State, &mut changes.into_iter()).unwrap();
+        ingest_all(&engine, changes).unwrap();
     };
     write("old");
     let snapshot = engine.snapshot().unwrap();
@@ -191,7 +202,7 @@ fn tables_that_only_a_snapshot_kept_are_deleted_without_a_merge() {
     let engine = on_disk(dir.path());
     let write = || {
         let changes = (0..100u32).map(|k| (b(&format!("key{k:03}")), Some(b("v"))));
-        engine.ingest(Purpose::State, &mut changes.into_iter()).unwrap();
+        ingest_all(&engine, changes).unwrap();
     };
     write();
     let snapshot = engine.snapshot().unwrap();
@@ -223,7 +234,7 @@ fn what_stays_is_compressed() {
     let (rounds, keys, value) = (100u32, 200u32, Bytes::from(vec![b'x'; 400]));
     for round in 0..rounds {
         let changes = (0..keys).map(|key| (b(&format!("{:08}", key * rounds + round)), Some(value.clone())));
-        engine.ingest(Purpose::State, &mut changes.into_iter()).unwrap();
+        ingest_all(&engine, changes).unwrap();
     }
     let plain = u64::from(rounds * keys) * value.len() as u64;
     eventually("the lower levels are compressed", || engine.disk_bytes() < plain / 3);
@@ -241,7 +252,7 @@ fn hidden_values_give_their_room_back_when_there_is_little_and_nobody_writes() {
             let value = is_there.then(|| Bytes::from(value));
             (b(&format!("key{key:03}")), value)
         });
-        engine.ingest(Purpose::State, &mut changes.into_iter()).unwrap();
+        ingest_all(engine, changes).unwrap();
     };
     let engine = on_disk(dir.path());
     (0..3).for_each(|_| write(&engine, true));
@@ -296,7 +307,7 @@ fn copies_end_before_state_and_state_before_removals() {
         let options = FjallOptions { reserve_bytes, reserve_part: 1, ..options() };
         let engine = FjallEngine::open(dir.path(), &options).unwrap();
         let fits = [Purpose::Copy, Purpose::State, Purpose::Removal].map(|purpose| {
-            let done = engine.ingest(purpose, &mut std::iter::once((b("a"), None)));
+            let done = engine.ingest(purpose, &mut std::iter::once(Change::removal(b"a")));
             assert_eq!(done.is_ok(), engine.check_room(purpose).is_ok(), "{purpose:?}");
             !matches!(done, Err(EngineError::Full(_)))
         });
@@ -312,9 +323,7 @@ fn copies_end_before_state_and_state_before_removals() {
 fn flipped_bytes_are_errors_never_values() {
     let dir = tempfile::tempdir().unwrap();
     let value = |k: u32| Bytes::from(format!("value of {k} ").repeat(4));
-    on_disk(dir.path())
-        .ingest(Purpose::State, &mut (0..500u32).map(|k| (b(&format!("key{k:03}")), Some(value(k)))))
-        .unwrap();
+    ingest_all(&on_disk(dir.path()), (0..500u32).map(|k| (b(&format!("key{k:03}")), Some(value(k))))).unwrap();
     let tables = dir.path().join("keyspaces/1/tables");
     let table = std::fs::read_dir(tables).unwrap().next().unwrap().unwrap().path();
     let good = std::fs::read(&table).unwrap();

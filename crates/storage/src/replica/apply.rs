@@ -2,9 +2,8 @@
 
 use super::keys::{Applied, MAX_KEY_BYTES};
 use super::merge::{Direction, Span, scan_merged};
-use super::table::{Probe, Table};
+use super::table::{Incoming, Probe, Table};
 use super::{Replica, State};
-use crate::engine::value::owned;
 use crate::{Batch, EngineError, Op};
 use bytes::Bytes;
 use parking_lot::RwLockUpgradableReadGuard;
@@ -13,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// A change made ready outside the lock.
 enum Ready<'b> {
-    Set(Probe<'b>, Option<Bytes>),
+    Set(Probe<'b>, Option<Incoming<'b>>),
     RemoveRange(&'b [u8], &'b [u8]),
 }
 
@@ -82,7 +81,7 @@ impl Replica {
         let mut ready = Vec::with_capacity(batches.iter().map(|b| b.ops.len()).sum());
         for op in batches.iter().flat_map(|batch| &batch.ops) {
             ready.push(match op {
-                Op::Put(key, value) => Ready::Set(self.checked(key)?, Some(owned(value))),
+                Op::Put(key, value) => Ready::Set(self.checked(key)?, Some(Incoming::new(value))),
                 Op::Delete(key) => Ready::Set(self.checked(key)?, None),
                 Op::DeleteRange(start, end) => Ready::RemoveRange(start, end),
             });

@@ -5,7 +5,7 @@
 //! reader can fill a key that is being flushed, and the flush sets or removes those keys here before it takes the frozen
 //! table away. So no lock covers the cache and a table together.
 
-use super::table::Probe;
+use super::table::{Probe, Slot};
 use bytes::Bytes;
 use quick_cache::sync::Cache as QuickCache;
 use quick_cache::{Equivalent, OptionsBuilder, Weighter};
@@ -140,20 +140,22 @@ impl Cache {
         self.map.insert(CacheKey { hash, owner, bytes: probe.bytes.into() }, value);
     }
 
-    /// Sets the value of a key if it has one here. That is no use of it.
-    pub(crate) fn renew(&self, owner: Owner, probe: Probe<'_>, value: &Bytes) {
+    /// Takes over what a table says of a key, if that has a value here. That is no use of it.
+    pub(crate) fn renew(&self, owner: Owner, slot: Slot<'_>) {
+        let probe = slot.probe();
         let hash = mix(owner, probe.hash);
         if !self.map.contains_key(&Lookup { hash, owner, bytes: probe.bytes }) {
             return;
         }
-        if (probe.bytes.len() + value.len()) as u64 > self.largest {
+        let Some(value) = slot.to_bytes().filter(|value| (probe.bytes.len() + value.len()) as u64 <= self.largest)
+        else {
             return self.remove(owner, probe);
-        }
+        };
         // It is refused only if the former value has left meanwhile, or leaves because this one is too large.
-        let _ = self.map.replace(CacheKey { hash, owner, bytes: probe.bytes.into() }, value.clone(), true);
+        let _ = self.map.replace(CacheKey { hash, owner, bytes: probe.bytes.into() }, value, true);
     }
 
-    pub(crate) fn remove(&self, owner: Owner, probe: Probe<'_>) {
+    fn remove(&self, owner: Owner, probe: Probe<'_>) {
         self.map.remove(&Lookup { hash: mix(owner, probe.hash), owner, bytes: probe.bytes });
     }
 

@@ -1,10 +1,9 @@
 //! Moving applied state from memory to the engine.
 
 use super::cache::Owner;
-use super::keys::{Applied, encode_record, join_owned, prefix, record_key};
+use super::keys::{Applied, Prefix, encode_record, record_key};
 use super::merge::{Direction, Layers, Span};
 use super::ranges::Ranges;
-use super::table::Table;
 use super::{Frozen, Replica, Store};
 use crate::EngineError;
 use crate::engine::{Change, Purpose};
@@ -25,7 +24,9 @@ pub struct FlushReport {
 /// What a flush takes from one replica.
 struct Portion {
     replica: Arc<Replica>,
-    incarnation: u32,
+    prefix: Prefix,
+    /// Key and value of the record that says what is applied.
+    record: (Prefix, Bytes),
     owner: Owner,
     ranges: Arc<Ranges>,
     // Oldest first.
@@ -47,9 +48,9 @@ impl Store {
             return Ok(FlushReport::default());
         }
         let mut report = FlushReport { replicas: portions.len(), ..FlushReport::default() };
-        let mut changes = portions.iter().flat_map(Portion::changes).inspect(|(key, value)| {
+        let mut changes = portions.iter().flat_map(Portion::changes).inspect(|change| {
             report.keys += 1;
-            report.bytes += (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64;
+            report.bytes += (change.prefix.len() + change.key.len() + change.value.map_or(0, <[u8]>::len)) as u64;
         });
         shared.engine.ingest(Purpose::State, &mut changes)?;
         drop(changes);
@@ -76,28 +77,21 @@ impl Portion {
         if state.frozen.is_empty() && applied == state.flushed {
             return None;
         }
-        let (incarnation, owner, ranges) = (state.incarnation, state.owner, Arc::clone(&state.ranges));
+        let record = (record_key(replica.shard), encode_record(state.incarnation, &applied));
+        let (prefix, owner, ranges) = (replica.prefix(&state), state.owner, Arc::clone(&state.ranges));
         let tables = state.frozen.clone();
         drop(state);
-        Some(Portion { replica, incarnation, owner, ranges, tables, applied })
+        Some(Portion { replica, prefix, record, owner, ranges, tables, applied })
     }
 
     fn layers(&self, span: Span<'_>) -> Layers<'_> {
-        Layers::new(self.newest_first(), span, Direction::Ascending)
-    }
-
-    fn newest_first(&self) -> impl Iterator<Item = &Table> {
-        self.tables.iter().rev().map(|f| &f.table)
+        Layers::new(self.tables.iter().rev().map(|frozen| &frozen.table), span, Direction::Ascending)
     }
 
     /// The replica's record and its data, in the order of the engine.
-    fn changes(&self) -> impl Iterator<Item = Change> {
-        let shard = self.replica.shard;
-        let record = (Bytes::copy_from_slice(&record_key(shard)), Some(encode_record(self.incarnation, &self.applied)));
-        let prefix = prefix(shard, self.incarnation);
-        let data =
-            Layers::whole(self.newest_first()).map(move |(key, slot)| (join_owned(prefix, key), slot.value.clone()));
-        std::iter::once(record).chain(data)
+    fn changes(&self) -> impl Iterator<Item = Change<'_>> {
+        let data = self.layers(Span::ALL).map(|(key, slot)| Change { prefix: &self.prefix, key, value: slot.value() });
+        std::iter::once(Change::put(&self.record.0, &self.record.1)).chain(data)
     }
 
     /// Tells the caches what the engine now holds: values that were read while in memory stay, and those whose former ones were
@@ -106,11 +100,13 @@ impl Portion {
     fn update_cache(&self) {
         let shared = &self.replica.shared;
         // Oldest table first, so that what a newer one says comes last.
-        for (probe, slot) in self.tables.iter().flat_map(|frozen| frozen.table.entries()) {
-            match &slot.value {
-                Some(value) if slot.is_hot() => shared.cache.set(self.owner, probe, value.clone()),
-                Some(value) => shared.cache.renew(self.owner, probe, value),
-                None => shared.cache.remove(self.owner, probe),
+        for slot in self.tables.iter().flat_map(|frozen| frozen.table.slots()) {
+            if slot.is_hot()
+                && let Some(value) = slot.to_bytes()
+            {
+                shared.cache.set(self.owner, slot.probe(), value);
+            } else {
+                shared.cache.renew(self.owner, slot);
             }
         }
         self.ranges.absorb(&shared.ranges, |span| self.layers(span));

@@ -55,7 +55,7 @@ impl Store {
         })?;
         let removed = keys.len();
         if removed > 0 {
-            shared.engine.ingest(Purpose::Removal, &mut keys.into_iter().map(|key| -> Change { (key, None) }))?;
+            shared.engine.ingest(Purpose::Removal, &mut keys.iter().map(|key| Change::removal(key)))?;
         }
         let mut garbage = shared.garbage.lock();
         match next {

@@ -1,6 +1,6 @@
 //! Receiving a snapshot beside the data it replaces.
 
-use super::keys::{Applied, MAX_KEY_BYTES, encode_record, join_owned, prefix, record_key};
+use super::keys::{Applied, MAX_KEY_BYTES, Prefix, encode_record, prefix, record_key};
 use super::{ReadGuard, Replica, State};
 use crate::engine::{Change, Purpose};
 use crate::{EngineError, View};
@@ -16,6 +16,7 @@ const INGEST_BYTES: usize = 8 * 1024 * 1024;
 pub struct Install {
     replica: Arc<Replica>,
     incarnation: u32,
+    prefix: Prefix,
     applied: Applied,
     pending: Vec<(Bytes, Bytes)>,
     pending_bytes: usize,
@@ -41,8 +42,10 @@ impl Replica {
     pub fn begin_install(self: &Arc<Self>, applied: Applied) -> Result<Install, EngineError> {
         self.state.read_recursive().check()?;
         self.shared.engine.check_room(Purpose::Copy)?;
+        let incarnation = self.shared.next_incarnation(self.shard)?;
         Ok(Install {
-            incarnation: self.shared.next_incarnation(self.shard)?,
+            incarnation,
+            prefix: prefix(self.shard, incarnation),
             replica: Arc::clone(self),
             applied,
             pending: Vec::new(),
@@ -113,8 +116,8 @@ impl Install {
         let _exclusive = replica.shared.maintenance.lock();
         replica.state.read_recursive().check()?;
         let record = encode_record(self.incarnation, &self.applied);
-        let key = Bytes::copy_from_slice(&record_key(replica.shard));
-        let mut changes = std::iter::once((key, Some(record))).chain(self.changes());
+        let key = record_key(replica.shard);
+        let mut changes = std::iter::once(Change::put(&key, &record)).chain(self.changes());
         let result = replica.shared.engine.ingest(Purpose::Copy, &mut changes);
         drop(changes);
         if let Err(error) = result {
@@ -145,9 +148,8 @@ impl Install {
         drop(old);
     }
 
-    fn changes(&self) -> impl Iterator<Item = Change> {
-        let prefix = prefix(self.replica.shard, self.incarnation);
-        self.pending.iter().map(move |(key, value)| (join_owned(prefix, key), Some(value.clone())))
+    fn changes(&self) -> impl Iterator<Item = Change<'_>> {
+        self.pending.iter().map(|(key, value)| Change { prefix: &self.prefix, key, value: Some(value) })
     }
 
     fn ingest_pending(&mut self) -> Result<(), EngineError> {

@@ -44,7 +44,7 @@ impl Span<'_> {
 pub(crate) type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
 /// Entries of a table in one direction.
-pub(crate) type Walk<'a> = Box<dyn Iterator<Item = (&'a [u8], &'a Slot)> + 'a>;
+type Walk<'a> = Box<dyn Iterator<Item = (&'a [u8], Slot<'a>)> + 'a>;
 
 /// What lies below the tables of a replica: its part of the engine.
 pub(crate) trait Below {
@@ -82,11 +82,6 @@ pub(crate) struct Layers<'a> {
 }
 
 impl<'a> Layers<'a> {
-    /// All of `tables`, which come newest first, ascending.
-    pub(crate) fn whole(tables: impl Iterator<Item = &'a Table>) -> Layers<'a> {
-        Layers { walks: tables.map(|t| t.ascending().peekable()).collect(), direction: Direction::Ascending }
-    }
-
     /// The part of `tables`, which come newest first, that lies in `span`.
     pub(crate) fn new(tables: impl Iterator<Item = &'a Table>, span: Span<'_>, direction: Direction) -> Layers<'a> {
         let walk = |table: &'a Table| -> Walk<'a> {
@@ -103,9 +98,12 @@ impl<'a> Layers<'a> {
 }
 
 impl<'a> Iterator for Layers<'a> {
-    type Item = (&'a [u8], &'a Slot);
+    type Item = (&'a [u8], Slot<'a>);
 
-    fn next(&mut self) -> Option<(&'a [u8], &'a Slot)> {
+    fn next(&mut self) -> Option<Self::Item> {
+        if let [only] = &mut self.walks[..] {
+            return only.next();
+        }
         let mut first: Option<(usize, &'a [u8])> = None;
         for (i, walk) in self.walks.iter_mut().enumerate() {
             if let Some((key, _)) = walk.peek()
@@ -135,6 +133,9 @@ pub(crate) fn scan_merged<'a>(
         return Ok(());
     }
     let mut layers = Layers::new(tables, span, direction).peekable();
+    if layers.peek().is_none() {
+        return below.walk(span, direction, visit);
+    }
     let mut stopped = false;
     below.walk(span, direction, &mut |key, value| {
         let flow = merge_step(&mut layers, key, value, direction, visit);
@@ -145,8 +146,8 @@ pub(crate) fn scan_merged<'a>(
         return Ok(());
     }
     for (key, slot) in layers {
-        if let Some(value) = &slot.value
-            && visit(key, value).is_break()
+        if let Some(value) = slot.to_bytes()
+            && visit(key, &value).is_break()
         {
             break;
         }
@@ -167,8 +168,8 @@ fn merge_step(
         if order == Ordering::Greater {
             break;
         }
-        if let Some(value) = &slot.value {
-            visit(above, value)?;
+        if let Some(value) = slot.to_bytes() {
+            visit(above, &value)?;
         }
         layers.next();
         if order == Ordering::Equal {

@@ -27,6 +27,7 @@ mod garbage;
 mod install;
 mod keys;
 mod merge;
+mod order;
 mod ranges;
 mod read;
 mod snapshot;

@@ -210,7 +210,7 @@ impl Range {
     }
 
     /// This range after the engine took these changes.
-    fn changed<'t>(&self, changes: impl Iterator<Item = (&'t [u8], &'t Slot)>) -> Range {
+    fn changed<'t>(&self, changes: impl Iterator<Item = (&'t [u8], Slot<'t>)>) -> Range {
         let mut gathered = Gathered::default();
         let mut old = self.pairs.places.iter().map(|place| self.pairs.get(*place)).peekable();
         for (key, slot) in changes {
@@ -218,7 +218,7 @@ impl Range {
                 gathered.push(kept, &value);
             }
             old.next_if(|(kept, _)| *kept == key);
-            if let Some(value) = &slot.value {
+            if let Some(value) = slot.value() {
                 gathered.push(key, value);
             }
         }

@@ -60,7 +60,7 @@ impl View for ReadGuard<'_> {
         let probe = self.replica.shared.probe(key);
         if let Some(slot) = self.state.tables().find_map(|table| table.get(probe)) {
             slot.touch();
-            return Ok(slot.value.clone());
+            return Ok(slot.to_bytes());
         }
         if let Some(value) = self.replica.shared.cache.get(self.state.owner, probe) {
             return Ok(Some(value));

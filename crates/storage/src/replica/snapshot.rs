@@ -115,7 +115,7 @@ impl View for ReplicaSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         let probe = self.shared.probe(key);
         match self.tables.iter().rev().find_map(|f| f.table.get(probe)) {
-            Some(slot) => Ok(slot.value.clone()),
+            Some(slot) => Ok(slot.to_bytes()),
             None => self.engine.get(&join(self.prefix, key)),
         }
     }

@@ -144,11 +144,11 @@ impl Store {
         if fresh.is_empty() {
             return Ok(());
         }
-        let mut records = fresh.iter().map(|(shard, record)| {
-            let value = encode_record(record.incarnation, &record.applied);
-            (Bytes::copy_from_slice(&record_key(*shard)), Some(value))
-        });
-        shared.engine.ingest(Purpose::State, &mut records)?;
+        let records: Vec<_> = fresh
+            .iter()
+            .map(|(shard, record)| (record_key(*shard), encode_record(record.incarnation, &record.applied)))
+            .collect();
+        shared.engine.ingest(Purpose::State, &mut records.iter().map(|(key, value)| Change::put(key, value)))?;
         let mut replicas = self.inner.replicas.write();
         for (shard, record) in fresh {
             replicas.insert(shard, Replica::new(shard, record.incarnation, record.applied, Arc::clone(shared)));
@@ -167,8 +167,7 @@ impl Store {
         let Some(replica) = self.replica(shard) else {
             return Ok(());
         };
-        let removal: Change = (Bytes::copy_from_slice(&record_key(shard)), None);
-        shared.engine.ingest(Purpose::Removal, &mut std::iter::once(removal))?;
+        shared.engine.ingest(Purpose::Removal, &mut std::iter::once(Change::removal(&record_key(shard))))?;
         self.inner.replicas.write().remove(&shard);
         let mut gone = State::new(FIRST_INCARNATION, shared.next_owner(), Applied::default());
         gone.removed = true;
@@ -191,7 +190,7 @@ impl Store {
     /// # Errors
     /// Of the engine.
     pub fn put_local(&self, name: &str, value: Bytes) -> Result<(), EngineError> {
-        self.inner.shared.engine.ingest(Purpose::State, &mut std::iter::once((local_key(name), Some(value))))
+        self.inner.shared.engine.ingest(Purpose::State, &mut std::iter::once(Change::put(&local_key(name), &value)))
     }
 
     /// Bytes of all tables: what the next flush will write, roughly. Snapshots freeze tables, too, and a flush that failed
