@@ -166,8 +166,10 @@ async fn carry(mut stream: TcpStream, version: u8, link: &mut Link, outbox: &Out
         for message in messages.drain(..) {
             encode(&message, version, *link, &mut buffer);
         }
+        // What the connection takes at once did not wait for the link, however long the kernel kept this thread. An error is met again below.
+        let taken = writer.try_write(&buffer).unwrap_or(0);
         let began = clock::now();
-        if let Err(error) = write_on(&mut writer, &buffer, WRITE_LIMIT).await {
+        if let Err(error) = write_on(&mut writer, &buffer[taken..], WRITE_LIMIT).await {
             return error;
         }
         *link = judge(*link, buffer.len(), clock::now().since(began));
@@ -175,6 +177,8 @@ async fn carry(mut stream: TcpStream, version: u8, link: &mut Link, outbox: &Out
         if buffer.capacity() > BUFFER_KEEP_BYTES {
             buffer = Vec::new();
         }
+        // A link that never waits leaves other tasks their turns all the same.
+        tokio::task::coop::consume_budget().await;
     }
 }
 
