@@ -35,6 +35,8 @@ class Bench:
         for run in range(self.runs):
             for system, samples in ((ours, mine), (beside, theirs)):
                 samples.append(body(system))
+                # What it has left to do must not take the cores from the other side.
+                system.settle()
                 s = samples[-1]
                 print(f"    {run + 1} {system.name}: {s.rate:.0f}/s, p50 {s.p50:.2f} ms, {s.cpu:.1f} µs CPU", flush=True)
         return generators.median(mine), generators.median(theirs)

@@ -85,6 +85,9 @@ def depth(bench):
             yield row
         pair = bench.alternate(ours, theirs, lambda s: redis_benchmark(s, ["HGETALL", "fields"], CLIENTS, bench.size(5_000)))
         yield rates(f"HGETALL of {FIELDS:,} fields", pair, 0.8)
+        added = ["ZADD", f"z:{large}", RANDOM, f"member:{RANDOM}"]
+        pair = bench.alternate(ours, theirs, lambda s: redis_benchmark(s, added, CLIENTS, requests))
+        yield rates(f"ZADD to {large:,}", pair, 0.35)
 
 
 def _prepare(connection, members):

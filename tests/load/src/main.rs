@@ -24,6 +24,10 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
+/// The less the generator takes of the cores that it shares with the servers, the more a run says of them.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Why a client gave up: the words for the person who reads the result.
 pub type Failure = Box<dyn std::error::Error>;
 
