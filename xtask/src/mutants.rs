@@ -18,7 +18,7 @@ pub struct Options {
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     /// Seeds that the simulator gets for each mutant
-    #[arg(long, default_value_t = 3000)]
+    #[arg(long, default_value_t = 10_000)]
     seeds: u64,
     /// The first seed
     #[arg(long, default_value_t = 1)]
