@@ -108,6 +108,7 @@ pub fn run(options: &Options) -> Outcome {
     }
     let tree = copy()?;
     let when = date_and_commit()?;
+    let document = fs::read(root().join(DOCUMENT)).map_err(|e| format!("{DOCUMENT}: {e}"))?;
     let mut failed = Vec::new();
     let mut most_seeds = 0;
     for mutant in &chosen {
@@ -136,6 +137,8 @@ pub fn run(options: &Options) -> Outcome {
     // The same seeds accuse nobody who is innocent.
     let innocent = hunt(&tree, options.first, most_seeds.max(1))?;
     if let Verdict::Caught { seed, what, .. } = &innocent {
+        // Then the new rows prove nothing.
+        fs::write(root().join(DOCUMENT), document).map_err(|e| format!("{DOCUMENT}: {e}"))?;
         return Err(format!("seed {seed} fails without any mutation: {what}"));
     }
     println!("the core itself passes all {most_seeds} seeds that were needed");

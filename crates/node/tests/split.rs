@@ -213,7 +213,7 @@ fn every_write_is_in_the_shard_that_has_its_slot() {
     let mut bench = Bench::new();
     let mut rng = Rng::new(1);
     let mut written = BTreeMap::new();
-    (0..2_000).for_each(|i| assert_eq!(bench.run(OLD, &format!("SET k{i} {}", "x".repeat(300))), ok()));
+    (0..2_000).for_each(|i| assert_eq!(bench.run(OLD, &format!("SET k{i} {}", "x".repeat(340))), ok()));
     bench.split();
     for number in 0.. {
         let key = format!("k{}", rng.below(2_500));

@@ -176,7 +176,7 @@ fn replica_reads(dir: &Path, keys: u64) -> Outcome<()> {
     let active: Vec<Bytes> = (0..LOOKUPS).map(|n| cold[(n as usize * 7919) % 45_000].clone()).collect();
     lookups("get, 45,000 keys in the active table", &replica, &active)?;
     lookups("get, one key in the active table", &replica, &vec![active[0].clone(); LOOKUPS as usize])?;
-    lookups("get, 10,000 keys, cached, beside a full active table", &replica, &cold[50_000..60_000])?;
+    lookups("get, 10,000 keys, cached, beside that table", &replica, &cold[50_000..60_000])?;
     lookups("get, the same again", &replica, &cold[50_000..60_000])?;
     let start = Instant::now();
     let mut seen = 0u64;

@@ -11,7 +11,8 @@
 use super::merge::Span;
 use std::cmp::Ordering;
 
-/// Marks in a leaf at most: an insertion moves half of them, and a split half of all fences.
+/// Marks at which a leaf of a table of ordinary size is split. An insertion moves half of them, and a split half of all fences: so leaves are
+/// larger where there are very many.
 const LEAF_MARKS: usize = if cfg!(test) { 4 } else { 64 };
 
 /// The first 24 bytes of a key as numbers, so that most comparisons need not look it up: keys of one shard differ within those (kind, keyspace,
@@ -75,15 +76,15 @@ impl Order {
     /// Adds the key at a new place.
     pub(super) fn insert(&mut self, keys: &impl Keys, place: u32) {
         let (mut leaf, mut at) = self.seek(keys, keys.key(place));
-        if self.leaves[leaf].len() == LEAF_MARKS {
-            const HALF: usize = LEAF_MARKS / 2;
-            let upper = self.leaves[leaf].split_off(HALF);
+        if self.leaves[leaf].len() >= LEAF_MARKS.max(self.fences.len().isqrt()) {
+            let half = self.leaves[leaf].len() / 2;
+            let upper = self.leaves[leaf].split_off(half);
             // Where keys come in order, nothing more comes to this one.
             self.leaves[leaf].shrink_to_fit();
             self.fences.insert(leaf, upper[0]);
             self.leaves.insert(leaf + 1, upper);
-            if at > HALF {
-                (leaf, at) = (leaf + 1, at - HALF);
+            if at > half {
+                (leaf, at) = (leaf + 1, at - half);
             }
         }
         self.leaves[leaf].insert(at, Mark::new(keys, place));

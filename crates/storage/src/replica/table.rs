@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use stdx::LeadingBytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Memory of an entry beyond the bytes of its key and value: the entry itself (32), its share of the order (about 48, counted from the start:
+/// Memory of an entry beyond the bytes of its key and value: the entry itself (32), its share of the order (32 to 64, counted from the start:
 /// any walk may ask for it) and of the hash table (about 16).
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 /// What a value takes beyond its bytes when it has an allocation of its own: its handle, its reference count, rounding.
@@ -25,6 +25,8 @@ const APART_OVERHEAD_BYTES: usize = 80;
 
 /// Entries of a chunk: few enough that growing never moves much.
 const CHUNK_ENTRIES: usize = 512;
+/// A chunk has more only for very long keys. So much may be copied under the lock, or set aside without being counted.
+const ORDINARY_CHUNK_BYTES: usize = 256 * 1024;
 
 /// A key being looked up, with its hash.
 #[derive(Clone, Copy)]
@@ -167,11 +169,13 @@ impl Entries {
         let place = self.len;
         self.len = place.checked_add(1).expect("four billion entries exceed any limit on memory");
         if (place as usize).is_multiple_of(CHUNK_ENTRIES) {
-            // The first chunk grows as it fills: most replicas of a node are small. A full one keeps an exact copy, and passes its buffer on.
+            // The first chunk grows as it fills: most replicas of a node are small. Later ones are much like the one before.
             let next = self.chunks.last_mut().map_or_else(Chunk::default, |full| {
-                let mut bytes = full.bytes.clone();
-                std::mem::swap(&mut bytes, &mut full.bytes);
-                bytes.clear();
+                // Allocators keep what is less than half empty as it is: only a copy gives the rest back.
+                if full.bytes.len() <= ORDINARY_CHUNK_BYTES {
+                    full.bytes = full.bytes.clone();
+                }
+                let bytes = Vec::with_capacity((full.bytes.len() * 5 / 4).min(ORDINARY_CHUNK_BYTES));
                 Chunk { entries: Vec::with_capacity(CHUNK_ENTRIES), bytes }
             });
             self.chunks.push(next);
