@@ -170,6 +170,27 @@ fn a_large_key_goes_in_one_small_step() {
     }
 }
 
+#[test]
+fn a_range_that_holds_all_members_goes_as_their_key_does() {
+    const MEMBERS: usize = 2_000;
+    let members: Vec<_> = (0..MEMBERS).map(|n| format!("7 m{n}")).collect();
+    let mut shard = filled(0);
+    for (fill, line) in [
+        ("ZADD", "ZREMRANGEBYRANK k 0 -1"),
+        ("ZADD", "ZREMRANGEBYSCORE k 7 7"),
+        ("ZADD", "ZREMRANGEBYLEX k [m (n"),
+        ("RPUSH", "LTRIM k 1 0"),
+    ] {
+        run(&mut shard, &format!("{fill} k {}", members.join(" ")));
+        let (looked_at, written) = cost(&mut shard, line);
+        assert!(looked_at <= 12 && written <= 5, "{line}: {looked_at} records, {written} changes");
+        assert_eq!(run(&mut shard, "EXISTS k"), "0", "{line}");
+    }
+    while shard.collect(1_000).more {}
+    shard.settle();
+    support::integrity::check_clean(&shard.base);
+}
+
 /// Where a range delete begins and ends.
 type Range = (Vec<u8>, Vec<u8>);
 

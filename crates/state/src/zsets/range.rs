@@ -152,6 +152,17 @@ impl Query {
         }
     }
 
+    /// Whether every entry of a set lies between the two ends. It looks at two of them at most.
+    pub(super) fn holds_all(&self, ctx: &Ctx<'_>, set: &Body) -> Outcome<bool> {
+        match &self.ends {
+            Ends::Ranks(start, stop) => {
+                Ok(clamp(set.len(), *start, *stop).is_some_and(|(from, to)| to - from + 1 == set.len()))
+            }
+            Ends::Scores(scores) => scores.span().holds_all(ctx, set),
+            Ends::Lex(lex) => lex.span(ctx, set)?.holds_all(ctx, set),
+        }
+    }
+
     /// All of it, when it fits into a reply.
     pub(super) fn entries(&self, ctx: &Ctx<'_>, set: &Body) -> Outcome<Vec<Entry>> {
         let mut found = Collected::default();

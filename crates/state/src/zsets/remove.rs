@@ -1,11 +1,14 @@
 //! ZREM and the removal of ranges.
 
+use super::Entry;
+use super::body::Body;
 use super::range::{By, Form, Query};
-use super::writer::Writer;
-use crate::ctx::Ctx;
+use super::writer::{Writer, effect_bytes};
+use crate::ctx::{Ctx, EFFECTS_LIMIT_BYTES};
 use crate::notifications::Event;
-use crate::reply::Outcome;
+use crate::reply::{EFFECTS_TOO_LARGE, Outcome, fail};
 use command::{Command, Reply};
+use std::ops::ControlFlow;
 
 pub(super) fn zrem(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let mut set = Writer::open(ctx, &cmd.args[1])?;
@@ -20,10 +23,27 @@ pub(super) fn zrem(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 fn remove_range(ctx: &mut Ctx<'_>, cmd: &Command, by: By) -> Outcome {
     let query = Query::parse(&cmd.args[2..], Form::Fixed { by, reverse: false })?;
     let mut set = Writer::open(ctx, &cmd.args[1])?;
-    let entries = query.entries(ctx, &set.body)?;
-    set.remove_all(ctx, &entries)?;
+    let before = set.body.len();
+    if query.holds_all(ctx, &set.body)? {
+        set.clear();
+    } else {
+        let entries = removable(ctx, &query, &set.body)?;
+        set.remove_all(ctx, &entries)?;
+    }
+    let removed = before - set.body.len();
     set.commit(ctx, Event::sorted_set(cmd.spec.name))?;
-    Ok(Reply::Integer(entries.len() as i64))
+    Ok(Reply::Integer(i64::try_from(removed).unwrap_or(i64::MAX)))
+}
+
+/// The entries of a range, when an entry of the log has room for their removal.
+fn removable(ctx: &Ctx<'_>, query: &Query, set: &Body) -> Outcome<Vec<Entry>> {
+    let (mut entries, mut bytes) = (Vec::new(), 0);
+    query.each(ctx, set, |entry| {
+        bytes += effect_bytes(&entry);
+        entries.push(entry);
+        if bytes > EFFECTS_LIMIT_BYTES { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    if bytes > EFFECTS_LIMIT_BYTES { fail(EFFECTS_TOO_LARGE) } else { Ok(entries) }
 }
 
 pub(super) fn zremrangebyrank(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

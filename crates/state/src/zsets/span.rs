@@ -30,6 +30,12 @@ impl Span {
         &self.from[..] <= place && place < &self.to[..]
     }
 
+    /// Whether the last and the first entry of a set are inside, and so all of them.
+    pub(super) fn holds_all(&self, ctx: &Ctx<'_>, set: &Body) -> Outcome<bool> {
+        let inside = |end: Option<Entry>| end.is_some_and(|entry| self.contains(&entry.place()));
+        Ok(inside(end_of(ctx, set, true)?) && inside(end_of(ctx, set, false)?))
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.from >= self.to
     }

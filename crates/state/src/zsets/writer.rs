@@ -94,12 +94,17 @@ impl Writer {
     /// Removes some of its entries; all of them leave with the key.
     pub(super) fn remove_all(&mut self, ctx: &mut Ctx<'_>, entries: &[Entry]) -> Outcome<()> {
         if entries.len() as u64 == self.body.len() {
-            self.body = Body::Inline(Vec::new());
-            self.changed = true;
+            self.clear();
             return Ok(());
         }
         check_effects(entries)?;
         entries.iter().try_for_each(|entry| self.remove_entry(ctx, entry))
+    }
+
+    /// Removes all entries without a look at them: the key leaves, and its sub-records as garbage.
+    pub(super) fn clear(&mut self) {
+        self.body = Body::Inline(Vec::new());
+        self.changed = true;
     }
 
     /// Gives every entry records of its own. It stays so, even if members are removed later.
@@ -187,8 +192,13 @@ pub(crate) fn store(ctx: &mut Ctx<'_>, user: &[u8], entries: Vec<Entry>, event: 
     Ok(count as i64)
 }
 
+/// What writing or removing an entry adds to an entry of the log: it has two records.
+pub(super) fn effect_bytes(entry: &Entry) -> usize {
+    2 * (entry.member.len() + EFFECT_BYTES as usize)
+}
+
 /// Refuses to change more entries than an entry of the log has room for.
 fn check_effects(entries: &[Entry]) -> Outcome<()> {
-    let bytes: usize = entries.iter().map(|e| 2 * (e.member.len() + EFFECT_BYTES as usize)).sum();
+    let bytes: usize = entries.iter().map(effect_bytes).sum();
     if bytes > EFFECTS_LIMIT_BYTES { fail(EFFECTS_TOO_LARGE) } else { Ok(()) }
 }
