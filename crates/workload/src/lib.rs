@@ -34,7 +34,7 @@ mod testing;
 
 pub use append::Append;
 pub use bank::Bank;
-pub use commands::Commands;
+pub use commands::{Commands, FAR_MS};
 pub use coordination::Coordination;
 pub use counter::Counter;
 pub use expiry::Expiry;
@@ -100,6 +100,11 @@ pub fn names() -> &'static [&'static str] {
         "sets",
         "sorted-sets",
         "streams",
+        "bits",
+        "hyperloglogs",
+        "geo",
+        "lex-ranges",
+        "field-deadlines",
         "bank",
         "expiry",
         "scan",
@@ -116,15 +121,12 @@ pub fn by_name(name: &str, options: &Options, seed: u64) -> Option<Box<dyn Workl
         "register" => Box::new(Register::new(options, seed)),
         "append" => Box::new(Append::new(options, seed)),
         "set" => Box::new(Set::new(options, seed)),
-        "strings" | "hashes" | "lists" | "sets" | "sorted-sets" | "streams" => {
-            Box::new(Commands::named(name, options, seed)?)
-        }
         "bank" => Box::new(Bank::new(options, seed)),
         "expiry" => Box::new(Expiry::new(options, seed)),
         "scan" => Box::new(Scan::new(options, seed)),
         "queue" => Box::new(Queue::new(options, seed)),
         "stream" => Box::new(Stream::new(options, seed)),
-        _ => return None,
+        _ => Box::new(Commands::named(name, options, seed)?),
     })
 }
 

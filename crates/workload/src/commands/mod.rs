@@ -1,11 +1,14 @@
-//! Every command on keys, strings, hashes, lists, sets and sorted sets (but for SPOP, whose choice no reference foresees), and those
-//! on streams but for XINFO, by one client per group of keys. Each answer must be the one that the reference model gives, up to
-//! commands of unknown outcome, which may take effect at any later time or never.
+//! Commands on keys of every type, as [`tables`] lists them, by one client per group of keys. Each answer must be the one that the
+//! reference model gives, up to commands of unknown outcome, which may take effect at any later time or never. What waits, walks with a
+//! cursor, or depends on what a clock shows is not among them (docs/internals/workloads.md).
 //!
 //! One client at a time leaves nothing open, so these find what a command does wrong across leaders, overlays and
 //! restarts; what clients do to each other is the business of the other workloads.
 
+mod placeholders;
 mod tables;
+
+pub use placeholders::FAR_MS;
 
 use crate::calls::{Call, calls_of, gravest};
 use crate::lives::{Lives, Span, beginning};
@@ -25,9 +28,6 @@ const KEYS: [char; 4] = ['a', 'b', 'c', 'd'];
 /// Most commands of one request.
 const MAX_PIPELINE: u64 = 5;
 
-/// The milliseconds of entries' IDs, but for those that a clock gives. No clock shows them yet, so that they can follow one.
-const ENTRY_MS: u64 = 9_999_999_999_999;
-
 /// Which commands.
 #[derive(Debug)]
 struct Kind {
@@ -43,7 +43,7 @@ struct Kind {
 }
 
 /// Every kind.
-static KINDS: [Kind; 6] = [
+static KINDS: [Kind; 11] = [
     Kind { name: "strings", own: tables::STRINGS, others: tables::HASHES, out_of: 10, read: &["GET K"] },
     Kind { name: "hashes", own: tables::HASHES, others: tables::STRINGS, out_of: 10, read: &["HGETALL K"] },
     Kind { name: "lists", own: tables::LISTS, others: tables::STRINGS, out_of: 10, read: &["LRANGE K 0 -1"] },
@@ -62,6 +62,30 @@ static KINDS: [Kind; 6] = [
         // Entries are claimed and acknowledged only where a stream, a group and a delivery came before.
         out_of: 40,
         read: &["XRANGE K - +", "XPENDING K g - + 1000", "XPENDING K h - + 1000"],
+    },
+    Kind { name: "bits", own: tables::BITS, others: tables::FEW_HASHES, out_of: 20, read: &["GET K"] },
+    // No commands on strings: what the bytes of a count are is not the model's affair.
+    Kind { name: "hyperloglogs", own: tables::COUNTS, others: tables::FEW_HASHES, out_of: 20, read: &["PFCOUNT K"] },
+    Kind {
+        name: "geo",
+        own: tables::POSITIONS,
+        others: tables::FEW_STRINGS,
+        out_of: 20,
+        read: &["ZRANGE K 0 -1 WITHSCORES"],
+    },
+    Kind {
+        name: "lex-ranges",
+        own: tables::LEX_RANGES,
+        others: tables::FEW_STRINGS,
+        out_of: 20,
+        read: &["ZRANGE K 0 -1"],
+    },
+    Kind {
+        name: "field-deadlines",
+        own: tables::FIELD_DEADLINES,
+        others: tables::FEW_STRINGS,
+        out_of: 20,
+        read: &["HGETALL K", "HPEXPIRETIME K FIELDS 6 f0 f1 f2 f3 f4 f5"],
     },
 ];
 
@@ -176,53 +200,7 @@ fn command(kind: &Kind, group: &Bytes, rng: &mut Rng) -> Vec<Bytes> {
         _ => kind.own,
     };
     let line = table[rng.below(table.len() as u64) as usize];
-    line.split(' ').map(|word| fill(word, group, rng)).collect()
-}
-
-/// Puts in what a placeholder stands for: `K` a key, `F` a field, `E` an element or member, `V` a value, `T` one that no number
-/// comes out of when it is put beside another, `I` a small integer, `N` one that is not
-/// negative, `D` a decimal; of streams `J` the ID of an entry, `A` one whose number the stream chooses, `G` a group, `C` a consumer.
-fn fill(word: &str, group: &Bytes, rng: &mut Rng) -> Bytes {
-    let small = rng.below(25) as i64 - 12;
-    match word {
-        "K" => key_of(group, KEYS[rng.below(KEYS.len() as u64) as usize]),
-        "F" => Bytes::from(format!("f{}", rng.below(6))),
-        "E" => element(rng),
-        "V" => value(rng),
-        "T" => Bytes::from(format!("t{}", rng.below(1_000))),
-        "I" => Bytes::from(small.to_string()),
-        "N" => Bytes::from(small.unsigned_abs().to_string()),
-        "J" => Bytes::from(format!("{ENTRY_MS}-{}", skewed(24, rng))),
-        "A" => Bytes::from(format!("{ENTRY_MS}-*")),
-        "G" => Bytes::from_static(if rng.one_in(6) { b"h" } else { b"g" }),
-        "C" => Bytes::from(format!("c{}", rng.below(3))),
-        "D" => Bytes::from(["0.5", "-1.25", "3", "10.1", "x"][rng.below(5) as usize]),
-        word => Bytes::copy_from_slice(word.as_bytes()),
-    }
-}
-
-/// A number below `end`, more often a small one.
-fn skewed(end: u64, rng: &mut Rng) -> u64 {
-    let end = 1 + rng.below(end);
-    rng.below(end)
-}
-
-/// One of a few, so that they meet; now and then one that does not fit beside many others.
-fn element(rng: &mut Rng) -> Bytes {
-    match rng.below(40) {
-        0 => Bytes::from(vec![b'y'; rng.range(60, 400) as usize]),
-        n => Bytes::from(format!("e{}", n % 8)),
-    }
-}
-
-fn value(rng: &mut Rng) -> Bytes {
-    match rng.below(8) {
-        0..4 => Bytes::from((rng.below(41) as i64 - 20).to_string()),
-        4 => Bytes::from((i64::MAX - 3).to_string()),
-        5 => Bytes::from(format!("text{}", rng.below(1_000))),
-        6 => Bytes::new(),
-        _ => Bytes::from(vec![b'x'; rng.range(100, 700) as usize]),
-    }
+    line.split(' ').flat_map(|word| placeholders::fill(word, group, rng)).collect()
 }
 
 #[cfg(test)]
@@ -241,12 +219,16 @@ mod tests {
     ];
 
     fn proved(kind: &str) {
+        proved_by(kind, &Plan::default(), &FLAWS);
+    }
+
+    fn proved_by(kind: &str, plan: &Plan, flaws: &[Flaw]) {
         let options = Options { keys: 2, ..Options::default() };
         let make = |seed| {
             let made = Commands::named(kind, &options, seed);
             Box::new(made.expect("it is one of the kinds")) as Box<dyn Workload>
         };
-        prove(make, &Plan::default(), &FLAWS);
+        prove(make, plan, flaws);
     }
 
     #[test]
@@ -277,5 +259,14 @@ mod tests {
     #[test]
     fn streams_find_what_they_are_there_for() {
         proved("streams");
+    }
+
+    /// They have the checker of the others, so short histories will do. What most of their commands do twice is as if done once.
+    #[test]
+    fn the_further_kinds_find_lost_writes_and_stale_reads() {
+        let plan = Plan { requests: 200, ..Plan::default() };
+        for kind in ["bits", "hyperloglogs", "geo", "lex-ranges", "field-deadlines"] {
+            proved_by(kind, &plan, &[Flaw::LosesWrites, Flaw::ReadsThePast]);
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! The commands that each kind of workload draws from. What the placeholders stand for: [`super::fill`].
+//! The commands that each kind of workload draws from. What the placeholders stand for: [`super::placeholders`].
 
 /// On keys of any type.
 pub const KEYS: &[&str] = &[
@@ -129,6 +129,7 @@ pub const SETS: &[&str] = &[
 pub const SORTED_SETS: &[&str] = &[
     "ZADD K I E",
     "ZADD K I E I E I E",
+    "ZADD K I E I E I E",
     "ZADD K NX I E",
     "ZADD K XX CH I E",
     "ZADD K GT CH I E I E",
@@ -146,14 +147,23 @@ pub const SORTED_SETS: &[&str] = &[
     "ZRANGE K 0 -1 WITHSCORES",
     "ZRANGE K I I REV",
     "ZRANGE K I I BYSCORE WITHSCORES",
+    "ZREVRANGE K I I WITHSCORES",
+    "ZRANGEBYSCORE K I I LIMIT 1 I",
+    "ZREVRANGEBYSCORE K I I",
     "ZPOPMIN K",
     "ZPOPMAX K N",
+    "ZMPOP 2 K K MIN",
+    "ZMPOP 2 K K MAX COUNT 2",
     "ZREMRANGEBYRANK K I I",
     "ZREMRANGEBYSCORE K I I",
     "ZRANGESTORE K K I I BYSCORE",
     "ZUNIONSTORE K 2 K K",
     "ZINTERSTORE K 2 K K",
     "ZDIFFSTORE K 2 K K",
+    "ZUNION 2 K K WEIGHTS 2 3 WITHSCORES",
+    "ZINTER 2 K K AGGREGATE MAX WITHSCORES",
+    "ZDIFF 2 K K",
+    "ZINTERCARD 2 K K",
 ];
 
 /// On strings, where those are only in the way now and then.
@@ -206,4 +216,116 @@ pub const STREAMS: &[&str] = &[
     "XCLAIM K G C 0 J J J FORCE",
     "XCLAIM K G C 0 J J J J J J JUSTID",
     "XAUTOCLAIM K G C 0 J COUNT 3",
+];
+
+/// On hashes, where those are only in the way now and then.
+pub const FEW_HASHES: &[&str] = &["HINCRBY K f I", "HGETDEL K FIELDS 1 f", "HDEL K f"];
+
+/// On bits, and on the strings that they are. A negative number that an unsigned integer is set to only wraps: Redis takes it for too large.
+pub const BITS: &[&str] = &[
+    "SETBIT K O B",
+    "SETBIT K O B",
+    "SETBIT K O 1",
+    "GETBIT K O",
+    "BITCOUNT K",
+    "BITCOUNT K I I",
+    "BITCOUNT K I I BIT",
+    "BITPOS K B",
+    "BITPOS K B I",
+    "BITPOS K B I I",
+    "BITPOS K B I I BIT",
+    "BITOP AND K K K",
+    "BITOP OR K K K K",
+    "BITOP XOR K K K",
+    "BITOP NOT K K",
+    "BITFIELD K SET W O Z GET W O",
+    "BITFIELD K INCRBY W #N Z",
+    "BITFIELD K OVERFLOW SAT INCRBY W O Z SET W #N U",
+    "BITFIELD K OVERFLOW FAIL INCRBY W O Z SET W O U OVERFLOW WRAP INCRBY W O I",
+    "BITFIELD K GET W O",
+    "BITFIELD_RO K GET W O GET W #N",
+    "SET K T",
+    "SETRANGE K N T",
+    "GET K",
+];
+
+/// On approximate counts.
+pub const COUNTS: &[&str] = &[
+    "PFADD K",
+    "PFADD K H",
+    "PFADD K H",
+    "PFADD K H H H H H H",
+    "PFCOUNT K",
+    "PFCOUNT K",
+    "PFCOUNT K K K",
+    "PFMERGE K K K",
+];
+
+/// On positions, and on the sorted sets that hold them. Every search asks for an order.
+pub const POSITIONS: &[&str] = &[
+    "GEOADD K PM",
+    "GEOADD K PM PM PM",
+    "GEOADD K PM PM PM PM PM PM",
+    "GEOADD K NX PM PM",
+    "GEOADD K XX CH PM PM",
+    "GEOPOS K M M",
+    "GEOHASH K M M",
+    "GEODIST K M M",
+    "GEODIST K M M mi",
+    "GEOSEARCH K FROMLONLAT P BYRADIUS R km ASC WITHDIST",
+    "GEOSEARCH K FROMMEMBER M BYRADIUS R km DESC COUNT 2 WITHCOORD WITHHASH",
+    "GEOSEARCH K FROMLONLAT P BYBOX R R km ASC",
+    "GEOSEARCH K FROMMEMBER M BYBOX R R km DESC WITHDIST",
+    "GEOSEARCHSTORE K K FROMLONLAT P BYRADIUS R km ASC COUNT 5",
+    "GEORADIUS K P R km DESC",
+    "GEORADIUS_RO K P R km ASC COUNT 3",
+    "GEORADIUSBYMEMBER K M R km ASC WITHDIST",
+    "GEORADIUSBYMEMBER_RO K M R km DESC",
+    "ZREM K M",
+    "ZPOPMIN K",
+    "ZRANGE K 0 -1 WITHSCORES",
+];
+
+/// On sorted sets whose scores are all equal: elsewhere a range of members has no meaning.
+pub const LEX_RANGES: &[&str] = &[
+    "ZADD K 0 E",
+    "ZADD K 0 E 0 E 0 E",
+    "ZADD K 0 E 0 E 0 E 0 E 0 E 0 E",
+    "ZRANGE K L L BYLEX",
+    "ZRANGE K L L BYLEX REV LIMIT 1 I",
+    "ZRANGEBYLEX K L L LIMIT N I",
+    "ZREVRANGEBYLEX K L L",
+    "ZLEXCOUNT K L L",
+    "ZREMRANGEBYLEX K L L",
+    "ZRANGESTORE K K L L BYLEX",
+    "ZPOPMAX K",
+];
+
+/// On the deadlines of fields, and what keeps or ends them. Each lies beyond any clock, or has passed on all of them.
+pub const FIELD_DEADLINES: &[&str] = &[
+    "HSET K F V F V F V",
+    "HSET K F V F V F V",
+    "HSETNX K F V",
+    "HINCRBY K F I",
+    "HDEL K F",
+    "HGETALL K",
+    "HLEN K",
+    "HPEXPIREAT K MS FIELDS 3 F F F",
+    "HPEXPIREAT K MS NX FIELDS 2 F F",
+    "HPEXPIREAT K MS XX FIELDS 2 F F",
+    "HPEXPIREAT K MS GT FIELDS 2 F F",
+    "HEXPIREAT K S LT FIELDS 2 F F",
+    "HEXPIRE K 0 FIELDS 1 F",
+    "HPEXPIRE K 0 XX FIELDS 2 F F",
+    "HPERSIST K FIELDS 2 F F",
+    "HPEXPIRETIME K FIELDS 4 F F F F",
+    "HEXPIRETIME K FIELDS 4 F F F F",
+    "HGETEX K FIELDS 2 F F",
+    "HGETEX K PXAT MS FIELDS 2 F F",
+    "HGETEX K PERSIST FIELDS 1 F",
+    "HGETDEL K FIELDS 2 F F",
+    "HSETEX K PXAT MS FIELDS 2 F V F V",
+    "HSETEX K FNX EXAT S FIELDS 2 F V F V",
+    "HSETEX K FXX KEEPTTL FIELDS 1 F V",
+    "HSETEX K FIELDS 1 F V",
 ];

@@ -1,6 +1,6 @@
 //! Comparing answers: what an order or a version of the protocol leaves open is no difference.
 
-use super::{Model, Words, is, number};
+use super::{Field, Model, Words, is, number};
 use bytes::Bytes;
 use command::Reply;
 use std::collections::BTreeSet;
@@ -26,7 +26,19 @@ pub(super) fn same(words: Words<'_>, expected: &Reply, reply: &Reply) -> bool {
     let (mut one, mut other) = (Vec::new(), Vec::new());
     plain(expected, &mut one);
     plain(reply, &mut other);
-    one == other
+    let measures = words.first().is_some_and(|name| name.to_ascii_lowercase().starts_with(b"geo"));
+    one.len() == other.len() && one.iter().zip(&other).all(|(a, b)| a == b || (measures && is_near(a, b)))
+}
+
+/// Whether two numbers differ by no more than rounding to the decimal places of the `expected` one explains.
+fn is_near(expected: &Reply, reply: &Reply) -> bool {
+    let decimal = |reply: &Reply| {
+        let Reply::Bulk(text) = reply else { return None };
+        let text = std::str::from_utf8(text).ok()?;
+        Some((text.parse::<f64>().ok()?, text.split_once('.')?.1.len()))
+    };
+    let both = decimal(expected).zip(decimal(reply));
+    both.is_some_and(|((expected, places), (got, _))| (expected - got).abs() < 1.5 / 10f64.powi(places as i32))
 }
 
 /// What both versions of the protocol say alike: scores as text, one null, pairs one after the other.
@@ -72,7 +84,7 @@ impl Model {
         let population = match () {
             () if is(name, "hrandfield") => self.hash(key),
             () if is(name, "srandmember") => {
-                self.set_at(key).map(|set| set.into_iter().map(|member| (member, Bytes::new())).collect())
+                self.set_at(key).map(|set| set.into_iter().map(|member| (member, Field::default())).collect())
             }
             () => return None,
         };
@@ -96,7 +108,7 @@ impl Model {
         let Some(groups) = sorted(flat(reply), 1 + usize::from(with_values)) else { return Some(false) };
         let fits = |g: &Vec<&Bytes>| {
             let value = g.first().and_then(|field| population.get(*field));
-            value.is_some_and(|v| g.get(1).is_none_or(|shown| *shown == v))
+            value.is_some_and(|field| g.get(1).is_none_or(|shown| **shown == field.value))
         };
         let different = groups.iter().map(|g| g.first()).collect::<BTreeSet<_>>().len();
         Some(groups.len() == wanted && groups.iter().all(fits) && (count < 0 || different == wanted))

@@ -8,7 +8,7 @@ fn of_bytes(bytes: &[u8]) -> Vec<bool> {
     bytes.iter().flat_map(|byte| (0..8).rev().map(move |i| byte >> i & 1 == 1)).collect()
 }
 
-fn to_bytes(bits: &[bool]) -> Bytes {
+pub(super) fn to_bytes(bits: &[bool]) -> Bytes {
     bits.chunks(8).map(|eight| eight.iter().enumerate().map(|(i, bit)| u8::from(*bit) << (7 - i)).sum()).collect()
 }
 
@@ -53,11 +53,11 @@ impl Model {
                 if !self.exists(key) {
                     return Ok(Reply::Integer(-i64::from(sought)));
                 }
-                let found = range(&bits, ends)?.into_iter().find(|(_, bit)| *bit == sought);
-                Ok(match found {
-                    Some((place, _)) => count(place),
+                let inside = range(&bits, ends)?;
+                Ok(match inside.iter().find(|(_, bit)| *bit == sought) {
+                    Some((place, _)) => count(*place),
                     // A string without an end of its own is followed by zeros.
-                    None if !sought && ends.len() < 2 && !bits.is_empty() => count(bits.len()),
+                    None if !sought && ends.len() < 2 && !inside.is_empty() => count(bits.len()),
                     None => Reply::Integer(-1),
                 })
             }
@@ -66,7 +66,7 @@ impl Model {
         }
     }
 
-    fn bits(&mut self, key: &[u8]) -> Result<Vec<bool>, Option<Reply>> {
+    pub(super) fn bits(&mut self, key: &[u8]) -> Result<Vec<bool>, Option<Reply>> {
         Ok(of_bytes(&self.text(key)?.unwrap_or_default()))
     }
 

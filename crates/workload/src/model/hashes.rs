@@ -1,7 +1,8 @@
 //! Commands on hashes.
 
 use super::{
-    Answer, Hash, Model, NOT_A_FLOAT, OVERFLOW, Value, Words, count, hundredths, integer, number, print_hundredths,
+    Answer, Field, Hash, Model, NOT_A_FLOAT, OVERFLOW, Value, Words, count, hundredths, integer, number,
+    print_hundredths,
 };
 use bytes::Bytes;
 use command::Reply;
@@ -31,13 +32,13 @@ impl Model {
         let before = hash.len();
         let answer = match (name, a) {
             ("hset" | "hmset", pairs) if pairs.len() % 2 == 0 => {
-                hash.extend(pairs.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())));
+                hash.extend(pairs.chunks(2).map(|pair| (pair[0].clone(), Field::of(&pair[1]))));
                 if name == "hset" { count(hash.len() - before) } else { Reply::OK }
             }
             ("hsetnx", [field, value]) => {
                 let free = !hash.contains_key(field);
                 if free {
-                    hash.insert(field.clone(), value.clone());
+                    hash.insert(field.clone(), Field::of(value));
                 }
                 count(usize::from(free))
             }
@@ -47,18 +48,18 @@ impl Model {
             }
             ("hincrby", [field, by]) => {
                 let by = integer(by)?;
-                let old = hash.get(field).map_or(Some(0), |v| number(v));
+                let old = hash.get(field).map_or(Some(0), |f| number(&f.value));
                 let old = old.ok_or(Some(Reply::error("ERR hash value is not an integer")))?;
                 let new = old.checked_add(by).ok_or(Some(OVERFLOW))?;
-                hash.insert(field.clone(), new.to_string().into());
+                hash.entry(field.clone()).or_default().value = new.to_string().into();
                 Reply::Integer(new)
             }
             ("hincrbyfloat", [field, by]) => {
                 let by = hundredths(by).ok_or(Some(NOT_A_FLOAT))?;
-                let old = hash.get(field).map_or(Some(0), |v| hundredths(v));
+                let old = hash.get(field).map_or(Some(0), |f| hundredths(&f.value));
                 let old = old.ok_or(Some(Reply::error("ERR hash value is not a float")))?;
                 let new = print_hundredths(old + by);
-                hash.insert(field.clone(), new.clone());
+                hash.entry(field.clone()).or_default().value = new.clone();
                 Reply::Bulk(new)
             }
             _ => return Err(None),
@@ -70,18 +71,17 @@ impl Model {
 
 fn read_hash(hash: &Hash, name: &str, a: Words<'_>) -> Answer {
     let bulks = |all: Vec<&Bytes>| Reply::Array(all.into_iter().map(|b| Reply::Bulk(b.clone())).collect());
+    let value = |field: &Bytes| Reply::from(hash.get(field).map(|f| f.value.clone()));
     Ok(match (name, a) {
-        ("hget", [field]) => hash.get(field).cloned().into(),
-        ("hmget", fields) => Reply::Array(fields.iter().map(|f| hash.get(f).cloned().into()).collect()),
+        ("hget", [field]) => value(field),
+        ("hmget", fields) => Reply::Array(fields.iter().map(value).collect()),
         ("hlen", []) => count(hash.len()),
         ("hexists", [field]) => count(usize::from(hash.contains_key(field))),
-        ("hstrlen", [field]) => count(hash.get(field).map_or(0, Bytes::len)),
-        ("hgetall", []) => {
-            Reply::Map(hash.iter().map(|(f, v)| (Reply::Bulk(f.clone()), Reply::Bulk(v.clone()))).collect())
-        }
+        ("hstrlen", [field]) => count(hash.get(field).map_or(0, |f| f.value.len())),
+        ("hgetall", []) => Reply::Map(hash.keys().map(|f| (Reply::Bulk(f.clone()), value(f))).collect()),
         ("hkeys", []) => bulks(hash.keys().collect()),
         ("hvals", []) => {
-            let mut values: Vec<&Bytes> = hash.values().collect();
+            let mut values: Vec<&Bytes> = hash.values().map(|f| &f.value).collect();
             values.sort_unstable();
             bulks(values)
         }

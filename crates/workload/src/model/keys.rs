@@ -1,6 +1,6 @@
 //! Commands on keys of any type.
 
-use super::{Answer, Model, NO_SUCH_KEY, SAME_OBJECT, Words, count, integer, is, number};
+use super::{Answer, Model, NO_SUCH_KEY, SAME_OBJECT, Words, count, integer, is, may_replace, number};
 use bytes::Bytes;
 use command::Reply;
 
@@ -81,16 +81,7 @@ impl Model {
     fn expire(&mut self, key: &[u8], at: i64, when: Words<'_>) -> Answer {
         let now = self.now;
         let Some(entry) = self.entry(key) else { return Ok(count(0)) };
-        // No deadline counts as one infinitely far away.
-        let later = entry.dies_at.is_some_and(|old| at > old);
-        let sooner = entry.dies_at.is_none_or(|old| at < old);
-        let allowed = when.iter().all(|w| match () {
-            () if is(w, "nx") => entry.dies_at.is_none(),
-            () if is(w, "xx") => entry.dies_at.is_some(),
-            () if is(w, "gt") => later,
-            () if is(w, "lt") => sooner,
-            () => false,
-        });
+        let allowed = may_replace(entry.dies_at, at, when);
         if allowed && at > now {
             entry.dies_at = Some(at);
         } else if allowed {

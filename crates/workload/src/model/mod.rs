@@ -3,8 +3,11 @@
 //! records, overlays, batches or shards.
 
 mod answer;
+mod bitfields;
 mod bits;
 mod counts;
+mod fields;
+mod geo;
 mod groups;
 mod hashes;
 mod keys;
@@ -63,7 +66,22 @@ impl Value {
     }
 }
 
-type Hash = BTreeMap<Bytes, Bytes>;
+type Hash = BTreeMap<Bytes, Field>;
+
+/// What a hash holds under a name.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+struct Field {
+    value: Bytes,
+    /// As that of an entry.
+    dies_at: Option<i64>,
+}
+
+impl Field {
+    /// One that does not expire.
+    fn of(value: &Bytes) -> Field {
+        Field { value: value.clone(), dies_at: None }
+    }
+}
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Entry {
@@ -114,6 +132,7 @@ impl Model {
         let groups = [
             Model::on_strings,
             Model::on_keys,
+            Model::on_fields,
             Model::on_hashes,
             Model::on_lists,
             Model::on_sets,
@@ -121,7 +140,9 @@ impl Model {
             Model::on_streams,
             Model::on_groups,
             Model::on_bits,
+            Model::on_bitfields,
             Model::on_counts,
+            Model::on_positions,
         ];
         let known = groups.iter().map(|group| group(self, &name, rest)).find(|answer| *answer != Err(None));
         let answer = known.unwrap_or(Err(None));
@@ -134,6 +155,7 @@ impl Model {
 
     /// Runs a command and says whether `reply` is a right answer to it, in either version of the protocol.
     pub fn accepts(&mut self, words: &[Bytes], reply: &Reply) -> bool {
+        self.bury();
         if let Some(fits) = self.random_answer_fits(words, reply) {
             return fits;
         }
@@ -143,8 +165,14 @@ impl Model {
     /// Drops what has died; everything else may then ignore time.
     fn bury(&mut self) {
         let now = self.now;
+        let lives = |dies_at: Option<i64>| dies_at.is_none_or(|at| at >= now);
         for database in self.databases.values_mut() {
-            database.retain(|_, e| e.dies_at.is_none_or(|at| at >= now));
+            database.retain(|_, entry| {
+                if let Value::Hash(hash) = &mut entry.value {
+                    hash.retain(|_, field| lives(field.dies_at));
+                }
+                lives(entry.dies_at) && !entry.value.is_empty()
+            });
         }
         self.databases.retain(|_, database| !database.is_empty());
     }
@@ -218,6 +246,22 @@ fn count(n: usize) -> Reply {
 
 fn is(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
+}
+
+/// The words behind an option; `None` when it is not given.
+fn after<'a>(words: Words<'a>, option: &str) -> Option<Words<'a>> {
+    words.iter().position(|w| is(w, option)).map(|at| &words[at + 1..])
+}
+
+/// Whether NX, XX, GT and LT among the words let a deadline take the place of another. None counts as one infinitely far away.
+fn may_replace(old: Option<i64>, new: i64, when: Words<'_>) -> bool {
+    when.iter().all(|w| match () {
+        () if is(w, "nx") => old.is_none(),
+        () if is(w, "xx") => old.is_some(),
+        () if is(w, "gt") => old.is_some_and(|old| new > old),
+        () if is(w, "lt") => old.is_none_or(|old| new < old),
+        () => false,
+    })
 }
 
 /// A word that is exactly how an integer is printed.

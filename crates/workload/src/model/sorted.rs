@@ -1,6 +1,6 @@
 //! Commands on sorted sets, as maps that are sorted when asked.
 
-use super::{Answer, Model, NOT_A_FLOAT, SYNTAX, Value, Words, count, integer, is};
+use super::{Answer, Model, NOT_A_FLOAT, SYNTAX, Value, Words, after, count, integer, is};
 use bytes::Bytes;
 use command::Reply;
 use std::cmp::Ordering;
@@ -13,7 +13,7 @@ type Found = Vec<(Bytes, Score)>;
 
 /// A score, which is a number.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Score(f64);
+pub(super) struct Score(pub(super) f64);
 
 impl Ord for Score {
     fn cmp(&self, other: &Score) -> Ordering {
@@ -41,7 +41,7 @@ impl From<Score> for Reply {
     }
 }
 
-fn score(word: &[u8]) -> Result<Score, Option<Reply>> {
+pub(super) fn score(word: &[u8]) -> Result<Score, Option<Reply>> {
     let parsed = std::str::from_utf8(word).ok().and_then(|text| text.parse::<f64>().ok());
     parsed.filter(|score| !score.is_nan()).map(Score).ok_or(Some(NOT_A_FLOAT))
 }
@@ -69,7 +69,16 @@ fn end(word: &[u8]) -> Result<(Score, bool), Option<Reply>> {
     word.strip_prefix(b"(").map_or_else(|| Ok((score(word)?, true)), |open| Ok((score(open)?, false)))
 }
 
-/// What lies between two ends: ranks, or scores if the options say so.
+/// Whether a member is on the side of an end of a range of members that is `inward` of it.
+fn is_within(member: &[u8], end: &[u8], inward: Ordering) -> bool {
+    match end {
+        [b'[', name @ ..] => member.cmp(name) != inward.reverse(),
+        [b'(', name @ ..] => member.cmp(name) == inward,
+        _ => (end == b"-") == inward.is_gt(),
+    }
+}
+
+/// What lies between two ends: ranks, or what the options say. Ranges of members have a meaning only where all scores are equal.
 fn range(set: &Sorted, from: &[u8], to: &[u8], options: Words<'_>) -> Result<Found, Option<Reply>> {
     let has = |option: &str| options.iter().any(|w| is(w, option));
     let mut all = in_order(set, has("rev"));
@@ -77,6 +86,9 @@ fn range(set: &Sorted, from: &[u8], to: &[u8], options: Words<'_>) -> Result<Fou
         let ends = if has("rev") { (end(to)?, end(from)?) } else { (end(from)?, end(to)?) };
         let ((min, with_min), (max, with_max)) = ends;
         all.retain(|(_, s)| (*s > min || (with_min && *s == min)) && (*s < max || (with_max && *s == max)));
+    } else if has("bylex") {
+        let (min, max) = if has("rev") { (to, from) } else { (from, to) };
+        all.retain(|(member, _)| is_within(member, min, Ordering::Greater) && is_within(member, max, Ordering::Less));
     } else {
         let place = |word: &[u8]| integer(word).map(|n| if n < 0 { n + set.len() as i64 } else { n });
         let inside = place(from)?..=place(to)?;
@@ -90,9 +102,18 @@ fn range(set: &Sorted, from: &[u8], to: &[u8], options: Words<'_>) -> Result<Fou
     Ok(all)
 }
 
+/// The options of ZRANGE that the name of another command stands for.
+fn implied(name: &str) -> Vec<Bytes> {
+    let options = [
+        ("REV", name.starts_with("zrev")),
+        ("BYSCORE", name.ends_with("byscore") || name == "zcount"),
+        ("BYLEX", name.contains("lex")),
+    ];
+    options.into_iter().filter(|(_, meant)| *meant).map(|(option, _)| option.into()).collect()
+}
+
 impl Model {
     pub(super) fn on_sorted_sets(&mut self, name: &str, a: Words<'_>) -> Answer {
-        let by_score = [Bytes::from_static(b"BYSCORE")];
         match (name, a) {
             ("zcard", [key]) => Ok(count(self.sorted(key)?.len())),
             ("zscore", [key, member]) => Ok(self.sorted(key)?.get(member).map_or(Reply::Null, |s| (*s).into())),
@@ -104,10 +125,15 @@ impl Model {
                 let all = in_order(&self.sorted(key)?, name == "zrevrank");
                 Ok(all.iter().position(|(m, _)| m == member).map_or(Reply::Null, count))
             }
-            ("zcount", [key, min, max]) => Ok(count(range(&self.sorted(key)?, min, max, &by_score)?.len())),
-            ("zrange", [key, from, to, options @ ..]) => {
-                let with_scores = options.iter().any(|w| is(w, "withscores"));
-                Ok(listed(&range(&self.sorted(key)?, from, to, options)?, with_scores))
+            ("zcount" | "zlexcount", [key, min, max]) => {
+                Ok(count(range(&self.sorted(key)?, min, max, &implied(name))?.len()))
+            }
+            (
+                "zrange" | "zrevrange" | "zrangebyscore" | "zrevrangebyscore" | "zrangebylex" | "zrevrangebylex",
+                [key, from, to, options @ ..],
+            ) => {
+                let options = [&implied(name), options].concat();
+                Ok(listed(&range(&self.sorted(key)?, from, to, &options)?, after(&options, "withscores").is_some()))
             }
             ("zunion" | "zinter" | "zdiff", [.., last]) => {
                 Ok(listed(&in_order(&self.combine_sorted(name, a)?, false), is(last, "withscores")))
@@ -118,7 +144,6 @@ impl Model {
     }
 
     fn change_sorted_sets(&mut self, name: &str, a: Words<'_>) -> Answer {
-        let by_score = [Bytes::from_static(b"BYSCORE")];
         match (name, a) {
             ("zadd", [key, rest @ ..]) => self.zadd(key, rest),
             ("zincrby", [key, by, member]) => {
@@ -127,14 +152,23 @@ impl Model {
             ("zrem", [key, members @ ..]) => self.drop_members(key, |set| {
                 Ok(in_order(set, false).into_iter().filter(|(m, _)| members.contains(m)).collect())
             }),
-            ("zremrangebyrank", [key, from, to]) => self.drop_members(key, |set| range(set, from, to, &[])),
-            ("zremrangebyscore", [key, min, max]) => self.drop_members(key, |set| range(set, min, max, &by_score)),
+            ("zremrangebyrank" | "zremrangebyscore" | "zremrangebylex", [key, from, to]) => {
+                self.drop_members(key, |set| range(set, from, to, &implied(name)))
+            }
             ("zpopmin" | "zpopmax", [key, most @ ..]) => {
-                let most = most.first().map_or(Ok(1), |n| integer(n))? as usize;
-                let mut taken = in_order(&self.sorted(key)?, name == "zpopmax");
-                taken.truncate(most);
-                self.drop_members(key, |_| Ok(taken.clone()))?;
-                Ok(listed(&taken, true))
+                Ok(listed(&self.take_members(key, name == "zpopmax", most)?, true))
+            }
+            ("zmpop", [number, rest @ ..]) => {
+                let (keys, options) = rest.split_at_checked(integer(number)? as usize).ok_or(Some(SYNTAX))?;
+                let (highest, most) = (after(options, "max").is_some(), after(options, "count").unwrap_or_default());
+                for key in keys {
+                    let taken = self.take_members(key, highest, most)?;
+                    if !taken.is_empty() {
+                        let pairs = taken.chunks(1).map(|one| listed(one, true)).collect();
+                        return Ok(Reply::Array(vec![Reply::Bulk(key.clone()), Reply::Array(pairs)]));
+                    }
+                }
+                Ok(Reply::NullArray)
             }
             ("zrangestore", [to, from, min, max, options @ ..]) => {
                 let found = range(&self.sorted(from)?, min, max, options)?;
@@ -148,7 +182,7 @@ impl Model {
         }
     }
 
-    fn zadd(&mut self, key: &Bytes, rest: Words<'_>) -> Answer {
+    pub(super) fn zadd(&mut self, key: &Bytes, rest: Words<'_>) -> Answer {
         let mut set = self.sorted(key)?;
         let known = ["nx", "xx", "gt", "lt", "ch", "incr"];
         let options = rest.iter().take_while(|w| known.iter().any(|k| is(w, k))).count();
@@ -181,6 +215,15 @@ impl Model {
         })
     }
 
+    /// Removes members from an end: one, or as many as the first of the words says.
+    fn take_members(&mut self, key: &Bytes, highest: bool, most: Words<'_>) -> Result<Found, Option<Reply>> {
+        let most = most.first().map_or(Ok(1), |n| integer(n))? as usize;
+        let mut taken = in_order(&self.sorted(key)?, highest);
+        taken.truncate(most);
+        self.drop_members(key, |_| Ok(taken.clone()))?;
+        Ok(taken)
+    }
+
     /// Removes what `chosen` names and says how many those were.
     fn drop_members(&mut self, key: &Bytes, chosen: impl FnOnce(&Sorted) -> Result<Found, Option<Reply>>) -> Answer {
         let mut set = self.sorted(key)?;
@@ -190,7 +233,7 @@ impl Model {
         Ok(count(gone.len()))
     }
 
-    fn store(&mut self, to: &Bytes, set: Sorted) -> Reply {
+    pub(super) fn store(&mut self, to: &Bytes, set: Sorted) -> Reply {
         let len = set.len();
         self.delete(to);
         self.change(to, Value::Sorted(set));
@@ -201,7 +244,7 @@ impl Model {
     fn combine_sorted(&mut self, how: &str, a: Words<'_>) -> Result<Sorted, Option<Reply>> {
         let (number, rest) = a.split_first().ok_or(Some(SYNTAX))?;
         let (keys, options) = rest.split_at_checked(integer(number)? as usize).ok_or(Some(SYNTAX))?;
-        let after = |option: &str| options.iter().position(|w| is(w, option)).map_or(&[][..], |at| &options[at + 1..]);
+        let after = |option: &str| after(options, option).unwrap_or_default();
         let weights = after("weights").iter().take(keys.len()).map(|w| score(w)).collect::<Result<Vec<_>, _>>()?;
         let aggregate = after("aggregate").first();
         let add = |x: f64, y: f64| match aggregate {
