@@ -1,6 +1,7 @@
 """`polder import`: a redis-server with every type, while it is written to, and its RDB file, into a cluster of three; compared from the clients' side.
 
 `E2E_IMPORT_MB` says how much is written into the source; that takes about four times as much memory there: 230 for 1 GB.
+`E2E_IMPORT_SERVER` names the source's program, if that is another than `redis-server`: a later Redis, or Valkey.
 """
 
 import os
@@ -22,6 +23,7 @@ from .harness.proc import TIME_SCALE
 from .harness.report import main
 
 MEGABYTES = int(os.environ.get("E2E_IMPORT_MB", "12"))
+SERVER = os.environ.get("E2E_IMPORT_SERVER", "redis-server")
 DATABASES = (0, 3, 15)
 WAIT_SECONDS = (60 + 3 * MEGABYTES) * TIME_SCALE
 # How long a change of a large key may take to arrive, once the import has caught up: it is read on both sides to find it.
@@ -43,7 +45,7 @@ class Source:
         self.folder = Path(tempfile.mkdtemp(prefix="polder-import-"))
         self.port = proc.free_base_port([0])
         options = ["--port", str(self.port), "--dir", str(self.folder), "--save", ""]
-        self.process = subprocess.Popen(["redis-server", *options], stdout=subprocess.DEVNULL)
+        self.process = subprocess.Popen([SERVER, *options], stdout=subprocess.DEVNULL)
         proc.wait_for("redis-server", lambda: not proc.port_is_free(self.port), 30)
 
     def __enter__(self):
@@ -324,7 +326,7 @@ def body(report):
         fill(source)
         used = source.client().info("memory")["used_memory"]
         keys = sum(source.client(db).dbsize() for db in DATABASES)
-        report.note(f"the source holds {keys} keys in {used / 1e6:.0f} MB")
+        report.note(f"the source, of version {source.client().info('server')['redis_version']}, holds {keys} keys in {used / 1e6:.0f} MB")
         ports, state = [node.redis for node in system.nodes], source.folder / "state.json"
         live(report, source, ports[0], state)
         file(report, source, ports[1], state)

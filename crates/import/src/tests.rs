@@ -2,6 +2,7 @@
 //! taken.
 
 mod large;
+mod real;
 mod server;
 
 use crate::client::Client;
