@@ -1,14 +1,15 @@
-"""Channels across nodes: redis-py in both protocols, order, transactions, shard channels, events of keys, and a subscriber that does
-not read."""
+"""Channels across nodes: redis-py in both protocols, order, transactions, shard channels, events of keys, a subscriber that does
+not read, and 100,000 subscriptions."""
 
 import time
+from contextlib import ExitStack
 
 import redis
 
 from .harness import cluster
 from .harness.proc import TIME_SCALE
 from .harness.report import main
-from .harness.resp import Connection, ReplyError, ask
+from .harness.resp import Connection, ReplyError, ask, encode
 
 WAIT_SECONDS = 5.0 * TIME_SCALE
 # As they come, clients send again what is not answered within five seconds: then a message is heard twice.
@@ -19,6 +20,9 @@ ORDERED = 500
 # Beyond 8 MB at once, and within what one test may send.
 PAYLOAD = b"x" * 100_000
 FLOOD = 1_000
+# So many connections subscribe to so many channels each. More of them would need more descriptors than a process may have by default.
+CROWD = 500
+CHANNELS = 200
 
 
 def messages(channel, count):
@@ -175,6 +179,25 @@ def slow_subscriber(report, port):
         report.becomes("who does not is closed", lambda: ask(port, "PUBSUB", "NUMSUB", "flood"), [b"flood", 1])
 
 
+def crowd(report, ports):
+    """100,000 subscriptions on one node: each hears what is published on another, and nothing is left of them when they have gone."""
+    channels = [b"crowd:%d" % n for n in range(CHANNELS)]
+    with ExitStack() as connections, Connection(ports[1]) as publisher:
+        subscribers = [connections.enter_context(Connection(ports[0])) for _ in range(CROWD)]
+
+        def told(replies):
+            """How many subscribers are told these next."""
+            return sum([subscriber.read() for _ in replies] == replies for subscriber in subscribers)
+
+        for subscriber in subscribers:
+            subscriber.send(encode("SUBSCRIBE", *channels))
+        confirmations = [[b"subscribe", channel, n] for n, channel in enumerate(channels, 1)]
+        report.equal(f"{CROWD * CHANNELS:,} subscriptions are confirmed", told(confirmations), CROWD)
+        publisher.pipeline([("PUBLISH", channel, "hello") for channel in channels])
+        report.equal("each of them hears its message", told([[b"message", channel, b"hello"] for channel in channels]), CROWD)
+    report.becomes("they end with their connections", lambda: ask(ports[0], "PUBSUB", "CHANNELS", "crowd:*"), [], 30)
+
+
 def body(report):
     """The part."""
     with cluster.start() as system:
@@ -188,6 +211,7 @@ def body(report):
         events_of_keys(report, ports, "plain")
         events_of_keys(report, [node.cluster for node in system.nodes], "sharded")
         slow_subscriber(report, ports[2])
+        crowd(report, ports)
         report.equal("stops cleanly", system.stop(), 0)
 
 

@@ -16,6 +16,8 @@
 mod hub;
 mod pushes;
 mod subscriber;
+#[cfg(test)]
+mod tests;
 
 pub use hub::{Hub, SUBSCRIPTIONS_MAX, confirmation};
 pub use pushes::{PushLimits, Pushes};
