@@ -12,6 +12,8 @@ import { Redis } from 'ioredis';
 
 const PARTS = 3;
 const MAILS_PER_SECOND = 50;
+// Mails that are added at once: far faster than they may be sent.
+const NEWSLETTERS = 5 * MAILS_PER_SECOND;
 const REMINDER_DELAY_MS = 1500;
 const REPORTS = 5;
 const REPORT_EVERY_MS = 300;
@@ -114,6 +116,10 @@ async function shop(orders, seconds, ports) {
   victim.kill('SIGKILL');
   workers.push(work('stalls', async (job) => note(job.id)));
 
+  const newsletters = Array.from({ length: NEWSLETTERS }, (_, i) => `newsletter-${i}`);
+  const burstAt = Date.now();
+  await add(newsletters, () => queues.mails.addBulk(newsletters.map((id) => ({ name: 'mail', data: {}, opts: options(id) }))));
+
   const pause = (seconds * 1000) / orders;
   for (let i = 0; i < orders; i += 1) {
     await Promise.all([order(i), reminder(i), mail(i)]);
@@ -138,13 +144,14 @@ async function shop(orders, seconds, ports) {
   const say = (name, holds, detail = '') => console.log(JSON.stringify({ name, holds, detail: String(detail) }));
   const sent = done.size;
   const again = [...done.values()].filter(({ times }) => times > 1).length;
-  const mails = [...done].filter(([name]) => name.startsWith('mail')).map(([, { at }]) => at);
-  const fastest = ((mails.length - MAILS_PER_SECOND) / MAILS_PER_SECOND) * 1000;
+  // The limit holds for one second after the other. The last of those need only have begun, and no mail was sent before them.
+  const burstMs = Math.max(...newsletters.map((id) => done.get(id)?.at ?? 0)) - burstAt;
+  const fastestMs = (NEWSLETTERS / MAILS_PER_SECOND - 1) * 1000;
   say(`every job that was added is done (${added.length})`, missing().length === 0, missing().slice(0, 5));
   say('orders have all of their parts, reminders are not early', early.length === 0, early.slice(0, 5));
   say(`a report is repeated ${REPORTS} times`, reports() === REPORTS, reports());
   say('the job of a worker that died is done by another', done.has('stall-0'));
-  say('mails keep to their rate', Math.max(...mails) - Math.min(...mails) >= fastest, mails.length);
+  say(`${NEWSLETTERS} mails at once keep to their rate`, burstMs >= fastestMs, `${burstMs} ms`);
   say('nothing is left in any queue', Object.values(left).every((count) => count === 0), JSON.stringify(left));
-  console.log(JSON.stringify({ note: `${sent} jobs, ${again} of them done more than once; errors: ${errors.adding} of additions, ${errors.workers} of workers` }));
+  console.log(JSON.stringify({ note: `${sent} jobs, ${again} of them done more than once; the burst took ${burstMs} ms; errors: ${errors.adding} of additions, ${errors.workers} of workers` }));
 }

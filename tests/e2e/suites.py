@@ -152,8 +152,9 @@ def run_alone(run, scratch, end, number=1, only=()):
 
 
 def run_again(report, run, scratch, end, outcomes, printed):
-    """Many tests go by fractions of a second, which a busy machine does not keep: those that failed have up to two more runs, with no
-    other suite beside them, and are named all the same. Each has to pass in one of the three. So has a suite of which nothing came."""
+    """Many tests go by fractions of a second, which a busy machine does not keep: those that failed, in pytest five times in a row, have up
+    to two more runs with no other suite beside them, and are named all the same. Each has to pass in one of the three. So has a suite of
+    which nothing came."""
     for number in (2, 3):
         failed = [test for test, (verdict, _) in outcomes.items() if verdict == "failed" and test != REST]
         if (outcomes and not failed) or time.monotonic() > end:
@@ -281,17 +282,22 @@ def body(report, names=()):
                 count_kills(report, run, printed)
         done = [run_again(report, run, scratch, end, *results) for run, results in zip(runs, done)]
     counts = {run: judge(report, run, *results) for run, results in zip(runs, done)}
-    whole = [run for run, (outcomes, _) in zip(runs, done) if REST not in outcomes]
+    whole = {run: outcomes for run, (outcomes, _) in zip(runs, done) if REST not in outcomes}
     for file in sorted({run.skips for run in RUNS}):
-        users = [run for run in RUNS if run.skips == file]
-        if not all(run in whole for run in users):
-            continue
-        tests = [test for run, (outcomes, _) in zip(runs, done) if run in users for test in outcomes]
-        unused = skips.unused(skips.read(TESTS / "suites" / file), tests)
+        judge_list(report, file, whole, counts)
+
+
+def judge_list(report, file, whole, counts):
+    """Whether a list leaves out little, once its runs of every day have come to their end; and whether it needs each of its lines, once all
+    of its runs have."""
+    users = [run for run in RUNS if run.skips == file]
+    ran = [run for run in users if run in whole]
+    if ran and all(run in ran for run in users if run.daily):
+        left_out, applicable = (sum(column) for column in zip(*(counts[run] for run in ran)))
+        skips.check_share(report, file, left_out, applicable, min(run.share for run in users))
+    if ran == users:
+        unused = skips.unused(skips.read(TESTS / "suites" / file), [test for run in ran for test in whole[run]])
         report.equal(f"lines of {file} that match no test", unused, [])
-        left_out, applicable = (sum(column) for column in zip(*(counts[run] for run in users)))
-        share = 1 - left_out / max(applicable, 1)
-        report.check(f"{file} leaves out few of the tests that apply", share >= min(run.share for run in users), f"{share:.1%} remain")
 
 
 if __name__ == "__main__":

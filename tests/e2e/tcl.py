@@ -38,6 +38,8 @@ RUNS = (
 # A run waits for replies most of the time, so several share the cores well.
 RUNS_AT_ONCE = 3
 SKIPS = Path(__file__).resolve().parents[1] / "tcl/skip.txt"
+# What skip.txt has to leave of the tests that apply: those that the tags of Redis do not leave out.
+SHARE = 0.95
 SOURCE = os.environ.get("E2E_REDIS_SOURCE")
 # All runs together end after so long, or shortly before the whole test does, and what is left over is named. A test that hangs is ended by
 # the suite itself, after 20 minutes.
@@ -218,6 +220,9 @@ def body(report):
         report.skip(f"{unit}, or its rest", LATE)
     unused = skips.unused((what for what in left_out if not what.startswith("tag:")), by_verdict["skip"])
     report.equal("lines of skip.txt that match no test", [] if by_verdict["late"] else unused, [])
+    if not by_verdict["late"]:
+        applicable = sum(len(by_verdict[verdict]) for verdict in ("ok", "err", "skip"))
+        skips.check_share(report, "skip.txt", len(by_verdict["skip"]), applicable, SHARE)
 
 
 def look(units):

@@ -21,6 +21,12 @@ def means(what, name):
     return re.search(what[1:], name) is not None if what.startswith("/") else what == name
 
 
+def check_share(report, name, left_out, applicable, share):
+    """Checks that a list lets a share of the tests that apply remain. One that fails remains, too: it is a failure of its own."""
+    remain = applicable - left_out
+    report.check(f"{name} leaves at least {share:.0%} of the tests that apply", remain >= share * applicable > 0, f"{remain} of {applicable}")
+
+
 def unused(left_out, names):
     """Lines that match none of the names."""
     return [what for what in left_out if not any(means(what, name) for name in names)]
