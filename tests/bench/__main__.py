@@ -7,7 +7,8 @@ import platform
 import subprocess
 from pathlib import Path
 
-from .generators import redis_benchmark_words
+from . import coordination, structures
+from .generators import KEYS, VALUE_BYTES, redis_benchmark_words
 from .results import Bench
 from .rows import ROWS
 from .systems import version
@@ -21,6 +22,17 @@ PAGES = {
     "docs/etcd-benchmarks.md": ["coordination"],
 }
 PAGES["docs/benchmarks.md"] = [name for name in ROWS if name not in sum(PAGES.values(), [])]
+# What each page says of its load, where a row says nothing else.
+VALUES = f"Medians of {{runs}} alternating runs; values of {VALUE_BYTES} bytes; keys drawn from {KEYS:,}."
+LOADS = {
+    "docs/benchmarks.md": f"{VALUES}\n`redis-benchmark -p PORT {' '.join(redis_benchmark_words('set', 50, 200_000))}` and the like.",
+    "docs/structure-benchmarks.md": (
+        f"Rates are medians of {{runs}} alternating runs of redis-benchmark, without pipelining, of {structures.REQUESTS:,} requests "
+        f"({structures.WHOLE_REQUESTS:,} of HGETALL) with elements of at most 19 bytes. A key is removed once on each side."
+    ),
+    "docs/placement-benchmarks.md": "A move is the median of {runs}; the other rows are measured once.",
+    "docs/etcd-benchmarks.md": f"{VALUES}\nThe project's own closed loop (tests/load), for {coordination.SECONDS} s a run, and longer with watchers.",
+}
 BEGIN, END = "<!-- measured: written by `cargo xtask bench` -->", "<!-- end of what is measured -->"
 QUICK_SCALE = 0.1
 
@@ -48,13 +60,12 @@ def table(results):
     return "\n".join(lines)
 
 
-def measured(results, runs, scale):
+def measured(page, results, runs, scale):
     """The part of a page that is written by this program."""
     facts = [
         f"Measured {datetime.date.today().isoformat()} at commit `{commit()}` on {machine()}.",
         f"Peers: {version(['redis-server', '--version'])}; {version(['etcd', '--version'])}.",
-        f"Medians of {runs} alternating runs; values of 128 bytes; keys drawn from 100,000.",
-        f"`redis-benchmark -p PORT {' '.join(redis_benchmark_words('set', 50, 200_000))}` and the like.",
+        LOADS[page].format(runs=runs),
     ]
     if scale != 1:
         facts.append(f"A quick run, with {scale:g} of the requests and keys: good for a look, not for a claim.")
@@ -82,7 +93,7 @@ def main():
         if found:
             print("\n" + table(found))
         if results.keys() >= set(names) and not (options.only_print or options.quick):
-            write(page, measured(found, options.runs, bench.scale))
+            write(page, measured(page, found, options.runs, bench.scale))
 
 
 def write(page, text):

@@ -28,6 +28,11 @@ def median(samples):
     return Sample(*(statistics.median(getattr(s, name) for s in samples) for name in ("rate", "p50", "p99", "cpu")))
 
 
+def mean(samples):
+    """The mean of each figure: for runs that are too short for the steps in which CPU time is counted."""
+    return Sample(*(statistics.mean(getattr(s, name) for s in samples) for name in ("rate", "p50", "p99", "cpu")))
+
+
 def _with_cpu(system, body):
     pids = system.pids()
     before = sum(map(proc.cpu_seconds, pids))
@@ -36,19 +41,19 @@ def _with_cpu(system, body):
     return Sample(rate, p50, p99, used / requests * 1e6)
 
 
-def redis_benchmark_words(test, clients, requests, pipeline=1, sharded=False):
-    """The arguments after the port. `test` is the name of one of its tests, or the words of a command."""
+def redis_benchmark_words(test, clients, requests, pipeline=1, sharded=False, keys=KEYS):
+    """The arguments after the port. `test` is the name of one of its tests, or the words of a command; random numbers are below `keys`."""
     words = ["-c", str(clients), "-n", str(requests), "-P", str(pipeline), "-d", str(VALUE_BYTES)]
-    words += ["-r", str(KEYS), *(["--cluster"] if sharded else []), "--csv"]
+    words += ["-r", str(keys), *(["--cluster"] if sharded else []), "--csv"]
     return [*words, "-t", test] if isinstance(test, str) else [*words, *test]
 
 
-def redis_benchmark(system, test, clients, requests, pipeline=1, sharded=False):
+def redis_benchmark(system, test, clients, requests, pipeline=1, sharded=False, keys=KEYS):
     """redis-benchmark against a system. An error reply ends it."""
 
     def body():
         port = system.cluster_port if sharded else system.port
-        words = ["redis-benchmark", "-p", str(port), *redis_benchmark_words(test, clients, requests, pipeline, sharded)]
+        words = ["redis-benchmark", "-p", str(port), *redis_benchmark_words(test, clients, requests, pipeline, sharded, keys)]
         done = subprocess.run(words, capture_output=True, text=True, timeout=600, check=False)
         # After the heads of the columns there is one line: the test's name, then its figures.
         lines = [line.split(",") for line in done.stdout.splitlines() if line.startswith('"') and '"test"' not in line]

@@ -2,24 +2,38 @@
 
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
-from e2e.harness.resp import Connection
+from e2e.harness.resp import Connection, ask
 
-from .generators import redis_benchmark
+from .generators import mean, redis_benchmark
 from .results import Result, rates
-from .systems import Polder, Redis
+from .systems import Polder, Redis, cpu_share, quiet
 
 CLIENTS = 50
+# Of one run, and of one that reads a whole key.
+REQUESTS = 100_000
+WHOLE_REQUESTS = 5_000
 LARGE = 1_000_000
 SMALL = 1_000
 FIELDS = 10_000
 DOOMED = 10_000_000
 # Members that one command of a preparation adds.
 BATCH = 1_000
+# Shares of the rate of Redis.
+WRITES_LEAST = 0.35
+READS_LEAST = 0.8
 # A walk that grew with the key would be a thousand times slower.
 SLOPE_MOST = 2.0
 # Nobody else's request may wait for a deletion.
 STALL_MS_MOST = 100
+# Those who ask meanwhile pause, so that what else a system does shows in its CPU: it is quiet when that is below so many times what they
+# alone cost it, and a share of a core for the steps in which CPU is counted.
+PROBE_PAUSE_SECONDS = 0.01
+QUIET_FACTOR = 1.25
+QUIET_SHARE = 0.03
+# How long it may take until all members are gone.
+SWEEP_SECONDS = 900
 
 RANDOM = "__rand_int__"
 SCRIPT = "local n = redis.call('INCR', KEYS[1]) redis.call('SET', KEYS[2], n) return n"
@@ -34,14 +48,17 @@ WRITES = {
 }
 
 
-def _reads(large):
-    """Commands that read a little of a key, by how large it is."""
-    middle = large // 2
+def _on_keys(members):
+    """Commands that touch a little of a key with so many members, each with the least share of the rate of Redis: a read of a group moves
+    its position, and so is a write."""
+    middle = members // 2
     return {
-        "ZRANGE by score, ten members": ["ZRANGE", f"z:{large}", str(middle), "+inf", "BYSCORE", "LIMIT", "0", "10"],
-        "ZRANGE by rank, ten members": ["ZRANGE", f"z:{large}", str(middle), str(middle + 9)],
-        "LRANGE from the middle, ten elements": ["LRANGE", f"l:{large}", str(middle), str(middle + 9)],
-        "XREADGROUP, one entry": ["XREADGROUP", "GROUP", "g", "c", "COUNT", "1", "NOACK", "STREAMS", f"x:{large}", ">"],
+        "ZRANGE by score, ten members": (["ZRANGE", f"z:{members}", str(middle), "+inf", "BYSCORE", "LIMIT", "0", "10"], READS_LEAST),
+        "ZRANGE by rank, ten members": (["ZRANGE", f"z:{members}", str(middle), str(middle + 9)], READS_LEAST),
+        "LRANGE from the middle, ten elements": (["LRANGE", f"l:{members}", str(middle), str(middle + 9)], READS_LEAST),
+        "SISMEMBER, one member": (["SISMEMBER", f"s:{members}", f"member:{RANDOM}"], READS_LEAST),
+        "XREADGROUP, one entry": (["XREADGROUP", "GROUP", "g", "c", "COUNT", "1", "NOACK", "STREAMS", f"x:{members}", ">"], WRITES_LEAST),
+        "ZADD, a new score for one member": (["ZADD", f"z:{members}", RANDOM, f"member:{RANDOM}"], WRITES_LEAST),
     }
 
 
@@ -51,14 +68,14 @@ def work(bench):
         for name, commands in WRITES.items():
             for system in (ours, theirs):
                 system.settle()
-            requests = bench.size(100_000)
+            requests = bench.size(REQUESTS)
             for command in commands:
                 pair = bench.alternate(ours, theirs, lambda s, c=command: redis_benchmark(s, c, CLIENTS, requests))
-                yield rates(name if len(commands) == 1 else f"{command[0]}: {name}", pair, 0.35)
+                yield rates(name if len(commands) == 1 else f"{command[0]}: {name}", pair, WRITES_LEAST)
 
 
 def depth(bench):
-    """Reads of keys with a million members, and the same of keys with a thousand."""
+    """Commands on keys with a million members, and the same of keys with a thousand."""
     large = bench.size(LARGE)
     with Polder() as ours, Redis() as theirs:
         for system in (ours, theirs):
@@ -68,75 +85,89 @@ def depth(bench):
                 fields = [word for n in range(FIELDS) for word in (f"field:{n}", "value")]
                 connection.call("HSET", "fields", *fields)
             system.settle()
-        requests = bench.size(100_000)
-        for name, command in _reads(large).items():
-            # A read of a group moves its position: that is a write.
-            least = 0.35 if command[0] == "XREADGROUP" else 0.8
+        requests = bench.size(REQUESTS)
+        for name, (command, least) in _on_keys(large).items():
+            # The runs of a group, one behind the other, find entries to the last request.
             n = min(requests, large // (2 * bench.runs)) if command[0] == "XREADGROUP" else requests
-            mine, beside = bench.alternate(ours, theirs, lambda s, c=command, n=n: redis_benchmark(s, c, CLIENTS, n))
-            few = min(n, SMALL // 2) if command[0] == "XREADGROUP" else n
-            small = redis_benchmark(ours, _reads(SMALL)[name], CLIENTS, few)
+            mine, beside = bench.alternate(ours, theirs, lambda s, c=command, n=n: redis_benchmark(s, c, CLIENTS, n, keys=large))
+            slope = mine.cpu / _on_small_key(ours, name, n).cpu
             row = rates(f"{name}, of {large:,}", (mine, beside), least)
-            if few == n:
-                slope = mine.cpu / small.cpu
-                row.ratio += f", {slope:.2f} × the CPU of {SMALL:,}"
-                row.least += f", ≤ {SLOPE_MOST:g} × the CPU of {SMALL:,}"
-                row.reached = row.reached and slope <= SLOPE_MOST
+            row.ratio += f", {slope:.2f} × the CPU of {SMALL:,}"
+            row.least += f", ≤ {SLOPE_MOST:g} × the CPU of {SMALL:,}"
+            row.reached = row.reached and slope <= SLOPE_MOST
             yield row
-        pair = bench.alternate(ours, theirs, lambda s: redis_benchmark(s, ["HGETALL", "fields"], CLIENTS, bench.size(5_000)))
-        yield rates(f"HGETALL of {FIELDS:,} fields", pair, 0.8)
-        added = ["ZADD", f"z:{large}", RANDOM, f"member:{RANDOM}"]
-        pair = bench.alternate(ours, theirs, lambda s: redis_benchmark(s, added, CLIENTS, requests))
-        yield rates(f"ZADD to {large:,}", pair, 0.35)
+        pair = bench.alternate(ours, theirs, lambda s: redis_benchmark(s, ["HGETALL", "fields"], CLIENTS, bench.size(WHOLE_REQUESTS)))
+        yield rates(f"HGETALL of {FIELDS:,} fields", pair, READS_LEAST)
+
+
+def _on_small_key(system, name, requests):
+    """As many requests on a key with few members. A group reads its stream several times, each time from the beginning."""
+    command, _ = _on_keys(SMALL)[name]
+    if command[0] != "XREADGROUP":
+        return redis_benchmark(system, command, CLIENTS, requests, keys=SMALL)
+    samples = []
+    for _ in range(requests // SMALL):
+        ask(system.port, "XGROUP", "SETID", f"x:{SMALL}", "g", "0")
+        samples.append(redis_benchmark(system, command, CLIENTS, SMALL))
+    return mean(samples)
 
 
 def _prepare(connection, members):
-    """A sorted set, a list and a stream with a group, each with so many members."""
+    """A sorted set, a list, a set and a stream with a group, each with so many members. Those are named as redis-benchmark draws them."""
     for first in range(0, members, BATCH):
         numbers = range(first, first + BATCH)
-        connection.call("ZADD", f"z:{members}", *[word for n in numbers for word in (n, f"member:{n}")])
+        connection.call("ZADD", f"z:{members}", *[word for n in numbers for word in (n, f"member:{n:012}")])
         connection.call("RPUSH", f"l:{members}", *[f"element:{n}" for n in numbers])
+        connection.call("SADD", f"s:{members}", *[f"member:{n:012}" for n in numbers])
         added = connection.pipeline([("XADD", f"x:{members}", "*", "n", n) for n in numbers])
         assert all(isinstance(answer, bytes) for answer in added), added[:3]
     connection.call("XGROUP", "CREATE", f"x:{members}", "g", "0")
 
 
 def delete(bench):
-    """What others wait while a key with ten million members is deleted."""
+    """What others wait while a key with ten million members is deleted, and while one expires."""
     members = bench.size(DOOMED)
-    shown = []
-    for system in (Polder(), Redis(fsync="everysec")):
-        with system:
-            with Connection(system.port, timeout=60) as connection:
-                for first in range(0, members, BATCH):
-                    connection.call("SADD", "doomed", *range(first, first + BATCH))
-            system.settle()
-            shown.append(_deletion(system))
-            print(f"    {system.name}: DEL {shown[-1][0]:.1f} ms, others waited {shown[-1][1]:.1f} ms", flush=True)
-    mine, theirs = [f"DEL {took:.1f} ms, others waited {waited:.1f} ms at most" for took, waited in shown]
-    reached = max(shown[0]) <= STALL_MS_MOST
-    yield Result(f"DEL of a set of {members:,}", mine, theirs, "", f"≤ {STALL_MS_MOST} ms", reached)
+    for command in (["DEL", "doomed"], ["PEXPIRE", "doomed", "100"]):
+        shown, waits = [], []
+        for system in (Polder(), Redis(fsync="everysec")):
+            with system:
+                with Connection(system.port, timeout=60) as connection:
+                    for first in range(0, members, BATCH):
+                        connection.call("SADD", "doomed", *range(first, first + BATCH))
+                system.settle()
+                took, read, write, seconds = _removal(system, command)
+            waits.append(max(took, read, write))
+            shown.append(f"{took:.1f} ms; in the {seconds:.0f} s until it was quiet, reads waited {read:.1f} ms at most, writes {write:.1f} ms")
+            print(f"    {system.name}: {shown[-1]}", flush=True)
+        yield Result(f"{command[0]} of a set of {members:,}", *shown, "", f"≤ {STALL_MS_MOST} ms", waits[0] <= STALL_MS_MOST)
 
 
-def _deletion(system):
-    """Milliseconds that DEL took, and that the slowest GET took beside it and in the five seconds after it."""
-    slowest, done = [0.0], threading.Event()
+def _removal(system, command):
+    """Milliseconds that a command took which ends a key, and the slowest read and write beside it and until the system was quiet again;
+    the seconds until then."""
+    port, done = system.port, threading.Event()
+    with ThreadPoolExecutor() as pool, Connection(port, timeout=60) as connection:
+        # Polder answers a read without its worker; a write has to pass where the members are removed.
+        probes = [pool.submit(_slowest, port, words, done) for words in (["GET", "other"], ["INCR", "other"])]
+        try:
+            probed = cpu_share(system.pids, 3)
+            began = time.monotonic()
+            connection.call(*command)
+            took = time.monotonic() - began
+            time.sleep(1)
+            if not quiet(system.pids, QUIET_FACTOR * probed + QUIET_SHARE, SWEEP_SECONDS) or connection.call("EXISTS", "doomed"):
+                raise RuntimeError(f"{system.name} is not done with {command[0]} after {SWEEP_SECONDS} s")
+        finally:
+            done.set()
+        return took * 1000, *(probe.result() * 1000 for probe in probes), time.monotonic() - began
 
-    def others():
-        with Connection(system.port, timeout=60) as connection:
-            while not done.is_set():
-                began = time.monotonic()
-                connection.call("GET", "other")
-                slowest[0] = max(slowest[0], time.monotonic() - began)
 
-    thread = threading.Thread(target=others)
-    thread.start()
-    with Connection(system.port, timeout=60) as connection:
-        time.sleep(0.5)
-        began = time.monotonic()
-        connection.call("DEL", "doomed")
-        took = time.monotonic() - began
-    time.sleep(5)
-    done.set()
-    thread.join()
-    return took * 1000, slowest[0] * 1000
+def _slowest(port, words, done):
+    """Sends a command again and again until it is done; the seconds that the slowest answer took."""
+    slowest = 0.0
+    with Connection(port, timeout=60) as connection:
+        while not done.wait(PROBE_PAUSE_SECONDS):
+            began = time.monotonic()
+            connection.call(*words)
+            slowest = max(slowest, time.monotonic() - began)
+    return slowest

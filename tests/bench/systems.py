@@ -12,8 +12,9 @@ from e2e.harness.resp import Lost, NotSent, ReplyError, ask
 class Polder:
     """A development cluster. Clients of the co-located namespace connect to the node that leads it."""
 
-    def __init__(self, nodes=3, shards=None):
-        self.cluster = cluster.DevCluster(nodes=nodes, arguments=["--shards", str(shards)] if shards else [])
+    def __init__(self, nodes=3, shards=None, environment=None):
+        arguments = ["--shards", str(shards)] if shards else []
+        self.cluster = cluster.DevCluster(nodes=nodes, arguments=arguments, environment=environment)
         self.name = f"Polder, {nodes} nodes" if nodes > 1 else "Polder, one node"
 
     def __enter__(self):
@@ -124,6 +125,13 @@ class Etcd:
         for i in range(self.members):
             proc.wait_for("etcd", lambda i=i: self.healthy(i), 60, every=0.01)
 
+    def restart(self):
+        """Ends all members and starts them again with their data."""
+        for process in self.processes:
+            process.kill()
+            process.wait()
+        self.start()
+
     def _spawn(self, i, peers):
         client, peer = f"http://127.0.0.1:{self.base + i}", f"http://127.0.0.1:{self.base + self.members + i}"
         command = ["etcd", "--name", f"m{i}", "--data-dir", f"{self.folder.name}/m{i}", "--log-level", "error"]
@@ -160,14 +168,20 @@ class Etcd:
         quiet(self.pids)
 
 
+def cpu_share(pids, seconds):
+    """The share of a core that the processes use together in the next seconds."""
+    before = sum(map(proc.cpu_seconds, pids()))
+    time.sleep(seconds)
+    return (sum(map(proc.cpu_seconds, pids())) - before) / seconds
+
+
 def quiet(pids, share=0.10, seconds=90):
-    """Waits until the processes together use less than a share of a core for a second."""
+    """Waits until the processes together use less than a share of a core for a second. False if that takes more than so many."""
     end = time.monotonic() + seconds
     while time.monotonic() < end:
-        before = sum(map(proc.cpu_seconds, pids()))
-        time.sleep(1.0)
-        if sum(map(proc.cpu_seconds, pids())) - before < share:
-            return
+        if cpu_share(pids, 1) < share:
+            return True
+    return False
 
 
 def serving(port, key):
