@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 
 /// The file whose lock says that a process has the directory open.
 const LOCK_NAME: &str = "LOCK";
-/// Zeros written at once when a file is allocated.
-const ZERO_CHUNK_BYTES: usize = 1 << 20;
+/// Zeros written at once when a file is allocated. Linux keeps what is written at once as one piece of its page cache, and goes through all of that
+/// piece for each later write and sync: behind pieces of 1 MiB, a round of 9 KB took 75 µs of processor time on ext4, behind these 53.
+const ZERO_CHUNK_BYTES: usize = 16 << 10;
 
 /// A directory, locked for this process as long as the value lives.
 #[derive(Debug)]

@@ -51,7 +51,7 @@ use std::ops::{Bound, ControlFlow};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Name of the only keyspace.
 const KEYSPACE: &str = "state";
@@ -65,8 +65,9 @@ const MEMTABLE_BYTES: u64 = 1024 * 1024;
 const JOURNAL_BYTES: u64 = 64 * 1024 * 1024;
 /// Open files kept by fjall.
 const MAX_OPEN_FILES: usize = 256;
-/// Tables in the first level at which an ingestion waits for compaction: each one costs every read a filter probe.
-const L0_STALL_TABLES: usize = 16;
+/// Runs in the first level at which an ingestion waits for compaction: each one costs every read a filter probe. A flush is a run; the tables
+/// of a copy, which do not overlap, are one together.
+const L0_STALL_RUNS: usize = 16;
 /// Longest that one ingestion waits for compaction to catch up.
 const STALL_WAITS: u32 = 100;
 const STALL_WAIT: Duration = Duration::from_millis(100);
@@ -123,6 +124,8 @@ struct Tree {
     path: PathBuf,
     /// Held while tables are ingested.
     ingesting: Arc<Mutex<()>>,
+    /// When a part of a copy last came.
+    copied_at: Arc<Mutex<Option<Instant>>>,
     /// Every snapshot has a handle of what is inside. Locked while one is taken, and while old versions are let go.
     snapshots: Arc<Mutex<Arc<()>>>,
     damage: Damage,
@@ -178,7 +181,7 @@ impl FjallEngine {
         Ok(FjallEngine { compactor, tree, reserve_bytes })
     }
 
-    /// Tables in the first level, each of which a read may have to ask.
+    /// Tables in the first level.
     #[must_use]
     pub fn first_level_tables(&self) -> usize {
         self.tree.damage.contained(|| Ok(self.tree.keyspace.l0_table_count())).unwrap_or(0)
@@ -190,10 +193,10 @@ impl FjallEngine {
         self.tree.damage.contained(|| Ok(self.tree.keyspace.disk_space())).unwrap_or(0)
     }
 
-    /// Waits while too many tables lie in the first level, so that reads stay cheap and the pile stays bounded.
+    /// Waits while too many runs lie in the first level, so that reads stay cheap and the pile stays bounded.
     fn wait_for_compaction(&self) -> Result<(), EngineError> {
         for _ in 0..STALL_WAITS {
-            if self.first_level_tables() < L0_STALL_TABLES {
+            if self.tree.first_level()?.runs < L0_STALL_RUNS {
                 return Ok(());
             }
             self.compactor.signal();
@@ -242,6 +245,7 @@ impl Tree {
             keyspace,
             path: path.to_path_buf(),
             ingesting: Arc::default(),
+            copied_at: Arc::default(),
             snapshots: Arc::default(),
             damage: Damage::default(),
         })
@@ -353,6 +357,9 @@ impl Engine for FjallEngine {
         // The compactor may be able to make some.
         self.check_room(purpose).inspect_err(|_| self.compactor.signal())?;
         let result = self.tree.damage.contained(|| self.tree.ingest(changes))?;
+        if purpose == Purpose::Copy {
+            *self.tree.copied_at.lock() = Some(Instant::now());
+        }
         self.compactor.signal();
         result
     }

@@ -6,6 +6,9 @@
 //! | nobody does | 4 | the same levels | each table costs every read something |
 //! | the disk is short of room | 2 | half as large | hidden values give their room back, and a merge writes before it deletes |
 //!
+//! While a replica is copied here, merges wait as long as readers lose nothing by it: its parts come in order, so that all of them are one run, and
+//! merging each few of them anew would take as long as copying does.
+//!
 //! The sizes of levels grow from the first one down, whatever the last one holds. So the level above that may be nearly as large, and hide as
 //! much. Where room is short, what exceeds an eighth of the last level goes down into it: more is not worth it, because the fewer tables there
 //! are, the more of the last level each one meets.
@@ -27,6 +30,10 @@ const BUSY_TABLES: u8 = 8;
 const CALM_TABLES: u8 = 4;
 /// The same when the disk is short of room.
 const SCARCE_TABLES: u8 = 2;
+/// A copy is over, or slow enough to be merged as it comes, when nothing of it came for so long.
+const COPY_PAUSE: Duration = Duration::from_secs(1);
+/// Bytes of a copy that may wait in the first level. They are merged in one step, behind which flushes pile up: for a few seconds.
+const COPY_BYTES_MAX: u64 = 1 << 30;
 /// Growth from level to level.
 const LEVEL_RATIO: f32 = 8.0;
 /// With this one the lowest level that has another one below it is emptied first.
@@ -74,6 +81,10 @@ impl Merger {
         let free = self.tree.file_system()?.free;
         if free >= self.scarce_bytes {
             self.failed = None;
+            let is_copying = self.tree.copied_at.lock().is_some_and(|at| at.elapsed() < COPY_PAUSE);
+            if is_copying && self.tree.first_level()?.can_wait(free - self.scarce_bytes) {
+                return Ok(Round::Idle);
+            }
             return self.tree.merge(match pace {
                 Pace::Busy => leveled(BUSY_TABLES, self.table_bytes, LEVEL_RATIO),
                 // Fewer tables that are larger: the levels stay as they are.
@@ -140,7 +151,29 @@ fn least_left(runs: &[RunSize]) -> u64 {
     least
 }
 
+/// What lies in the first level.
+#[derive(Clone, Copy)]
+pub(super) struct FirstLevel {
+    /// Groups of tables that do not overlap.
+    pub(super) runs: usize,
+    bytes: u64,
+}
+
+impl FirstLevel {
+    /// Whether it is cheap to read, and can be merged later with so many bytes to spare: a merge writes before it deletes.
+    fn can_wait(self, spare_bytes: u64) -> bool {
+        self.runs < usize::from(BUSY_TABLES) && self.bytes < COPY_BYTES_MAX.min(spare_bytes / 2)
+    }
+}
+
 impl Tree {
+    pub(super) fn first_level(&self) -> Result<FirstLevel, EngineError> {
+        self.damage.contained(|| {
+            let version = self.keyspace.tree.current_version();
+            Ok(FirstLevel { runs: version.l0().run_count(), bytes: version.l0().size() })
+        })
+    }
+
     /// Merges what a strategy chooses.
     fn merge(&self, strategy: Leveled) -> Result<Round, EngineError> {
         self.watched(|watermark| Ok(self.keyspace.tree.compact(Arc::new(strategy), watermark)?))
@@ -197,6 +230,14 @@ mod tests {
         let soon = at + BUSY_PAUSE / 2;
         assert!(is_in_vain(90, soon) && is_in_vain(124, soon) && !is_in_vain(125, soon));
         assert!(!is_in_vain(90, at + BUSY_PAUSE));
+    }
+
+    #[test]
+    fn a_copy_is_merged_when_it_costs_readers_or_has_grown_large() {
+        let can_wait = |runs, bytes, spare_bytes| FirstLevel { runs, bytes }.can_wait(spare_bytes);
+        assert!(can_wait(3, 500 << 20, u64::MAX));
+        assert!(!can_wait(8, 1, u64::MAX) && !can_wait(1, COPY_BYTES_MAX, u64::MAX));
+        assert!(!can_wait(3, 500 << 20, 900 << 20), "there would be no room to merge it");
     }
 
     #[test]
