@@ -24,7 +24,8 @@ const EDGES: &[(&str, &[&str])] = &[
         &["access", "bolt", "node", "protocol", "storage", "state", "cluster", "consensus", "command", "etcd", "stdx"],
     ),
     ("workload", &["command", "etcd", "stdx"]),
-    ("sim", &["workload", "node", "protocol", "storage", "state", "cluster", "consensus", "command", "stdx"]),
+    // It serves watchers as the server does, who speak in the messages of `etcd`.
+    ("sim", &["workload", "node", "protocol", "storage", "state", "cluster", "consensus", "command", "etcd", "stdx"]),
     // A client of Polder: it speaks the protocol and reads Redis' encodings, and knows nothing of a node.
     ("import", &["bolt", "protocol", "state", "command", "etcd"]),
     ("polder", &["server", "sim", "import", "stdx"]),

@@ -1,9 +1,63 @@
 //! Whether the cluster can do without a node.
 
-use crate::map::ClusterMap;
+use crate::map::{ClusterMap, NamespaceId};
 use crate::order::Refusal;
+use std::collections::BTreeSet;
 
 impl ClusterMap {
+    /// The node that is missed least, if any can go without costing a shard a replica or a zone: one of the zone that has most nodes,
+    /// and of those the one with the highest number.
+    #[must_use]
+    pub fn first_to_leave(&self) -> Option<u64> {
+        let in_zone = |node: u64| self.staying().filter(|other| self.zone(*other) == self.zone(node)).count();
+        let spare = self.staying().filter(|node| self.may_drain(*node).is_ok() && self.keeps_zones(*node));
+        spare.max_by_key(|node| (in_zone(*node), *node))
+    }
+
+    /// Makes sure that what a node may hold has somewhere else to go.
+    pub(crate) fn may_drain(&self, node: u64) -> Result<(), Refusal> {
+        self.known(node)?;
+        let (left, replicas) = (self.staying().filter(|other| *other != node).count(), self.largest_factor());
+        if left < replicas {
+            return Err(Refusal::TooFewNodes { left, replicas });
+        }
+        for (id, namespace) in self.namespaces.iter().filter(|(id, _)| self.may_hold(node, **id)) {
+            let left = self.holders(*id).filter(|other| *other != node).count();
+            let replicas = usize::from(namespace.replication_factor);
+            if left < replicas {
+                return Err(Refusal::NeededInRegions { namespace: namespace.name.clone(), left, replicas });
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the replicas of every shard can be in as many zones without a node as with it.
+    fn keeps_zones(&self, node: u64) -> bool {
+        self.namespaces.iter().all(|(id, namespace)| {
+            let zones = |without: Option<u64>| {
+                let nodes = self.holders(*id).filter(|other| Some(*other) != without);
+                nodes.map(|node| self.zone(node)).collect::<BTreeSet<_>>().len()
+            };
+            zones(Some(node)) >= zones(None).min(usize::from(namespace.replication_factor))
+        })
+    }
+
+    /// What fails together with a node: its zone, or without one the node alone.
+    pub(crate) fn zone(&self, node: u64) -> (&str, Option<u64>) {
+        let zone = self.nodes.get(&node).map_or("", |record| record.zone.as_str());
+        (zone, zone.is_empty().then_some(node))
+    }
+
+    /// Nodes that are not being drained.
+    fn staying(&self) -> impl Iterator<Item = u64> {
+        self.nodes.keys().copied().filter(|node| !self.draining.contains(node))
+    }
+
+    /// Those of them that are in the regions of a namespace.
+    pub(crate) fn holders(&self, namespace: NamespaceId) -> impl Iterator<Item = u64> {
+        self.staying().filter(move |node| self.may_hold(*node, namespace))
+    }
+
     /// Makes sure that nothing is lost with a node that is forgotten.
     pub(crate) fn spare(&self, node: u64) -> Result<(), Refusal> {
         let holds = || self.shards.iter().filter(|(_, shard)| shard.replicas.contains(&node));
@@ -23,7 +77,31 @@ impl ClusterMap {
 mod tests {
     use super::*;
     use crate::order::Order;
-    use crate::testing::{map, node};
+    use crate::testing::{after, map, node};
+
+    #[test]
+    fn who_leaves_first_costs_no_zone() {
+        let first = |zones: &[&str]| map(zones).first_to_leave();
+        assert_eq!(first(&["", "", "", ""]), Some(4));
+        assert_eq!(first(&["", "", ""]), None, "there are three replicas");
+        assert_eq!(first(&["a", "a", "b", "c"]), Some(2));
+        assert_eq!(first(&["a", "a", "a", "b", "b", "c", "c"]), Some(3), "zones stay alike");
+        assert_eq!(first(&["a", "b", "c", "d"]), Some(4), "three zones are enough");
+    }
+
+    #[test]
+    fn a_node_that_its_region_needs_is_not_drained() {
+        let in_eu = |zones: &[&str]| {
+            let mut map = map(zones);
+            map.nodes.values_mut().skip(1).for_each(|node| node.region = "eu".into());
+            after(&map, Order::Reside { namespace: "default".into(), regions: ["eu".to_owned()].into() })
+        };
+        let map = in_eu(&["", "", "", ""]);
+        let refusal = Refusal::NeededInRegions { namespace: "default".into(), left: 2, replicas: 3 };
+        assert_eq!(map.after(&Order::Drain { node: 4 }), Err(refusal));
+        assert_eq!(map.first_to_leave(), Some(1));
+        assert_eq!(in_eu(&["c", "a", "a", "b"]).first_to_leave(), None, "node 1 is the third zone of the others");
+    }
 
     #[test]
     fn nothing_is_lost_with_a_node_that_is_forgotten() {

@@ -4,6 +4,7 @@ use crate::admission::{Admission, is_zero};
 use crate::keyspace::Retention;
 use crate::level::{Level, Rise};
 use crate::merge::Merging;
+use crate::placement::Decided;
 use crate::scaling::Policy;
 use crate::unknown::Unknown;
 use crate::{SLOT_COUNT, SlotRange};
@@ -245,7 +246,7 @@ pub struct ClusterMap {
     /// Nodes that shall hold nothing any more.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub draining: BTreeSet<u64>,
-    /// Whether nothing is moved unless somebody orders it.
+    /// Whether placement takes no step, also none to repair or to drain.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub placement_paused: bool,
     /// What the number of nodes follows, if it is not a person.
@@ -266,6 +267,9 @@ pub struct ClusterMap {
     /// Shards whose slots others have, by number.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub retired: BTreeMap<u32, Retired>,
+    /// The latest steps of placement, by the version that each led to.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub decided: BTreeMap<u64, Decided>,
     /// What a later version wrote and this one has no field for.
     #[serde(skip)]
     pub(crate) unknown: Unknown,
@@ -375,6 +379,9 @@ pub const SHARDS_MAX: u16 = SLOT_COUNT / 4;
 /// The map of a new cluster of `nodes`: the system shard, namespace `default` (co-located, one shard), namespace
 /// `cluster` (sharded over `sharded`, at least one and at most `SHARDS_MAX`) and namespace `coordination` (one keyspace), replicas and preferred leaders spread round-robin. A pure function, so that every node
 /// of a statically configured cluster starts from the same map. Its level is the latest one.
+///
+/// It does not look at zones, which a founder may know of itself only: two that differed about the voters of a shard could each elect
+/// a leader. Placement spreads the replicas as soon as the cluster runs.
 #[must_use]
 pub fn bootstrap(nodes: BTreeMap<u64, NodeRecord>, sharded: u16) -> ClusterMap {
     let sharded = sharded.clamp(1, SHARDS_MAX);
@@ -426,6 +433,12 @@ mod tests {
                 assert_eq!(owners, 1, "slot {slot} of {n} nodes");
             }
         }
+    }
+
+    #[test]
+    fn founders_agree_whatever_they_know_of_zones() {
+        let in_zones = crate::testing::map(&["a", "a", "b", "b", "c", "c"]);
+        assert_eq!(in_zones.shards, bootstrap(nodes(6), SHARDS_DEFAULT).shards);
     }
 
     #[test]

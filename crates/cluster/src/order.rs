@@ -99,7 +99,7 @@ pub enum Order {
         /// Replicas of each shard.
         replicas: u8,
     },
-    /// Nothing moves unless it is ordered.
+    /// Placement takes no step, also none to repair or to drain. Moves that have begun go on.
     Pause,
     /// Replicas are placed by the rules again.
     Resume,
@@ -228,10 +228,14 @@ fn try_carry_out(
     now: WallMs,
 ) -> Result<Option<Bytes>, Refused> {
     let order: Order = serde_json::from_slice(order).map_err(|e| Refused::for_now(format!("that is no order: {e}")))?;
+    Ok(latest(stored, known)?.after_at(&order, now)?.map(|map| map.to_json()))
+}
+
+/// The map that a change is made to: the stored one, unless a newer one is known.
+pub(crate) fn latest(stored: Option<&[u8]>, known: Option<&ClusterMap>) -> Result<ClusterMap, Refused> {
     let stored = stored.ok_or_else(|| Refused::for_now("the cluster has no map yet; try again"))?;
     let map = ClusterMap::from_json(stored).map_err(Refused::for_now)?;
-    let map = known.filter(|known| known.version > map.version).unwrap_or(&map);
-    Ok(map.after_at(&order, now)?.map(|map| map.to_json()))
+    Ok(known.filter(|known| known.version > map.version).cloned().unwrap_or(map))
 }
 
 impl ClusterMap {
@@ -260,12 +264,8 @@ impl ClusterMap {
                 }
             }
             Order::Drain { node } => {
-                self.known(*node)?;
+                self.may_drain(*node)?;
                 map.draining.insert(*node);
-                let (left, replicas) = (self.nodes.len() - map.draining.len(), self.largest_factor());
-                if left < replicas {
-                    return Err(Refusal::TooFewNodes { left, replicas });
-                }
             }
             Order::Keep { node } => {
                 self.known(*node)?;
@@ -381,7 +381,7 @@ impl ClusterMap {
         let (&id, namespace) = found.ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
         namespace.regions.clone_from(regions);
         let replicas = namespace.replication_factor;
-        let nodes = self.nodes.keys().filter(|n| !self.draining.contains(n) && self.may_hold(**n, id)).count();
+        let nodes = self.holders(id).count();
         if !regions.is_empty() && nodes < usize::from(replicas) {
             return Err(Refusal::TooFewInRegions { nodes, replicas });
         }

@@ -1,5 +1,5 @@
-//! Where replicas should be: a pure function from the cluster map, who has not been heard for how long, and whose disk is full, to the
-//! next few changes, each with its reason.
+//! Where replicas should be: a pure function from the cluster map, who has not been heard for how long, and whose disk takes nothing, to
+//! the next few changes, each with its reason.
 //!
 //! The rules, in this order; a later one is looked at only when the earlier ones have nothing to say:
 //!
@@ -15,19 +15,25 @@
 //!
 //! While a node is silent and may still come back, only the first two apply: nothing is evened out that a restart undoes.
 //!
-//! A node whose disk is full is given nothing. A replica that is on its way there goes elsewhere if it takes the place of one that is
-//! lost or is to go; any other move waits until there is room, and keeps no other one waiting.
+//! A node whose disk is full or stands still is given nothing. A replica that is on its way there goes elsewhere if it takes the place
+//! of one that is lost or is to go; any other move waits for that disk, and keeps no other one waiting. Only a repair crowds a zone
+//! because a node of another one is silent or stands still for the moment.
 //!
-//! One replica of a shard changes at a time, and `Rules::moves_max` shards move at a time: a move costs a snapshot. Carrying a
-//! change out is for the shard's own leader, which makes members of the newcomers before it lets anybody go. A shard without a
-//! majority has no leader: it is left as it is until enough of its nodes are back, and keeps no other one waiting.
+//! One replica of a shard changes at a time, and `Rules::moves_max` shards move at a time: a move costs a snapshot. Repairs wait for
+//! each other only, so as many of them may begin beside other moves. Carrying a change out is for the shard's own leader, which makes
+//! members of the newcomers before it lets anybody go. A shard without a majority has no leader: it is left as it is until enough of
+//! its nodes are back, and keeps no other one waiting.
 
 mod merge;
+mod seen;
 mod split;
+mod step;
 mod weight;
 
 pub use merge::MERGE_BYTES_MAX;
+pub use seen::{Disk, Seen, Survey};
 pub use split::{Load, Measured};
+pub use step::{Decided, Step};
 
 use crate::level::Feature;
 use crate::map::{ClusterMap, Layout, NamespaceId, ShardRecord};
@@ -37,6 +43,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// The rule that comes first.
+const REPAIR: usize = 0;
 /// Rules that apply while a node may still come back, and to shards that move: repair and drain.
 const URGENT: usize = 2;
 
@@ -46,7 +54,7 @@ pub struct Rules {
     /// A node that was silent for so long is replaced. Shorter, and a restart moves data for nothing; longer, and another failure
     /// finds fewer replicas.
     pub repair_after: Duration,
-    /// Shards that move at a time; 0: none moves by itself, and none is split.
+    /// Shards that move at a time, and that are repaired at a time; 0: none moves by itself, and none is split.
     pub moves_max: usize,
     /// A shard of a sharded namespace that holds more bytes is split; 0: none is for that.
     pub split_above: u64,
@@ -70,37 +78,6 @@ impl Default for Rules {
     }
 }
 
-/// What is known of the nodes besides the map. Who knows only for how long some are silent may say just that.
-#[derive(Clone, Copy, Debug)]
-pub struct Seen<'a> {
-    /// For how long nodes have not been heard; those that it does not name are heard.
-    pub silent: &'a BTreeMap<u64, Duration>,
-    /// Nodes whose disk is full.
-    pub full: &'a BTreeSet<u64>,
-    /// What was measured of shards. Those that are cold (`Load::is_cold`) are missing.
-    pub loads: &'a BTreeMap<u32, Load>,
-    /// Whether every leader has had the time to measure and to say so since anything changed. Until then a shard that is missing may be
-    /// anything.
-    pub measured: bool,
-}
-
-impl<'a> From<&'a BTreeMap<u64, Duration>> for Seen<'a> {
-    fn from(silent: &'a BTreeMap<u64, Duration>) -> Seen<'a> {
-        static NONE: BTreeSet<u64> = BTreeSet::new();
-        static NO_LOADS: BTreeMap<u32, Load> = BTreeMap::new();
-        Seen { silent, full: &NONE, loads: &NO_LOADS, measured: false }
-    }
-}
-
-/// A change and why.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Step {
-    /// What to do.
-    pub order: Order,
-    /// For whoever asks.
-    pub reason: String,
-}
-
 /// The next changes, none that depends on another.
 #[must_use]
 pub fn plan<'a>(map: &'a ClusterMap, seen: impl Into<Seen<'a>>, rules: &'a Rules) -> Vec<Step> {
@@ -113,13 +90,14 @@ pub fn plan<'a>(map: &'a ClusterMap, seen: impl Into<Seen<'a>>, rules: &'a Rules
     let may_move = |s: &ShardRecord| s.forming.is_none() && planner.has_majority(s);
     let led: Vec<(u32, &ShardRecord)> =
         map.shards.iter().map(|(id, s)| (*id, s)).filter(|(_, s)| may_move(s)).collect();
-    let moving = led.iter().filter(|(_, s)| s.moving && planner.without_room(s).is_none()).count();
-    let mut room = rules.moves_max.saturating_sub(moving);
+    let moving = || led.iter().filter(|(_, s)| s.moving && planner.held_up(s).is_none());
+    let (repairing, moving) = (moving().filter(|(_, s)| planner.has_lost_one(s)).count(), moving().count());
     let mut steps = Vec::new();
     let in_doubt = seen.silent.values().any(|silent| *silent < rules.repair_after);
     let look: [Rule<'a>; 6] =
         [Planner::repair, Planner::drain, Planner::factor, Planner::reside, Planner::spread, Planner::balance];
     for (rule, look) in look.into_iter().enumerate().take(if in_doubt { URGENT } else { look.len() }) {
+        let mut room = rules.moves_max.saturating_sub(if rule == REPAIR { repairing } else { moving });
         for (id, shard) in &led {
             // A shard on its way to a node that died or is to go is placed anew; any other one is left to finish.
             if room == 0 && !shard.moving || shard.moving && rule >= URGENT {
@@ -146,6 +124,18 @@ pub fn plan<'a>(map: &'a ClusterMap, seen: impl Into<Seen<'a>>, rules: &'a Rules
         return Vec::new();
     }
     planner.weigh().map_or_else(|| planner.merge().into_iter().collect(), Vec::from)
+}
+
+/// What `plan` would say if placement were not paused, and the shards that move had arrived.
+#[must_use]
+pub fn foresee<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>, rules: &Rules) -> Vec<Step> {
+    let seen = seen.into();
+    let mut then = map.clone();
+    then.placement_paused = false;
+    for shard in then.shards.values_mut().filter(|shard| absent(map, shard, |n| seen.is_away(n)).1 == 0) {
+        (shard.moving, shard.from) = (false, Vec::new());
+    }
+    plan(&then, seen, rules)
 }
 
 /// Namespaces in whose regions too few nodes can hold replicas, by name: how many there are, and how many it takes.
@@ -185,7 +175,7 @@ pub struct Stuck {
 pub fn stuck(map: &ClusterMap, silent: &BTreeMap<u64, Duration>) -> Vec<Stuck> {
     let mut stuck: BTreeMap<(BTreeSet<u64>, usize), Vec<u32>> = BTreeMap::new();
     for (id, shard) in &map.shards {
-        let (missing, needed) = absent(map, silent, shard);
+        let (missing, needed) = absent(map, shard, |node| silent.contains_key(&node));
         if needed > 0 {
             stuck.entry((missing, needed)).or_default().push(*id);
         }
@@ -193,10 +183,10 @@ pub fn stuck(map: &ClusterMap, silent: &BTreeMap<u64, Duration>) -> Vec<Stuck> {
     stuck.into_iter().map(|((missing, needed), shards)| Stuck { shards, missing, needed }).collect()
 }
 
-/// Who votes in a shard and is not heard, and how many of them it takes for a majority.
-fn absent(map: &ClusterMap, silent: &BTreeMap<u64, Duration>, shard: &ShardRecord) -> (BTreeSet<u64>, usize) {
+/// Who votes in a shard and is away, and how many of them it takes for a majority.
+fn absent(map: &ClusterMap, shard: &ShardRecord, is_away: impl Fn(u64) -> bool) -> (BTreeSet<u64>, usize) {
     let voters = if shard.from.is_empty() { &shard.replicas } else { &shard.from };
-    let is_missing = |n: &u64| !map.nodes.contains_key(n) || silent.contains_key(n);
+    let is_missing = |n: &u64| !map.nodes.contains_key(n) || is_away(*n);
     let missing: BTreeSet<u64> = voters.iter().copied().filter(is_missing).collect();
     let heard = voters.len() - missing.len();
     (missing, (voters.len() / 2 + 1).saturating_sub(heard))
@@ -204,7 +194,7 @@ fn absent(map: &ClusterMap, silent: &BTreeMap<u64, Duration>, shard: &ShardRecor
 
 /// Nodes that may be given replicas.
 fn usable(map: &ClusterMap, seen: Seen<'_>) -> BTreeSet<u64> {
-    map.nodes.keys().copied().filter(|id| stays(map, seen, *id) && !seen.full.contains(id)).collect()
+    map.nodes.keys().copied().filter(|id| stays(map, seen, *id) && !seen.disks.contains_key(id)).collect()
 }
 
 /// Whether a node is heard and not to be switched off.
@@ -239,15 +229,20 @@ impl<'a> Planner<'a> {
         !self.map.nodes.contains_key(&node) || silent.is_some_and(|d| *d >= self.rules.repair_after)
     }
 
-    /// Whether the shard can have a leader: most of those who vote in it are heard.
+    /// Whether the shard can decide anything: most of those who vote in it are heard, and write.
     fn has_majority(&self, shard: &ShardRecord) -> bool {
-        absent(self.map, self.seen.silent, shard).1 == 0
+        absent(self.map, shard, |node| self.seen.is_away(node)).1 == 0
     }
 
-    /// The node that a shard is on its way to and whose disk is full.
-    fn without_room(&self, shard: &ShardRecord) -> Option<u64> {
-        let is_newcomer = |n: &u64| !shard.from.is_empty() && !shard.from.contains(n);
-        shard.replicas.iter().copied().find(|n| is_newcomer(n) && self.seen.full.contains(n))
+    /// Whether a replica of the shard is on a dead node, or was when its move began.
+    fn has_lost_one(&self, shard: &ShardRecord) -> bool {
+        shard.replicas.iter().chain(&shard.from).any(|node| self.is_dead(*node))
+    }
+
+    /// The node that a shard is on its way to and whose disk takes nothing.
+    fn held_up(&self, shard: &ShardRecord) -> Option<(u64, Disk)> {
+        let mut newcomers = shard.replicas.iter().filter(|n| !shard.from.is_empty() && !shard.from.contains(n));
+        newcomers.find_map(|node| Some((*node, *self.seen.disks.get(node)?)))
     }
 
     fn repair(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
@@ -255,11 +250,11 @@ impl<'a> Planner<'a> {
             let reason = |to: u64| format!("node {dead} is not heard any more; node {to} takes its replica");
             return self.replace(id, shard, dead, reason);
         }
-        // Only where a replica is missing, or is to be: what is merely evened out would come back as soon as there is room.
-        let full = self.without_room(shard)?;
+        // Only where a replica is missing, or is to be: what is merely evened out would come back as soon as the disk is well.
+        let (node, disk) = self.held_up(shard)?;
         let is_needed = shard.from.iter().any(|n| self.is_dead(*n) || self.map.draining.contains(n));
-        let reason = |to: u64| format!("the disk of node {full} is full; node {to} takes the replica instead");
-        if is_needed { self.replace(id, shard, full, reason) } else { None }
+        let reason = |to: u64| format!("the disk of node {node} {disk}; node {to} takes the replica instead");
+        if is_needed { self.replace(id, shard, node, reason) } else { None }
     }
 
     fn drain(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
@@ -275,11 +270,8 @@ impl<'a> Planner<'a> {
         if !map.has_layout(shard, Layout::System) || !map.level.allows(Feature::SystemGrows) {
             return factor;
         }
-        let staying =
-            || map.nodes.iter().filter(|(id, _)| !map.draining.contains(id) && map.may_hold(**id, shard.namespace));
-        // A node without a zone is one of its own.
-        let living = staying().filter(|(id, _)| !self.is_dead(**id));
-        let zones: BTreeSet<_> = living.map(|(id, node)| (&node.zone, node.zone.is_empty().then_some(id))).collect();
+        let staying = || map.holders(shard.namespace);
+        let zones: BTreeSet<_> = staying().filter(|node| !self.is_dead(*node)).map(|node| map.zone(node)).collect();
         factor.max(match (zones.len(), staying().count()) {
             (5.., _) => 5,
             (_, 3..) => 3,
@@ -377,7 +369,21 @@ impl<'a> Planner<'a> {
     fn replace(&mut self, id: u32, shard: &ShardRecord, from: u64, reason: impl FnOnce(u64) -> String) -> Option<Step> {
         let others: Vec<u64> = shard.replicas.iter().copied().filter(|n| *n != from).collect();
         let to = self.best(shard.namespace, &others)?;
+        if !self.has_lost_one(shard) && self.is_worth_waiting(shard.namespace, &others, to) {
+            return None;
+        }
         Some(self.step(id, shard, swapped(shard, from, to), reason(to)))
+    }
+
+    /// Whether a node that is away, and may soon be back, is in a better zone than `to`.
+    fn is_worth_waiting(&self, namespace: NamespaceId, others: &[u64], to: u64) -> bool {
+        let may_return = |n: &u64| self.seen.is_away(*n) && !self.is_dead(*n) && !self.map.draining.contains(n);
+        let mut awaited = self.map.nodes.keys().copied().filter(may_return);
+        awaited.any(|n| {
+            !others.contains(&n)
+                && self.map.may_hold(n, namespace)
+                && self.conflicts(n, others) < self.conflicts(to, others)
+        })
     }
 
     /// Where one more replica is best: in a zone of its own, then where there are fewest of the namespace, then fewest of all.

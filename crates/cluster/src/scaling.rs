@@ -6,16 +6,18 @@
 //!                                                      └─ fewer, with a margin, for a whole cool-down ─▶ one leaves
 //! ```
 //!
-//! Growing is quick because overload hurts at once. Shrinking is slow because it moves data: one node at a time, the
-//! one with the highest number, and only while every node tells its load, nobody else is leaving, and what is left
+//! Growing is quick because overload hurts at once. Shrinking is slow because it moves data: one node at a time, one
+//! that zones and regions can spare, and only while every node tells its load, nobody else is leaving, and what is left
 //! would stay below the targets, hold all data, and be at least as many as the policy and the shards' replicas want.
 //! The margin between the two keeps a steady load from moving nodes in and out.
+//!
+//! A dead node carries nothing and counts for nothing: where it is missed, another one comes. It is the first to leave.
 //!
 //! Loads are taken as if nodes were alike and shared them evenly, which placement sees to.
 
 use crate::order::NODES_MAX;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A node leaves only when the others would be at so much of their targets at most.
@@ -129,10 +131,14 @@ pub struct Load {
 /// The nodes by number, each with its load as far as that is known.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Fleet {
-    /// Those that stay.
+    /// Those that stay, and are not dead.
     pub nodes: BTreeMap<u64, Option<Load>>,
     /// Those that are being drained. Their load comes to the others; of their data counts what has arrived there.
     pub draining: BTreeMap<u64, Option<Load>>,
+    /// Those that are dead, and are not being drained.
+    pub dead: BTreeSet<u64>,
+    /// Which one zones and regions can spare best (`ClusterMap::first_to_leave`).
+    pub spare: Option<u64>,
     /// The most replicas that a shard has: there are never fewer nodes.
     pub replicas: usize,
 }
@@ -149,7 +155,7 @@ pub struct History {
 /// How many nodes there should be.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Decision {
-    /// So many, without those that are being drained.
+    /// So many, without those that are dead or being drained.
     pub nodes: usize,
     /// The one that is to leave, if one is.
     pub remove: Option<u64>,
@@ -186,34 +192,36 @@ pub fn decide(policy: &Policy, history: &mut History, fleet: &Fleet, now: Durati
     };
     let calm = now.saturating_sub(history.calm_since);
     let left = Duration::from_secs(policy.cool_down_seconds).saturating_sub(calm);
+    let (nodes, is_dead) = if fleet.dead.contains(&leaver) { (size, ", which is dead,") } else { (size - 1, "") };
     if !left.is_zero() {
-        return stay(format!(
-            "{} nodes would do; node {leaver} leaves if they do for {} s more",
-            size - 1,
-            left.as_secs()
-        ));
+        let left = left.as_secs();
+        return stay(format!("{nodes} nodes would do; node {leaver}{is_dead} leaves if they do for {left} s more"));
     }
-    let reason = format!("{} nodes have been enough for {} s", size - 1, calm.as_secs());
-    Decision { nodes: size - 1, remove: Some(leaver), reason }
+    let reason = format!("{nodes} nodes have been enough for {} s", calm.as_secs());
+    Decision { nodes, remove: Some(leaver), reason }
 }
 
 /// The node that can leave, or why none can.
 fn leaver(policy: &Policy, fleet: &Fleet, least: usize) -> Result<u64, String> {
     let size = fleet.nodes.len();
-    let Some(last) = fleet.nodes.keys().next_back().copied().filter(|_| size > least) else {
+    if size <= least && fleet.dead.is_empty() {
         return Err(format!("{size} nodes are enough, and the least"));
-    };
+    }
     if let Some(node) = fleet.draining.keys().next() {
         return Err(format!("{size} nodes are enough; node {node} is leaving"));
     }
     if let Some((node, _)) = fleet.nodes.iter().find(|(_, load)| load.is_none()) {
         return Err(format!("node {node} does not tell its load: nobody leaves"));
     }
-    let demand = hardest(policy, fleet, Some(last));
+    if let Some(dead) = fleet.dead.last() {
+        return Ok(*dead);
+    }
+    let spare = fleet.spare.ok_or_else(|| format!("{size} nodes are enough; each is needed in its zone or region"))?;
+    let demand = hardest(policy, fleet, Some(spare));
     if demand.nodes() >= size {
         return Err(format!("{size} nodes are needed; with one less: {}", demand.on(size - 1)));
     }
-    Ok(last)
+    Ok(spare)
 }
 
 /// Something that the nodes have to do.

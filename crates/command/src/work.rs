@@ -1,6 +1,6 @@
 //! What a gateway asks a shard's leader to do in one step, and on whose behalf.
 
-use crate::{Command, Coordinate, Slot, SlotRange, slot_of};
+use crate::{Command, Coordinate, Group, Slot, SlotRange, slot_of};
 use bytes::Bytes;
 use stdx::NodeId;
 
@@ -85,6 +85,17 @@ impl Work {
             }
             Work::Watch { keys, .. } => keys.first().map_or(Scope::Nothing, |key| Scope::Slot(slot_of(key))),
             Work::Unwatch | Work::Coordinate(_) | Work::Order(_) => Scope::Nothing,
+        }
+    }
+
+    /// Whether it may compile or run a client's code, which takes as long as that client likes, up to a limit.
+    #[must_use]
+    pub fn runs_scripts(&self) -> bool {
+        let is_scripting = |command: &Command| command.spec.group == Group::Scripting;
+        match self {
+            Work::Single(command) | Work::Everywhere { command, .. } => is_scripting(command),
+            Work::Transaction { commands, .. } => commands.iter().any(is_scripting),
+            Work::Blocking { .. } | Work::Watch { .. } | Work::Unwatch | Work::Coordinate(_) | Work::Order(_) => false,
         }
     }
 

@@ -171,6 +171,12 @@ impl<R> Dispatcher<R> {
         }
     }
 
+    /// A number for a `Forward` that no other one has. Unless the request is sent from here, its answer is dropped.
+    pub fn draw_id(&mut self) -> u64 {
+        self.next_id += 1;
+        self.next_id - 1
+    }
+
     /// A peer answered a forwarded request.
     pub fn replied(&mut self, id: u64, outcome: ForwardedReply, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         // An unknown id is an answer that came after its deadline: the client has been told.
@@ -369,8 +375,7 @@ impl<R> Dispatcher<R> {
             out.push(DispatchOutput::Reply(task.to, Err(Fault::Overloaded)));
             return;
         }
-        let id = self.next_id;
-        self.next_id += 1;
+        let id = self.draw_id();
         if let (Some(patience), Work::Blocking { waited_ms, .. }) = (&task.patience, &mut task.request.work) {
             *waited_ms = u64::try_from(now.since(patience.since).as_millis()).unwrap_or(u64::MAX);
             self.blocking.insert(task.request.session, id);

@@ -2,7 +2,7 @@
 
 use crate::patience::{Ended, Patience};
 use crate::shared::ShardHandle;
-use crate::worker::{Copied, CopyTask, Placement, ReplicaBoot};
+use crate::worker::{Copied, CopyTask, Loan, Placement, ReplicaBoot, Returned};
 use access::Users;
 use bytes::Bytes;
 use cluster::{Changes, ClusterMap, Fitness, Level, Order, PeerMessage, Publication, Request, Unblock};
@@ -294,6 +294,8 @@ pub enum StateInput<R> {
     Snapshot(NodeId, PeerMessage),
     /// What became of a `StateOutput::Copy`.
     Copied(Copied),
+    /// What became of a `StateOutput::Lend`.
+    Returned(Returned<R>),
     /// Stop accepting work: what is pending is finished.
     Drain,
 }
@@ -323,6 +325,8 @@ pub enum StateOutput<R> {
     Send(NodeId, PeerMessage),
     /// Run a task of a snapshot where no client waits for it, then answer `Copied`.
     Copy(CopyTask),
+    /// Let a shard run scripts where no other shard waits for it, then answer `Returned`.
+    Lend(Loan<R>),
     /// By the rules of placement the leader of the system shard changes the map, for this reason: for whoever reads the log.
     Planned(String),
     /// The system shard applied a new map.

@@ -39,6 +39,6 @@ pub use shared::{Extent, Local, RouteTable, ShardHandle, Shared};
 pub use state::coordination::Limits as CoordinationLimits;
 pub use state::{Backlog, Budget, Policy, ScriptLimits};
 pub use worker::{
-    CHECK, CheckConfig, ConsensusConfig, ConsensusSide, Copied, CopyTask, LOADS, MIDDLE, Placement, ReplicaBoot,
-    SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide, TransferConfig,
+    CHECK, CheckConfig, ConsensusConfig, ConsensusSide, Copied, CopyTask, Loan, MIDDLE, Placement, ReplicaBoot,
+    Returned, SURVEY, SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide, TransferConfig,
 };

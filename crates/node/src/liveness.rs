@@ -1,5 +1,5 @@
 //! One exchange of liveness per pair of nodes, whatever the number of shards: who is heard, who leads what, whose cluster map and users
-//! are newer, and who is slow.
+//! are newer, and who is slow. Why silence has a fixed limit: docs/adr/0018-silence-is-measured-by-the-election-timeout.md.
 
 mod judge;
 mod meter;
@@ -7,7 +7,7 @@ mod vitals;
 
 pub use vitals::{Health, LogTimes};
 
-use crate::gateway::KnownUsers;
+use crate::gateway::{Histogram, KnownUsers};
 use crate::shared::Shared;
 use access::Users;
 use cluster::{ClusterMap, Fitness, PeerMessage, Vitals};
@@ -54,7 +54,9 @@ struct Peer {
     /// When the latest of what it answered was sent, and for how long nothing later was answered.
     answered: u64,
     unanswered: Duration,
+    /// The latest ones, and all since this process began.
     round_trips: Meter,
+    all_round_trips: Arc<Histogram>,
     vitals: Option<Arc<Vitals>>,
     fitness: Fitness,
     fitness_since: Mono,
@@ -250,18 +252,11 @@ impl Liveness {
         node == self.shared.node || self.peers.get(&node).is_some_and(|p| p.link && p.heard)
     }
 
-    /// For how long a node has not been heard; `None` while it is. Zero for one that never was.
+    /// For how long a node has not been heard; `None` while it is. One that never was has been silent for as long as it is watched.
     #[must_use]
     pub fn silent_for(&self, node: NodeId, now: Mono) -> Option<Duration> {
-        let heard_at = self.peers.get(&node).and_then(|peer| peer.heard_at);
-        (!self.alive(node)).then(|| heard_at.map_or(Duration::ZERO, |at| now.since(at)))
-    }
-
-    /// Whether the disk of a node is full, as it said itself; false while it is not heard.
-    #[must_use]
-    pub fn is_full(&self, node: NodeId) -> bool {
-        let said = if node == self.shared.node { Some(self.fitness) } else { self.peers.get(&node).map(|p| p.fitness) };
-        said == Some(Fitness::Full) && self.alive(node)
+        let silence = |peer: &Peer| peer.heard_at.map_or(peer.silence, |at| now.since(at));
+        (!self.alive(node)).then(|| self.peers.get(&node).map_or(Duration::ZERO, silence))
     }
 
     fn leading(&self) -> Vec<(ShardId, u64)> {

@@ -42,6 +42,8 @@ pub struct ShardHandle {
     fenced: AtomicBool,
     /// Shared with the handles that take the place of this one.
     heard: Arc<AtomicBool>,
+    /// Likewise.
+    reigns: Arc<Reigns>,
     time_ms: AtomicU64,
     /// Where a wall clock or a stamp last brought the shard's time, and since when it goes on from there by itself.
     time_from: Mutex<(u64, Option<Mono>)>,
@@ -53,6 +55,13 @@ pub struct ShardHandle {
     /// Some of its slots come from another shard.
     inherits: AtomicBool,
     uses: Uses,
+}
+
+/// Terms whose leader was known here.
+#[derive(Debug, Default)]
+struct Reigns {
+    latest: AtomicU64,
+    count: AtomicU64,
 }
 
 /// What the cluster map says of a shard. Which slots it holds is for its own log to say.
@@ -154,6 +163,7 @@ impl ShardHandle {
             lease_until: AtomicU64::new(0),
             fenced: AtomicBool::new(false),
             heard: Arc::default(),
+            reigns: Arc::default(),
             time_ms: AtomicU64::new(0),
             time_from: Mutex::default(),
             applied: AtomicU64::new(0),
@@ -198,7 +208,7 @@ impl ShardHandle {
     /// copies, said to either, is known to both.
     #[must_use]
     pub fn in_place_of(self, old: &ShardHandle) -> ShardHandle {
-        ShardHandle { heard: old.heard.clone(), ..self }
+        ShardHandle { heard: old.heard.clone(), reigns: old.reigns.clone(), ..self }
     }
 
     /// Who leads, as far as this node knows.
@@ -318,6 +328,15 @@ impl ShardHandle {
         if new == 0 && old != 0 {
             self.leaderless_since.store(now.0, Release);
         }
+        if new != 0 && self.reigns.latest.fetch_max(term, Release) < term {
+            self.reigns.count.fetch_add(1, Release);
+        }
+    }
+
+    /// In how many terms this process has known the leader.
+    #[must_use]
+    pub fn leaders_seen(&self) -> u64 {
+        self.reigns.count.load(Acquire)
     }
 
     /// Forgets a leader that is believed dead, unless another is known by now.

@@ -2,6 +2,7 @@
 
 use crate::admin::{self, Failure};
 use crate::cli::{AdmissionMode, ClusterArgs, ClusterCommand, print};
+use crate::table::span;
 use crate::{recover, upgrade};
 use serde::Deserialize;
 use serde_json::json;
@@ -21,6 +22,7 @@ struct Plan {
     stuck: Vec<Stuck>,
     silent: BTreeMap<u64, usize>,
     full: Vec<u64>,
+    stalled: Vec<u64>,
     draining: BTreeMap<u64, usize>,
     moving: BTreeMap<u32, Vec<u64>>,
     splitting: BTreeMap<u32, u16>,
@@ -28,6 +30,8 @@ struct Plan {
     regional_shortages: BTreeMap<String, (usize, usize)>,
     shortage: Option<(usize, usize)>,
     next: Vec<Step>,
+    later: Vec<Step>,
+    decided: Vec<Decided>,
 }
 
 /// Shards without a majority: of the nodes that they miss, so many are needed.
@@ -42,6 +46,13 @@ struct Stuck {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Step {
+    reason: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Decided {
+    seconds_ago: u64,
     reason: String,
 }
 
@@ -119,7 +130,10 @@ fn merge(address: &str, shard: u32) -> Result<String, Failure> {
 fn render(plan: &Plan) -> String {
     let mut lines = Vec::new();
     if plan.paused {
-        lines.push("Placement is paused: nothing moves before `polder cluster resume`.".to_owned());
+        lines.push(
+            "Placement is paused: no move begins, also none to repair or to drain, before `polder cluster resume`."
+                .to_owned(),
+        );
     }
     lines.extend(plan.stuck.iter().map(explain));
     if !plan.stuck.is_empty() {
@@ -130,6 +144,9 @@ fn render(plan: &Plan) -> String {
     }
     for node in &plan.full {
         lines.push(format!("n{node} is given no replicas: its disk is full."));
+    }
+    for node in &plan.stalled {
+        lines.push(format!("n{node} is given no replicas: its disk stands still."));
     }
     for (node, left) in &plan.draining {
         lines.push(match left {
@@ -153,8 +170,12 @@ fn render(plan: &Plan) -> String {
         lines.push(format!("{able} nodes can hold replicas, and shards want {wanted}: start or add one."));
     }
     lines.extend(plan.next.iter().map(|step| format!("next: {}", step.reason)));
+    lines.extend(plan.later.iter().map(|step| format!("later: {}", step.reason)));
     if lines.is_empty() {
         lines.push("Every replica is where it should be.".to_owned());
+    }
+    for Decided { seconds_ago, reason } in plan.decided.iter().rev() {
+        lines.push(format!("{} ago: {reason}", span(Duration::from_secs(*seconds_ago))));
     }
     lines.join("\n") + "\n"
 }
@@ -181,19 +202,20 @@ mod tests {
     fn a_plan_says_what_moves_and_why() {
         let plan = |json| render(&serde_json::from_str(json).unwrap());
         assert_eq!(plan("{}"), "Every replica is where it should be.\n");
-        let body = r#"{"paused": true, "draining": {"4": 2, "5": 0}, "moving": {"7": [1, 2]}, "later": 1, "shortage": [2, 3],
+        let body = r#"{"paused": true, "draining": {"4": 2, "5": 0}, "moving": {"7": [1, 2]}, "unknown": 1, "shortage": [2, 3],
                        "splitting": {"3": 500}, "merging": {"5": 4},
                        "stuck": [{"shards": [2, 9], "missing": [6, 8], "needed": 1}, {"shards": [3], "missing": [6], "needed": 1}],
-                       "silent": {"6": 3, "8": 2}, "full": [1],
+                       "silent": {"6": 3, "8": 2}, "full": [1], "stalled": [2],
                        "next": [{"reason": "shard 8: node 4 is being drained; node 1 takes its replica", "order": {}}]}"#;
         let expected = "\
-Placement is paused: nothing moves before `polder cluster resume`.
+Placement is paused: no move begins, also none to repair or to drain, before `polder cluster resume`.
 s2 s9 lost the majority: n6 n8 not heard. Start 1 of n6 n8 again, with the data_dir as it was.
 s3 lost the majority: n6 not heard. Start n6 again, with the data_dir as it was.
 If they are gone for good, `polder cluster recover` says what it takes to go on.
 n6 is not heard: 3 replicas are there.
 n8 is not heard: 2 replicas are there.
 n1 is given no replicas: its disk is full.
+n2 is given no replicas: its disk stands still.
 n4 is being drained: 2 replicas are left.
 n5 is drained: it holds nothing and can be switched off.
 s7 moves to n1 n2.
@@ -203,5 +225,8 @@ s5 is being merged into s4.
 next: shard 8: node 4 is being drained; node 1 takes its replica
 ";
         assert_eq!(plan(body), expected);
+        assert_eq!(plan(r#"{"later": [{"reason": "why"}]}"#), "later: why\n");
+        let past = r#"{"decided": [{"seconds_ago": 40, "reason": "first"}, {"seconds_ago": 3, "reason": "second"}]}"#;
+        assert_eq!(plan(past), "Every replica is where it should be.\n3s ago: second\n40s ago: first\n");
     }
 }

@@ -11,6 +11,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const SPEED_LASTS: Duration = Duration::from_secs(300);
 /// Workloads of four clients each that `--speed` runs: as many clients as an ordinary seed has, and more than any.
 const SPEED_WORKLOADS: [u64; 2] = [2, 4];
+/// The goal, in simulated hours per minute of one core: for so many nodes, under the load of an ordinary seed.
+const SPEED_GOAL: f64 = 1.0;
+const SPEED_GOAL_NODES: u64 = 5;
 
 /// Runs what was asked for.
 pub fn run_sim(args: &SimArgs) -> ExitCode {
@@ -137,7 +140,7 @@ fn processor_time() -> Duration {
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// How fast a cluster without faults is simulated, under a steady load.
+/// How fast a cluster without faults is simulated, under a steady load. To miss the goal is no failure: the machine decides that, too.
 fn speed(args: &SimArgs) -> ExitCode {
     for workloads in SPEED_WORKLOADS {
         let plan = Plan::steady(args.first.unwrap_or(1), u64::from(args.nodes), workloads, SPEED_LASTS);
@@ -145,17 +148,21 @@ fn speed(args: &SimArgs) -> ExitCode {
         let outcome = run(&plan);
         let used = (processor_time() - began).as_secs_f64();
         let simulated = outcome.simulated.as_secs_f64();
+        let hours_per_minute = simulated / used / 60.0;
         println!(
-            "{} nodes, {} clients: {simulated:.0} simulated seconds in {used:.1} s of one core, {:.2} simulated hours per minute, \
+            "{} nodes, {} clients: {simulated:.0} simulated seconds in {used:.1} s of one core, {hours_per_minute:.2} simulated hours per minute, \
              {:.0} requests answered per simulated second",
             args.nodes,
             plan.workloads.iter().map(|l| l.clients).sum::<u64>(),
-            simulated / used / 60.0,
             outcome.answered as f64 / simulated
         );
         if let Some(failure) = outcome.failure {
             println!("{failure}");
             return ExitCode::from(EXIT_FAILED);
+        }
+        if (plan.shape.nodes, workloads) == (SPEED_GOAL_NODES, SPEED_WORKLOADS[0]) {
+            let verdict = if hours_per_minute >= SPEED_GOAL { "reached" } else { "NOT reached" };
+            println!("the goal of {SPEED_GOAL} simulated hour per minute under this load is {verdict}");
         }
     }
     ExitCode::SUCCESS

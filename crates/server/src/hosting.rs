@@ -151,9 +151,10 @@ impl Node {
         }
     }
 
-    /// Brings an order to the leader of a shard. The answer goes to `mailbox`.
-    fn submit_order(&self, shard: ShardId, order: Bytes, mailbox: Arc<Mailbox>, wakes: &mut Wakes) {
-        let request = Request {
+    /// An order as a request to the leader of a shard.
+    #[must_use]
+    pub fn order_for(&self, shard: ShardId, order: Bytes) -> Request {
+        Request {
             shard,
             session: SessionId { node: self.id, client: 0 },
             db: 0,
@@ -162,7 +163,12 @@ impl Node {
             stale_ok: false,
             user: None,
             work: Work::Order(order),
-        };
+        }
+    }
+
+    /// Brings an order to the leader of a shard. The answer goes to `mailbox`.
+    fn submit_order(&self, shard: ShardId, order: Bytes, mailbox: Arc<Mailbox>, wakes: &mut Wakes) {
+        let request = self.order_for(shard, order);
         self.submit_elsewhere([Task::new(request, clock::now(), Waiter::Client { mailbox, slot: 0, part: 0 })], wakes);
     }
 

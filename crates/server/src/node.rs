@@ -11,11 +11,12 @@ pub use users::learn_users;
 
 use crate::clock;
 use crate::config::Config;
+use crate::etcd::ranges::LongRanges;
 use crate::mailbox::{Answer, Waiter, Wakes};
 use crate::peer::Peers;
 use cluster::{Changes, Fitness, ForwardedReply, Order, Pause, PeerMessage, Publication, Request, Unblock};
 use command::{Command, Fault};
-use node::gateway::{Blocked, Gateway};
+use node::gateway::{Blocked, Gateway, Histogram};
 use node::{ConsensusInput, DispatchOutput, Dispatcher, Liveness, LivenessOutput, Shared, StateInput, Task, worker_of};
 use parking_lot::Mutex;
 use protocol::peer::Standing;
@@ -25,8 +26,7 @@ use std::sync::atomic::{
     AtomicBool,
     Ordering::{Acquire, Relaxed, Release},
 };
-use std::time::Duration;
-use stdx::{Mono, NodeId, ShardId};
+use stdx::{NodeId, ShardId};
 use storage::Store;
 use tokio::sync::watch;
 
@@ -44,6 +44,12 @@ pub struct Node {
     pub workers: Vec<WorkerInbox>,
     /// Links to the other nodes.
     pub peers: Peers,
+    /// What each sync of a log took.
+    pub(crate) sync_times: Histogram,
+    /// What it took each time to write applied state to the engine.
+    pub(crate) flush_times: Histogram,
+    /// Ranges of coordination keyspaces that are read beside the workers.
+    pub(crate) long_ranges: LongRanges,
     dispatcher: Mutex<Dispatcher<Waiter>>,
     liveness: Mutex<Liveness>,
     /// Requests of peers under way here, by node and connection there.
@@ -111,6 +117,9 @@ impl Node {
             gateway,
             workers,
             peers,
+            sync_times: Histogram::default(),
+            flush_times: Histogram::default(),
+            long_ranges: LongRanges::default(),
             forwarded: Mutex::default(),
             listeners: Mutex::default(),
             fenced: Mutex::default(),
@@ -151,8 +160,17 @@ impl Node {
     /// Corrects how others reach this node, if the cluster knows it differently.
     pub fn correct_addresses(&self, wakes: &mut Wakes) {
         let record = &self.config.advertise;
-        if self.shared.table().map.nodes.get(&self.id.0).is_some_and(|known| known != record) {
-            self.suggest(&Order::Admit { node: self.id.0, record: record.clone() }, wakes);
+        let map = &self.shared.table().map;
+        let Some(known) = map.nodes.get(&self.id.0).filter(|known| *known != record) else { return };
+        let admit = Order::Admit { node: self.id.0, record: record.clone() };
+        self.suggest(&admit, wakes);
+        // Others speak to where this node was, so it hears of no leader. But they hear it, and one of them leads.
+        if known.peer != record.peer {
+            for peer in self.others() {
+                let (id, request) =
+                    (self.dispatcher.lock().draw_id(), self.order_for(ShardId::SYSTEM, admit.to_json()));
+                wakes.send(peer, PeerMessage::Forward { id, request });
+            }
         }
     }
 
@@ -446,18 +464,6 @@ impl Node {
     pub fn tell_fitness(&self, id: NodeId, fitness: Fitness) {
         self.tell_consensus(|| ConsensusInput::Fitness(id, fitness));
         self.workers.iter().for_each(|w| w.state.send(StateInput::Fitness(id, fitness)));
-    }
-
-    /// Whether the disk of a node is full, as it said itself; false while it is not heard.
-    #[must_use]
-    pub fn is_full(&self, id: NodeId) -> bool {
-        self.liveness.lock().is_full(id)
-    }
-
-    /// For how long a node has not been heard; `None` while it is.
-    #[must_use]
-    pub fn silent_for(&self, id: NodeId, now: Mono) -> Option<Duration> {
-        self.liveness.lock().silent_for(id, now)
     }
 
     /// Whether a node is heard.

@@ -126,7 +126,7 @@ pub struct Server {
     runtime: Runtime,
     store: Store,
     workers: Vec<Threads>,
-    copier: JoinHandle<()>,
+    aides: Vec<JoinHandle<()>>,
     flush: Flusher,
     /// Ends the listeners for clients.
     stop_clients: watch::Sender<bool>,
@@ -190,8 +190,8 @@ impl Server {
             let _ = threads.consensus.join();
             let _ = threads.log.join();
         }
-        // It ended with the last state thread.
-        let _ = self.copier.join();
+        // They end with the last state thread.
+        self.aides.into_iter().for_each(|thread| drop(thread.join()));
         drop(self.flush.stop);
         let _ = self.flush.thread.join();
         self.stop_peers.send_replace(true);

@@ -5,9 +5,11 @@
 mod harness;
 
 use bytes::Bytes;
-use etcd::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
+use etcd::etcdserverpb::watch_request::RequestUnion;
+use etcd::etcdserverpb::*;
 use etcd::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use harness::grpc::{call, play};
+use harness::eventually;
+use harness::grpc::{Stream, call, metric, play};
 use tokio::task::JoinSet;
 
 #[test]
@@ -30,8 +32,10 @@ fn calls_of_a_connection_do_not_wait_for_each_other() {
         assert_eq!(revisions.len(), PUTS);
         assert!(!waiting.is_finished(), "two have the lock");
         let unlock = UnlockRequest { key: held.key.clone() };
-        let _: UnlockResponse = call(&client, "v3lockpb.Lock/Unlock", &unlock).await;
-        assert_ne!(waiting.await.unwrap().key, held.key);
+        let given: UnlockResponse = call(&client, "v3lockpb.Lock/Unlock", &unlock).await;
+        let taken = waiting.await.unwrap();
+        assert_ne!(taken.key, held.key);
+        assert!(taken.header.unwrap().revision >= given.header.unwrap().revision, "it is answered as of its turn");
     });
 }
 
@@ -62,5 +66,26 @@ fn large_messages_go_both_ways() {
         let found: RangeResponse = call(&client, "etcdserverpb.KV/Range", &all).await;
         assert_eq!(found.kvs.len(), 2);
         assert!(found.kvs.iter().all(|kv| kv.value == value));
+    });
+}
+
+#[test]
+fn streams_are_counted_by_how_they_end() {
+    let watch = |key: Vec<u8>| {
+        let create = WatchCreateRequest { key: key.into(), ..Default::default() };
+        [WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }]
+    };
+    play(|client, port| async move {
+        let ended =
+            |code| metric(port, &format!("grpc_server_handled_total{{grpc_code=\"{code}\",grpc_method=\"Watch\""));
+        let mut given_up = Stream::open(&client, "etcdserverpb.Watch/Watch", &watch(vec![7])).await;
+        assert!(given_up.hear::<WatchResponse>().await.unwrap().created);
+        drop(given_up);
+        eventually("a stream is counted as given up", || ended("Canceled") == Some(1.0));
+        let [code, text] =
+            Stream::open(&client, "etcdserverpb.Watch/Watch", &watch(vec![7; 3 << 20])).await.end().await;
+        let text = text.replace("%20", " ");
+        assert_eq!([code, text], ["8", "grpc: received message larger than max (3145738 vs. 2097152)"]);
+        assert_eq!((ended("ResourceExhausted"), ended("OK")), (Some(1.0), None));
     });
 }

@@ -10,13 +10,21 @@
 //! Damage to a log at rest is judged more strictly, because a rotten last round cannot be told from one that was torn:
 //! the replica may come back without entries (or a vote) that it had promised, and be none the wiser. So the node must
 //! have been down for a while, and every other replica must have *applied* all that its log holds.
+//!
+//! Damage may lie unnoticed, and an order may be long on its way. So no namespace is ordered to have fewer than three replicas
+//! in a history in which anything may be destroyed.
 
+use crate::fault::Kind;
 use crate::invariants::Invariants;
+use crate::plan::Plan;
 use cluster::ClusterMap;
+use std::ops::RangeInclusive;
 use stdx::{NodeId, ShardId};
 
 /// Below this a destroyed replica cannot be rebuilt from a majority.
 const REPLICAS_MIN: usize = 3;
+/// Most replicas that are ordered.
+const REPLICAS_MAX: usize = 5;
 
 /// A node as the atlas sees it.
 pub struct NodeView {
@@ -52,4 +60,13 @@ pub fn may_destroy(
         let mut others = nodes.iter().filter(|n| n.id != victim && record.replicas.contains(&n.id.0));
         record.replicas.len() >= REPLICAS_MIN && others.all(covered)
     })
+}
+
+/// How many replicas a namespace may be ordered to have. Where there are operators, no more than the cluster was founded with: they would
+/// wait for ever for nodes that are not there.
+pub fn factors(plan: &Plan) -> RangeInclusive<usize> {
+    let destroys = plan.faults.iter().any(|fault| fault.kind.destroys() || fault.kind == Kind::KillInRebuild);
+    let least = if destroys { REPLICAS_MIN } else { 1 };
+    let most = if plan.upkeep.chores.is_empty() { REPLICAS_MAX } else { plan.founding_factor() };
+    least..=most
 }

@@ -104,11 +104,19 @@ pub enum Kind {
     Merge,
     /// A coordination keyspace was created.
     Keyspace,
+    /// The nodes of a cluster were in zones.
+    Zones,
+    /// A namespace was to have another number of replicas.
+    Replicate,
+    /// A namespace was to be kept in other regions.
+    Reside,
+    /// The cluster merged a cold shard by itself.
+    ColdMerge,
 }
 
 impl Kind {
     /// All of them, in the order of reports.
-    pub const ALL: [Kind; 48] = [
+    pub const ALL: [Kind; 52] = [
         Kind::Loss,
         Kind::Delay,
         Kind::Duplication,
@@ -157,6 +165,10 @@ impl Kind {
         Kind::Split,
         Kind::Merge,
         Kind::Keyspace,
+        Kind::Zones,
+        Kind::Replicate,
+        Kind::Reside,
+        Kind::ColdMerge,
     ];
 
     /// Its name in reports.
@@ -211,10 +223,14 @@ impl Kind {
             Kind::Split => "shard split",
             Kind::Merge => "shard merged",
             Kind::Keyspace => "keyspace created",
+            Kind::Zones => "cluster in zones",
+            Kind::Replicate => "number of replicas changed",
+            Kind::Reside => "regions changed",
+            Kind::ColdMerge => "cold shard merged",
         }
     }
 
-    /// What a seed may draw as an event of its schedule; the others follow from rates, shape or other faults.
+    /// What a seed may draw as an event of its schedule; the others follow from rates, shape or other faults, or are drawn with the placement.
     pub const SCHEDULED: [Kind; 32] = [
         Kind::Partition,
         Kind::PartialPartition,

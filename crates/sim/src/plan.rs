@@ -2,7 +2,7 @@
 //! that shrinking can leave something out and everything else stays as it was.
 
 use crate::fault::{Fault, Kind};
-use crate::upkeep::Upkeep;
+use crate::upkeep::{REPLICAS, Upkeep};
 use cluster::SHARDS_DEFAULT;
 use std::fmt;
 use std::time::Duration;
@@ -18,6 +18,10 @@ pub const CLOCK_STEP_MS_MAX: u64 = 10_000;
 const PATIENCE_MS: [u64; 4] = [7_000, 7_000, 2_000, 400];
 /// Before this no fault happens, so that there is something to lose.
 const CALM: Duration = Duration::from_secs(2);
+/// One seed in so many has zones; as many each are ordered other numbers of replicas and other regions, and merge cold shards.
+const PLACEMENT_ONE_IN: u64 = 5;
+/// Orders of each of these kinds, at most.
+const ORDERS_MAX: u64 = 4;
 
 /// One drawn experiment.
 #[derive(Clone, PartialEq, Debug)]
@@ -85,6 +89,10 @@ pub struct Shape {
     pub split_patience: Duration,
     /// A shard that holds more bytes declines to be merged.
     pub merge_bytes: usize,
+    /// Whether the cluster merges cold shards by itself.
+    pub merge_cold: bool,
+    /// Zones in which the nodes are; 0: they have none.
+    pub zones: u64,
 }
 
 /// Chance.
@@ -125,8 +133,39 @@ impl Plan {
         shape.check = rng.one_in(2);
         let upkeep = Upkeep::draw(seed, shape.nodes, faulty);
         faults.extend(upkeep.troubles(seed, faulty));
-        faults.sort_by_key(|fault| fault.at);
-        Plan { seed, shape, rates, faults, faulty, patience, workloads, upkeep }
+        let mut plan = Plan { seed, shape, rates, faults, faulty, patience, workloads, upkeep };
+        plan.draw_placement(&mut rng.fork());
+        plan.faults.sort_by_key(|fault| fault.at);
+        plan
+    }
+
+    /// Zones, and what makes the rules of placement move replicas and merge shards.
+    fn draw_placement(&mut self, rng: &mut Rng) {
+        if rng.one_in(PLACEMENT_ONE_IN) {
+            self.shape.zones = [2, 3, 3, 5][rng.below(4) as usize];
+        }
+        let mut kinds = vec![Kind::Replicate, Kind::Reside];
+        kinds.retain(|_| rng.one_in(PLACEMENT_ONE_IN));
+        if rng.one_in(PLACEMENT_ONE_IN) && self.faults.iter().all(|fault| fault.kind != Kind::Merge) {
+            // Only what was split is merged. That would never end if shards declined, or were split again for their size.
+            self.shape =
+                Shape { merge_cold: true, split_above: 0, merge_bytes: Shape::usual().merge_bytes, ..self.shape };
+            kinds.push(Kind::Split);
+        }
+        for kind in kinds {
+            // Splits come early: their merges are to meet faults, too.
+            let within = (self.faulty - CALM) / if kind == Kind::Split { 3 } else { 1 };
+            for _ in 0..rng.range(1, ORDERS_MAX + 1) {
+                let at = CALM + within.mul_f64(rng.unit());
+                let node = NodeId(1 + rng.below(self.shape.nodes));
+                self.faults.push(Fault { at, kind, node, peer: node, lasts: Duration::ZERO, dice: rng.next_u64() });
+            }
+        }
+    }
+
+    /// Replicas of each shard when the cluster is founded.
+    pub(crate) fn founding_factor(&self) -> usize {
+        self.shape.nodes.min(REPLICAS) as usize
     }
 
     /// The farthest that any wall clock is ever from true time.
@@ -171,6 +210,8 @@ impl Shape {
             split_above: 0,
             split_patience: Duration::from_secs(8),
             merge_bytes: 1 << 20,
+            merge_cold: false,
+            zones: 0,
         }
     }
 
@@ -195,6 +236,8 @@ impl Shape {
             // Hardly longer than it takes to found a shard, so that some splits are given up.
             split_patience: Duration::from_secs(pick(rng, &[2, 8])),
             merge_bytes: pick(rng, &[2_000, 1 << 20, 1 << 20]) as usize,
+            merge_cold: false,
+            zones: 0,
         }
     }
 }

@@ -17,8 +17,8 @@ const CONCLUDE_MAX: Duration = Duration::from_secs(60);
 /// Then within so long operators have done what they wanted to: nodes that leave are emptied first.
 const UPKEEP_MAX: Duration = Duration::from_secs(240);
 /// Then within so long every replica is where it belongs: a few move at a time.
-const PLACE_MAX: Duration = Duration::from_secs(90);
-/// Then within so long all replicas stand at the same index.
+const PLACE_MAX: Duration = Duration::from_secs(180);
+/// Then within so long all replicas stand at the same index, and all watchers at the last revision.
 const CATCH_UP_MAX: Duration = Duration::from_secs(20);
 /// How often it is looked whether a phase is over.
 const LOOK: Duration = Duration::from_millis(250);
@@ -159,7 +159,7 @@ fn phases(world: &mut World) -> Result<(), Failure> {
     world.conclude();
     wait(world, CONCLUDE_MAX, open)?;
     wait(world, PLACE_MAX, |w| w.misplaced())?;
-    wait(world, CATCH_UP_MAX, |w| w.lagging())?;
+    wait(world, CATCH_UP_MAX, |w| w.lagging().or_else(|| w.untold()))?;
     world.checkpoint();
     broken(world)
 }

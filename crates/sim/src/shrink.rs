@@ -67,6 +67,8 @@ impl Shrinker {
         self.attempt(|plan| plan.shape.frame_bytes_max = 0);
         self.attempt(|plan| plan.shape.append_bytes = 1 << 20);
         self.attempt(|plan| plan.shape.workers = 1);
+        self.attempt(|plan| plan.shape.zones = 0);
+        self.attempt(|plan| plan.shape.merge_cold = false);
         self.attempt(|plan| plan.shape.repair_after = Duration::from_secs(30));
         for nodes in [1, 2, 3, 5] {
             if nodes < self.best.shape.nodes {

@@ -14,7 +14,7 @@ const ONE_IN: u64 = 3;
 /// Nodes that join, and nodes that leave, at most.
 const NODES_MAX: u64 = 2;
 /// Replicas of a shard, where there are so many founders.
-const REPLICAS: u64 = 3;
+pub const REPLICAS: u64 = 3;
 /// Before this nothing is done.
 const CALM_MS: u64 = 1_500;
 /// What happens to newcomers: plans draw their faults for founders.

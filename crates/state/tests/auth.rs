@@ -166,6 +166,7 @@ fn a_user_may_what_the_roles_permit() {
         Coordinate::LeaseRenew(2),
         Coordinate::LeaseRevoke(LeaseRevokeRequest { id: 2 }),
         Coordinate::LeaseLeases,
+        Coordinate::Compact(CompactionRequest { revision: 2, physical: false }),
         Coordinate::HashKv(HashKvRequest::default()),
         Coordinate::Auth(Auth::UserGet("root".to_owned())),
         Coordinate::Auth(Auth::RoleGet("root".to_owned())),

@@ -1,9 +1,9 @@
 //! A coordination keyspace answers as etcd does, however many requests share an entry and however far the log lags behind.
 //!
-//! Set POLDER_ETCD_ADDR (such as 127.0.0.1:2379) to an etcd with an empty data directory to compare each answer with its own;
-//! POLDER_ETCD_REQUESTS says how many requests.
+//! `cargo xtask test differential` compares each answer with that of a real etcd: POLDER_ETCD_ADDR (such as 127.0.0.1:2379) names one with
+//! an empty data directory. POLDER_ETCD_REQUESTS says how many requests.
 
-#![allow(clippy::unwrap_used, clippy::print_stderr, reason = "a test fails by panicking and says when it does not run")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod support;
 
@@ -143,12 +143,19 @@ fn shards(seed: u64) -> Vec<Shard> {
 }
 
 #[test]
+fn answers_are_the_same_at_any_pace() {
+    compare(None);
+}
+
+#[test]
+#[ignore = "needs an etcd: cargo xtask test differential"]
 fn answers_are_those_of_etcd() {
-    let etcd = std::env::var("POLDER_ETCD_ADDR").ok().map(Etcd);
+    compare(Some(Etcd(std::env::var("POLDER_ETCD_ADDR").expect("POLDER_ETCD_ADDR names an etcd"))));
+}
+
+/// Gives the same requests to shards of different paces, and to an etcd if there is one.
+fn compare(etcd: Option<Etcd>) {
     let wanted = std::env::var("POLDER_ETCD_REQUESTS").map_or(3_000, |n| n.parse().unwrap());
-    if etcd.is_none() {
-        eprintln!("POLDER_ETCD_ADDR is not set: the evaluator is compared with itself at another pace only");
-    }
     /// Differences that are shown: a refusal for another reason changes nothing, so that one run finds several.
     const WRONG_MAX: usize = 12;
     let (mut shards, mut wrong) = (shards(1), Vec::new());
@@ -534,4 +541,21 @@ fn the_keys_of_a_lease_are_told_if_an_answer_holds_them() {
     assert!(matches!(attach(0..1_000), command::Reply::Bulk(_)));
     // Not compared by a macro that would print the answer.
     assert!(attach(1_000..1_100) == command::Reply::error(etcd::Error::RequestTooLarge.text()));
+}
+
+#[test]
+fn a_read_that_is_given_up_ends_and_says_nothing() {
+    use state::coordination::{read, read_while};
+    let mut shard = shards(1).remove(0);
+    for n in 0..1_000 {
+        shard.coordinate(&Coordinate::Put(PutRequest { key: b(&format!("k{n}")), ..Default::default() }));
+    }
+    shard.settle();
+    for revision in [0, 900] {
+        let request = RangeRequest { key: b("k"), range_end: b("l"), limit: 1, revision, ..Default::default() };
+        let (work, records) = (Coordinate::Range { request, page_bytes: 0 }, std::cell::Cell::new(0));
+        let hundred = |_| records.replace(records.get() + 1) < 100;
+        assert_eq!((read_while(&shard.base, &work, &hundred).unwrap(), records.get()), (None, 101));
+        assert_eq!(read_while(&shard.base, &work, &|_| true).unwrap(), read(&shard.base, &work).unwrap());
+    }
 }

@@ -1,10 +1,10 @@
 //! Odd commands, with words in places where they do not belong, against a running Redis: same replies, same errors, and subscribers
 //! are told the same of the keys.
 //!
-//! Set POLDER_REDIS_ADDR (such as 127.0.0.1:6379) to a Redis 7 whose data may be deleted. Without it nothing runs.
+//! `cargo xtask test differential` runs them: POLDER_REDIS_ADDR (such as 127.0.0.1:6379) names a Redis 7 whose data may be deleted.
 //! POLDER_REDIS_COMMANDS says how many commands, POLDER_REDIS_PREFIX what the names of those that run begin with.
 
-#![allow(clippy::unwrap_used, clippy::print_stderr, reason = "a test fails by panicking and says when it does not run")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod support;
 
@@ -18,11 +18,9 @@ use support::peer::Peer;
 use support::{Pace, Shard, command, integrity, text};
 
 #[test]
+#[ignore = "needs a Redis: cargo xtask test differential"]
 fn redis_says_the_same() {
-    let Ok(address) = std::env::var("POLDER_REDIS_ADDR") else {
-        eprintln!("NOT RUN: POLDER_REDIS_ADDR names no Redis to compare with");
-        return;
-    };
+    let address = std::env::var("POLDER_REDIS_ADDR").expect("POLDER_REDIS_ADDR names a Redis");
     let commands: usize = std::env::var("POLDER_REDIS_COMMANDS").map_or(20_000, |n| n.parse().unwrap());
     let prefix = std::env::var("POLDER_REDIS_PREFIX").unwrap_or_default();
     let shapes = shapes(&prefix);
@@ -115,11 +113,9 @@ fn lasting(name: &str, notices: &[Notice]) -> Vec<String> {
 
 /// Streams of both are restored by the other; consumers only here, because Redis 7.0 does not read what 7.2 writes of them.
 #[test]
+#[ignore = "needs a Redis: cargo xtask test differential"]
 fn streams_travel_both_ways() {
-    let Ok(address) = std::env::var("POLDER_REDIS_ADDR") else {
-        eprintln!("NOT RUN: POLDER_REDIS_ADDR names no Redis to compare with");
-        return;
-    };
+    let address = std::env::var("POLDER_REDIS_ADDR").expect("POLDER_REDIS_ADDR names a Redis");
     let mut peer = Peer::connect(&address);
     peer.run(&["DEL", "travels", "back"]);
     let mut shard = Shard::new(Layout::Colocated, Pace { group: 3, lag: 2 }, 1);

@@ -4,8 +4,10 @@
 //! must be the one that this history gives at its revision, and revisions must follow real time.
 
 mod judge;
+mod watchers;
 mod words;
 
+pub use watchers::Listen;
 pub use words::{request, words};
 
 use crate::lives::beginning;
@@ -15,19 +17,16 @@ use bytes::Bytes;
 use command::{Coordinate, Reply};
 use etcd::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use etcd::etcdserverpb::request_op::Request as Op;
-use etcd::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, WatchResponse,
-};
+use etcd::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest};
 use prost::Message;
 use std::collections::BTreeMap;
 use stdx::{Mono, Rng};
+use watchers::Watchers;
 
 pub(crate) const NAME: &str = "coordination";
 
-/// Bytes of events that a watcher asks for at once: few, so that it has to go on often.
-const EVENTS_BYTES: u32 = 1_000;
-/// A watcher waits for up to so long for the next event, in milliseconds.
-const WAIT_MS_MAX: u64 = 300;
+/// Of so many clients the last but one does nothing but watch: no refusal makes it leave its node, whatever happens to that.
+const ONLY_WATCHES_ONE_IN: u64 = 4;
 /// So long every replica has to catch up before the history is read, in milliseconds.
 const SETTLE_MS: u32 = 2_000;
 
@@ -38,8 +37,7 @@ pub struct Coordination {
     pace: Pace,
     keys: u64,
     values: u64,
-    /// How far each client has followed the events.
-    followed: BTreeMap<ClientId, i64>,
+    watchers: BTreeMap<ClientId, Watchers>,
     /// The revisions in which keys were last seen to be written: what a swap compares.
     seen: BTreeMap<Bytes, i64>,
     /// Of 12 requests, how many are reads of keys, and how many follow events.
@@ -57,7 +55,7 @@ impl Coordination {
             pace: Pace::new(options),
             keys: options.key_count(),
             values: 0,
-            followed: BTreeMap::new(),
+            watchers: BTreeMap::new(),
             seen: BTreeMap::new(),
             reads: mix.range(1, 4),
             follows: mix.range(1, 4),
@@ -68,12 +66,13 @@ impl Coordination {
         format!("{}{}", self.beginning, rng.below(self.keys)).into()
     }
 
-    /// One key, or all of them.
+    /// One key, those from one on, or all of them.
     fn span(&self, rng: &mut Rng) -> (Bytes, Bytes) {
         if rng.one_in(2) {
             return (self.key(rng), Bytes::new());
         }
-        (self.beginning.clone().into(), format!("{}~", self.beginning).into())
+        let first = if rng.one_in(3) { self.key(rng) } else { self.beginning.clone().into() };
+        (first, format!("{}~", self.beginning).into())
     }
 
     fn put(&mut self, key: Bytes) -> PutRequest {
@@ -104,29 +103,34 @@ impl Coordination {
         }
     }
 
-    fn draw(&mut self, client: ClientId, rng: &mut Rng) -> Coordinate {
+    fn listen(&mut self, client: ClientId, rng: &mut Rng) -> Listen {
+        let known = self.watchers.remove(&client);
+        let watchers = known.unwrap_or_else(|| Watchers::draw(rng, |rng| self.span(rng)));
+        self.watchers.entry(client).or_insert(watchers).listen(rng)
+    }
+
+    fn draw(&mut self, client: ClientId, rng: &mut Rng) -> Vec<Bytes> {
+        let n = rng.below(12);
+        if n < self.follows || client.0 % ONLY_WATCHES_ONE_IN == ONLY_WATCHES_ONE_IN - 2 {
+            return self.listen(client, rng).words();
+        }
         let (key, range_end) = self.span(rng);
-        match rng.below(12) {
-            n if n < self.reads => {
+        words(&match n {
+            n if n < self.follows + self.reads => {
                 Coordinate::Range { request: RangeRequest { key, range_end, ..RangeRequest::default() }, page_bytes: 0 }
             }
-            n if n < self.reads + self.follows => Coordinate::Events {
-                after: self.followed.get(&client).copied().unwrap_or(0),
-                max_bytes: EVENTS_BYTES,
-                wait_ms: rng.below(WAIT_MS_MAX) as u32,
-            },
             11 => Coordinate::DeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false }),
             n if n % 2 == 0 => {
                 let key = self.key(rng);
                 Coordinate::Put(self.put(key))
             }
             _ => Coordinate::Txn(self.swap(rng)),
-        }
+        })
     }
 }
 
-fn one(work: &Coordinate) -> Request {
-    Request { namespace: Namespace::Plain, commands: vec![words(work)] }
+fn one(words: Vec<Bytes>) -> Request {
+    Request { namespace: Namespace::Plain, commands: vec![words] }
 }
 
 impl Workload for Coordination {
@@ -138,31 +142,27 @@ impl Workload for Coordination {
         if let Some(step) = self.pace.idle(client, rng) {
             return step;
         }
-        Step::Send(one(&self.draw(client, rng)))
+        Step::Send(one(self.draw(client, rng)))
     }
 
     fn ended(&mut self, operation: &Operation) {
         let Outcome::Answered(replies) = &operation.outcome else { return };
-        let (Some(Reply::Bulk(answer)), Some(work)) = (replies.first(), request(&operation.request.commands[0])) else {
-            return;
-        };
-        match work {
-            Coordinate::Events { after, .. } => {
-                let told = WatchResponse::decode(answer.clone()).ok().and_then(|a| a.header).map_or(0, |h| h.revision);
-                self.followed.insert(operation.client, told.max(after));
-            }
-            Coordinate::Range { .. } => {
-                let kvs = RangeResponse::decode(answer.clone()).map(|answer| answer.kvs).unwrap_or_default();
-                self.seen.extend(kvs.into_iter().map(|kv| (kv.key, kv.mod_revision)));
-            }
-            _ => {}
+        let Some(reply) = replies.first() else { return };
+        if let (Some(answers), Some(watchers)) = (watchers::answers(reply), self.watchers.get_mut(&operation.client)) {
+            answers.iter().for_each(|answer| watchers.told(answer));
+        }
+        if let (Reply::Bulk(answer), Some(Coordinate::Range { .. })) = (reply, request(&operation.request.commands[0]))
+        {
+            let kvs = RangeResponse::decode(answer.clone()).map(|answer| answer.kvs).unwrap_or_default();
+            self.seen.extend(kvs.into_iter().map(|kv| (kv.key, kv.mod_revision)));
         }
     }
 
     fn conclusion(&mut self) -> Vec<Request> {
         // Nothing comes after the last revision there can be, so the first one only waits.
         let settle = Coordinate::Events { after: i64::MAX, max_bytes: 0, wait_ms: SETTLE_MS };
-        vec![one(&settle), one(&Coordinate::Events { after: 0, max_bytes: u32::MAX, wait_ms: 0 })]
+        let history = Coordinate::Events { after: 0, max_bytes: u32::MAX, wait_ms: 0 };
+        vec![one(words(&settle)), one(words(&history))]
     }
 
     fn check(&self, history: &[Operation]) -> Result<(), Violation> {

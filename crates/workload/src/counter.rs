@@ -1,4 +1,4 @@
-//! Counters: INCR and GET of a few keys by all clients.
+//! Counters: INCR, also by a script, and GET of a few keys by all clients.
 //!
 //! The checker needs no search. Every INCR that was acknowledged got a number of its own, numbers follow real time, and
 //! no number is larger than the increments that had been sent. For a counter that only grows by one and whose
@@ -19,6 +19,12 @@ const SPAN: Span = Span { uses: 100_000, unknown: u32::MAX };
 
 /// Most commands of one request.
 const MAX_PIPELINE: u64 = 6;
+
+/// Counts as INCR does, by reading and then writing: only a script that is one step loses nothing.
+pub(crate) const INCREMENT: &[u8] =
+    b"local n = (redis.call('GET', KEYS[1]) or 0) + 1 redis.call('SET', KEYS[1], n) return n";
+/// One request in this many that counts does so by that script.
+const SCRIPTED: u64 = 4;
 
 /// See the module.
 #[derive(Debug)]
@@ -50,8 +56,12 @@ impl Workload for Counter {
             return step;
         }
         let n = rng.below(self.lives.count() as u64) as usize;
-        let name: &[u8] = if rng.one_in(self.reads) { b"GET" } else { b"INCR" };
-        let command = words(&[name, self.lives.name(n)]);
+        let key: &[u8] = self.lives.name(n);
+        let command = match () {
+            () if rng.one_in(self.reads) => words(&[b"GET", key]),
+            () if rng.one_in(SCRIPTED) => words(&[b"EVAL", INCREMENT, b"1", key]),
+            () => words(&[b"INCR", key]),
+        };
         let times = if rng.one_in(8) { rng.range(2, MAX_PIPELINE + 1) } else { 1 };
         Step::Send(Request { namespace: self.lives.namespace(n), commands: vec![command; times as usize] })
     }
@@ -89,7 +99,7 @@ fn check_key(key: &[u8], calls: &[Call<'_>]) -> Result<(), Violation> {
                     broken(NAME, format!("{}, which is no count", call.show()), key, &[call.position])
                 })?),
             };
-        all.push(Seen { call, increments: call.name() == b"INCR", value });
+        all.push(Seen { call, increments: call.name() != b"GET", value });
     }
     distinct(key, &all)?;
     follow_time(key, &all)

@@ -12,6 +12,7 @@ use crate::{ClientId, Operation, Options, Request, Step, Violation, Workload};
 use bytes::Bytes;
 use command::Reply;
 use std::collections::BTreeMap;
+use std::time::Duration;
 use stdx::{Mono, Rng};
 
 const NAME: &str = "queue";
@@ -43,6 +44,20 @@ impl Queue {
         let pushes = Rng::new(seed).range(2, 4);
         let lives = Lives::tagged(options, NAME, options.key_count(), SPAN);
         Queue { beginning: beginning(options, NAME), pace: Pace::new(options), lives, elements: 0, pushes }
+    }
+
+    /// The lists that a command of this workload waits for, and for how long; `None` for any other command. For a shell that sees in which
+    /// order commands arrive, which no client does.
+    #[must_use]
+    pub fn wait(words: &[Bytes]) -> Option<(&[Bytes], Duration)> {
+        let (lists, timeout) = match words {
+            [name, lists @ .., timeout] if name == "BLPOP" => (lists, timeout),
+            [name, list, .., timeout] if name == "BLMOVE" => (std::slice::from_ref(list), timeout),
+            _ => return None,
+        };
+        std::str::from_utf8(lists.first()?).ok().filter(|list| list.contains(NAME))?;
+        let timeout = Duration::try_from_secs_f64(std::str::from_utf8(timeout).ok()?.parse().ok()?).ok()?;
+        Some((lists, if timeout.is_zero() { Duration::MAX } else { timeout }))
     }
 
     fn command(&mut self, n: usize, rng: &mut Rng) -> Vec<Bytes> {

@@ -12,10 +12,17 @@ use crate::wire::{bytes, frame, number};
 use crate::{Failure, Measured};
 use bytes::Bytes;
 use h2::client::SendRequest;
-use http::Request;
+use http::header::{CONTENT_TYPE, TE};
+use http::uri::{Authority, PathAndQuery, Scheme};
+use http::{HeaderValue, Request, Uri};
 use std::ops::Range;
 use std::time::Instant;
 use tokio::net::TcpStream;
+
+/// The paths of methods.
+pub const PUT: &str = "/etcdserverpb.KV/Put";
+const TXN: &str = "/etcdserverpb.KV/Txn";
+const RANGE: &str = "/etcdserverpb.KV/Range";
 
 const GREATER: i64 = 1;
 /// What a server may send before it is read, as in clients built on tonic. With h2's own default of 64 KiB a connection ends itself when
@@ -42,7 +49,7 @@ impl Operation {
     fn draw(self, keys: &mut Keys) -> (&'static str, Vec<u8>) {
         let key = keys.draw();
         match self {
-            Operation::Put => ("KV/Put", put(&key, &keys.value())),
+            Operation::Put => (PUT, put(&key, &keys.value())),
             Operation::Txn => {
                 let (mut compare, mut message) = (Vec::new(), Vec::new());
                 number(&mut compare, 1, GREATER);
@@ -50,7 +57,7 @@ impl Operation {
                 number(&mut compare, 4, -1);
                 bytes(&mut message, 1, &compare);
                 bytes(&mut message, 2, &put_in_txn(&key, &keys.value()));
-                ("KV/Txn", message)
+                (TXN, message)
             }
             Operation::Get { serializable } => {
                 let mut message = Vec::new();
@@ -58,7 +65,7 @@ impl Operation {
                 if serializable {
                     number(&mut message, 7, 1);
                 }
-                ("KV/Range", message)
+                (RANGE, message)
             }
         }
     }
@@ -90,14 +97,16 @@ fn put_in_txn(key: &str, value: &[u8]) -> Vec<u8> {
     operation
 }
 
-/// The head of a call of `Service/Method`.
-pub fn head(method: &str) -> Result<Request<()>, Failure> {
-    let request = Request::post(format!("http://127.0.0.1/etcdserverpb.{method}"));
-    Ok(request.header("content-type", "application/grpc").header("te", "trailers").body(())?)
+/// The head of a call of a method, by its path.
+pub fn head(method: &'static str) -> Result<Request<()>, Failure> {
+    let uri = Uri::builder().scheme(Scheme::HTTP).authority(Authority::from_static("127.0.0.1"));
+    let request = Request::post(uri.path_and_query(PathAndQuery::from_static(method)).build()?);
+    let request = request.header(CONTENT_TYPE, const { HeaderValue::from_static("application/grpc") });
+    Ok(request.header(TE, const { HeaderValue::from_static("trailers") }).body(())?)
 }
 
 /// One unary call; the reply's content does not matter, its status does.
-pub async fn call(client: &mut SendRequest<Bytes>, method: &str, message: &[u8]) -> Result<(), Failure> {
+pub async fn call(client: &mut SendRequest<Bytes>, method: &'static str, message: &[u8]) -> Result<(), Failure> {
     let request = head(method)?;
     std::future::poll_fn(|cx| client.poll_ready(cx)).await?;
     let (response, mut body) = client.send_request(request, false)?;
@@ -141,7 +150,7 @@ pub async fn fill(port: u16, mut keys: Keys, range: Range<u64>, batch: u64) -> R
         for key in next..end {
             bytes(&mut message, 2, &put_in_txn(&Keys::name(key), &keys.value()));
         }
-        call(&mut client, "KV/Txn", &message).await?;
+        call(&mut client, TXN, &message).await?;
         next = end;
     }
     Ok(())

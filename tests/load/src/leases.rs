@@ -52,7 +52,7 @@ pub async fn grant(plan: Plan, port: impl Fn(usize) -> u16) -> Result<Vec<SendRe
                     let mut message = Vec::new();
                     number(&mut message, 1, plan.ttl_s);
                     number(&mut message, 2, id as i64);
-                    call(&mut client, "Lease/LeaseGrant", &message).await?;
+                    call(&mut client, "/etcdserverpb.Lease/LeaseGrant", &message).await?;
                 }
                 Ok(())
             }));
@@ -80,7 +80,7 @@ async fn keep_share(
 ) -> Result<(), Failure> {
     let (own, ticks) = (plan.share(connection), plan.every.div_duration_f64(TICK).max(1.0) as usize);
     let due = |tick: usize| own.start + own.len() * tick / ticks;
-    let mut stream = Stream::open(client, "Lease/LeaseKeepAlive").await?;
+    let mut stream = Stream::open(client, "/etcdserverpb.Lease/LeaseKeepAlive").await?;
     // Connections take turns, as clients that know nothing of each other do.
     let first = tokio::time::Instant::now() + TICK * connection as u32 / plan.connections as u32;
     let mut pace = tokio::time::interval_at(first, TICK);

@@ -17,8 +17,8 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Begins a call of `Service/Method`.
-    pub async fn open(mut client: SendRequest<Bytes>, method: &str) -> Result<Stream, Failure> {
+    /// Begins a call of a method, by its path.
+    pub async fn open(mut client: SendRequest<Bytes>, method: &'static str) -> Result<Stream, Failure> {
         std::future::poll_fn(|cx| client.poll_ready(cx)).await?;
         let (response, send) = client.send_request(head(method)?, false)?;
         Ok(Stream { send, response, received: None, buffer: BytesMut::new() })

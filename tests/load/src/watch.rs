@@ -5,7 +5,7 @@
 //!   WatchResponse { repeated Event events = 11; }                Event { KeyValue kv = 2; }     KeyValue { bytes value = 5; }
 //! ```
 
-use crate::etcd::{call, connect, put};
+use crate::etcd::{PUT, call, connect, put};
 use crate::keys::Keys;
 use crate::stream::Stream;
 use crate::wire::{all, bytes};
@@ -42,7 +42,8 @@ async fn open(port: u16, plan: Plan, key: impl Fn(usize) -> String) -> Result<Ve
     }
     for number in 0..plan.streams {
         let own = plan.watchers * number / plan.streams..plan.watchers * (number + 1) / plan.streams;
-        let mut stream = Stream::open(connections[number % connections.len()].clone(), "Watch/Watch").await?;
+        let mut stream =
+            Stream::open(connections[number % connections.len()].clone(), "/etcdserverpb.Watch/Watch").await?;
         for watcher in own.clone() {
             let (mut create, mut message) = (Vec::new(), Vec::new());
             bytes(&mut create, 1, key(watcher).as_bytes());
@@ -93,7 +94,7 @@ pub async fn run(
         let mut value = keys.value();
         value.splice(..DIGITS.min(value.len()), text.into_bytes());
         puts.borrow_mut().push(Instant::now());
-        call(&mut client, "KV/Put", &put(KEY, &value)).await?;
+        call(&mut client, PUT, &put(KEY, &value)).await?;
         if is_last {
             break;
         }

@@ -1,16 +1,17 @@
 //! One connection to one node, and the client that owns some: it finds the node of a slot as Redis Cluster's clients do.
 
 use crate::cluster::{REDIS, REDIS_CLUSTER};
-use crate::gateway::Gateway;
+use crate::gateway::{Failure, Gateway};
 use crate::net::address;
 use bytes::{Bytes, BytesMut};
-use command::{Args, Command, Coordinate, Reply, Slot, slot_of};
+use command::{Args, Command, Reply, Slot, slot_of};
 use protocol::resp::{ReplyDecoder, encode_request};
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use workload::coordination::{self, Listen};
 use workload::{Fate, Namespace, Outcome, Request, fate};
 
 /// How long a connection may take to come about: a node that is paused or cut off does not answer.
@@ -150,8 +151,12 @@ impl Client {
     /// Sends a request and waits for its answer until `deadline`. After an unknown outcome all connections are new; a node
     /// that refuses is left for another one, unless a watch stands there.
     pub fn send(&mut self, request: &Request, deadline: Instant) -> Ended {
-        if let Some(work) = request.commands.first().and_then(|words| workload::coordination::request(words)) {
-            return self.coordinate(&work, deadline);
+        let first = request.commands.first().map_or(&[][..], Vec::as_slice);
+        if let Some(work) = coordination::request(first) {
+            return self.coordinate(|gateway| gateway.ask(&work, deadline));
+        }
+        if let Some(listen) = Listen::of(first) {
+            return self.coordinate(|gateway| gateway.listen(&listen, deadline));
         }
         self.last = request.namespace;
         let slot = match request.namespace {
@@ -187,18 +192,19 @@ impl Client {
         Ended { outcome: Outcome::Lost, node, connection }
     }
 
-    /// Asks for the coordination keyspace.
-    fn coordinate(&mut self, work: &Coordinate, deadline: Instant) -> Ended {
+    /// Asks for the coordination keyspace. Without an answer the next node is asked next, and a stream is resumed there.
+    fn coordinate(&mut self, ask: impl FnOnce(&mut Gateway) -> Result<Reply, Failure>) -> Ended {
         let node = self.preferred;
         let begin = || (Gateway::new(node), CONNECTIONS.fetch_add(1, Ordering::Relaxed));
         let (gateway, connection) = self.gateway.get_or_insert_with(begin);
-        let (connection, answer) = (*connection, gateway.ask(work, deadline));
+        let (connection, answer) = (*connection, ask(gateway));
+        if answer.is_err() {
+            self.reconnect();
+        }
         let outcome = match answer {
-            Ok(message) => Outcome::Answered(vec![Reply::Bulk(message)]),
-            Err(_) => {
-                self.reconnect();
-                Outcome::Lost
-            }
+            Ok(reply) => Outcome::Answered(vec![reply]),
+            Err(Failure::Refused(fault)) => Outcome::Answered(vec![fault.into()]),
+            Err(Failure::Unknown) => Outcome::Lost,
         };
         Ended { outcome, node: node as u64 + 1, connection }
     }

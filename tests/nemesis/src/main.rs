@@ -26,6 +26,7 @@ mod report;
 mod run;
 mod schedule;
 mod signals;
+mod stream;
 mod tools;
 
 use clap::Parser;

@@ -143,6 +143,19 @@ pub enum Refusal {
         /// Its replication factor.
         replicas: u8,
     },
+    /// What the node holds would have nowhere to go.
+    #[error(
+        "{left} nodes that are not being drained would be left in the regions of namespace {namespace}, whose shards have {replicas} \
+         replicas; add a node there first"
+    )]
+    NeededInRegions {
+        /// The namespace.
+        namespace: String,
+        /// Other nodes that may hold it.
+        left: usize,
+        /// Its replication factor.
+        replicas: usize,
+    },
     /// The shard's namespace is kept in other regions.
     #[error("node {0} is outside of the regions of the shard's namespace")]
     OutsideRegions(u64),

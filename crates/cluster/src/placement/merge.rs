@@ -43,7 +43,7 @@ impl Planner<'_> {
         shards.sort_by_key(|(_, shard)| shard.slots.start);
         let is_cold = |(id, shard): &(ShardId, &ShardRecord)| {
             self.has_majority(shard)
-                && !shard.replicas.iter().any(|node| self.seen.full.contains(node))
+                && !shard.replicas.iter().any(|node| self.seen.disks.contains_key(node))
                 && self.seen.loads.get(&id.0).is_none_or(|load| load.is_cold(self.rules))
         };
         let cold = shards.iter().zip(&shards[1..]).filter(|(left, right)| is_cold(left) && is_cold(right));

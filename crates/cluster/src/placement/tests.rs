@@ -173,38 +173,96 @@ fn of_too_many_replicas_one_of_several_in_a_zone_goes() {
     assert!(moves <= map.shards.len() + 1, "{moves} moves: none is made again in the zone that lost it");
 }
 
-#[test]
-fn a_node_whose_disk_is_full_is_given_nothing() {
-    let mut map = map(&["", "", ""]);
-    map.nodes.insert(4, node(4, ""));
-    let (nobody, dead, full) = (BTreeMap::new(), BTreeMap::from([(3, LONG)]), BTreeSet::from([4]));
-    assert_eq!(plan(&map, Seen { full: &full, ..Seen::from(&nobody) }, &Rules::default()), []);
-    assert_eq!(shortage(&map, Seen { full: &full, ..Seen::from(&dead) }), Some((2, 3)));
-    assert!(settle(&mut map, &nobody) > 0, "with room it gets its share");
+/// These nodes are dead, and the disk of one takes nothing.
+fn troubled(dead: &[u64], node: u64, disk: Disk) -> Survey {
+    let silent = dead.iter().map(|id| (*id, LONG)).collect();
+    Survey { silent, disks: [(node, disk)].into(), ..Survey::default() }
+}
+
+/// The map while shards are on their way to these nodes.
+fn moving<const N: usize>(map: ClusterMap, moves: [(u32, [u64; 3]); N]) -> ClusterMap {
+    moves.into_iter().fold(map, |map, (shard, replicas)| {
+        after(&map, Order::Place { shard, replicas: replicas.into(), epoch: map.shards[&shard].epoch })
+    })
 }
 
 #[test]
-fn what_a_dead_node_held_does_not_wait_for_room() {
-    let mut map = map(&["", "", "", "", ""]);
-    map = map.after(&Order::Place { shard: 2, replicas: vec![1, 2, 4], epoch: 1 }).unwrap().unwrap();
-    let (nobody, dead, full) = (BTreeMap::new(), BTreeMap::from([(3, LONG)]), BTreeSet::from([4]));
-    let rules = Rules { moves_max: 0, ..Rules::default() };
-    assert_eq!(plan(&map, Seen { full: &full, ..Seen::from(&nobody) }, &rules), [], "what is evened out does");
-    let steps = plan(&map, Seen { full: &full, ..Seen::from(&dead) }, &rules);
-    assert_eq!(steps.len(), 1);
-    assert_eq!(steps[0].order, Order::Place { shard: 2, replicas: vec![1, 2, 5], epoch: 2 });
-    assert_eq!(steps[0].reason, "shard 2: the disk of node 4 is full; node 5 takes the replica instead");
-}
-
-#[test]
-fn moves_that_wait_for_room_keep_no_other_one_waiting() {
-    let mut map = map(&["", "", "", "", "", ""]);
-    for (shard, replicas) in [(2, vec![1, 2, 6]), (3, vec![2, 3, 6])] {
-        map = map.after(&Order::Place { shard, replicas, epoch: 1 }).unwrap().unwrap();
+fn a_node_whose_disk_takes_nothing_is_given_nothing() {
+    for disk in [Disk::Full, Disk::Stalled] {
+        let mut map = map(&["", "", ""]);
+        map.nodes.insert(4, node(4, ""));
+        assert_eq!(plan(&map, &troubled(&[], 4, disk), &Rules::default()), []);
+        assert_eq!(shortage(&map, &troubled(&[3], 4, disk)), Some((2, 3)));
+        assert!(settle(&mut map, &BTreeMap::new()) > 0, "when it is well it gets its share");
     }
-    let (dead, full) = (BTreeMap::from([(5, LONG)]), BTreeSet::from([6]));
-    assert_eq!(plan(&map, &dead, &Rules::default()), [], "two move already");
-    assert_eq!(plan(&map, Seen { full: &full, ..Seen::from(&dead) }, &Rules::default()).len(), 2);
+}
+
+#[test]
+fn what_a_dead_node_held_does_not_wait_for_a_disk() {
+    let map = moving(map(&["", "", "", "", ""]), [(2, [1, 2, 4])]);
+    let rules = Rules { moves_max: 0, ..Rules::default() };
+    for (disk, said) in [(Disk::Full, "is full"), (Disk::Stalled, "stands still")] {
+        assert_eq!(plan(&map, &troubled(&[], 4, disk), &rules), [], "what is evened out does");
+        let order = Order::Place { shard: 2, replicas: vec![1, 2, 5], epoch: 2 };
+        let reason = format!("shard 2: the disk of node 4 {said}; node 5 takes the replica instead");
+        assert_eq!(plan(&map, &troubled(&[3], 4, disk), &rules), [Step { order, reason }]);
+    }
+}
+
+#[test]
+fn moves_that_wait_for_a_disk_keep_no_other_one_waiting() {
+    let map = after(&moving(map(&[""; 6]), [(2, [1, 2, 6]), (3, [2, 3, 6])]), Order::Drain { node: 5 });
+    assert_eq!(plan(&map, &BTreeMap::new(), &Rules::default()), [], "two move already");
+    for disk in [Disk::Full, Disk::Stalled] {
+        assert_eq!(plan(&map, &troubled(&[], 6, disk), &Rules::default()).len(), 2);
+    }
+}
+
+#[test]
+fn repairs_wait_for_each_other_only() {
+    let mut map = moving(map(&[""; 6]), [(2, [1, 2, 6]), (3, [2, 3, 6])]);
+    let dead = BTreeMap::from([(5, LONG)]);
+    let steps = plan(&map, &dead, &Rules::default());
+    assert_eq!(steps.len(), 2);
+    steps.into_iter().for_each(|step| map = after(&map, step.order));
+    assert_eq!(plan(&map, &dead, &Rules::default()), []);
+}
+
+#[test]
+fn repairs_that_a_stalled_voter_holds_up_keep_no_other_one_waiting() {
+    // Both come from nodes 3, 4 and 5.
+    let map = moving(map(&[""; 6]), [(4, [3, 4, 1]), (10, [3, 4, 2])]);
+    assert_eq!(plan(&map, &BTreeMap::from([(5, LONG)]), &Rules::default()), []);
+    let steps = plan(&map, &troubled(&[5], 4, Disk::Stalled), &Rules::default());
+    let can_end = |step: &Step| matches!(&step.order, Order::Place { replicas, .. } if !replicas.contains(&4));
+    assert!(steps.len() == 2 && steps.iter().all(can_end), "{steps:?}");
+}
+
+#[test]
+fn only_a_repair_crowds_a_zone_for_a_node_that_may_soon_be_back() {
+    let mut map = map(&["a", "a", "b", "b", "c", "c"]);
+    settle(&mut map, &BTreeMap::new());
+    let rules = Rules::default();
+    let drained = after(&map, Order::Drain { node: 1 });
+    assert_eq!(plan(&drained, &BTreeMap::from([(2, Duration::ZERO)]), &rules), []);
+    assert_eq!(settle(&mut drained.clone(), &troubled(&[], 2, Disk::Stalled)), 0);
+    assert_eq!(plan(&drained, &BTreeMap::new(), &rules).len(), 2);
+    assert_eq!(plan(&map, &troubled(&[1], 2, Disk::Stalled), &rules).len(), 2);
+}
+
+#[test]
+fn what_waits_for_a_pause_or_for_other_moves_is_foreseen() {
+    let (nobody, rules) = (BTreeMap::new(), Rules::default());
+    let mut map = after(&map(&["", "", "", ""]), Order::Drain { node: 4 });
+    let first = plan(&map, &nobody, &rules);
+    assert_eq!(foresee(&after(&map, Order::Pause), &nobody, &rules), first);
+    first.into_iter().for_each(|step| map = after(&map, step.order));
+    assert_eq!(plan(&map, &nobody, &rules), []);
+    let foreseen = foresee(&map, &nobody, &rules);
+    for (shard, record) in map.shards.clone().into_iter().filter(|(_, record)| record.moving) {
+        map = after(&map, Order::Placed { shard, epoch: record.epoch });
+    }
+    assert_eq!((foreseen.len(), &foreseen), (2, &plan(&map, &nobody, &rules)));
 }
 
 #[test]

@@ -14,7 +14,8 @@ fn fleet(size: usize, total: &Load, replicas: usize) -> Fleet {
         disk_used: total.disk_used / size as u64,
         disk_total: DISK,
     };
-    Fleet { nodes: (1..=size as u64).map(|id| (id, Some(load))).collect(), draining: BTreeMap::new(), replicas }
+    let nodes = (1..=size as u64).map(|id| (id, Some(load))).collect();
+    Fleet { nodes, spare: Some(size as u64), replicas, ..Fleet::default() }
 }
 
 fn cpu(total: f64) -> Load {
@@ -142,8 +143,22 @@ fn nobody_leaves_while_something_is_in_doubt() {
     });
     assert_eq!(leaving, "5 nodes are enough; node 6 is leaving");
     assert_eq!(reason(|fleet| fleet.replicas = 5), "5 nodes are enough, and the least");
+    assert_eq!(reason(|fleet| fleet.spare = None), "5 nodes are enough; each is needed in its zone or region");
     let full = reason(|fleet| fleet.nodes.values_mut().flatten().for_each(|load| load.disk_used = 700_000));
     assert_eq!(full, "5 nodes are needed; with one less: disk at 88 % of each node, the limit is 72 %");
+}
+
+#[test]
+fn a_dead_node_is_replaced_and_then_leaves() {
+    let (policy, mut history) = (by_cpu(), History::default());
+    let mut decide = |living: usize, minute: u32| {
+        let fleet = Fleet { dead: [9].into(), ..fleet(living, &cpu(0.5), 3) };
+        decide(&policy, &mut history, &fleet, MINUTE * minute)
+    };
+    assert_eq!(decide(2, 0), Decision { nodes: 3, remove: None, reason: "3 nodes are the least".into() });
+    assert_eq!(decide(3, 1).reason, "3 nodes would do; node 9, which is dead, leaves if they do for 600 s more");
+    let gone = decide(3, 11);
+    assert_eq!((gone.nodes, gone.remove), (3, Some(9)));
 }
 
 /// Otherwise a node would be kept because it leaves, and leave again after the next cool-down.
@@ -151,7 +166,7 @@ fn nobody_leaves_while_something_is_in_doubt() {
 fn data_that_move_do_not_count_twice() {
     let holds = |disk_used| Some(Load { disk_used, disk_total: DISK, ..Load::default() });
     let (policy, mut history) = (Policy::default(), History::default());
-    let mut fleet = Fleet { replicas: 3, ..Fleet::default() };
+    let mut fleet = Fleet { spare: Some(4), replicas: 3, ..Fleet::default() };
     fleet.nodes = (1..=4).map(|id| (id, holds(450_000))).collect();
     assert_eq!(decide(&policy, &mut history, &fleet, Duration::ZERO).remove, None);
     assert_eq!(decide(&policy, &mut history, &fleet, MINUTE * 10).remove, Some(4));

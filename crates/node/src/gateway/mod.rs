@@ -39,7 +39,7 @@ pub use access::{AccessLog, KnownUsers};
 pub use action::{Action, Finish, Outcome, Turn};
 pub use clients::{Client, ClientKind, Clients, Closer, Filter, Profile};
 pub use context::{Context, Facts, Gateway, Usage};
-pub use observe::{Call, LatencyEvents, Monitors, SlowLog, Stats, Tally};
+pub use observe::{Call, Histogram, LatencyEvents, Monitors, SlowLog, Stats, Tally};
 pub use pause::{Held, Pauses};
 pub use pipeline::{Answer, Blocked, Delivered, Pipeline, Way};
 pub use route::read;

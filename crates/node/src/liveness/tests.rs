@@ -27,6 +27,13 @@ fn who_stood_still_hears_the_others_before_it_judges_them() {
     assert!((2..=8).any(|n| silent(&mut liveness, 60_000 + 100 * n)), "half a second later it is silence");
 }
 
+#[test]
+fn a_node_that_was_never_heard_is_silent_for_as_long_as_it_is_watched() {
+    let (mut liveness, begun) = (liveness(1, [NodeId(2)]), Mono(1_000_000_000));
+    (0..=400).for_each(|tick| liveness.tick(begun + HEARTBEAT * tick, &mut Vec::new()));
+    assert_eq!(liveness.silent_for(NodeId(2), begun + HEARTBEAT * 400), Some(Duration::from_secs(40)));
+}
+
 /// Nodes that tell each other how they are, over links of any length.
 struct Cluster {
     nodes: Vec<Liveness>,

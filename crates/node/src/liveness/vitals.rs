@@ -1,6 +1,7 @@
 //! What this node measures of itself and of its way to the others, and what follows from that and from what they say.
 
 use super::{Liveness, LivenessOutput, Peer};
+use crate::gateway::Histogram;
 use cluster::vitals::{Sign, Trouble, signs};
 use cluster::{Fitness, Vitals};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +33,8 @@ pub struct Health {
     pub vitals: Option<Arc<Vitals>>,
     /// What a round trip from here takes.
     pub round_trip: Option<Duration>,
+    /// What each one took; `None` for this node.
+    pub all_round_trips: Option<Arc<Histogram>>,
     /// Trouble that was seen for a while, and since when.
     pub troubles: Vec<(Sign, Mono)>,
 }
@@ -45,7 +48,9 @@ impl Peer {
         }
         (self.answered, self.unanswered) = (echo, Duration::ZERO);
         if let Some(held) = held_us.map(Duration::from_micros) {
-            self.round_trips.add(now.since(Mono(echo)).saturating_sub(held));
+            let time = now.since(Mono(echo)).saturating_sub(held);
+            self.round_trips.add(time);
+            self.all_round_trips.add(time);
         }
     }
 
@@ -83,6 +88,7 @@ impl Liveness {
             fitness: peer.map_or_else(mine, |peer| (peer.fitness, peer.fitness_since)),
             vitals: if is_me { Some(Arc::new(self.vitals())) } else { peer.and_then(|peer| peer.vitals.clone()) },
             round_trip: peer.and_then(|peer| peer.round_trips.median()),
+            all_round_trips: peer.map(|peer| peer.all_round_trips.clone()),
             troubles: self.judge.troubles().filter(|(s, _)| s.node == node).map(|(s, at)| (s.clone(), at)).collect(),
         }
     }

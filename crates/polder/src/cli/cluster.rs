@@ -16,7 +16,7 @@ pub struct ClusterArgs {
 
 #[derive(Subcommand, Debug)]
 pub enum ClusterCommand {
-    /// Say which replicas move and which would be next, with the reasons
+    /// Say which replicas move, which would be next and which moved lately, with the reasons
     Plan,
     /// Move everything away from a node, so that it can be switched off
     Drain {
@@ -67,7 +67,7 @@ pub enum ClusterCommand {
     },
     /// Go on without nodes that are gone for good and held the majority of some shards; explains first what is lost
     Recover(RecoverArgs),
-    /// Move nothing unless it is ordered
+    /// Begin no move until `resume`, also none to repair or to drain
     Pause,
     /// Let the rules place replicas again
     Resume,

@@ -43,7 +43,7 @@ pub enum News {
 /// What is asked of an actuator. It may be asked the same again: what is done already is done.
 #[derive(Clone, Copy, Debug)]
 pub struct Wish<'a> {
-    /// How many nodes shall run.
+    /// How many nodes there shall be, with those that are dead and were not switched off yet.
     pub nodes: usize,
     /// Why.
     pub reason: &'a str,

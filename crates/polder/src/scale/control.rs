@@ -103,6 +103,7 @@ impl Controller {
         }
         let size = fleet.nodes.len();
         let what = match decision.remove {
+            Some(node) if fleet.dead.contains(&node) => format!("{size} nodes, dead node {node} leaves"),
             Some(node) => format!("{size} → {} nodes, node {node} leaves", decision.nodes),
             None if decision.nodes > size => format!("{size} → {} nodes", decision.nodes),
             None => format!("{size} nodes"),
@@ -145,8 +146,8 @@ impl Controller {
             self.asked = None;
             return Ok(());
         }
-        // Those that somebody else drains run on until he is done with them.
-        let nodes = decision.nodes + map.draining.len();
+        // Machines that are dead, or that somebody else drains, are there until they are switched off.
+        let nodes = decision.nodes + map.nodes.len() - size;
         if self.asked.is_some_and(|(asked, at)| asked >= nodes && at.elapsed() < START_PATIENCE) {
             return Ok(());
         }

@@ -182,6 +182,7 @@ fn fleet(nodes: &BTreeMap<u64, Phase>, load: u64, serving: u64, replicas: usize)
             }
         }
     }
+    fleet.spare = fleet.nodes.keys().next_back().copied();
     fleet
 }
 

@@ -1,10 +1,11 @@
 //! What the nodes have to do: their metrics, read again and again.
 
-use crate::admin::ANSWER_LIMIT;
+use crate::admin::{self, ANSWER_LIMIT};
 use crate::http;
+use crate::status::Status;
 use server::ClusterMap;
 use server::scaling::{Fleet, Load};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::thread;
 use std::time::Instant;
 
@@ -55,6 +56,17 @@ fn ask(address: &str) -> Option<Reading> {
     Reading::parse(&response.body, Instant::now())
 }
 
+/// Nodes that do not answer here, and are dead for one that does: a controller that is cut off from some replaces nobody.
+fn dead(map: &ClusterMap, answers: &BTreeMap<u64, Option<Reading>>) -> BTreeSet<u64> {
+    let answered = |id: u64| answers.get(&id).is_some_and(Option::is_some);
+    if map.nodes.keys().all(|id| answered(*id)) {
+        return BTreeSet::new();
+    }
+    let mut witnesses = map.nodes.iter().filter(|(id, _)| answered(**id));
+    let status: Status = witnesses.find_map(|(_, node)| admin::get(&node.http, "/status").ok()).unwrap_or_default();
+    status.nodes.iter().filter(|node| node.state == "dead" && !answered(node.id)).map(|node| node.id).collect()
+}
+
 /// The latest readings of each node.
 #[derive(Debug, Default)]
 pub struct Meter {
@@ -71,11 +83,17 @@ impl Meter {
             asked.into_iter().map(|(id, answer)| (id, answer.join().ok().flatten())).collect()
         });
         self.readings.retain(|id, _| map.nodes.contains_key(id));
-        let mut fleet = Fleet { replicas: map.largest_factor(), ..Fleet::default() };
+        let dead = dead(map, &answers);
+        let mut fleet = Fleet { spare: map.first_to_leave(), replicas: map.largest_factor(), ..Fleet::default() };
         for (id, answer) in answers {
             let load = self.add(id, answer);
-            let nodes = if map.draining.contains(&id) { &mut fleet.draining } else { &mut fleet.nodes };
-            nodes.insert(id, load);
+            if map.draining.contains(&id) {
+                fleet.draining.insert(id, load);
+            } else if dead.contains(&id) {
+                fleet.dead.insert(id);
+            } else {
+                fleet.nodes.insert(id, load);
+            }
         }
         fleet
     }

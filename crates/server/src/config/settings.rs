@@ -156,7 +156,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     row("placement.repair_after", duration(ms(1_000), ms(24 * 3_600_000)), "30s",
         "How long a node may be silent before its replicas are made anew on others, where there are any. Longer than a restart takes."),
     row("placement.moves", Kind::Count { min: 0, max: 1_000 }, "2",
-        "Shards that move from node to node at a time. 0: none moves or is split, unless somebody orders it."),
+        "Shards that move from node to node at a time; repairs wait for each other only. 0: none is moved, repaired or split by itself."),
     row("placement.bandwidth", size(MIB, 1024 * GIB), "256MiB",
         "What a node receives per second at most for replicas that are made anew on it. Less leaves more of the network and the disks to clients, and a node that died is replaced later."),
     row("placement.split_above", size(0, 1024 * GIB), "0B",

@@ -4,6 +4,7 @@
 //! learn the size of its storage. The HTTP library refuses that, though nothing here reads the name. So the URL is made a
 //! name while it passes, in the first request of a connection: those behind it refer to that one.
 
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::pin::Pin;
@@ -49,7 +50,23 @@ impl<S> Connection<S> {
     }
 }
 
+impl<S: AsyncRead + Unpin> Connection<S> {
+    /// Completes when the client has said enough to tell which version of HTTP it speaks. It is all still there to be read.
+    pub async fn greeted(&mut self) -> io::Result<()> {
+        while let Some(beginning) = self.beginning.as_mut().filter(|b| !b.is_over && b.bytes.len() < PREFACE.len()) {
+            poll_fn(|cx| beginning.poll_extend(&mut self.stream, cx)).await?;
+        }
+        Ok(())
+    }
+}
+
 impl Beginning {
+    fn poll_extend(&mut self, stream: &mut (impl AsyncRead + Unpin), cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut space = [0; READ_BYTES];
+        let mut read = ReadBuf::new(&mut space);
+        Pin::new(stream).poll_read(cx, &mut read).map_ok(|()| self.extend(read.filled()))
+    }
+
     fn extend(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
         self.is_over = bytes.is_empty() || self.bytes.len() > BEGINNING_MAX;
@@ -149,10 +166,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Connection<S> {
                 this.beginning = None;
                 break;
             }
-            let mut space = [0; READ_BYTES];
-            let mut read = ReadBuf::new(&mut space);
-            ready!(Pin::new(&mut this.stream).poll_read(cx, &mut read))?;
-            beginning.extend(read.filled());
+            ready!(beginning.poll_extend(&mut this.stream, cx))?;
         }
         Pin::new(&mut this.stream).poll_read(cx, buffer)
     }
@@ -214,7 +228,10 @@ mod tests {
             client.write_all(sent).await.unwrap();
             drop(client);
         };
-        tokio::join!(send, async { server.read_to_end(&mut found).await.unwrap() });
+        tokio::join!(send, async {
+            server.greeted().await.unwrap();
+            server.read_to_end(&mut found).await.unwrap()
+        });
         found
     }
 

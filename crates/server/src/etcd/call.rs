@@ -3,6 +3,7 @@
 use super::auth::unexpired;
 use super::header::Headed;
 use super::port::{Port, addressed};
+use super::ranges;
 use super::status::{internal, is_refusal, no_keyspace, of_fault, of_text};
 use super::watch::Watching;
 use crate::clock;
@@ -19,7 +20,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use stdx::{Mono, ShardId};
+use stdx::{Mono, NodeId, ShardId};
 use storage::Replica;
 use tonic::Status;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -51,6 +52,8 @@ pub struct Api {
     /// The highest term that was told to anybody.
     term: AtomicU64,
     calls: AtomicU64,
+    /// Writes that the cluster could not carry out, or not in time.
+    pub failed_writes: AtomicU64,
 }
 
 /// One request of a client.
@@ -77,6 +80,7 @@ impl Api {
             shard,
             term: AtomicU64::new(1),
             calls: AtomicU64::new(FIRST_CALL),
+            failed_writes: AtomicU64::new(0),
         }
     }
 
@@ -88,6 +92,11 @@ impl Api {
     /// Whether the keyspace was not deleted.
     pub fn exists(&self) -> bool {
         !self.node.shared.table().map.is_gone(self.shard)
+    }
+
+    /// Whether a node is to hold a replica of the keyspace.
+    pub fn votes(&self, node: NodeId) -> bool {
+        self.node.shared.table().map.hosts(node, self.shard)
     }
 
     /// Bytes that the keyspace may hold.
@@ -119,7 +128,11 @@ impl Api {
             Coordinate::Events { wait_ms, .. } => Duration::from_millis(u64::from(*wait_ms)),
             _ => Duration::ZERO,
         };
-        let refusal = |fault| if self.exists() { of_fault(&fault) } else { no_keyspace(&self.name) };
+        let writes = !work.is_read();
+        let refusal = |fault| {
+            self.failed_writes.fetch_add(u64::from(writes), Relaxed);
+            if self.exists() { of_fault(&fault) } else { no_keyspace(&self.name) }
+        };
         decode(self.answer(work, by, patience).await.map_err(refusal)?)
     }
 
@@ -129,7 +142,7 @@ impl Api {
             return Ok(reply);
         }
         let mut deliveries = Vec::new();
-        // Nothing but the answer is ever put into this mailbox, and it comes by the deadline.
+        // Nothing but the answer is ever put into this mailbox, and it comes by the deadline, or when a long range is read.
         poll_fn(|cx| mailbox.poll(cx, &mut deliveries)).await;
         deliveries.pop().map_or(Err(Fault::Deadline), |delivery| delivery.answer)
     }
@@ -150,6 +163,7 @@ impl Api {
         let table = self.node.shared.table();
         let shard = self.shard(&table).ok_or(Fault::NoLeader)?;
         if patience.is_zero()
+            && !ranges::is_range(&work)
             && let Some(reply) = read(shard, &work, by, now)
         {
             return Ok(Some(reply));
@@ -166,6 +180,7 @@ impl Api {
             work: Work::Coordinate(work),
         };
         let task = Task::new(request, now, Waiter::Client { mailbox: mailbox.clone(), slot: 0, part: 0 });
+        let Some(task) = ranges::take(&self.node, task) else { return Ok(None) };
         let mut wakes = Wakes::default();
         if shard.local.is_some() && (by == By::Here || shard.leader() == Some(self.node.id)) {
             self.node.submit_local(shard.worker, vec![task], &mut wakes);

@@ -5,6 +5,7 @@ use super::status::{self, not_here};
 use cluster::{DEFAULT_KEYSPACE, NodeRecord, Order};
 use etcd::Error;
 use etcd::etcdserverpb::*;
+use stdx::NodeId;
 use tonic::Status;
 
 /// What to do instead of adding members here.
@@ -14,21 +15,21 @@ fn urls(address: &str) -> Vec<String> {
     if address.is_empty() { Vec::new() } else { vec![format!("http://{address}")] }
 }
 
-fn member(id: u64, record: &NodeRecord) -> Member {
+fn member(call: &Call, id: u64, record: &NodeRecord) -> Member {
     Member {
         id,
         name: format!("n{id}"),
         peer_ur_ls: urls(&record.peer),
         client_ur_ls: urls(&record.etcd),
-        is_learner: false,
+        is_learner: !call.api.votes(NodeId(id)),
     }
 }
 
 fn members(call: &Call) -> Vec<Member> {
-    call.api.node.shared.table().map.nodes.iter().map(|(id, record)| member(*id, record)).collect()
+    call.api.node.shared.table().map.nodes.iter().map(|(id, record)| member(call, *id, record)).collect()
 }
 
-/// The nodes. A member's number is the node's.
+/// The nodes. A member's number is the node's; one without a replica of the keyspace has no vote, which clients know of learners.
 pub async fn member_list(call: Call, _: MemberListRequest) -> Result<MemberListResponse, Status> {
     Ok(MemberListResponse { header: None, members: members(&call) })
 }

@@ -1,6 +1,7 @@
 //! Connections of the etcd port: HTTP/2 for gRPC, HTTP/1 for JSON.
 
 use super::authority;
+use super::intake::PATIENCE;
 use super::rpc::Service;
 use super::streams::Streams;
 use crate::client::told;
@@ -56,6 +57,12 @@ async fn connection(stream: TcpStream, service: Service, mut stop: watch::Receiv
     if stream.set_nodelay(true).is_err() {
         return;
     }
+    // The limits below begin only when it is known which of them apply.
+    let mut stream = authority::Connection::new(stream);
+    tokio::select! {
+        greeted = tokio::time::timeout(PATIENCE, stream.greeted()) => if !matches!(greeted, Ok(Ok(()))) { return },
+        () = told(&mut stop) => return,
+    }
     let mut streams = Streams::default();
     let mut builder = Builder::new(streams.begun());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
@@ -68,7 +75,7 @@ async fn connection(stream: TcpStream, service: Service, mut stop: watch::Receiv
         .initial_connection_window_size(WINDOW_BYTES)
         .keep_alive_interval(ALIVE_INTERVAL)
         .keep_alive_timeout(ALIVE_TIMEOUT);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(authority::Connection::new(stream)), service));
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {
         ended = streams.serve(connection.as_mut()) => ended,
         () = told(&mut stop) => {

@@ -22,7 +22,8 @@ fn missing() -> Status {
 
 pub async fn campaign(call: Call, request: CampaignRequest) -> Result<CampaignResponse, Status> {
     let CampaignRequest { name, lease, value } = request;
-    let place = line::wait_turn(&call, &name, lease, value).await?;
+    // Unlike a lock, it is answered with the revision at which it began to wait, as in etcd.
+    let (place, _) = line::wait_turn(&call, &name, lease, value).await?;
     let leader = LeaderKey { name, key: place.key, rev: place.created, lease: place.lease };
     Ok(CampaignResponse { header: line::at(place.created), leader: Some(leader) })
 }

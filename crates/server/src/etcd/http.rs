@@ -1,4 +1,4 @@
-//! What is asked of an etcd member over plain HTTP: its version, its health, its metrics.
+//! What is asked of an etcd member over plain HTTP: its version and its health.
 
 use super::call::{Api, By};
 use super::port::Port;
@@ -10,14 +10,13 @@ use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use cluster::DEFAULT_KEYSPACE;
 use command::Coordinate;
-use etcd::etcdserverpb::{RangeRequest, RangeResponse, StatusResponse};
-use std::fmt::Write as _;
+use etcd::etcdserverpb::{RangeRequest, RangeResponse};
 use std::sync::Arc;
 
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
 /// The keyspace that is asked about: `?keyspace=NAME`, or the default one.
-pub struct About(Arc<Api>);
+pub struct About(pub Arc<Api>);
 
 impl FromRequestParts<Arc<Port>> for About {
     type Rejection = (StatusCode, String);
@@ -69,33 +68,6 @@ pub async fn ready(About(api): About) -> Response {
         Ok(()) => "ok\n".into_response(),
         Err(status) => (StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", status.message())).into_response(),
     }
-}
-
-/// `GET /metrics`: under the names that etcd's own alerts use.
-pub async fn metrics(About(api): About) -> Response {
-    let size = api.ask::<StatusResponse>(Coordinate::Status, By::Here).await.unwrap_or_default();
-    let (watchers, slow) = api.watching.count();
-    let table = api.node.shared.table();
-    let shard = api.shard(&table);
-    let leader = shard.and_then(|s| s.leader());
-    let mut out = String::new();
-    let mut line = |name: &str, kind: &str, help: &str, value: u64| {
-        // Writing to a String cannot fail.
-        let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
-    };
-    let bytes = |n: i64| u64::try_from(n).unwrap_or(0);
-    line("etcd_server_has_leader", "gauge", "Whether a leader is known.", u64::from(leader.is_some()));
-    line("etcd_server_is_leader", "gauge", "Whether this node leads.", u64::from(leader == Some(api.node.id)));
-    line("etcd_server_proposals_applied_total", "gauge", "Entries applied.", shard.map_or(0, |s| s.applied()));
-    line("etcd_server_proposals_committed_total", "gauge", "Entries committed.", shard.map_or(0, |s| s.committed()));
-    line("etcd_mvcc_db_total_size_in_bytes", "gauge", "Bytes of keys, values and history.", bytes(size.db_size));
-    line("etcd_mvcc_db_total_size_in_use_in_bytes", "gauge", "The same.", bytes(size.db_size_in_use));
-    line("etcd_server_quota_backend_bytes", "gauge", "Bytes at which writes are refused.", api.quota_bytes());
-    line("etcd_debugging_mvcc_watcher_total", "gauge", "Watchers.", watchers as u64);
-    line("etcd_debugging_mvcc_slow_watcher_total", "gauge", "Watchers behind.", slow as u64);
-    line("process_resident_memory_bytes", "gauge", "Resident memory.", api.node.gateway.usage().resident);
-    api.port.meter.write(&mut out);
-    ([("content-type", "text/plain; version=0.0.4")], out).into_response()
 }
 
 #[cfg(test)]

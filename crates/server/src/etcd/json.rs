@@ -1,9 +1,11 @@
 //! The JSON form, as etcd's gateway has it: one object for an answer, a line for each answer of a stream.
 
+use super::intake::check_length;
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Code, Status};
@@ -36,12 +38,12 @@ enum Line<'a, T> {
 }
 
 /// The request in a body; what stands behind it is not read, as in etcd. An empty body asks with nothing but defaults.
-pub fn request<T: DeserializeOwned + Default>(body: &[u8]) -> Result<T, Status> {
+pub fn request<T: DeserializeOwned + Message + Default>(body: &[u8]) -> Result<T, Status> {
     each(body).next().unwrap_or_else(|| Ok(T::default()))
 }
 
 /// The requests of a stream in a body, one after the other. An empty body is one with nothing but defaults.
-pub fn requests<T: DeserializeOwned + Default>(body: &[u8]) -> Result<Vec<T>, Status> {
+pub fn requests<T: DeserializeOwned + Message + Default>(body: &[u8]) -> Result<Vec<T>, Status> {
     let all = each(body).take(REQUESTS_MAX + 1).collect::<Result<Vec<T>, _>>()?;
     match all.len() {
         0 => Ok(vec![T::default()]),
@@ -50,9 +52,12 @@ pub fn requests<T: DeserializeOwned + Default>(body: &[u8]) -> Result<Vec<T>, St
     }
 }
 
-fn each<T: DeserializeOwned>(body: &[u8]) -> impl Iterator<Item = Result<T, Status>> {
+fn each<T: DeserializeOwned + Message>(body: &[u8]) -> impl Iterator<Item = Result<T, Status>> {
     let all = serde_json::Deserializer::from_slice(body).into_iter::<T>();
-    all.map(|request| request.map_err(|error| Status::invalid_argument(error.to_string())))
+    all.map(|request| {
+        let request = request.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        check_length(request.encoded_len()).map(|()| request)
+    })
 }
 
 /// An answer.

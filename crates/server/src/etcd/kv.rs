@@ -2,7 +2,6 @@
 
 use super::call::Call;
 use super::rpc::{Answers, Requests, from_task};
-use super::status::internal;
 use command::Coordinate;
 use etcd::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
@@ -21,12 +20,8 @@ pub async fn read(call: &Call, request: RangeRequest, page_bytes: u32) -> Result
     if here { call.ask_here(work).await } else { call.ask(work).await }
 }
 
-/// Many keys may take long, for which the other calls of the connection need not wait.
 pub async fn range(call: Call, request: RangeRequest) -> Result<RangeResponse, Status> {
-    if request.range_end.is_empty() {
-        return read(&call, request, 0).await;
-    }
-    tokio::spawn(async move { read(&call, request, 0).await }).await.map_err(|e| internal(&e))?
+    read(&call, request, 0).await
 }
 
 /// A range in parts, all at the revision of the first. No more than two parts are in memory.
@@ -57,7 +52,7 @@ pub async fn range_stream(
 pub fn after(request: &RangeRequest, part: &RangeResponse) -> Option<RangeRequest> {
     let last = part.kvs.last().filter(|_| part.more && !request.range_end.is_empty())?;
     let taken = i64::try_from(part.kvs.len()).ok()?;
-    if request.limit != 0 && taken >= request.limit {
+    if request.limit > 0 && taken >= request.limit {
         return None;
     }
     let mut key = last.key.to_vec();
@@ -65,7 +60,7 @@ pub fn after(request: &RangeRequest, part: &RangeResponse) -> Option<RangeReques
     let revision = part.header.as_ref().map_or(0, |h| h.revision);
     Some(RangeRequest {
         key: key.into(),
-        limit: if request.limit == 0 { 0 } else { request.limit - taken },
+        limit: if request.limit > 0 { request.limit - taken } else { 0 },
         revision: if request.revision > 0 { request.revision } else { revision },
         ..request.clone()
     })
@@ -104,5 +99,12 @@ mod tests {
         };
         assert_eq!([-1, 0, 5].map(|revision| next(revision).revision), [9, 9, 5]);
         assert_eq!(next(0).key, "a\0");
+    }
+
+    #[test]
+    fn parts_end_at_a_limit_above_zero() {
+        let part = RangeResponse { kvs: vec![KeyValue::default(); 2], more: true, ..Default::default() };
+        let left = |limit| after(&RangeRequest { range_end: "\0".into(), limit, ..Default::default() }, &part);
+        assert_eq!([-1, 0, 2, 5].map(|limit| left(limit).map(|next| next.limit)), [Some(0), Some(0), None, Some(3)]);
     }
 }

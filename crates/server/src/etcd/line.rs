@@ -99,7 +99,8 @@ pub async fn leave(call: &Call, key: Bytes, created: i64) -> Result<TxnResponse,
 }
 
 /// Joins the line `name` with `value` and waits for the turn. One who is in the line already, with the same lease, keeps the place.
-pub async fn wait_turn(call: &Call, name: &[u8], lease: i64, value: Bytes) -> Result<Place, Status> {
+/// Gives the place, and a revision at which it had the turn.
+pub async fn wait_turn(call: &Call, name: &[u8], lease: i64, value: Bytes) -> Result<(Place, i64), Status> {
     let lease = if lease == 0 { grant(call).await? } else { lease };
     let place = join(call, name, lease, value).await?;
     let mut leaving = Leaving { call: call.clone(), place: Some(place.clone()) };
@@ -109,11 +110,11 @@ pub async fn wait_turn(call: &Call, name: &[u8], lease: i64, value: Bytes) -> Re
     }
     // The lease may have ended while the others left.
     let own = RangeRequest { key: place.key.clone(), ..Default::default() };
-    let (_, own) = range(call, own).await?;
+    let (revision, own) = range(call, own).await?;
     // The client gets the place, or it is gone.
     leaving.place = None;
     match own {
-        Some(kv) if kv.create_revision == place.created => Ok(place),
+        Some(kv) if kv.create_revision == place.created => Ok((place, revision)),
         _ => Err(Status::unknown("mutex: session is expired")),
     }
 }

@@ -33,6 +33,7 @@ pub async fn status(call: Call, _: StatusRequest) -> Result<StatusResponse, Stat
         raft_term: shard.term(),
         raft_applied_index: shard.applied(),
         errors,
+        is_learner: !call.api.votes(call.api.node.id),
         db_size_quota: quota(&call),
         ..size
     })
@@ -65,7 +66,8 @@ pub async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResponse, S
 }
 
 /// Nothing to do: space is given back all the time.
-pub async fn defragment(_: Call, _: DefragmentRequest) -> Result<DefragmentResponse, Status> {
+pub async fn defragment(call: Call, _: DefragmentRequest) -> Result<DefragmentResponse, Status> {
+    tracing::info!(keyspace = %call.api.name, "there is nothing to defragment: space is given back all the time");
     Ok(DefragmentResponse::default())
 }
 

@@ -22,6 +22,7 @@ mod connections;
 mod election;
 mod header;
 mod http;
+mod intake;
 mod json;
 mod kv;
 mod lease;
@@ -29,7 +30,9 @@ mod line;
 mod lock;
 mod maintenance;
 mod meter;
+mod metrics;
 mod port;
+pub mod ranges;
 mod rpc;
 mod snapshot;
 mod status;
@@ -64,7 +67,7 @@ fn service(port: &Arc<Port>) -> Service {
         .route("/health", get(http::health))
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(http::ready))
-        .route("/metrics", get(http::metrics))
+        .route("/metrics", get(metrics::metrics))
         .with_state(port.clone());
     methods(Methods::new(port.clone())).into_service(plain)
 }

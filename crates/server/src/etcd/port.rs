@@ -5,6 +5,7 @@
 
 use super::auth::Hashing;
 use super::call::Api;
+use super::intake::Room;
 use super::meter::Meter;
 use super::snapshot;
 use super::status::no_keyspace;
@@ -27,6 +28,8 @@ pub struct Port {
     pub node: Arc<Node>,
     /// Calls by method and outcome.
     pub meter: Meter,
+    /// For requests that have arrived in part.
+    pub room: Arc<Room>,
     /// Snapshots that may still be begun.
     pub snapshots: Arc<Semaphore>,
     /// The turn to hash a keyspace: a hash reads everything, and keeps it from being given back meanwhile.
@@ -42,6 +45,7 @@ impl Port {
         Port {
             node,
             meter: Meter::default(),
+            room: Arc::default(),
             snapshots: Arc::new(Semaphore::new(snapshot::AT_ONCE_MAX)),
             hash_turn: Arc::new(Semaphore::new(1)),
             hashing: Hashing::default(),

@@ -6,18 +6,22 @@
 //! Most calls are for unary methods over gRPC, and small. They are found by name and served by `unary`; everything else
 //! goes through a router, and over gRPC through tonic, which cost more than such a call.
 
-use super::call::Call;
+use super::call::{Api, Call};
 use super::codec::Frugal;
 use super::header::Headed;
+use super::intake::Intake;
 use super::json;
+use super::meter::Handling;
 use super::port::Port;
-use super::unary::{self, MESSAGE_BYTES_MAX, Outgoing};
+use super::status::internal;
+use super::unary::{self, Outgoing};
 use axum::Router;
-use axum::body::{Body, Bytes};
-use axum::extract::{DefaultBodyLimit, Request};
-use axum::http::{HeaderMap, Method};
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::Method;
 use axum::response::Response;
 use axum::routing::{MethodRouter, post};
+use futures_util::stream;
 use hyper::body::Incoming;
 use hyper_util::service::TowerToHyperService;
 use prost::Message;
@@ -27,15 +31,14 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::task::{Poll, ready};
 use tokio::sync::mpsc::Receiver;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
+use tonic::Status;
 use tonic::server::{Grpc, StreamingService};
-use tonic::{Code, Status};
 
-/// The same as `MESSAGE_BYTES_MAX` in JSON, where bytes are base64.
-const BODY_BYTES_MAX: usize = 3 << 20;
 /// Where the JSON form is found: under the names that clients of different ages use.
 const VERSIONS: [&str; 3] = ["v3", "v3beta", "v3alpha"];
 
@@ -55,6 +58,51 @@ impl<T: Message + Default + DeserializeOwned + 'static> Asks for T {}
 /// What an answer is.
 pub trait Tells: Message + Headed + Serialize + 'static {}
 impl<T: Message + Headed + Serialize + 'static> Tells for T {}
+
+/// Why the requests of a stream ended, if they could not be read.
+type Broken = Arc<OnceLock<Box<Status>>>;
+
+/// The requests of a stream over gRPC. They are not left to tonic, which would keep room for the largest one that was announced for as long as the stream lasts.
+fn requests<Q: Asks>(intake: Intake<Body>, broken: Broken) -> Requests<Q> {
+    Box::pin(stream::unfold(Some((intake, broken)), |open| async move {
+        let (mut intake, broken) = open?;
+        // Fields are copied: a watcher's key is not to keep in memory what came with it.
+        let decode = |message: bytes::Bytes| Q::decode(&message[..]).map_err(|e| internal(&e));
+        match intake.message().await.transpose()?.and_then(decode) {
+            Ok(request) => Some((Ok(request), Some((intake, broken)))),
+            Err(status) => {
+                broken.get_or_init(|| Box::new(status.clone()));
+                Some((Err(status), None))
+            }
+        }
+    }))
+}
+
+/// The answers of a stream as its client gets them. An error ends them, and so does a request that cannot be read.
+fn told<A: Tells>(
+    mut answers: Answers<A>,
+    api: Arc<Api>,
+    broken: Broken,
+    handling: Handling,
+) -> impl Stream<Item = Result<A, Status>> + Send {
+    let mut handling = Some(handling);
+    stream::poll_fn(move |cx| {
+        if handling.is_none() {
+            return Poll::Ready(None);
+        }
+        // Requests are read while answers are made: nobody has to be woken for one that is broken.
+        let mut next = match (answers.as_mut().poll_next(cx), broken.get()) {
+            (Poll::Pending | Poll::Ready(None), Some(status)) => Some(Err(Status::clone(status))),
+            (next, _) => ready!(next),
+        };
+        if let Some(Ok(answer)) = &mut next {
+            api.complete(answer);
+        } else if let Some(handling) = handling.take() {
+            handling.end(next.as_ref().and_then(|last| last.as_ref().err()));
+        }
+        Poll::Ready(next)
+    })
+}
 
 /// A function as tonic calls it.
 struct Handler<F>(F);
@@ -105,28 +153,32 @@ impl Methods {
         let counted = self.port.meter.method(name, "unary");
         // Both forms run this.
         let run = move |call: Result<Call, Status>, request: Q| {
-            let (begun, counted) = (call.map(|call| (call.api.clone(), method(call, request))), counted.clone());
+            let handling = Handling::begin(&counted);
+            let begun = call.map(|call| (call.api.clone(), method(call, request)));
             async move {
-                let (api, answer) = begun.inspect_err(|status| counted.count(status.code()))?;
-                let mut answer = answer.await;
-                if let Ok(answer) = &mut answer {
-                    api.complete(answer);
-                }
-                counted.count(answer.as_ref().map_or_else(Status::code, |_| Code::Ok));
+                let answer = match begun {
+                    Ok((api, answer)) => answer.await.map(|mut answer| {
+                        api.complete(&mut answer);
+                        answer
+                    }),
+                    Err(status) => Err(status),
+                };
+                handling.end(answer.as_ref().err());
                 answer
             }
         };
         let (of_grpc, port) = (run.clone(), self.port.clone());
         let grpc = move |http: Request<Incoming>| -> Answering {
-            let (run, call) = (of_grpc.clone(), Call::new(&port, http.headers()));
-            Box::pin(async move { Ok(unary::serve(http, move |request| run(call, request)).await) })
+            let (run, call, room) = (of_grpc.clone(), Call::new(&port, http.headers()), port.room.clone());
+            Box::pin(async move { Ok(unary::serve(http, room, move |request| run(call, request)).await) })
         };
         self.unary.insert(name, Box::new(grpc));
         let port = self.port.clone();
-        let json = move |headers: HeaderMap, body: Bytes| {
-            let (run, call) = (run.clone(), Call::new(&port, &headers));
+        let json = move |http: Request| {
+            let (run, call) = (run.clone(), Call::new(&port, http.headers()));
+            let intake = Intake::new(http.into_body(), port.room.clone());
             async move {
-                let request = match json::request::<Q>(&body) {
+                let request = match intake.whole().await.and_then(|body| json::request::<Q>(&body)) {
                     Ok(request) => request,
                     Err(status) => return json::refusal(&status),
                 };
@@ -150,46 +202,45 @@ impl Methods {
         Fut: Future<Output = Result<Answers<A>, Status>> + Send + 'static,
     {
         let counted = self.port.meter.method(name, "bidi_stream");
-        let run = move |call: Result<Call, Status>, requests: Requests<Q>| {
-            let (begun, counted) = (call.map(|call| (call.api.clone(), method(call, requests))), counted.clone());
+        let run = move |call: Result<Call, Status>, requests: Requests<Q>, broken: Broken| {
+            let handling = Handling::begin(&counted);
+            let begun = call.map(|call| (call.api.clone(), method(call, requests)));
             async move {
-                let (api, answers) = begun.inspect_err(|status| counted.count(status.code()))?;
-                let answers = answers.await;
-                counted.count(answers.as_ref().map_or_else(Status::code, |_| Code::Ok));
-                let complete = move |answer: Result<A, Status>| {
-                    answer.map(|mut answer| {
-                        api.complete(&mut answer);
-                        answer
-                    })
+                let refused = match begun {
+                    Ok((api, answers)) => match answers.await {
+                        Ok(answers) => return Ok(told(answers, api, broken, handling)),
+                        Err(status) => status,
+                    },
+                    Err(status) => status,
                 };
-                answers.map(|answers| answers.map(complete))
+                handling.end(Some(&refused));
+                Err(refused)
             }
         };
         let (of_grpc, port) = (run.clone(), self.port.clone());
         let grpc = move |http: Request| {
-            let (run, call) = (of_grpc.clone(), Call::new(&port, http.headers()));
-            async move {
-                let handler = Handler(move |request: tonic::Request<tonic::Streaming<Q>>| {
-                    let answers = run(call.clone(), Box::pin(request.into_inner()));
-                    async move { answers.await.map(tonic::Response::new) }
-                });
-                Grpc::new(Frugal::<A, Q>::default())
-                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                    .streaming(handler, http)
-                    .await
-                    .map(Body::new)
-            }
+            let (run, call, broken) = (of_grpc.clone(), Call::new(&port, http.headers()), Broken::default());
+            let (head, body) = http.into_parts();
+            let requests = requests(Intake::new(body, port.room.clone()), broken.clone());
+            let mut begin = Some(move || run(call, requests, broken));
+            let handler = Handler(move |_: tonic::Request<tonic::Streaming<Q>>| {
+                let answers = begin.take().expect("tonic calls the handler of a call once")();
+                async move { answers.await.map(tonic::Response::new) }
+            });
+            let http = Request::from_parts(head, Body::empty());
+            async move { Grpc::new(Frugal::<A, Q>::default()).streaming(handler, http).await.map(Body::new) }
         };
         self.router = self.router.route(&format!("/{name}"), post(grpc));
         let port = self.port.clone();
-        let json = move |headers: HeaderMap, body: Bytes| {
-            let (run, call) = (run.clone(), Call::new(&port, &headers));
+        let json = move |http: Request| {
+            let (run, call) = (run.clone(), Call::new(&port, http.headers()));
+            let intake = Intake::new(http.into_body(), port.room.clone());
             async move {
-                let requests: Requests<Q> = match json::requests::<Q>(&body) {
+                let requests: Requests<Q> = match intake.whole().await.and_then(|body| json::requests::<Q>(&body)) {
                     Ok(requests) => Box::pin(tokio_stream::iter(requests.into_iter().map(Ok))),
                     Err(status) => return json::refusal(&status),
                 };
-                match run(call, requests).await {
+                match run(call, requests, Broken::default()).await {
                     Ok(answers) => json::lines(Body::from_stream(answers.map(json::line))),
                     Err(status) => json::refusal(&status),
                 }
@@ -207,7 +258,7 @@ impl Methods {
 
     /// All of them and what else is served, with an answer to gRPC for what is none.
     pub fn into_service(self, plain: Router) -> Service {
-        let router = self.router.layer(DefaultBodyLimit::max(BODY_BYTES_MAX)).fallback(unknown);
+        let router = self.router.fallback(unknown);
         Service { unary: Arc::new(self.unary), others: TowerToHyperService::new(router.merge(plain)) }
     }
 }

@@ -50,6 +50,11 @@ pub fn of_reason(reason: &str) -> Status {
     of_text(reason.split_once(" desc = ").map_or(reason, |(_, text)| text))
 }
 
+/// A request of more bytes than are read at all, as etcd's library for gRPC refuses it.
+pub fn too_large(bytes: usize, bytes_max: usize) -> Status {
+    Status::resource_exhausted(format!("grpc: received message larger than max ({bytes} vs. {bytes_max})"))
+}
+
 /// Something that no client can cause.
 pub fn internal(why: &dyn Display) -> Status {
     Status::internal(why.to_string())

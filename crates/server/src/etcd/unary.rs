@@ -7,27 +7,23 @@
 //! ```
 //!
 //! tonic would serve them as streams of one, with buffers and boxes that cost more than most requests do. Clients see
-//! no difference: answers and refusals are tonic's to the letter.
+//! no difference: answers and refusals are tonic's to the letter, but that of a message which is too large is etcd's.
 
+use super::intake::{HEAD_BYTES, Intake, Room};
 use super::status::internal;
 use axum::BoxError;
 use axum::http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use axum::http::{Request, Response};
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes};
 use hyper::body::{Body, Frame, SizeHint};
 use prost::Message;
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::mem::take;
-use std::ops::Range;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use tonic::Status;
 use tonic::metadata::MetadataValue;
-
-/// Bytes of a message from a client, at most: the largest request that the keyspace takes, and half a MiB around it.
-pub const MESSAGE_BYTES_MAX: usize = 2 << 20;
-/// What stands before a message: whether it is compressed, and its length.
-const HEAD_BYTES: usize = 5;
 
 static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
@@ -81,7 +77,7 @@ impl Body for Outgoing {
 }
 
 /// Serves a call; `run` turns its request into the answer.
-pub async fn serve<B, Q, A, Fut>(http: Request<B>, run: impl FnOnce(Q) -> Fut) -> Response<Outgoing>
+pub async fn serve<B, Q, A, Fut>(http: Request<B>, room: Arc<Room>, run: impl FnOnce(Q) -> Fut) -> Response<Outgoing>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
     Q: Message + Default,
@@ -90,7 +86,7 @@ where
 {
     let answer: Result<Bytes, Status> = async {
         refuse_compressed(http.headers())?;
-        let message = receive(http.into_body()).await?;
+        let message = Intake::new(http.into_body(), room).only_message().await?;
         let request = Q::decode(message).map_err(|e| internal(&e))?;
         encode(&run(request).await?)
     }
@@ -116,71 +112,6 @@ fn refuse_compressed(headers: &HeaderMap) -> Result<(), Status> {
     Err(status)
 }
 
-/// The message in a body. It is there when the client has said all it has to say; what follows the first message is not
-/// looked at, as in etcd.
-async fn receive<B>(mut body: B) -> Result<Bytes, Status>
-where
-    B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
-{
-    // Nearly every message comes in one piece, and is not copied.
-    let mut received = next(&mut body).await?.unwrap_or_default();
-    if first(&received)?.is_none() {
-        let mut joined = BytesMut::from(&received[..]);
-        while first(&joined)?.is_none()
-            && let Some(piece) = next(&mut body).await?
-        {
-            joined.extend_from_slice(&piece);
-        }
-        received = joined.freeze();
-    }
-    while next(&mut body).await?.is_some() {}
-    match first(&received)? {
-        Some(message) => Ok(received.slice(message)),
-        // A head alone counts as nothing.
-        None if [0, HEAD_BYTES].contains(&received.len()) => Err(Status::internal("Missing request message.")),
-        None => Err(Status::internal("Unexpected EOF decoding stream.")),
-    }
-}
-
-/// The next piece of a body.
-async fn next<B>(body: &mut B) -> Result<Option<Bytes>, Status>
-where
-    B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
-{
-    while !body.is_end_stream()
-        && let Some(frame) = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await
-    {
-        let frame = frame.map_err(|error| Status::from_error(error.into()))?;
-        // Requests have nothing to say in trailers.
-        if let Ok(data) = frame.into_data() {
-            return Ok(Some(data));
-        }
-    }
-    Ok(None)
-}
-
-/// Where the first message is in what was received, once it is all there.
-fn first(received: &[u8]) -> Result<Option<Range<usize>>, Status> {
-    let Some(&[compressed, a, b, c, d]) = received.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
-    let wrong = |what: &str| Err(Status::internal(format!("protocol error: received message with {what}")));
-    match compressed {
-        0 => {}
-        1 => return wrong("compressed-flag but no grpc-encoding was specified"),
-        _ => {
-            let flags = "(valid flags are 0 and 1), while sending request";
-            return wrong(&format!("invalid compression flag: {compressed} {flags}"));
-        }
-    }
-    let length = u32::from_be_bytes([a, b, c, d]) as usize;
-    if length > MESSAGE_BYTES_MAX {
-        return Err(Status::out_of_range(format!(
-            "Error, decoded message length too large: found {length} bytes, the limit is: {MESSAGE_BYTES_MAX} bytes"
-        )));
-    }
-    let message = HEAD_BYTES..HEAD_BYTES + length;
-    Ok((message.end <= received.len()).then_some(message))
-}
-
 /// A message with its head.
 fn encode(answer: &impl Message) -> Result<Bytes, Status> {
     let length = answer.encoded_len();
@@ -196,7 +127,7 @@ mod tests {
     use super::*;
     use etcd::etcdserverpb::PutRequest;
     use std::fmt::Write as _;
-    use std::future::{Ready, ready};
+    use std::future::{Ready, poll_fn, ready};
     use std::pin::pin;
     use std::task::Waker;
     use tonic::server::{Grpc, UnaryService};
@@ -254,8 +185,7 @@ mod tests {
     #[test]
     fn clients_are_told_what_tonic_tells_them() {
         let (good, refused) = (put(0), put(7));
-        let too_long = [&[0_u8][..], &(MESSAGE_BYTES_MAX as u32 + 1).to_be_bytes(), b"..."].concat();
-        let bodies: [&[u8]; 12] = [
+        let bodies: [&[u8]; 11] = [
             &good,
             &refused,
             // A message without any field.
@@ -268,16 +198,15 @@ mod tests {
             // Compressed, and nobody knows what.
             b"\x01\0\0\0\0",
             b"\x07\0\0\0\0",
-            &too_long,
             // Not protobuf.
             b"\0\0\0\0\x01\xFF",
             b"\0\0\0\0\x02\x0A\x05",
         ];
         let manners = [(1, "identity"), (7, "identity"), (99, "identity"), (99, "gzip")];
         for (body, (piece_bytes, encoding)) in bodies.iter().flat_map(|body| manners.map(|manner| (*body, manner))) {
-            let ours = now(serve(call(encoding, body, piece_bytes), echo));
+            let ours = now(serve(call(encoding, body, piece_bytes), Arc::default(), echo));
             let codec = ProstCodec::<PutRequest, PutRequest>::default();
-            let mut tonic = Grpc::new(codec).max_decoding_message_size(MESSAGE_BYTES_MAX);
+            let mut tonic = Grpc::new(codec);
             let theirs = now(tonic.unary(Echo, call(encoding, body, piece_bytes)));
             assert_eq!(told(ours), told(theirs), "{body:?}, {encoding}, in pieces of {piece_bytes}");
         }
@@ -287,7 +216,8 @@ mod tests {
     fn what_follows_a_message_is_not_looked_at() {
         let body = [&put(0)[..], b"nonsense"].concat();
         for piece_bytes in [1, 7, 99] {
-            let message = now(receive(call("identity", &body, piece_bytes).into_body())).unwrap();
+            let intake = Intake::new(call("identity", &body, piece_bytes).into_body(), Arc::default());
+            let message = now(intake.only_message()).unwrap();
             assert_eq!(message, put(0)[HEAD_BYTES..]);
         }
     }

@@ -14,6 +14,7 @@ use etcd::mvccpb::Event;
 use futures_util::stream;
 use node::watch::{Hub, Next, StreamId};
 use parking_lot::Mutex;
+use prost::Message as _;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,6 +25,10 @@ use tonic::Status;
 
 /// Bytes of events that are read at once.
 const READ_BYTES: u32 = 1 << 20;
+/// Answers that a stream takes from its queue at once, as when many of its watchers have one key.
+const TOGETHER_MAX: usize = 64;
+/// None is taken behind one of more bytes than this: what has left the queue is not counted against its limit.
+const SMALL_BYTES: usize = 1024;
 /// How long the tail waits for events before it asks again.
 const TAIL_WAIT_MS: u32 = 5_000;
 /// Pause after a read that failed, or gave nothing: the replica may be about to be rebuilt, or just have been.
@@ -151,16 +156,17 @@ pub async fn watch(call: Call, requests: Requests<WatchRequest>) -> Result<Answe
     let listening: Listening = Box::pin(session.clone().listen(requests));
     let answers = stream::unfold(Some((session, listening)), |open| async move {
         let (session, mut listening) = open?;
-        let answer = tokio::select! {
+        let answers = tokio::select! {
             // Answers that are there go first, and together.
             biased;
-            answer = session.tell() => answer,
+            answers = session.tell() => answers,
             status = &mut listening => Err(status),
         };
-        let goes_on = answer.is_ok();
-        Some((answer, goes_on.then_some((session, listening))))
+        let (answers, end) = answers.map_or_else(|status| (Vec::new(), Some(status)), |answers| (answers, None));
+        let open = end.is_none().then_some((session, listening));
+        Some((stream::iter(answers.into_iter().map(Ok).chain(end.map(Err))), open))
     });
-    Ok(Box::pin(answers))
+    Ok(Box::pin(futures_util::StreamExt::flatten(answers)))
 }
 
 impl Session {
@@ -195,7 +201,7 @@ impl Session {
     }
 
     /// What the client is told next, once there is something; or why the stream ends.
-    async fn tell(&self) -> Result<WatchResponse, Status> {
+    async fn tell(&self) -> Result<Vec<WatchResponse>, Status> {
         loop {
             if let Some(status) = self.end() {
                 return Err(status);
@@ -203,14 +209,28 @@ impl Session {
             let next = self.hub.lock().next(self.id);
             match next {
                 Next::Send(answer) => {
+                    let answers = self.with_more(*answer);
                     self.room.notify_one();
-                    return Ok(*answer);
+                    return Ok(answers);
                 }
                 // Boxed like a request.
                 Next::Read { after } => Box::pin(self.read(after)).await,
                 Next::Wait => self.wake.notified().await,
             }
         }
+    }
+
+    /// An answer, and small ones that stand behind it.
+    fn with_more(&self, first: WatchResponse) -> Vec<WatchResponse> {
+        let is_small = |answer: &WatchResponse| answer.encoded_len() <= SMALL_BYTES;
+        let (mut answers, mut hub) = (vec![first], self.hub.lock());
+        while answers.len() < TOGETHER_MAX
+            && answers.last().is_some_and(is_small)
+            && let Next::Send(answer) = hub.next(self.id)
+        {
+            answers.push(*answer);
+        }
+        answers
     }
 
     /// Reads on in the history. That may take long, for which the other streams of the connection need not wait.

@@ -1,4 +1,4 @@
-//! Where replicas are to be, over HTTP: the cluster map, what moves, what would move next and why, and orders.
+//! Where replicas are to be, over HTTP: the cluster map, what moves, what moved lately and would move next and why, and orders.
 
 use crate::clock;
 use crate::hosting::{Ordered, ordered};
@@ -8,23 +8,23 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
-use cluster::placement::{Load, Seen, Stuck, plan, regional_shortages, shortage, stuck};
+use cluster::placement::{Disk, Step, Stuck, Survey, foresee, plan, regional_shortages, shortage, stuck};
 use cluster::{Feature, Order};
 use command::Reply;
-use node::{LOADS, MIDDLE};
+use node::{MIDDLE, SURVEY};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::{NodeId, ShardId};
+use stdx::ShardId;
 
 /// A plan is wanted most when the system shard has no leader: then it is made without what that one knows.
-const LOADS_LIMIT: Duration = Duration::from_millis(500);
+const SURVEY_LIMIT: Duration = Duration::from_millis(500);
 
 /// The body of `GET /cluster/plan`.
 #[derive(Serialize)]
 pub struct PlanBody {
-    /// Nothing moves unless it is ordered.
+    /// Placement takes no step.
     paused: bool,
     /// Shards that lost their majority, and whom they miss.
     stuck: Vec<Stuck>,
@@ -32,6 +32,8 @@ pub struct PlanBody {
     silent: BTreeMap<u64, usize>,
     /// Nodes that are given no replicas, because their disk is full.
     full: BTreeSet<u64>,
+    /// The same because it stands still.
+    stalled: BTreeSet<u64>,
     /// Nodes that shall hold nothing, with the replicas that they still have, or may have while shards move.
     draining: BTreeMap<u64, usize>,
     /// Shards whose replicas are on their way, with the nodes that shall hold them.
@@ -45,13 +47,17 @@ pub struct PlanBody {
     /// Nodes that can hold replicas, and how many it takes, if there are too few.
     shortage: Option<(usize, usize)>,
     /// What comes next, by the rules.
-    next: Vec<StepBody>,
+    next: Vec<Step>,
+    /// Where that is nothing: what would, if placement were not paused and the shards that move had arrived.
+    later: Vec<Step>,
+    /// The latest steps that were taken, the last one last.
+    decided: Vec<DecidedBody>,
 }
 
 #[derive(Serialize)]
-struct StepBody {
+struct DecidedBody {
+    seconds_ago: u64,
     reason: String,
-    order: Order,
 }
 
 /// The cluster map as this node has it.
@@ -59,42 +65,43 @@ pub async fn map(State(node): State<Arc<Node>>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, "application/json")], node.shared.table().map.to_json())
 }
 
-/// What shards hold and are asked, as the leader of the system shard was told; `None` while it does not answer.
-async fn loads(node: &Node) -> Option<BTreeMap<u32, Load>> {
-    if !node.shared.table().map.level.allows(Feature::Splits) {
-        return None;
-    }
-    match tokio::time::timeout(LOADS_LIMIT, node.ask_leader(ShardId::SYSTEM, Bytes::from_static(LOADS))).await {
+/// What the leader of the system shard plans by; `None` while it does not answer, or is of a version that does not tell.
+async fn leaders_survey(node: &Node) -> Option<Survey> {
+    match tokio::time::timeout(SURVEY_LIMIT, node.ask_leader(ShardId::SYSTEM, Bytes::from_static(SURVEY))).await {
         Ok(Ok(Reply::Bulk(json))) => serde_json::from_slice(&json).ok(),
         _ => None,
     }
 }
 
-/// What moves and why. Made here, from the same map by the same rules as the leader of the system shard does.
+/// What moves and why. Made here, from the same map and survey by the same rules as the leader of the system shard does.
 pub async fn show(State(node): State<Arc<Node>>) -> Json<PlanBody> {
-    let loads = loads(&node).await;
-    let (measured, loads) = (loads.is_some(), loads.unwrap_or_default());
-    let map = &node.shared.table().map;
-    let now = clock::now();
-    let silent: BTreeMap<u64, Duration> =
-        map.nodes.keys().filter_map(|id| Some((*id, node.silent_for(NodeId(*id), now)?))).collect();
+    let survey = &leaders_survey(&node).await.unwrap_or_else(|| node.survey(clock::now()));
+    let (map, rules, silent) = (&node.shared.table().map, &node.config.placement, &survey.silent);
     let wanted = |node: u64| map.shards.values().filter(|s| s.replicas.contains(&node)).count();
-    let full: BTreeSet<u64> = map.nodes.keys().copied().filter(|id| node.is_full(NodeId(*id))).collect();
-    let seen = Seen { silent: &silent, full: &full, loads: &loads, measured };
+    // What a silent node said last may be long past.
+    let disks = || survey.disks.iter().filter(|(id, _)| map.nodes.contains_key(id) && !silent.contains_key(id));
+    let with = |wrong: Disk| disks().filter(|(_, disk)| **disk == wrong).map(|(id, _)| *id).collect();
     let forming = map.shards.values().filter_map(|s| Some((s.parent()?, s.slots)));
-    let steps = plan(map, seen, &node.config.placement).into_iter();
+    let decided = map.decided.values().map(|decided| DecidedBody {
+        seconds_ago: clock::wall().0.saturating_sub(decided.at_ms) / 1_000,
+        reason: decided.reason.clone(),
+    });
+    let next = plan(map, survey, rules);
     Json(PlanBody {
         paused: map.placement_paused,
-        stuck: stuck(map, &silent),
+        stuck: stuck(map, silent),
         silent: silent.keys().map(|id| (*id, wanted(*id))).filter(|(_, replicas)| *replicas > 0).collect(),
         draining: map.draining.iter().map(|id| (*id, map.held(*id))).collect(),
         moving: map.shards.iter().filter(|(_, s)| s.moving).map(|(id, s)| (*id, s.replicas.clone())).collect(),
         splitting: forming.map(|(from, slots)| (from, slots.start)).collect(),
         merging: map.shards.iter().filter_map(|(id, s)| Some((*id, s.merging?.into))).collect(),
-        regional_shortages: regional_shortages(map, seen),
-        shortage: shortage(map, seen),
-        next: steps.map(|step| StepBody { reason: step.reason, order: step.order }).collect(),
-        full,
+        regional_shortages: regional_shortages(map, survey),
+        shortage: shortage(map, survey),
+        full: with(Disk::Full),
+        stalled: with(Disk::Stalled),
+        later: if next.is_empty() { foresee(map, survey, rules) } else { Vec::new() },
+        next,
+        decided: decided.collect(),
     })
 }
 

@@ -4,6 +4,7 @@ use super::{Node, WorkerInbox};
 use crate::clock;
 use crate::worker::{HEADROOM_MIN_BYTES, STALL_LIMIT};
 use cluster::Fitness;
+use cluster::placement::{Disk, Survey};
 use cluster::vitals::{Sign, Trouble};
 use node::{Health, LogTimes};
 use serde::{Serialize, Serializer};
@@ -143,6 +144,18 @@ impl Node {
     #[must_use]
     pub fn health(&self, id: NodeId, now: Mono) -> Health {
         self.liveness.lock().health(id, now)
+    }
+
+    /// What placement would go by, as far as it is known here: the loads of shards are not.
+    #[must_use]
+    pub fn survey(&self, now: Mono) -> Survey {
+        let mut survey = Survey::default();
+        for &id in self.shared.table().map.nodes.keys() {
+            let health = self.health(NodeId(id), now);
+            survey.silent.extend(health.silent.map(|silent| (id, silent)));
+            survey.disks.extend(Disk::of(health.fitness.0).map(|disk| (id, disk)));
+        }
+        survey
     }
 
     /// What is wrong with a node, and how that is known here.

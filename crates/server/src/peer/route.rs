@@ -1,6 +1,7 @@
 //! Where the messages of a peer go. A batch of them costs each worker one send.
 
 use crate::clock;
+use crate::etcd::ranges;
 use crate::inbox::Hurry;
 use crate::mailbox::{Waiter, Wakes};
 use crate::node::Node;
@@ -131,7 +132,9 @@ impl Router {
         }
         let shard = request.shard;
         let task = self.node.forward_began(self.from, id, request);
-        self.batch(shard).tasks.push(task);
+        if let Some(task) = ranges::take(&self.node, task) {
+            self.batch(shard).tasks.push(task);
+        }
     }
 
     fn liveness(&mut self, message: &PeerMessage) {

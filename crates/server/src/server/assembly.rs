@@ -17,7 +17,8 @@ use crate::node::{Node, WorkerInbox, learn_users};
 use crate::peer::{self, Peers};
 use crate::telemetry;
 use crate::worker::{
-    ConsensusMachine, ConsensusStage, CopyQueue, CopyThread, HEADROOM_MIN_BYTES, LogThread, StateThread, Step, spawn,
+    Aides, ConsensusMachine, ConsensusStage, CopyThread, HEADROOM_MIN_BYTES, LogThread, SCRIPT_THREADS_PER_WORKER,
+    ScriptThread, StateThread, Step, spawn,
 };
 use ::node::gateway::{Facts, Gateway, Port, Settings};
 use ::node::{
@@ -32,6 +33,7 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak, mpsc};
+use std::thread::JoinHandle;
 use std::time::Duration;
 use stdx::Rng;
 use storage::log::{Log, LogOptions, LogReader, LogWriter, Preparer, Recovered};
@@ -121,14 +123,12 @@ pub(super) fn start(mut config: Config, signals: bool) -> Result<Server, StartEr
     rebuilt.into_iter().for_each(|(shard, why)| node.fence(shard, why));
     let mut preparers = Vec::new();
     let mut workers = Vec::new();
-    let (copies, queue) = mpsc::channel();
-    let copier = CopyThread { node: node.clone(), queue };
-    let copier = spawn("copy".into(), move || copier.run())?;
+    let (to_aides, aides) = start_aides(&node)?;
     for (worker, ((boot, queues), log)) in boots.into_iter().zip(queues).zip(logs).enumerate() {
         preparers.push(log.preparer);
-        workers.push(start_worker(&node, worker, boot, queues, log.writer, log.reader, copies.clone())?);
+        workers.push(start_worker(&node, worker, boot, queues, log.writer, log.reader, to_aides.clone())?);
     }
-    drop(copies);
+    drop(to_aides);
     let flush = start_flusher(&node, &store, preparers)?;
     let (stop_clients, clients_stopped) = watch::channel(false);
     let (stop_peers, peers_stopped) = watch::channel(false);
@@ -144,7 +144,7 @@ pub(super) fn start(mut config: Config, signals: bool) -> Result<Server, StartEr
         peer = %node.config.listen.peer,
         "listening"
     );
-    Ok(Server { node, runtime, store, workers, copier, flush, stop_clients, stop_peers, data })
+    Ok(Server { node, runtime, store, workers, aides, flush, stop_clients, stop_peers, data })
 }
 
 /// Connections that may wait to be accepted: a storm of clients after a failover must not run into the kernel's retries.
@@ -350,6 +350,19 @@ fn queues(worker_queue: usize) -> (WorkerInbox, Queues) {
     (WorkerInbox::new(consensus, state, worker_queue), Queues { consensus: consensus_queue, state: state_queue })
 }
 
+fn start_aides(node: &Arc<Node>) -> io::Result<(Aides, Vec<JoinHandle<()>>)> {
+    let (copies, queue) = mpsc::channel();
+    let copier = CopyThread { node: node.clone(), queue };
+    let mut threads = vec![spawn("copy".into(), move || copier.run())?];
+    let (scripts, queue) = mpsc::channel();
+    let runner = ScriptThread { node: node.clone(), queue: Arc::new(queue.into()) };
+    for number in 0..SCRIPT_THREADS_PER_WORKER * node.workers.len() {
+        let runner = runner.clone();
+        threads.push(spawn(format!("script-{number}"), move || runner.run())?);
+    }
+    Ok((Aides { copies, scripts }, threads))
+}
+
 fn start_worker(
     node: &Arc<Node>,
     worker: usize,
@@ -357,7 +370,7 @@ fn start_worker(
     queues: Queues,
     writer: LogWriter<SharedDisk>,
     reader: LogReader<SharedDisk>,
-    copies: CopyQueue,
+    aides: Aides,
 ) -> Result<Threads, StartError> {
     let mut rng = Rng::new(entropy());
     let consensus = consensus_config(&node.config);
@@ -391,7 +404,7 @@ fn start_worker(
         level: node.shared.table().map.level,
     };
     let side = StateSide::new(node.id, config, boot.states, rng);
-    let state = StateThread { node: node.clone(), worker, side, queue: queues.state, copies };
+    let state = StateThread { node: node.clone(), worker, side, queue: queues.state, aides };
     let log = LogThread { node: node.clone(), worker, writer, queue: log_queue };
     Ok(Threads {
         state: spawn(format!("state-{worker}"), move || state.run())?,

@@ -70,6 +70,7 @@ impl<D: Disk> FlushThread<D> {
         let begun = Instant::now();
         match self.store.flush() {
             Ok(report) if report.replicas > 0 => {
+                self.node.flush_times.add(begun.elapsed());
                 tracing::debug!(keys = report.keys, bytes = report.bytes, took = ?begun.elapsed(), "flushed");
                 for worker in &self.node.workers {
                     worker.state.send(StateInput::Flushed);

@@ -122,8 +122,9 @@ impl<D: Disk> LogThread<D> {
     fn sync(&mut self) -> Result<(), LogError> {
         let began = clock::now();
         let done = self.timed(LogWriter::sync);
-        let took = u64::try_from(clock::now().since(began).as_micros()).unwrap_or(u64::MAX);
-        self.inbox().syncs_us.fetch_add(took, Relaxed);
+        let took = clock::now().since(began);
+        self.node.sync_times.add(took);
+        self.inbox().syncs_us.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Relaxed);
         self.inbox().syncs.fetch_add(1, Relaxed);
         done
     }

@@ -17,6 +17,7 @@ mod copy;
 mod flush;
 mod log;
 mod pace;
+mod script;
 mod stage;
 mod state;
 
@@ -24,8 +25,9 @@ pub use consensus::{ConsensusMachine, ConsensusStage, STALL_LIMIT};
 pub use copy::{CopyQueue, CopyThread};
 pub use flush::FlushThread;
 pub use log::{HEADROOM_MIN_BYTES, LogThread};
+pub use script::{SCRIPT_THREADS_PER_WORKER, ScriptQueue, ScriptThread};
 pub use stage::Step;
-pub use state::StateThread;
+pub use state::{Aides, StateThread};
 
 use std::io;
 use std::thread::JoinHandle;

@@ -4,8 +4,8 @@ use crate::clock;
 use crate::inbox::{Hurry, Outlet, Round};
 use crate::mailbox::{Waiter, Wakes};
 use crate::node::Node;
-use crate::worker::CopyQueue;
 use crate::worker::pace::Pace;
+use crate::worker::{CopyQueue, ScriptQueue};
 use node::{ConsensusInput, StateInput, StateOutput, StateSide, Task};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -26,7 +26,16 @@ pub struct StateThread {
     /// Its queue.
     pub queue: Outlet<StateInput<Waiter>>,
     /// For what takes long.
+    pub aides: Aides,
+}
+
+/// The threads that all workers leave to what takes long. They end with the last of these.
+#[derive(Clone)]
+pub struct Aides {
+    /// For snapshots.
     pub copies: CopyQueue,
+    /// For scripts.
+    pub scripts: ScriptQueue,
 }
 
 impl StateThread {
@@ -64,7 +73,7 @@ impl StateThread {
             }
             side.advance(now, wall, &mut out);
             inbox.unanswered.store(side.unanswered(), Relaxed);
-            if effects.carry_out(&mut out, node, self.worker, &self.copies) {
+            if effects.carry_out(&mut out, node, self.worker, &self.aides) {
                 pace.proposed(now);
             }
             if round == Round::Stop {
@@ -85,13 +94,7 @@ struct Effects {
 
 impl Effects {
     /// Returns whether something was proposed.
-    fn carry_out(
-        &mut self,
-        out: &mut Vec<StateOutput<Waiter>>,
-        node: &Node,
-        worker: usize,
-        copies: &CopyQueue,
-    ) -> bool {
+    fn carry_out(&mut self, out: &mut Vec<StateOutput<Waiter>>, node: &Node, worker: usize, aides: &Aides) -> bool {
         let mut proposed = false;
         for output in out.drain(..) {
             match output {
@@ -114,8 +117,9 @@ impl Effects {
                 StateOutput::Tell(shard, order) => node.tell_leader(shard, order, &mut self.wakes),
                 StateOutput::Compared(shard, how) => node.compared(shard, how),
                 StateOutput::Send(to, message) => self.wakes.send(to, message),
-                // Should that thread have panicked, the process ends.
-                StateOutput::Copy(task) => drop(copies.send((worker, task))),
+                // Should those threads have panicked, the process ends.
+                StateOutput::Copy(task) => drop(aides.copies.send((worker, task))),
+                StateOutput::Lend(loan) => drop(aides.scripts.send((worker, loan))),
                 StateOutput::Planned(reason) => {
                     tracing::info!(%reason, "the cluster map is changed by the rules of placement")
                 }

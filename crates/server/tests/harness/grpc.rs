@@ -70,6 +70,13 @@ impl Stream {
         self.send.send_data(frame(request), false).unwrap();
     }
 
+    /// The code and the text, as it is on the wire, with which it ends.
+    pub async fn end(mut self) -> [String; 2] {
+        while self.hear::<()>().await.is_some() {}
+        let trailers = self.received.trailers().await.unwrap().unwrap();
+        ["grpc-status", "grpc-message"].map(|name| trailers[name].to_str().unwrap().to_owned())
+    }
+
     /// The next answer; `None` when there are no more.
     pub async fn hear<A: Message + Default>(&mut self) -> Option<A> {
         loop {
@@ -108,4 +115,11 @@ pub async fn connect(port: u16) -> SendRequest<Bytes> {
     let (client, connection) = settings.handshake(stream).await.unwrap();
     tokio::spawn(connection);
     client
+}
+
+/// The sum of the series of a node's metrics whose lines begin so; `None` when there is none.
+pub fn metric(port: u16, series: &str) -> Option<f64> {
+    let page = super::http(port, "/metrics").1;
+    let values = page.lines().filter(|line| line.starts_with(series)).map(|line| line.rsplit(' ').next().unwrap());
+    values.map(|value| value.parse::<f64>().unwrap()).reduce(|a, b| a + b)
 }

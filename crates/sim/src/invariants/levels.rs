@@ -72,7 +72,7 @@ mod tests {
     const NODE: NodeId = NodeId(1);
 
     fn map(version: u64, level: u32) -> ClusterMap {
-        let mut map = bootstrap(records(1), 1);
+        let mut map = bootstrap(records(1, 0), 1);
         (map.version, map.level) = (version, Level(level));
         map
     }

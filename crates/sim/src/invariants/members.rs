@@ -69,9 +69,8 @@ impl Members {
     /// change before it proposes the next: so they are those of the last change up to the entry, or of the one before that.
     pub fn agree(&self, shard: ShardId, entry: &Print, holds: impl Fn(NodeId) -> bool) -> Result<(), Broken> {
         let Some(known) = self.shards.get(&shard) else { return Ok(()) };
-        let most = |half: &[NodeId]| half.is_empty() || half.iter().filter(|id| holds(**id)).count() > half.len() / 2;
         let mut candidates = known.range(..=entry.index).rev().take(2).map(|(_, members)| members);
-        if candidates.any(|m| most(&m.voters) && most(&m.voters_outgoing)) {
+        if candidates.any(|members| is_majority(members, &holds)) {
             return Ok(());
         }
         let members = known.range(..=entry.index).next_back().map(|(_, members)| members.members()).unwrap_or_default();
@@ -79,6 +78,21 @@ impl Members {
         let (index, term, of) = (entry.index, entry.term, members.len());
         Err(format!("entry {index} of {shard} in term {term} was committed on {holders} of {of} replicas"))
     }
+
+    /// Whether a leader and those who confirmed it are a majority. Of which members, a barrier does not say: any that the shard has had will do.
+    pub fn confirm(&self, shard: ShardId, leader: NodeId, others: &BTreeSet<NodeId>) -> Result<(), Broken> {
+        let suffices = |members| is_majority(members, |id| id == leader || others.contains(&id));
+        if self.shards.get(&shard).is_none_or(|known| known.values().any(suffices)) {
+            return Ok(());
+        }
+        Err(format!("a read barrier of {shard} passed on {leader}, which {} others had confirmed since", others.len()))
+    }
+}
+
+/// Whether most voters of each half are among some nodes.
+fn is_majority(members: &Membership, is_among: impl Fn(NodeId) -> bool) -> bool {
+    let most = |half: &[NodeId]| half.is_empty() || half.iter().filter(|id| is_among(**id)).count() > half.len() / 2;
+    most(&members.voters) && most(&members.voters_outgoing)
 }
 
 #[cfg(test)]
@@ -110,10 +124,20 @@ mod tests {
     }
 
     #[test]
+    fn a_barrier_needs_a_majority_with_its_leader() {
+        let passes = |voters: &[u64], others: &[u64]| {
+            let members = Members::new(BTreeMap::from([(SHARD, ids(voters))]));
+            members.confirm(SHARD, NodeId(1), &ids(others).into_iter().collect()).is_ok()
+        };
+        assert!(passes(&[1], &[]) && passes(&[1, 2, 3], &[3]) && passes(&[1, 2, 3, 4, 5], &[2, 5]));
+        assert!(!passes(&[1, 2, 3], &[]) && !passes(&[1, 2, 3], &[4]) && !passes(&[1, 2, 3, 4, 5], &[2]));
+    }
+
+    #[test]
     fn nobody_votes_whom_the_cluster_has_forgotten() {
         let mut members = Members::new(BTreeMap::from([(SHARD, ids(&[1, 2, 3]))]));
         let map = |version, nodes: &[u64]| {
-            let mut map = cluster::bootstrap(crate::node::records(4), 1);
+            let mut map = cluster::bootstrap(crate::node::records(4, 0), 1);
             map.nodes.retain(|id, _| nodes.contains(id));
             map.version = version;
             map

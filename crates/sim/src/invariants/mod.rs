@@ -6,10 +6,13 @@
 //!   Durable, cluster map▶ levels    nobody meets what his program does not know
 //!   Role ───────────────▶ leaders   one leader in a term
 //!   first commit ───────▶ leases    no older leader may still read
+//!   barrier, answers ───▶ barriers  a read is confirmed by a majority after it came
+//!   tasks, replies ─────▶ waits     who waited first is served first
 //!   checksums ──────────▶ replicas  equal at an equal index, whether replayed or installed
 //!   amounts ────────────▶ bounds
 //! ```
 
+mod barriers;
 mod bounds;
 mod leaders;
 mod leases;
@@ -18,8 +21,11 @@ mod levels;
 mod logs;
 mod members;
 mod replicas;
+mod waits;
 
+pub use barriers::Barriers;
 pub use logs::Recovery;
+pub use waits::Waits;
 
 use bounds::Bounds;
 use cluster::{ClusterMap, Level};
@@ -31,7 +37,7 @@ use logs::Logs;
 use members::Members;
 use node::StateEvent;
 use replicas::Replicas;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use stdx::{Mono, NodeId, ShardId, crc};
 use storage::log::WriteSet;
 
@@ -47,6 +53,11 @@ impl Print {
     fn of(entry: &Entry) -> Print {
         Print { index: entry.index, term: entry.term, sum: crc::crc32c(&entry.data) }
     }
+
+    /// All of it in one number, for the trace.
+    pub fn digest(&self) -> u64 {
+        u64::from(self.sum) << 32 ^ self.term << 24 ^ self.index
+    }
 }
 
 /// Something a node did that the rules are about.
@@ -58,6 +69,8 @@ pub enum Seen {
     Committed(ShardId, Vec<Print>),
     /// It leads a shard in a term.
     Leads(ShardId, u64),
+    /// A read barrier passed, for which these others had confirmed that it leads.
+    Confirmed(ShardId, BTreeSet<NodeId>),
     /// The members of a shard from this index on.
     Members(ShardId, u64, Membership),
     /// Its replica continues from a snapshot at this index.
@@ -146,6 +159,7 @@ impl Invariants {
                 Ok(())
             }
             Seen::Leads(shard, term) => self.leaders.leads(node, shard, term),
+            Seen::Confirmed(shard, others) => self.members.confirm(shard, node, &others),
             Seen::Members(shard, index, members) => self.members.changed(shard, index, members),
             Seen::Installed(shard, index) => {
                 self.ledger.installed(node, shard, index);

@@ -3,10 +3,10 @@
 use super::Waiter;
 use bytes::Bytes;
 use cluster::{Layout, Request, Unblock};
-use command::{Args, Reply, SessionId, Work};
+use command::{Args, Coordinate, Reply, SessionId, Work};
 use node::gateway::{Action, Answer, Blocked, Closer, Context, Finish, Gateway, Outcome, Pipeline, Port, Session, Way};
 use node::pubsub::PushLimits;
-use node::{RouteTable, Task};
+use node::{RouteTable, ShardHandle, Task};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId, WallMs};
@@ -114,8 +114,11 @@ impl Connection {
         wall: WallMs,
         out: &mut Vec<Sent>,
     ) {
-        if let Some(request) = self.coordinate(&args, table) {
-            out.push(self.dispatch(request, Finish::Plain, false, table, now));
+        // In the server clients of a coordination keyspace have a port of their own.
+        if let Some(work) = workload::coordination::request(&args)
+            && let Some(shard) = keyspace(table)
+        {
+            out.push(self.dispatch(coordinate(shard, self.id, work), Finish::Plain, false, table, now));
             return;
         }
         let Outcome { action, turns, mute, .. } = self.session.command(args, Context { gateway, table, now, wall });
@@ -136,22 +139,6 @@ impl Connection {
                 }
             }
         }
-    }
-
-    /// The request to a coordination keyspace that a client of that workload makes; in the server such clients have a port of their own.
-    fn coordinate(&self, args: &Args, table: &RouteTable) -> Option<Request> {
-        let work = Work::Coordinate(workload::coordination::request(args)?);
-        let shard = table.shards.values().find(|shard| shard.layout == Layout::Coordination)?.id;
-        Some(Request {
-            shard,
-            session: self.id,
-            db: 0,
-            resp: 3,
-            timeout_ms: COORDINATION_TIMEOUT_MS,
-            stale_ok: false,
-            user: None,
-            work,
-        })
     }
 
     fn dispatch(&mut self, request: Request, finish: Finish, mute: bool, table: &RouteTable, now: Mono) -> Sent {
@@ -181,5 +168,24 @@ impl Connection {
             }
         }
         out
+    }
+}
+
+/// The coordination keyspace that clients use: the one that the cluster was founded with.
+pub fn keyspace(table: &RouteTable) -> Option<&Arc<ShardHandle>> {
+    table.shards.values().find(|shard| shard.layout == Layout::Coordination)
+}
+
+/// A request to a coordination keyspace.
+pub fn coordinate(shard: &ShardHandle, session: SessionId, work: Coordinate) -> Request {
+    Request {
+        shard: shard.id,
+        session,
+        db: 0,
+        resp: 3,
+        timeout_ms: COORDINATION_TIMEOUT_MS,
+        stale_ok: false,
+        user: None,
+        work: Work::Coordinate(work),
     }
 }

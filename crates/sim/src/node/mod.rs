@@ -1,24 +1,26 @@
 //! One simulated process: the same machines as in the server, joined by queues that this shell steps when it pleases.
 //! It carries out what they want as `server` does (crates/server/src/node.rs, peer/route.rs, worker/).
 
+mod clients;
 mod connection;
 mod disks;
 mod identity;
 mod orders;
 mod peers;
 mod start;
+mod watching;
 mod worker;
 
 pub use disks::Disks;
 pub use identity::Identity;
 pub use start::{Start, record, records};
+pub use watching::Wake;
 
-use crate::invariants::Seen;
-use bytes::Bytes;
-use cluster::{ClusterMap, Fitness, ForwardedReply, NodeRecord, Order, PeerMessage, Request, Unblock};
+use crate::invariants::{Broken, Seen};
+use cluster::{ClusterMap, Fitness, ForwardedReply, NodeRecord, Order, PeerMessage, Request};
 use command::{Fault, Reply, Work};
 use connection::Connection;
-use node::gateway::{Blocked, Gateway, Port, Way};
+use node::gateway::Gateway;
 use node::{
     ConsensusInput, DispatchOutput, Dispatcher, Liveness, LivenessOutput, RouteTable, Shared, StateInput, Task,
     worker_of,
@@ -28,6 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId, WallMs};
 use storage::Store;
+use watching::{Ask, Watching};
 use worker::Worker;
 
 /// Ticks are so far apart, as configured in the server.
@@ -38,6 +41,8 @@ const STATE_TICKS: u64 = 2;
 const LIVENESS_TICKS: u64 = 4;
 /// How others know this node is looked at every so many ticks.
 const RECORD_TICKS: u64 = 40;
+/// Watchers that want it are told how far they are every so many ticks: in the server after ten minutes.
+const PROGRESS_TICKS: u64 = 20;
 /// The flusher looks for garbage every so many ticks.
 const GARBAGE_TICKS: u64 = 16;
 /// Keys removed in one step of garbage collection.
@@ -52,6 +57,8 @@ pub enum Waiter {
     Peer { node: NodeId, id: u64, client: u64 },
     /// Whoever gave an order, by the number of that.
     Operator(u64),
+    /// The watchers of this node.
+    Watching(Ask),
 }
 
 /// What a node asks of the world.
@@ -69,8 +76,12 @@ pub enum NodeEffect {
     StepState(usize),
     /// The log thread of a worker has something to do.
     SyncLog(usize),
+    /// The watchers go on, not before so long.
+    Wake(Duration, Box<Wake>),
     /// Something that the invariants are about.
     Seen(Seen),
+    /// An invariant of a single machine is broken.
+    Broken(Broken),
     /// The process cannot go on.
     Fatal(String),
     /// A replica is being rebuilt, and why.
@@ -91,6 +102,10 @@ impl NodeEffect {
     fn send(to: NodeId, message: PeerMessage) -> NodeEffect {
         NodeEffect::Send(to, Box::new(message))
     }
+
+    fn wake(after: Duration, wake: Wake) -> NodeEffect {
+        NodeEffect::Wake(after, Box::new(wake))
+    }
 }
 
 /// A running process.
@@ -108,6 +123,7 @@ pub struct SimNode {
     workers: Vec<Worker>,
     store: Store,
     connections: BTreeMap<u64, Box<Connection>>,
+    watching: Watching,
     /// Requests of peers under way here, by node and connection there.
     forwarded: BTreeMap<(NodeId, u64), u32>,
     fenced: BTreeSet<ShardId>,
@@ -239,6 +255,9 @@ impl SimNode {
         if round.is_multiple_of(RECORD_TICKS) && self.table().map.nodes.get(&self.id.0).is_some_and(is_outdated) {
             self.suggest(&Order::Admit { node: self.id.0, record: self.record.clone() }, now, out);
         }
+        if round.is_multiple_of(PROGRESS_TICKS) {
+            self.notify_progress(now, out);
+        }
         self.flush(round, now, out);
     }
 
@@ -320,65 +339,6 @@ impl SimNode {
         ]
     }
 
-    /// A client connected.
-    pub fn connect(&mut self, connection: u64, port: Port, now: Mono) {
-        if let Some(opened) = Connection::open(self.id, &self.gateway, self.table(), connection, port, now) {
-            self.connections.insert(connection, Box::new(opened));
-        }
-    }
-
-    /// A client's commands arrive.
-    pub fn commands(
-        &mut self,
-        connection: u64,
-        commands: Vec<Vec<Bytes>>,
-        now: Mono,
-        wall: WallMs,
-        out: &mut Vec<NodeEffect>,
-    ) {
-        let Some(mut opened) = self.connections.remove(&connection) else { return };
-        let table = self.shared.table();
-        let mut tasks = Vec::new();
-        opened.take(commands);
-        opened.run(&self.gateway, &table, now, wall, &mut tasks);
-        let replies = opened.ready();
-        if !replies.is_empty() {
-            out.push(NodeEffect::Replies(connection, replies));
-        }
-        self.connections.insert(connection, opened);
-        for (way, task) in tasks {
-            match way {
-                Way::Local(worker) => self.state_input(worker, StateInput::Tasks(vec![task]), out),
-                Way::Dispatched => self.dispatch(out, |d, o| d.submit(task, now, o)),
-            }
-        }
-    }
-
-    /// A client's connection ended.
-    pub fn disconnect(&mut self, connection: u64, out: &mut Vec<NodeEffect>) {
-        let Some(closed) = self.connections.remove(&connection) else { return };
-        if let Some(blocked) = closed.blocked() {
-            let Blocked { session, number, .. } = *blocked;
-            let how = Unblock::Gone;
-            blocked.end(how);
-            for shard in blocked.places(&self.table()) {
-                self.state_input(self.worker_of(shard), StateInput::Unblock { shard, session, number, how }, out);
-                self.dispatch(out, |d, o| d.unblock(shard, session, number, how, o));
-            }
-        }
-        self.gateway.clients.disconnect(closed.session_id().client);
-        let table = self.shared.table();
-        for shard in closed.watched(&table) {
-            let session = closed.session_id();
-            match table.shards.get(&shard).and_then(|h| h.leader()) {
-                Some(leader) if leader != self.id => {
-                    out.push(NodeEffect::send(leader, PeerMessage::SessionClosed { session }))
-                }
-                _ => self.state_input(self.worker_of(shard), StateInput::SessionClosed(session), out),
-            }
-        }
-    }
-
     fn answer(&mut self, to: Waiter, outcome: Result<Reply, Fault>, out: &mut Vec<NodeEffect>) {
         match to {
             Waiter::Client { connection, slot, part } => {
@@ -406,6 +366,7 @@ impl SimNode {
                 out.push(NodeEffect::send(node, PeerMessage::ForwardReply { id, outcome }));
             }
             Waiter::Operator(number) => out.push(NodeEffect::Ordered(number, outcome)),
+            Waiter::Watching(ask) => out.push(NodeEffect::wake(Duration::ZERO, Wake::Answer(ask, outcome))),
         }
     }
 

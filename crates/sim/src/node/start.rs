@@ -1,11 +1,12 @@
 //! Starting a process on what its disks hold, as crates/server/src/server/assembly.rs does.
 
+use super::watching::Watching;
 use super::worker::Worker;
 use super::{Disks, NodeEffect, SimNode};
 use crate::invariants::{Recovery, Seen};
 use crate::plan::Shape;
 use cluster::placement::Rules;
-use cluster::{ClusterMap, Fitness, NodeRecord, PeerMessage};
+use cluster::{ClusterMap, Fitness, Level, NodeRecord, PeerMessage};
 use node::gateway::{Facts, Gateway, Settings};
 use node::hosting::{Adoption, Host, adopt, without};
 use node::{
@@ -36,6 +37,10 @@ const RECYCLED: usize = 2;
 const CACHE_BYTES: u64 = 1 << 20;
 /// Shards that move at a time.
 const MOVES_MAX: usize = 2;
+/// Where cold shards are merged, one that nobody spoke of counts as cold so soon: while clients work and faults happen.
+const MEASURED_AFTER: Duration = Duration::from_secs(1);
+/// Regions that there are.
+const REGIONS: u64 = 3;
 /// Where a node keeps the cluster map.
 const MAP_RECORD: &str = "map";
 /// Where it keeps the number of its engine.
@@ -52,14 +57,19 @@ pub struct Start {
     pub recovered: Vec<Recovery>,
 }
 
-/// How a node is reached.
-pub fn record(id: u64) -> NodeRecord {
-    NodeRecord::at(&format!("sim{id}"), [1, 2, 3, 4, 5])
+/// How a node is reached, and where it is: nodes take turns in so many zones, and zones in the regions. Without zones, nodes do.
+pub fn record(id: u64, zones: u64) -> NodeRecord {
+    let zone = id.checked_rem(zones);
+    NodeRecord {
+        zone: zone.map(|zone| format!("z{zone}")).unwrap_or_default(),
+        region: format!("r{}", zone.unwrap_or(id) % REGIONS),
+        ..NodeRecord::at(&format!("sim{id}"), [1, 2, 3, 4, 5])
+    }
 }
 
 /// The founders as everybody's configuration lists them.
-pub fn records(nodes: u64) -> BTreeMap<u64, NodeRecord> {
-    (1..=nodes).map(|id| (id, record(id))).collect()
+pub fn records(nodes: u64, zones: u64) -> BTreeMap<u64, NodeRecord> {
+    (1..=nodes).map(|id| (id, record(id, zones))).collect()
 }
 
 impl Start {
@@ -116,37 +126,13 @@ impl Start {
             }
             let config = consensus_config(id, shape, shards);
             let consensus = ConsensusSide::new(id, config, reader, boot.replicas, rng, now)?;
-            let transfer =
-                TransferConfig { chunk_bytes: shape.chunk_bytes, idle: TRANSFER_IDLE, ..TransferConfig::default() };
-            let config = StateConfig {
-                transfer,
-                sweep_interval: node::SWEEP_INTERVAL,
-                nodes: records(shape.nodes),
-                shards: shape.shards,
-                scripts: node::ScriptLimits::DEFAULT,
-                coordination: node::CoordinationLimits::default(),
-                budgets: BTreeMap::new(),
-                placement: Rules {
-                    repair_after: shape.repair_after,
-                    moves_max: MOVES_MAX,
-                    split_above: shape.split_above,
-                    ..Rules::default()
-                },
-                check: CheckConfig { interval: if shape.check { CHECK.interval } else { Duration::ZERO }, ..CHECK },
-                split: SplitConfig {
-                    part_bytes: shape.chunk_bytes as usize,
-                    patience: shape.split_patience,
-                    merge_bytes: shape.merge_bytes,
-                },
-                level,
-            };
-            let state = StateSide::new(id, config, boot.states, rng.fork());
+            let state = StateSide::new(id, state_config(shape, level), boot.states, rng.fork());
             workers.push(Worker::new(consensus, state, writer));
         }
         let gateway = gateway(id, now);
         let process = SimNode {
             id,
-            record: NodeRecord { joined: identity.joined, engine, ..record(id.0) },
+            record: NodeRecord { joined: identity.joined, engine, ..record(id.0, shape.zones) },
             news: None,
             dispatcher: Dispatcher::new(shared.clone(), LEADER_WAIT, rng.next_u64() >> 1),
             liveness: Liveness::new(shared.clone(), gateway.users.clone(), peers, Duration::from_secs(1)),
@@ -156,6 +142,7 @@ impl Start {
             workers,
             store,
             connections: BTreeMap::new(),
+            watching: Watching::default(),
             forwarded: BTreeMap::new(),
             fenced: rebuilt.iter().map(|(shard, _)| *shard).collect(),
             condition: Fitness::Fit,
@@ -248,6 +235,33 @@ fn consensus_config(id: NodeId, shape: &Shape, shards: u64) -> ConsensusConfig {
         hibernate_after: HIBERNATE_AFTER,
         log_bytes_kept: shape.log_bytes_kept * shards,
         balance_interval: BALANCE_INTERVAL,
+    }
+}
+
+fn state_config(shape: &Shape, level: Level) -> StateConfig {
+    StateConfig {
+        transfer: TransferConfig { chunk_bytes: shape.chunk_bytes, idle: TRANSFER_IDLE, ..TransferConfig::default() },
+        sweep_interval: node::SWEEP_INTERVAL,
+        nodes: records(shape.nodes, shape.zones),
+        shards: shape.shards,
+        scripts: node::ScriptLimits::DEFAULT,
+        coordination: node::CoordinationLimits::default(),
+        budgets: BTreeMap::new(),
+        placement: Rules {
+            repair_after: shape.repair_after,
+            moves_max: MOVES_MAX,
+            split_above: shape.split_above,
+            merge: shape.merge_cold,
+            ..Rules::default()
+        },
+        check: CheckConfig { interval: if shape.check { CHECK.interval } else { Duration::ZERO }, ..CHECK },
+        split: SplitConfig {
+            part_bytes: shape.chunk_bytes as usize,
+            patience: shape.split_patience,
+            merge_bytes: shape.merge_bytes,
+            measured_after: if shape.merge_cold { MEASURED_AFTER } else { SplitConfig::default().measured_after },
+        },
+        level,
     }
 }
 

@@ -1,10 +1,12 @@
 //! A worker: its two machines and its log, each stepped by an event of its own, as if it had a thread.
 
 use super::{NodeEffect, SimNode, Waiter};
-use crate::invariants::Seen;
+use crate::invariants::{Barriers, Seen, Waits};
 use cluster::{ForwardedReply, PeerMessage};
 use command::Fault;
-use node::{ConsensusInput, ConsensusOutput, ConsensusSide, LogTimes, StateEvent, StateInput, StateOutput, StateSide};
+use node::{
+    ConsensusInput, ConsensusOutput, ConsensusSide, Loan, LogTimes, StateEvent, StateInput, StateOutput, StateSide,
+};
 use std::collections::VecDeque;
 use std::time::Duration;
 use stdx::{Mono, Rng, WallMs};
@@ -31,6 +33,8 @@ pub struct Worker {
     pub to_consensus: VecDeque<ConsensusInput>,
     /// Inputs in order of arrival.
     pub to_state: VecDeque<StateInput<Waiter>>,
+    /// Shards that are away to run scripts.
+    loans: Vec<Loan<Waiter>>,
     /// Write sets in order of their tickets.
     pub to_log: VecDeque<(u64, WriteSet)>,
     /// Since when a write set waits for the disk.
@@ -43,6 +47,9 @@ pub struct Worker {
     pub full: bool,
     /// Syncs since segments to free were last looked for.
     rounds: u64,
+    /// What goes into the two machines and comes out, as far as invariants are about it.
+    barriers: Barriers,
+    waits: Waits<Waiter>,
     /// Buffers of the two machines.
     consensus_out: Vec<ConsensusOutput>,
     state_out: Vec<StateOutput<Waiter>>,
@@ -58,12 +65,15 @@ impl Worker {
             writer,
             to_consensus: VecDeque::new(),
             to_state: VecDeque::new(),
+            loans: Vec::new(),
             to_log: VecDeque::new(),
             waiting_since: None,
             synced: (0, Duration::ZERO),
             stalled_at: None,
             full: false,
             rounds: 0,
+            barriers: Barriers::default(),
+            waits: Waits::default(),
             consensus_out: Vec::new(),
             state_out: Vec::new(),
         }
@@ -86,6 +96,7 @@ impl SimNode {
         let w = &mut self.workers[worker];
         let mut effects = std::mem::take(&mut w.consensus_out);
         while let Some(input) = w.to_consensus.pop_front() {
+            w.barriers.input(&input, now);
             w.consensus.handle(input, now, &mut effects);
         }
         w.consensus.advance(now, &mut effects);
@@ -101,7 +112,8 @@ impl SimNode {
                 }
                 ConsensusOutput::State(event) => {
                     leaders |= matches!(event, StateEvent::Role { .. });
-                    out.extend(Seen::of(&event).map(NodeEffect::Seen));
+                    let seen = Seen::of(&event).or_else(|| self.workers[worker].barriers.event(&event));
+                    out.extend(seen.map(NodeEffect::Seen));
                     self.state_input(worker, StateInput::Event(event), out);
                 }
                 ConsensusOutput::Order(order) => self.suggest(&order, now, out),
@@ -119,9 +131,15 @@ impl SimNode {
         let w = &mut self.workers[worker];
         let mut effects = std::mem::take(&mut w.state_out);
         while let Some(input) = w.to_state.pop_front() {
+            w.waits.input(&input);
             w.state.handle(input, now, wall, &mut effects);
         }
+        // They come back behind whatever has arrived since they left.
+        for loan in w.loans.drain(..) {
+            w.state.handle(StateInput::Returned(loan.run(|| (now, wall))), now, wall, &mut effects);
+        }
         w.state.advance(now, wall, &mut effects);
+        out.extend(effects.iter().try_for_each(|effect| w.waits.output(effect, now)).err().map(NodeEffect::Broken));
         for effect in effects.drain(..) {
             match effect {
                 StateOutput::Reply(to, outcome) => self.answer(to, outcome, out),
@@ -133,7 +151,9 @@ impl SimNode {
                 }
                 StateOutput::Bounce(task, leader) => match task.to {
                     Waiter::Peer { .. } => self.answer(task.to, Err(Fault::NotLeader { leader }), out),
-                    Waiter::Client { .. } | Waiter::Operator(_) => self.dispatch(out, |d, o| d.bounced(task, now, o)),
+                    Waiter::Client { .. } | Waiter::Operator(_) | Waiter::Watching(_) => {
+                        self.dispatch(out, |d, o| d.bounced(task, now, o));
+                    }
                 },
                 StateOutput::Consensus(input) => {
                     if let ConsensusInput::SnapshotInstalled { shard, .. } = &input {
@@ -149,6 +169,10 @@ impl SimNode {
                 }
                 // What came in before the result is handled first, as if it had taken a while.
                 StateOutput::Copy(task) => self.state_input(worker, StateInput::Copied(task.run()), out),
+                StateOutput::Lend(loan) => {
+                    self.workers[worker].loans.push(loan);
+                    out.push(NodeEffect::StepState(worker));
+                }
                 // Simulated clients neither subscribe nor keep copies.
                 StateOutput::Publish(_) | StateOutput::PublishHere(_) | StateOutput::Changed(_) => {}
                 StateOutput::Planned(_) => {}

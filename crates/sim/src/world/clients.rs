@@ -273,6 +273,7 @@ impl World {
     }
 
     pub(super) fn replies(&mut self, connection: u64, replies: Vec<Reply>) {
+        self.mix_replies(&replies);
         let Some(number) = self.clients.connections.get(&connection).map(|c| c.client) else { return };
         let Clients { groups, clients, .. } = &mut self.clients;
         let Some(client) = clients.get_mut(&number) else { return };

@@ -3,7 +3,7 @@
 use super::slot::{Doom, Due};
 use super::{Event, World};
 use crate::fault::Kind;
-use crate::invariants::LeaseView;
+use crate::invariants::{LeaseView, Seen};
 use crate::node::{NodeEffect, SimNode, Start, TICK};
 use cluster::PeerMessage;
 use node::Origin;
@@ -14,6 +14,8 @@ use stdx::{Mono, NodeId, ShardId, WallMs};
 const STEP_US_MAX: u64 = 50;
 /// The same of the thread that applies.
 const STATE_STEP_US_MAX: u64 = 100;
+/// The same of a task that serves watchers.
+const WAKE_US_MAX: u64 = 1_000;
 /// Most fsyncs take up to so long, in microseconds.
 const SYNC_US_MAX: u64 = 500;
 /// One step in so many of the state side stalls.
@@ -158,21 +160,12 @@ impl World {
                 let delay = Duration::from_micros(1 + self.steps.below(limit)) + self.nodes[&id].slow_disk;
                 self.schedule(id, life, w, delay, |d| &mut d.sync, Event::SyncLog(id, life, w));
             }
-            NodeEffect::Seen(seen) => {
-                let (nodes, now) = (&self.nodes, self.now);
-                let leases = |shard: ShardId| {
-                    let lease = |id: &NodeId, slot: &super::Slot| {
-                        let table = slot.process.as_ref()?.table();
-                        let handle = table.shards.get(&shard)?;
-                        let valid = handle.lease_valid(slot.mono(now)) && !handle.fenced();
-                        Some(LeaseView { node: *id, term: handle.term(), valid })
-                    };
-                    nodes.iter().filter_map(|(id, slot)| lease(id, slot)).collect()
-                };
-                if let Err(why) = self.invariants.saw(id, seen, leases) {
-                    self.break_rule(why);
-                }
+            NodeEffect::Wake(after, wake) => {
+                let delay = after + Duration::from_micros(1 + self.steps.below(WAKE_US_MAX));
+                self.after(delay, Event::Wake(id, life, wake));
             }
+            NodeEffect::Seen(seen) => self.see(id, seen),
+            NodeEffect::Broken(why) => self.break_rule(format!("on {id}, {why}")),
             NodeEffect::Fatal(why) => self.fatal(id, &why),
             NodeEffect::Fenced(shard, why) => {
                 self.note(format!("{id} rebuilds {shard}: {why}"));
@@ -197,6 +190,26 @@ impl World {
                 self.transfers.0 += 1;
                 self.note(format!("{id} installed a snapshot of {shard}"));
             }
+        }
+    }
+
+    /// A node did something that the rules are about.
+    fn see(&mut self, id: NodeId, seen: Seen) {
+        if let Seen::Committed(_, entries) = &seen {
+            entries.iter().for_each(|entry| self.mix(entry.digest()));
+        }
+        let (nodes, now) = (&self.nodes, self.now);
+        let leases = |shard: ShardId| {
+            let lease = |id: &NodeId, slot: &super::Slot| {
+                let table = slot.process.as_ref()?.table();
+                let handle = table.shards.get(&shard)?;
+                let valid = handle.lease_valid(slot.mono(now)) && !handle.fenced();
+                Some(LeaseView { node: *id, term: handle.term(), valid })
+            };
+            nodes.iter().filter_map(|(id, slot)| lease(id, slot)).collect()
+        };
+        if let Err(why) = self.invariants.saw(id, seen, leases) {
+            self.break_rule(why);
         }
     }
 

@@ -49,8 +49,8 @@ impl World {
             | Kind::Pause
             | Kind::StuckState
             | Kind::StuckConsensus => self.process_fault(number, fault),
-            Kind::Move | Kind::Split | Kind::Merge | Kind::Keyspace => {
-                if let Some(order) = reshape::order(&self.map(), fault) {
+            Kind::Move | Kind::Split | Kind::Merge | Kind::Keyspace | Kind::Replicate | Kind::Reside => {
+                if let Some(order) = reshape::order(&self.map(), &self.plan, fault) {
                     self.with(fault.node, None, |node, now, _, out| node.suggest(&order, now, out));
                 }
                 // It counts when it is carried out.

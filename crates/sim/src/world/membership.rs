@@ -1,7 +1,7 @@
 //! Who takes part in the cluster: what a node begins with, whom it speaks with, and when it ends for good. Here nodes are asked and answer
 //! at once what they ask each other in their introductions (crates/server/src/founding.rs, peer/admit.rs, level.rs).
 
-use super::{Event, World};
+use super::{Event, World, reshape};
 use crate::fault::Kind;
 use crate::node::{Identity, SimNode, record};
 use cluster::{Applicant, ClusterMap, Level, Order, PeerMessage};
@@ -58,7 +58,8 @@ impl World {
 
     /// The newest cluster map of those who say that a node with an empty data directory is a member. None before it is let in.
     fn given(&self, id: NodeId) -> Option<Arc<ClusterMap>> {
-        let applicant = Applicant { node: id.0, record: record(id.0), directory: 0, token: None };
+        let applicant =
+            Applicant { node: id.0, record: record(id.0, self.plan.shape.zones), directory: 0, token: None };
         let answer = |peer: &SimNode| {
             let map = peer.table().map.clone();
             let order = applicant.clone().order(map.nodes.get(&id.0), peer.hears(id));
@@ -84,7 +85,9 @@ impl World {
 
     /// A process has heard of a newer cluster map.
     pub(super) fn adopted(&mut self, id: NodeId, before: &ClusterMap, after: &ClusterMap) {
-        self.latest = self.map();
+        let latest = self.map();
+        reshape::count_changes(&self.latest, &latest, &mut self.counts);
+        self.latest = latest;
         let Some(slot) = self.nodes.get_mut(&id) else { return };
         if let Some(identity) = &mut slot.disks.identity {
             identity.level = identity.level.max(after.level);

@@ -16,7 +16,7 @@ pub use clients::Group;
 use crate::fault::{Counts, Fault, Kind};
 use crate::invariants::{Broken, Invariants};
 use crate::network::Network;
-use crate::node::{NodeEffect, TICK, records};
+use crate::node::{NodeEffect, TICK, Wake, records};
 use crate::plan::Plan;
 use agenda::Agenda;
 use bytes::Bytes;
@@ -26,10 +26,12 @@ use cluster::{ClusterMap, PeerMessage, bootstrap};
 use command::Reply;
 use node::gateway::Port;
 use operators::Operators;
+use protocol::resp;
 use slot::Slot;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use stdx::crc::crc32c;
 use stdx::{Mono, NodeId, Rng, ShardId};
 
 /// Something that happens.
@@ -49,6 +51,8 @@ enum Event {
     SyncLog(NodeId, u64, usize),
     /// Time passes in a process; the count of its ticks.
     Tick(NodeId, u64, u64),
+    /// The watchers of a process go on.
+    Wake(NodeId, u64, Box<Wake>),
     /// A client's commands arrive; on a connection that begins with them, if there is a port.
     Commands { node: NodeId, connection: u64, port: Option<Port>, commands: Vec<Vec<Bytes>> },
     /// A client's connection ended.
@@ -130,19 +134,22 @@ pub struct World {
     healed: bool,
     steps: Rng,
     disks: Rng,
-    /// A running hash of everything that happened.
+    /// A running hash of everything that happened: who, when, and the bytes of all replies and committed entries.
     pub trace: u64,
+    /// A buffer for the bytes of replies.
+    encoded: Vec<u8>,
 }
 
 impl World {
     /// A cluster about to start.
     pub fn new(plan: Plan) -> World {
         let mut rng = Rng::new(plan.seed ^ 0x706f_6c64_6572);
-        let mut map = bootstrap(records(plan.shape.nodes), plan.shape.shards);
+        let mut map = bootstrap(records(plan.shape.nodes, plan.shape.zones), plan.shape.shards);
         map.level = plan.upkeep.begins;
         let members =
             map.shards.iter().map(|(id, s)| (ShardId(*id), s.replicas.iter().map(|n| NodeId(*n)).collect())).collect();
         let mut counts = Counts::default();
+        counts.add(Kind::Zones, u64::from(plan.shape.zones > 0));
         let mut clocks = rng.fork();
         let founder = |i| (NodeId(i), Slot::draw(&plan.shape, map.level, &mut clocks, &mut counts));
         let nodes = (1..=plan.shape.nodes).map(founder).collect();
@@ -167,6 +174,7 @@ impl World {
             steps: rng.fork(),
             disks: rng.fork(),
             trace: 0,
+            encoded: Vec::new(),
             plan,
         };
         for id in world.ids() {
@@ -206,13 +214,13 @@ impl World {
     pub fn counts(&self) -> Counts {
         let mut counts = self.counts.clone();
         counts.merge(&self.network.counts);
-        reshape::count(&self.map(), &mut counts);
+        reshape::count(&self.map(), &self.plan, &mut counts);
         counts
     }
 
     /// Splits, merges and keyspaces that were given up, or deleted.
     pub fn given_up(&self) -> u64 {
-        reshape::count(&self.map(), &mut Counts::default())
+        reshape::count(&self.map(), &self.plan, &mut Counts::default())
     }
 
     fn ids(&self) -> Vec<NodeId> {
@@ -236,6 +244,13 @@ impl World {
         let mut x = self.trace ^ what.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ self.now.0;
         x = (x ^ (x >> 31)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         self.trace = x ^ (x >> 29);
+    }
+
+    /// Mixes in what a client is told.
+    fn mix_replies(&mut self, replies: &[Reply]) {
+        self.encoded.clear();
+        replies.iter().for_each(|reply| resp::encode(reply, resp::Version::V3, &mut self.encoded));
+        self.mix(u64::from(crc32c(&self.encoded)));
     }
 
     fn note(&mut self, text: String) {
@@ -277,6 +292,7 @@ impl World {
             }
             Event::SyncLog(id, life, worker) => self.sync_log(id, life, worker),
             Event::Tick(id, life, round) => self.tick(id, life, round),
+            Event::Wake(id, life, wake) => self.with(id, Some(life), |node, now, _, out| node.wake(*wake, now, out)),
             Event::Commands { node, connection, port, commands } => {
                 self.mix(connection << 16 | node.0);
                 self.with(node, None, |n, now, wall, out| {
@@ -387,6 +403,14 @@ impl World {
         None
     }
 
+    /// The watchers that the last events of the coordination keyspace have not reached; `None` when there are none.
+    pub fn untold(&self) -> Option<String> {
+        let processes = || self.nodes.iter().filter_map(|(id, slot)| Some((id, slot.process.as_ref()?)));
+        let (reached, id) = processes().filter_map(|(id, process)| Some((process.watched_revision()?, id))).min()?;
+        let present = processes().filter_map(|(_, process)| process.keyspace_revision()).max()?;
+        (reached < present).then(|| format!("the watchers of {id} stand at revision {reached} of {present}"))
+    }
+
     /// All groups of clients with their histories.
     pub fn into_groups(self) -> Vec<Group> {
         self.clients.into_groups(self.now)
@@ -404,6 +428,7 @@ impl Event {
             | Event::EndState(id, ..)
             | Event::SyncLog(id, ..)
             | Event::Tick(id, ..)
+            | Event::Wake(id, ..)
             | Event::Commands { node: id, .. }
             | Event::Disconnect(id, _)
             | Event::Link(id, ..) => Some(*id),

@@ -7,7 +7,7 @@ use crate::node::{SimNode, record};
 use crate::plan::Plan;
 use crate::upkeep::{Chore, Work};
 use cluster::upgrade::{Found, Program, advise};
-use cluster::{Applicant, Level, Order, Refused, TOKEN_SECRET_BYTES, Token};
+use cluster::{Applicant, Level, NodeRecord, Order, Refused, TOKEN_SECRET_BYTES, Token};
 use command::{Fault, Reply};
 use std::time::Duration;
 use stdx::{NodeId, Rng, ShardId};
@@ -210,7 +210,8 @@ impl World {
         for place in joining.applies() {
             let Some(by) = self.anybody() else { return };
             let asked = self.nodes.get(&by).and_then(|slot| slot.process.as_ref());
-            let Some(order) = asked.and_then(|process| application(process, &joining, place)) else { continue };
+            let record = record(joining.node.0, self.plan.shape.zones);
+            let Some(order) = asked.and_then(|by| application(by, &joining, record, place)) else { continue };
             let number = (task as u64) << 8 | place as u64;
             self.with(by, None, |node, now, _, out| node.order(number, &order, now, out));
         }
@@ -320,9 +321,9 @@ impl World {
 }
 
 /// What a node orders for one of the data directories that want to be a new node.
-fn application(by: &SimNode, joining: &Joining, place: usize) -> Option<Order> {
+fn application(by: &SimNode, joining: &Joining, record: NodeRecord, place: usize) -> Option<Order> {
     let Joining { node, token, directories, .. } = joining;
-    let (record, directory) = (record(node.0), *directories.get(place)?);
+    let directory = *directories.get(place)?;
     let applicant = Applicant { node: node.0, record, directory, token: token.clone() };
     applicant.order(by.table().map.nodes.get(&node.0), by.hears(*node)).ok()?
 }

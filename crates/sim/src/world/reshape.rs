@@ -1,10 +1,18 @@
 //! Orders that change which shards there are, and where: given at any time, to any node, and never repeated.
 
+use crate::atlas;
 use crate::fault::{Counts, Fault, Kind};
-use cluster::{ClusterMap, Layout, Order, Retention, ShardRecord, SlotRange};
+use crate::plan::Plan;
+use crate::upkeep::Work;
+use cluster::{ClusterMap, Layout, NamespaceRecord, Order, Retention, ShardRecord, SlotRange};
+use std::collections::BTreeSet;
+use stdx::{NodeId, Rng};
+
+/// One order about regions in so many lets a namespace be anywhere again.
+const ANYWHERE_ONE_IN: u64 = 4;
 
 /// What a fault orders, if there is anything to order.
-pub fn order(map: &ClusterMap, fault: Fault) -> Option<Order> {
+pub fn order(map: &ClusterMap, plan: &Plan, fault: Fault) -> Option<Order> {
     let dice = fault.dice;
     let pick = |fits: &dyn Fn(&ShardRecord) -> bool| {
         let shards: Vec<_> = map.shards.iter().filter(|(_, record)| fits(record)).collect();
@@ -27,8 +35,38 @@ pub fn order(map: &ClusterMap, fault: Fault) -> Option<Order> {
                 Err(_) => Order::CreateKeyspace { name, retention: Retention::default() },
             })
         }
+        Kind::Replicate => replicated(map, plan, &mut Rng::new(dice)),
+        Kind::Reside => resident(map, plan, &mut Rng::new(dice)),
         _ => None,
     }
+}
+
+fn any_namespace<'a>(map: &'a ClusterMap, rng: &mut Rng) -> Option<&'a NamespaceRecord> {
+    map.namespaces.values().nth(rng.below(map.namespaces.len() as u64) as usize)
+}
+
+/// One namespace, or all, get another number of replicas.
+fn replicated(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<Order> {
+    let allowed: Vec<usize> = atlas::factors(plan).filter(|factor| *factor <= map.nodes.len()).collect();
+    let replicas = *allowed.get(rng.below(allowed.len().max(1) as u64) as usize)? as u8;
+    let namespace = any_namespace(map, rng).filter(|_| rng.one_in(2)).map(|namespace| namespace.name.clone());
+    Some(Order::Replicate { namespace, replicas })
+}
+
+/// A namespace is kept in as few regions as have nodes enough, those that are to leave not counted; or anywhere.
+fn resident(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<Order> {
+    let namespace = any_namespace(map, rng)?;
+    let stays = |id: u64| !plan.upkeep.chores.iter().any(|chore| chore.work == Work::Leave(NodeId(id)));
+    let mut staying: Vec<&String> = map.nodes.iter().filter(|(id, _)| stays(**id)).map(|(_, n)| &n.region).collect();
+    let needed = usize::from(namespace.replication_factor).max(plan.founding_factor());
+    let mut regions = BTreeSet::new();
+    let (all, anywhere) = (staying.len(), rng.one_in(ANYWHERE_ONE_IN));
+    while !anywhere && all - staying.len() < needed {
+        let region = *staying.get(rng.below(staying.len().max(1) as u64) as usize)?;
+        staying.retain(|other| *other != region);
+        regions.insert(region.clone());
+    }
+    Some(Order::Reside { namespace: namespace.name.clone(), regions })
 }
 
 /// A replica goes to another node, or another node is to lead.
@@ -43,14 +81,23 @@ fn moved(map: &ClusterMap, shard: u32, record: &ShardRecord, dice: u64) -> Order
     Order::Place { shard, replicas, epoch: record.epoch }
 }
 
+/// Counts the namespaces that are to be placed otherwise by a newer map.
+pub fn count_changes(before: &ClusterMap, after: &ClusterMap, counts: &mut Counts) {
+    for (old, new) in before.namespaces.iter().filter_map(|(id, old)| Some((old, after.namespaces.get(id)?))) {
+        counts.add(Kind::Replicate, u64::from(old.replication_factor != new.replication_factor));
+        counts.add(Kind::Reside, u64::from(old.regions != new.regions));
+    }
+}
+
 /// Counts what a map shows to have been carried out. Gives how many splits, merges and keyspaces it shows to be no more: they were given up,
 /// or deleted.
-pub fn count(map: &ClusterMap, counts: &mut Counts) -> u64 {
+pub fn count(map: &ClusterMap, plan: &Plan, counts: &mut Counts) -> u64 {
     let present = |fits: fn(&ShardRecord) -> bool| map.shards.values().filter(|record| fits(record)).count() as u64;
     let ended = || map.retired.values().filter(|s| map.namespaces[&s.namespace].layout == Layout::Sharded);
     let (merged, split_and_merged) = (ended().count() as u64, ended().filter(|s| !s.founded).count() as u64);
     counts.add(Kind::Split, present(|s| s.split_off && s.forming.is_none()) + split_and_merged);
-    counts.add(Kind::Merge, merged);
+    // Where the cluster merges by itself, nobody orders it.
+    counts.add(if plan.shape.merge_cold { Kind::ColdMerge } else { Kind::Merge }, merged);
     counts.add(Kind::Keyspace, present(|s| s.created && s.forming.is_none()));
     // Each shard and each merge has drawn a number.
     u64::from(map.next_shard).saturating_sub(present(|_| true) + present(|s| s.merging.is_some()) + 2 * merged)

@@ -1,6 +1,8 @@
-//! Leadership leaves a node that is worse off than the others, and comes back.
+//! Leadership leaves a node that is worse off than the others, and comes back; watchers are served; the trace tells histories apart.
 
 use super::*;
+use etcd::etcdserverpb::WatchResponse;
+use prost::Message;
 
 /// When the fault begins, when leadership has left, when it ends, and when leadership is back.
 const BEGINS: Duration = Duration::from_secs(8);
@@ -55,4 +57,39 @@ fn who_reaches_everybody_leads_while_two_nodes_are_cut_from_each_other() {
     let [before, meanwhile, afterwards] = leaderships(&[(Kind::PartialPartition, 1, 3, 0)]);
     assert_eq!(meanwhile, [0, before.iter().sum(), 0]);
     assert_eq!(afterwards, before);
+}
+
+/// A checker that is told nothing finds nothing wrong.
+#[test]
+fn watchers_are_told_events_and_progress_on_every_node() {
+    // Loads with such a seed use the coordination keyspace. Two of the nodes have no replica of it.
+    let mut world = World::new(Plan::steady(8, 5, 1, Duration::ZERO));
+    world.run_for(Duration::from_secs(3));
+    for node in world.ids().into_iter().cycle().take(30) {
+        world.break_connections(node);
+        world.run_for(Duration::from_millis(100));
+    }
+    assert_eq!(world.broken, None);
+    let (mut nodes, mut progress) = (std::collections::BTreeSet::new(), 0);
+    for operation in &world.into_groups()[0].history {
+        let workload::Outcome::Answered(replies) = &operation.outcome else { continue };
+        let [Reply::Array(answers)] = &replies[..] else { continue };
+        for answer in answers {
+            let Reply::Bulk(bytes) = answer else { panic!("{answer:?} is no answer") };
+            let answer = WatchResponse::decode(bytes.clone()).unwrap();
+            nodes.extend(answer.events.first().map(|_| operation.node));
+            progress += usize::from(answer.events.is_empty() && !answer.created);
+        }
+    }
+    assert!(nodes.len() >= 4 && progress > 10, "events on {nodes:?}, {progress} times progress");
+}
+
+#[test]
+fn the_trace_depends_on_what_clients_are_told() {
+    let trace = |reply| {
+        let mut world = World::new(Plan::draw(1));
+        world.replies(1, vec![Reply::Integer(reply)]);
+        world.trace
+    };
+    assert!(trace(1) == trace(1) && trace(1) != trace(2));
 }

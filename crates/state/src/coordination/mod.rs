@@ -11,6 +11,7 @@
 //! Invariants: a request that is refused has left nothing; nothing is held in memory for a key that exists; nothing is answered to
 //! someone who may not know it. Not here: which member answers, and the streams of watchers.
 
+mod attended;
 mod auth;
 mod compaction;
 mod events;
@@ -26,6 +27,7 @@ mod tend;
 mod txn;
 mod write;
 
+pub use attended::read_while;
 pub use hash::KeyHash;
 pub use tend::{Tended, Watched};
 

@@ -62,7 +62,9 @@ pub fn facts(ours: &Reply, theirs: &Reply) -> bool {
     match (ours, theirs) {
         (Reply::Map(a), Reply::Map(b)) => {
             let (a, b) = (known(a), known(b));
-            a.len() == b.len() && a.iter().zip(&b).all(|(a, b)| a.0 == b.0 && facts(&a.1, &b.1))
+            // Redis 7.0 believes a group that is said to have read more than was ever added, and tells a negative lag.
+            let is_absurd = |fact: &(Reply, Reply)| matches!(fact, (Reply::Bulk(n), Reply::Integer(..0)) if n == "lag");
+            a.len() == b.len() && a.iter().zip(&b).all(|(a, b)| a.0 == b.0 && (is_absurd(b) || facts(&a.1, &b.1)))
         }
         // A pending entry and when it was delivered, or how long ago.
         (Reply::Array(a), Reply::Array(b)) if matches!(&a[..], [.., Reply::Integer(_), Reply::Integer(_)]) => {

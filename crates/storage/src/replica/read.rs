@@ -23,6 +23,13 @@ impl Replica {
     pub fn read(&self) -> ReadGuard<'_> {
         ReadGuard::of(self, &self.state)
     }
+
+    /// The same for a reader that takes long, and is itself the only one who applies: it holds the lock for single reads, between
+    /// which flushes have their turn. What it sees does not change by those.
+    #[must_use]
+    pub fn piecemeal(&self) -> impl View + '_ {
+        Piecemeal(self)
+    }
 }
 
 impl<'a> ReadGuard<'a> {
@@ -75,5 +82,28 @@ impl View for ReadGuard<'_> {
 
     fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
         self.scan_in(Span { start, end: Some(end) }, Direction::Descending, visit)
+    }
+}
+
+struct Piecemeal<'a>(&'a Replica);
+
+impl Piecemeal<'_> {
+    /// Who visits the pairs of a scan may read, too: a writer that waits for the scan must not go first.
+    fn read(&self) -> ReadGuard<'_> {
+        ReadGuard { replica: self.0, state: self.0.state.read_recursive() }
+    }
+}
+
+impl View for Piecemeal<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.read().get(key)
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
+        self.read().scan(start, end, visit)
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
+        self.read().scan_reverse(start, end, visit)
     }
 }

@@ -1,5 +1,7 @@
 //! Compares every answer with the history of changes, which the conclusion reads whole.
 
+mod watches;
+
 use super::{NAME, request};
 use crate::fate::{Fate, fate};
 use crate::{Operation, Outcome, Violation};
@@ -25,8 +27,6 @@ enum Claim {
     Deletes(RangeRequest, i64),
     /// A key was written in this revision last, when its compare was decided; or was not.
     Compared(Bytes, i64, bool),
-    /// After another revision, these are all events up to this one.
-    Told(i64, Vec<Event>),
 }
 
 struct Found {
@@ -35,11 +35,13 @@ struct Found {
     claim: Claim,
 }
 
-/// The present as of one revision, and what that revision changed.
-#[derive(Default)]
-struct Truth {
+/// What each revision changed.
+type Changes = BTreeMap<i64, Vec<Event>>;
+
+/// The present as of one revision, and what led to it.
+struct Truth<'a> {
     keys: BTreeMap<Bytes, KeyValue>,
-    changes: BTreeMap<i64, Vec<Event>>,
+    changes: &'a Changes,
 }
 
 fn broken(what: String, positions: &[usize]) -> Violation {
@@ -65,12 +67,19 @@ pub(super) fn judge(history: &[Operation]) -> Result<(), Violation> {
     let Some(last) = last else { return Ok(()) };
     let end = revision(last.header.as_ref());
     if let Some(late) = found.iter().find(|f| f.revision > end) {
-        let what = format!("the last replica asked had revision {end}, an answer {}", late.revision);
-        return Err(Violation { undecided: true, ..broken(what, &[late.position]) });
+        return Err(beyond(end, late.revision, late.position));
     }
     real_time(history, &found)?;
     written_once(history, &last.events)?;
-    replay(found, last.events)
+    let changes = changes(last.events)?;
+    replay(found, &changes)?;
+    watches::judge(history, &changes, end)
+}
+
+/// An answer is about a revision of which the history that was read says nothing.
+fn beyond(end: i64, revision: i64, position: usize) -> Violation {
+    let what = format!("the last replica asked had revision {end}, an answer {revision}");
+    Violation { undecided: true, ..broken(what, &[position]) }
 }
 
 fn revision(header: Option<&ResponseHeader>) -> i64 {
@@ -98,10 +107,6 @@ fn claims(work: &Coordinate, answer: &Bytes, position: usize, out: &mut Vec<Foun
         Coordinate::Txn(request) => {
             let answer = TxnResponse::decode(answer.clone()).ok()?;
             swapped(request, answer, &mut claim)?;
-        }
-        Coordinate::Events { after, .. } => {
-            let answer = WatchResponse::decode(answer.clone()).ok()?;
-            claim(revision(answer.header.as_ref()), Claim::Told(*after, answer.events));
         }
         _ => {}
     }
@@ -138,7 +143,7 @@ fn swapped(request: &TxnRequest, answer: TxnResponse, claim: &mut impl FnMut(i64
 fn real_time(history: &[Operation], found: &[Found]) -> Result<(), Violation> {
     let mut by_end: Vec<(Mono, i64, usize)> = found
         .iter()
-        .filter(|f| !matches!(f.claim, Claim::Told(..) | Claim::Compared(..)))
+        .filter(|f| !matches!(f.claim, Claim::Compared(..)))
         .map(|f| (history[f.position].ended, f.revision, f.position))
         .collect();
     by_end.sort_unstable();
@@ -155,8 +160,7 @@ fn real_time(history: &[Operation], found: &[Found]) -> Result<(), Violation> {
         let before = known.partition_point(|(ended, _)| *ended <= history[*position].invoked);
         let Some((_, (known, earlier))) = before.checked_sub(1).map(|at| known[at]) else { continue };
         let writes = matches!(claim, Claim::Puts(_)) || matches!(claim, Claim::Deletes(_, n) if *n > 0);
-        let follows = matches!(claim, Claim::Told(..) | Claim::Compared(..));
-        if !follows && (*revision < known || (writes && *revision == known)) {
+        if !matches!(claim, Claim::Compared(..)) && (*revision < known || (writes && *revision == known)) {
             let what = format!("revision {revision} was answered to a request that came after revision {known}");
             return Err(broken(what, &[*position, earlier]));
         }
@@ -189,15 +193,24 @@ fn written_once(history: &[Operation], events: &[Event]) -> Result<(), Violation
     Ok(())
 }
 
-fn replay(mut found: Vec<Found>, events: Vec<Event>) -> Result<(), Violation> {
-    let mut truth = Truth::default();
+/// Events by revision. What a key held before each is taken from the earlier ones, not from the keyspace's word.
+fn changes(events: Vec<Event>) -> Result<Changes, Violation> {
+    let mut changes = Changes::new();
+    let mut keys = BTreeMap::new();
     for event in events {
-        let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-        if truth.changes.last_key_value().is_some_and(|(last, _)| *last > revision) {
+        let kv = event.kv.clone().unwrap_or_default();
+        let revision = kv.mod_revision;
+        if changes.last_key_value().is_some_and(|(last, _)| *last > revision) {
             return Err(broken(format!("revision {revision} was told after a later one"), &[]));
         }
-        truth.changes.entry(revision).or_default().push(event);
+        let prev_kv = if event.r#type == 0 { keys.insert(kv.key.clone(), kv) } else { keys.remove(&kv.key) };
+        changes.entry(revision).or_default().push(Event { prev_kv, ..event });
     }
+    Ok(changes)
+}
+
+fn replay(mut found: Vec<Found>, changes: &Changes) -> Result<(), Violation> {
+    let mut truth = Truth { keys: BTreeMap::new(), changes };
     found.sort_by_key(|f| f.revision);
     let mut at = 0;
     for Found { revision, position, claim } in found {
@@ -210,7 +223,6 @@ fn replay(mut found: Vec<Found>, events: Vec<Event>) -> Result<(), Violation> {
                 Claim::Puts(_) => "a put is not what the revision it was told changed",
                 Claim::Deletes(..) => "a deletion is not what the revision it was told changed",
                 Claim::Compared(..) => "a compare was decided wrongly",
-                Claim::Told(..) => "a watcher was not told exactly what happened",
             };
             return Err(broken(format!("{what} (revision {revision})"), &[position]));
         }
@@ -218,7 +230,7 @@ fn replay(mut found: Vec<Found>, events: Vec<Event>) -> Result<(), Violation> {
     Ok(())
 }
 
-impl Truth {
+impl Truth<'_> {
     /// What happened after one revision, up to another.
     fn between(&self, after: i64, last: i64) -> impl Iterator<Item = (&i64, &Vec<Event>)> {
         self.changes.range(after.saturating_add(1)..).take_while(move |(revision, _)| **revision <= last)
@@ -239,26 +251,29 @@ impl Truth {
     fn admits(&self, revision: i64, claim: &Claim) -> bool {
         let changed = || self.changes.get(&revision).into_iter().flatten();
         match claim {
-            Claim::Reads(span, kvs) => self.keys.values().filter(|kv| covers(span, &kv.key)).eq(kvs),
+            Claim::Reads(span, kvs) => {
+                self.keys.values().filter(|kv| covers(&span.key, &span.range_end, &kv.key)).eq(kvs)
+            }
             Claim::Puts(puts) => {
                 let written = changed().filter(|e| e.r#type == 0).filter_map(|e| e.kv.as_ref());
                 written.map(|kv| (&kv.key, &kv.value)).eq(puts.iter().map(|put| (&put.key, &put.value)))
             }
             Claim::Deletes(span, deleted) => {
                 let gone = changed().filter(|e| e.r#type != 0).filter_map(|e| e.kv.as_ref());
-                let gone = gone.filter(|kv| covers(span, &kv.key)).count() as i64;
-                self.keys.keys().all(|key| !covers(span, key)) && (*deleted == 0 || gone == *deleted)
+                let gone = gone.filter(|kv| covers(&span.key, &span.range_end, &kv.key)).count() as i64;
+                self.keys.keys().all(|key| !covers(&span.key, &span.range_end, key))
+                    && (*deleted == 0 || gone == *deleted)
             }
             Claim::Compared(key, seen, equal) => {
                 (self.keys.get(key).map_or(0, |kv| kv.mod_revision) == *seen) == *equal
             }
-            Claim::Told(after, events) => self.between(*after, revision).flat_map(|(_, events)| events).eq(events),
         }
     }
 }
 
-fn covers(span: &RangeRequest, key: &Bytes) -> bool {
-    if span.range_end.is_empty() { *key == span.key } else { span.key <= *key && *key < span.range_end }
+/// Whether a key is in a span as requests give it.
+fn covers(first: &Bytes, range_end: &Bytes, key: &Bytes) -> bool {
+    if range_end.is_empty() { key == first } else { first <= key && key < range_end }
 }
 
 #[cfg(test)]

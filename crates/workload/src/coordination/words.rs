@@ -1,11 +1,14 @@
 //! Requests to a coordination keyspace as words, as requests of all workloads are.
 
+use super::Listen;
 use bytes::Bytes;
 use command::Coordinate;
 use prost::Message;
 
 /// The first word. No command has this name.
 const FIRST: &[u8] = b"COORDINATE";
+/// The second word of a turn to read from a stream.
+const LISTEN: &[u8] = b"listen";
 
 /// The words of a request that this workload makes.
 #[must_use]
@@ -40,4 +43,19 @@ pub fn request(words: &[Bytes]) -> Option<Coordinate> {
         }
         _ => return None,
     })
+}
+
+impl Listen {
+    /// Its words.
+    #[must_use]
+    pub fn words(&self) -> Vec<Bytes> {
+        vec![Bytes::from_static(FIRST), Bytes::from_static(LISTEN), self.encode_to_vec().into()]
+    }
+
+    /// The turn that such words are; `None` for any others.
+    #[must_use]
+    pub fn of(words: &[Bytes]) -> Option<Listen> {
+        let [first, kind, rest] = words else { return None };
+        (first == FIRST && kind == LISTEN).then(|| Listen::decode(rest.clone()).ok())?
+    }
 }

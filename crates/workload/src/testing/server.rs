@@ -153,6 +153,11 @@ impl Server {
     }
 
     fn single(&mut self, connection: u64, words: &Words) -> Reply {
+        if let [_, script, _, key] = &words[..]
+            && script == crate::counter::INCREMENT
+        {
+            return self.single(connection, &crate::options::words(&[b"INCR", &key[..]]));
+        }
         let writes = named(words).is_some_and(command::Spec::is_write);
         if self.other.is_none() && self.strikes(Flaw::SplitsInTwo) {
             self.other = Some((self.model.clone(), SPLIT_COMMANDS));

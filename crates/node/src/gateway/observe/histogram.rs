@@ -1,7 +1,8 @@
-//! How long calls of one command took: counts in buckets that grow with the time, so that every time is known to three
+//! How long calls of one command took, or anything else: counts in buckets that grow with the time, so that every time is known to three
 //! percent.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 /// Buckets in one doubling, as a power of two.
 const STEPS_BITS: u32 = 5;
@@ -50,6 +51,26 @@ impl Histogram {
         self.buckets[bucket(nanos)].fetch_add(n, Relaxed);
     }
 
+    /// Counts one call.
+    pub fn add(&self, time: Duration) {
+        self.record(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX), 1);
+    }
+
+    /// What all calls took together, as exactly as each is known.
+    pub fn seconds(&self) -> f64 {
+        self.buckets.iter().enumerate().map(|(at, b)| b.load(Relaxed) as f64 * longest(at) as f64).sum::<f64>() / 1e9
+    }
+
+    /// Each power of two, in nanoseconds, with the calls that took less. The last one has all calls, however long they took.
+    pub fn cumulative(&self) -> impl Iterator<Item = (u64, u64)> {
+        let (mut buckets, mut seen) = (self.buckets.iter(), 0);
+        (FIRST_POWER..=LAST_POWER).map(move |power| {
+            let steps = if power == FIRST_POWER { 1 } else { STEPS as usize };
+            seen += buckets.by_ref().take(steps).map(|b| b.load(Relaxed)).sum::<u64>();
+            (1 << power, seen)
+        })
+    }
+
     /// Forgets everything.
     pub fn reset(&self) {
         self.buckets.iter().for_each(|b| b.store(0, Relaxed));
@@ -78,13 +99,10 @@ impl Histogram {
     /// the count; only powers that have more calls than the one before.
     pub fn powers(&self) -> Vec<(u64, u64)> {
         let mut out = Vec::new();
-        let (mut seen, mut said) = (0, 0);
-        let mut buckets = self.buckets.iter();
-        for power in FIRST_POWER..=LAST_POWER {
-            let steps = if power == FIRST_POWER { 1 } else { STEPS as usize };
-            seen += buckets.by_ref().take(steps).map(|b| b.load(Relaxed)).sum::<u64>();
+        let mut said = 0;
+        for (nanos, seen) in self.cumulative() {
             if seen > said {
-                out.push((((1 << power) + (1 << (power - 7)) - 1) / 1000, seen));
+                out.push(((nanos + (nanos >> 7) - 1) / 1000, seen));
                 said = seen;
             }
         }

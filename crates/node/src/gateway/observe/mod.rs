@@ -20,6 +20,7 @@ mod stats;
 
 pub use call::Call;
 pub(super) use call::Lap;
+pub use histogram::Histogram;
 pub use latency::LatencyEvents;
 pub use monitors::Monitors;
 pub use slow_log::SlowLog;

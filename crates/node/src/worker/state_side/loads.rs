@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use stdx::{Mono, ShardId};
 
-/// What the leader of the system shard is told, as an order, to say which shards are not cold. It answers with a JSON object of their
-/// loads by number.
-pub const LOADS: &[u8] = &[ASK];
+/// What the leader of the system shard is told, as an order, to say what it plans by: a `cluster::placement::Survey` as JSON. Earlier
+/// versions say and look at the first byte only, which asks for a JSON object of the loads by number.
+pub const SURVEY: &[u8] = &[ASK, 1];
 
 // First bytes, none of which is used by `super::shard`: never reuse one.
 const REPORT: u8 = 24;
@@ -68,7 +68,7 @@ mod tests {
         assert_eq!(report(ShardId(2), &load).split_first(), Some((&24, golden.as_slice())));
         let second = |s: u64| Mono(s * 1_000_000_000);
         assert_eq!(loads.hear(&Work::Order(report(ShardId(2), &load)), second(1)), Some(Reply::OK));
-        let ask = Work::Order(Bytes::from_static(LOADS));
+        let ask = Work::Order(Bytes::from_static(&[ASK]));
         let Some(Reply::Bulk(json)) = loads.hear(&ask, second(20)) else { panic!("no answer") };
         assert_eq!(serde_json::from_slice::<BTreeMap<u32, Load>>(&json).unwrap(), BTreeMap::from([(2, load)]));
         assert_eq!(loads.current(second(110)), BTreeMap::new());

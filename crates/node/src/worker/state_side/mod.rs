@@ -1,6 +1,7 @@
 //! The state side of a worker: evaluates commands where it leads, applies what is committed everywhere, and answers.
 
 mod loads;
+mod loan;
 mod pending;
 mod presence;
 mod room;
@@ -8,7 +9,8 @@ mod shard;
 mod system;
 mod transfer;
 
-pub use loads::LOADS;
+pub use loads::SURVEY;
+pub use loan::{Loan, Returned};
 pub use shard::{CHECK, CheckConfig, MIDDLE, SplitConfig};
 pub use transfer::{Copied, CopyTask, TransferConfig};
 
@@ -17,6 +19,7 @@ use crate::shared::ShardHandle;
 use cluster::placement::Rules;
 use cluster::{Feature, Layout, Level, NamespaceId, NodeRecord, PeerMessage};
 use consensus::SnapshotMeta;
+use loan::{Loans, Missed, News};
 use presence::Presence;
 use shard::{Shard, Split};
 use state::coordination::Limits;
@@ -65,7 +68,9 @@ pub const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 /// All shards of one worker.
 pub struct StateSide<R> {
     config: StateConfig,
-    shards: BTreeMap<ShardId, Shard<R>>,
+    /// Those that are here.
+    shards: BTreeMap<ShardId, Box<Shard<R>>>,
+    loans: Loans<R>,
     touched: BTreeSet<ShardId>,
     transfers: Transfers,
     /// What happened to shards whose replica is being replaced at this moment, in order. Their tasks wait as others do.
@@ -101,6 +106,7 @@ impl<R: Clone> StateSide<R> {
                 .map(|(handle, replica)| (handle.id, new_shard(node, &config, handle, replica)))
                 .collect(),
             config,
+            loans: Loans::new(),
             touched: BTreeSet::new(),
             held: BTreeMap::new(),
             rng,
@@ -115,6 +121,7 @@ impl<R: Clone> StateSide<R> {
         if self.failed {
             return;
         }
+        let Some(input) = self.loans.hold(input, out) else { return };
         match input {
             StateInput::Tasks(tasks) => {
                 for task in tasks {
@@ -123,10 +130,11 @@ impl<R: Clone> StateSide<R> {
             }
             StateInput::Event(event) => self.event(event, now, out),
             StateInput::Tick => self.tick(now, wall, out),
-            StateInput::SessionClosed(session) => self.shards.values_mut().for_each(|s| s.session_closed(session)),
+            StateInput::SessionClosed(session) => self.tell_all(News::SessionClosed(session), now, wall, out),
             StateInput::Flushed => self.touched.extend(self.shards.keys()),
             StateInput::Snapshot(from, message) => self.snapshot(from, message, now, out),
             StateInput::Copied(copied) => self.copied(copied, now, wall, out),
+            StateInput::Returned(returned) => self.returned(returned, now, wall, out),
             StateInput::Unblock { shard, session, number, how } => {
                 if let Some(shard) = self.shards.get_mut(&shard) {
                     shard.unblock(session, number, how, out);
@@ -134,7 +142,7 @@ impl<R: Clone> StateSide<R> {
             }
             StateInput::PeerLost(node) => {
                 self.presence.lost(node, now);
-                self.shards.values_mut().for_each(|s| s.peer_lost(node, out));
+                self.tell_all(News::PeerLost(node), now, wall, out);
             }
             StateInput::PeerFound(node) => self.presence.found(node),
             StateInput::Fitness(node, fitness) => self.presence.fitness(node, fitness),
@@ -147,11 +155,7 @@ impl<R: Clone> StateSide<R> {
             }
             StateInput::Drain => {
                 self.draining = true;
-                for shard in self.shards.values_mut() {
-                    if let Err(error) = shard.drain(out) {
-                        self.failed |= fence(shard, &error, now, out);
-                    }
-                }
+                self.tell_all(News::Drain, now, wall, out);
             }
         }
     }
@@ -171,13 +175,18 @@ impl<R: Clone> StateSide<R> {
             if let Some(progress) = shard.progress() {
                 out.push(StateOutput::Consensus(progress));
             }
+            if shard.wants_turn()
+                && let Some(shard) = self.shards.remove(&id)
+            {
+                out.push(StateOutput::Lend(self.loans.lend(shard, self.rng.fork())));
+            }
         }
     }
 
     /// Tasks and proposals whose answer is still due: a drain waits for zero.
     #[must_use]
     pub fn unanswered(&self) -> usize {
-        self.shards.values().map(Shard::unanswered).sum()
+        self.shards.values().map(|shard| shard.unanswered()).sum::<usize>() + self.loans.unanswered()
     }
 
     fn task(&mut self, task: Task<R>, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
@@ -191,7 +200,7 @@ impl<R: Clone> StateSide<R> {
         }
         if shard.handle.layout == Layout::System
             && shard.leads()
-            && let Some(reply) = self.system.loads.hear(&task.request.work, now)
+            && let Some(reply) = self.system.hear(&task.request.work, &mut self.presence, now)
         {
             out.push(StateOutput::Reply(task.to, Ok(reply)));
             return;
@@ -261,44 +270,47 @@ impl<R: Clone> StateSide<R> {
 
     fn tick(&mut self, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
         self.transfers.tick(now, out);
-        for (id, shard) in &mut self.shards {
-            shard.expire(now, out);
-            if self.transfers.is_installing(*id) {
-                continue;
-            }
-            shard.handle.pass_time(now, shard.applied.stamp_ms);
-            let ended = shard.end_due_tails(now, out);
-            match ended.and_then(|()| shard.end_due_waits(now, wall, &mut self.rng, out)) {
-                Ok(false) => {}
-                Ok(true) => drop(self.touched.insert(*id)),
-                Err(error) => self.failed |= fence(shard, &error, now, out),
-            }
-            if shard.wake_due(wall) || shard.is_settling() || shard.minds_slots(now) {
-                self.touched.insert(*id);
-            }
-            shard.report_founded(now, out);
-            if !shard.leads() || self.draining || now < shard.sweep_at || !shard.may_sweep(wall) {
-                continue;
-            }
-            shard.sweep_at = now + self.config.sweep_interval;
-            let swept = match shard.handle.layout {
-                Layout::System => {
-                    self.system.lead(shard, &mut self.presence, now, wall, &mut self.rng, out).map(|()| false)
-                }
-                Layout::Colocated | Layout::Sharded => shard.sweep(wall, &mut self.rng),
-                Layout::Coordination => shard.tend(now, wall, &mut self.rng, out),
-            };
-            match swept {
-                Ok(more) => {
-                    if more {
-                        shard.sweep_at = now;
-                    }
-                    self.touched.insert(*id);
-                }
-                Err(error) => self.failed |= fence(shard, &error, now, out),
-            }
-        }
+        self.tell_all(News::Tick, now, wall, out);
         self.check(now, wall, out);
+    }
+
+    fn tick_shard(&mut self, shard: &mut Shard<R>, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
+        let id = shard.handle.id;
+        shard.expire(now, out);
+        if self.transfers.is_installing(id) {
+            return;
+        }
+        shard.handle.pass_time(now, shard.applied.stamp_ms);
+        let ended = shard.end_due_tails(now, out);
+        match ended.and_then(|()| shard.end_due_waits(now, wall, &mut self.rng, out)) {
+            Ok(false) => {}
+            Ok(true) => drop(self.touched.insert(id)),
+            Err(error) => self.failed |= fence(shard, &error, now, out),
+        }
+        if shard.wake_due(wall) || shard.is_settling() || shard.minds_slots(now) {
+            self.touched.insert(id);
+        }
+        shard.report_founded(now, out);
+        if !shard.leads() || self.draining || now < shard.sweep_at || !shard.may_sweep(wall) {
+            return;
+        }
+        shard.sweep_at = now + self.config.sweep_interval;
+        let swept = match shard.handle.layout {
+            Layout::System => {
+                self.system.lead(shard, &mut self.presence, now, wall, &mut self.rng, out).map(|()| false)
+            }
+            Layout::Colocated | Layout::Sharded => shard.sweep(wall, &mut self.rng),
+            Layout::Coordination => shard.tend(now, wall, &mut self.rng, out),
+        };
+        match swept {
+            Ok(more) => {
+                if more {
+                    shard.sweep_at = now;
+                }
+                self.touched.insert(id);
+            }
+            Err(error) => self.failed |= fence(shard, &error, now, out),
+        }
     }
 
     /// Goes on comparing replicas: one step for one shard at a time, because the worker has other things to do.
@@ -358,8 +370,51 @@ impl<R: Clone> StateSide<R> {
             for event in self.held.remove(&id).unwrap_or_default() {
                 self.handle(StateInput::Event(event), now, wall, out);
             }
-            let waited = self.shards.get_mut(&id).map(Shard::take_waiting).unwrap_or_default();
+            let waited = self.shards.get_mut(&id).map(|shard| shard.take_waiting()).unwrap_or_default();
             self.handle(StateInput::Tasks(waited), now, wall, out);
+        }
+    }
+
+    /// A shard that was lent is back, and hears what it has missed.
+    fn returned(&mut self, returned: Returned<R>, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
+        let Returned { mut shard, out: said, step } = returned;
+        let id = shard.handle.id;
+        out.extend(said);
+        if let Err(error) = step {
+            self.failed |= fence(&mut shard, &error, now, out);
+        }
+        self.shards.insert(id, shard);
+        self.touched.insert(id);
+        for input in self.loans.end(id) {
+            match input {
+                Missed::Own(input) => self.handle(input, now, wall, out),
+                Missed::News(news) => {
+                    let Some(mut shard) = self.shards.remove(&id) else { continue };
+                    self.tell_shard(&mut shard, news, now, wall, out);
+                    self.shards.insert(id, shard);
+                }
+            }
+        }
+    }
+
+    /// Tells every shard, also those that are lent.
+    fn tell_all(&mut self, news: News, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
+        self.loans.tell(news);
+        let mut shards = std::mem::take(&mut self.shards);
+        shards.values_mut().for_each(|shard| self.tell_shard(shard, news, now, wall, out));
+        self.shards = shards;
+    }
+
+    fn tell_shard(&mut self, shard: &mut Shard<R>, news: News, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
+        match news {
+            News::Tick => self.tick_shard(shard, now, wall, out),
+            News::SessionClosed(session) => shard.session_closed(session),
+            News::PeerLost(node) => shard.peer_lost(node, out),
+            News::Drain => {
+                if let Err(error) = shard.drain(out) {
+                    self.failed |= fence(shard, &error, now, out);
+                }
+            }
         }
     }
 
@@ -379,10 +434,10 @@ fn new_shard<R: Clone>(
     config: &StateConfig,
     handle: Arc<ShardHandle>,
     replica: Arc<Replica>,
-) -> Shard<R> {
+) -> Box<Shard<R>> {
     let budget = config.budgets.get(&handle.namespace).cloned();
     let split = Split::new(config.split, config.placement, handle.held());
-    Shard::new(node, handle, replica, config.scripts, config.coordination, budget, split)
+    Box::new(Shard::new(node, handle, replica, config.scripts, config.coordination, budget, split))
 }
 
 /// Takes a transfer one step further.

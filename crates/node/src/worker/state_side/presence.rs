@@ -1,6 +1,7 @@
-//! Who is heard, since when the others are not, and whose disk is full: what placement goes by.
+//! Who is heard, since when the others are not, and whose disk takes nothing: what placement goes by.
 
 use cluster::Fitness;
+use cluster::placement::Disk;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stdx::{Mono, NodeId};
@@ -10,7 +11,7 @@ use stdx::{Mono, NodeId};
 pub struct Presence {
     heard: BTreeSet<NodeId>,
     silent_since: BTreeMap<NodeId, Mono>,
-    full: BTreeSet<u64>,
+    disks: BTreeMap<u64, Disk>,
 }
 
 impl Presence {
@@ -28,16 +29,15 @@ impl Presence {
 
     /// A node says whether it can lead, and if not, why.
     pub fn fitness(&mut self, node: NodeId, fitness: Fitness) {
-        if fitness == Fitness::Full {
-            self.full.insert(node.0);
-        } else {
-            self.full.remove(&node.0);
-        }
+        match Disk::of(fitness) {
+            Some(disk) => self.disks.insert(node.0, disk),
+            None => self.disks.remove(&node.0),
+        };
     }
 
-    /// Nodes whose disk is full.
-    pub fn full(&self) -> &BTreeSet<u64> {
-        &self.full
+    /// Nodes whose disk takes no replica.
+    pub fn disks(&self) -> &BTreeMap<u64, Disk> {
+        &self.disks
     }
 
     /// For how long each of `nodes` has been silent; those that are heard are left out. One that was never heard counts from the first
@@ -67,12 +67,14 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_full_until_its_node_says_otherwise() {
+    fn a_disk_takes_nothing_until_its_node_says_otherwise() {
         let mut presence = Presence::default();
         presence.fitness(NodeId(1), Fitness::Full);
         presence.fitness(NodeId(2), Fitness::Unfit);
-        assert_eq!(*presence.full(), BTreeSet::from([1]));
+        presence.fitness(NodeId(3), Fitness::Stalled);
+        assert_eq!(*presence.disks(), BTreeMap::from([(1, Disk::Full), (3, Disk::Stalled)]));
         presence.fitness(NodeId(1), Fitness::Unfit);
-        assert!(presence.full().is_empty());
+        presence.fitness(NodeId(3), Fitness::Fit);
+        assert!(presence.disks().is_empty());
     }
 }

@@ -6,6 +6,7 @@ mod coordination;
 mod reign;
 mod split;
 mod told;
+mod turn;
 mod waits;
 
 pub use check::{CHECK, CheckConfig};
@@ -31,15 +32,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, WallMs};
-use storage::{Applied, Batch, EngineError, Replica};
+use storage::{Applied, Batch, EngineError, Replica, View};
 
 /// Entries of one shard on their way at once. A builder stays open while so many are, so that a busy shard makes larger
 /// entries instead of more.
 const IN_FLIGHT_MAX: usize = 4;
 /// An entry is closed at this size, in bytes; one command may exceed it.
 const ENTRY_BYTES_TARGET: usize = 1 << 20;
-/// Tasks of one shard that may wait for leadership to settle, or for its replica; one more is refused as overload.
-const WAITING_MAX: usize = 16_384;
+/// Tasks of one shard that may wait for leadership to settle, for its replica or for a script; one more is refused as overload.
+pub const WAITING_MAX: usize = 65_536;
 /// Effects of a shard that are proposed and not applied, in bytes: beyond it nothing more is evaluated until some are.
 const OVERLAY_BYTES_MAX: usize = 64 << 20;
 /// Where the cluster map stands in the system shard.
@@ -92,6 +93,8 @@ pub struct Shard<R> {
     overlay: Overlay,
     watches: Watches,
     scripts: Scripts,
+    /// It is on a thread that nobody else waits for.
+    is_lent: bool,
     /// What the shard may hold according to the configuration.
     budget: Option<Budget>,
     builder: Option<(ProposalBuilder, Vec<Waiter<R>>)>,
@@ -132,7 +135,7 @@ pub struct Shard<R> {
 }
 
 /// What an evaluation step left to do.
-type Step = Result<(), EngineError>;
+pub type Step = Result<(), EngineError>;
 
 impl<R: Clone> Shard<R> {
     /// A shard as found at start.
@@ -159,6 +162,7 @@ impl<R: Clone> Shard<R> {
             overlay: Overlay::with_hash_seed(hash_seed).sharing(accesses),
             watches: Watches::new(),
             scripts: Scripts::new(scripts),
+            is_lent: false,
             budget,
             builder: None,
             overdue: false,
@@ -248,7 +252,7 @@ impl<R: Clone> Shard<R> {
             out.push(StateOutput::Reply(task.to, Ok(Reply::OK)));
             return Ok(());
         }
-        if self.evaluates() && self.waiting.is_empty() {
+        if self.waiting.is_empty() && self.takes(&task) {
             return self.evaluate(task, now, wall, rng, out);
         }
         // Without leadership a task goes back at once, unless tasks before it may still come back themselves.
@@ -283,7 +287,7 @@ impl<R: Clone> Shard<R> {
         {
             reign.settling = None;
         }
-        while self.evaluates() || (self.reign.is_none() && !self.pending.has_unplaced()) {
+        while (self.evaluates() && !self.wants_turn()) || (self.reign.is_none() && !self.pending.has_unplaced()) {
             let Some(task) = self.waiting.pop_front() else { break };
             if self.evaluates() {
                 self.evaluate(task, now, wall, rng, out)?;
@@ -441,9 +445,10 @@ impl<R: Clone> Shard<R> {
     fn build<T>(&mut self, rng: &mut Rng, work: impl FnOnce(&mut ProposalBuilder, &mut Leading<'_>) -> T) -> T {
         let (builder, _) =
             self.builder.get_or_insert_with(|| (told::begin(&self.handle, self.next_sequence), Vec::new()));
-        let base = self.replica.read();
+        // While a script holds the lock, a flush would wait for it, and readers for the flush.
+        let base: &dyn View = if self.is_lent { &self.replica.piecemeal() } else { &self.replica.read() };
         let on = &mut Leading {
-            base: &base,
+            base,
             overlay: &mut self.overlay,
             watches: &mut self.watches,
             awaited: &mut self.room.awaited,

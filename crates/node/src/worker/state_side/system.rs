@@ -1,13 +1,14 @@
 //! The system shard's records of the cluster: changed by its leader, read by every replica as they are applied.
 
 use super::StateConfig;
-use super::loads::Loads;
+use super::loads::{Loads, SURVEY};
 use super::presence::Presence;
 use super::shard::{MAP_KEY, Shard};
 use crate::io::StateOutput;
 use access::Users;
-use cluster::placement::{Rules, Seen, Step, plan};
+use cluster::placement::{Rules, Step, Survey, plan};
 use cluster::{ClusterMap, Level, NodeRecord, Order, bootstrap};
+use command::{Reply, Work};
 use state::USERS_KEY;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +19,6 @@ use storage::{EngineError, View};
 /// How often the leader looks whether replicas should be elsewhere. It also looks when the map has changed: a move that is over
 /// makes room for the next.
 const PLAN_INTERVAL: Duration = Duration::from_secs(1);
-/// So long after a change every leader has counted requests for a minute, and has told this one.
-const MEASURED_AFTER: Duration = Duration::from_secs(120);
 /// Who has not planned for so long did not lead meanwhile, and was told nothing.
 const ABSENCE: Duration = Duration::from_secs(10);
 
@@ -36,10 +35,12 @@ pub struct SystemShard {
     known: Option<Arc<ClusterMap>>,
     /// A shard that begins empty, and has no leader within this time, is founded anew.
     patience: Duration,
+    /// So long after a change every leader has told this one what it measured.
+    measured_after: Duration,
     /// Since when this node has been planning by the same map.
     steady_since: Mono,
     /// What leaders have measured.
-    pub loads: Loads,
+    loads: Loads,
     planned_at: Mono,
     /// The version of the map that was looked at last.
     planned: u64,
@@ -56,6 +57,7 @@ impl SystemShard {
             rules: config.placement,
             level: config.level,
             patience: config.split.patience,
+            measured_after: config.split.measured_after,
             steady_since: Mono(0),
             known: None,
             loads: Loads::default(),
@@ -97,6 +99,31 @@ impl SystemShard {
         Ok(())
     }
 
+    /// This replica leads, and is told a load or asked what it plans by. The answer, if it is that.
+    pub fn hear(&mut self, work: &Work, presence: &mut Presence, now: Mono) -> Option<Reply> {
+        if !matches!(work, Work::Order(order) if order == SURVEY) {
+            return self.loads.hear(work, now);
+        }
+        let map = self.known.clone()?;
+        serde_json::to_vec(&self.survey(&map, presence, now)).ok().map(|json| Reply::Bulk(json.into()))
+    }
+
+    fn survey(&mut self, map: &ClusterMap, presence: &mut Presence, now: Mono) -> Survey {
+        let others = map.nodes.keys().copied().filter(|id| *id != self.node.0);
+        Survey {
+            silent: presence.silent(others, now),
+            disks: presence.disks().clone(),
+            loads: self.loads.current(now),
+            measured: self.steady(map, now) >= self.measured_after,
+        }
+    }
+
+    /// For how long this node has been planning by this map without a break.
+    fn steady(&self, map: &ClusterMap, now: Mono) -> Duration {
+        let goes_on = map.version == self.planned && now.since(self.planned_at) < ABSENCE;
+        if goes_on { now.since(self.steady_since) } else { Duration::ZERO }
+    }
+
     /// The leader writes the initial map, and where replicas shall be.
     ///
     /// # Errors
@@ -125,23 +152,20 @@ impl SystemShard {
         if known.version == self.planned && now.since(self.planned_at) < PLAN_INTERVAL {
             return Ok(());
         }
-        if known.version != self.planned || now.since(self.planned_at) >= ABSENCE {
+        let steady = self.steady(&known, now);
+        if steady.is_zero() {
             self.steady_since = now;
         }
         (self.planned_at, self.planned) = (now, known.version);
         // This node may have had no room to keep it, and nobody else would tell it again.
         out.push(StateOutput::MapChanged(known.clone()));
-        let others = known.nodes.keys().copied().filter(|id| *id != self.node.0);
-        let silent = presence.silent(others, now);
-        let loads = self.loads.current(now);
-        let steady = now.since(self.steady_since);
-        let seen = Seen { silent: &silent, full: presence.full(), loads: &loads, measured: steady >= MEASURED_AFTER };
+        let survey = self.survey(&known, presence, now);
         let anew = (steady >= self.patience).then(|| found_anew(&known)).flatten();
         let in_force = shard.handle.map();
-        for step in plan(&known, seen, &self.rules).into_iter().chain(anew) {
+        for step in plan(&known, &survey, &self.rules).into_iter().chain(anew) {
             let mut changes = false;
             shard.amend_map(wall, rng, |stored| {
-                let after = cluster::carry_out(stored, in_force.as_deref(), &step.order.to_json(), wall);
+                let after = step.carry_out(stored, in_force.as_deref(), wall);
                 changes = matches!(after, Ok(Some(_)));
                 after
             })?;
@@ -160,4 +184,37 @@ fn found_anew(map: &ClusterMap) -> Option<Step> {
         order: Order::Abandon { shard },
         reason: format!("shard {shard}: it found no leader, and is founded anew"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whoever shows the plan would otherwise announce merges and exchanges that the leader does not think of yet.
+    #[test]
+    fn the_leader_says_that_all_is_measured_only_when_it_plans_so() {
+        let second = |s: u64| Mono(s * 1_000_000_000);
+        let nodes = BTreeMap::from([(1, NodeRecord::at("n1", [1, 2, 3, 4, 5]))]);
+        let mut system = SystemShard {
+            node: NodeId(1),
+            known: Some(Arc::new(bootstrap(nodes.clone(), 1))),
+            nodes,
+            shards: 1,
+            rules: Rules::default(),
+            level: Level::LATEST,
+            patience: Duration::MAX,
+            measured_after: Duration::from_secs(120),
+            steady_since: second(100),
+            loads: Loads::default(),
+            planned_at: second(215),
+            planned: 1,
+            users_version: 0,
+        };
+        let measured = [216, 220, 225].map(|at| {
+            let answer = system.hear(&Work::Order(SURVEY.into()), &mut Presence::default(), second(at));
+            let Some(Reply::Bulk(json)) = answer else { panic!("{answer:?}") };
+            serde_json::from_slice::<Survey>(&json).unwrap().measured
+        });
+        assert_eq!(measured, [false, true, false], "too early, in time, and after a break");
+    }
 }

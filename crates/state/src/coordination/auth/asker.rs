@@ -80,12 +80,12 @@ impl<'s> Asker<'s> {
             Coordinate::LeaseRenew(id) => self.has_attached(Type::Write, Some(*id))?,
             Coordinate::LeaseTimeToLive(request) => !request.keys || self.has_attached(Type::Read, Some(request.id))?,
             Coordinate::LeaseLeases => self.has_attached(Type::Read, None)?,
-            Coordinate::LeaseGrant(_) | Coordinate::Compact(_) => true,
+            Coordinate::LeaseGrant(_) => true,
             Coordinate::Auth(Auth::UserGet(name)) => *name == self.name,
             Coordinate::Auth(Auth::RoleGet(name)) => self.roles.contains(name),
             Coordinate::Auth(Auth::Check(Right::User)) => true,
             Coordinate::Auth(Auth::Check(Right::Watch { key, range_end })) => self.has(Type::Read, key, range_end),
-            Coordinate::HashKv(_) | Coordinate::Auth(_) | Coordinate::As { .. } => false,
+            Coordinate::Compact(_) | Coordinate::HashKv(_) | Coordinate::Auth(_) | Coordinate::As { .. } => false,
             Coordinate::Events { .. } | Coordinate::Status => true,
         })
     }

@@ -1,7 +1,7 @@
 //! Histories written by hand. Each begins with `put a v1` at revision 2 and `put a v2` at revision 3.
 
 use super::judge;
-use crate::coordination::words;
+use crate::coordination::{Listen, words};
 use crate::{ClientId, Namespace, Operation, Outcome, Request};
 use bytes::Bytes;
 use command::{Coordinate, Reply};
@@ -47,7 +47,7 @@ fn read(from: u64, revision: i64, found: KeyValue) -> Operation {
     operation(from, from + 1, &Coordinate::Range { request, page_bytes: 0 }, Some(answer.encode_to_vec()))
 }
 
-fn told(after: i64, max_bytes: u32, revision: i64, events: Vec<Event>) -> Operation {
+fn events(after: i64, max_bytes: u32, revision: i64, events: Vec<Event>) -> Operation {
     let answer = WatchResponse { header: header(revision), events, ..WatchResponse::default() };
     operation(90, 91, &Coordinate::Events { after, max_bytes, wait_ms: 0 }, Some(answer.encode_to_vec()))
 }
@@ -56,7 +56,7 @@ fn told(after: i64, max_bytes: u32, revision: i64, events: Vec<Event>) -> Operat
 fn judged(between: Vec<Operation>) -> Result<(), String> {
     let mut history = vec![put(0, 10, "v1", 2), put(20, 30, "v2", 3)];
     history.extend(between);
-    history.push(told(0, u32::MAX, 3, vec![event("v1", 2), event("v2", 3)]));
+    history.push(events(0, u32::MAX, 3, vec![event("v1", 2), event("v2", 3)]));
     judge(&history).map_err(|violation| violation.what)
 }
 
@@ -71,8 +71,7 @@ fn good_histories_are_accepted() {
     assert_eq!(judged(vec![]), Ok(()));
     assert_eq!(judged(vec![read(40, 3, kv("v2", 3)), read(25, 2, kv("v1", 2))]), Ok(()));
     assert_eq!(judged(vec![put(40, 50, "v9", 0)]), Ok(()), "lost, and never seen");
-    assert_eq!(judged(vec![told(2, 9, 3, vec![event("v2", 3)]), told(3, 9, 3, vec![])]), Ok(()));
-    assert_eq!(judged(vec![told(0, 9, 2, vec![event("v1", 2)])]), Ok(()), "a watcher may lag behind");
+    assert_eq!(judged(vec![events(i64::MAX, 0, i64::MAX, vec![])]), Ok(()), "waiting for replicas claims nothing");
 }
 
 #[test]
@@ -81,9 +80,6 @@ fn bad_histories_are_rejected() {
     bad(vec![read(40, 3, kv("v1", 2))], "a read does not show");
     bad(vec![put(40, 50, "v3", 3)], "after revision 3");
     bad(vec![put(5, 50, "v3", 3)], "a put is not what");
-    bad(vec![told(0, 9, 3, vec![event("v2", 3)])], "not told exactly");
-    bad(vec![told(0, 9, 3, vec![event("v1", 2)])], "not told exactly");
-    bad(vec![told(2, 9, 3, vec![event("v1", 2), event("v2", 3)])], "not told exactly");
     bad(vec![read(40, 4, kv("v2", 3))], "the last replica asked");
     let refused = Outcome::Answered(vec![command::Fault::NoLeader.into()]);
     bad(vec![Operation { outcome: refused, ..put(11, 12, "v2", 3) }], "a write that was refused");
@@ -95,5 +91,8 @@ fn words_are_read_back() {
     for work in [Coordinate::Put(request), Coordinate::Events { after: i64::MAX, max_bytes: u32::MAX, wait_ms: 7 }] {
         assert_eq!(crate::coordination::request(&words(&work)), Some(work));
     }
+    let listen = Listen { watchers: vec![Default::default()], anew: true, progress: false, wait_ms: 7 };
+    assert_eq!(crate::coordination::request(&listen.words()), None);
+    assert_eq!(Listen::of(&listen.words()), Some(listen));
     assert_eq!(crate::coordination::request(&[Bytes::from_static(b"GET"), Bytes::from_static(b"a")]), None);
 }

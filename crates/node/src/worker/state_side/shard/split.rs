@@ -45,11 +45,19 @@ pub struct SplitConfig {
     pub patience: Duration,
     /// A shard that holds more, in bytes, is not merged.
     pub merge_bytes: usize,
+    /// So long after the cluster map changed every leader has measured its shard and said so: one that nobody spoke of is cold.
+    pub measured_after: Duration,
 }
 
 impl Default for SplitConfig {
     fn default() -> Self {
-        SplitConfig { part_bytes: 256 << 10, patience: Duration::from_secs(60), merge_bytes: MERGE_BYTES_MAX }
+        SplitConfig {
+            part_bytes: 256 << 10,
+            patience: Duration::from_secs(60),
+            merge_bytes: MERGE_BYTES_MAX,
+            // Requests are counted for a minute.
+            measured_after: Duration::from_secs(120),
+        }
     }
 }
 

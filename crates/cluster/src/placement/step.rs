@@ -1,0 +1,73 @@
+//! A step of a plan, and what is remembered of it. Its reason goes into the cluster map with the change itself: so every node can tell
+//! it, whoever leads later.
+
+use crate::map::ClusterMap;
+use crate::order::{Order, latest};
+use crate::refused::Refused;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use stdx::WallMs;
+
+/// Steps that the map remembers. Each makes every copy of it longer by a line; the logs of its leaders have all of them.
+const DECIDED_MAX: usize = 16;
+
+/// A change and why.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct Step {
+    /// What to do.
+    pub order: Order,
+    /// For whoever asks.
+    pub reason: String,
+}
+
+/// A step that was taken.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Decided {
+    /// When, by the wall clock of the node that took it.
+    pub at_ms: u64,
+    /// Why.
+    pub reason: String,
+}
+
+impl Step {
+    /// As `crate::carry_out` does with an order; the new map remembers the reason.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn carry_out(
+        &self,
+        stored: Option<&[u8]>,
+        known: Option<&ClusterMap>,
+        now: WallMs,
+    ) -> Result<Option<Bytes>, String> {
+        let after = latest(stored, known).and_then(|map| map.after_at(&self.order, now).map_err(Refused::from));
+        let Some(mut map) = after.map_err(|refused| refused.line())? else { return Ok(None) };
+        map.decided.insert(map.version, Decided { at_ms: now.0, reason: self.reason.clone() });
+        while map.decided.len() > DECIDED_MAX {
+            map.decided.pop_first();
+        }
+        Ok(Some(map.to_json()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{after, map};
+
+    #[test]
+    fn the_map_remembers_why_it_changed_lately() {
+        let step = |epoch: u64| Step {
+            order: Order::Place { shard: 2, replicas: vec![1, 2, 3], epoch },
+            reason: format!("step {epoch}"),
+        };
+        let mut stored = map(&["", "", ""]).to_json();
+        for epoch in 1..=20 {
+            stored = step(epoch).carry_out(Some(&stored), None, WallMs(epoch)).unwrap().unwrap();
+        }
+        assert!(String::from_utf8_lossy(&stored).ends_with(r#""21":{"at_ms":20,"reason":"step 20"}}}"#));
+        assert!(step(1).carry_out(Some(&stored), None, WallMs(21)).is_err(), "another one came first");
+        let later = after(&ClusterMap::from_json(&stored).unwrap(), Order::Pause);
+        assert!(later.decided.values().map(|decided| decided.at_ms).eq(5..=20), "{:?}", later.decided);
+    }
+}

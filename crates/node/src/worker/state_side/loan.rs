@@ -1,0 +1,170 @@
+//! Shards that are lent to another thread to run scripts: one that loops keeps its own shard waiting, and no other.
+//!
+//! ```text
+//!   state side ── Lend(Loan) ──▶ another thread: evaluates what waits at the shard, for a turn
+//!       │ holds what comes for the shard meanwhile             │
+//!       └── hands it over, in order ◀── Returned ──────────────┘
+//! ```
+//!
+//! Invariant: to a shard a loan is one long step. It meets the same inputs in the same order as if the state side had been busy with it.
+
+use super::shard::{Shard, Step, WAITING_MAX};
+use crate::io::{StateInput, StateOutput, Task};
+use cluster::PeerMessage;
+use command::{Fault, SessionId};
+use std::collections::BTreeMap;
+use std::fmt;
+use stdx::{Mono, NodeId, Rng, ShardId, WallMs};
+
+/// A shard whose next task runs a script. It may be carried out at any time, on any thread.
+pub struct Loan<R> {
+    shard: Box<Shard<R>>,
+    rng: Rng,
+}
+
+/// The shard of a `Loan`, and what came of it.
+pub struct Returned<R> {
+    pub(super) shard: Box<Shard<R>>,
+    pub(super) out: Vec<StateOutput<R>>,
+    pub(super) step: Step,
+}
+
+impl<R: Clone> Loan<R> {
+    /// Carries it out, which takes as long as a script may. `clock` is read before each task.
+    #[must_use]
+    pub fn run(self, clock: impl FnMut() -> (Mono, WallMs)) -> Returned<R> {
+        let Loan { mut shard, mut rng } = self;
+        let mut out = Vec::new();
+        let step = shard.take_turn(clock, &mut rng, &mut out);
+        Returned { shard, out, step }
+    }
+}
+
+/// What every shard of a worker is told.
+#[derive(Clone, Copy)]
+pub(super) enum News {
+    Tick,
+    SessionClosed(SessionId),
+    PeerLost(NodeId),
+    Drain,
+}
+
+/// Something that came while a shard was away.
+pub(super) enum Missed<R> {
+    /// It is about this shard alone.
+    Own(StateInput<R>),
+    /// The others have heard it.
+    News(News),
+}
+
+/// What is kept in the place of a shard.
+struct Away<R> {
+    /// Answers that were due when it left.
+    unanswered: usize,
+    /// What came for it since, in order.
+    inputs: Vec<Missed<R>>,
+    /// How many of them are tasks.
+    tasks: usize,
+    missed_tick: bool,
+}
+
+/// The shards of a worker that are lent.
+pub(super) struct Loans<R>(BTreeMap<ShardId, Away<R>>);
+
+impl<R: Clone> Loans<R> {
+    pub(super) fn new() -> Loans<R> {
+        Loans(BTreeMap::new())
+    }
+
+    pub(super) fn lend(&mut self, shard: Box<Shard<R>>, rng: Rng) -> Loan<R> {
+        let away = Away { unanswered: shard.unanswered(), inputs: Vec::new(), tasks: 0, missed_tick: false };
+        let earlier = self.0.insert(shard.handle.id, away);
+        assert!(earlier.is_none(), "a shard is in one place");
+        Loan { shard, rng }
+    }
+
+    /// Keeps what of an input is for a shard that is lent, and gives back the rest.
+    pub(super) fn hold(&mut self, input: StateInput<R>, out: &mut Vec<StateOutput<R>>) -> Option<StateInput<R>> {
+        if self.0.is_empty() {
+            return Some(input);
+        }
+        let shard = match input {
+            StateInput::Tasks(tasks) => {
+                let others = tasks.into_iter().filter_map(|task| self.hold_task(task, out));
+                return Some(StateInput::Tasks(others.collect()));
+            }
+            StateInput::Event(ref event) => Some(event.shard()),
+            StateInput::Copied(ref copied) => Some(copied.shard()),
+            StateInput::Host(ref handle) => Some(handle.id),
+            StateInput::Unblock { shard, .. }
+            | StateInput::Snapshot(
+                _,
+                PeerMessage::SnapshotOffer { shard, .. }
+                | PeerMessage::SnapshotFetch { shard, .. }
+                | PeerMessage::SnapshotData { shard, .. },
+            ) => Some(shard),
+            // No single shard's.
+            StateInput::Snapshot(..)
+            | StateInput::SessionClosed(_)
+            | StateInput::PeerLost(_)
+            | StateInput::Drain
+            | StateInput::Tick
+            | StateInput::PeerFound(_)
+            | StateInput::Fitness(..)
+            | StateInput::Level(_)
+            | StateInput::Flushed
+            | StateInput::Returned(_) => None,
+        };
+        let Some(away) = shard.and_then(|shard| self.0.get_mut(&shard)) else { return Some(input) };
+        away.inputs.push(Missed::Own(input));
+        None
+    }
+
+    fn hold_task(&mut self, task: Task<R>, out: &mut Vec<StateOutput<R>>) -> Option<Task<R>> {
+        let Some(away) = self.0.get_mut(&task.request.shard) else { return Some(task) };
+        if away.tasks >= WAITING_MAX {
+            out.push(StateOutput::Reply(task.to, Err(Fault::Overloaded)));
+            return None;
+        }
+        away.tasks += 1;
+        match away.inputs.last_mut() {
+            Some(Missed::Own(StateInput::Tasks(tasks))) => tasks.push(task),
+            _ => away.inputs.push(Missed::Own(StateInput::Tasks(vec![task]))),
+        }
+        None
+    }
+
+    /// Keeps news for all that are lent.
+    pub(super) fn tell(&mut self, news: News) {
+        for away in self.0.values_mut() {
+            match news {
+                News::Tick => away.missed_tick = true,
+                _ => away.inputs.push(Missed::News(news)),
+            }
+        }
+    }
+
+    /// A shard is back: what it has missed.
+    pub(super) fn end(&mut self, shard: ShardId) -> Vec<Missed<R>> {
+        let Away { mut inputs, missed_tick, .. } = self.0.remove(&shard).expect("only what was lent is returned");
+        inputs.extend(missed_tick.then_some(Missed::News(News::Tick)));
+        inputs
+    }
+
+    /// Tasks whose answer is still due.
+    pub(super) fn unanswered(&self) -> usize {
+        self.0.values().map(|away| away.unanswered + away.tasks).sum()
+    }
+}
+
+impl<R> fmt::Debug for Loan<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Loan({})", self.shard.handle.id)
+    }
+}
+
+impl<R> fmt::Debug for Returned<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Returned({}, {:?})", self.shard.handle.id, self.step)
+    }
+}

@@ -1,0 +1,46 @@
+//! Scripts are evaluated only while their shard is lent (`state_side::loan`). Until then they wait, and so does what comes after them.
+
+use super::{Shard, Step};
+use crate::io::{StateOutput, Task};
+use std::time::Duration;
+use stdx::{Mono, Rng, WallMs};
+
+/// No further task is begun after so long: what was evaluated is to be proposed, and what was committed to be applied.
+const TURN: Duration = Duration::from_millis(2);
+
+impl<R: Clone> Shard<R> {
+    /// Whether it evaluates this task where it is at the moment.
+    pub(super) fn takes(&self, task: &Task<R>) -> bool {
+        self.evaluates() && (self.is_lent || !task.request.work.runs_scripts())
+    }
+
+    /// Whether all that its next task waits for is another thread.
+    pub fn wants_turn(&self) -> bool {
+        self.waiting.front().is_some_and(|task| self.evaluates() && !self.takes(task))
+    }
+
+    /// Evaluates what waits, scripts too.
+    ///
+    /// # Errors
+    /// When the engine fails.
+    pub fn take_turn(
+        &mut self,
+        mut clock: impl FnMut() -> (Mono, WallMs),
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Step {
+        self.is_lent = true;
+        let (mut now, mut wall) = clock();
+        let (end, mut step) = (now + TURN, Ok(()));
+        while step.is_ok()
+            && now < end
+            && self.evaluates()
+            && let Some(task) = self.waiting.pop_front()
+        {
+            step = self.evaluate(task, now, wall, rng, out);
+            (now, wall) = clock();
+        }
+        self.is_lent = false;
+        step
+    }
+}

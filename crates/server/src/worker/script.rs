@@ -1,0 +1,40 @@
+//! The threads that run scripts: shards are lent to them for that, and their worker goes on with the others.
+
+use crate::clock;
+use crate::mailbox::Waiter;
+use crate::node::Node;
+use node::{Loan, StateInput};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender};
+
+/// So many threads a node has for each worker. Scripts of further shards wait for one of them; nothing else does.
+pub const SCRIPT_THREADS_PER_WORKER: usize = 4;
+
+/// A shard, with its worker's number.
+type Lent = (usize, Loan<Waiter>);
+/// Where state threads put shards. Each is there once at most.
+pub type ScriptQueue = Sender<Lent>;
+
+/// What a thread owns.
+#[derive(Clone)]
+pub struct ScriptThread {
+    /// The process.
+    pub node: Arc<Node>,
+    /// Loans for all these threads, until no state thread is left.
+    pub queue: Arc<Mutex<Receiver<Lent>>>,
+}
+
+impl ScriptThread {
+    /// Runs until all state threads have ended.
+    pub fn run(self) {
+        loop {
+            let Ok((worker, loan)) = self.queue.lock().recv() else { return };
+            // Nobody would hear of it, and the process is waited for.
+            if !self.node.is_stopping() {
+                let returned = loan.run(|| (clock::now(), clock::wall()));
+                self.node.workers[worker].state.send(StateInput::Returned(returned));
+            }
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! First come, first served: of the commands that reach one leader and wait for one list, none gets an element while an earlier one
+//! waits on. No client can tell which of two came first, so this looks at what goes into a state side and what comes out.
+//!
+//! It is about the workload `queue`, whose commands fill one list at a time. Where a transaction fills two, whoever is asked for the one
+//! may take from the other, as in Redis.
+
+use super::Broken;
+use bytes::Bytes;
+use command::{Reply, Work};
+use node::{StateEvent, StateInput, StateOutput, Task};
+use std::time::Duration;
+use stdx::{Mono, ShardId};
+use workload::Queue;
+
+/// A node may round a time-out down by so much.
+const ROUNDING: Duration = Duration::from_millis(1);
+
+/// The commands that may wait at one state side and are not answered, in the order in which they came. `R` says who waits.
+pub struct Waits<R>(Vec<Wait<R>>);
+
+struct Wait<R> {
+    to: R,
+    shard: ShardId,
+    lists: Vec<Bytes>,
+    since: Mono,
+    timeout: Duration,
+}
+
+impl<R> Default for Waits<R> {
+    fn default() -> Waits<R> {
+        Waits(Vec::new())
+    }
+}
+
+impl<R: Clone + PartialEq> Waits<R> {
+    /// The state side is given something.
+    pub fn input(&mut self, input: &StateInput<R>) {
+        match input {
+            StateInput::Tasks(tasks) => self.0.extend(tasks.iter().filter_map(Wait::of)),
+            // Places count under one leader.
+            StateInput::Event(StateEvent::Role { shard, .. }) => self.0.retain(|wait| wait.shard != *shard),
+            _ => {}
+        }
+    }
+
+    /// It wants something done.
+    pub fn output(&mut self, output: &StateOutput<R>, now: Mono) -> Result<(), Broken> {
+        let (to, reply) = match output {
+            StateOutput::Reply(to, outcome) => (to, outcome.as_ref().ok()),
+            StateOutput::Bounce(task, _) => (&task.to, None),
+            _ => return Ok(()),
+        };
+        let Some(place) = self.0.iter().position(|wait| wait.to == *to) else { return Ok(()) };
+        let Wait { shard, lists, .. } = self.0.remove(place);
+        let list = match reply {
+            Some(Reply::Array(pair)) => lists.iter().find(|list| pair.first() == Some(&Reply::Bulk((*list).clone()))),
+            Some(Reply::Bulk(_)) => lists.first(),
+            _ => None,
+        };
+        let Some(list) = list else { return Ok(()) };
+        // Elements are answered in the order in which they were taken. That time is up may be answered later.
+        let is_passed_over = |earlier: &Wait<R>| {
+            earlier.shard == shard
+                && earlier.lists.contains(list)
+                && now.since(earlier.since) + ROUNDING < earlier.timeout
+        };
+        if self.0[..place].iter().any(is_passed_over) {
+            return Err(format!("{shard} gave an element of {list:?} to a client while an earlier one waits for it"));
+        }
+        Ok(())
+    }
+}
+
+impl<R: Clone> Wait<R> {
+    fn of(task: &Task<R>) -> Option<Wait<R>> {
+        let Work::Blocking { command, .. } = &task.request.work else { return None };
+        let (lists, timeout) = Queue::wait(&command.args)?;
+        let since = task.patience.as_ref()?.since;
+        Some(Wait { to: task.to.clone(), shard: task.request.shard, lists: lists.to_vec(), since, timeout })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster::Request;
+    use command::{Command, Fault, SessionId};
+    use stdx::NodeId;
+
+    fn task(client: usize, line: &str) -> Task<usize> {
+        let command = Command::parse(line.split(' ').map(|word| Bytes::from(word.to_owned())).collect()).unwrap();
+        let (session, work) =
+            (SessionId { node: NodeId(1), client: 1 }, Work::Blocking { command, number: 1, waited_ms: 0 });
+        let request =
+            Request { shard: ShardId(1), session, db: 0, resp: 2, timeout_ms: 1, stale_ok: false, user: None, work };
+        Task::new(request, Mono(0), client)
+    }
+
+    /// Whether these answers may come a second after those commands.
+    fn is_fair(commands: &[&str], outputs: &[StateOutput<usize>]) -> bool {
+        let mut waits = Waits::default();
+        waits.input(&StateInput::Tasks(commands.iter().enumerate().map(|(client, line)| task(client, line)).collect()));
+        outputs.iter().all(|output| waits.output(output, Mono(0) + Duration::from_secs(1)).is_ok())
+    }
+
+    fn popped(client: usize, list: &str) -> StateOutput<usize> {
+        StateOutput::Reply(client, Ok(Reply::Array(vec![Reply::bulk(list.as_bytes()), Reply::bulk(b"e")])))
+    }
+
+    const A: &str = "BLPOP queue:a 2";
+
+    #[test]
+    fn nobody_is_passed_over() {
+        assert!(is_fair(&[A, A], &[popped(0, "queue:a"), popped(1, "queue:a")]));
+        assert!(!is_fair(&[A, A], &[popped(1, "queue:a")]));
+        assert!(!is_fair(&["BLPOP queue:b queue:a 0", A], &[popped(1, "queue:a")]));
+        let moves = "BLMOVE queue:a queue:d LEFT RIGHT 2";
+        assert!(!is_fair(&[moves, A], &[popped(1, "queue:a")]));
+        assert!(!is_fair(&[A, moves], &[StateOutput::Reply(1, Ok(Reply::bulk(b"e")))]));
+    }
+
+    #[test]
+    fn only_who_still_waits_for_that_list_counts() {
+        assert!(is_fair(&[A, "BLPOP queue:a queue:b 2"], &[popped(1, "queue:b")]));
+        assert!(is_fair(&["BLPOP queue:a 0.5", A], &[popped(1, "queue:a")]));
+        assert!(is_fair(&[A, A], &[StateOutput::Reply(0, Err(Fault::Unblocked)), popped(1, "queue:a")]));
+        assert!(is_fair(&[A, A], &[StateOutput::Bounce(task(0, A), None), popped(1, "queue:a")]));
+        assert!(is_fair(&[A, A], &[StateOutput::Reply(1, Ok(Reply::NullArray))]));
+        assert!(is_fair(&["BLPOP other 2", "BLPOP other 2"], &[popped(1, "other")]));
+    }
+}

@@ -1,0 +1,269 @@
+//! Watchers of the coordination keyspace, served by a `Hub` as crates/server/src/etcd/watch.rs serves them: one tail of events for the
+//! node, and reads of the history for streams that are behind. Where the server awaits something, the world wakes this a moment later.
+
+use super::connection::{coordinate, keyspace};
+use super::{NodeEffect, SimNode, Waiter};
+use command::{Coordinate, Fault, Reply, SessionId};
+use etcd::etcdserverpb::watch_request::RequestUnion;
+use etcd::etcdserverpb::{ResponseHeader, StatusResponse, WatchProgressRequest, WatchRequest, WatchResponse};
+use node::watch::{Hub, Next, StreamId};
+use node::{StateInput, Task};
+use prost::Message;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use stdx::Mono;
+use workload::coordination::Listen;
+
+/// Bytes of events that are read at once: few, so that catching up takes many reads, between which the tail goes on.
+const READ_BYTES: u32 = 4_000;
+/// As in the server.
+const TAIL_WAIT_MS: u32 = 5_000;
+const RETRY: Duration = Duration::from_millis(100);
+/// Each read is a session of its own; their numbers begin here, above those of connections.
+const FIRST_CALL: u64 = 1 << 63;
+
+/// What the keyspace is asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ask {
+    /// Its revision, before the stream of this connection is opened.
+    Admit(u64),
+    /// Its revision, before a tail begins that had no watchers.
+    Skip,
+    /// The next events, for all watchers that are in step.
+    Tail,
+    /// Events after a revision, for the watchers of a stream that are behind.
+    History { connection: u64, stream: StreamId, after: i64 },
+}
+
+/// What was awaited.
+#[derive(Debug)]
+pub enum Wake {
+    /// The keyspace has answered.
+    Answer(Ask, Result<Reply, Fault>),
+    /// The tail tries again.
+    Follow,
+    /// A stream of a connection may read the history again.
+    Read(u64, StreamId),
+    /// The client of a connection waits no longer in this turn.
+    TurnEnds(u64, u64),
+}
+
+/// The watchers of a node.
+#[derive(Default)]
+pub struct Watching {
+    /// Made when the keyspace's revision is known. It names streams by their connections.
+    hub: Option<Hub<u64>>,
+    /// The tail runs.
+    follows: bool,
+    /// What connections have asked for whose streams are not open yet.
+    opening: BTreeMap<u64, Vec<RequestUnion>>,
+    sessions: BTreeMap<u64, Session>,
+    /// Turns and reads so far.
+    turns: u64,
+    calls: u64,
+}
+
+/// The stream of a connection.
+struct Session {
+    stream: StreamId,
+    /// It waits for the history.
+    reads: bool,
+    /// The number of its client's latest turn; 0 for the one that opened it.
+    turn: u64,
+    /// Its client is reading.
+    listens: bool,
+}
+
+impl Watching {
+    /// A connection watches no more.
+    pub fn close(&mut self, connection: u64) {
+        self.opening.remove(&connection);
+        if let (Some(session), Some(hub)) = (self.sessions.remove(&connection), &mut self.hub) {
+            hub.close(session.stream);
+        }
+    }
+}
+
+impl SimNode {
+    /// A client begins a turn.
+    pub(super) fn listen(&mut self, connection: u64, listen: Listen, now: Mono, out: &mut Vec<NodeEffect>) {
+        if listen.anew {
+            self.watching.close(connection);
+        }
+        let progress = listen.progress.then_some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+        let Watching { hub, sessions, opening, turns, .. } = &mut self.watching;
+        let (Some(hub), Some(session)) = (hub, sessions.get_mut(&connection)) else {
+            let creates = listen.watchers.into_iter().map(RequestUnion::CreateRequest);
+            opening.insert(connection, creates.chain(progress).collect());
+            return self.ask(Ask::Admit(connection), now, out);
+        };
+        hub.request(session.stream, WatchRequest { request_union: progress }, 0);
+        *turns += 1;
+        (session.turn, session.listens) = (*turns, true);
+        let wait = Duration::from_millis(u64::from(listen.wait_ms));
+        out.push(NodeEffect::wake(wait, Wake::TurnEnds(connection, session.turn)));
+        self.tell(connection, now, out);
+    }
+
+    /// What was awaited is there.
+    pub fn wake(&mut self, wake: Wake, now: Mono, out: &mut Vec<NodeEffect>) {
+        match wake {
+            Wake::Answer(Ask::Admit(connection), answer) => self.open(connection, answer, now, out),
+            Wake::Answer(Ask::Skip, answer) => match decode::<StatusResponse>(answer) {
+                Ok(status) => {
+                    self.with_hub(now, out, |hub, woken| hub.skip(revision(status.header), woken));
+                    self.ask(Ask::Tail, now, out);
+                }
+                Err(_) => out.push(NodeEffect::wake(RETRY, Wake::Follow)),
+            },
+            Wake::Answer(Ask::Tail, answer) => match decode(answer) {
+                Ok(news) => {
+                    self.with_hub(now, out, |hub, woken| hub.advance(&news, woken));
+                    self.follow(now, out);
+                }
+                Err(_) => out.push(NodeEffect::wake(RETRY, Wake::Follow)),
+            },
+            Wake::Answer(Ask::History { connection, stream, after }, answer) => {
+                let news = decode::<WatchResponse>(answer).ok();
+                if let (Some(hub), Some(news)) = (&mut self.watching.hub, &news) {
+                    hub.caught_up(stream, after, news);
+                }
+                let goes_beyond = news.is_some_and(|news| news.canceled || revision(news.header) > after);
+                let pause = if goes_beyond { Duration::ZERO } else { RETRY };
+                out.push(NodeEffect::wake(pause, Wake::Read(connection, stream)));
+            }
+            Wake::Follow => self.follow(now, out),
+            Wake::Read(connection, stream) => {
+                if let Some(session) = self.watching.sessions.get_mut(&connection).filter(|s| s.stream == stream) {
+                    session.reads = false;
+                    self.tell(connection, now, out);
+                }
+            }
+            Wake::TurnEnds(connection, turn) => {
+                if let Some(session) = self.watching.sessions.get_mut(&connection).filter(|s| s.turn == turn)
+                    && std::mem::take(&mut session.listens)
+                {
+                    out.push(NodeEffect::Replies(connection, vec![Listen::reply(&[])]));
+                }
+            }
+        }
+    }
+
+    /// Tells watchers that want it how far they are.
+    pub(super) fn notify_progress(&mut self, now: Mono, out: &mut Vec<NodeEffect>) {
+        self.with_hub(now, out, Hub::progress);
+    }
+
+    /// Up to which revision events have reached the watchers here, if there are any.
+    pub fn watched_revision(&self) -> Option<i64> {
+        self.watching.hub.as_ref().filter(|hub| hub.is_watched()).map(Hub::revision)
+    }
+
+    /// The revision of the keyspace's replica here, if there is one that can be read.
+    pub fn keyspace_revision(&self) -> Option<i64> {
+        let status: StatusResponse = decode(Ok(self.read(&Coordinate::Status)?)).ok()?;
+        Some(revision(status.header))
+    }
+
+    fn open(&mut self, connection: u64, answer: Result<Reply, Fault>, now: Mono, out: &mut Vec<NodeEffect>) {
+        let Some(requests) = self.watching.opening.remove(&connection) else { return };
+        let present = match decode::<StatusResponse>(answer) {
+            Ok(status) => revision(status.header),
+            Err(refusal) => return out.push(NodeEffect::Replies(connection, vec![refusal])),
+        };
+        let hub = self.watching.hub.get_or_insert_with(|| Hub::new(present));
+        let stream = hub.open(connection);
+        for request in requests {
+            hub.request(stream, WatchRequest { request_union: Some(request) }, present);
+        }
+        self.watching.sessions.insert(connection, Session { stream, reads: false, turn: 0, listens: true });
+        self.tell(connection, now, out);
+        if !std::mem::replace(&mut self.watching.follows, true) {
+            self.ask(Ask::Skip, now, out);
+        }
+    }
+
+    /// Without watchers nothing is read.
+    fn follow(&mut self, now: Mono, out: &mut Vec<NodeEffect>) {
+        self.watching.follows = self.watched_revision().is_some();
+        if self.watching.follows {
+            self.ask(Ask::Tail, now, out);
+        }
+    }
+
+    /// Calls the hub, and serves the streams that it wakes.
+    fn with_hub(&mut self, now: Mono, out: &mut Vec<NodeEffect>, call: impl FnOnce(&mut Hub<u64>, &mut Vec<u64>)) {
+        let Some(hub) = &mut self.watching.hub else { return };
+        let mut woken = Vec::new();
+        call(hub, &mut woken);
+        woken.into_iter().for_each(|connection| self.tell(connection, now, out));
+    }
+
+    /// Gives a client that reads what there is for it. For one that does not, answers pile up in the hub.
+    fn tell(&mut self, connection: u64, now: Mono, out: &mut Vec<NodeEffect>) {
+        let Watching { hub: Some(hub), sessions, .. } = &mut self.watching else { return };
+        let Some(session) = sessions.get_mut(&connection).filter(|s| s.listens && !s.reads) else { return };
+        let stream = session.stream;
+        let mut answers = Vec::new();
+        let behind = loop {
+            match hub.next(stream) {
+                Next::Send(answer) => answers.push(*answer),
+                Next::Read { after } => break Some(after),
+                Next::Wait => break None,
+            }
+        };
+        (session.listens, session.reads) = (answers.is_empty(), behind.is_some());
+        if !answers.is_empty() {
+            out.push(NodeEffect::Replies(connection, vec![Listen::reply(&answers)]));
+        }
+        if let Some(after) = behind {
+            self.ask(Ask::History { connection, stream, after }, now, out);
+        }
+    }
+
+    /// Asks the replica here, or the leader where there is none (crates/server/src/etcd/call.rs, `By::Here`).
+    fn ask(&mut self, ask: Ask, now: Mono, out: &mut Vec<NodeEffect>) {
+        let events = |after, wait_ms| Coordinate::Events { after, max_bytes: READ_BYTES, wait_ms };
+        let (work, wait_ms) = match ask {
+            Ask::Admit(_) | Ask::Skip => (Coordinate::Status, 0),
+            Ask::Tail => (events(self.watching.hub.as_ref().map_or(0, Hub::revision), TAIL_WAIT_MS), TAIL_WAIT_MS),
+            Ask::History { after, .. } => (events(after, 0), 0),
+        };
+        let to = Waiter::Watching(ask);
+        if wait_ms == 0
+            && let Some(reply) = self.read(&work)
+        {
+            return self.answer(to, Ok(reply), out);
+        }
+        let table = self.table();
+        let Some(shard) = keyspace(&table) else { return self.answer(to, Err(Fault::NoLeader), out) };
+        self.watching.calls += 1;
+        let mut request =
+            coordinate(shard, SessionId { node: self.id, client: FIRST_CALL + self.watching.calls }, work);
+        (request.timeout_ms, request.stale_ok) = (request.timeout_ms + wait_ms, true);
+        let task = Task::new(request, now, to);
+        if shard.local.is_some() {
+            self.state_input(shard.worker, StateInput::Tasks(vec![task]), out);
+        } else {
+            self.dispatch(out, |d, o| d.submit(task, now, o));
+        }
+    }
+
+    fn read(&self, work: &Coordinate) -> Option<Reply> {
+        let table = self.table();
+        let view = keyspace(&table).filter(|shard| !shard.fenced())?.local.as_ref()?.replica.read();
+        state::coordination::read(&view, work).ok().flatten()
+    }
+}
+
+/// The message in an answer, or the refusal that it is.
+fn decode<T: Message + Default>(answer: Result<Reply, Fault>) -> Result<T, Reply> {
+    match answer? {
+        Reply::Bulk(bytes) => Ok(T::decode(bytes).expect("the keyspace answers with the message that was asked for")),
+        refusal => Err(refusal),
+    }
+}
+
+fn revision(header: Option<ResponseHeader>) -> i64 {
+    header.map_or(0, |header| header.revision)
+}
