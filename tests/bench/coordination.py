@@ -9,6 +9,8 @@ SECONDS = 5
 CONNECTIONS = 16
 WATCHERS = 1_000
 PUTS_PER_SECOND = 10
+# Watchers are told of few puts: with fewer than a hundred, their p99 is the slowest one.
+WATCH_LONGER = 4
 # What a write may cost, in shares of etcd's: CPU per operation, and the 99th percentile of its latency.
 CPU_MOST = 1 / 3
 P99_MOST = 0.5
@@ -42,7 +44,9 @@ def rows(bench):
     seconds = max(1, round(SECONDS * bench.scale))
     with Coordination() as ours, Etcd() as theirs:
 
-        def compare(job, clients, *options):
+        def compare(job, clients, *options, seconds=seconds):
+            # Each read of etcd 3.4 copies a buffer that is as large as the largest batch of writes was: an earlier row must not slow it down.
+            theirs.restart()
             for system in (ours, theirs):
                 system.settle()
             options = ("--connections", str(min(clients, CONNECTIONS)), *options)
@@ -51,10 +55,10 @@ def rows(bench):
         for system in (ours, theirs):
             generators.fill(system.port, "etcd-fill", KEYS)
         for work, job, clients, least in RATES:
-            # The issue bounds cost and latency of the put that everybody compares.
+            # Cost and latency are bounded for the put that everybody compares.
             strict = work == RATES[0][0]
             cpu, p99 = (CPU_MOST, P99_MOST) if strict else (None, None)
             yield _row(work, compare(job, clients), [("rate", "rate", least, True), ("cpu", "CPU", cpu, False), ("p99", "p99", p99, False)])
         yield _row("put, one client", compare("etcd-put", 1), [("p50", "p50", 0.6, False), ("cpu", "CPU", None, False)])
-        watched = compare("etcd-watch", WATCHERS, "--puts", str(PUTS_PER_SECOND))
+        watched = compare("etcd-watch", WATCHERS, "--puts", str(PUTS_PER_SECOND), seconds=seconds * WATCH_LONGER)
         yield _row(f"from a put to {WATCHERS:,} watchers of its key", watched, [("p99", "p99", 0.5, False), ("cpu", "CPU", None, False)])

@@ -19,6 +19,8 @@ from .systems import Polder
 VALUE_BYTES = 4096
 KEYS = (1 << 30) // VALUE_BYTES
 NODES = 4
+# What is measured is the copy, not its limit.
+UNLIMITED = {"POLDER_PLACEMENT_BANDWIDTH": "4GiB"}
 # Clients of the light load, and the pause of each between two requests.
 CLIENTS = 2
 PAUSE_SECONDS = 0.004
@@ -136,7 +138,7 @@ def rows(bench):
     """One shard, so that nothing else is measured than a replica on its way."""
     keys = bench.size(KEYS)
     size = keys * VALUE_BYTES
-    with Polder(nodes=NODES) as system:
+    with Polder(nodes=NODES, environment=UNLIMITED) as system:
         generators.fill(system.port, "redis-fill", keys, VALUE_BYTES)
         system.settle()
         runs = [move(system, size) for _ in range(bench.runs)]

@@ -7,7 +7,7 @@ from . import generators
 
 @dataclass
 class Result:
-    """One line of the table. `reached` compares with the issue's least; `None` where it sets none."""
+    """One line of the table. `reached` compares with the least that is wanted; `None` where there is none."""
 
     work: str
     ours: str

@@ -14,10 +14,11 @@ import time
 from pathlib import Path
 
 from .harness import cluster, proc
-from .harness.client import SAFE, UNKNOWN
+from .harness.client import SAFE, UNKNOWN, Client
 from .harness.proc import TIME_SCALE
 from .harness.report import main
 from .harness.resp import Connection, Lost, ReplyError, ask, encode
+from .harness.slots import tag_for
 
 SEED = 20_261_122
 RANDOM_CONNECTIONS = 300
@@ -234,6 +235,27 @@ def _large(connection, value):
     return getattr(reply, "text", reply)
 
 
+def looping_script(case, _):
+    """A script that never ends is ended and undone; the other shards of its node and worker are served meanwhile."""
+    system = case.system
+    leader = system.nodes[system.wait_leader()]
+    keys = [f"{{{tag_for(slot, slot + 1023, 'beside')}}}" for slot in range(0, 16_384, 1024)]
+    client, answers = Client([leader.cluster], timeout=30), []
+    with Connection(leader.redis, timeout=60) as connection:
+        script = ("EVAL", "redis.call('SET', KEYS[1], 1) while true do end", 1, "looped")
+        thread = threading.Thread(target=lambda: answers.extend(connection.pipeline([script])))
+        thread.start()
+        rounds = 0
+        while thread.is_alive():
+            for key in keys:
+                client.patiently("SET", key, rounds)
+            rounds += 1
+    case.report.check("it is told why", "ran for longer than a script may" in str(answers), answers)
+    case.report.equal("it has written nothing", ask(leader.redis, "EXISTS", "looped", timeout=30), 0)
+    # Had they waited for it, the first round would have been the last, or the second if the script came late.
+    case.report.check("every other shard is written to again and again meanwhile", rounds > 2, rounds)
+
+
 def idle(case, _):
     """Ten thousand idle connections; one more client is served."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -432,6 +454,7 @@ def body(report):
             case(one)
         if not cluster.against_redis():
             case(limits)
+            case(looping_script)
             case(foreign_peers)
         report.run("configuration", configuration, report, system.data) if not cluster.against_redis() else None
         report.equal("stops cleanly", system.stop(), 0)

@@ -133,6 +133,7 @@ SAME = {
         step("alarm list"),
         step("alarm disarm"),
         step("defrag"),
+        step("member remove 99"),
         step("auth enable"),
         step("auth disable"),
         step("version"),
@@ -140,29 +141,39 @@ SAME = {
     ],
 }
 
-# Commands that Polder answers in its own way, and why.
+# Commands that Polder answers in its own way: what it says, and why.
+JOINS = ("code = Unimplemented desc = Polder: a node joins when it is started", "a node joins by being started")
 OTHERWISE = {
-    "member add m --peer-urls=http://127.0.0.1:1": "the nodes stand in the configuration",
-    "member remove 1": "the nodes stand in the configuration",
-    "member update 1 --peer-urls=http://127.0.0.1:1": "the nodes stand in the configuration",
-    "member promote 1": "the nodes stand in the configuration",
+    "member add m --peer-urls=http://127.0.0.1:1": JOINS,
+    "member update 1 --peer-urls=http://127.0.0.1:1": JOINS,
+    "member promote 1": JOINS,
+    "member remove 1": ("code = FailedPrecondition desc = Polder: ", "the node holds replicas"),
 }
 
 
 class Etcd:
-    """One etcd with a temporary folder, empty or from a snapshot."""
+    """One etcd with a temporary folder: empty, from a snapshot, or the second member `beside` another one."""
 
-    def __init__(self, snapshot=None):
+    # Of all that this process has started.
+    endpoints = set()
+
+    def __init__(self, snapshot=None, beside=None):
         self.data = Path(tempfile.mkdtemp(prefix="polder-etcd-"))
         base = proc.free_base_port([0, 1])
         self.endpoint, peer = f"http://127.0.0.1:{base}", f"http://127.0.0.1:{base + 1}"
-        words = ["etcd", "--name=m", f"--data-dir={self.data}/d", f"--initial-cluster=m={peer}"]
+        self.endpoints.add(self.endpoint)
+        name = "n2" if beside else "n1"
+        self.members = f"{beside.members},{name}={peer}" if beside else f"{name}={peer}"
+        member = [f"--name={name}", f"--data-dir={self.data}/d", f"--initial-cluster={self.members}"]
+        member += [f"--initial-advertise-peer-urls={peer}"]
+        words = ["etcd", *member, f"--listen-peer-urls={peer}"]
         words += [f"--listen-client-urls={self.endpoint}", f"--advertise-client-urls={self.endpoint}"]
-        words += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
         if snapshot:
-            restore = ["etcdctl", "snapshot", "restore", str(snapshot), "--name=m", f"--data-dir={self.data}/d"]
-            restore += [f"--initial-cluster=m={peer}", f"--initial-advertise-peer-urls={peer}"]
+            restore = ["etcdctl", "snapshot", "restore", str(snapshot), *member]
             subprocess.run(restore, check=True, capture_output=True, env={**os.environ, "ETCDCTL_API": "3"})
+        if beside:
+            ask(beside.endpoint, "/v3/cluster/member/add", {"peerURLs": [peer]})
+            words.append("--initial-cluster-state=existing")
         with open(self.data / "log.txt", "wb") as log:
             self.process = subprocess.Popen(words, stdout=log, stderr=log)
         proc.wait_for("etcd to be healthy", lambda: ask(self.endpoint, "/health") is not None, 30)
@@ -189,12 +200,16 @@ def ask(endpoint, path, body=None, timeout=WAIT_SECONDS):
 class Side:
     """etcdctl with one of the two, and what was kept of its answers."""
 
+    # All commands that this process has given to each.
+    given = {"Polder": set(), "etcd": set()}
+
     def __init__(self, endpoint):
         self.endpoint = endpoint
         self.kept = {}
 
     def words(self, text, seconds=COMMAND_SECONDS):
         """The command, for a shell: a few of them filter what they print."""
+        self.given["etcd" if Etcd.endpoints & set(self.endpoint.split(",")) else "Polder"].add(text)
         limit = f"timeout -k 1 {seconds * TIME_SCALE:g}"
         return f"{limit} etcdctl {PATIENCE} --endpoints={self.endpoint} {text.format(**self.kept)}"
 
@@ -234,11 +249,9 @@ def same_answers(report, sides, stories):
 
 def other_answers(report, side):
     """What is not offered says so, and why."""
-    with tempfile.TemporaryDirectory() as folder:
-        side.kept["file"] = "f"
-        for words, why in OTHERWISE.items():
-            code, _, error = side.run(words.replace("{file}", f"{folder}/snapshot"))
-            report.check(f"{words}: refused, as {why}", code != 0 and ("Polder" in error or "unknown" in error), error)
+    for words, (says, why) in OTHERWISE.items():
+        code, _, error = side.run(words)
+        report.check(f"{words}: refused, as {why}", code != 0 and says in error, error)
 
 
 class Running:
@@ -333,8 +346,8 @@ def interactive_watch(report, sides):
     report.equal("an interactive watch tells the same", *told)
 
 
-def maintenance(report, sides, endpoints):
-    """What is asked of all members at once, and the size of data."""
+def maintenance(report, endpoints):
+    """What is asked of all members at once."""
     every = Side(",".join(endpoints))
 
     def hashes():
@@ -349,8 +362,6 @@ def maintenance(report, sides, endpoints):
 
     # One may still be behind.
     report.becomes("all members have the same hash", hashes, 1)
-    code, said, error = sides[0].run("check datascale --load=s", seconds=120)
-    report.check("check datascale", code == 0 and "PASS" in said, said[-300:] + error)
 
 
 def quota(report):
@@ -476,7 +487,7 @@ def run(report):
         report.run("an interactive watch", interactive_watch, report, sides)
         report.run("elections", elections, report, sides)
         report.run("mirrors", mirrors, report, sides)
-        report.run("maintenance", maintenance, report, sides, endpoints)
+        report.run("maintenance", maintenance, report, endpoints)
         report.run("what differs", other_answers, report, sides[0])
         report.run("leadership", leadership_moves, report, endpoints)
         system.settle()

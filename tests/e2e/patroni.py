@@ -29,8 +29,9 @@ REST_PORT = 8008
 TTL = 20
 LOOP = 5
 RETRY = 5
-# A lease that was renewed just before a fault runs for TTL; who takes over needs a moment.
-FAILOVER_SECONDS = TTL + LOOP
+# A Patroni that can still be heard gives its key up, and another one takes over within TTL. That of one which is cut off stays until its lease
+# has run out, and a new leader of Polder gives every lease its whole time again: so an election comes before TTL, and a promotion after it.
+CUT_OFF_SECONDS = TTL + LOOP
 READY_SECONDS = 90
 # How long nobody may be able to write while Polder, but nothing else, elects a leader.
 UNDISTURBED_SECONDS = 1.0
@@ -145,10 +146,10 @@ class Postgres:
             return
 
 
-def taken_over(report, name, primaries, since, former):
+def taken_over(report, name, primaries, since, former, seconds=TTL):
     """Another server accepts writes in time."""
-    found = proc.wait_for(f"{name}: a new primary", lambda: primaries.first(since, former), 3 * FAILOVER_SECONDS)
-    report.within(f"{name}: another server takes writes", found.ended - since, FAILOVER_SECONDS)
+    found = proc.wait_for(f"{name}: a new primary", lambda: primaries.first(since, former), 3 * seconds)
+    report.within(f"{name}: another server takes writes", found.ended - since, seconds)
     report.note(f"{name}: {found.ended - since:.1f} s to the next write")
     return found
 
@@ -243,7 +244,7 @@ def primary_cut_off(report, postgres, primaries, system, root):
     lead_on(system, primary, root)
     began = time.monotonic()
     with system.machines.cut_off(primary):
-        found = taken_over(report, "the primary's machine is cut off", primaries, began, primary)
+        found = taken_over(report, "the primary's machine is cut off", primaries, began, primary, CUT_OFF_SECONDS)
         alone = primaries.last(primary)
         report.note(f"the primary that was cut off took writes for {alone.ended - began:.1f} s more")
         report.check("it gave up before another one began", alone.began < found.ended, alone.began - found.ended)

@@ -20,11 +20,12 @@ from pathlib import Path
 
 from .etcd import ask, b64
 from .harness import cluster, proc
-from .harness.client import Client
+from .harness.client import SAFE, Client
 from .harness.history import History
 from .harness.nodes import REBUILD_SECONDS, Nodes, order
 from .harness.proc import TIME_SCALE
 from .harness.report import main
+from .harness.resp import Lost, NotSent, ReplyError
 from .kills import Load, check_history, groups_of
 
 GIVEN = os.environ.get("E2E_OLD_BIN")
@@ -42,6 +43,10 @@ LOOK_SECONDS = 0.5
 PUT_SECONDS = 8.0
 PUT_PAUSE = 0.01
 PUTS_PER_KEY = 50
+# A client that counts waits for longer than a node does, which then says what became of a request.
+COUNT_SECONDS = 10.0 * TIME_SCALE
+COUNT_PAUSE = 0.005
+COUNTS_MIN = 50
 # Exit codes of `polder cluster upgrade`: it was refused, and no node may be restarted at the moment.
 REFUSED = 2
 NOT_NOW = 7
@@ -142,6 +147,49 @@ class Puts:
         return self.history.lost(dict(pairs))
 
 
+class Counts:
+    """Clients at both ports of every node, which send INCR again whenever docs/errors.md says that it was not carried out: after a clean
+    error, and when a node that ends has closed the connection. Each answer has to be one more than the one before."""
+
+    def __init__(self, system):
+        kinds = [[node.redis for node in system.nodes], [node.cluster for node in system.nodes]]
+        clients = [Client(ports, home, COUNT_SECONDS, faithful=True) for ports in kinds for home in range(system.count)]
+        self.counted = {f"count:{client.home}": 0 for client in clients}
+        self.retries = []
+        self.failures = []
+        self.stopping = threading.Event()
+        self.threads = [threading.Thread(target=self._count, args=pair, daemon=True) for pair in zip(clients, self.counted)]
+
+    def __enter__(self):
+        for thread in self.threads:
+            thread.start()
+        return self
+
+    def __exit__(self, *_):
+        self.stopping.set()
+        for thread in self.threads:
+            thread.join()
+
+    def _count(self, client, key):
+        while not self.stopping.wait(COUNT_PAUSE):
+            try:
+                count = client.call("INCR", key)
+            except (NotSent, Lost) as error:
+                (self.failures if "timed out" in str(error) else self.retries).append(type(error).__name__)
+            except ReplyError as error:
+                (self.retries if error.code in SAFE else self.failures).append(error.code)
+            else:
+                if count != self.counted[key] + 1:
+                    self.failures.append(f"{key}: {count} after {self.counted[key]}")
+                self.counted[key] = count
+
+    def check(self, report):
+        """What they saw, once they have stopped."""
+        report.note(f"clients that retry: {sum(self.counted.values())} requests; sent again after {dict(Counter(self.retries))}")
+        report.check("clients that retry: each made progress", min(self.counted.values()) >= COUNTS_MIN, self.counted)
+        report.equal("clients that retry: no request failed, has an unknown outcome or was done twice", self.failures[:5], [])
+
+
 def restart(report, system, index, what):
     """A node ends when it is told to and starts again. Waits until it is ready and has applied what the others had by then."""
     report.equal(f"{what}: it ends cleanly", system.stop_node(index), 0)
@@ -198,7 +246,7 @@ def rolling_upgrade(report):
         load = Load(system, groups_of(system))
         load.start()
         try:
-            with Puts(system) as puts:
+            with Puts(system) as puts, Counts(system) as counts:
                 for index in ORDER:
                     system.new.add(index)
                     restart(report, system, index, f"node {index + 1} is upgraded")
@@ -209,6 +257,7 @@ def rolling_upgrade(report):
         finally:
             load.finish()
         check_history(report, system, load, "Redis: ")
+        counts.check(report)
         report.note(f"etcd: {puts.history.writes} acknowledged puts; other answers: {dict(puts.errors)}")
         report.check("etcd: puts made progress", puts.history.writes > 100)
         report.equal("etcd: unexpected errors", puts.surprises[:5], [])
@@ -302,8 +351,7 @@ def body(report):
         return
     report.run("an upgrade with guidance", guided_upgrade, report)
     if not GIVEN and not OLD.exists():
-        remedy = "give a program as E2E_OLD_BIN, or a revision as E2E_UPGRADE_FROM"
-        report.skip("a rolling upgrade", f"no release before this revision has a tag v…; {remedy}")
+        report.skip("a rolling upgrade", "there is no older program: `cargo xtask test upgrade` builds one, or give it as E2E_OLD_BIN")
         return
     report.run("a rolling upgrade", rolling_upgrade, report)
 

@@ -40,7 +40,7 @@ pub enum Need {
     RedisSource,
     /// The release build of `polder`.
     Binary,
-    /// The same of an older revision, if there is one to upgrade from.
+    /// The same of an older revision, to upgrade from.
     OldBinary,
     /// The example with the Rust crate `redis`.
     RustClient,
@@ -73,6 +73,8 @@ const SUITES: [&str; 4] = ["redis", "rq", "django-redis", "etcd3"];
 const PATRONI: (&str, &str) = ("venv-patroni", "tests/patroni/requirements.txt");
 /// Where Debian has the programs of each version of PostgreSQL.
 const POSTGRESQL: &str = "/usr/lib/postgresql";
+/// Names the revision to upgrade from while there is no release.
+const UPGRADE_FROM: &str = "tests/upgrade-from";
 /// What builds kube-apiserver.
 const KUBERNETES: &str = "tests/kubernetes/build.sh";
 /// The Rust crate whose tests are run, as cargo asks for it.
@@ -362,18 +364,15 @@ fn environment((name, list): (&str, &str)) -> Outcome {
     fs::write(&stamp, wanted).map_err(|e| format!("{}: {e}", stamp.display()))
 }
 
-/// Builds `polder` as it was at the revision that `E2E_UPGRADE_FROM` names, or else at the latest release before this one.
-/// Where there is neither, nothing is built, and the test says so.
+/// Builds `polder` as it was at the revision that `E2E_UPGRADE_FROM` names, or else at the latest release before this one,
+/// or else at the revision in `UPGRADE_FROM`.
 fn old_binary() -> Outcome {
     if variable("E2E_OLD_BIN").is_some() {
         return Ok(());
     }
     let folder = cache().join("old");
     let failed = |e: std::io::Error| format!("{}: {e}", folder.display());
-    let Some(revision) = variable("E2E_UPGRADE_FROM").or_else(latest_release) else {
-        // What was built for another run would be taken for it.
-        return if folder.exists() { fs::remove_dir_all(&folder).map_err(failed) } else { Ok(()) };
-    };
+    let revision = variable("E2E_UPGRADE_FROM").or_else(latest_release).map_or_else(named_revision, Ok)?;
     let commit = output(&mut command("git", ["rev-parse", "--verify", &format!("{revision}^{{commit}}")]))?;
     if fs::read_to_string(folder.join("commit")).is_ok_and(|have| have == commit) {
         return Ok(());
@@ -400,6 +399,11 @@ fn latest_release() -> Option<String> {
     let words = ["tag", "--list", "--merged", "HEAD", "--no-contains", "HEAD", "--sort=-creatordate", "v[0-9]*"];
     let tags = output(&mut command("git", words)).ok()?;
     tags.lines().next().map(str::to_owned)
+}
+
+fn named_revision() -> Outcome<String> {
+    let named = fs::read_to_string(root().join(UPGRADE_FROM)).map_err(|e| format!("{UPGRADE_FROM}: {e}"))?;
+    Ok(named.trim().to_owned())
 }
 
 /// A variable of the environment that says something.

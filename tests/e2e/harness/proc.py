@@ -168,6 +168,11 @@ def rss_bytes(pid):
     return 0
 
 
+def peak_rss_bytes(pid):
+    """The most resident memory that a process has had."""
+    return int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) * 1024
+
+
 def disk_bytes(path):
     """Blocks that the files below a path occupy, in bytes."""
     total = 0
