@@ -69,7 +69,7 @@ fn requests_wait_for_a_replica_until_their_deadline_and_not_in_any_number() {
     let refused = |out: &[StateOutput<usize>], why: &Fault| {
         out.iter().filter(|output| matches!(output, StateOutput::Reply(_, Err(fault)) if fault == why)).count()
     };
-    const SENT: usize = 20_000;
+    const SENT: usize = 70_000;
     let out = tell(StateInput::Tasks((0..SENT).map(|to| task(to, BEGIN)).collect()), BEGIN);
     let overloaded = refused(&out, &Fault::Overloaded);
     assert!(0 < overloaded && overloaded < SENT && out.len() == overloaded, "{overloaded} of {}", out.len());

@@ -31,7 +31,6 @@ use parking_lot::Mutex;
 use protocol::peer::{Hello, Standing, decode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::future::Future;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -414,19 +413,5 @@ impl Said {
             }
             self.0 = Some((Instant::now(), why.to_owned()));
         }
-    }
-}
-
-/// Runs a wait, unless a signal ends the process before.
-pub async fn unless_stopped<T>(wait: impl Future<Output = T>, signals: bool) -> Result<T, StartError> {
-    use tokio::signal::unix::{SignalKind, signal};
-    if !signals {
-        return Ok(wait.await);
-    }
-    let (mut term, mut int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    tokio::select! {
-        done = wait => Ok(done),
-        _ = term.recv() => Err(StartError::Stopped),
-        _ = int.recv() => Err(StartError::Stopped),
     }
 }

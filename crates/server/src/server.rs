@@ -1,6 +1,7 @@
 //! Starting a node, running it until it is told to stop, and draining it.
 
 mod assembly;
+mod signals;
 
 pub(crate) use assembly::fill_secret;
 
@@ -15,6 +16,7 @@ use crate::telemetry;
 use crate::worker::FlushThread;
 use ::cluster::Fitness;
 use ::node::{ConsensusInput, StateInput};
+use signals::Signals;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,7 +25,6 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use storage::Store;
 use tokio::runtime::Runtime;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 /// How often waiting conditions of the drain are looked at.
@@ -42,24 +43,16 @@ pub fn run(config: Config) -> Result<(), StartError> {
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
+    let signals = Signals::hear().map_err(StartError::System)?;
     loop {
-        let server = match assembly::start(config.clone(), true) {
+        let server = match assembly::start(config.clone(), &signals) {
             Err(StartError::Stopped) => {
                 tracing::info!("{}", StartError::Stopped);
                 return Ok(());
             }
             started => started?,
         };
-        let end = server.runtime.block_on(async {
-            let mut term = signal(SignalKind::terminate())?;
-            let mut int = signal(SignalKind::interrupt())?;
-            tokio::select! {
-                _ = term.recv() => Ok(None),
-                _ = int.recv() => Ok(None),
-                end = server.node.ended() => Ok(Some(end)),
-            }
-        });
-        match end.map_err(StartError::System)? {
+        match server.runtime.block_on(signals.unless_stopped(server.node.ended())) {
             None => {
                 tracing::info!("draining");
                 server.stop();
@@ -154,7 +147,7 @@ impl Server {
     /// # Errors
     /// When anything of that fails; nothing is left running then.
     pub fn start(config: Config) -> Result<Server, StartError> {
-        assembly::start(config, false)
+        assembly::start(config, &Signals::UNHEARD)
     }
 
     /// Whether this node leads every shard it prefers to, and all shards here have leaders: for tests.

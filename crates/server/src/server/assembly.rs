@@ -1,6 +1,6 @@
 //! Bringing the parts of a node together.
 
-use super::{Server, Threads, keep_time, start_flusher, watch_engine};
+use super::{Server, Signals, Threads, keep_time, start_flusher, watch_engine};
 use crate::client;
 use crate::clock;
 use crate::config::Config;
@@ -8,7 +8,7 @@ use crate::datadir::{DataDir, Stage, engine_number, load_map, load_users, save_n
 use crate::disk::SharedDisk;
 use crate::error::StartError;
 use crate::etcd;
-use crate::founding::{Reason, confirm, decide, others_whole, unless_stopped};
+use crate::founding::{Reason, confirm, decide, others_whole};
 use crate::http;
 use crate::inbox::{Inbox, Outlet};
 use crate::level::keep_promises;
@@ -69,8 +69,8 @@ struct Queues {
     state: Outlet<StateInput<Waiter>>,
 }
 
-/// Starts a node. With `signals`, SIGTERM and SIGINT end it while it waits for others.
-pub(super) fn start(mut config: Config, signals: bool) -> Result<Server, StartError> {
+/// Starts a node. Signals end it while it waits for others.
+pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, StartError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(config.io_threads)
         .thread_name("io")
@@ -157,11 +157,11 @@ struct Entrance<'a> {
     runtime: &'a Runtime,
     peer: TcpListener,
     http: TcpListener,
-    signals: bool,
+    signals: &'a Signals,
 }
 
 impl<'a> Entrance<'a> {
-    fn open(runtime: &'a Runtime, config: &Config, signals: bool) -> Result<Entrance<'a>, StartError> {
+    fn open(runtime: &'a Runtime, config: &Config, signals: &'a Signals) -> Result<Entrance<'a>, StartError> {
         let (peer, http) = runtime.block_on(async {
             let peer = listen_on(config.listen.peer, "peers")?;
             Ok::<_, StartError>((peer, listen_on(config.listen.http, "HTTP")?))
@@ -174,7 +174,7 @@ impl<'a> Entrance<'a> {
         self.runtime.block_on(async {
             let listener = std::net::TcpListener::from(rustix::io::dup(&self.http).map_err(io::Error::from)?);
             let serving = tokio::spawn(http::serve_waiting(reason.clone(), TcpListener::from_std(listener)?));
-            let done = unless_stopped(work, self.signals).await;
+            let done = self.signals.unless_stopped(work).await.ok_or(StartError::Stopped);
             serving.abort();
             // It ends by that.
             let _ = serving.await;
