@@ -1,10 +1,13 @@
 //! One shard on the state side: evaluation while this replica leads, application always.
 
+mod answer;
 mod apply;
 mod check;
 mod coordination;
+mod propose;
 mod reign;
 mod split;
+mod sweep;
 mod told;
 mod turn;
 mod waits;
@@ -17,7 +20,6 @@ use super::pending::{Pending, Waiter};
 use super::room::Room;
 use crate::io::{ConsensusInput, StateOutput, Task};
 use crate::shared::{Local, ShardHandle};
-use crate::worker::entry::Payload;
 use bytes::Bytes;
 use check::{Check, Word};
 use cluster::Layout;
@@ -32,13 +34,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, WallMs};
-use storage::{Applied, Batch, EngineError, Replica, View};
+use storage::{Applied, EngineError, Replica, View};
 
 /// Entries of one shard on their way at once. A builder stays open while so many are, so that a busy shard makes larger
 /// entries instead of more.
 const IN_FLIGHT_MAX: usize = 4;
-/// An entry is closed at this size, in bytes; one command may exceed it.
-const ENTRY_BYTES_TARGET: usize = 1 << 20;
 /// Tasks of one shard that may wait for leadership to settle, for its replica or for a script; one more is refused as overload.
 pub const WAITING_MAX: usize = 65_536;
 /// Effects of a shard that are proposed and not applied, in bytes: beyond it nothing more is evaluated until some are.
@@ -47,11 +47,6 @@ const OVERLAY_BYTES_MAX: usize = 64 << 20;
 pub const MAP_KEY: &[u8] = b"/polder/map";
 /// How long a leader whose proposals were refused waits before it proposes again.
 const REFUSED_PAUSE: Duration = Duration::from_millis(10);
-/// Keys and fields that one step of expiry deletes.
-const EXPIRE_STEP: usize = 200;
-/// Records that one step of background deletion removes: a millisecond or two of the shard's time. A key of ten million members is
-/// gone at once; its records take some minutes.
-const COLLECT_STEP: usize = 1000;
 
 /// The term this replica leads in, and whether it may evaluate yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -387,12 +382,6 @@ impl<R: Clone> Shard<R> {
         Ok((order, Outcome::Evaluated(self.run(task, env, rng)?)))
     }
 
-    fn seal_if_large(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) {
-        if self.builder.as_ref().is_some_and(|(b, _)| b.size() >= ENTRY_BYTES_TARGET) {
-            self.seal(wall, rng, out);
-        }
-    }
-
     fn drop_empty_builder(&mut self) {
         if self.builder.as_ref().is_some_and(|(builder, _)| builder.is_empty()) {
             self.builder = None;
@@ -458,45 +447,6 @@ impl<R: Clone> Shard<R> {
         work(builder, on)
     }
 
-    /// Decides when the reply may leave: with the entry that holds the effects, or with the newest one it depends on, or
-    /// at once if leadership is certain.
-    fn answer(&mut self, order: u64, task: Task<R>, evaluated: Evaluated, now: Mono, out: &mut Vec<StateOutput<R>>) {
-        let Evaluated { reply, effects, observed, unproven, .. } = evaluated;
-        // What was seen of an open proposal may commit under a later leader, which has written more since: without a lease
-        // only an entry proposed from here on proves that nobody had by the time of this reply.
-        let unproven = unproven || (observed.is_some() && !self.handle.lease_valid(now));
-        if let Some((builder, waiters)) = &mut self.builder {
-            if unproven {
-                builder.prove_time();
-            }
-            if effects || unproven || observed == Some(self.next_sequence) {
-                waiters.push(Waiter { order, task, reply, wrote: effects });
-                return;
-            }
-            self.drop_empty_builder();
-        }
-        if observed.is_some() {
-            // The newest proposal of the reign comes after what was observed.
-            let term = self.reign.map_or(0, |r| r.term);
-            match self.pending.join(term, Waiter { order, task, reply, wrote: false }) {
-                Ok(()) => {}
-                Err(Waiter { task, reply, .. }) => self.reply_as_leader(order, task, reply, now, out),
-            }
-        } else {
-            self.reply_as_leader(order, task, reply, now, out);
-        }
-    }
-
-    /// A reply that rests on applied state alone leaves at once under a lease, else when leadership is proven.
-    fn reply_as_leader(&mut self, order: u64, task: Task<R>, reply: Reply, now: Mono, out: &mut Vec<StateOutput<R>>) {
-        if self.handle.lease_valid(now) {
-            out.push(StateOutput::Reply(task.to, Ok(reply)));
-        } else {
-            let waiter = Waiter { order, task, reply, wrote: false };
-            self.barrier_wanted.push(Held { waiter, sequence: self.next_sequence });
-        }
-    }
-
     /// Ends a round: proposes what was built, and asks for the proofs that are wanted.
     ///
     /// # Errors
@@ -518,75 +468,6 @@ impl<R: Clone> Shard<R> {
         self.pursue_split(now, wall, rng, out)
     }
 
-    /// Whether the entry under construction may leave. While others are on their way it waits until it answers as many
-    /// tasks as they do together: every entry costs a message to each follower, a sync on every replica and the wakes between
-    /// threads, so many clients with one command each are better served by few large entries than by many small ones.
-    fn may_propose(&self) -> bool {
-        let Some((_, waiters)) = &self.builder else { return false };
-        let worth_it = self.pending.len() < IN_FLIGHT_MAX && waiters.len() >= self.pending.waiters();
-        self.pending.is_empty() || worth_it || self.overdue
-    }
-
-    fn seal(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) {
-        let Some(Reign { term, .. }) = self.reign else { return };
-        let Some((mut builder, waiters)) = self.builder.take() else { return };
-        self.overdue = false;
-        if builder.is_empty() {
-            debug_assert!(waiters.is_empty(), "only effects make a task wait for an entry under construction");
-            return;
-        }
-        let told = Told::of(&mut builder);
-        let batch = {
-            let base = self.replica.read();
-            builder.finish(&mut Leading {
-                base: &base,
-                overlay: &mut self.overlay,
-                watches: &mut self.watches,
-                awaited: &mut self.room.awaited,
-                rng,
-                scripts: &mut self.scripts,
-            })
-        };
-        self.propose(batch, term, waiters, wall, out);
-        self.pending.announce(told);
-    }
-
-    /// Proposes effects that do not rest on what was evaluated, as an entry of their own. Gives its sequence, if this replica leads.
-    fn log_alone(
-        &mut self,
-        batch: Batch,
-        waiters: Vec<Waiter<R>>,
-        wall: WallMs,
-        rng: &mut Rng,
-        out: &mut Vec<StateOutput<R>>,
-    ) -> Option<u64> {
-        // The entry under construction has the number that comes next.
-        self.seal(wall, rng, out);
-        let term = self.reign?.term;
-        let sequence = self.next_sequence;
-        self.propose(batch, term, waiters, wall, out);
-        // Nobody's copy of a key is out of date by it.
-        self.pending.announce(Told { notices: Vec::new(), changed: Some(Vec::new()) });
-        Some(sequence)
-    }
-
-    fn propose(
-        &mut self,
-        batch: Batch,
-        term: u64,
-        waiters: Vec<Waiter<R>>,
-        wall: WallMs,
-        out: &mut Vec<StateOutput<R>>,
-    ) {
-        let sequence = self.next_sequence;
-        self.next_sequence += 1;
-        let stamp = WallMs(self.handle.time_ms(wall, self.applied.stamp_ms));
-        let data = Payload { proposer: self.node, sequence, stamp, batch }.encode();
-        let (shard, epoch) = (self.handle.id, self.epoch);
-        self.pending.push(sequence, epoch, term, waiters);
-        out.push(StateOutput::Consensus(ConsensusInput::Propose { shard, epoch, sequence, term, entries: vec![data] }));
-    }
-
     /// Changes the cluster map without having been asked by a client.
     pub fn amend_map(
         &mut self,
@@ -601,40 +482,6 @@ impl<R: Clone> Shard<R> {
         self.build(rng, |builder, on| builder.amend(on, env, MAP_KEY, change))?;
         self.drop_empty_builder();
         Ok(())
-    }
-
-    /// Whether a sweep could find something: the shard changed since the last one, or a key has expired.
-    pub fn may_sweep(&self, wall: WallMs) -> bool {
-        let now_ms = self.handle.time_ms(wall, self.applied.stamp_ms);
-        !self.swept.is_some_and(|(at, due)| at == self.applied.index && due.is_none_or(|due| now_ms <= due))
-    }
-
-    /// Deletes what has expired and what was left behind, in bounded steps, when this replica leads and is not busy.
-    /// Returns whether more is due.
-    pub fn sweep(&mut self, wall: WallMs, rng: &mut Rng) -> Result<bool, EngineError> {
-        if !self.evaluates()
-            || self.pending.len() >= IN_FLIGHT_MAX
-            || self.handle.awaits_slots()
-            || self.split.is_retired()
-        {
-            return Ok(false);
-        }
-        let env = self.env(0, 2, wall);
-        let budget = self.budget.clone();
-        let (expired, collected) = self.build(rng, |builder, on| {
-            builder.on_behalf_of(SessionId::default());
-            if let Some(budget) = &budget {
-                builder.found_budget(on, env, budget)?;
-            }
-            Ok::<_, EngineError>((
-                builder.expire_due(on, env, EXPIRE_STEP)?,
-                builder.collect_garbage(on, env, COLLECT_STEP)?,
-            ))
-        })?;
-        self.drop_empty_builder();
-        let more = collected.more || expired.next_due_ms.is_some_and(|at| at < env.now_ms);
-        self.swept = (!more).then_some((self.applied.index, expired.next_due_ms));
-        Ok(more)
     }
 
     /// Gives up on tasks whose deadline passed.

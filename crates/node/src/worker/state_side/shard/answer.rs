@@ -1,0 +1,63 @@
+//! When a reply may leave: not before what it rests on is committed, and this replica is known to have led.
+
+use super::{Held, Shard};
+use crate::io::{StateOutput, Task};
+use crate::worker::state_side::pending::Waiter;
+use command::Reply;
+use state::Evaluated;
+use stdx::Mono;
+
+impl<R: Clone> Shard<R> {
+    /// Decides when the reply may leave: with the entry that holds the effects, or with the newest one it depends on, or
+    /// at once if leadership is certain.
+    pub(super) fn answer(
+        &mut self,
+        order: u64,
+        task: Task<R>,
+        evaluated: Evaluated,
+        now: Mono,
+        out: &mut Vec<StateOutput<R>>,
+    ) {
+        let Evaluated { reply, effects, observed, unproven, .. } = evaluated;
+        // What was seen of an open proposal may commit under a later leader, which has written more since: without a lease
+        // only an entry proposed from here on proves that nobody had by the time of this reply.
+        let unproven = unproven || (observed.is_some() && !self.handle.lease_valid(now));
+        if let Some((builder, waiters)) = &mut self.builder {
+            if unproven {
+                builder.prove_time();
+            }
+            if effects || unproven || observed == Some(self.next_sequence) {
+                waiters.push(Waiter { order, task, reply, wrote: effects });
+                return;
+            }
+            self.drop_empty_builder();
+        }
+        if observed.is_some() {
+            // The newest proposal of the reign comes after what was observed.
+            let term = self.reign.map_or(0, |r| r.term);
+            match self.pending.join(term, Waiter { order, task, reply, wrote: false }) {
+                Ok(()) => {}
+                Err(Waiter { task, reply, .. }) => self.reply_as_leader(order, task, reply, now, out),
+            }
+        } else {
+            self.reply_as_leader(order, task, reply, now, out);
+        }
+    }
+
+    /// A reply that rests on applied state alone leaves at once under a lease, else when leadership is proven.
+    pub(super) fn reply_as_leader(
+        &mut self,
+        order: u64,
+        task: Task<R>,
+        reply: Reply,
+        now: Mono,
+        out: &mut Vec<StateOutput<R>>,
+    ) {
+        if self.handle.lease_valid(now) {
+            out.push(StateOutput::Reply(task.to, Ok(reply)));
+        } else {
+            let waiter = Waiter { order, task, reply, wrote: false };
+            self.barrier_wanted.push(Held { waiter, sequence: self.next_sequence });
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! When the entry under construction is closed, and how it leaves for the log.
+
+use super::{IN_FLIGHT_MAX, Reign, Shard, Told};
+use crate::io::{ConsensusInput, StateOutput};
+use crate::worker::entry::Payload;
+use crate::worker::state_side::pending::Waiter;
+use state::Leading;
+use stdx::{Rng, WallMs};
+use storage::Batch;
+
+/// An entry is closed at this size, in bytes; one command may exceed it.
+const ENTRY_BYTES_TARGET: usize = 1 << 20;
+
+impl<R: Clone> Shard<R> {
+    pub(super) fn seal_if_large(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) {
+        if self.builder.as_ref().is_some_and(|(b, _)| b.size() >= ENTRY_BYTES_TARGET) {
+            self.seal(wall, rng, out);
+        }
+    }
+
+    /// Whether the entry under construction may leave. While others are on their way it waits until it answers as many
+    /// tasks as they do together: every entry costs a message to each follower, a sync on every replica and the wakes between
+    /// threads, so many clients with one command each are better served by few large entries than by many small ones.
+    pub(super) fn may_propose(&self) -> bool {
+        let Some((_, waiters)) = &self.builder else { return false };
+        let worth_it = self.pending.len() < IN_FLIGHT_MAX && waiters.len() >= self.pending.waiters();
+        self.pending.is_empty() || worth_it || self.overdue
+    }
+
+    pub(super) fn seal(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) {
+        let Some(Reign { term, .. }) = self.reign else { return };
+        let Some((mut builder, waiters)) = self.builder.take() else { return };
+        self.overdue = false;
+        if builder.is_empty() {
+            debug_assert!(waiters.is_empty(), "only effects make a task wait for an entry under construction");
+            return;
+        }
+        let told = Told::of(&mut builder);
+        let batch = {
+            let base = self.replica.read();
+            builder.finish(&mut Leading {
+                base: &base,
+                overlay: &mut self.overlay,
+                watches: &mut self.watches,
+                awaited: &mut self.room.awaited,
+                rng,
+                scripts: &mut self.scripts,
+            })
+        };
+        self.propose(batch, term, waiters, wall, out);
+        self.pending.announce(told);
+    }
+
+    /// Proposes effects that do not rest on what was evaluated, as an entry of their own. Gives its sequence, if this replica leads.
+    pub(super) fn log_alone(
+        &mut self,
+        batch: Batch,
+        waiters: Vec<Waiter<R>>,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Option<u64> {
+        // The entry under construction has the number that comes next.
+        self.seal(wall, rng, out);
+        let term = self.reign?.term;
+        let sequence = self.next_sequence;
+        self.propose(batch, term, waiters, wall, out);
+        // Nobody's copy of a key is out of date by it.
+        self.pending.announce(Told { notices: Vec::new(), changed: Some(Vec::new()) });
+        Some(sequence)
+    }
+
+    pub(super) fn propose(
+        &mut self,
+        batch: Batch,
+        term: u64,
+        waiters: Vec<Waiter<R>>,
+        wall: WallMs,
+        out: &mut Vec<StateOutput<R>>,
+    ) {
+        let sequence = self.next_sequence;
+        self.next_sequence += 1;
+        let stamp = WallMs(self.handle.time_ms(wall, self.applied.stamp_ms));
+        let data = Payload { proposer: self.node, sequence, stamp, batch }.encode();
+        let (shard, epoch) = (self.handle.id, self.epoch);
+        self.pending.push(sequence, epoch, term, waiters);
+        out.push(StateOutput::Consensus(ConsensusInput::Propose { shard, epoch, sequence, term, entries: vec![data] }));
+    }
+}

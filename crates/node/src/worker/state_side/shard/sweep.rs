@@ -1,0 +1,48 @@
+//! What a leader deletes without being asked: keys that have expired, and the records of large keys that are gone.
+
+use super::{IN_FLIGHT_MAX, Shard};
+use command::SessionId;
+use stdx::{Rng, WallMs};
+use storage::EngineError;
+
+/// Keys and fields that one step of expiry deletes.
+const EXPIRE_STEP: usize = 200;
+/// Records that one step of background deletion removes: a millisecond or two of the shard's time. A key of ten million members is
+/// gone at once; its records take some minutes.
+const COLLECT_STEP: usize = 1000;
+
+impl<R: Clone> Shard<R> {
+    /// Whether a sweep could find something: the shard changed since the last one, or a key has expired.
+    pub fn may_sweep(&self, wall: WallMs) -> bool {
+        let now_ms = self.handle.time_ms(wall, self.applied.stamp_ms);
+        !self.swept.is_some_and(|(at, due)| at == self.applied.index && due.is_none_or(|due| now_ms <= due))
+    }
+
+    /// Deletes what has expired and what was left behind, in bounded steps, when this replica leads and is not busy.
+    /// Returns whether more is due.
+    pub fn sweep(&mut self, wall: WallMs, rng: &mut Rng) -> Result<bool, EngineError> {
+        if !self.evaluates()
+            || self.pending.len() >= IN_FLIGHT_MAX
+            || self.handle.awaits_slots()
+            || self.split.is_retired()
+        {
+            return Ok(false);
+        }
+        let env = self.env(0, 2, wall);
+        let budget = self.budget.clone();
+        let (expired, collected) = self.build(rng, |builder, on| {
+            builder.on_behalf_of(SessionId::default());
+            if let Some(budget) = &budget {
+                builder.found_budget(on, env, budget)?;
+            }
+            Ok::<_, EngineError>((
+                builder.expire_due(on, env, EXPIRE_STEP)?,
+                builder.collect_garbage(on, env, COLLECT_STEP)?,
+            ))
+        })?;
+        self.drop_empty_builder();
+        let more = collected.more || expired.next_due_ms.is_some_and(|at| at < env.now_ms);
+        self.swept = (!more).then_some((self.applied.index, expired.next_due_ms));
+        Ok(more)
+    }
+}
