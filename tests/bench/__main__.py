@@ -7,6 +7,8 @@ import platform
 import subprocess
 from pathlib import Path
 
+from e2e.harness.cluster import BINARY
+
 from . import coordination, structures
 from .generators import KEYS, VALUE_BYTES, redis_benchmark_words
 from .results import Bench
@@ -63,7 +65,7 @@ def table(results):
 def measured(page, results, runs, scale):
     """The part of a page that is written by this program."""
     facts = [
-        f"Measured {datetime.date.today().isoformat()} at commit `{commit()}` on {machine()}.",
+        f"Measured {datetime.date.today().isoformat()} at commit `{commit()}`, built with the profile `{BINARY.parent.name}`, on {machine()}.",
         f"Peers: {version(['redis-server', '--version'])}; {version(['etcd', '--version'])}.",
         LOADS[page].format(runs=runs),
     ]

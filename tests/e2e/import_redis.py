@@ -1,6 +1,6 @@
 """`polder import`: a redis-server with every type, while it is written to, and its RDB file, into a cluster of three; compared from the clients' side.
 
-`E2E_IMPORT_MB` says how much is written into the source; that takes about four times as much memory there: 230 for 1 GB.
+`E2E_IMPORT_MB` says how much is written into the source; that takes about four times as much memory there: 260 for 1 GB.
 `E2E_IMPORT_SERVER` names the source's program, if that is another than `redis-server`: a later Redis, or Valkey.
 """
 
@@ -165,36 +165,40 @@ def ended(importing):
     return importing.returncode, out + err
 
 
-def pages(read, size=5000):
-    """Everything that `read(from, to)` gives, page by page."""
-    at = 0
-    while page := read(at, at + size - 1):
-        yield from page
-        at += size
-
-
-def entries(client, key):
-    """All entries of a stream, and what its groups have not acknowledged."""
-    start, found = "-", []
-    while page := client.xrange(key, start, count=5000):
-        found += page
-        start = b"(" + page[-1][0]
-    facts = client.xinfo_stream(key)
-    groups = [{name: group[name] for name in ("name", "pending", "last-delivered-id", "entries-read")} for group in client.xinfo_groups(key)]
-    pending = [
-        [(p["message_id"], p["consumer"], p["times_delivered"]) for p in client.xpending_range(key, g["name"], "-", "+", 5000)] for g in groups
-    ]
-    return found, groups, pending, [facts[name] for name in ("last-generated-id", "max-deleted-entry-id", "entries-added")]
-
-
 READ = {
-    b"string": lambda client, key: client.get(key),
-    b"list": lambda client, key: list(pages(lambda a, b: client.lrange(key, a, b))),
-    b"set": lambda client, key: set(client.sscan_iter(key, count=5000)),
-    b"hash": lambda client, key: dict(client.hscan_iter(key, count=5000)),
-    b"zset": lambda client, key: list(pages(lambda a, b: client.zrange(key, a, b, withscores=True))),
-    b"stream": entries,
+    b"string": lambda pipe, key: pipe.get(key),
+    b"list": lambda pipe, key: pipe.lrange(key, 0, -1),
+    b"set": lambda pipe, key: pipe.smembers(key),
+    b"hash": lambda pipe, key: pipe.hgetall(key),
+    b"zset": lambda pipe, key: pipe.zrange(key, 0, -1, withscores=True),
+    b"stream": lambda pipe, key: pipe.xrange(key),
 }
+
+
+def asked(client, items, ask):
+    """The answers to one command for each item, sent together."""
+    with client.pipeline(transaction=False) as pipe:
+        for item in items:
+            ask(pipe, item)
+        return dict(zip(items, pipe.execute(), strict=True))
+
+
+def seen(client, keys):
+    """All that a client sees of each key: type, expiry and value; of a stream also its counters, its groups, and what they have not acknowledged."""
+    kinds = asked(client, keys, lambda pipe, key: pipe.type(key))
+    expiries = asked(client, keys, lambda pipe, key: pipe.pexpiretime(key))
+    values = asked(client, keys, lambda pipe, key: READ[kinds[key]](pipe, key))
+    found = {key: [kinds[key], expiries[key], values[key]] for key in keys}
+    streams = [key for key in keys if kinds[key] == b"stream"]
+    for key, facts in asked(client, streams, lambda pipe, key: pipe.xinfo_stream(key)).items():
+        found[key] += [facts[name] for name in ("last-generated-id", "max-deleted-entry-id", "entries-added")]
+    groups = []
+    for key, listed in asked(client, streams, lambda pipe, key: pipe.xinfo_groups(key)).items():
+        found[key] += [[group[name] for name in ("name", "pending", "last-delivered-id", "entries-read")] for group in listed]
+        groups += [(key, group["name"]) for group in listed]
+    for (key, _), pending in asked(client, groups, lambda pipe, group: pipe.xpending_range(*group, "-", "+", 5000)).items():
+        found[key] += [(entry["message_id"], entry["consumer"], entry["times_delivered"]) for entry in pending]
+    return found
 
 
 def differences(source, target):
@@ -205,18 +209,8 @@ def differences(source, target):
         keys, others = set(ours.scan_iter(count=5000)), set(theirs.scan_iter(count=5000))
         found += [(db, key, "only on one side") for key in keys ^ others]
         for batch in batches(keys & others):
-            sides = []
-            for client in (ours, theirs):
-                with client.pipeline(transaction=False) as pipe:
-                    for key in batch:
-                        pipe.type(key).pexpiretime(key)
-                    sides.append(pipe.execute())
-            kinds = sides[0][::2]
-            if sides[0] != sides[1]:
-                found += [(db, batch[i // 2], "type or expiry") for i in range(len(sides[0])) if sides[0][i] != sides[1][i]]
-            for key, kind in zip(batch, kinds, strict=True):
-                if kind in READ and READ[kind](ours, key) != READ[kind](theirs, key):
-                    found.append((db, key, kind))
+            expected, actual = seen(ours, batch), seen(theirs, batch)
+            found += [(db, key, expected[key][0]) for key in batch if expected[key] != actual[key]]
     return found
 
 

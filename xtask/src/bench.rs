@@ -21,7 +21,7 @@ pub struct Options {
 }
 
 /// Everything that a comparison needs: a peer that is missing would make half a table.
-const NEEDS: &[Need] = &[Need::Python, Need::Redis, Need::Etcd, Need::Binary, Need::Load];
+const NEEDS: &[Need] = &[Need::Python, Need::Redis, Need::Etcd, Need::Shipped, Need::Load];
 
 /// `cargo xtask bench`.
 pub fn run(options: &Options) -> Outcome {
@@ -33,5 +33,5 @@ pub fn run(options: &Options) -> Outcome {
     words.extend(flags.iter().filter(|(_, given)| *given).map(|(flag, _)| (*flag).to_owned()));
     words.extend(options.rows.iter().cloned());
     let program = setup::python(NEEDS).to_string_lossy().into_owned();
-    execute(command(&program, words).envs(setup::variables()))
+    execute(command(&program, words).envs(setup::variables()).env("E2E_BIN", setup::target().join("dist/polder")))
 }

@@ -40,7 +40,9 @@ pub enum Need {
     RedisSource,
     /// The release build of `polder`.
     Binary,
-    /// The same of an older revision, to upgrade from.
+    /// The same as it is shipped: optimised as a whole.
+    Shipped,
+    /// The release build of an older revision, to upgrade from.
     OldBinary,
     /// The example with the Rust crate `redis`.
     RustClient,
@@ -118,6 +120,7 @@ impl Setup {
             Need::EtcdClientSuite => self.etcd_client_suite(),
             Need::RedisSource => redis_source(),
             Need::Binary => execute(&mut shell::cargo("build --release --package polder")),
+            Need::Shipped => execute(&mut shell::cargo("build --profile dist --package polder")),
             Need::OldBinary => old_binary(),
             // Selected so that it shares what was built for the tests of the workspace.
             Need::RustClient => execute(&mut shell::cargo("build --workspace --bin rust-client")),

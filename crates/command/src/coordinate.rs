@@ -107,6 +107,17 @@ impl Coordinate {
         }
     }
 
+    /// Whether it names a range of keys, of which nobody knows beforehand how many there are.
+    #[must_use]
+    pub fn walks(&self) -> bool {
+        match self.asked().1 {
+            Coordinate::Range { request, .. } => !request.range_end.is_empty(),
+            Coordinate::DeleteRange(request) => !request.range_end.is_empty(),
+            Coordinate::Txn(request) => walks(request),
+            _ => false,
+        }
+    }
+
     /// The size of the request as it is encoded, in bytes.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
@@ -128,6 +139,16 @@ fn reads(request: &TxnRequest) -> bool {
         Some(Request::RequestTxn(request)) => reads(request),
         Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) => false,
     })
+}
+
+fn walks(request: &TxnRequest) -> bool {
+    request.compare.iter().any(|compare| !compare.range_end.is_empty())
+        || request.success.iter().chain(&request.failure).any(|op| match &op.request {
+            Some(Request::RequestRange(request)) => !request.range_end.is_empty(),
+            Some(Request::RequestDeleteRange(request)) => !request.range_end.is_empty(),
+            Some(Request::RequestTxn(request)) => walks(request),
+            Some(Request::RequestPut(_)) | None => false,
+        })
 }
 
 fn puts(request: &TxnRequest) -> bool {

@@ -88,14 +88,15 @@ impl Work {
         }
     }
 
-    /// Whether it may compile or run a client's code, which takes as long as that client likes, up to a limit.
+    /// Whether it takes as long as its client likes: it compiles or runs the client's code, or passes any number of keys.
     #[must_use]
-    pub fn runs_scripts(&self) -> bool {
+    pub fn may_take_long(&self) -> bool {
         let is_scripting = |command: &Command| command.spec.group == Group::Scripting;
         match self {
             Work::Single(command) | Work::Everywhere { command, .. } => is_scripting(command),
             Work::Transaction { commands, .. } => commands.iter().any(is_scripting),
-            Work::Blocking { .. } | Work::Watch { .. } | Work::Unwatch | Work::Coordinate(_) | Work::Order(_) => false,
+            Work::Coordinate(request) => request.walks(),
+            Work::Blocking { .. } | Work::Watch { .. } | Work::Unwatch | Work::Order(_) => false,
         }
     }
 

@@ -325,7 +325,7 @@ pub enum StateOutput<R> {
     Send(NodeId, PeerMessage),
     /// Run a task of a snapshot where no client waits for it, then answer `Copied`.
     Copy(CopyTask),
-    /// Let a shard run scripts where no other shard waits for it, then answer `Returned`.
+    /// Let a shard do what may take long where no other shard waits for it, then answer `Returned`.
     Lend(Loan<R>),
     /// By the rules of placement the leader of the system shard changes the map, for this reason: for whoever reads the log.
     Planned(String),

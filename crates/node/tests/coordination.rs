@@ -9,7 +9,10 @@ use bytes::Bytes;
 use cluster::Request;
 use command::{Coordinate, Reply, SessionId, Work};
 use consensus::{Entry, EntryKind, Role};
-use etcd::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveResponse, PutRequest, WatchResponse};
+use etcd::etcdserverpb::{
+    Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveResponse, PutRequest, RangeRequest, RequestOp,
+    TxnRequest, WatchResponse, request_op,
+};
 use node::{ConsensusInput, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task};
 use prost::Message;
 use std::sync::Arc;
@@ -29,6 +32,8 @@ struct Bench {
     stalled: Option<Vec<(u64, Bytes)>>,
     /// Proofs of leadership that were asked for.
     barriers: usize,
+    /// How often the shard was lent.
+    loans: usize,
     answers: Vec<(&'static str, Bytes)>,
     /// Requests that were given back.
     bounced: Vec<&'static str>,
@@ -39,8 +44,19 @@ impl Bench {
         let (side, handle, store) = founded_with(COORDINATION);
         let last = handle.applied();
         let (answers, bounced) = (Vec::new(), Vec::new());
-        let mut bench =
-            Bench { side, handle, store, term: 1, last, now: BEGIN, stalled: None, barriers: 0, answers, bounced };
+        let mut bench = Bench {
+            side,
+            handle,
+            store,
+            term: 1,
+            last,
+            now: BEGIN,
+            stalled: None,
+            barriers: 0,
+            loans: 0,
+            answers,
+            bounced,
+        };
         bench.lead();
         bench
     }
@@ -101,6 +117,10 @@ impl Bench {
                 StateOutput::Consensus(ConsensusInput::Barrier { .. }) => self.barriers += 1,
                 StateOutput::Consensus(_) | StateOutput::Failed(_) => {}
                 StateOutput::Bounce(task, _) => self.bounced.push(task.to),
+                StateOutput::Lend(loan) => {
+                    self.loans += 1;
+                    self.tell(StateInput::Returned(loan.run(|| (self.now, WALL))));
+                }
                 other => panic!("{other:?}"),
             }
         }
@@ -262,4 +282,29 @@ fn who_waits_at_a_replica_that_fails_is_sent_elsewhere() {
     bench.store.remove_replica(COORDINATION).unwrap();
     bench.ask("at once", events(0));
     assert_eq!(bench.bounced, ["at once"]);
+}
+
+#[test]
+fn what_names_a_range_of_keys_keeps_no_other_shard_waiting() {
+    use request_op::Request::{RequestDeleteRange, RequestRange, RequestTxn};
+    for (end, lent) in [("", 0), ("z", 1)] {
+        let (key, range_end) = (Bytes::from("k"), Bytes::from(end));
+        let range = RangeRequest { key: key.clone(), range_end: range_end.clone(), ..Default::default() };
+        let delete = DeleteRangeRequest { key: key.clone(), range_end: range_end.clone(), prev_kv: false };
+        let compares =
+            TxnRequest { compare: vec![Compare { key, range_end, ..Default::default() }], ..Default::default() };
+        let or_else = |op| TxnRequest { failure: vec![RequestOp { request: Some(op) }], ..Default::default() };
+        for work in [
+            Coordinate::Range { request: range.clone(), page_bytes: 0 },
+            Coordinate::DeleteRange(delete.clone()),
+            Coordinate::Txn(or_else(RequestRange(range))),
+            Coordinate::Txn(or_else(RequestDeleteRange(delete))),
+            Coordinate::Txn(or_else(RequestTxn(compares))),
+        ] {
+            let mut bench = Bench::new();
+            bench.put("k", 0);
+            bench.ask("walk", work.clone());
+            assert_eq!((bench.loans, bench.answers.len()), (lent, 1), "{work:?}");
+        }
+    }
 }

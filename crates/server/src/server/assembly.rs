@@ -17,8 +17,8 @@ use crate::node::{Node, WorkerInbox, learn_users};
 use crate::peer::{self, Peers};
 use crate::telemetry;
 use crate::worker::{
-    Aides, ConsensusMachine, ConsensusStage, CopyThread, HEADROOM_MIN_BYTES, LogThread, SCRIPT_THREADS_PER_WORKER,
-    ScriptThread, StateThread, Step, spawn,
+    Aides, ConsensusMachine, ConsensusStage, CopyThread, HEADROOM_MIN_BYTES, LOAN_THREADS_PER_WORKER, LoanThread,
+    LogThread, StateThread, Step, spawn,
 };
 use ::node::gateway::{Facts, Gateway, Port, Settings};
 use ::node::{
@@ -354,13 +354,13 @@ fn start_aides(node: &Arc<Node>) -> io::Result<(Aides, Vec<JoinHandle<()>>)> {
     let (copies, queue) = mpsc::channel();
     let copier = CopyThread { node: node.clone(), queue };
     let mut threads = vec![spawn("copy".into(), move || copier.run())?];
-    let (scripts, queue) = mpsc::channel();
-    let runner = ScriptThread { node: node.clone(), queue: Arc::new(queue.into()) };
-    for number in 0..SCRIPT_THREADS_PER_WORKER * node.workers.len() {
+    let (loans, queue) = mpsc::channel();
+    let runner = LoanThread { node: node.clone(), queue: Arc::new(queue.into()) };
+    for number in 0..LOAN_THREADS_PER_WORKER * node.workers.len() {
         let runner = runner.clone();
-        threads.push(spawn(format!("script-{number}"), move || runner.run())?);
+        threads.push(spawn(format!("loan-{number}"), move || runner.run())?);
     }
-    Ok((Aides { copies, scripts }, threads))
+    Ok((Aides { copies, loans }, threads))
 }
 
 fn start_worker(

@@ -15,17 +15,17 @@
 mod consensus;
 mod copy;
 mod flush;
+mod loan;
 mod log;
 mod pace;
-mod script;
 mod stage;
 mod state;
 
 pub use consensus::{ConsensusMachine, ConsensusStage, STALL_LIMIT};
 pub use copy::{CopyQueue, CopyThread};
 pub use flush::FlushThread;
+pub use loan::{LOAN_THREADS_PER_WORKER, LoanQueue, LoanThread};
 pub use log::{HEADROOM_MIN_BYTES, LogThread};
-pub use script::{SCRIPT_THREADS_PER_WORKER, ScriptQueue, ScriptThread};
 pub use stage::Step;
 pub use state::{Aides, StateThread};
 

@@ -5,7 +5,7 @@ use crate::inbox::{Hurry, Outlet, Round};
 use crate::mailbox::{Waiter, Wakes};
 use crate::node::Node;
 use crate::worker::pace::Pace;
-use crate::worker::{CopyQueue, ScriptQueue};
+use crate::worker::{CopyQueue, LoanQueue};
 use node::{ConsensusInput, StateInput, StateOutput, StateSide, Task};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -34,8 +34,8 @@ pub struct StateThread {
 pub struct Aides {
     /// For snapshots.
     pub copies: CopyQueue,
-    /// For scripts.
-    pub scripts: ScriptQueue,
+    /// For scripts and walks over many keys.
+    pub loans: LoanQueue,
 }
 
 impl StateThread {
@@ -119,7 +119,7 @@ impl Effects {
                 StateOutput::Send(to, message) => self.wakes.send(to, message),
                 // Should those threads have panicked, the process ends.
                 StateOutput::Copy(task) => drop(aides.copies.send((worker, task))),
-                StateOutput::Lend(loan) => drop(aides.scripts.send((worker, loan))),
+                StateOutput::Lend(loan) => drop(aides.loans.send((worker, loan))),
                 StateOutput::Planned(reason) => {
                     tracing::info!(%reason, "the cluster map is changed by the rules of placement")
                 }

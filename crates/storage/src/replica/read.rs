@@ -8,6 +8,10 @@ use super::{Replica, State};
 use crate::{EngineError, View};
 use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard};
+use std::ops::ControlFlow;
+
+/// Pairs of a scan that a reader which takes long passes under one lock: some milliseconds.
+const PIECE_PAIRS: usize = if cfg!(test) { 7 } else { 16_384 };
 
 /// A replica at one applied state, which does not change while the guard lives. Applying waits for it, so hold it
 /// for one command, and never take a second one of the same replica meanwhile: a waiting writer goes first, and both would wait
@@ -24,8 +28,8 @@ impl Replica {
         ReadGuard::of(self, &self.state)
     }
 
-    /// The same for a reader that takes long, and is itself the only one who applies: it holds the lock for single reads, between
-    /// which flushes have their turn. What it sees does not change by those.
+    /// The same for a reader that takes long, and is itself the only one who applies: it holds the lock for single reads and
+    /// pieces of scans, between which flushes have their turn. What it sees does not change by those.
     #[must_use]
     pub fn piecemeal(&self) -> impl View + '_ {
         Piecemeal(self)
@@ -100,10 +104,35 @@ impl View for Piecemeal<'_> {
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
-        self.read().scan(start, end, visit)
+        let mut rest = Some(start.to_vec());
+        while let Some(start) = rest.take() {
+            let mut left = PIECE_PAIRS;
+            self.read().scan(&start, end, &mut |key, value| {
+                if left == 0 {
+                    rest = Some(key.to_vec());
+                    return ControlFlow::Break(());
+                }
+                left -= 1;
+                visit(key, value)
+            })?;
+        }
+        Ok(())
     }
 
     fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
-        self.read().scan_reverse(start, end, visit)
+        let mut rest = Some(end.to_vec());
+        while let Some(end) = rest.take() {
+            let mut left = PIECE_PAIRS;
+            self.read().scan_reverse(start, &end, &mut |key, value| {
+                visit(key, value)?;
+                left -= 1;
+                if left == 0 {
+                    rest = Some(key.to_vec());
+                    return ControlFlow::Break(());
+                }
+                ControlFlow::Continue(())
+            })?;
+        }
+        Ok(())
     }
 }

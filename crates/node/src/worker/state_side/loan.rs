@@ -1,4 +1,5 @@
-//! Shards that are lent to another thread to run scripts: one that loops keeps its own shard waiting, and no other.
+//! Shards that are lent to another thread for what may take long: a script that loops, or a transaction that counts a million keys, keeps its own
+//! shard waiting, and no other.
 //!
 //! ```text
 //!   state side ── Lend(Loan) ──▶ another thread: evaluates what waits at the shard, for a turn
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use stdx::{Mono, NodeId, Rng, ShardId, WallMs};
 
-/// A shard whose next task runs a script. It may be carried out at any time, on any thread.
+/// A shard whose next task may take long. It may be carried out at any time, on any thread.
 pub struct Loan<R> {
     shard: Box<Shard<R>>,
     rng: Rng,
@@ -30,7 +31,7 @@ pub struct Returned<R> {
 }
 
 impl<R: Clone> Loan<R> {
-    /// Carries it out, which takes as long as a script may. `clock` is read before each task.
+    /// Carries it out, however long that takes. `clock` is read before each task.
     #[must_use]
     pub fn run(self, clock: impl FnMut() -> (Mono, WallMs)) -> Returned<R> {
         let Loan { mut shard, mut rng } = self;

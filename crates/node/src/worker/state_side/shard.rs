@@ -374,7 +374,8 @@ impl<R: Clone> Shard<R> {
             && request.is_read()
         {
             // Requests of this kind come in no order, so one that reads need not see what is under way.
-            let reply = state::coordination::read(&self.replica.read(), request)?;
+            let base: &dyn View = if self.is_lent { &self.replica.piecemeal() } else { &self.replica.read() };
+            let reply = state::coordination::read(base, request)?;
             if let Some(reply) = reply {
                 return Ok((order, Outcome::Read(reply)));
             }
@@ -434,7 +435,7 @@ impl<R: Clone> Shard<R> {
     fn build<T>(&mut self, rng: &mut Rng, work: impl FnOnce(&mut ProposalBuilder, &mut Leading<'_>) -> T) -> T {
         let (builder, _) =
             self.builder.get_or_insert_with(|| (told::begin(&self.handle, self.next_sequence), Vec::new()));
-        // While a script holds the lock, a flush would wait for it, and readers for the flush.
+        // While a long task holds the lock, a flush would wait for it, and readers for the flush.
         let base: &dyn View = if self.is_lent { &self.replica.piecemeal() } else { &self.replica.read() };
         let on = &mut Leading {
             base,

@@ -63,3 +63,30 @@ fn on_disk() {
     let options = FjallOptions { reserve_bytes: 0, ..FjallOptions::default() };
     race(Arc::new(FjallEngine::open(dir.path(), &options).unwrap()));
 }
+
+#[test]
+fn a_flush_does_not_wait_for_the_end_of_a_long_scan() {
+    let store = open(&(Arc::new(MemEngine::new()) as Arc<dyn Engine>));
+    let replica = store.create_replica(ShardId(1), at(0)).unwrap();
+    apply(&replica, 1, (0..KEYS).map(|k| put(&format!("key{k:04}"), "v")).collect());
+    let (mut all, view) = (scanned(&replica.read(), b"key", b"kez"), replica.piecemeal());
+    let (mut seen, mut flushed_meanwhile) = (Vec::new(), false);
+    std::thread::scope(|scope| {
+        let mut flush = None;
+        view.scan(b"key", b"kez", &mut |key, value| {
+            seen.push((Bytes::copy_from_slice(key), value.clone()));
+            let flush = flush.get_or_insert_with(|| scope.spawn(|| store.flush().unwrap()));
+            // Until it is over, or waits for the lock that this piece holds.
+            while !flush.is_finished() && replica.state.try_read().is_some() {
+                std::thread::yield_now();
+            }
+            flushed_meanwhile = replica.state.read_recursive().frozen.len() + usize::from(flush.is_finished()) > 0;
+            ControlFlow::Continue(())
+        })
+        .unwrap();
+    });
+    assert!(flushed_meanwhile);
+    assert_eq!(seen, all);
+    all.reverse();
+    assert_eq!(scanned_reverse(&view, b"key", b"kez"), all);
+}

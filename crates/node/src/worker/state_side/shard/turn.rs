@@ -1,4 +1,4 @@
-//! Scripts are evaluated only while their shard is lent (`state_side::loan`). Until then they wait, and so does what comes after them.
+//! What may take long is evaluated only while its shard is lent (`state_side::loan`). Until then it waits, and so does what comes after it.
 
 use super::{Shard, Step};
 use crate::io::{StateOutput, Task};
@@ -11,7 +11,7 @@ const TURN: Duration = Duration::from_millis(2);
 impl<R: Clone> Shard<R> {
     /// Whether it evaluates this task where it is at the moment.
     pub(super) fn takes(&self, task: &Task<R>) -> bool {
-        self.evaluates() && (self.is_lent || !task.request.work.runs_scripts())
+        self.evaluates() && (self.is_lent || !task.request.work.may_take_long())
     }
 
     /// Whether all that its next task waits for is another thread.
@@ -19,7 +19,7 @@ impl<R: Clone> Shard<R> {
         self.waiting.front().is_some_and(|task| self.evaluates() && !self.takes(task))
     }
 
-    /// Evaluates what waits, scripts too.
+    /// Evaluates what waits, whatever it is.
     ///
     /// # Errors
     /// When the engine fails.

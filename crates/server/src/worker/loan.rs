@@ -1,4 +1,4 @@
-//! The threads that run scripts: shards are lent to them for that, and their worker goes on with the others.
+//! The threads that shards are lent to for what may take long, as scripts do: their worker goes on with the others.
 
 use crate::clock;
 use crate::mailbox::Waiter;
@@ -8,24 +8,24 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
 
-/// So many threads a node has for each worker. Scripts of further shards wait for one of them; nothing else does.
-pub const SCRIPT_THREADS_PER_WORKER: usize = 4;
+/// So many threads a node has for each worker. Further shards that are lent wait for one of them; nothing else does.
+pub const LOAN_THREADS_PER_WORKER: usize = 4;
 
 /// A shard, with its worker's number.
 type Lent = (usize, Loan<Waiter>);
 /// Where state threads put shards. Each is there once at most.
-pub type ScriptQueue = Sender<Lent>;
+pub type LoanQueue = Sender<Lent>;
 
 /// What a thread owns.
 #[derive(Clone)]
-pub struct ScriptThread {
+pub struct LoanThread {
     /// The process.
     pub node: Arc<Node>,
     /// Loans for all these threads, until no state thread is left.
     pub queue: Arc<Mutex<Receiver<Lent>>>,
 }
 
-impl ScriptThread {
+impl LoanThread {
     /// Runs until all state threads have ended.
     pub fn run(self) {
         loop {
