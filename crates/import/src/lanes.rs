@@ -1,6 +1,6 @@
 //! Threads that work side by side, each on a queue of its own: what concerns a key always goes to the same one, so that it happens in order.
 //!
-//! What waits is bounded in bytes; whoever gives more waits.
+//! What waits is bounded in bytes and in number; whoever gives more waits.
 
 use crate::Error;
 use bytes::Bytes;
@@ -11,6 +11,8 @@ use std::thread;
 
 /// Bytes of jobs that wait or are worked on.
 const WAITING_BYTES_MAX: usize = 2 * command::MAX_VALUE_BYTES;
+/// Jobs that wait or are worked on, for each lane. The progress that is shown runs ahead by them, and Ctrl-C waits for them.
+const WAITING_JOBS_MAX: usize = 8;
 
 /// Queues of jobs, one for each lane.
 pub struct Lanes<J> {
@@ -25,6 +27,12 @@ struct State<J> {
     bytes: usize,
     failure: Option<Error>,
     is_over: bool,
+}
+
+impl<J> State<J> {
+    fn has_room(&self, bytes: usize) -> bool {
+        self.open == 0 || (self.bytes + bytes <= WAITING_BYTES_MAX && self.open < WAITING_JOBS_MAX * self.queues.len())
+    }
 }
 
 impl<J: Send> Lanes<J> {
@@ -83,7 +91,7 @@ impl<J: Send> Lanes<J> {
     /// Another lane has failed.
     pub fn give(&self, lane: usize, job: J, bytes: usize) -> Result<(), Error> {
         let mut state = self.lock();
-        while state.failure.is_none() && state.open > 0 && state.bytes + bytes > WAITING_BYTES_MAX {
+        while state.failure.is_none() && !state.has_room(bytes) {
             state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         if state.failure.is_some() {
@@ -154,6 +162,25 @@ mod tests {
         for (lane, jobs) in seen.into_inner().unwrap().into_iter().enumerate() {
             assert_eq!(jobs, (0..300).filter(|n| n % 3 == lane as u32).collect::<Vec<_>>());
         }
+    }
+
+    #[test]
+    fn who_gives_is_never_far_ahead() {
+        let done = Mutex::new(0);
+        let work = |lane: usize, lanes: &Lanes<()>| {
+            let count = |()| {
+                *done.lock().unwrap() += 1;
+                Ok(())
+            };
+            while lanes.next(lane, count)? {}
+            Ok(())
+        };
+        let give = |lanes: &Lanes<()>, given: usize| {
+            lanes.give(0, (), 1)?;
+            assert!(given <= *done.lock().unwrap() + WAITING_JOBS_MAX);
+            Ok(())
+        };
+        Lanes::run(1, work, |lanes| (1..=1000).try_for_each(|given| give(lanes, given))).unwrap();
     }
 
     #[test]
