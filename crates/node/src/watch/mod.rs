@@ -15,6 +15,7 @@
 //!
 //! Not here: where events come from, and whether the client may watch them.
 
+mod answer;
 mod index;
 mod range;
 mod shared;
@@ -22,6 +23,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
+pub use answer::Answer;
 pub use range::KeyRange;
 pub use stream::Next;
 
@@ -244,8 +246,8 @@ impl<W: Clone> Hub<W> {
     /// What the task of a stream does next.
     pub fn next(&mut self, id: StreamId) -> Next {
         let Some(stream) = self.streams.get_mut(&id) else { return Next::Wait };
-        if let Some(response) = stream.pop() {
-            return Next::Send(Box::new(response));
+        if let Some(answer) = stream.pop() {
+            return Next::Send(answer);
         }
         match stream.behind.first() {
             Some((next, _)) => Next::Read { after: next - 1 },

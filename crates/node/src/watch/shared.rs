@@ -2,33 +2,32 @@
 
 use bytes::Bytes;
 use etcd::etcdserverpb::WatchResponse;
-use etcd::mvccpb::{Event, KeyValue};
+use etcd::mvccpb::Event;
+use prost::Message as _;
 use std::cell::OnceCell;
 
-/// An event of an answer, copied out of it for the first watcher that gets it; the others share the copy.
+/// An event of an answer, encoded for the first watcher that gets it; the others share those bytes.
 ///
 /// Decoded keys and values are slices of the whole answer: one of them in a queue would keep all of it in memory.
 pub(super) struct Shared<'a> {
     /// As it is in the answer.
     pub event: &'a Event,
-    kv: OnceCell<Option<KeyValue>>,
-    prev_kv: OnceCell<Option<KeyValue>>,
+    /// Without and with what the key held before.
+    encoded: [OnceCell<Bytes>; 2],
 }
 
 impl Shared<'_> {
     pub fn all(answer: &WatchResponse) -> Vec<Shared<'_>> {
-        let shared = |event| Shared { event, kv: OnceCell::new(), prev_kv: OnceCell::new() };
-        answer.events.iter().map(shared).collect()
+        answer.events.iter().map(|event| Shared { event, encoded: Default::default() }).collect()
     }
 
-    /// The event for a queue, with or without what the key held before.
-    pub fn copy(&self, with_prev: bool) -> Event {
-        let Event { r#type, kv, prev_kv } = self.event;
-        let prev_kv = with_prev.then(|| self.prev_kv.get_or_init(|| prev_kv.as_ref().map(own)).clone()).flatten();
-        Event { r#type: *r#type, kv: self.kv.get_or_init(|| kv.as_ref().map(own)).clone(), prev_kv }
+    /// The event for an [`Answer`](super::Answer), with or without what the key held before.
+    pub fn encoded(&self, with_prev: bool) -> Bytes {
+        let prev_kv = self.event.prev_kv.as_ref().filter(|_| with_prev);
+        let encode = || {
+            let event = Event { r#type: self.event.r#type, kv: self.event.kv.clone(), prev_kv: prev_kv.cloned() };
+            WatchResponse { events: vec![event], ..Default::default() }.encode_to_vec().into()
+        };
+        self.encoded[usize::from(prev_kv.is_some())].get_or_init(encode).clone()
     }
-}
-
-fn own(kv: &KeyValue) -> KeyValue {
-    KeyValue { key: Bytes::copy_from_slice(&kv.key), value: Bytes::copy_from_slice(&kv.value), ..*kv }
 }

@@ -1,25 +1,27 @@
 //! One client's stream: its watchers, and the answers it has not read yet.
 
 use super::KeyRange;
+use super::answer::{Answer, Events};
 use super::shared::Shared;
+use bytes::Bytes;
 use etcd::Error;
 use etcd::etcdserverpb::watch_create_request::FilterType;
 use etcd::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
-use etcd::mvccpb::{Event, event::EventType};
+use etcd::mvccpb::event::EventType;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Bytes of answers that may wait for one client; then its watchers fall behind and are served from the history when it reads again.
 pub(super) const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// An answer of more bytes is cut where the client allows it.
 const FRAGMENT_BYTES: usize = 1 << 20;
-/// What an event takes besides its keys and values, about.
-const EVENT_BYTES: usize = 200;
+/// What an answer, and each event in it, takes besides its encoding, about.
+const OVERHEAD_BYTES: usize = 200;
 
 /// What the task of a stream does next.
 #[derive(Debug, PartialEq)]
 pub enum Next {
     /// Send this.
-    Send(Box<WatchResponse>),
+    Send(Answer),
     /// Read events after this revision from the history, and hand them to `Hub::caught_up`.
     Read {
         /// The last revision that is not wanted.
@@ -62,14 +64,14 @@ impl Watcher {
     }
 
     /// The event as this watcher gets it, if it does.
-    pub fn choose(&self, shared: &Shared<'_>) -> Option<Event> {
+    pub fn choose(&self, shared: &Shared<'_>) -> Option<Bytes> {
         let event = shared.event;
         let unwanted = if event.r#type == EventType::Put as i32 { FilterType::Noput } else { FilterType::Nodelete };
         let old = event.kv.as_ref().is_none_or(|kv| kv.mod_revision < self.next);
         if old || self.filters.contains(&(unwanted as i32)) {
             return None;
         }
-        Some(shared.copy(self.prev_kv))
+        Some(shared.encoded(self.prev_kv))
     }
 }
 
@@ -82,17 +84,16 @@ pub(super) struct Stream<W> {
     /// The client asked how far the stream is, and is told when all watchers are in step.
     pub progress_asked: bool,
     pub queued_bytes: usize,
-    queue: VecDeque<WatchResponse>,
+    queue: VecDeque<Answer>,
     next_id: i64,
 }
 
-fn size_bytes(event: &Event) -> usize {
-    let kvs = event.kv.iter().chain(&event.prev_kv);
-    kvs.map(|kv| kv.key.len() + kv.value.len() + EVENT_BYTES).sum()
+fn size_bytes(event: &Bytes) -> usize {
+    event.len() + OVERHEAD_BYTES
 }
 
-fn response_bytes(response: &WatchResponse) -> usize {
-    EVENT_BYTES + response.events.iter().map(size_bytes).sum::<usize>()
+fn answer_bytes(answer: &Answer) -> usize {
+    OVERHEAD_BYTES + answer.events.iter().map(size_bytes).sum::<usize>()
 }
 
 impl<W> Stream<W> {
@@ -121,43 +122,43 @@ impl<W> Stream<W> {
         Ok(self.next_id - 1)
     }
 
-    pub fn push(&mut self, response: WatchResponse) {
-        self.queued_bytes += response_bytes(&response);
-        self.queue.push_back(response);
+    pub fn push(&mut self, answer: impl Into<Answer>) {
+        let answer = answer.into();
+        self.queued_bytes += answer_bytes(&answer);
+        self.queue.push_back(answer);
     }
 
-    pub fn pop(&mut self) -> Option<WatchResponse> {
-        let response = self.queue.pop_front()?;
-        self.queued_bytes -= response_bytes(&response);
+    pub fn pop(&mut self) -> Option<Answer> {
+        let answer = self.queue.pop_front()?;
+        self.queued_bytes -= answer_bytes(&answer);
         if self.queue.is_empty() {
             // Its room, too: most streams are told something now and then, and some very much at once.
             self.queue = VecDeque::new();
         }
-        Some(response)
+        Some(answer)
     }
 
     /// Queues events for a watcher; whether there are any. All of its events up to `upto` have come with them.
-    pub fn deliver(&mut self, watch_id: i64, events: Vec<Event>, upto: i64) -> bool {
+    pub fn deliver(&mut self, watch_id: i64, events: Events, upto: i64) -> bool {
         let Some(watcher) = self.watchers.get_mut(&watch_id).filter(|_| !events.is_empty()) else { return false };
         watcher.told = true;
         let header = Some(ResponseHeader { revision: upto, ..Default::default() });
-        let whole = WatchResponse { header, watch_id, events, ..Default::default() };
+        let head = WatchResponse { header, watch_id, ..Default::default() };
         if !watcher.fragment {
-            self.push(whole);
+            self.push(Answer { head, events });
             return true;
         }
-        let mut part = WatchResponse { events: Vec::new(), ..whole.clone() };
-        let mut bytes = 0;
-        for event in whole.events {
+        let (mut part, mut bytes) = (Events::new(), 0);
+        for event in events {
             bytes += size_bytes(&event);
-            if bytes > FRAGMENT_BYTES && !part.events.is_empty() {
+            if bytes > FRAGMENT_BYTES && !part.is_empty() {
                 bytes = size_bytes(&event);
-                let events = std::mem::take(&mut part.events);
-                self.push(WatchResponse { events, fragment: true, ..part.clone() });
+                let head = WatchResponse { fragment: true, ..head.clone() };
+                self.push(Answer { head, events: std::mem::take(&mut part) });
             }
-            part.events.push(event);
+            part.push(event);
         }
-        self.push(part);
+        self.push(Answer { head, events: part });
         true
     }
 

@@ -1,11 +1,19 @@
 //! What watchers are told, in short: `0 created`, `0 put a=1@6 upto 7`, `read after 3`.
 
-use super::{Hub, KeyRange, Next};
+use super::{Answer, Hub, KeyRange, Next};
 use bytes::Bytes;
 use etcd::etcdserverpb::watch_request::RequestUnion;
 use etcd::etcdserverpb::*;
 use etcd::mvccpb::{Event, KeyValue, event::EventType};
 use prost::Message as _;
+
+/// An answer as its client reads it.
+fn sent(answer: &Answer) -> WatchResponse {
+    let (mut bytes, whole) = (Vec::new(), answer.whole());
+    answer.encode(&mut bytes).unwrap();
+    assert_eq!((answer.encoded_len(), &bytes), (bytes.len(), &whole.encode_to_vec()));
+    whole
+}
 
 /// Events written as `a=1@6` and `a-@7`, up to a revision.
 fn news(events: &str, upto: i64) -> WatchResponse {
@@ -103,7 +111,7 @@ impl Rig {
         let mut all = Vec::new();
         loop {
             match self.hub.next(self.id) {
-                Next::Send(answer) => all.push(show(&answer)),
+                Next::Send(answer) => all.push(show(&sent(&answer))),
                 Next::Read { after } => {
                     all.push(format!("read after {after}"));
                     break;
@@ -264,9 +272,9 @@ fn a_client_that_does_not_read_falls_behind_and_holds_little() {
     let mut last = 5;
     let after = loop {
         match rig.hub.next(rig.id) {
-            Next::Send(answer) if answer.created => {}
+            Next::Send(answer) if answer.head.created => {}
             Next::Send(answer) => {
-                assert_eq!(answer.events[0].kv.as_ref().unwrap().mod_revision, last + 1);
+                assert_eq!(answer.whole().events[0].kv.as_ref().unwrap().mod_revision, last + 1);
                 last += 1;
             }
             Next::Read { after } => break after,
@@ -300,7 +308,7 @@ fn large_answers_are_cut_for_those_who_allow_it() {
     rig.advance(&format!("a={big}@6 b={big}@6"), 6);
     let mut fragments = Vec::new();
     while let Next::Send(answer) = rig.hub.next(rig.id) {
-        fragments.push((answer.events.len(), answer.fragment));
+        fragments.push((answer.events.len(), answer.head.fragment));
     }
     assert_eq!(fragments, [(0, false), (1, true), (1, false)]);
 }
@@ -349,7 +357,7 @@ fn a_queued_event_keeps_nothing_else_in_memory_and_all_watchers_share_it() {
     assert!(!is_kept(&news("a=2@2 x=2@2", 6), |answer| rig.hub.caught_up(rig.id, 1, answer)));
     let mut values = Vec::new();
     while let Next::Send(answer) = rig.hub.next(rig.id) {
-        values.extend(answer.events.into_iter().map(|event| event.kv.unwrap().value));
+        values.extend(answer.whole().events.into_iter().map(|event| event.kv.unwrap().value));
     }
     assert_eq!(values, ["6", "6", "2"]);
     assert_eq!(values[0].as_ptr(), values[1].as_ptr());

@@ -3,7 +3,7 @@
 //! A node may have tens of thousands of streams, most of which say something now and then. tonic's own codec keeps 16 KiB for each; here a
 //! stream keeps no more than it has said.
 
-use prost::Message;
+use prost::{EncodeError, Message};
 use std::marker::PhantomData;
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
@@ -16,6 +16,19 @@ fn buffers() -> BufferSettings {
     BufferSettings::new(0, TOGETHER_BYTES)
 }
 
+/// What can be sent: a message, or what stands for one and is cheaper to write.
+pub trait Encode {
+    /// Writes it. Room is made for it at once, instead of piece by piece.
+    fn write(&self, out: &mut EncodeBuf<'_>) -> Result<(), EncodeError>;
+}
+
+impl<A: Message> Encode for A {
+    fn write(&self, out: &mut EncodeBuf<'_>) -> Result<(), EncodeError> {
+        out.reserve(self.encoded_len());
+        self.encode(out)
+    }
+}
+
 /// Answers `A` to requests `Q`.
 pub struct Frugal<A, Q>(PhantomData<(A, Q)>);
 
@@ -25,7 +38,7 @@ impl<A, Q> Default for Frugal<A, Q> {
     }
 }
 
-impl<A: Message + 'static, Q: Message + Default + 'static> Codec for Frugal<A, Q> {
+impl<A: Encode + Send + 'static, Q: Message + Default + 'static> Codec for Frugal<A, Q> {
     type Encode = A;
     type Decode = Q;
     type Encoder = Exact<A>;
@@ -40,16 +53,15 @@ impl<A: Message + 'static, Q: Message + Default + 'static> Codec for Frugal<A, Q
     }
 }
 
-/// Makes room for a message at once, instead of piece by piece.
+/// Lets answers write themselves.
 pub struct Exact<A>(PhantomData<A>);
 
-impl<A: Message> Encoder for Exact<A> {
+impl<A: Encode> Encoder for Exact<A> {
     type Item = A;
     type Error = Status;
 
     fn encode(&mut self, answer: A, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        out.reserve(answer.encoded_len());
-        answer.encode(out).map_err(|error| Status::internal(error.to_string()))
+        answer.write(out).map_err(|error| Status::internal(error.to_string()))
     }
 
     fn buffer_settings(&self) -> BufferSettings {

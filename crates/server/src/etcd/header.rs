@@ -26,7 +26,6 @@ headed![
     DeleteRangeResponse,
     TxnResponse,
     CompactionResponse,
-    WatchResponse,
     LeaseGrantResponse,
     LeaseRevokeResponse,
     LeaseKeepAliveResponse,

@@ -7,7 +7,7 @@
 //! goes through a router, and over gRPC through tonic, which cost more than such a call.
 
 use super::call::{Api, Call};
-use super::codec::Frugal;
+use super::codec::{Encode, Frugal};
 use super::header::Headed;
 use super::intake::Intake;
 use super::json;
@@ -56,8 +56,8 @@ pub fn from_task<T: Send + 'static>(answers: Receiver<Result<T, Status>>) -> Ans
 pub trait Asks: Message + Default + DeserializeOwned + 'static {}
 impl<T: Message + Default + DeserializeOwned + 'static> Asks for T {}
 /// What an answer is.
-pub trait Tells: Message + Headed + Serialize + 'static {}
-impl<T: Message + Headed + Serialize + 'static> Tells for T {}
+pub trait Tells: Encode + Headed + Serialize + Send + 'static {}
+impl<T: Encode + Headed + Serialize + Send + 'static> Tells for T {}
 
 /// Why the requests of a stream ended, if they could not be read.
 type Broken = Arc<OnceLock<Box<Status>>>;
@@ -141,7 +141,7 @@ impl Methods {
     }
 
     /// Adds a method with its name, `package.Service/Method`, and its paths below the version in JSON.
-    pub fn unary<Q: Asks, A: Tells, Fut>(
+    pub fn unary<Q: Asks, A: Tells + Message, Fut>(
         mut self,
         name: &'static str,
         paths: &[&str],

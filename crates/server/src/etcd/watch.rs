@@ -1,6 +1,8 @@
 //! Watching: one tail of the keyspace's events for the whole node, which wakes the streams of clients.
 
 use super::call::{Api, By, Call};
+use super::codec::Encode;
+use super::header::Headed;
 use super::rpc::{Answers, Requests};
 use super::status::{is_refusal, no_keyspace, of, of_reason, reason};
 use crate::clock;
@@ -9,12 +11,13 @@ use command::{Coordinate, Right};
 use etcd::Error;
 use etcd::etcdserverpb::watch_create_request::FilterType;
 use etcd::etcdserverpb::watch_request::RequestUnion;
-use etcd::etcdserverpb::{StatusResponse, WatchCreateRequest, WatchRequest, WatchResponse};
+use etcd::etcdserverpb::{ResponseHeader, StatusResponse, WatchCreateRequest, WatchRequest, WatchResponse};
 use etcd::mvccpb::Event;
 use futures_util::stream;
-use node::watch::{Hub, Next, StreamId};
+use node::watch::{Answer, Hub, Next, StreamId};
 use parking_lot::Mutex;
-use prost::Message as _;
+use prost::EncodeError;
+use serde::{Serialize, Serializer};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,6 +25,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, OnceCell};
 use tokio_stream::StreamExt as _;
 use tonic::Status;
+use tonic::codec::EncodeBuf;
 
 /// Bytes of events that are read at once.
 const READ_BYTES: u32 = 1 << 20;
@@ -128,6 +132,28 @@ async fn mind(api: &Api) {
     }
 }
 
+/// An answer on its way to a client.
+pub struct Told(Answer);
+
+impl Headed for Told {
+    fn header(&mut self) -> Option<&mut Option<ResponseHeader>> {
+        Some(&mut self.0.head.header)
+    }
+}
+
+impl Encode for Told {
+    fn write(&self, out: &mut EncodeBuf<'_>) -> Result<(), EncodeError> {
+        out.reserve(self.0.encoded_len());
+        self.0.encode(out)
+    }
+}
+
+impl Serialize for Told {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.whole().serialize(serializer)
+    }
+}
+
 /// One client's stream.
 struct Session {
     call: Call,
@@ -148,7 +174,7 @@ impl Drop for Session {
 type Listening = Pin<Box<dyn Future<Output = Status> + Send>>;
 
 /// A stream has no task of its own, and costs nothing while there is nothing to tell. It ends as soon as its client is gone, whatever it does.
-pub async fn watch(call: Call, requests: Requests<WatchRequest>) -> Result<Answers<WatchResponse>, Status> {
+pub async fn watch(call: Call, requests: Requests<WatchRequest>) -> Result<Answers<Told>, Status> {
     let hub = call.api.watching.hub(&call.api).await?;
     let wake = Arc::new(Notify::new());
     let id = hub.lock().open(wake.clone());
@@ -164,7 +190,7 @@ pub async fn watch(call: Call, requests: Requests<WatchRequest>) -> Result<Answe
         };
         let (answers, end) = answers.map_or_else(|status| (Vec::new(), Some(status)), |answers| (answers, None));
         let open = end.is_none().then_some((session, listening));
-        Some((stream::iter(answers.into_iter().map(Ok).chain(end.map(Err))), open))
+        Some((stream::iter(answers.into_iter().map(Told).map(Ok).chain(end.map(Err))), open))
     });
     Ok(Box::pin(futures_util::StreamExt::flatten(answers)))
 }
@@ -201,7 +227,7 @@ impl Session {
     }
 
     /// What the client is told next, once there is something; or why the stream ends.
-    async fn tell(&self) -> Result<Vec<WatchResponse>, Status> {
+    async fn tell(&self) -> Result<Vec<Answer>, Status> {
         loop {
             if let Some(status) = self.end() {
                 return Err(status);
@@ -209,7 +235,7 @@ impl Session {
             let next = self.hub.lock().next(self.id);
             match next {
                 Next::Send(answer) => {
-                    let answers = self.with_more(*answer);
+                    let answers = self.with_more(answer);
                     self.room.notify_one();
                     return Ok(answers);
                 }
@@ -221,14 +247,14 @@ impl Session {
     }
 
     /// An answer, and small ones that stand behind it.
-    fn with_more(&self, first: WatchResponse) -> Vec<WatchResponse> {
-        let is_small = |answer: &WatchResponse| answer.encoded_len() <= SMALL_BYTES;
+    fn with_more(&self, first: Answer) -> Vec<Answer> {
+        let is_small = |answer: &Answer| answer.encoded_len() <= SMALL_BYTES;
         let (mut answers, mut hub) = (vec![first], self.hub.lock());
         while answers.len() < TOGETHER_MAX
             && answers.last().is_some_and(is_small)
             && let Next::Send(answer) = hub.next(self.id)
         {
-            answers.push(*answer);
+            answers.push(answer);
         }
         answers
     }
@@ -287,7 +313,7 @@ pub async fn events(
 
 /// Events that are watched from inside.
 pub struct Events {
-    answers: Answers<WatchResponse>,
+    answers: Answers<Told>,
     ready: std::vec::IntoIter<Event>,
 }
 
@@ -298,7 +324,7 @@ impl Events {
             if let Some(event) = self.ready.next() {
                 return Ok(event);
             }
-            let answer = self.answers.next().await.unwrap_or_else(|| Err(of(Error::WatchCanceled)))?;
+            let answer = self.answers.next().await.unwrap_or_else(|| Err(of(Error::WatchCanceled)))?.0.whole();
             if answer.canceled {
                 let why = &answer.cancel_reason;
                 return Err(if why.is_empty() { of(Error::Compacted) } else { of_reason(why) });
@@ -311,7 +337,6 @@ impl Events {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use etcd::etcdserverpb::ResponseHeader;
 
     #[test]
     fn a_replica_that_lags_has_to_be_asked_again() {

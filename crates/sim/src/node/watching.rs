@@ -207,7 +207,7 @@ impl SimNode {
         let mut answers = Vec::new();
         let behind = loop {
             match hub.next(stream) {
-                Next::Send(answer) => answers.push(*answer),
+                Next::Send(answer) => answers.push(answer.whole()),
                 Next::Read { after } => break Some(after),
                 Next::Wait => break None,
             }

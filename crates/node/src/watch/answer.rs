@@ -1,0 +1,53 @@
+//! What a watcher is told. A thousand watchers of a key get a thousand answers, which differ in a number: their events are encoded once.
+
+use bytes::{BufMut, Bytes};
+use etcd::etcdserverpb::WatchResponse;
+use prost::{EncodeError, Message as _};
+use smallvec::SmallVec;
+
+/// Events, each encoded as a `WatchResponse` with nothing else. In protobuf, messages that follow each other are read as one.
+pub(super) type Events = SmallVec<[Bytes; 1]>;
+
+/// A `WatchResponse` whose events are encoded already.
+#[derive(Debug, PartialEq)]
+pub struct Answer {
+    /// All of it but the events.
+    pub head: WatchResponse,
+    pub(super) events: Events,
+}
+
+impl Answer {
+    /// Bytes that [`encode`](Answer::encode) writes.
+    #[must_use]
+    pub fn encoded_len(&self) -> usize {
+        self.head.encoded_len() + self.events.iter().map(Bytes::len).sum::<usize>()
+    }
+
+    /// Writes the message.
+    ///
+    /// # Errors
+    /// When `out` cannot grow, and has no room for the head.
+    pub fn encode(&self, out: &mut impl BufMut) -> Result<(), EncodeError> {
+        self.head.encode(out)?;
+        self.events.iter().for_each(|event| out.put_slice(event));
+        Ok(())
+    }
+
+    /// The message, with its events decoded.
+    #[must_use]
+    pub fn whole(&self) -> WatchResponse {
+        let mut whole = self.head.clone();
+        for event in &self.events {
+            whole.merge(event.clone()).expect("it was encoded here");
+        }
+        whole
+    }
+}
+
+impl From<WatchResponse> for Answer {
+    /// One without events.
+    fn from(head: WatchResponse) -> Answer {
+        debug_assert!(head.events.is_empty(), "events are shared");
+        Answer { head, events: Events::new() }
+    }
+}
