@@ -11,7 +11,7 @@ use std::thread;
 
 /// Bytes of jobs that wait or are worked on.
 const WAITING_BYTES_MAX: usize = 2 * command::MAX_VALUE_BYTES;
-/// Jobs that wait or are worked on, for each lane. The progress that is shown runs ahead by them, and Ctrl-C waits for them.
+/// Jobs that wait or are worked on: so many times the number of lanes. The progress that is shown runs ahead by them, and Ctrl-C waits for them.
 const WAITING_JOBS_MAX: usize = 8;
 
 /// Queues of jobs, one for each lane.

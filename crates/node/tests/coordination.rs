@@ -13,7 +13,7 @@ use etcd::etcdserverpb::{
     Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveResponse, PutRequest, RangeRequest, RequestOp,
     TxnRequest, WatchResponse, request_op,
 };
-use node::{ConsensusInput, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task};
+use node::{ConsensusInput, Loan, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task};
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,8 +32,8 @@ struct Bench {
     stalled: Option<Vec<(u64, Bytes)>>,
     /// Proofs of leadership that were asked for.
     barriers: usize,
-    /// How often the shard was lent.
-    loans: usize,
+    /// The shard, while it is lent.
+    loan: Option<Loan<&'static str>>,
     answers: Vec<(&'static str, Bytes)>,
     /// Requests that were given back.
     bounced: Vec<&'static str>,
@@ -53,7 +53,7 @@ impl Bench {
             now: BEGIN,
             stalled: None,
             barriers: 0,
-            loans: 0,
+            loan: None,
             answers,
             bounced,
         };
@@ -117,10 +117,7 @@ impl Bench {
                 StateOutput::Consensus(ConsensusInput::Barrier { .. }) => self.barriers += 1,
                 StateOutput::Consensus(_) | StateOutput::Failed(_) => {}
                 StateOutput::Bounce(task, _) => self.bounced.push(task.to),
-                StateOutput::Lend(loan) => {
-                    self.loans += 1;
-                    self.tell(StateInput::Returned(loan.run(|| (self.now, WALL))));
-                }
+                StateOutput::Lend(loan) => self.loan = Some(loan),
                 other => panic!("{other:?}"),
             }
         }
@@ -173,6 +170,17 @@ impl Bench {
             self.now = self.now + Duration::from_millis(50);
             self.tell(StateInput::Tick);
         }
+    }
+
+    /// The shard comes back, if it is lent, from a task that took so long.
+    fn give_back(&mut self, ms: u64) -> bool {
+        let Some(loan) = self.loan.take() else { return false };
+        let began = self.now;
+        self.pass(ms);
+        let mut times = std::iter::once(began);
+        let returned = loan.run(|| (times.next().unwrap_or(self.now), WALL));
+        self.tell(StateInput::Returned(returned));
+        true
     }
 
     fn renew(&mut self, id: i64) -> i64 {
@@ -287,7 +295,7 @@ fn who_waits_at_a_replica_that_fails_is_sent_elsewhere() {
 #[test]
 fn what_names_a_range_of_keys_keeps_no_other_shard_waiting() {
     use request_op::Request::{RequestDeleteRange, RequestRange, RequestTxn};
-    for (end, lent) in [("", 0), ("z", 1)] {
+    for (end, lent) in [("", false), ("z", true)] {
         let (key, range_end) = (Bytes::from("k"), Bytes::from(end));
         let range = RangeRequest { key: key.clone(), range_end: range_end.clone(), ..Default::default() };
         let delete = DeleteRangeRequest { key: key.clone(), range_end: range_end.clone(), prev_kv: false };
@@ -304,7 +312,26 @@ fn what_names_a_range_of_keys_keeps_no_other_shard_waiting() {
             let mut bench = Bench::new();
             bench.put("k", 0);
             bench.ask("walk", work.clone());
-            assert_eq!((bench.loans, bench.answers.len()), (lent, 1), "{work:?}");
+            assert_eq!((bench.give_back(0), bench.answers.len()), (lent, 1), "{work:?}");
         }
     }
+}
+
+#[test]
+fn a_lease_does_not_end_while_its_renewal_stands_behind_walks() {
+    let mut bench = Bench::new();
+    bench.ask("grant", Coordinate::LeaseGrant(LeaseGrantRequest { ttl: 2, id: 7 }));
+    let all = RangeRequest { key: "a".into(), range_end: "z".into(), ..Default::default() };
+    for _ in 0..10 {
+        bench.ask("walk", Coordinate::Range { request: all.clone(), page_bytes: 0 });
+    }
+    loop {
+        bench.ask("renew", Coordinate::LeaseRenew(7));
+        let was_lent = bench.give_back(400);
+        assert_eq!(bench.answer::<LeaseKeepAliveResponse>("renew").map(|renewed| renewed.ttl), Some(2));
+        if !was_lent {
+            break;
+        }
+    }
+    assert_eq!(bench.answers.iter().filter(|(to, _)| *to == "walk").count(), 10);
 }

@@ -178,7 +178,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     row("limits.peer_queue", size(MIB, 16 * GIB), "160MiB",
         "Bytes waiting to be sent to one peer, for each kind of message: beyond it consensus drops the oldest and sends them again, and requests are refused."),
     row("limits.script.time", duration(ms(10), ms(60_000)), "1s",
-        "How long a script may run: its worker evaluates nothing else meanwhile. Then it is ended, and nothing of it was written. Shorter than timeouts.request."),
+        "How long a script may run: its shard evaluates nothing else meanwhile. Then it is ended, and nothing of it was written. Shorter than timeouts.request."),
     row("limits.script.memory", size(MIB, 16 * GIB), "64MiB",
         "Memory of one script besides the interpreter's own. Then it is ended, and nothing of it was written."),
     row("limits.memory.active_table", size(MIB, 64 * GIB), "16MiB",

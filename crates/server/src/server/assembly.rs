@@ -17,8 +17,8 @@ use crate::node::{Node, WorkerInbox, learn_users};
 use crate::peer::{self, Peers};
 use crate::telemetry;
 use crate::worker::{
-    Aides, ConsensusMachine, ConsensusStage, CopyThread, HEADROOM_MIN_BYTES, LOAN_THREADS_PER_WORKER, LoanThread,
-    LogThread, StateThread, Step, spawn,
+    Aides, ConsensusMachine, ConsensusStage, CopyThread, HEADROOM_MIN_BYTES, LOAN_THREADS_PER_WORKER, LoanQueue,
+    LoanThread, LogThread, StateThread, Step, spawn,
 };
 use ::node::gateway::{Facts, Gateway, Port, Settings};
 use ::node::{
@@ -354,13 +354,17 @@ fn start_aides(node: &Arc<Node>) -> io::Result<(Aides, Vec<JoinHandle<()>>)> {
     let (copies, queue) = mpsc::channel();
     let copier = CopyThread { node: node.clone(), queue };
     let mut threads = vec![spawn("copy".into(), move || copier.run())?];
-    let (loans, queue) = mpsc::channel();
-    let runner = LoanThread { node: node.clone(), queue: Arc::new(queue.into()) };
-    for number in 0..LOAN_THREADS_PER_WORKER * node.workers.len() {
-        let runner = runner.clone();
-        threads.push(spawn(format!("loan-{number}"), move || runner.run())?);
-    }
-    Ok((Aides { copies, loans }, threads))
+    let mut borrowers = |name: &str| -> io::Result<LoanQueue> {
+        let (loans, queue) = mpsc::channel();
+        let runner = LoanThread { node: node.clone(), queue: Arc::new(queue.into()) };
+        for number in 0..LOAN_THREADS_PER_WORKER * node.workers.len() {
+            let runner = runner.clone();
+            threads.push(spawn(format!("{name}-{number}"), move || runner.run())?);
+        }
+        Ok(loans)
+    };
+    let aides = Aides { copies, scripts: borrowers("script")?, walks: borrowers("walk")? };
+    Ok((aides, threads))
 }
 
 fn start_worker(

@@ -34,8 +34,10 @@ pub struct StateThread {
 pub struct Aides {
     /// For snapshots.
     pub copies: CopyQueue,
-    /// For scripts and walks over many keys.
-    pub loans: LoanQueue,
+    /// For scripts.
+    pub scripts: LoanQueue,
+    /// For walks of coordination keyspaces, which are not to wait for anybody's scripts.
+    pub walks: LoanQueue,
 }
 
 impl StateThread {
@@ -119,7 +121,8 @@ impl Effects {
                 StateOutput::Send(to, message) => self.wakes.send(to, message),
                 // Should those threads have panicked, the process ends.
                 StateOutput::Copy(task) => drop(aides.copies.send((worker, task))),
-                StateOutput::Lend(loan) => drop(aides.loans.send((worker, loan))),
+                StateOutput::Lend(loan) if loan.runs_scripts() => drop(aides.scripts.send((worker, loan))),
+                StateOutput::Lend(loan) => drop(aides.walks.send((worker, loan))),
                 StateOutput::Planned(reason) => {
                     tracing::info!(%reason, "the cluster map is changed by the rules of placement")
                 }

@@ -64,6 +64,12 @@ impl<'a> ReadGuard<'a> {
         let below = Remembered { cache, ranges, engine: self.replica.part(&self.state) };
         scan_merged(self.state.tables(), &below, span, direction, visit)
     }
+
+    /// The same for the rest of a long scan, which is not to push all other ranges out of the cache.
+    fn go_on(&self, span: Span<'_>, direction: Direction, visit: Visit<'_>) -> Result<(), EngineError> {
+        self.state.check()?;
+        scan_merged(self.state.tables(), &self.replica.part(&self.state), span, direction, visit)
+    }
 }
 
 impl View for ReadGuard<'_> {
@@ -96,6 +102,34 @@ impl Piecemeal<'_> {
     fn read(&self) -> ReadGuard<'_> {
         ReadGuard { replica: self.0, state: self.0.state.read_recursive() }
     }
+
+    fn scan_in(&self, start: &[u8], end: &[u8], direction: Direction, visit: Visit<'_>) -> Result<(), EngineError> {
+        let mut last: Option<Vec<u8>> = None;
+        loop {
+            let (mut left, mut reached) = (PIECE_PAIRS, None);
+            let piece: Visit<'_> = &mut |key, value| {
+                // Upwards a piece begins with the pair that the one before ended with.
+                if last.as_deref() == Some(key) {
+                    return ControlFlow::Continue(());
+                }
+                visit(key, value)?;
+                left -= 1;
+                reached = (left == 0).then(|| key.to_vec());
+                if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            };
+            match (last.as_deref(), direction) {
+                (None, _) => self.read().scan_in(Span { start, end: Some(end) }, direction, piece),
+                (Some(start), Direction::Ascending) => {
+                    self.read().go_on(Span { start, end: Some(end) }, direction, piece)
+                }
+                (end, Direction::Descending) => self.read().go_on(Span { start, end }, direction, piece),
+            }?;
+            last = reached;
+            if last.is_none() {
+                return Ok(());
+            }
+        }
+    }
 }
 
 impl View for Piecemeal<'_> {
@@ -104,35 +138,10 @@ impl View for Piecemeal<'_> {
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
-        let mut rest = Some(start.to_vec());
-        while let Some(start) = rest.take() {
-            let mut left = PIECE_PAIRS;
-            self.read().scan(&start, end, &mut |key, value| {
-                if left == 0 {
-                    rest = Some(key.to_vec());
-                    return ControlFlow::Break(());
-                }
-                left -= 1;
-                visit(key, value)
-            })?;
-        }
-        Ok(())
+        self.scan_in(start, end, Direction::Ascending, visit)
     }
 
     fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
-        let mut rest = Some(end.to_vec());
-        while let Some(end) = rest.take() {
-            let mut left = PIECE_PAIRS;
-            self.read().scan_reverse(start, &end, &mut |key, value| {
-                visit(key, value)?;
-                left -= 1;
-                if left == 0 {
-                    rest = Some(key.to_vec());
-                    return ControlFlow::Break(());
-                }
-                ControlFlow::Continue(())
-            })?;
-        }
-        Ok(())
+        self.scan_in(start, end, Direction::Descending, visit)
     }
 }

@@ -11,7 +11,7 @@
 
 use super::shard::{Shard, Step, WAITING_MAX};
 use crate::io::{StateInput, StateOutput, Task};
-use cluster::PeerMessage;
+use cluster::{Layout, PeerMessage};
 use command::{Fault, SessionId};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,6 +31,12 @@ pub struct Returned<R> {
 }
 
 impl<R: Clone> Loan<R> {
+    /// Whether it is for scripts. Otherwise it is for walks of a coordination keyspace.
+    #[must_use]
+    pub fn runs_scripts(&self) -> bool {
+        self.shard.handle.layout != Layout::Coordination
+    }
+
     /// Carries it out, however long that takes. `clock` is read before each task.
     #[must_use]
     pub fn run(self, clock: impl FnMut() -> (Mono, WallMs)) -> Returned<R> {

@@ -247,7 +247,7 @@ impl<R: Clone> Shard<R> {
             out.push(StateOutput::Reply(task.to, Ok(Reply::OK)));
             return Ok(());
         }
-        if self.waiting.is_empty() && self.takes(&task) {
+        if self.place_of(&task) == 0 && self.takes(&task) {
             return self.evaluate(task, now, wall, rng, out);
         }
         // Without leadership a task goes back at once, unless tasks before it may still come back themselves.
@@ -264,7 +264,7 @@ impl<R: Clone> Shard<R> {
         if self.waiting.len() >= WAITING_MAX {
             out.push(StateOutput::Reply(task.to, Err(Fault::Overloaded)));
         } else {
-            self.waiting.push_back(task);
+            self.waiting.insert(self.place_of(&task), task);
         }
     }
 

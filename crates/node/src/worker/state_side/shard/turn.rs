@@ -1,7 +1,8 @@
-//! What may take long is evaluated only while its shard is lent (`state_side::loan`). Until then it waits, and so does what comes after it.
+//! What may take long is evaluated only while its shard is lent (`state_side::loan`). Until then it waits, and so does what has to come after it.
 
 use super::{Shard, Step};
 use crate::io::{StateOutput, Task};
+use cluster::Layout;
 use std::time::Duration;
 use stdx::{Mono, Rng, WallMs};
 
@@ -12,6 +13,17 @@ impl<R: Clone> Shard<R> {
     /// Whether it evaluates this task where it is at the moment.
     pub(super) fn takes(&self, task: &Task<R>) -> bool {
         self.evaluates() && (self.is_lent || !task.request.work.may_take_long())
+    }
+
+    /// How many of those that wait go before this task. Requests to a coordination keyspace come in no order, and there all that is
+    /// brief goes first: a lease must not end while its renewal stands behind walks.
+    pub(super) fn place_of(&self, task: &Task<R>) -> usize {
+        let is_brief = |task: &Task<R>| !task.request.work.may_take_long();
+        if self.handle.layout == Layout::Coordination && is_brief(task) {
+            self.waiting.partition_point(is_brief)
+        } else {
+            self.waiting.len()
+        }
     }
 
     /// Whether all that its next task waits for is another thread.
