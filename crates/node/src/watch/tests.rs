@@ -347,20 +347,21 @@ fn is_kept(answer: &WatchResponse, hand_over: impl FnOnce(&WatchResponse)) -> bo
 }
 
 #[test]
-fn a_queued_event_keeps_nothing_else_in_memory_and_all_watchers_share_it() {
+fn a_queued_event_keeps_nothing_else_in_memory_and_watchers_who_want_the_same_share_it() {
     let mut rig = Rig::new();
     rig.watch("a", "", 0, |c| c.prev_kv = true);
     rig.watch("a", "c", 0, |_| {});
+    rig.watch("a", "", 0, |_| {});
     rig.watch("a", "", 2, |_| {});
-    rig.expect(&["0 created upto 5", "1 created upto 5", "2 created upto 5", "read after 1"]);
+    rig.expect(&["0 created upto 5", "1 created upto 5", "2 created upto 5", "3 created upto 5", "read after 1"]);
     assert!(!is_kept(&news("a=6@6 x=6@6", 6), |answer| rig.hub.advance(answer, &mut Vec::new())));
     assert!(!is_kept(&news("a=2@2 x=2@2", 6), |answer| rig.hub.caught_up(rig.id, 1, answer)));
     let mut values = Vec::new();
     while let Next::Send(answer) = rig.hub.next(rig.id) {
         values.extend(answer.whole().events.into_iter().map(|event| event.kv.unwrap().value));
     }
-    assert_eq!(values, ["6", "6", "2"]);
-    assert_eq!(values[0].as_ptr(), values[1].as_ptr());
+    assert_eq!(values, ["6", "6", "6", "2"]);
+    assert_eq!(values[1].as_ptr(), values[2].as_ptr());
 }
 
 #[test]
