@@ -51,6 +51,12 @@ impl Node {
             tracing::warn!(version = map.version, "a cluster map with other shards is not served by this version");
             return;
         }
+        let is_forgotten = table.map.nodes.contains_key(&self.id.0) && !map.nodes.contains_key(&self.id.0);
+        // The level may have waited for this very node, which has to hear that it is forgotten, not that it is outdated.
+        if is_forgotten && map.level > self.config.knows {
+            self.end(End::Forgotten);
+            return;
+        }
         if !self.note_level(map.level) {
             return;
         }
@@ -59,8 +65,7 @@ impl Node {
             tracing::warn!(%error, "the cluster map could not be saved; it will be learned again");
             return;
         }
-        let was_member = table.map.nodes.contains_key(&self.id.0);
-        if was_member && !map.nodes.contains_key(&self.id.0) {
+        if is_forgotten {
             self.end(End::Forgotten);
             return;
         }

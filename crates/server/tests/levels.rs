@@ -5,7 +5,7 @@
 mod harness;
 
 use harness::{Cluster, eventually, http, order};
-use server::{ClusterMap, Level, Order};
+use server::{ClusterMap, Level, Order, StartError};
 
 fn map(cluster: &Cluster, node: usize) -> ClusterMap {
     ClusterMap::from_json(http(cluster.ports[node].http, "/cluster/map").1.as_bytes()).unwrap_or_default()
@@ -64,4 +64,24 @@ fn a_level_is_used_when_no_node_can_go_back_behind_it() {
     cluster.start_node(2).unwrap_or_else(|e| panic!("{e}"));
     cluster.wait_ready();
     assert_eq!(cluster.client(2).insist("GET n"), "1");
+}
+
+#[test]
+fn the_node_that_held_the_level_up_hears_that_it_is_forgotten() {
+    let mut cluster = Cluster::start_knowing(Level::FIRST, 4, &[]);
+    cluster.stop_node(3);
+    let config = cluster.config(3);
+    let earlier = std::thread::spawn(|| server::run(config));
+    for node in 0..3 {
+        cluster.restart_knowing(node, Level::LATEST).unwrap();
+    }
+    let is_done = |what: &Order| order(cluster.ports[0].http, what).0 == 200;
+    eventually("the level is to rise", || is_done(&Order::Raise { level: Level::LATEST }));
+    eventually("the others have promised", || promised(&cluster, 0) == [1, 2, 3]);
+    eventually("it is drained", || is_done(&Order::Drain { node: 4 }));
+    eventually("it is forgotten", || is_done(&Order::Forget { node: 4 }));
+    eventually("it ends", || earlier.is_finished());
+    let ended = earlier.join().unwrap();
+    assert!(matches!(ended, Err(StartError::Forgotten)), "{ended:?}");
+    assert_eq!(map(&cluster, 0).level, Level::LATEST);
 }

@@ -92,11 +92,11 @@ impl World {
         if let Some(identity) = &mut slot.disks.identity {
             identity.level = identity.level.max(after.level);
         }
-        if let Err(why) = self.invariants.adopted(id, slot.program, after) {
-            self.break_rule(why);
-        }
         if !after.nodes.contains_key(&id.0) {
             return self.part(id);
+        }
+        if let Err(why) = self.invariants.adopted(id, slot.program, after) {
+            self.break_rule(why);
         }
         for newcomer in after.nodes.keys().filter(|node| !before.nodes.contains_key(node)) {
             self.after(DIAL_PAUSE, Event::Meet(id, NodeId(*newcomer)));
