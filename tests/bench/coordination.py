@@ -3,7 +3,7 @@
 from . import generators
 from .generators import KEYS
 from .results import Result, rate
-from .systems import Coordination, Etcd
+from .systems import Coordination, Etcd, Follower
 
 SECONDS = 5
 CONNECTIONS = 16
@@ -44,13 +44,13 @@ def rows(bench):
     seconds = max(1, round(SECONDS * bench.scale))
     with Coordination() as ours, Etcd() as theirs:
 
-        def compare(job, clients, *options, seconds=seconds):
+        def compare(job, clients, *options, seconds=seconds, at=lambda system: system):
             # Each read of etcd 3.4 copies a buffer that is as large as the largest batch of writes was: an earlier row must not slow it down.
             theirs.restart()
             for system in (ours, theirs):
                 system.settle()
             options = ("--connections", str(min(clients, CONNECTIONS)), *options)
-            return bench.alternate(ours, theirs, lambda s: generators.load(s, job, seconds, clients, *options))
+            return bench.alternate(ours, theirs, lambda s: generators.load(at(s), job, seconds, clients, *options))
 
         for system in (ours, theirs):
             generators.fill(system.port, "etcd-fill", KEYS)
@@ -60,5 +60,9 @@ def rows(bench):
             cpu, p99 = (CPU_MOST, P99_MOST) if strict else (None, None)
             yield _row(work, compare(job, clients), [("rate", "rate", least, True), ("cpu", "CPU", cpu, False), ("p99", "p99", p99, False)])
         yield _row("put, one client", compare("etcd-put", 1), [("p50", "p50", 0.6, False), ("cpu", "CPU", None, False)])
-        watched = compare("etcd-watch", WATCHERS, "--puts", str(PUTS_PER_SECOND), seconds=seconds * WATCH_LONGER)
-        yield _row(f"from a put to {WATCHERS:,} watchers of its key", watched, [("p99", "p99", 0.5, False), ("cpu", "CPU", None, False)])
+        watch = ("etcd-watch", WATCHERS, "--puts", str(PUTS_PER_SECOND))
+        p50, cpu = ("p50", "p50", None, False), ("cpu", "CPU", None, False)
+        watched = compare(*watch, seconds=seconds * WATCH_LONGER)
+        yield _row(f"from a put to {WATCHERS:,} watchers of its key", watched, [p50, ("p99", "p99", 0.5, False), cpu])
+        # Followers are told late what is committed unless they ask: this row would show it.
+        yield _row("the same on a follower", compare(*watch, at=Follower), [("p50", "p50", 1, False), cpu])

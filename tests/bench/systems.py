@@ -58,6 +58,11 @@ class Coordination(Polder):
         leader = proc.wait_for("a leader", lambda: _some(self.cluster.leader("coordination")), 30)[0]
         return self.cluster.nodes[leader].etcd
 
+    @property
+    def ports(self):
+        """Those of all nodes."""
+        return [node.etcd for node in self.cluster.nodes]
+
 
 class Redis:
     """redis-server alone, or Redis Cluster with three masters and three replicas."""
@@ -159,6 +164,11 @@ class Etcd:
                 return self.base + i
         raise RuntimeError("etcd has no leader")
 
+    @property
+    def ports(self):
+        """Those of all members."""
+        return range(self.base, self.base + self.members)
+
     def pids(self):
         """The members' processes."""
         return [process.pid for process in self.processes]
@@ -166,6 +176,14 @@ class Etcd:
     def settle(self):
         """Waits until background work is over."""
         quiet(self.pids)
+
+
+class Follower:
+    """`Coordination` or `Etcd` for clients that connect to a node which does not lead."""
+
+    def __init__(self, system):
+        self.port = min(set(system.ports) - {system.port})
+        self.pids = system.pids
 
 
 def cpu_share(pids, seconds):

@@ -1,5 +1,6 @@
 """Several coordination keyspaces in one cluster: nothing of one shows in another, and each has its own users, quota and history."""
 
+import base64
 import json
 import urllib.error
 import urllib.request
@@ -10,7 +11,7 @@ from .harness.nodes import Nodes
 from .harness.proc import TIME_SCALE
 from .harness.report import main
 
-SHOP, MILL = "--user=shop/root:secret", "--user=mill/root:secret"
+SHOP, MILL, SYSTEM = (f"--user={name}/root:secret" for name in ("shop", "mill", "polder.system"))
 
 
 def post(node, path, body, **headers):
@@ -89,6 +90,33 @@ def deleted(report, system, side):
     report.equal("for an empty one", side.run(f"{SHOP} get k"), (0, "", ""))
 
 
+def own(report, system, side):
+    """The cluster's own keyspace: its map is read and watched with etcd's tools, and that is all that can be done."""
+    get = lambda key, **more: post(system.nodes[1], "kv/range", {"key": b64(key), **more}, polder_keyspace="polder.system")
+    value = lambda key, **more: json.loads(base64.b64decode(get(key, **more)["kvs"][0]["value"]))
+    known = json.loads(system.get(0, "/cluster/map")[1])
+    report.equal("a node is a key", value("/nodes/2"), known["nodes"]["2"])
+    revision = int(get("/version")["header"]["revision"])
+    watcher = Running(side, f"{SYSTEM} watch --prefix /shards/5 --rev={revision + 1}")
+    system.admin(1, "keyspace", "limit", "mill", "--revisions", "77")
+    report.becomes("a watcher hears of an order", lambda: any('"revisions":77' in line for line in watcher.lines), True)
+    watcher.end()
+    report.check("what was before is read at its revision", "revisions" not in value("/shards/5", revision=revision)["retention"])
+    forbidden = ("put /level 1", "del /nodes/1", "lease grant 60", "compaction 2", "user add root:secret", "get users", 'get "" --prefix')
+    for words in (*forbidden, "watch users --prefix", "endpoint hashkv", f"snapshot save {system.data / 'system.db'}"):
+        _, out, said = side.run(f"{SYSTEM} {words}")
+        report.check(f"denied: {' '.join(words.split()[:2])}", "permission denied" in out + said, out + said)
+    inside = {"success": [{"request_txn": {"failure": [{"request_range": {"key": b64("users/default")}}]}}]}
+    answer = post(system.nodes[0], "kv/txn", inside, polder_keyspace="polder.system")
+    report.check("denied: the users from inside a transaction", "permission denied" in answer.get("message", ""), answer)
+    for words in ("user add root:secret", "user grant-role root root", "user add guest:secret", "auth enable"):
+        side.run(words)
+    report.equal("the root of the default keyspace reads on", side.run(f"{SYSTEM} get /level")[1], f"/level\n{known['level']}\n")
+    report.check("its other users do not", "permission denied" in side.run("--user=polder.system/guest:secret get /level")[2])
+    answer = get("/level")
+    report.check("nor do strangers", "user name is empty" in answer.get("message", ""), answer)
+
+
 def body(report):
     """The part's checks."""
     if cluster.against_redis():
@@ -107,6 +135,7 @@ def body(report):
         system.start()
         report.becomes("after kill -9 of all nodes", lambda: sides[2].run(f"{SHOP} get k --print-value-only")[1], "shop\n")
         report.run("deleted", deleted, report, system, sides[1])
+        report.run("the cluster's own", own, report, system, sides[1])
 
 
 if __name__ == "__main__":

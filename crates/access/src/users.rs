@@ -19,7 +19,7 @@ use stdx::codec::{DecodeError, Put, Reader};
 /// The user that every connection begins as. It always exists.
 pub const DEFAULT_USER: &[u8] = b"default";
 
-/// All users, encoded, in bytes: they are one record, and every node holds them. Enough for some 8,000 with a password each.
+/// All users, encoded, in bytes: they travel as one value, and every node holds them. Enough for some 8,000 with a password each.
 const USERS_BYTES_MAX: usize = 1 << 20;
 
 /// The format written today.
@@ -156,12 +156,31 @@ impl Users {
     /// The bytes for the log and for other nodes.
     #[must_use]
     pub fn encode(&self) -> Bytes {
+        Users::join(&self.head(), self.parts().map(|(_, user)| user))
+    }
+
+    /// Format and version, encoded.
+    #[must_use]
+    pub fn head(&self) -> Bytes {
         let mut out = vec![FORMAT];
         out.put_u64(self.version);
-        out.put_varint(self.by_name.len() as u64);
-        for user in self.by_name.values() {
+        out.into()
+    }
+
+    /// Each user's name, and the user encoded.
+    pub fn parts(&self) -> impl ExactSizeIterator<Item = (&Bytes, Bytes)> {
+        self.by_name.iter().map(|(name, user)| {
+            let mut out = Vec::new();
             user.encode(&mut out);
-        }
+            (name, out.into())
+        })
+    }
+
+    /// What `encode` gives, from what `head` and `parts` gave.
+    pub fn join(head: &[u8], users: impl ExactSizeIterator<Item: AsRef<[u8]>>) -> Bytes {
+        let mut out = head.to_vec();
+        out.put_varint(users.len() as u64);
+        users.for_each(|user| out.extend_from_slice(user.as_ref()));
         out.into()
     }
 

@@ -2,6 +2,7 @@
 //! its own.
 
 use crate::SlotRange;
+use crate::level::Feature;
 use crate::map::{ClusterMap, Layout, NamespaceId, NamespaceRecord, ShardRecord};
 use crate::order::Refusal;
 use serde::{Deserialize, Serialize};
@@ -9,6 +10,8 @@ use stdx::ShardId;
 
 /// The keyspace of clients that name none.
 pub const DEFAULT_KEYSPACE: &str = "default";
+/// The cluster's own keyspace, that of the system shard. No other can have a dot in its name.
+pub const SYSTEM_KEYSPACE: &str = "polder.system";
 /// Keyspaces of a cluster at most: the leader of each looks after its leases ten times a second.
 pub(crate) const KEYSPACES_MAX: usize = 1_024;
 /// The longest name, as that of a label in DNS.
@@ -64,6 +67,15 @@ impl ClusterMap {
     pub fn keyspace(&self, name: &str) -> Result<(ShardId, &ShardRecord), Refusal> {
         let found = self.keyspaces().find(|(known, ..)| *known == name);
         found.map(|(_, id, record)| (id, record)).ok_or_else(|| Refusal::NoKeyspace(name.to_owned()))
+    }
+
+    /// The keyspace that clients reach under a name: one that is formed, or the cluster's own.
+    #[must_use]
+    pub fn served_keyspace(&self, name: &str) -> Option<(ShardId, &ShardRecord)> {
+        if name == SYSTEM_KEYSPACE && self.level.allows(Feature::SystemKeyspace) {
+            return self.shards.get(&ShardId::SYSTEM.0).map(|record| (ShardId::SYSTEM, record));
+        }
+        self.keyspace(name).ok().filter(|(_, record)| record.forming.is_none())
     }
 
     pub(crate) fn create_keyspace(&mut self, name: &str, retention: Retention) -> Result<(), Refusal> {

@@ -39,6 +39,8 @@ pub enum Feature {
     Residency = 7,
     /// The system shard has more members in a larger cluster. A planner that does not know of it would take them away again.
     SystemGrows = 8,
+    /// The system shard holds the map and the users as a coordination keyspace. Who does not know it would find neither.
+    SystemKeyspace = 9,
 }
 
 impl Feature {
@@ -58,6 +60,7 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Merges, "shards can be merged"),
     (Feature::Residency, "namespaces can be kept in regions"),
     (Feature::SystemGrows, "the system shard grows with the cluster"),
+    (Feature::SystemKeyspace, "the cluster map can be read and watched as a keyspace"),
 ];
 
 impl Level {

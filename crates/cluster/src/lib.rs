@@ -38,7 +38,7 @@ pub mod vitals;
 pub use admission::{Admission, Applicant, Invitation, TOKEN_SECRET_BYTES, Token};
 pub use command::{SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
 pub use identity::{CLOCKS_APART_MAX, Doubt, Life, Skew, believe};
-pub use keyspace::{DEFAULT_KEYSPACE, Retention};
+pub use keyspace::{DEFAULT_KEYSPACE, Retention, SYSTEM_KEYSPACE};
 pub use level::{Feature, Level, Rise};
 pub use map::{
     ClusterMap, Forming, Layout, NamespaceId, NamespaceRecord, NodeRecord, Retired, SHARDS_DEFAULT, SHARDS_MAX,

@@ -162,7 +162,7 @@ pub struct Message {
     /// A request token that comes back in the answer (read barriers, transfer, leaving), or the life of a joining replica.
     pub context: Bytes,
     /// From a candidate: its priority. From a leader: for how many milliseconds the receiver is to help nobody replace
-    /// it, should that be longer than the receiver's own guard.
+    /// it, should that be longer than the receiver's own guard. From a follower: 1 when it is eager to hear what is committed.
     pub priority: i64,
     /// The leader's monotonic clock when it sent this, echoed unchanged by the answer: what leases are measured from. 0 = none.
     pub sent_at: u64,

@@ -39,6 +39,7 @@ pub struct ShardHandle {
     term: AtomicU64,
     leaderless_since: AtomicU64,
     lease_until: AtomicU64,
+    tailed_until: AtomicU64,
     fenced: AtomicBool,
     /// Shared with the handles that take the place of this one.
     heard: Arc<AtomicBool>,
@@ -161,6 +162,7 @@ impl ShardHandle {
             term: AtomicU64::new(0),
             leaderless_since: AtomicU64::new(now.0),
             lease_until: AtomicU64::new(0),
+            tailed_until: AtomicU64::new(0),
             fenced: AtomicBool::new(false),
             heard: Arc::default(),
             reigns: Arc::default(),
@@ -248,6 +250,16 @@ impl ShardHandle {
     /// Fences the local replica, or opens it again.
     pub fn set_fenced(&self, fenced: bool) {
         self.fenced.store(fenced, Release);
+    }
+
+    /// Whether somebody waits for events of the local replica.
+    pub(crate) fn is_tailed(&self, now: Mono) -> bool {
+        now.0 < self.tailed_until.load(Acquire)
+    }
+
+    /// Somebody does so until this time. Who has been told an event asks again long before it.
+    pub(crate) fn tail_until(&self, until: Mono) {
+        self.tailed_until.fetch_max(until.0, Release);
     }
 
     /// Whether somebody keeps copies of keys and is to be told of changes.

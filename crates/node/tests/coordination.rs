@@ -10,8 +10,8 @@ use cluster::Request;
 use command::{Coordinate, Reply, SessionId, Work};
 use consensus::{Entry, EntryKind, Role};
 use etcd::etcdserverpb::{
-    Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveResponse, PutRequest, RangeRequest, RequestOp,
-    TxnRequest, WatchResponse, request_op,
+    CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveResponse, PutRequest,
+    RangeRequest, RequestOp, StatusResponse, TxnRequest, WatchResponse, request_op,
 };
 use node::{ConsensusInput, Loan, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task};
 use prost::Message;
@@ -334,4 +334,24 @@ fn a_lease_does_not_end_while_its_renewal_stands_behind_walks() {
         }
     }
     assert_eq!(bench.answers.iter().filter(|(to, _)| *to == "walk").count(), 10);
+}
+
+#[test]
+fn compaction_keeps_up_with_those_who_write() {
+    let mut bench = Bench::new();
+    let put = |n: u8| request_op::Request::RequestPut(PutRequest { key: vec![n].into(), ..PutRequest::default() });
+    let txn = TxnRequest {
+        success: (0..100).map(|n| RequestOp { request: Some(put(n)) }).collect(),
+        ..TxnRequest::default()
+    };
+    let mut sizes = Vec::new();
+    for round in 1..=4 {
+        // 30,000 keys a second.
+        (0..30).for_each(|_| bench.ask("txn", Coordinate::Txn(txn.clone())));
+        bench.ask("compact", Coordinate::Compact(CompactionRequest { revision: 1 + 30 * round, physical: false }));
+        bench.pass(100);
+        bench.ask("status", Coordinate::Status);
+        sizes.push(bench.answer::<StatusResponse>("status").unwrap().db_size);
+    }
+    assert!(sizes[3] < 2 * sizes[0], "{sizes:?}");
 }

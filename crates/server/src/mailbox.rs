@@ -231,6 +231,12 @@ impl Wakes {
         self.messages.entry(to).or_default().push(message);
     }
 
+    /// Ends a round of a worker, which has few and large ones: it writes to peers itself where it can.
+    pub fn finish_round(&mut self, peers: &Peers) {
+        self.messages.iter_mut().for_each(|(to, messages)| peers.send_round(*to, messages));
+        self.finish(peers);
+    }
+
     /// Ends the round.
     pub fn finish(&mut self, peers: &Peers) {
         for mailbox in self.mailboxes.drain(..) {

@@ -4,7 +4,8 @@
 
 mod harness;
 
-use harness::{Cluster, eventually, http, order};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use harness::{Cluster, eventually, http, order, post_with};
 use server::{ClusterMap, Level, Order, StartError};
 
 fn map(cluster: &Cluster, node: usize) -> ClusterMap {
@@ -64,6 +65,31 @@ fn a_level_is_used_when_no_node_can_go_back_behind_it() {
     cluster.start_node(2).unwrap_or_else(|e| panic!("{e}"));
     cluster.wait_ready();
     assert_eq!(cluster.client(2).insist("GET n"), "1");
+}
+
+#[test]
+fn map_and_users_become_keys_when_the_level_rises() {
+    let mut cluster = Cluster::start_knowing(Level::FIRST, 3, &[]);
+    assert_eq!(cluster.client(0).insist("ACL SETUSER early on >secret +@all"), "+OK");
+    for node in 0..3 {
+        cluster.restart_knowing(node, Level::LATEST).unwrap();
+        cluster.wait_ready();
+    }
+    // No key of the engine is so long.
+    assert_eq!(cluster.client(0).insist(&format!("ACL SETUSER {}", "n".repeat(65_520))), "+OK");
+    let question = format!(r#"{{"key":"{}"}}"#, BASE64_STANDARD.encode("/level"));
+    let level = |port| post_with(port, "/v3/kv/range", "polder-keyspace: polder.system\r\n", &question).1;
+    let port = cluster.ports[1].etcd;
+    assert!(level(port).contains("no keyspace"), "{}", level(port));
+
+    assert_eq!(order(cluster.ports[2].http, &Order::Raise { level: Level::LATEST }).0, 200);
+    let risen = format!(r#""value":"{}""#, BASE64_STANDARD.encode(Level::LATEST.to_string()));
+    eventually("the level is a key", || level(port).contains(&risen));
+    // Both are changed from what the keys hold.
+    assert_eq!(cluster.client(0).insist("ACL SETUSER late"), "+OK");
+    assert_eq!(cluster.client(0).say("AUTH early secret"), "+OK");
+    assert_eq!(order(cluster.ports[2].http, &Order::Pause).0, 200);
+    eventually("the order is in force", || map(&cluster, 0).placement_paused);
 }
 
 #[test]

@@ -73,6 +73,5 @@ pub use scripting::{ScriptLimits, Scripts};
 pub use streams::{Backlog, backlogs, stream_written};
 pub use sweep::{Collected, Expired};
 pub use touched::ChangedKeys;
-pub use users::USERS_KEY;
 pub use wait::Wait;
 pub use watches::{Outcome as WatchOutcome, TooManyWatched, Watches};

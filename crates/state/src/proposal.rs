@@ -161,27 +161,6 @@ impl ProposalBuilder {
         Ok(kind)
     }
 
-    /// Replaces one of the shard's own records by what `change` makes of it; `None` leaves it as it is, and an error is the line of the reply.
-    ///
-    /// # Errors
-    /// As `evaluate`.
-    pub fn amend(
-        &mut self,
-        on: &mut Leading<'_>,
-        env: Env,
-        key: &'static [u8],
-        change: impl FnOnce(Option<&[u8]>) -> Result<Option<Bytes>, String>,
-    ) -> Result<Evaluated, EngineError> {
-        self.run(on, env, |ctx| {
-            match change(ctx.get(key)?.as_deref()) {
-                Ok(None) => {}
-                Ok(Some(record)) => ctx.txn()?.put(Bytes::from_static(key), record),
-                Err(line) => return Ok(Reply::Error(line.into())),
-            }
-            Ok(Reply::OK)
-        })
-    }
-
     /// Files a session's watch on `keys`. The reply must wait for `observed`: a read that follows it must not see less
     /// than what the watch starts from.
     ///

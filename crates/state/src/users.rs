@@ -1,18 +1,15 @@
-//! ACL SETUSER and ACL DELUSER: changes of the one record that holds all users, in the system shard.
+//! ACL SETUSER and ACL DELUSER: changes of the users in the system shard.
 //!
 //! The reply to a change is what Redis answers together with all users as they are then, so that the node that was asked
 //! can put them in force before it tells its client. ACL LIST, which nodes answer by themselves, is here how a node asks that
 //! may have missed a change.
 
+use crate::coordination::Document;
 use crate::ctx::Ctx;
 use crate::dispatch::{Row, led};
 use crate::reply::{Outcome, fail, fail_with};
 use access::Users;
-use bytes::Bytes;
 use command::{Command, Reply};
-
-/// Where all users stand in the system shard, beside its other records.
-pub const USERS_KEY: &[u8] = b"/polder/users";
 
 pub(crate) const ROWS: &[Row] = &[led("acl|setuser", set), led("acl|deluser", delete)];
 
@@ -25,7 +22,7 @@ fn delete(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 }
 
 fn change(ctx: &mut Ctx<'_>, work: impl FnOnce(&mut Users) -> Result<Reply, access::Refused>) -> Outcome {
-    let mut users = match ctx.get(USERS_KEY)? {
+    let mut users = match Document::Users.read(ctx.txn()?)? {
         None => Users::default(),
         Some(bytes) => match Users::decode(&bytes) {
             Ok(users) => users,
@@ -43,7 +40,7 @@ fn change(ctx: &mut Ctx<'_>, work: impl FnOnce(&mut Users) -> Result<Reply, acce
     };
     let bytes = users.encode();
     if users.version() > before {
-        ctx.txn()?.put(Bytes::from_static(USERS_KEY), bytes.clone());
+        Document::Users.write(ctx.txn()?, bytes.clone())?;
     }
     Ok(Reply::Array(vec![reply, Reply::Bulk(bytes)]))
 }

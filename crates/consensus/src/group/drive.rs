@@ -133,6 +133,8 @@ impl<L: OlderEntries> Group<L> {
         }
         let (kind, from, term) = (message.kind, message.from, message.term);
         let (sent_at, pair, asked) = (message.sent_at, message.pair, guard_asked(&message));
+        let awaits_commit =
+            kind == MessageKind::AppendResponse && message.priority > 0 && message.commit < message.index;
         if kind == MessageKind::RequestPreVoteResponse && message.reject && term < self.term() {
             // The engine drops refusals from lower terms, and with them the news of what is decided. A replica that needs the
             // vote of one with a lower term and a longer log, which is no voter any more, would wait for ever.
@@ -157,6 +159,7 @@ impl<L: OlderEntries> Group<L> {
             }
             MessageKind::AppendResponse | MessageKind::HeartbeatResponse if of_this_term && self.is_leader() => {
                 self.lease.echoed(from, sent_at, self.clock.now);
+                self.eager.extend(awaits_commit.then_some(from));
             }
             _ => {}
         }
@@ -198,13 +201,20 @@ impl<L: OlderEntries> Group<L> {
         self.clock.now < confirmed.max(self.lease.since()) + self.config.vote_guard
     }
 
-    /// Gives the leader its stamp back in the answers since `mark`.
+    /// Whether somebody waits for what this replica applies, though it may not lead. Followers learn what is committed with the next
+    /// entries, or at the leader's next tick; eager ones at once, for a message more.
+    pub fn set_eager(&mut self, is_eager: bool) {
+        self.is_eager = is_eager;
+    }
+
+    /// Gives the leader its stamp back in the answers since `mark`, and says whether this replica is eager.
     fn echo(&mut self, mark: usize, leader: NodeId, sent_at: u64) {
-        let term = self.term();
+        let (term, is_eager) = (self.term(), self.is_eager);
         for answer in self.outbox.fresh_since(mark) {
             let is_answer = matches!(answer.kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse);
             if is_answer && answer.to == leader && answer.term == term {
                 answer.sent_at = sent_at;
+                answer.priority = i64::from(is_eager && !answer.reject);
             }
         }
     }
@@ -264,6 +274,7 @@ impl<L: OlderEntries> Group<L> {
             return None;
         }
         self.send_appends();
+        self.tell_eager();
         self.begin_round();
         self.ask_for_rejoined();
         let rejoined = std::mem::take(&mut self.rejoined_news);

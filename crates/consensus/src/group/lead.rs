@@ -197,6 +197,19 @@ impl<L: OlderEntries> Group<L> {
         }
     }
 
+    /// Tells eager followers that everything is committed. While it is not, they hear more with the entries that follow, or when it is.
+    pub(super) fn tell_eager(&mut self) {
+        if self.eager.is_empty() || self.commit_index() < self.last_index() {
+            return;
+        }
+        for peer in std::mem::take(&mut self.eager) {
+            // It may have been removed since.
+            if self.is_leader() && self.raw.raft.prs().get(peer.0).is_some() {
+                self.run(|raw| raw.raft.send_append(peer.0));
+            }
+        }
+    }
+
     /// Begins to hand leadership to `to`; nothing happens if this replica does not lead or `to` is no other voter.
     /// Proposals are refused until it succeeds or an election timeout has passed, and there is no lease for the rest of the term.
     pub fn transfer_leader(&mut self, to: NodeId, now: Mono) {

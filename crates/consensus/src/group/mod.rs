@@ -92,6 +92,10 @@ pub struct Group<L: OlderEntries> {
     broadcast: u64,
     /// Followers were told this commit index.
     commit_told: u64,
+    /// As follower: somebody here waits for what is committed.
+    is_eager: bool,
+    /// As leader: followers that said so, and hold entries of which they do not know that.
+    eager: BTreeSet<NodeId>,
     /// Peers whose need for a snapshot was told.
     snapshots_asked: BTreeSet<NodeId>,
     may_campaign: bool,
@@ -143,6 +147,8 @@ impl<L: OlderEntries> Group<L> {
             own_first: u64::MAX,
             broadcast: restored.last.0,
             commit_told: restored.hard_state.commit,
+            is_eager: false,
+            eager: BTreeSet::new(),
             snapshots_asked: BTreeSet::new(),
             may_campaign: true,
             resign_at: None,

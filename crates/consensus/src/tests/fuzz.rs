@@ -176,6 +176,7 @@ fn command_group(cluster: &mut Cluster, id: u64, now: stdx::Mono, rng: &mut Rng)
             group.hibernate();
             cluster.checker.count("hibernated");
         }
+        24 | 25 => group.set_eager(true),
         _ => group.wake(now),
     }
 }

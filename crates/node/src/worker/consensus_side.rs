@@ -357,6 +357,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             if !message.entries.is_empty() {
                 slot.active_at = now;
             }
+            slot.group.set_eager(slot.handle.is_tailed(now));
             // Any other refusal is of a stale or foreign message: Raft tolerates its loss.
             if let Err(error @ (StepError::LogLost { .. } | StepError::Fenced(_))) = slot.group.step(message, now) {
                 damage = Some(error.to_string());

@@ -151,6 +151,7 @@ pub async fn authenticate(call: Call, request: AuthenticateRequest) -> Result<Au
 
 /// Compares the password, then asks for the token: if the password was changed meanwhile, both again.
 async fn log_in(call: Call, name: String, password: String) -> Result<AuthenticateResponse, Status> {
+    let call = call.at_home()?;
     let AuthStatusResponse { enabled, .. } = ask(&call, Auth::Status).await?;
     if !enabled {
         return Err(of(Error::AuthNotEnabled));

@@ -4,15 +4,16 @@ use super::auth::unexpired;
 use super::header::Headed;
 use super::port::{Port, addressed};
 use super::ranges;
-use super::status::{internal, is_refusal, no_keyspace, of_fault, of_text};
+use super::status::{internal, is_refusal, no_keyspace, of, of_fault, of_text};
 use super::watch::Watching;
 use crate::clock;
 use crate::mailbox::{Answer, Mailbox, Waiter, Wakes};
 use crate::node::Node;
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use cluster::{Request, ShardRecord};
+use cluster::{DEFAULT_KEYSPACE, Request, ShardRecord};
 use command::{Auth, Coordinate, Fault, Reply, Right, SessionId, Work};
+use etcd::Error;
 use etcd::etcdserverpb::{AuthStatusResponse, ResponseHeader};
 use node::{RouteTable, ShardHandle, Task};
 use prost::Message;
@@ -70,7 +71,11 @@ pub struct Call {
 impl Api {
     pub fn new(port: Arc<Port>, name: &str, shard: ShardId, record: &ShardRecord) -> Api {
         // Each keyspace has its own terms and revisions: to clients it is a cluster of its own.
-        let seed = if record.created { u64::from(shard.0) } else { 0 };
+        let seed = match shard {
+            ShardId::SYSTEM => u64::MAX,
+            _ if record.created => u64::from(shard.0),
+            _ => 0,
+        };
         Api {
             cluster_id: xxh3_64_with_seed(port.node.config.cluster.as_bytes(), seed).max(1),
             node: port.node.clone(),
@@ -257,8 +262,30 @@ impl Call {
         }
     }
 
+    /// The same client before the keyspace that knows its users. The cluster's own has none: it is shown to the root of the default one.
+    ///
+    /// # Errors
+    /// When there is no such keyspace.
+    pub fn at_home(&self) -> Result<Call, Status> {
+        let api = if self.api.shard == ShardId::SYSTEM {
+            self.api.port.keyspace(DEFAULT_KEYSPACE)?
+        } else {
+            self.api.clone()
+        };
+        Ok(Call { api, ..self.clone() })
+    }
+
+    /// Refuses what the client may not ask of the cluster's own keyspace.
+    async fn look_on(&self, work: &Coordinate) -> Result<(), Status> {
+        self.at_home()?.check(Right::Root).await?;
+        if state::coordination::is_for_onlookers(work) { Ok(()) } else { Err(of(Error::PermissionDenied)) }
+    }
+
     /// Asks the keyspace on behalf of the client.
     pub async fn ask_by<T: Message + Default>(&self, work: Coordinate, by: By) -> Result<T, Status> {
+        if self.api.shard == ShardId::SYSTEM {
+            Box::pin(self.look_on(&work)).await?;
+        }
         self.api.ask(self.on_behalf(work), by).await
     }
 

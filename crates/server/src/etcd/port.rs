@@ -67,8 +67,7 @@ impl Port {
             return Ok(api);
         }
         let table = self.node.shared.table();
-        let found = table.map.keyspace(name).ok().filter(|(_, record)| record.forming.is_none());
-        let (shard, record) = found.ok_or_else(|| no_keyspace(name))?;
+        let (shard, record) = table.map.served_keyspace(name).ok_or_else(|| no_keyspace(name))?;
         let api = Arc::new(Api::new(self.clone(), name, shard, record));
         all.retain(|_, api| api.strong_count() > 0);
         all.insert(name.to_owned(), Arc::downgrade(&api));

@@ -9,6 +9,7 @@ mod dial;
 mod inbound;
 mod outbox;
 mod route;
+mod wire;
 
 pub use dial::keep_links;
 pub use inbound::listen;

@@ -10,11 +10,15 @@
 //! | chunks | data of snapshots | the oldest go: the receiver asks again |
 //!
 //! Each lane holds at most the configured bytes. Every batch takes from all of them, so that none starves.
+//!
+//! The link's task writes the batches. While it has nothing to write, the connection lies here, and a sender that has collected a round
+//! of messages writes them itself (`send_round`): waking the task would take longer than that.
 
+use super::wire::Wire;
 use cluster::{Changes, ForwardedReply, PeerMessage};
 use command::{Fault, Work};
 use consensus::MessageKind;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -27,6 +31,8 @@ const MESSAGE_OVERHEAD: usize = 64;
 /// An answer of at most so many bytes is always kept: their number is bounded by the requests that the peer may have
 /// under way, and what a client is owed is not to be lost.
 const SMALL_ANSWER_BYTES: usize = 4 * 1024;
+/// A sender writes no more than so many bytes itself: it has other things to do.
+const ROUND_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Lane {
@@ -93,6 +99,10 @@ pub struct Outbox {
 #[derive(Debug, Default)]
 struct Queue {
     lanes: [Messages; LANES.len()],
+    /// The connection, while nobody writes to it.
+    wire: Option<Wire>,
+    /// How often a link began or ended: the connection of an earlier one is not taken back.
+    changes: u64,
     waker: Option<Waker>,
     up: bool,
     closed: bool,
@@ -102,6 +112,33 @@ struct Queue {
 struct Messages {
     queue: VecDeque<PeerMessage>,
     bytes: usize,
+}
+
+impl Queue {
+    fn is_empty(&self) -> bool {
+        self.lanes.iter().all(|lane| lane.queue.is_empty())
+    }
+
+    /// Moves a batch into `out`.
+    fn take(&mut self, out: &mut Vec<PeerMessage>) {
+        for (lane, share) in LANES {
+            self.lanes[lane as usize].take(share, out);
+        }
+    }
+
+    /// Whether the link's task has something to do: to write, or to end.
+    fn is_due(&self) -> bool {
+        self.wire.as_ref().is_some_and(|wire| self.closed || !wire.is_flushed() || !self.is_empty())
+    }
+}
+
+/// Lets go of a queue, and wakes its link's task if that has something to do.
+fn release(mut queue: MutexGuard<'_, Queue>) {
+    let waker = if queue.is_due() { queue.waker.take() } else { None };
+    drop(queue);
+    if let Some(waker) = waker {
+        waker.wake();
+    }
 }
 
 impl Outbox {
@@ -130,22 +167,38 @@ impl Outbox {
                 self.dropped.fetch_add(messages.shed(self.limit), Relaxed);
             }
         }
-        let waker = queue.waker.take();
-        drop(queue);
-        if let Some(waker) = waker {
-            waker.wake();
-        }
+        release(queue);
         refused
     }
 
-    /// Moves a batch into `out`; without any, the task is woken later. Ready with nothing once the peer is none any more.
-    pub fn poll(&self, cx: &mut Context<'_>, out: &mut Vec<PeerMessage>) -> Poll<()> {
+    /// Writes a round of messages on the caller's thread if it is small and nothing is ahead of it; else it is queued.
+    fn send_round(&self, messages: &mut Vec<PeerMessage>) {
+        let is_small = messages.iter().map(size).sum::<usize>() <= ROUND_BYTES_MAX;
         let mut queue = self.queue.lock();
-        for (lane, share) in LANES {
-            queue.lanes[lane as usize].take(share, out);
+        let is_free = is_small && !queue.is_due();
+        let (wire, changes) = (queue.wire.take_if(|_| is_free), queue.changes);
+        drop(queue);
+        let Some(mut wire) = wire else { return drop(self.send(messages.drain(..))) };
+        wire.write(messages.drain(..));
+        let mut queue = self.queue.lock();
+        if queue.changes == changes {
+            queue.wire = Some(wire);
         }
-        if !out.is_empty() || queue.closed {
-            return Poll::Ready(());
+        release(queue);
+    }
+
+    /// The link's task has written all that it took.
+    pub fn lay_down(&self, wire: Wire) {
+        self.queue.lock().wire = Some(wire);
+    }
+
+    /// Moves a batch into `out`, and gives the connection for it; without any, the task is woken later. Ready with nothing once the peer is none any more, and has
+    /// what was sent before.
+    pub fn poll(&self, cx: &mut Context<'_>, out: &mut Vec<PeerMessage>) -> Poll<Option<Wire>> {
+        let mut queue = self.queue.lock();
+        if queue.is_due() {
+            queue.take(out);
+            return Poll::Ready(queue.wire.take().filter(|wire| !out.is_empty() || !wire.is_flushed()));
         }
         match &mut queue.waker {
             Some(waker) => waker.clone_from(cx.waker()),
@@ -158,16 +211,15 @@ impl Outbox {
     pub fn set_up(&self, up: bool) {
         let mut queue = self.queue.lock();
         queue.up = up && !queue.closed;
-        queue.lanes = Default::default();
+        (queue.lanes, queue.wire) = Default::default();
+        queue.changes += 1;
     }
 
     /// The peer is none any more: its link ends when it has what was sent before.
     fn close(&self) {
         let mut queue = self.queue.lock();
         (queue.up, queue.closed) = (false, true);
-        if let Some(waker) = queue.waker.take() {
-            waker.wake();
-        }
+        release(queue);
     }
 
     /// Whether the peer is none any more.
@@ -338,6 +390,15 @@ impl Peers {
         }
     }
 
+    /// The same for all that one round of work has for a peer, none of which is a forwarded request. The caller may be the one who writes it.
+    pub fn send_round(&self, to: NodeId, messages: &mut Vec<PeerMessage>) {
+        let outbox = self.outboxes.read().get(&to).filter(|_| !messages.is_empty()).cloned();
+        match outbox {
+            Some(outbox) => outbox.send_round(messages),
+            None => messages.clear(),
+        }
+    }
+
     /// Sends a message to every peer to which a link stands.
     pub fn send_to_all(&self, message: &PeerMessage) {
         self.outboxes.read().values().filter(|outbox| outbox.is_up()).for_each(|outbox| {
@@ -366,7 +427,10 @@ mod tests {
     use command::Reply;
     use command::{Command, SessionId};
     use consensus::{Entry, EntryKind, Message};
+    use protocol::peer::{Link, PROTOCOL_VERSION, encode_for};
     use stdx::ShardId;
+    use tokio::io::AsyncReadExt;
+    use tokio::net::{TcpListener, TcpStream};
 
     const TO: NodeId = NodeId(2);
 
@@ -428,8 +492,7 @@ mod tests {
         outbox.set_up(true);
         let refused = peers.send_all(TO, &mut messages);
         let mut out = Vec::new();
-        let ready = outbox.poll(&mut Context::from_waker(Waker::noop()), &mut out).is_ready();
-        assert_eq!(ready, !out.is_empty());
+        outbox.queue.lock().take(&mut out);
         let letter = |message: &PeerMessage| match message {
             PeerMessage::Liveness { .. } => 'l',
             PeerMessage::Raft { .. } => 'r',
@@ -442,6 +505,37 @@ mod tests {
         (out.iter().map(letter).collect(), refused, outbox.dropped())
     }
 
+    /// The link's task does not run here: what arrives at first was written by the sender.
+    #[tokio::test]
+    async fn a_sender_writes_until_the_connection_is_full_and_the_rest_follows_in_order() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (_, writer) = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap().into_split();
+        let (mut reader, _) = listener.accept().await.unwrap();
+        writer.writable().await.unwrap();
+        let outbox = Outbox::new(usize::MAX);
+        outbox.set_up(true);
+        outbox.lay_down(Wire::new(writer, PROTOCOL_VERSION, Link::Fast));
+        let (mut cx, mut out) = (Context::from_waker(Waker::noop()), Vec::new());
+        let (mut expected, mut rounds) = (Vec::new(), 0);
+        let mut send = || {
+            rounds += 1;
+            encode_for(&mut expected, &append(50_000 + rounds), PROTOCOL_VERSION, Link::Fast).unwrap();
+            outbox.send_round(&mut vec![append(50_000 + rounds)]);
+        };
+        send();
+        assert!(outbox.poll(&mut cx, &mut out).is_pending(), "there is nothing for the task");
+        while !outbox.queue.lock().is_due() {
+            send();
+        }
+        send();
+        let Poll::Ready(Some(mut wire)) = outbox.poll(&mut cx, &mut out) else { panic!("the task is to go on") };
+        assert_eq!(out.len(), 1, "the last round waits behind the one that was begun");
+        wire.write(out.into_iter());
+        let mut arrived = vec![0; expected.len()];
+        let (flushed, read) = tokio::join!(wire.flush(), reader.read_exact(&mut arrived));
+        assert!(flushed.is_ok() && read.is_ok() && arrived == expected);
+    }
+
     #[test]
     fn without_a_link_nothing_is_kept() {
         let peers = peers(10_000);
@@ -450,7 +544,8 @@ mod tests {
         assert_eq!(outbox.dropped(), 1);
         outbox.set_up(true);
         let mut out = Vec::new();
-        assert!(outbox.poll(&mut Context::from_waker(Waker::noop()), &mut out).is_pending());
+        outbox.queue.lock().take(&mut out);
+        assert!(out.is_empty());
     }
 
     #[test]
@@ -485,7 +580,7 @@ mod tests {
         outbox.set_up(true);
         peers.send_all(TO, &mut ["a", "b", "c", "d", "e"].map(change).into());
         let mut out = Vec::new();
-        assert!(outbox.poll(&mut Context::from_waker(Waker::noop()), &mut out).is_ready());
+        outbox.queue.lock().take(&mut out);
         let told: Vec<_> = out.iter().map(|m| matches!(m, PeerMessage::Changed(c) if c.keys.is_none())).collect();
         assert_eq!((told, outbox.dropped()), (vec![true, false], 4));
     }

@@ -152,7 +152,7 @@ impl Effects {
         }
         let wrote = !self.persist.is_empty();
         log.send_all(&mut self.persist, Hurry::Now);
-        self.wakes.finish(&node.peers);
+        self.wakes.finish_round(&node.peers);
         let hurry = if std::mem::take(&mut self.hurry) { Hurry::Now } else { Hurry::Later };
         node.workers[worker].state.send_all(&mut self.state, hurry);
         if leaders {

@@ -178,7 +178,12 @@ pub fn http(port: u16, path: &str) -> (u16, String) {
 
 /// Status and body of a POST of JSON.
 pub fn post(port: u16, path: &str, json: &str) -> (u16, String) {
-    let head = format!("POST {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Type: application/json");
+    post_with(port, path, "", json)
+}
+
+/// The same with more lines in its head.
+pub fn post_with(port: u16, path: &str, lines: &str, json: &str) -> (u16, String) {
+    let head = format!("POST {path} HTTP/1.1\r\n{lines}Host: x\r\nConnection: close\r\nContent-Type: application/json");
     ask_http(port, &format!("{head}\r\nContent-Length: {}\r\n\r\n{json}", json.len()))
 }
 

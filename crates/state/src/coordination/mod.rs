@@ -23,12 +23,15 @@ mod lengths;
 mod range;
 mod revision;
 mod span;
+mod system;
 mod tend;
 mod txn;
 mod write;
 
 pub use attended::read_while;
+pub use auth::is_for_onlookers;
 pub use hash::KeyHash;
+pub use system::Document;
 pub use tend::{Tended, Watched};
 
 pub(crate) use leases::Leases;

@@ -15,8 +15,10 @@ use etcd::etcdserverpb::CompactionRequest;
 use std::time::Duration;
 use storage::EngineError;
 
-/// Records that one step of compaction deletes, about.
-const COLLECTED_MAX: usize = 2_000;
+/// Records that one step of compaction deletes, about, while nobody writes.
+const COLLECTED_MIN: usize = 2_000;
+/// And at most, however much is written: some tens of milliseconds of the shard's time.
+const COLLECTED_MAX: usize = 50_000;
 /// Leases that one step ends.
 const ENDED_MAX: usize = 200;
 /// Parts of the time that history is kept, after each of which the revision is noted.
@@ -32,6 +34,8 @@ pub struct Watched {
     pub elapsed: Duration,
     /// Whether it is certain to lead at this moment: else no lease ends.
     pub leads: bool,
+    /// Records that were written since the last step.
+    pub written: usize,
 }
 
 /// What a step left.
@@ -81,7 +85,9 @@ impl ProposalBuilder {
         self.run(on, env, |ctx| {
             tended.doubt = end_leases(ctx, watched)?;
             draw_line(ctx, limits)?;
-            tended.more = compaction::collect(ctx.txn()?, COLLECTED_MAX)?;
+            // Twice what was written, so that history which is compacted is gone sooner than more comes.
+            let budget = (COLLECTED_MIN + 2 * watched.written).min(COLLECTED_MAX);
+            tended.more = compaction::collect(ctx.txn()?, budget)?;
             Ok(Reply::Null)
         })?;
         Ok(tended)

@@ -294,7 +294,7 @@ impl Shard {
     }
 
     pub fn tend(&mut self, ms: u64) -> Tended {
-        let watched = Watched { elapsed: Duration::from_millis(ms), leads: true };
+        let watched = Watched { elapsed: Duration::from_millis(ms), leads: true, written: 0 };
         let limits = self.limits;
         self.lead(|b, on, env| b.tend(on, env, &limits, watched)).unwrap()
     }

@@ -34,7 +34,7 @@ impl<R: Clone> Loan<R> {
     /// Whether it is for scripts. Otherwise it is for walks of a coordination keyspace.
     #[must_use]
     pub fn runs_scripts(&self) -> bool {
-        self.shard.handle.layout != Layout::Coordination
+        matches!(self.shard.handle.layout, Layout::Colocated | Layout::Sharded)
     }
 
     /// Carries it out, however long that takes. `clock` is read before each task.

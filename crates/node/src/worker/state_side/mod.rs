@@ -296,9 +296,7 @@ impl<R: Clone> StateSide<R> {
         }
         shard.sweep_at = now + self.config.sweep_interval;
         let swept = match shard.handle.layout {
-            Layout::System => {
-                self.system.lead(shard, &mut self.presence, now, wall, &mut self.rng, out).map(|()| false)
-            }
+            Layout::System => self.system.lead(shard, &mut self.presence, now, wall, &mut self.rng, out),
             Layout::Colocated | Layout::Sharded => shard.sweep(wall, &mut self.rng),
             Layout::Coordination => shard.tend(now, wall, &mut self.rng, out),
         };

@@ -5,6 +5,7 @@ mod apply;
 mod check;
 mod coordination;
 mod propose;
+mod queue;
 mod reign;
 mod split;
 mod sweep;
@@ -25,6 +26,7 @@ use check::{Check, Word};
 use cluster::Layout;
 use command::{Coordinate, Fault, Reply, SessionId, Work};
 use coordination::Tail;
+use queue::Queue;
 use state::coordination::Limits;
 use state::{
     Budget, Env, Evaluated, Leading, Overlay, ProposalBuilder, ScriptLimits, Scripts, Transaction, WatchOutcome,
@@ -43,8 +45,6 @@ const IN_FLIGHT_MAX: usize = 4;
 pub const WAITING_MAX: usize = 65_536;
 /// Effects of a shard that are proposed and not applied, in bytes: beyond it nothing more is evaluated until some are.
 const OVERLAY_BYTES_MAX: usize = 64 << 20;
-/// Where the cluster map stands in the system shard.
-pub const MAP_KEY: &[u8] = b"/polder/map";
 /// How long a leader whose proposals were refused waits before it proposes again.
 const REFUSED_PAUSE: Duration = Duration::from_millis(10);
 
@@ -98,7 +98,7 @@ pub struct Shard<R> {
     overdue: bool,
     next_sequence: u64,
     pub pending: Pending<R>,
-    waiting: VecDeque<Task<R>>,
+    waiting: Queue<R>,
     /// Blocking commands that found nothing.
     room: Room<R>,
     /// Requests that wait for events of a coordination keyspace.
@@ -107,6 +107,8 @@ pub struct Shard<R> {
     coordination: Limits,
     /// When its leases were last looked at.
     tended_at: Mono,
+    /// Records that were written since then.
+    written: usize,
     /// The node ends: nothing waits for long any more.
     draining: bool,
     /// Replies that wait for proof that this replica still led after they were evaluated, by token. What was
@@ -163,11 +165,12 @@ impl<R: Clone> Shard<R> {
             overdue: false,
             next_sequence: 1,
             pending: Pending::default(),
-            waiting: VecDeque::new(),
+            waiting: Queue::default(),
             room: Room::default(),
             tails: Vec::new(),
             coordination,
             tended_at: Mono(0),
+            written: 0,
             draining: false,
             barriers: BTreeMap::new(),
             barrier_wanted: Vec::new(),
@@ -247,7 +250,7 @@ impl<R: Clone> Shard<R> {
             out.push(StateOutput::Reply(task.to, Ok(Reply::OK)));
             return Ok(());
         }
-        if self.place_of(&task) == 0 && self.takes(&task) {
+        if self.waiting.lets_pass(&task) && self.takes(&task) {
             return self.evaluate(task, now, wall, rng, out);
         }
         // Without leadership a task goes back at once, unless tasks before it may still come back themselves.
@@ -264,13 +267,13 @@ impl<R: Clone> Shard<R> {
         if self.waiting.len() >= WAITING_MAX {
             out.push(StateOutput::Reply(task.to, Err(Fault::Overloaded)));
         } else {
-            self.waiting.insert(self.place_of(&task), task);
+            self.waiting.push_back(task);
         }
     }
 
     /// What waits, in order, to arrive once more.
     pub fn take_waiting(&mut self) -> Vec<Task<R>> {
-        std::mem::take(&mut self.waiting).into()
+        self.waiting.take(|_| true)
     }
 
     /// Evaluates what waited, or sends it back, as leadership allows.
@@ -417,12 +420,10 @@ impl<R: Clone> Shard<R> {
                 Work::Transaction { commands, .. } => builder.execute(on, env, Transaction { commands }),
                 Work::Watch { keys, .. } => builder.watch(on, env, session, keys),
                 Work::Coordinate(request) => builder.coordinate(on, env, &limits, request),
-                Work::Order(order) if is_system => builder.amend(on, env, MAP_KEY, |stored| {
+                Work::Order(order) if is_system => builder.amend_map(on, env, |stored| {
                     cluster::carry_out(stored, known.as_deref(), order, WallMs(env.now_ms))
                 }),
-                Work::Order(_) => {
-                    builder.amend(on, env, MAP_KEY, |_| Err("ERR orders are for the system shard".to_owned()))
-                }
+                Work::Order(_) => builder.amend_map(on, env, |_| Err("ERR orders are for the system shard".to_owned())),
                 Work::Unwatch => {
                     on.watches.unwatch(session);
                     Ok(Evaluated { reply: Reply::OK, effects: false, observed: None, unproven: false, wait: None })
@@ -480,7 +481,18 @@ impl<R: Clone> Shard<R> {
             return Ok(());
         }
         let env = self.env(0, 2, wall);
-        self.build(rng, |builder, on| builder.amend(on, env, MAP_KEY, change))?;
+        self.build(rng, |builder, on| builder.amend_map(on, env, change))?;
+        self.drop_empty_builder();
+        Ok(())
+    }
+
+    /// Has the system shard hold its records as a coordination keyspace, unless it does.
+    pub fn open_system_keyspace(&mut self, wall: WallMs, rng: &mut Rng) -> Step {
+        if !self.evaluates() {
+            return Ok(());
+        }
+        let env = self.env(0, 2, wall);
+        self.build(rng, |builder, on| builder.open_system_keyspace(on, env))?;
         self.drop_empty_builder();
         Ok(())
     }
@@ -489,8 +501,7 @@ impl<R: Clone> Shard<R> {
     pub fn expire(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
         self.pending.expire(now, |to, outcome| out.push(StateOutput::Reply(to, outcome)));
         self.overdue = self.builder.iter().flat_map(|(_, waiters)| waiters).any(|w| now >= w.task.deadline);
-        let mut late = Vec::new();
-        take_late(&mut self.waiting, now, &mut late);
+        let mut late = self.waiting.take(|task| now >= task.deadline);
         for held in self.barriers.values_mut() {
             let (gone, rest): (Vec<_>, Vec<_>) =
                 std::mem::take(held).into_iter().partition(|h| now >= h.waiter.task.deadline);
@@ -520,20 +531,7 @@ impl<R: Clone> Shard<R> {
         self.split.rest();
         self.reset(Vec::new(), now);
         self.drop_tails(out);
-        let waiting = std::mem::take(&mut self.waiting);
+        let waiting = self.take_waiting();
         out.extend(waiting.into_iter().map(|task| StateOutput::Bounce(task, self.leader)));
-    }
-}
-
-fn take_late<R>(queue: &mut VecDeque<Task<R>>, now: Mono, late: &mut Vec<Task<R>>) {
-    if queue.iter().all(|t| now < t.deadline) {
-        return;
-    }
-    for task in std::mem::take(queue) {
-        if now >= task.deadline {
-            late.push(task);
-        } else {
-            queue.push_back(task);
-        }
     }
 }

@@ -3,18 +3,18 @@
 use super::StateConfig;
 use super::loads::{Loads, SURVEY};
 use super::presence::Presence;
-use super::shard::{MAP_KEY, Shard};
+use super::shard::Shard;
 use crate::io::StateOutput;
 use access::Users;
 use cluster::placement::{Rules, Step, Survey, plan};
-use cluster::{ClusterMap, Level, NodeRecord, Order, bootstrap};
+use cluster::{ClusterMap, Feature, Level, NodeRecord, Order, bootstrap};
 use command::{Reply, Work};
-use state::USERS_KEY;
+use state::coordination::Document;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, WallMs};
-use storage::{EngineError, View};
+use storage::EngineError;
 
 /// How often the leader looks whether replicas should be elsewhere. It also looks when the map has changed: a move that is over
 /// makes room for the next.
@@ -77,7 +77,7 @@ impl SystemShard {
     }
 
     fn observe_users<R: Clone>(&mut self, shard: &Shard<R>, out: &mut Vec<StateOutput<R>>) -> Result<(), EngineError> {
-        let Some(encoded) = shard.replica.read().get(USERS_KEY)? else { return Ok(()) };
+        let Some(encoded) = Document::Users.read(&shard.replica.read())? else { return Ok(()) };
         // What does not decode was written by a later version: those that are known stay in force.
         let Ok(version) = Users::peek_version(&encoded) else { return Ok(()) };
         if version > self.users_version {
@@ -88,7 +88,7 @@ impl SystemShard {
     }
 
     fn observe_map<R: Clone>(&mut self, shard: &Shard<R>, out: &mut Vec<StateOutput<R>>) -> Result<(), EngineError> {
-        let Some(json) = shard.replica.read().get(MAP_KEY)? else { return Ok(()) };
+        let Some(json) = Document::Map.read(&shard.replica.read())? else { return Ok(()) };
         // As above. Damage it cannot be: all replicas hold the same, and would give up what they hold together.
         let Ok(map) = ClusterMap::from_json(&json) else { return Ok(()) };
         if self.known.as_ref().is_none_or(|k| k.version < map.version) {
@@ -124,11 +124,29 @@ impl SystemShard {
         if goes_on { now.since(self.steady_since) } else { Duration::ZERO }
     }
 
-    /// The leader writes the initial map, and where replicas shall be.
+    /// What the leader does by itself. Returns whether more is due.
     ///
     /// # Errors
     /// As `observe`.
     pub fn lead<R: Clone>(
+        &mut self,
+        shard: &mut Shard<R>,
+        presence: &mut Presence,
+        now: Mono,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Result<bool, EngineError> {
+        self.place(shard, presence, now, wall, rng, out)?;
+        if !self.known.as_ref().is_some_and(|known| known.level.allows(Feature::SystemKeyspace)) {
+            return Ok(false);
+        }
+        shard.open_system_keyspace(wall, rng)?;
+        shard.tend(now, wall, rng, out)
+    }
+
+    /// Writes the initial map, and where replicas shall be.
+    fn place<R: Clone>(
         &mut self,
         shard: &mut Shard<R>,
         presence: &mut Presence,

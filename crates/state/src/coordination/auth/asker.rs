@@ -6,6 +6,7 @@
 use super::super::keyspace::Keyspace;
 use super::super::refuse;
 use super::super::span::Span;
+use super::super::system::MAP_PREFIX;
 use super::{ROOT, authority, role, user};
 use crate::records::coordination::{attached_key, key_attached};
 use crate::records::{Kind, successor};
@@ -19,7 +20,7 @@ use etcd::authpb::permission::Type;
 use etcd::etcdserverpb::request_op::Request;
 use etcd::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use std::ops::ControlFlow;
-use storage::EngineError;
+use storage::{EngineError, View};
 
 /// Refuses what the one with this token may not do. Without authentication everybody may do everything.
 pub(in super::super) fn permit(space: &Keyspace<'_>, token: Option<&Bytes>, work: &Coordinate) -> Outcome<()> {
@@ -28,6 +29,15 @@ pub(in super::super) fn permit(space: &Keyspace<'_>, token: Option<&Bytes>, work
     }
     let asker = Asker::identify(space, token)?;
     if asker.is_root() || asker.may(work)? { Ok(()) } else { refuse(Error::PermissionDenied) }
+}
+
+/// Whether a client may ask this of the cluster's own keyspace: it reads the cluster map, and nothing else.
+#[must_use]
+pub fn is_for_onlookers(work: &Coordinate) -> bool {
+    let (key, range_end) = (MAP_PREFIX.into(), Bytes::copy_from_slice(&successor(MAP_PREFIX.as_bytes())));
+    let permissions = vec![Permission { perm_type: Type::Read as i32, key, range_end }];
+    let onlooker = Asker { leases: None, name: String::new(), roles: Vec::new(), permissions };
+    work.is_read() && (is_open(work) || onlooker.may(work).unwrap_or(false))
 }
 
 /// What needs no user: how one becomes one, and what nodes ask for themselves.
@@ -41,7 +51,8 @@ fn is_open(work: &Coordinate) -> bool {
 }
 
 struct Asker<'s> {
-    space: &'s Keyspace<'s>,
+    /// Where it is read which keys hang on leases; `None` for a keyspace that has none.
+    leases: Option<&'s dyn View>,
     name: String,
     roles: Vec<String>,
     /// Of all roles; none for who may do everything.
@@ -57,7 +68,8 @@ impl<'s> Asker<'s> {
         };
         let user = user(space.view, &token.name)?.filter(|user| user.since <= token.revision);
         let Some(user) = user else { return refuse(Error::InvalidAuthToken) };
-        let mut asker = Asker { space, name: token.name, roles: user.roles, permissions: Vec::new() };
+        let mut asker =
+            Asker { leases: Some(space.view), name: token.name, roles: user.roles, permissions: Vec::new() };
         if !asker.is_root() {
             for name in &asker.roles {
                 asker.permissions.extend(role(space.view, name)?.unwrap_or_default().permissions);
@@ -122,9 +134,10 @@ impl<'s> Asker<'s> {
 
     /// Whether permissions cover every key that hangs on a lease, or on any.
     fn has_attached(&self, wanted: Type, lease: Option<i64>) -> Result<bool, EngineError> {
+        let Some(view) = self.leases else { return Ok(true) };
         let first = lease.map_or_else(|| Bytes::from_static(&[Kind::Attached as u8]), |id| attached_key(id, b""));
         let mut all = true;
-        self.space.view.scan(&first, &successor(&first), &mut |record, _| {
+        view.scan(&first, &successor(&first), &mut |record, _| {
             all = self.has(wanted, &Bytes::copy_from_slice(key_attached(record)), &Bytes::new());
             if all { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;

@@ -13,6 +13,7 @@
 mod asker;
 mod change;
 
+pub use asker::is_for_onlookers;
 pub(super) use asker::permit;
 pub(super) use change::change;
 

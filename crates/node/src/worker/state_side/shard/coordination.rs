@@ -15,6 +15,10 @@ use storage::EngineError;
 /// Requests that wait for events of one keyspace on one node; one more is refused as overload. Each node needs one.
 const TAILS_MAX: usize = 1_024;
 
+/// What the cluster's own keyspace keeps, however others are configured: an hour, but no more than ten thousand revisions.
+const SYSTEM_RETENTION: Retention =
+    Retention { quota_bytes: None, history_ms: Some(3_600_000), revisions: Some(10_000) };
+
 /// A request that waits for events.
 pub(super) struct Tail<R> {
     task: Task<R>,
@@ -26,10 +30,11 @@ impl<R: Clone> Shard<R> {
     /// What this keyspace accepts and keeps.
     pub(super) fn limits(&self) -> Limits {
         let configured = self.coordination;
-        if self.handle.layout != Layout::Coordination {
-            return configured;
-        }
-        let Retention { quota_bytes, history_ms, revisions } = self.handle.extent().retention;
+        let Retention { quota_bytes, history_ms, revisions } = match self.handle.layout {
+            Layout::Coordination => self.handle.extent().retention,
+            Layout::System => SYSTEM_RETENTION,
+            Layout::Colocated | Layout::Sharded => return configured,
+        };
         Limits {
             quota_bytes: quota_bytes.unwrap_or(configured.quota_bytes),
             keep_history: history_ms.map_or(configured.keep_history, |ms| (ms > 0).then(|| Duration::from_millis(ms))),
@@ -43,6 +48,7 @@ impl<R: Clone> Shard<R> {
         let Work::Coordinate(Coordinate::Events { after, wait_ms, .. }) = task.request.work else { return Ok(()) };
         let until = now + Duration::from_millis(u64::from(wait_ms));
         let tail = Tail { task, after, until };
+        self.handle.tail_until(until);
         let reached = revision(&self.replica.read());
         match reached {
             Ok(reached) if reached > after || until <= now || self.draining => return self.tell(vec![tail], out),
@@ -114,7 +120,8 @@ impl<R: Clone> Shard<R> {
             return Ok(false);
         }
         let elapsed = now.since(std::mem::replace(&mut self.tended_at, now));
-        let watched = Watched { elapsed, leads: self.handle.lease_valid(now) };
+        let watched =
+            Watched { elapsed, leads: self.handle.lease_valid(now), written: std::mem::take(&mut self.written) };
         let env = self.env(0, 2, wall);
         let limits = self.limits();
         let tended = self.build(rng, |builder, on| builder.tend(on, env, &limits, watched))?;

@@ -6,7 +6,7 @@ use crate::worker::entry::Payload;
 use crate::worker::state_side::pending::Waiter;
 use state::Leading;
 use stdx::{Rng, WallMs};
-use storage::Batch;
+use storage::{Batch, Op};
 
 /// An entry is closed at this size, in bytes; one command may exceed it.
 const ENTRY_BYTES_TARGET: usize = 1 << 20;
@@ -81,6 +81,7 @@ impl<R: Clone> Shard<R> {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         let stamp = WallMs(self.handle.time_ms(wall, self.applied.stamp_ms));
+        self.written += batch.ops.iter().filter(|op| matches!(op, Op::Put(..))).count();
         let data = Payload { proposer: self.node, sequence, stamp, batch }.encode();
         let (shard, epoch) = (self.handle.id, self.epoch);
         self.pending.push(sequence, epoch, term, waiters);

@@ -3,7 +3,6 @@
 use super::{Held, REFUSED_PAUSE, Reign, Shard};
 use crate::io::{StateOutput, Task};
 use crate::worker::state_side::pending::Waiter;
-use cluster::Layout;
 use command::Fault;
 use consensus::Role;
 use stdx::{Mono, NodeId};
@@ -48,10 +47,6 @@ impl<R: Clone> Shard<R> {
         back.sort_by_key(|(order, _)| *order);
         for (_, task) in back.into_iter().rev() {
             self.waiting.push_front(task);
-        }
-        if self.handle.layout == Layout::Coordination {
-            // As `place_of` has them.
-            self.waiting.make_contiguous().sort_by_key(|task| task.request.work.may_take_long());
         }
     }
 

@@ -2,7 +2,6 @@
 
 use super::{Shard, Step};
 use crate::io::{StateOutput, Task};
-use cluster::Layout;
 use std::time::Duration;
 use stdx::{Mono, Rng, WallMs};
 
@@ -15,20 +14,9 @@ impl<R: Clone> Shard<R> {
         self.evaluates() && (self.is_lent || !task.request.work.may_take_long())
     }
 
-    /// How many of those that wait go before this task. Requests to a coordination keyspace come in no order, and there all that is
-    /// brief goes first: a lease must not end while its renewal stands behind walks.
-    pub(super) fn place_of(&self, task: &Task<R>) -> usize {
-        let is_brief = |task: &Task<R>| !task.request.work.may_take_long();
-        if self.handle.layout == Layout::Coordination && is_brief(task) {
-            self.waiting.partition_point(is_brief)
-        } else {
-            self.waiting.len()
-        }
-    }
-
     /// Whether all that its next task waits for is another thread.
     pub fn wants_turn(&self) -> bool {
-        self.waiting.front().is_some_and(|task| self.evaluates() && !self.takes(task))
+        self.waiting.iter().next().is_some_and(|task| self.evaluates() && !self.takes(task))
     }
 
     /// Evaluates what waits, whatever it is.

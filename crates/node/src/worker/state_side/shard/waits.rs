@@ -148,8 +148,8 @@ impl<R: Clone> Shard<R> {
 
     /// A wait is ended from outside.
     pub fn unblock(&mut self, session: SessionId, number: u64, how: Unblock, out: &mut Vec<StateOutput<R>>) {
-        let queued = self.waiting.iter().position(|task| task.is_wait(session, number));
-        let task = self.room.remove_wait(session, number).or_else(|| queued.and_then(|at| self.waiting.remove(at)));
+        let queued = || self.waiting.take(|task| task.is_wait(session, number)).pop();
+        let task = self.room.remove_wait(session, number).or_else(queued);
         if let Some(task) = task {
             out.push(StateOutput::Reply(task.to, how.answer()));
             return;

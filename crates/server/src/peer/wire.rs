@@ -1,0 +1,160 @@
+//! The writing end of a link: messages become bytes, and bytes leave.
+//!
+//! Large messages are compressed only while the link is slow, which writes tell of those that follow. On a fast network the time of both
+//! processors is worth more than the bytes: entries of the log and snapshots would spend it once for each follower. On a slow one fewer
+//! bytes arrive sooner.
+
+use super::LinkError;
+use crate::clock;
+use cluster::{ForwardedReply, PeerMessage};
+use command::Fault;
+use protocol::peer::{Link, encode_for};
+use std::time::Duration;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::net::tcp::OwnedWriteHalf;
+
+/// A link on which a write makes no progress for so long is given up and made anew. Slow is not down: elections do not
+/// depend on this.
+const WRITE_LIMIT: Duration = Duration::from_secs(15);
+/// A link that takes fewer bytes a second is slow: about what a network of 1 Gbit/s carries, and less than LZ4 does.
+const FAST_BYTES_PER_SECOND: u64 = 128 * 1024 * 1024;
+/// A write that takes no longer did not wait for the link, but perhaps for a processor.
+const WRITE_PAUSE_MIN: Duration = Duration::from_millis(2);
+/// A smaller write fits into the buffers of any connection: that it did not wait says nothing of the link.
+const TELLING_BYTES: usize = 64 * 1024;
+/// Capacity that the encoding buffer keeps between batches.
+const BUFFER_KEEP_BYTES: usize = 512 * 1024;
+
+/// A connection to a peer, and what it has not taken yet.
+#[derive(Debug)]
+pub struct Wire {
+    writer: OwnedWriteHalf,
+    /// The version in which the peer is spoken to.
+    version: u8,
+    /// What was found out about the link.
+    pub link: Link,
+    buffer: Vec<u8>,
+    /// Bytes of the buffer that have left.
+    taken: usize,
+}
+
+impl Wire {
+    pub fn new(writer: OwnedWriteHalf, version: u8, link: Link) -> Wire {
+        Wire { writer, version, link, buffer: Vec::new(), taken: 0 }
+    }
+
+    /// Writes as much of the messages as the connection takes at once; it never waits. The rest is for `flush`, and so is an error.
+    pub fn write(&mut self, messages: impl Iterator<Item = PeerMessage>) {
+        messages.for_each(|message| encode(&message, self.version, self.link, &mut self.buffer));
+        self.taken += self.writer.try_write(&self.buffer[self.taken..]).unwrap_or(0);
+        if self.taken == self.buffer.len() {
+            self.written(Duration::ZERO);
+        }
+    }
+
+    /// Whether everything has left.
+    pub fn is_flushed(&self) -> bool {
+        self.buffer.is_empty()
+    }
+
+    /// Waits until everything has left.
+    ///
+    /// # Errors
+    /// The connection is broken, or takes nothing.
+    pub async fn flush(&mut self) -> Result<(), LinkError> {
+        // What the connection took at once did not wait for the link, however long the kernel kept this thread.
+        let began = clock::now();
+        write_on(&mut self.writer, &self.buffer[self.taken..], WRITE_LIMIT).await?;
+        if !self.is_flushed() {
+            self.written(clock::now().since(began));
+        }
+        Ok(())
+    }
+
+    fn written(&mut self, waited: Duration) {
+        self.link = judge(self.link, self.buffer.len(), waited);
+        self.taken = 0;
+        self.buffer.clear();
+        if self.buffer.capacity() > BUFFER_KEEP_BYTES {
+            self.buffer = Vec::new();
+        }
+    }
+}
+
+/// Writes everything, however long that takes, as long as some of it leaves within each `limit`.
+async fn write_on(writer: &mut (impl AsyncWrite + Unpin), mut rest: &[u8], limit: Duration) -> Result<(), LinkError> {
+    while !rest.is_empty() {
+        match tokio::time::timeout(limit, writer.write(rest)).await {
+            Ok(Ok(0)) => return Err(LinkError::Closed),
+            Ok(Ok(written)) => rest = &rest[written..],
+            Ok(Err(error)) => return Err(error.into()),
+            Err(_) => return Err(LinkError::Stuck),
+        }
+    }
+    Ok(())
+}
+
+/// What the link is after a write of so many bytes, given what it was `before`.
+fn judge(before: Link, bytes: usize, took: Duration) -> Link {
+    let fast = Duration::from_micros(bytes as u64 * 1_000_000 / FAST_BYTES_PER_SECOND);
+    if took > WRITE_PAUSE_MIN.max(fast) {
+        Link::Slow
+    } else if bytes >= TELLING_BYTES {
+        Link::Fast
+    } else {
+        before
+    }
+}
+
+/// Appends a message. A reply that no frame can hold becomes an error, so that its waiter is not left alone; other
+/// messages of that size cannot be made from requests within their limits.
+fn encode(message: &PeerMessage, version: u8, link: Link, buffer: &mut Vec<u8>) {
+    let Err(error) = encode_for(buffer, message, version, link) else { return };
+    if let PeerMessage::ForwardReply { id, .. } = message {
+        let fault = Fault::TooLarge("the reply is too large to be forwarded; connect to the shard's leader");
+        let short = PeerMessage::ForwardReply { id: *id, outcome: ForwardedReply::Failed(fault) };
+        if encode_for(buffer, &short, version, link).is_ok() {
+            return;
+        }
+    }
+    tracing::error!(%error, "a message for a peer cannot be encoded");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::AsyncReadExt;
+
+    #[test]
+    fn a_link_is_slow_when_writes_wait_for_it() {
+        const MIB: usize = 1024 * 1024;
+        let ms = Duration::from_millis;
+        for (before, bytes, took, expected) in [
+            (Link::Fast, 10_000, ms(1), Link::Fast),
+            (Link::Fast, 10_000, ms(3), Link::Slow),
+            (Link::Slow, 10_000, ms(0), Link::Slow),
+            (Link::Slow, 4 * MIB, ms(30), Link::Fast),
+            (Link::Fast, 4 * MIB, ms(40), Link::Slow),
+        ] {
+            assert_eq!(judge(before, bytes, took), expected, "{bytes} bytes in {took:?} on a {before:?} link");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_write_may_take_long_but_not_stand_still() {
+        const LIMIT: Duration = Duration::from_secs(1);
+        const PIECES: usize = 8;
+        let (mut writer, mut reader) = tokio::io::duplex(1);
+        let slowly = async {
+            for _ in 0..PIECES {
+                tokio::time::sleep(LIMIT / 6).await;
+                reader.read_u8().await.unwrap();
+            }
+        };
+        let began = clock::now();
+        let (written, ()) = tokio::join!(write_on(&mut writer, &[7; PIECES + 1], LIMIT), slowly);
+        assert!(written.is_ok() && clock::now().since(began) > LIMIT, "{written:?}");
+        let stuck = write_on(&mut writer, &[7], LIMIT).await;
+        assert!(matches!(stuck, Err(LinkError::Stuck)), "{stuck:?}");
+    }
+}

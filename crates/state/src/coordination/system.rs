@@ -1,0 +1,252 @@
+//! The cluster's own keyspace, in the system shard: the cluster map and the users as keys with revisions, history and events.
+//!
+//! ```text
+//!   /version   /level   …              the cluster map: a key for each field of its JSON,
+//!   /nodes/1   /shards/18   …          or for each row where a field is a table by numbers
+//!   users      users/NAME   …          their format and version, and each of them
+//! ```
+//!
+//! Nodes decide on, and hand each other, the whole of either. A change writes the keys that differ, as one revision.
+//!
+//! Until its level allows this keyspace, a cluster keeps each of the two as one plain record, which earlier versions read.
+
+use super::keyspace::Keyspace;
+use super::revision::Revision;
+use super::span::Span;
+use crate::env::Env;
+use crate::proposal::{Evaluated, Leading, ProposalBuilder};
+use crate::records::coordination::Head;
+use crate::records::{damaged, successor};
+use crate::txn::Txn;
+use access::{Digest, Users};
+use bytes::Bytes;
+use command::Reply;
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use storage::{EngineError, View};
+
+/// What the keys of the cluster map begin with. No client reads any others.
+pub(super) const MAP_PREFIX: &str = "/";
+/// What the keys of the users begin with, and the key of what they have in common.
+const USERS_PREFIX: &str = "users";
+/// A longer name of a user stands in its key as its SHA-256.
+const NAME_BYTES_MAX: usize = 256;
+
+type Keys = BTreeMap<Bytes, Bytes>;
+
+/// What the system shard holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Document {
+    /// The cluster map, as JSON.
+    Map,
+    /// All users, as `access::Users` encodes them.
+    Users,
+}
+
+impl Document {
+    /// All of it; `None` until it is written.
+    ///
+    /// # Errors
+    /// When the engine cannot read.
+    pub fn read(self, view: &dyn View) -> Result<Option<Bytes>, EngineError> {
+        let space = Keyspace::open(view)?;
+        if !is_in_use(&space.head) {
+            return view.get(self.plain_key());
+        }
+        let keys = self.keys(&space)?;
+        if keys.is_empty() {
+            return Ok(None);
+        }
+        self.join(&keys).map(Some).ok_or_else(|| damaged("the keys of the system shard do not fit together"))
+    }
+
+    /// Replaces it.
+    pub(crate) fn write(self, txn: &mut Txn<'_>, whole: Bytes) -> Result<(), EngineError> {
+        let head = Keyspace::open(txn)?.head;
+        if !is_in_use(&head) {
+            txn.put(Bytes::from_static(self.plain_key()), whole);
+            return Ok(());
+        }
+        let mut revision = Revision::after(txn, head);
+        self.revise(&mut revision, &whole)?;
+        revision.commit();
+        Ok(())
+    }
+
+    fn revise(self, revision: &mut Revision<'_, '_>, whole: &Bytes) -> Result<(), EngineError> {
+        let wanted = self.split(whole).ok_or_else(|| damaged("a record of the system shard does not decode"))?;
+        let held = self.keys(&revision.keyspace())?;
+        for key in held.keys().filter(|key| !wanted.contains_key(*key)) {
+            if let Some(before) = revision.present(key)? {
+                revision.delete(key, &before)?;
+            }
+        }
+        for (key, value) in wanted.into_iter().filter(|(key, value)| held.get(key) != Some(value)) {
+            let before = revision.present(&key)?;
+            revision.put(&key, value, 0, before.as_ref());
+        }
+        Ok(())
+    }
+
+    fn keys(self, space: &Keyspace<'_>) -> Result<Keys, EngineError> {
+        let prefix = match self {
+            Document::Map => MAP_PREFIX,
+            Document::Users => USERS_PREFIX,
+        };
+        let (mut keys, end) = (Keys::new(), Bytes::copy_from_slice(&successor(prefix.as_bytes())));
+        space.walk(&Span::new(&prefix.into(), &end), space.head.revision, &mut |key, held| {
+            keys.insert(Bytes::copy_from_slice(key), held.value);
+            ControlFlow::Continue(())
+        })?;
+        Ok(keys)
+    }
+
+    fn split(self, whole: &Bytes) -> Option<Keys> {
+        match self {
+            Document::Map => split_json(whole),
+            Document::Users => {
+                let users = Users::decode(whole).ok()?;
+                let each = users.parts().map(|(name, user)| (key_of_user(name), user));
+                Some(each.chain([(USERS_PREFIX.into(), users.head())]).collect())
+            }
+        }
+    }
+
+    fn join(self, keys: &Keys) -> Option<Bytes> {
+        match self {
+            Document::Map => join_json(keys),
+            Document::Users => {
+                let mut parts = keys.values();
+                Some(Users::join(parts.next()?, parts))
+            }
+        }
+    }
+
+    /// Where it stands as one record.
+    fn plain_key(self) -> &'static [u8] {
+        match self {
+            Document::Map => b"/polder/map",
+            Document::Users => b"/polder/users",
+        }
+    }
+}
+
+/// Whether the documents are keys.
+fn is_in_use(head: &Head) -> bool {
+    head.revision > Head::default().revision
+}
+
+/// Names of users may be longer than any key.
+fn key_of_user(name: &[u8]) -> Bytes {
+    if name.len() > NAME_BYTES_MAX {
+        return format!("{USERS_PREFIX}#{}", Digest::of(name)).into();
+    }
+    [USERS_PREFIX.as_bytes(), b"/", name].concat().into()
+}
+
+/// Knows no field by name, so that those of later versions are kept like all others.
+fn split_json(json: &[u8]) -> Option<Keys> {
+    let is_table = |rows: &Map<_, _>| !rows.is_empty() && rows.keys().all(|row| row.parse::<u64>().is_ok());
+    let mut keys = Keys::new();
+    let mut add =
+        |path: String, value: &Value| keys.insert(format!("{MAP_PREFIX}{path}").into(), value.to_string().into());
+    for (name, field) in serde_json::from_slice::<Map<_, _>>(json).ok()? {
+        match field.as_object().filter(|rows| is_table(rows)) {
+            Some(rows) => rows.iter().for_each(|(row, value)| drop(add(format!("{name}/{row}"), value))),
+            None => drop(add(name, &field)),
+        }
+    }
+    Some(keys)
+}
+
+fn join_json(keys: &Keys) -> Option<Bytes> {
+    let mut fields = Map::new();
+    for (key, json) in keys {
+        let (path, value) = (str::from_utf8(key).ok()?.strip_prefix(MAP_PREFIX)?, serde_json::from_slice(json).ok()?);
+        match path.split_once('/') {
+            Some((name, row)) => {
+                fields.entry(name).or_insert(Map::new().into()).as_object_mut()?.insert(row.into(), value)
+            }
+            None => fields.insert(path.into(), value),
+        };
+    }
+    Some(Value::Object(fields).to_string().into())
+}
+
+impl ProposalBuilder {
+    /// Replaces the cluster map by what `change` makes of it; `None` leaves it as it is, and an error is the line of the reply.
+    ///
+    /// # Errors
+    /// As `evaluate`.
+    pub fn amend_map(
+        &mut self,
+        on: &mut Leading<'_>,
+        env: Env,
+        change: impl FnOnce(Option<&[u8]>) -> Result<Option<Bytes>, String>,
+    ) -> Result<Evaluated, EngineError> {
+        self.run(on, env, |ctx| {
+            let txn = ctx.txn()?;
+            match change(Document::Map.read(txn)?.as_deref()) {
+                Ok(None) => {}
+                Ok(Some(map)) => Document::Map.write(txn, map)?,
+                Err(line) => return Ok(Reply::Error(line.into())),
+            }
+            Ok(Reply::OK)
+        })
+    }
+
+    /// Turns the plain records into the first revision of the keyspace, once there is a map. For a cluster whose level allows that.
+    ///
+    /// # Errors
+    /// As `evaluate`.
+    pub fn open_system_keyspace(&mut self, on: &mut Leading<'_>, env: Env) -> Result<(), EngineError> {
+        let evaluated = self.run(on, env, |ctx| {
+            let txn = ctx.txn()?;
+            let mut plain = Vec::new();
+            for document in [Document::Map, Document::Users] {
+                plain.extend(txn.get(document.plain_key())?.map(|whole| (document, whole)));
+            }
+            if matches!(plain[..], [(Document::Map, _), ..]) {
+                plain.iter().for_each(|(document, _)| txn.delete(Bytes::from_static(document.plain_key())));
+                let mut revision = Revision::begin(txn)?;
+                plain.iter().try_for_each(|(document, whole)| document.revise(&mut revision, whole))?;
+                revision.commit();
+            }
+            Ok(Reply::Null)
+        });
+        evaluated.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_of_tables_are_keys_and_all_else_stays_whole() {
+        let json = r#"{"later":{"a":1},"nodes":{"1":{"zone":"a/b"},"10":{"zone":""}},"shards":{},"version":7}"#;
+        let keys = Document::Map.split(&json.into()).unwrap();
+        let expected = [
+            ("/later", r#"{"a":1}"#),
+            ("/nodes/1", r#"{"zone":"a/b"}"#),
+            ("/nodes/10", r#"{"zone":""}"#),
+            ("/shards", "{}"),
+            ("/version", "7"),
+        ];
+        assert_eq!(keys, expected.into_iter().map(|(key, value)| (key.into(), value.into())).collect());
+        assert_eq!(Document::Map.join(&keys).unwrap(), json);
+    }
+
+    #[test]
+    fn each_user_is_a_key() {
+        let mut users = Users::default();
+        users.set(&"".into(), &[]).unwrap();
+        users.set(&"n".repeat(70_000).into(), &[]).unwrap();
+        users.set(&"a/b".into(), &["on".into(), ">secret".into()]).unwrap();
+        let keys = Document::Users.split(&users.encode()).unwrap();
+        let long = format!("users#{}", Digest::of("n".repeat(70_000).as_bytes()));
+        assert_eq!(keys.keys().collect::<Vec<_>>(), ["users", &long, "users/", "users/a/b", "users/default"]);
+        assert_eq!(Users::decode(&Document::Users.join(&keys).unwrap()), Ok(users));
+    }
+}
