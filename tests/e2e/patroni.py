@@ -30,8 +30,10 @@ TTL = 20
 LOOP = 5
 RETRY = 5
 # A Patroni that can still be heard gives its key up, and another one takes over within TTL. That of one which is cut off stays until its lease
-# has run out, and a new leader of Polder gives every lease its whole time again: so an election comes before TTL, and a promotion after it.
-CUT_OFF_SECONDS = TTL + LOOP
+# has run out, and a new leader of Polder gives every lease its whole time again: so an election comes before TTL.
+FREE_SECONDS = TTL + 3
+# What follows is Patroni's: it notices within a LOOP, and waits 2 s for an answer of the former primary.
+CUT_OFF_SECONDS = FREE_SECONDS + LOOP + 2
 READY_SECONDS = 90
 # How long nobody may be able to write while Polder, but nothing else, elects a leader.
 UNDISTURBED_SECONDS = 1.0
@@ -40,6 +42,7 @@ PAUSE_SECONDS = 8
 WHOLE = [("leader", "running"), ("replica", "streaming"), ("replica", "streaming")]
 # What Patroni's keys begin with, and who it is where Polder has users.
 PREFIX = "/service/"
+LEADER_KEY = f"{PREFIX}shop/leader"
 USER = {"username": "patroni", "password": "patroni's password"}
 # PostgreSQL refuses to run as root; what the tests' own folders and Python hold may still be read.
 AS_POSTGRES = "setpriv --reuid=postgres --regid=postgres --clear-groups --inh-caps=+dac_read_search --ambient-caps=+dac_read_search"
@@ -242,8 +245,13 @@ def primary_cut_off(report, postgres, primaries, system, root):
     """The primary's machine is cut off, with its Patroni and with Polder's leader, which must not tell it that it still leads."""
     primary = postgres.wait_whole()
     lead_on(system, primary, root)
-    began = time.monotonic()
+    other = root.at(endpoint(system.nodes[(primary + 1) % MACHINES]))
+    holders = lambda: [kv["value"] for kv in other.ask("kv/range", {"key": b64(LEADER_KEY), "serializable": True}).get("kvs", [])]
+    held, began = holders(), time.monotonic()
     with system.machines.cut_off(primary):
+        proc.wait_for("the leader's key to be free", lambda: holders() != held, 3 * FREE_SECONDS, every=0.1)
+        report.note(f"its key is free after {time.monotonic() - began:.1f} s")
+        report.within("the key of a primary that is cut off is free", time.monotonic() - began, FREE_SECONDS)
         found = taken_over(report, "the primary's machine is cut off", primaries, began, primary, CUT_OFF_SECONDS)
         alone = primaries.last(primary)
         report.note(f"the primary that was cut off took writes for {alone.ended - began:.1f} s more")

@@ -194,6 +194,27 @@ fn a_merged_shard_has_the_keys_of_both_as_they_were() {
     }
 }
 
+/// The first collection of each has the same version.
+#[test]
+fn sorted_sets_of_merged_shards_are_counted_apart() {
+    let [(mut left, ours), (mut right, theirs)] = [(LEFT, 1), (GIVEN, 500)].map(|(slots, score)| {
+        let key = (0..).map(|n| format!("z{n}")).find(|key| slots.contains(slot_of(key.as_bytes()))).unwrap();
+        let mut shard = Shard::new(Layout::Sharded, Pace { group: 1, lag: 0 }, 1);
+        run(&mut shard, &format!("ZADD {key} {score} \"m\"*2000"));
+        clean(&mut shard);
+        (shard, key)
+    });
+    right.say(&merge::retire());
+    let estate = merge::estate(&right.base, GIVEN, usize::MAX).unwrap().unwrap();
+    let batch = merge::absorb(&left.base, 19, SlotRange::ALL, estate).unwrap();
+    left.say(&batch);
+    for key in [&ours, &theirs] {
+        run(&mut left, &format!("ZADD {key} 900 last"));
+        assert_eq!(run(&mut left, &format!("ZRANGE {key} 1 1")), Reply::Array(vec![Reply::Bulk("last".into())]));
+    }
+    clean(&mut left);
+}
+
 #[test]
 fn slots_come_back_only_when_what_they_left_is_gone() {
     let mut shard = Shard::new(Layout::Sharded, Pace { group: 1, lag: 0 }, 1);

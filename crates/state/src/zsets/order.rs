@@ -30,7 +30,7 @@ pub(super) const SECTIONS: usize = 2;
 pub(super) const ENTRIES_MAX: [u64; 3] = [1, 128, 8192];
 
 /// Where the entries of one collection are in order: what the keys of its records begin with.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Order(KeyBuf);
 
 impl Order {

@@ -16,11 +16,12 @@ use std::ops::ControlFlow;
 /// members. It is enough for the blocks of a million members.
 const OUTLINES_BYTES_MAX: usize = 2 << 20;
 
-/// The outlines of the sets that were changed lately, by the versions of the collections, as of the last proposal. When they take too
+/// The outlines of the sets that were changed lately, as of the last proposal. When they take too
 /// much, all are forgotten: they are read again as they are needed.
 #[derive(Debug, Default)]
 pub(crate) struct Outlines {
-    by_version: BTreeMap<u64, Outline>,
+    /// Not by their versions alone: shards that were merged have given out the same ones.
+    by_set: BTreeMap<Order, Outline>,
     bytes: usize,
 }
 
@@ -52,13 +53,13 @@ impl Run {
 }
 
 impl Outlines {
-    fn take(&mut self, version: u64) -> Option<Outline> {
-        let outline = self.by_version.remove(&version)?;
+    fn take(&mut self, set: &Order) -> Option<Outline> {
+        let outline = self.by_set.remove(set)?;
         self.bytes -= outline.bytes;
         Some(outline)
     }
 
-    fn keep(&mut self, version: u64, mut outline: Outline) {
+    fn keep(&mut self, set: &Order, mut outline: Outline) {
         if self.bytes + outline.bytes > OUTLINES_BYTES_MAX {
             *self = Outlines::default();
         }
@@ -66,15 +67,15 @@ impl Outlines {
             outline.forget_blocks();
         }
         self.bytes += outline.bytes;
-        self.by_version.insert(version, outline);
+        self.by_set.insert(set.clone(), outline);
     }
 }
 
 impl Outline {
     /// The outline of a set that is about to be changed. It is nobody else's until `close`, so a command that fails leaves none that
     /// is wrong.
-    pub(super) fn open(ctx: &mut Ctx<'_>, order: &Order, version: u64) -> Outcome<Outline> {
-        if let Some(known) = ctx.txn()?.overlay.numbers.outlines.take(version) {
+    pub(super) fn open(ctx: &mut Ctx<'_>, order: &Order) -> Outcome<Outline> {
+        if let Some(known) = ctx.txn()?.overlay.numbers.outlines.take(order) {
             return Ok(known);
         }
         let mut sections = read(ctx, order, SECTIONS, &Span::all())?;
@@ -92,13 +93,13 @@ impl Outline {
     }
 
     /// Writes the counts that changed, and keeps the outline for the next command.
-    pub(super) fn close(mut self, ctx: &mut Ctx<'_>, order: &Order, version: u64) -> Outcome<()> {
+    pub(super) fn close(mut self, ctx: &mut Ctx<'_>, order: &Order) -> Outcome<()> {
         for (level, fence) in std::mem::take(&mut self.changed) {
             let Some(run) = self.run(level, &fence).filter(|run| run.count != run.stored) else { continue };
             run.stored = run.count;
             order.put_run(ctx, level, &fence, run.count)?;
         }
-        ctx.txn()?.overlay.numbers.outlines.keep(version, self);
+        ctx.txn()?.overlay.numbers.outlines.keep(order, self);
         Ok(())
     }
 

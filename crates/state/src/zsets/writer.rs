@@ -58,7 +58,7 @@ impl Writer {
                 }
             }
             Body::Spilled(s, order) => {
-                let outline = opened(&mut self.outline, ctx, s, order)?;
+                let outline = opened(&mut self.outline, ctx, order)?;
                 match old {
                     Some(old) => outline.remove(ctx, order, &place(old, member))?,
                     None => s.count += 1,
@@ -84,7 +84,7 @@ impl Writer {
             Body::Inline(entries) => entries.retain(|e| e.member != entry.member),
             Body::Spilled(s, order) => {
                 ctx.txn()?.delete(owned(&s.key(&entry.member)));
-                opened(&mut self.outline, ctx, s, order)?.remove(ctx, order, &entry.place())?;
+                opened(&mut self.outline, ctx, order)?.remove(ctx, order, &entry.place())?;
                 s.count = s.count.saturating_sub(1);
             }
         }
@@ -126,8 +126,8 @@ impl Writer {
             return Ok(());
         }
         if self.body.len() > 0 {
-            if let (Some(outline), Body::Spilled(s, order)) = (self.outline.take(), &self.body) {
-                outline.close(ctx, order, s.home.version)?;
+            if let (Some(outline), Body::Spilled(_, order)) = (self.outline.take(), &self.body) {
+                outline.close(ctx, order)?;
             }
             self.write(ctx)?;
             return ctx.notify(event, &self.name);
@@ -162,15 +162,10 @@ impl Writer {
 }
 
 /// The outline of a set that is changed, read when it is asked for first.
-fn opened<'o>(
-    outline: &'o mut Option<Outline>,
-    ctx: &mut Ctx<'_>,
-    set: &Spilled,
-    order: &Order,
-) -> Outcome<&'o mut Outline> {
+fn opened<'o>(outline: &'o mut Option<Outline>, ctx: &mut Ctx<'_>, order: &Order) -> Outcome<&'o mut Outline> {
     Ok(match outline {
         Some(outline) => outline,
-        None => outline.insert(Outline::open(ctx, order, set.home.version)?),
+        None => outline.insert(Outline::open(ctx, order)?),
     })
 }
 
