@@ -472,3 +472,18 @@ fn a_survivor_that_missed_a_split_holds_what_the_map_says() {
     bench.pass(Duration::from_secs(2));
     assert_eq!((bench.run(OLD, "GET {a}"), bench.run(OLD, "GET {b}")), (Some(Reply::Null), Some(Reply::bulk(b"1"))));
 }
+
+#[test]
+fn a_survivor_that_missed_nothing_takes_slots_again() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.run(OLD, "SET {a} 1"), ok());
+    bench.split();
+    bench.pass(Duration::from_secs(2));
+    bench.order(&Order::Formed { shard: NEW.0 });
+    bench.pass(Duration::from_secs(2));
+    bench.order(&Order::Lose { nodes: [].into(), inherited: [OLD.0].into(), emptied: [].into() });
+    bench.pass(Duration::from_secs(2));
+    bench.order(&Order::Merge { shard: NEW.0 });
+    bench.pass(Duration::from_secs(2));
+    assert_eq!(bench.run(OLD, "GET {a}"), Some(Reply::bulk(b"1")));
+}

@@ -355,7 +355,7 @@ impl Txn<'_> {
         self.put(key, end);
     }
 
-    /// A number no other collection of this shard has or had.
+    /// A number that no collection of this shard has or had. Those that a merge brings may share theirs with one in another slot.
     pub(crate) fn allocate_version(&mut self) -> Result<u64, EngineError> {
         let version = match self.overlay.numbers.next_version {
             Some(v) => v,

@@ -111,12 +111,13 @@ pub async fn call(client: &mut SendRequest<Bytes>, method: &'static str, message
     std::future::poll_fn(|cx| client.poll_ready(cx)).await?;
     let (response, mut body) = client.send_request(request, false)?;
     body.send_data(frame(message).into(), true)?;
-    let mut reply = response.await?.into_body();
+    let (head, mut reply) = response.await?.into_parts();
     while let Some(data) = reply.data().await {
         let length = data?.len();
         reply.flow_control().release_capacity(length)?;
     }
-    let trailers = reply.trailers().await?.unwrap_or_default();
+    // A refusal comes without a body, and with its status in the head.
+    let trailers = reply.trailers().await?.unwrap_or(head.headers);
     match trailers.get("grpc-status").map(|status| status.as_bytes()) {
         Some(b"0") => Ok(()),
         _ => Err(format!("etcd refused: {trailers:?}").into()),

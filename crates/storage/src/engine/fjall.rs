@@ -65,12 +65,16 @@ const MEMTABLE_BYTES: u64 = 1024 * 1024;
 const JOURNAL_BYTES: u64 = 64 * 1024 * 1024;
 /// Open files kept by fjall.
 const MAX_OPEN_FILES: usize = 256;
-/// Runs in the first level at which an ingestion waits for compaction: each one costs every read a filter probe. A flush is a run; the tables
+/// Runs in the first level beyond which an ingestion waits for compaction: each one costs every read a filter probe. A flush is a run; the tables
 /// of a copy, which do not overlap, are one together.
-const L0_STALL_RUNS: usize = 16;
-/// Longest that one ingestion waits for compaction to catch up.
-const STALL_WAITS: u32 = 100;
-const STALL_WAIT: Duration = Duration::from_millis(100);
+const L0_FREE_RUNS: usize = 10;
+/// From so many on an ingestion fails when compaction does.
+const L0_FAILING_RUNS: usize = 16;
+/// The wait for the first run beyond those that are free, and the longest.
+const DELAY_MIN: Duration = Duration::from_millis(10);
+const DELAY_MAX: Duration = Duration::from_secs(10);
+/// How often a wait looks at the first level, should it have missed the end of a merge.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// A removal may go on down to this part (1/n) of the reserve of ingestion. Not to the end: a write that fails leaves its table behind.
 const REMOVAL_RESERVE_PART: u64 = 4;
 /// A copy leaves so many times the reserve of ingestion free: tables must be merged after it was given up.
@@ -195,17 +199,26 @@ impl FjallEngine {
 
     /// Waits while too many runs lie in the first level, so that reads stay cheap and the pile stays bounded.
     fn wait_for_compaction(&self) -> Result<(), EngineError> {
-        for _ in 0..STALL_WAITS {
-            if self.tree.first_level()?.runs < L0_STALL_RUNS {
+        let began = Instant::now();
+        loop {
+            let runs = self.tree.first_level()?.runs;
+            let left = delay(runs).saturating_sub(began.elapsed());
+            if left.is_zero() {
                 return Ok(());
             }
             self.compactor.signal();
-            if let Some(error) = self.compactor.wait_for_round(STALL_WAIT) {
-                return Err(error);
+            if let Some(error) = self.compactor.wait_for_round(left.min(LOOK_INTERVAL)) {
+                return if runs < L0_FAILING_RUNS { Ok(()) } else { Err(error) };
             }
         }
-        Ok(())
     }
+}
+
+/// How long an ingestion waits while so many runs lie in the first level. It grows by degrees, so that writers find the pace that compaction
+/// keeps: stopped at one threshold, they would stand still for all of a long merge, and longer than their requests may take.
+fn delay(runs: usize) -> Duration {
+    let excess = u32::try_from(runs.saturating_sub(L0_FREE_RUNS)).unwrap_or(u32::MAX);
+    DELAY_MIN.saturating_mul(excess.saturating_mul(excess)).min(DELAY_MAX)
 }
 
 /// Makes the engine's own place durable: fjall syncs what is in its directories, but not every entry that leads there.
@@ -525,6 +538,14 @@ fn translate_io(error: &std::io::Error) -> EngineError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn writers_are_slowed_by_degrees() {
+        assert_eq!(
+            [0, 10, 11, 16, 20, 42, usize::MAX].map(|runs| delay(runs).as_millis()),
+            [0, 0, 10, 360, 1_000, 10_000, 10_000]
+        );
+    }
 
     /// It would be met again by each process that only ended for it.
     #[test]

@@ -146,7 +146,7 @@ fn many_small_ingestions_do_not_pile_up() {
         .unwrap();
         highest = highest.max(engine.first_level_tables());
     }
-    assert!(highest <= 17, "{highest} tables in the first level");
+    assert!(highest <= 24, "{highest} tables in the first level");
     let files = std::fs::read_dir(dir.path().join("keyspaces/1/tables")).unwrap().count();
     assert!(files < 60, "{files} table files");
 }

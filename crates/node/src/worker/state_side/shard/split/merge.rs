@@ -122,6 +122,8 @@ impl<R: Clone> Shard<R> {
             self.split.merge.halt = Some(Halt::Reconcile);
             if self.pending.is_empty() && self.builder.is_none() && !self.is_settling() {
                 let batch = merge::reconcile(&self.replica.read(), number, extent.slots)?;
+                // It leaves garbage, which this leader may remember that there is none of.
+                self.overlay.clear();
                 self.log_alone(batch, Vec::new(), wall, rng, out);
             }
         }
