@@ -132,8 +132,14 @@ struct Tree {
     copied_at: Arc<Mutex<Option<Instant>>>,
     /// Every snapshot has a handle of what is inside. Locked while one is taken, and while old versions are let go.
     snapshots: Arc<Mutex<Arc<()>>>,
+    /// Versions from before merges, each with the sequence number from which on nobody reads it. A table's file is deleted by whoever
+    /// holds it last: fjall would do so under the lock that every read takes, with all that was merged while a snapshot was open.
+    merged: Arc<Mutex<Vec<(u64, Version)>>>,
     damage: Damage,
 }
+
+/// A version of the tree, whose type fjall does not name.
+type Version = Box<dyn Send>;
 
 /// The first damage that was found, for all who share it.
 #[derive(Clone, Default)]
@@ -260,6 +266,7 @@ impl Tree {
             ingesting: Arc::default(),
             copied_at: Arc::default(),
             snapshots: Arc::default(),
+            merged: Arc::default(),
             damage: Damage::default(),
         })
     }
@@ -285,8 +292,15 @@ impl Tree {
         if Arc::strong_count(&snapshots) == 1 {
             let newest = self.database.visible_seqno();
             self.keyspace.tree.get_version_history_lock().maintenance(self.keyspace.path(), newest)?;
+            drop(snapshots);
+            self.delete_merged(newest);
         }
         Ok(())
+    }
+
+    /// Deletes the tables that were merged up to a sequence number, and that fjall has let go of.
+    fn delete_merged(&self, upto: u64) {
+        self.merged.lock().retain(|(unread_from, _)| *unread_from > upto);
     }
 
     /// Deletes what a merge wrote before it failed: tables from `first` on that are not part of the tree.

@@ -184,9 +184,12 @@ impl Tree {
         let tree = &self.keyspace.tree;
         let (before, next_table) = self.damage.contained(|| Ok((tree.current_version(), tree.next_table_id())))?;
         let result = self.damage.contained(|| {
-            merge(self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc())?;
+            let watermark = self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
+            merge(watermark)?;
             let moved = tree.current_version().id() != before.id();
             if moved {
+                self.merged.lock().push((self.database.visible_seqno(), Box::new(before)));
+                self.delete_merged(watermark);
                 self.forget_old_versions()?;
             }
             Ok(if moved { Round::Progress } else { Round::Idle })
@@ -195,8 +198,6 @@ impl Tree {
             // Best effort: the next opening deletes what stays.
             let _ = self.damage.contained(|| Ok(self.remove_unfinished(next_table)?));
         }
-        // With it go the files of what was merged: under a lock, deleting them would keep readers waiting.
-        drop(before);
         result
     }
 
