@@ -21,14 +21,18 @@ const EDGES: &[(&str, &[&str])] = &[
     ("protocol", &["access", "etcd", "command", "consensus", "cluster", "stdx"]),
     ("script", &["command", "stdx"]),
     ("state", &["access", "script", "storage", "command", "etcd", "stdx"]),
-    ("node", &["access", "cluster", "consensus", "state", "storage", "command", "etcd", "stdx"]),
+    ("telemetry", &[]),
+    ("node", &["access", "cluster", "consensus", "state", "storage", "telemetry", "command", "etcd", "stdx"]),
+    ("gateway", &["access", "cluster", "node", "state", "storage", "telemetry", "command", "etcd", "stdx"]),
     (
         "server",
         &[
             "access",
             "bolt",
+            "gateway",
             "node",
             "platform",
+            "telemetry",
             "protocol",
             "storage",
             "state",
@@ -41,7 +45,22 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("workload", &["command", "etcd", "stdx"]),
     // It serves watchers as the server does, who speak in the messages of `etcd`.
-    ("sim", &["workload", "node", "protocol", "storage", "state", "cluster", "consensus", "command", "etcd", "stdx"]),
+    (
+        "sim",
+        &[
+            "workload",
+            "gateway",
+            "node",
+            "protocol",
+            "storage",
+            "state",
+            "cluster",
+            "consensus",
+            "command",
+            "etcd",
+            "stdx",
+        ],
+    ),
     // A client of Polder: it speaks the protocol and reads Redis' encodings, and knows nothing of a node. It replays an
     // append-only file with the evaluator, over a temporary engine.
     ("import", &["bolt", "protocol", "state", "storage", "command", "etcd", "stdx"]),
@@ -53,8 +72,10 @@ const EDGES: &[(&str, &[&str])] = &[
 ];
 
 /// Further edges, for tests only, and why.
-const TEST_EDGES: &[(&str, &str, &str)] =
-    &[("state", "workload", "the evaluator is compared with the reference model that judges real clusters")];
+const TEST_EDGES: &[(&str, &str, &str)] = &[
+    ("state", "workload", "the evaluator is compared with the reference model that judges real clusters"),
+    ("node", "gateway", "some scenarios read through a connection"),
+];
 
 /// Outside crates that only some may name, and why.
 const OWNERS: &[(&str, &[&str], &str)] = &[

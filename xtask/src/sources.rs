@@ -6,8 +6,21 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates that must stay free of the outside world.
-const CORE: &[&str] =
-    &["stdx", "bolt", "command", "access", "protocol", "cluster", "consensus", "storage", "script", "state", "node"];
+const CORE: &[&str] = &[
+    "stdx",
+    "bolt",
+    "command",
+    "access",
+    "protocol",
+    "cluster",
+    "consensus",
+    "storage",
+    "script",
+    "state",
+    "node",
+    "gateway",
+    "telemetry",
+];
 
 /// What gives the outside world away, and what to do instead.
 const FORBIDDEN: &[(&str, &str)] = &[

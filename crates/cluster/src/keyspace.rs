@@ -1,9 +1,10 @@
-//! Coordination keyspaces, as the cluster map tells them: each is a shard of the namespace `coordination`, with a name and with limits of
-//! its own.
+//! etcd keyspaces in the cluster map: shards with the coordination layout, each with a name and retention limits. A keyspace is created
+//! within namespace `coordination`, and becomes a namespace of its own from `Feature::Namespaces` on.
 
 use crate::SlotRange;
 use crate::level::Feature;
-use crate::map::{ClusterMap, Layout, NamespaceId, NamespaceRecord, ShardRecord};
+use crate::map::{ClusterMap, ShardRecord};
+use crate::namespace::{Layout, NamespaceId, NamespaceRecord};
 use crate::order::Refusal;
 use serde::{Deserialize, Serialize};
 use stdx::ShardId;
@@ -48,7 +49,7 @@ impl Retention {
     }
 }
 
-fn is_name(name: &str) -> bool {
+pub(crate) fn is_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len())
         && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'))
 }
@@ -75,7 +76,11 @@ impl ClusterMap {
         if name == SYSTEM_KEYSPACE && self.level.allows(Feature::SystemKeyspace) {
             return self.shards.get(&ShardId::SYSTEM.0).map(|record| (ShardId::SYSTEM, record));
         }
-        self.keyspace(name).ok().filter(|(_, record)| record.forming.is_none())
+        let of_namespace = || {
+            let (id, _) = self.namespace(name).filter(|(_, record)| record.layout == Layout::Coordination)?;
+            self.shards_of(id).next()
+        };
+        self.keyspace(name).ok().or_else(of_namespace).filter(|(_, record)| record.forming.is_none())
     }
 
     pub(crate) fn create_keyspace(&mut self, name: &str, retention: Retention) -> Result<(), Refusal> {
@@ -100,7 +105,7 @@ impl ClusterMap {
         if let Some((id, _)) = self.namespace(NAMESPACE) {
             return id;
         }
-        let id = self.namespaces.last_key_value().map_or(0, |(last, _)| last + 1);
+        let id = crate::namespace::COORDINATION_NAMESPACE;
         let record = NamespaceRecord::new(NAMESPACE, Layout::Coordination, self.largest_factor() as u8);
         self.namespaces.insert(id, record);
         id

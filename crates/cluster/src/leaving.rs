@@ -1,6 +1,7 @@
 //! Whether the cluster can do without a node.
 
-use crate::map::{ClusterMap, NamespaceId};
+use crate::map::ClusterMap;
+use crate::namespace::NamespaceId;
 use crate::order::Refusal;
 use std::collections::BTreeSet;
 

@@ -41,6 +41,10 @@ pub enum Feature {
     SystemGrows = 8,
     /// The system shard holds the map and the users as a coordination keyspace. Who does not know it would find neither.
     SystemKeyspace = 9,
+    /// Namespaces besides the built-in ones, and ACL rules that grant them. An earlier release could not decode such users.
+    Namespaces = 10,
+    /// Session, bounded and eventual reads. An earlier release could not decode them when they are forwarded.
+    ReadConsistency = 11,
 }
 
 impl Feature {
@@ -61,6 +65,8 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Residency, "namespaces can be kept in regions"),
     (Feature::SystemGrows, "the system shard grows with the cluster"),
     (Feature::SystemKeyspace, "the cluster map can be read and watched as a keyspace"),
+    (Feature::Namespaces, "namespaces can be created and granted to users"),
+    (Feature::ReadConsistency, "reads can choose their consistency level"),
 ];
 
 impl Level {
@@ -122,6 +128,14 @@ impl ClusterMap {
             Order::Lose { emptied, .. } if !emptied.is_empty() => Feature::Keyspaces,
             Order::Merge { .. } => Feature::Merges,
             Order::Reside { .. } => Feature::Residency,
+            Order::CreateNamespace { settings, .. } | Order::SetNamespace { settings, .. }
+                if settings.consistency.is_some() =>
+            {
+                Feature::ReadConsistency
+            }
+            Order::CreateNamespace { .. } | Order::SetNamespace { .. } | Order::DeleteNamespace { .. } => {
+                Feature::Namespaces
+            }
             _ => return Ok(()),
         };
         if self.level.allows(needed) { Ok(()) } else { Err(Refusal::NotYet(needed)) }

@@ -23,6 +23,7 @@ mod level;
 mod map;
 mod merge;
 mod message;
+mod namespace;
 mod order;
 pub mod placement;
 pub mod recovery;
@@ -36,18 +37,16 @@ pub mod upgrade;
 pub mod vitals;
 
 pub use admission::{Admission, Applicant, Invitation, TOKEN_SECRET_BYTES, Token};
-pub use command::{SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
+pub use command::{Consistency, SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
 pub use identity::{CLOCKS_APART_MAX, Doubt, Life, Skew, believe};
 pub use keyspace::{DEFAULT_KEYSPACE, Retention, SYSTEM_KEYSPACE};
 pub use level::{Feature, Level, Rise};
-pub use map::{
-    ClusterMap, Forming, Layout, NamespaceId, NamespaceRecord, NodeRecord, Retired, SHARDS_DEFAULT, SHARDS_MAX,
-    ShardRecord, bootstrap,
-};
+pub use map::{ClusterMap, Forming, NodeRecord, Retired, SHARDS_DEFAULT, SHARDS_MAX, ShardRecord, bootstrap};
 pub use merge::Merging;
 pub use message::{
     Changes, Fitness, ForwardedReply, Pause, PeerMessage, Publication, Request, SnapshotChunk, SnapshotId, Unblock,
 };
+pub use namespace::{CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Layout, NamespaceId, NamespaceRecord, NamespaceSettings};
 pub use order::{NODES_MAX, Order, REPLICAS_MAX, Refusal, carry_out};
 pub use refused::Refused;
 pub use vitals::Vitals;

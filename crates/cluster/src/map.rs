@@ -4,6 +4,7 @@ use crate::admission::{Admission, is_zero};
 use crate::keyspace::Retention;
 use crate::level::{Level, Rise};
 use crate::merge::Merging;
+use crate::namespace::{Layout, NamespaceId, NamespaceRecord};
 use crate::placement::Decided;
 use crate::scaling::Policy;
 use crate::unknown::Unknown;
@@ -77,43 +78,6 @@ impl NodeRecord {
     /// Every address.
     pub fn addresses(&self) -> impl Iterator<Item = &str> {
         [&self.peer, &self.redis, &self.redis_cluster, &self.http, &self.etcd].into_iter().map(String::as_str)
-    }
-}
-
-/// Number of a namespace.
-pub type NamespaceId = u32;
-
-/// How a namespace lays its keys out.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Layout {
-    /// One shard holds everything: SELECT, MULTI and multi-key commands over any keys.
-    Colocated,
-    /// 16,384 slots over many shards, the Redis Cluster model.
-    Sharded,
-    /// The cluster's own records.
-    System,
-    /// Keyspaces of etcd's kind, each a shard of its own.
-    Coordination,
-}
-
-/// The unit of policy.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct NamespaceRecord {
-    /// Its name.
-    pub name: String,
-    /// Its layout.
-    pub layout: Layout,
-    /// How many replicas each of its shards should have.
-    pub replication_factor: u8,
-    /// Only nodes of these regions are given replicas; without any, all are.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub regions: BTreeSet<String>,
-}
-
-impl NamespaceRecord {
-    pub(crate) fn new(name: &str, layout: Layout, replication_factor: u8) -> NamespaceRecord {
-        NamespaceRecord { name: name.into(), layout, replication_factor, regions: BTreeSet::new() }
     }
 }
 
@@ -270,6 +234,9 @@ pub struct ClusterMap {
     /// The latest steps of placement, by the version that each led to.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub decided: BTreeMap<u64, Decided>,
+    /// What each node adds to a namespace's port, so that nodes on one host do not collide. Assigned once a namespace has a port.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub port_offsets: BTreeMap<u64, u16>,
     /// What a later version wrote and this one has no field for.
     #[serde(skip)]
     pub(crate) unknown: Unknown,
@@ -340,9 +307,14 @@ impl ClusterMap {
 
     /// A number that no shard and no merge has had.
     pub(crate) fn next_number(&mut self) -> u32 {
-        let number = self.shards.last_key_value().map_or(0, |(last, _)| last + 1).max(self.next_shard);
+        let number = self.peek_number();
         self.next_shard = number + 1;
         number
+    }
+
+    /// The number that `next_number` returns next.
+    pub(crate) fn peek_number(&self) -> u32 {
+        self.shards.last_key_value().map_or(0, |(last, _)| last + 1).max(self.next_shard)
     }
 
     /// Takes a shard off the map whose slots another one has.
@@ -376,6 +348,12 @@ pub const SHARDS_DEFAULT: u16 = 16;
 /// The most shards of a namespace: four slots each.
 pub const SHARDS_MAX: u16 = SLOT_COUNT / 4;
 
+/// Divides all slots into `count` ranges of nearly equal size.
+pub(crate) fn even_slots(count: u16) -> impl Iterator<Item = SlotRange> {
+    let first_slot = move |i: u16| (u32::from(i) * u32::from(SLOT_COUNT) / u32::from(count)) as u16;
+    (0..count).map(move |i| SlotRange { start: first_slot(i), end: first_slot(i + 1) - 1 })
+}
+
 /// The map of a new cluster of `nodes`: the system shard, namespace `default` (co-located, one shard), namespace
 /// `cluster` (sharded over `sharded`, at least one and at most `SHARDS_MAX`) and namespace `coordination` (one keyspace), replicas and preferred leaders spread round-robin. A pure function, so that every node
 /// of a statically configured cluster starts from the same map. Its level is the latest one.
@@ -392,9 +370,7 @@ pub fn bootstrap(nodes: BTreeMap<u64, NodeRecord>, sharded: u16) -> ClusterMap {
     };
     let all = SlotRange::ALL;
     let mut shards = BTreeMap::from([(0, record(0, all, 0)), (1, record(1, all, 0))]);
-    let first_slot = |i: u16| (u32::from(i) * u32::from(SLOT_COUNT) / u32::from(sharded)) as u16;
-    for i in 0..sharded {
-        let slots = SlotRange { start: first_slot(i), end: first_slot(i + 1) - 1 };
+    for (i, slots) in (0..sharded).zip(even_slots(sharded)) {
         shards.insert(u32::from(i) + 2, record(2, slots, usize::from(i) % ids.len()));
     }
     shards.insert(u32::from(sharded) + 2, record(3, all, 0));

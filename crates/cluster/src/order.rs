@@ -9,6 +9,7 @@ use crate::admission::{Invitation, Token};
 use crate::keyspace::Retention;
 use crate::level::Level;
 use crate::map::{ClusterMap, NodeRecord, ShardRecord};
+use crate::namespace::{Layout, NamespaceRecord, NamespaceSettings};
 use crate::refused::Refused;
 use crate::scaling::Policy;
 use bytes::Bytes;
@@ -156,6 +157,31 @@ pub enum Order {
         /// The keyspace.
         name: String,
     },
+    /// Creates a namespace. It serves once its shards have elected leaders (`ClusterMap::is_ready`).
+    CreateNamespace {
+        /// Its name.
+        name: String,
+        /// Its layout.
+        layout: Layout,
+        /// The number of shards, for the sharded layout.
+        #[serde(default)]
+        shards: Option<u16>,
+        /// Its policy.
+        #[serde(default)]
+        settings: NamespaceSettings,
+    },
+    /// Changes the policy of a namespace.
+    SetNamespace {
+        /// The namespace.
+        name: String,
+        /// What changes.
+        settings: NamespaceSettings,
+    },
+    /// Deletes a namespace with all its data.
+    DeleteNamespace {
+        /// The namespace.
+        name: String,
+    },
     /// The replicas of a namespace shall be on nodes of these regions; without any, anywhere.
     Reside {
         /// The namespace.
@@ -296,6 +322,11 @@ impl ClusterMap {
             Order::CreateKeyspace { name, retention } => map.create_keyspace(name, *retention)?,
             Order::LimitKeyspace { name, retention } => map.limit_keyspace(name, *retention)?,
             Order::DeleteKeyspace { name } => map.delete_keyspace(name)?,
+            Order::CreateNamespace { name, layout, shards, settings } => {
+                map.create_namespace(name, *layout, *shards, settings)?
+            }
+            Order::SetNamespace { name, settings } => map.set_namespace(name, settings)?,
+            Order::DeleteNamespace { name } => map.delete_namespace(name)?,
             Order::Reside { namespace, regions } => map.reside(namespace, regions)?,
             Order::Lose { nodes, inherited, emptied } => map.lose(nodes, inherited, emptied)?,
             Order::Pause => map.placement_paused = true,
@@ -314,6 +345,7 @@ impl ClusterMap {
             }
         }
         map.settle_level();
+        map.settle_namespaces(self);
         if map == *self {
             return Ok(None);
         }
@@ -377,13 +409,13 @@ impl ClusterMap {
     }
 
     fn reside(&mut self, name: &str, regions: &BTreeSet<String>) -> Result<(), Refusal> {
-        let found = self.namespaces.iter_mut().find(|(_, namespace)| namespace.name == name);
-        let (&id, namespace) = found.ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
-        namespace.regions.clone_from(regions);
-        let replicas = namespace.replication_factor;
-        let nodes = self.holders(id).count();
-        if !regions.is_empty() && nodes < usize::from(replicas) {
-            return Err(Refusal::TooFewInRegions { nodes, replicas });
+        self.namespace(name).ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
+        self.namespaces.values_mut().filter(|n| is_meant(n, name)).for_each(|n| n.regions.clone_from(regions));
+        for (id, namespace) in self.namespaces.iter().filter(|(_, n)| is_meant(n, name) && !regions.is_empty()) {
+            let (nodes, replicas) = (self.holders(*id).count(), namespace.replication_factor);
+            if nodes < usize::from(replicas) {
+                return Err(Refusal::TooFewInRegions { nodes, replicas });
+            }
         }
         Ok(())
     }
@@ -397,7 +429,7 @@ impl ClusterMap {
             return Err(Refusal::TooFewNodes { left, replicas: usize::from(replicas) });
         }
         let mut wanted =
-            self.namespaces.values_mut().filter(|n| namespace.is_none_or(|name| n.name == name)).peekable();
+            self.namespaces.values_mut().filter(|n| namespace.is_none_or(|name| is_meant(n, name))).peekable();
         if let (Some(name), None) = (namespace, wanted.peek()) {
             return Err(Refusal::NoNamespace(name.to_owned()));
         }
@@ -414,6 +446,11 @@ impl ClusterMap {
     pub fn largest_factor(&self) -> usize {
         self.namespaces.values().map(|n| usize::from(n.replication_factor)).max().unwrap_or(1)
     }
+}
+
+/// Whether `Replicate` or `Reside` with this name applies to a namespace. For them `coordination` stands for all etcd keyspaces.
+fn is_meant(namespace: &NamespaceRecord, name: &str) -> bool {
+    namespace.name == name || (name == "coordination" && namespace.layout == Layout::Coordination)
 }
 
 fn record(map: &mut ClusterMap, shard: u32) -> Result<&mut ShardRecord, Refusal> {

@@ -36,7 +36,8 @@ pub use split::{Load, Measured};
 pub use step::{Decided, Step};
 
 use crate::level::Feature;
-use crate::map::{ClusterMap, Layout, NamespaceId, ShardRecord};
+use crate::map::{ClusterMap, ShardRecord};
+use crate::namespace::{Layout, NamespaceId};
 use crate::order::Order;
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -209,7 +210,7 @@ struct Planner<'a> {
     map: &'a ClusterMap,
     seen: Seen<'a>,
     rules: &'a Rules,
-    /// Replicas by node and namespace, with what is planned.
+    /// Replicas by node and pool (`ClusterMap::pool`), with what is planned.
     load: BTreeMap<(u64, NamespaceId), usize>,
     /// Nodes that may be given replicas.
     usable: BTreeSet<u64>,
@@ -219,7 +220,7 @@ impl<'a> Planner<'a> {
     fn new(map: &'a ClusterMap, seen: Seen<'a>, rules: &'a Rules) -> Planner<'a> {
         let mut load = BTreeMap::new();
         for shard in map.shards.values() {
-            shard.replicas.iter().for_each(|node| *load.entry((*node, shard.namespace)).or_default() += 1);
+            shard.replicas.iter().for_each(|node| *load.entry((*node, map.pool(shard.namespace))).or_default() += 1);
         }
         Planner { map, seen, rules, load, usable: usable(map, seen) }
     }
@@ -349,9 +350,10 @@ impl<'a> Planner<'a> {
     fn lead(&self) -> Option<Step> {
         let mut leads: BTreeMap<(NamespaceId, u64), usize> = BTreeMap::new();
         for (namespace, first) in self.map.shards.values().filter_map(|s| Some((s.namespace, *s.replicas.first()?))) {
-            *leads.entry((namespace, first)).or_default() += 1;
+            *leads.entry((self.map.pool(namespace), first)).or_default() += 1;
         }
-        let led = |shard: &ShardRecord, node: u64| leads.get(&(shard.namespace, node)).copied().unwrap_or(0);
+        let led =
+            |shard: &ShardRecord, node: u64| leads.get(&(self.map.pool(shard.namespace), node)).copied().unwrap_or(0);
         let turn = |(id, shard): (&u32, &ShardRecord)| {
             let first = *shard.replicas.first()?;
             let able = shard.replicas.iter().copied().filter(|n| self.usable.contains(n));
@@ -394,7 +396,7 @@ impl<'a> Planner<'a> {
     }
 
     fn held(&self, namespace: NamespaceId, node: u64) -> usize {
-        self.load.get(&(node, namespace)).copied().unwrap_or(0)
+        self.load.get(&(node, self.map.pool(namespace))).copied().unwrap_or(0)
     }
 
     /// How many of `nodes` are in the zone of `node`; nodes without a zone share none.
@@ -406,10 +408,10 @@ impl<'a> Planner<'a> {
 
     fn step(&mut self, id: u32, shard: &ShardRecord, replicas: Vec<u64>, reason: String) -> Step {
         for node in shard.replicas.iter().filter(|n| !replicas.contains(n)) {
-            self.load.entry((*node, shard.namespace)).and_modify(|n| *n -= 1);
+            self.load.entry((*node, self.map.pool(shard.namespace))).and_modify(|n| *n -= 1);
         }
         for node in replicas.iter().filter(|n| !shard.replicas.contains(n)) {
-            *self.load.entry((*node, shard.namespace)).or_default() += 1;
+            *self.load.entry((*node, self.map.pool(shard.namespace))).or_default() += 1;
         }
         place(id, shard, replicas, reason)
     }

@@ -9,7 +9,8 @@
 //! Until a shard is formed the old one has all slots on the map, and everybody asks it. Which of the two serves a slot is not decided
 //! here but in the log of the old one.
 
-use crate::map::{ClusterMap, Forming, Layout, SHARDS_MAX, ShardRecord};
+use crate::map::{ClusterMap, Forming, SHARDS_MAX, ShardRecord};
+use crate::namespace::Layout;
 use crate::order::Refusal;
 use crate::{Slot, SlotRange};
 

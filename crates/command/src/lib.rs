@@ -14,6 +14,7 @@
 //! no key longer than [`MAX_KEY_BYTES`], and no pattern longer than [`MAX_PATTERN_BYTES`]. Not here: evaluation (crate `state`).
 
 mod auth;
+mod consistency;
 mod coordinate;
 pub mod double;
 mod error;
@@ -29,6 +30,7 @@ mod tests;
 mod work;
 
 pub use auth::{Auth, Right};
+pub use consistency::{Consistency, InvalidConsistency};
 pub use coordinate::Coordinate;
 pub use error::{Fault, Retry};
 pub use keys::{InvalidKeys, KeyUse, Keys, Positions};

@@ -18,14 +18,14 @@
 mod backlog;
 mod boot;
 mod dispatch;
-pub mod gateway;
+
 pub mod hosting;
 pub mod io;
 mod liveness;
 mod patience;
-pub mod pubsub;
+
 mod shared;
-pub mod tracking;
+mod users;
 mod uses;
 pub mod watch;
 mod worker;
@@ -38,6 +38,8 @@ pub use patience::{Ended, Patience};
 pub use shared::{Extent, Local, RouteTable, ShardHandle, Shared};
 pub use state::coordination::Limits as CoordinationLimits;
 pub use state::{Backlog, Budget, Policy, ScriptLimits};
+pub use users::KnownUsers;
+pub use uses::Uses;
 pub use worker::{
     CHECK, CheckConfig, ConsensusConfig, ConsensusSide, Copied, CopyTask, Loan, MIDDLE, Placement, ReplicaBoot,
     Returned, SURVEY, SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide, TransferConfig,

@@ -7,8 +7,8 @@ mod vitals;
 
 pub use vitals::{Health, LogTimes};
 
-use crate::gateway::{Histogram, KnownUsers};
 use crate::shared::Shared;
+use crate::users::KnownUsers;
 use access::Users;
 use cluster::{ClusterMap, Fitness, PeerMessage, Vitals};
 use judge::Judge;
@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
+use telemetry::Histogram;
 
 /// Every so many exchanges the complete list of led shards is sent, in case a change was lost.
 const FULL_EVERY: u64 = 10;

@@ -190,7 +190,8 @@ impl ShardHandle {
     }
 
     /// What it is asked here.
-    pub(crate) fn uses(&self) -> &Uses {
+    #[must_use]
+    pub fn uses(&self) -> &Uses {
         &self.uses
     }
 

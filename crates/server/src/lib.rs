@@ -15,32 +15,33 @@
 //!
 //! Not here: what a command means, who leads, what is durable (`node` and below).
 
-mod client;
+mod admin;
+mod bootstrap;
 mod clock;
 pub mod config;
-mod connect;
+
 mod datadir;
-mod disk;
+
 mod error;
 mod etcd;
-mod founding;
-mod hosting;
-mod http;
+
 mod inbox;
-mod level;
+mod link;
+mod logging;
 mod mailbox;
+mod net;
 mod node;
 mod peer;
 mod redundancy;
+mod resp;
 mod server;
-mod telemetry;
 mod worker;
 
 /// What `GET /cluster/map` answers, and what is decided from it, for programs that steer a cluster from outside.
 pub use cluster::{
     ClusterMap, Level, Order, Retention, SLOT_COUNT, placement::MERGE_BYTES_MAX, recovery, scaling, upgrade,
 };
-pub use connect::{ConnectError, connect_blocking};
 pub use datadir::{create_private_dir, make_private};
 pub use error::StartError;
+pub use net::{ConnectError, connect_blocking};
 pub use server::{Server, run};

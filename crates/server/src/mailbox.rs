@@ -3,12 +3,12 @@
 //! A worker answers many requests of many connections in one round. It puts each answer into the connection's mailbox and
 //! wakes each connection once, when the round is over: a wake costs more than an answer.
 
-use crate::peer::Peers;
+use crate::link::Peers;
 use cluster::{PeerMessage, Unblock};
 use command::Reply;
-pub use node::gateway::Answer;
-use node::gateway::Closer;
-use node::pubsub::{PushLimits, Pushes};
+pub use gateway::Answer;
+use gateway::Closer;
+use gateway::pubsub::{PushLimits, Pushes};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

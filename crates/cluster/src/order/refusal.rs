@@ -5,6 +5,7 @@ use crate::SlotRange;
 use crate::keyspace::{KEYSPACES_MAX, NAME_BYTES_MAX};
 use crate::level::{Feature, Level};
 use crate::map::SHARDS_MAX;
+use crate::namespace::{CLUSTER_SHARDS_MAX, NAMESPACES_MAX};
 
 /// Why an order is not carried out. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -29,6 +30,35 @@ pub enum Refusal {
     /// There is no such namespace.
     #[error("there is no namespace {0:?}")]
     NoNamespace(String),
+    /// The name of a namespace appears in logins, headers and tokens.
+    #[error("{0:?} cannot name a namespace: write 1 to {NAME_BYTES_MAX} lower-case letters, digits, - and _")]
+    NamespaceName(String),
+    /// The name is taken.
+    #[error("there is a namespace {0:?} already")]
+    NamespaceExists(String),
+    /// The standard ports serve it.
+    #[error("namespace {0:?} is built in, and cannot be deleted")]
+    BuiltIn(String),
+    /// Only the cluster's own namespace has that layout, and no client uses it.
+    #[error("the system layout is the cluster's own: it cannot be created, nor given a port or a consistency level")]
+    SystemLayout,
+    /// The number does not suit the layout.
+    #[error("{0} shards are not possible: the sharded layout has 1 to {SHARDS_MAX}, and the others have one")]
+    ShardCount(u16),
+    /// The cluster map would grow too large.
+    #[error("a cluster has at most {NAMESPACES_MAX} namespaces, with {CLUSTER_SHARDS_MAX} shards together")]
+    TooManyNamespaces,
+    /// A namespace's port collides on some host.
+    #[error("{address} is in use by {by}; choose another port (nodes that share a host take consecutive ones)")]
+    PortTaken {
+        /// The host and port.
+        address: String,
+        /// The node or namespace that has it.
+        by: String,
+    },
+    /// A node's offset takes the port beyond 65535.
+    #[error("port {0} is too high: nodes that share a host take consecutive ports")]
+    PortRange(u16),
     /// Another node is reached there.
     #[error("{address} is an address of node {node}")]
     AddressTaken {

@@ -4,7 +4,8 @@
 
 use super::{Load, Planner, Rules, Step};
 use crate::level::Feature;
-use crate::map::{Layout, NamespaceId, ShardRecord};
+use crate::map::ShardRecord;
+use crate::namespace::{Layout, NamespaceId};
 use crate::order::Order;
 use stdx::ShardId;
 
@@ -37,7 +38,8 @@ impl Planner<'_> {
     /// The neighbours with the fewest slots come first: splits are undone from the last one back.
     fn merge_in(&self, namespace: NamespaceId) -> Option<Step> {
         let mut shards: Vec<_> = self.map.shards_of(namespace).collect();
-        if shards.len() <= self.map.founded().filter(|(_, of, _)| *of == namespace).count() {
+        let bootstrapped = self.map.founded().filter(|(_, of, _)| *of == namespace).count();
+        if shards.len() <= bootstrapped.max(usize::from(self.map.namespaces.get(&namespace)?.initial_shards)) {
             return None;
         }
         shards.sort_by_key(|(_, shard)| shard.slots.start);

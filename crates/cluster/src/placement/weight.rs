@@ -4,7 +4,8 @@
 //! This comes to an end by itself: each exchange closes at least a quarter of the gap between the two, and small gaps are left.
 
 use super::{Load, Planner, Step, led_by, place, swapped};
-use crate::map::{Layout, NamespaceId, ShardRecord};
+use crate::map::ShardRecord;
+use crate::namespace::{Layout, NamespaceId};
 
 /// A gap is left alone that is less than one part in so many of what the heavier node has.
 const TOLERATED_ONE_IN: u64 = 5;

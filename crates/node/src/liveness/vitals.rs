@@ -1,13 +1,13 @@
 //! What this node measures of itself and of its way to the others, and what follows from that and from what they say.
 
 use super::{Liveness, LivenessOutput, Peer};
-use crate::gateway::Histogram;
 use cluster::vitals::{Sign, Trouble, signs};
 use cluster::{Fitness, Vitals};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId};
+use telemetry::Histogram;
 
 /// What the logs of this node did since the last tick.
 #[derive(Clone, Copy, Debug, Default)]

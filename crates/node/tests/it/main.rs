@@ -19,6 +19,6 @@ mod room;
 mod scripts;
 mod split;
 mod time;
-mod turns;
+
 mod unreadable;
 mod waits;

@@ -149,7 +149,7 @@ fn only_the_worker_looks_at_every_key() {
     assert_eq!(bench.commit(), "set k 1=Ok(Simple(\"OK\"))");
     let read = |line: &str| {
         let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes()));
-        node::gateway::read(&bench.handle, &Command::parse(words.collect()).unwrap(), 0, 2, false, BEGIN, WALL)
+        gateway::read(&bench.handle, &Command::parse(words.collect()).unwrap(), 0, 2, false, BEGIN, WALL)
     };
     assert_eq!((read("get k"), read("keys *")), (Some(Reply::bulk(b"1")), None));
     assert_eq!(bench.ask("keys *"), "keys *=Ok(Array([Bulk(b\"k\")]))");

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cluster::{Order, Request, Slot, SlotRange, slot_of};
 use command::{Command, Fault, Reply, SessionId, Work};
 use consensus::{Entry, EntryKind, Role};
-use node::gateway::{Action, Context, Facts, Gateway, Port, Session, Settings, read};
+use gateway::{Action, Context, Facts, Gateway, Port, Session, Settings, read};
 use node::hosting::{Host, adopt};
 use node::{CheckConfig, ConsensusInput, MIDDLE, RouteTable, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::collections::{BTreeMap, VecDeque};

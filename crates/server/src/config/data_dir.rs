@@ -1,7 +1,6 @@
 //! The setting `data_dir`: expansion of `~`, and whether the directory can be used.
 
 use super::error::{Origin, Report};
-use crate::datadir;
 use std::path::{Path, PathBuf};
 
 /// Why a leading `~` has no expansion. Displayed as the end of a sentence that begins with the path.
@@ -30,7 +29,7 @@ pub fn expand_home(path: &Path, home: Option<&Path>) -> Result<PathBuf, HomeErro
 
 /// Whether a node has run in this directory: it creates its engine only as a member of a cluster.
 pub(super) fn has_data(path: &Path) -> bool {
-    path.join(datadir::ENGINE).is_dir()
+    path.join(super::ENGINE_DIRECTORY).is_dir()
 }
 
 /// The path is what was meant, and it or the nearest directory above it that exists can be written. Nothing is created.

@@ -60,6 +60,9 @@ use stdx::NodeId;
 /// The default port of `listen.peer`.
 pub const PEER_PORT: u16 = 8379;
 
+/// The engine's directory within `data_dir`. It exists once the node has run.
+pub(crate) const ENGINE_DIRECTORY: &str = "engine";
+
 /// Everything a node is told from outside, checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {

@@ -3,12 +3,12 @@
 use super::auth::unexpired;
 use super::header::Headed;
 use super::port::{Port, addressed};
-use super::ranges;
 use super::status::{internal, is_refusal, no_keyspace, of, of_fault, of_text};
 use super::watch::Watching;
 use crate::clock;
 use crate::mailbox::{Answer, Mailbox, Waiter, Wakes};
 use crate::node::Node;
+use crate::node::ranges;
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use cluster::{DEFAULT_KEYSPACE, Request, ShardRecord};

@@ -4,17 +4,15 @@ use super::authority;
 use super::intake::PATIENCE;
 use super::rpc::Service;
 use super::streams::Streams;
-use crate::client::told;
+use crate::net::{Listener, Stream, told, until};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use std::pin::pin;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
 
-/// Pause after a failed accept: the usual cause is that the process has too many files open.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+use std::time::Duration;
+
+use tokio::sync::watch;
+
 /// Calls under way on one connection. Clients share one, and those that wait for a lock must not keep others from giving it back.
 const STREAMS_MAX: u32 = 65_536;
 /// Bytes that a client may send before they are read. Of small messages h2 lets half as many wait, each taken for 256,
@@ -27,36 +25,14 @@ const ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the head of an HTTP/1 request may take.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves until `stop` says so. Of more than `connections_max` clients the last ones wait to be accepted.
-pub async fn serve(listener: TcpListener, service: Service, connections_max: usize, mut stop: watch::Receiver<bool>) {
-    let room = Arc::new(Semaphore::new(connections_max));
-    loop {
-        let Ok(permit) = room.clone().acquire_owned().await else { return };
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = told(&mut stop) => return,
-        };
-        match accepted {
-            Ok((stream, _)) => {
-                let connection = connection(stream, service.clone(), stop.clone());
-                tokio::spawn(async move {
-                    connection.await;
-                    drop(permit);
-                });
-            }
-            Err(error) => {
-                tracing::warn!(%error, "a client could not be accepted");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
-    }
+/// Serves until `stop` is set. Clients beyond `connections_max` wait to be accepted.
+pub async fn serve(listener: Listener, service: Service, connections_max: usize, stop: watch::Receiver<bool>) {
+    let accepting = listener.serve(connections_max, |stream| connection(stream, service.clone(), stop.clone()));
+    until(stop.clone(), accepting).await;
 }
 
-async fn connection(stream: TcpStream, service: Service, mut stop: watch::Receiver<bool>) {
-    // Answers are written whole: waiting for more to send would only delay them.
-    if stream.set_nodelay(true).is_err() {
-        return;
-    }
+async fn connection(stream: Stream, service: Service, mut stop: watch::Receiver<bool>) {
+    let client = stream.remote_addr();
     // The limits below begin only when it is known which of them apply.
     let mut stream = authority::Connection::new(stream);
     tokio::select! {
@@ -85,6 +61,6 @@ async fn connection(stream: TcpStream, service: Service, mut stop: watch::Receiv
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "a connection of the etcd port ended");
+        tracing::debug!(%client, %error, "a connection of the etcd port ended");
     }
 }

@@ -2,12 +2,12 @@
 
 use super::metrics::Page;
 use crate::clock;
-use node::gateway::Histogram;
 use parking_lot::Mutex;
 use std::array;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use stdx::Mono;
+use telemetry::Histogram;
 use tonic::{Code, Status};
 
 /// Codes of gRPC, by their numbers.

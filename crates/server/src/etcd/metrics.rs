@@ -7,9 +7,9 @@ use crate::node::Node;
 use axum::response::{IntoResponse, Response};
 use command::Coordinate;
 use etcd::etcdserverpb::StatusResponse;
-use node::gateway::Histogram;
 use std::fmt::{Display, Write as _};
 use std::sync::atomic::Ordering::Relaxed;
+use telemetry::Histogram;
 
 /// Times below so many nanoseconds are not told apart.
 const BUCKET_NANOS_MIN: u64 = 100_000;

@@ -32,7 +32,7 @@ mod maintenance;
 mod meter;
 mod metrics;
 mod port;
-pub mod ranges;
+
 mod rpc;
 mod snapshot;
 mod status;
@@ -40,6 +40,7 @@ mod streams;
 mod unary;
 mod watch;
 
+use crate::net::Listener;
 use crate::node::Node;
 use auth::{root, user};
 use axum::Router;
@@ -47,7 +48,6 @@ use axum::routing::get;
 use port::Port;
 use rpc::{Methods, Service};
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use tokio::sync::watch::Receiver;
 
 /// The version of etcd whose API this is. Clients turn features on by it.
@@ -56,7 +56,7 @@ const VERSION: &str = "3.5.13";
 const CLUSTER_VERSION: &str = "3.5.0";
 
 /// Serves until `stop` says so, and then what is under way.
-pub async fn serve(node: Arc<Node>, listener: TcpListener, stop: Receiver<bool>) {
+pub async fn serve(node: Arc<Node>, listener: Listener, stop: Receiver<bool>) {
     let connections_max = node.config.limits.max_etcd_clients;
     connections::serve(listener, service(&Arc::new(Port::new(node))), connections_max, stop).await;
 }

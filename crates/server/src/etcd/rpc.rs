@@ -15,7 +15,7 @@ use super::meter::Handling;
 use super::port::Port;
 use super::status::internal;
 use super::unary::{self, Outgoing};
-use crate::http::Guard;
+use crate::net::Guard;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;

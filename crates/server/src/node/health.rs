@@ -1,8 +1,8 @@
 //! How nodes are, and how that is known: what the logs here take, and the state of each node with its evidence.
 
+use super::{HEADROOM_MIN_BYTES, STALL_LIMIT};
 use super::{Node, WorkerInbox};
 use crate::clock;
-use crate::worker::{HEADROOM_MIN_BYTES, STALL_LIMIT};
 use cluster::Fitness;
 use cluster::placement::{Disk, Survey};
 use cluster::vitals::{Sign, Trouble};

@@ -2,13 +2,26 @@
 
 use crate::inbox::{Admission, Hurry, Inbox};
 use crate::mailbox::Waiter;
-use crate::worker::Step;
 use node::{ConsensusInput, StateInput};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{OnceLock, Weak};
+use std::time::Duration;
 
 /// Raft messages that may wait for one worker. Beyond it they are dropped, which Raft tolerates as loss.
 const RAFT_QUEUE_MAX: usize = 16_384;
+
+/// A write or sync of the log that takes longer means a disk that stalls: leaderships are better held by others. Longer than
+/// an ordinary disk ever takes, shorter than a request's time-out.
+pub const STALL_LIMIT: Duration = Duration::from_secs(2);
+
+/// Room for entries below which proposals are refused, before the log itself has to refuse.
+pub const HEADROOM_MIN_BYTES: u64 = 32 * 1024 * 1024;
+
+/// Something that a sender may step.
+pub trait Step: Send + Sync {
+    /// Handles what is due, unless somebody else does.
+    fn step(&self);
+}
 
 /// The queues of one worker.
 pub struct WorkerInbox {

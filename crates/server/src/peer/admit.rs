@@ -1,8 +1,8 @@
 //! Whether whoever introduces itself on the peer port is spoken with: members that are who they say they are, and those whom the cluster
 //! lets in.
 
+use crate::bootstrap::ASK_LIMIT;
 use crate::clock;
-use crate::founding::ASK_LIMIT;
 use crate::node::Node;
 use cluster::{Applicant, Doubt, Life, NodeRecord, Refused, Skew, believe};
 use command::Fault;

@@ -1,11 +1,11 @@
 //! The connection this node makes to a peer: keeps it standing and writes what is in the peer's queue.
 
-use super::outbox::Outbox;
-use super::wire::{WRITE_LIMIT, Wire};
-use super::{LinkError, RetryLog, handshake};
+use crate::bootstrap::doubt_limit;
 use crate::clock;
-use crate::connect::{ConnectError, connect};
-use crate::founding::doubt_limit;
+use crate::link::Outbox;
+use crate::link::{LinkError, RetryLog, handshake};
+use crate::link::{WRITE_LIMIT, Wire};
+use crate::net::{ConnectError, connect};
 use crate::node::{End, Node};
 use bytes::BytesMut;
 use cluster::NodeRecord;

@@ -1,11 +1,11 @@
 //! The connections that peers make to this node: what they say is decoded and routed.
 
 use super::admit::{Verdict, judge};
-use super::health::{PeerEvent, dead_host_timeout, detect_dead_host, is_dead_host};
 use super::route::Router;
-use super::{LinkError, Refusals, read_hello, warn_of_clock};
-use crate::client::told;
 use crate::clock;
+use crate::link::health::{PeerEvent, dead_host_timeout, detect_dead_host, is_dead_host};
+use crate::link::{LinkError, read_hello, warn_of_clock};
+use crate::net::{Listener, Stream};
 use crate::node::Node;
 use bytes::BytesMut;
 use cluster::{Life, PeerMessage};
@@ -16,11 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{oneshot, watch};
 
-/// Pause after a failed accept.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+use tokio::sync::oneshot;
+
+/// At most one line in so long about links that were refused.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Connections on the peer port at a time, introduced or not: four from every node of a large cluster.
 const CONNECTIONS_MAX: usize = 256;
 /// Bytes read at once. They are copied into a buffer of the size that arrived, because entries are kept as slices of it:
@@ -47,37 +48,27 @@ impl Latest {
     }
 }
 
-/// Accepts peers until `stop` says so.
-pub async fn listen(node: Arc<Node>, listener: TcpListener, hello: Hello, mut stop: watch::Receiver<bool>) {
+/// Accepts peers until the task is dropped.
+pub async fn listen(node: Arc<Node>, listener: Listener, hello: Hello) {
     let refusals = Arc::new(Refusals::default());
     let latest = Arc::new(Latest::default());
-    let places = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS_MAX));
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = told(&mut stop) => return,
-        };
-        let Ok((stream, from)) = accepted else {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
-        let Ok(place) = places.clone().try_acquire_owned() else { continue };
+    let connection = |stream: Stream| {
         let (node, hello, refusals, latest) = (node.clone(), hello.clone(), refusals.clone(), latest.clone());
-        tokio::spawn(async move {
+        async move {
+            let from = stream.remote_addr();
             if let Err(error) = serve(&node, stream, &hello, &latest).await
                 && refusals.may_log()
             {
                 tracing::warn!(%from, %error, "a connection to the peer port was closed");
             }
-            drop(place);
-        });
-    }
+        }
+    };
+    listener.serve(CONNECTIONS_MAX, connection).await;
 }
 
 /// Serves one connection. `Ok` when it stood and then ended in an ordinary way.
-async fn serve(node: &Arc<Node>, mut stream: TcpStream, hello: &Hello, latest: &Latest) -> Result<(), LinkError> {
-    stream.set_nodelay(true)?;
-    detect_dead_host(&stream, dead_host_timeout(node.config.raft.election_timeout))?;
+async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Latest) -> Result<(), LinkError> {
+    detect_dead_host(stream.socket(), dead_host_timeout(node.config.raft.election_timeout))?;
     let mut buffer = BytesMut::new();
     let theirs = match read_hello(&mut stream, &mut buffer).await {
         // A port check, or a peer that got through on another address of this node first.
@@ -141,7 +132,7 @@ async fn serve(node: &Arc<Node>, mut stream: TcpStream, hello: &Hello, latest: &
     }
 }
 
-async fn receive(node: &Arc<Node>, mut stream: TcpStream, from: NodeId, mut buffer: BytesMut) -> LinkError {
+async fn receive(node: &Arc<Node>, mut stream: Stream, from: NodeId, mut buffer: BytesMut) -> LinkError {
     let mut router = Router::new(node.clone(), from);
     let mut scratch = vec![0; READ_BYTES];
     loop {
@@ -172,5 +163,24 @@ fn broken(node: &Node, peer: NodeId) {
     node.link_down(peer);
     if node.peers.is_up(peer) {
         node.link_up(peer);
+    }
+}
+
+/// Keeps a misconfigured or hostile peer from filling the log.
+#[derive(Debug, Default)]
+struct Refusals {
+    last: Mutex<Option<stdx::Mono>>,
+}
+
+impl Refusals {
+    /// Whether a line may be logged now.
+    fn may_log(&self) -> bool {
+        let now = clock::now();
+        let mut last = self.last.lock();
+        let may = last.is_none_or(|at| now.since(at) >= REFUSAL_LOG_INTERVAL);
+        if may {
+            *last = Some(now);
+        }
+        may
     }
 }

@@ -1,10 +1,10 @@
 //! Where the messages of a peer go. A batch of them costs each worker one send.
 
 use crate::clock;
-use crate::etcd::ranges;
 use crate::inbox::Hurry;
 use crate::mailbox::{Waiter, Wakes};
 use crate::node::Node;
+use crate::node::ranges;
 use cluster::{ForwardedReply, PeerMessage, Request};
 use command::{Fault, Reply, Work};
 use node::{ConsensusInput, RouteTable, StateInput, Task, worker_of};
@@ -122,7 +122,7 @@ impl Router {
             }
             let (now, wall) = (clock::now(), clock::wall());
             let reply = self.table.shards.get(&request.shard).and_then(|handle| {
-                node::gateway::read(handle, command, request.db, request.resp, request.stale_ok, now, wall)
+                gateway::read(handle, command, request.db, request.resp, request.stale_ok, now, wall)
             });
             if let Some(reply) = reply {
                 let outcome = ForwardedReply::Done(reply);

@@ -2,32 +2,34 @@
 
 use super::listeners::{Entrance, Listeners};
 use super::{Server, Signals, Threads, keep_time, start_flusher, watch_engine};
-use crate::client;
+use crate::admin;
+use crate::bootstrap::{Reason, confirm, decide, others_whole};
 use crate::clock;
 use crate::config::Config;
+use crate::datadir::SharedDisk;
 use crate::datadir::{DataDir, Stage, create_private_dir, engine_number, load_map, load_users, save_map_copy};
-use crate::disk::SharedDisk;
 use crate::error::StartError;
 use crate::etcd;
-use crate::founding::{Reason, confirm, decide, others_whole};
-use crate::http;
 use crate::inbox::{Inbox, Outlet};
-use crate::level::keep_promises;
+use crate::link::Peers;
+use crate::logging;
 use crate::mailbox::Waiter;
-use crate::node::{Node, WorkerInbox, learn_users};
-use crate::peer::{self, Peers};
+use crate::net::until;
+use crate::node::keep_promises;
+use crate::node::{HEADROOM_MIN_BYTES, Node, Step, WorkerInbox, learn_users};
+use crate::peer;
 use crate::redundancy;
-use crate::telemetry;
+use crate::resp;
 use crate::worker::{
-    Aides, ConsensusMachine, ConsensusStage, CopyThread, HEADROOM_MIN_BYTES, LOAN_THREADS_PER_WORKER, LoanQueue,
-    LoanThread, LogThread, StateThread, Step, spawn,
+    Aides, ConsensusMachine, ConsensusStage, CopyThread, LOAN_THREADS_PER_WORKER, LoanQueue, LoanThread, LogThread,
+    StateThread, spawn,
 };
-use ::node::gateway::{Facts, Gateway, Port, Settings};
 use ::node::{
     Boot, CheckConfig, ConsensusConfig, ConsensusInput, ConsensusSide, CoordinationLimits, Origin, SWEEP_INTERVAL,
     ScriptLimits, Shared, SplitConfig, StateConfig, StateInput, StateSide, TransferConfig, WorkerBoot, boot,
 };
 use access::Users;
+use gateway::{Facts, Gateway, Port, Settings};
 use platform::fill_secret;
 use protocol::peer::{Hello, Standing};
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -251,14 +253,14 @@ fn open_store(config: &Config, data: &DataDir) -> Result<Store, StartError> {
 
 fn gateway(config: &Config, users: Users) -> Gateway {
     let facts = Facts {
-        version: http::VERSION,
+        version: admin::VERSION,
         os: platform::os_release().unwrap_or_default(),
         pid: std::process::id(),
         run_id: format!("{:016x}{:016x}{:08x}", entropy(), entropy(), entropy() as u32),
         port: config.listen.redis.port(),
         cluster_port: config.listen.redis_cluster.port(),
         config_file: String::new(),
-        memory_total: telemetry::memory_total(),
+        memory_total: logging::memory_total(),
         secret: Some(fill_secret),
     };
     let limits = &config.limits;
@@ -388,18 +390,13 @@ fn start_tasks(
     peers_stopped: watch::Receiver<bool>,
 ) {
     runtime.spawn(peer::keep_links(node.clone(), hello.clone(), Rng::new(entropy())));
-    runtime.spawn(peer::listen(node.clone(), listeners.peer, hello, peers_stopped));
+    runtime.spawn(until(peers_stopped, peer::listen(node.clone(), listeners.peer, hello)));
     for (listener, port) in [(listeners.redis, Port::Plain), (listeners.redis_cluster, Port::Cluster)] {
-        let (node, mut knows_users, stopped) = (node.clone(), node.knows_users.subscribe(), clients_stopped.clone());
-        runtime.spawn(async move {
-            // Until then clients wait to be accepted: nobody knows what they may do.
-            client::told(&mut knows_users).await;
-            client::listen(node, listener, port, stopped).await;
-        });
+        runtime.spawn(until(clients_stopped.clone(), resp::listen(node.clone(), listener, port)));
     }
     runtime.spawn(etcd::serve(node.clone(), listeners.etcd, clients_stopped));
-    runtime.spawn(client::sweep(node.clone()));
-    runtime.spawn(http::serve(node.clone(), listeners.http));
+    runtime.spawn(resp::sweep(node.clone()));
+    runtime.spawn(admin::serve(node.clone(), listeners.http));
     runtime.spawn(keep_time(node.clone()));
     runtime.spawn(keep_promises(node.clone()));
     runtime.spawn(redundancy::log_warnings(node.clone()));

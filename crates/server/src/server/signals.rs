@@ -39,7 +39,7 @@ impl Signals {
         tokio::select! {
             biased;
             done = wait => Some(done),
-            () = crate::client::told(&mut stop) => None,
+            () = crate::net::told(&mut stop) => None,
         }
     }
 }

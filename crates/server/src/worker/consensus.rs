@@ -4,6 +4,7 @@ use crate::clock;
 use crate::inbox::{Hurry, Inbox};
 use crate::mailbox::Wakes;
 use crate::node::Node;
+use crate::node::STALL_LIMIT;
 use crate::worker::stage::{Machine, Stage};
 use node::{ConsensusInput, ConsensusOutput, ConsensusSide, StateEvent, StateInput};
 use std::sync::Arc;
@@ -13,9 +14,6 @@ use stdx::Mono;
 use storage::Disk;
 use storage::log::WriteSet;
 
-/// A write or sync of the log that takes longer means a disk that stalls: leaderships are better held by others. Longer than
-/// an ordinary disk ever takes, shorter than a request's time-out.
-pub const STALL_LIMIT: Duration = Duration::from_secs(2);
 /// A disk that did not stall for so long is trusted again.
 const STALL_RECOVERY: Duration = Duration::from_secs(5);
 

@@ -2,6 +2,7 @@
 
 use crate::clock;
 use crate::inbox::{Hurry, Outlet, Round};
+use crate::node::HEADROOM_MIN_BYTES;
 use crate::node::Node;
 use node::ConsensusInput;
 use std::collections::VecDeque;
@@ -22,8 +23,6 @@ const RECLAIM_BYTES: usize = 64 * 1024 * 1024;
 const RECLAIM_BYTES_FULL: usize = 8 * 1024 * 1024;
 /// Pause before a write that found no room is tried again.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
-/// Room for entries below which proposals are refused, before the log itself has to refuse.
-pub const HEADROOM_MIN_BYTES: u64 = 32 * 1024 * 1024;
 
 /// What the thread owns.
 pub struct LogThread<D: Disk> {

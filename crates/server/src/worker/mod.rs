@@ -21,12 +21,12 @@ mod pace;
 mod stage;
 mod state;
 
-pub use consensus::{ConsensusMachine, ConsensusStage, STALL_LIMIT};
+pub use consensus::{ConsensusMachine, ConsensusStage};
 pub use copy::{CopyQueue, CopyThread};
 pub use flush::FlushThread;
 pub use loan::{LOAN_THREADS_PER_WORKER, LoanQueue, LoanThread};
-pub use log::{HEADROOM_MIN_BYTES, LogThread};
-pub use stage::Step;
+pub use log::LogThread;
+
 pub use state::{Aides, StateThread};
 
 use std::io;

@@ -11,6 +11,7 @@
 use super::AbortOnPanic;
 use crate::clock;
 use crate::inbox::{Outlet, Round};
+use crate::node::Step;
 use crate::worker::pace::Crowd;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -45,12 +46,6 @@ struct Held<T, M> {
     machine: M,
     inputs: Vec<T>,
     crowd: Crowd,
-}
-
-/// Something that a sender may step.
-pub trait Step: Send + Sync {
-    /// Handles what is due, unless somebody else does.
-    fn step(&self);
 }
 
 impl<T, M: Machine<T>> Stage<T, M> {

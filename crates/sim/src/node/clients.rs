@@ -4,8 +4,8 @@ use super::connection::Connection;
 use super::{NodeEffect, SimNode};
 use bytes::Bytes;
 use cluster::{PeerMessage, Unblock};
+use gateway::{Blocked, Port, Way};
 use node::StateInput;
-use node::gateway::{Blocked, Port, Way};
 use stdx::{Mono, WallMs};
 use workload::coordination::Listen;
 

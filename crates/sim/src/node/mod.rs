@@ -20,7 +20,7 @@ use crate::invariants::{Broken, Seen};
 use cluster::{ClusterMap, Fitness, ForwardedReply, NodeRecord, Order, PeerMessage, Request};
 use command::{Fault, Reply, Work};
 use connection::Connection;
-use node::gateway::Gateway;
+use gateway::Gateway;
 use node::{
     ConsensusInput, DispatchOutput, Dispatcher, Liveness, LivenessOutput, RouteTable, Shared, StateInput, Task,
     worker_of,
@@ -194,8 +194,7 @@ impl SimNode {
             && command.spec.is_readonly()
             && !self.forwarded.contains_key(&(from, client))
             && let Some(handle) = self.shared.table().shards.get(&request.shard)
-            && let Some(reply) =
-                node::gateway::read(handle, command, request.db, request.resp, request.stale_ok, now, wall)
+            && let Some(reply) = gateway::read(handle, command, request.db, request.resp, request.stale_ok, now, wall)
         {
             let outcome = ForwardedReply::Done(reply);
             out.push(NodeEffect::send(from, PeerMessage::ForwardReply { id, outcome }));

@@ -7,7 +7,7 @@ use crate::invariants::{Recovery, Seen};
 use crate::plan::Shape;
 use cluster::placement::Rules;
 use cluster::{ClusterMap, Fitness, Level, NodeRecord, PeerMessage};
-use node::gateway::{Facts, Gateway, Settings};
+use gateway::{Facts, Gateway, Settings};
 use node::hosting::{Adoption, Host, adopt, without};
 use node::{
     Boot, CheckConfig, ConsensusConfig, ConsensusInput, ConsensusSide, Dispatcher, Liveness, Origin, Shared,

@@ -5,7 +5,7 @@ use super::{Event, World};
 use crate::plan::Plan;
 use bytes::Bytes;
 use command::{Command, Reply};
-use node::gateway::Port;
+use gateway::Port;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng};

@@ -24,7 +24,7 @@ use clients::Clients;
 use cluster::placement::{Rules, plan};
 use cluster::{ClusterMap, PeerMessage, bootstrap};
 use command::Reply;
-use node::gateway::Port;
+use gateway::Port;
 use operators::Operators;
 use protocol::resp;
 use slot::Slot;

@@ -1,0 +1,290 @@
+//! Namespaces: the tenants of a cluster, and the unit of placement and consistency policy.
+//!
+//! Every cluster has `system`, `default`, `cluster` and `coordination`. Any other namespace takes the number of its first shard, so no
+//! number is used twice. An etcd keyspace is a namespace with the coordination layout.
+
+mod ports;
+mod spread;
+#[cfg(test)]
+mod tests;
+
+use crate::admission::is_zero;
+use crate::keyspace::is_name;
+use crate::level::Feature;
+use crate::map::{ClusterMap, SHARDS_DEFAULT, SHARDS_MAX, ShardRecord, even_slots};
+use crate::order::{REPLICAS_MAX, Refusal};
+use command::Consistency;
+use serde::{Deserialize, Serialize};
+use spread::Spread;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Number of a namespace.
+pub type NamespaceId = u32;
+
+/// The namespace behind `listen.redis`.
+pub const DEFAULT_NAMESPACE: NamespaceId = 1;
+/// The namespace behind `listen.redis_cluster`.
+pub const CLUSTER_NAMESPACE: NamespaceId = 2;
+/// The namespace behind `listen.etcd`, which holds the keyspace `default`.
+pub(crate) const COORDINATION_NAMESPACE: NamespaceId = 3;
+const BUILT_IN: [&str; 4] = ["system", "default", "cluster", "coordination"];
+
+/// Most namespaces of a cluster. Every node holds the whole cluster map, and every change sends all of it.
+pub(crate) const NAMESPACES_MAX: usize = 2_048;
+/// No namespace is created that takes the cluster beyond this many shards, for the same reason.
+pub(crate) const CLUSTER_SHARDS_MAX: usize = 8_192;
+
+/// How a namespace lays its keys out.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Layout {
+    /// One shard: SELECT, MULTI and multi-key commands work over any keys. Users know it as `single`.
+    #[serde(alias = "single")]
+    Colocated,
+    /// 16,384 slots over many shards, the Redis Cluster model.
+    Sharded,
+    /// The cluster's own records.
+    System,
+    /// One shard with etcd's data model.
+    Coordination,
+}
+
+impl Layout {
+    /// The name in the command line and the admin API.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Layout::Colocated => "single",
+            Layout::Sharded => "sharded",
+            Layout::System => "system",
+            Layout::Coordination => "coordination",
+        }
+    }
+
+    /// Whether Redis clients can use it.
+    #[must_use]
+    pub fn is_redis(self) -> bool {
+        matches!(self, Layout::Colocated | Layout::Sharded)
+    }
+}
+
+/// A namespace in the cluster map.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NamespaceRecord {
+    /// Its name.
+    pub name: String,
+    /// Its layout.
+    pub layout: Layout,
+    /// How many replicas each of its shards should have.
+    pub replication_factor: u8,
+    /// Only nodes of these regions are given replicas. Empty means any node.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub regions: BTreeSet<String>,
+    /// The level of reads for which neither user, connection nor request chooses one. `None` means linearizable.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "level_text")]
+    pub consistency: Option<Consistency>,
+    /// Its own port, before a node's offset is added ([`ClusterMap::namespace_port`]).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// The shards that it was created with, below which placement does not merge. 0 for built-in namespaces.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub initial_shards: u16,
+    /// Rises when a split, merge or recovery begins or ends. Log indexes of different generations cannot be compared.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub generation: u64,
+}
+
+impl NamespaceRecord {
+    pub(crate) fn new(name: &str, layout: Layout, replication_factor: u8) -> NamespaceRecord {
+        NamespaceRecord {
+            name: name.into(),
+            layout,
+            replication_factor,
+            regions: BTreeSet::new(),
+            consistency: None,
+            port: None,
+            initial_shards: 0,
+            generation: 0,
+        }
+    }
+
+    /// Whether every cluster has it. Such a namespace cannot be deleted.
+    #[must_use]
+    pub fn is_built_in(&self) -> bool {
+        BUILT_IN.contains(&self.name.as_str())
+    }
+}
+
+/// What can be changed about a namespace. `None` keeps a value, or takes its default at creation.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct NamespaceSettings {
+    /// Replicas of each shard. The default is that of namespace `default`.
+    pub replicas: Option<u8>,
+    /// The regions that may hold replicas. Empty means any.
+    pub regions: Option<BTreeSet<String>>,
+    /// The default level of reads.
+    #[serde(with = "level_text")]
+    pub consistency: Option<Consistency>,
+    /// Its own port. 0 means none.
+    pub port: Option<u16>,
+}
+
+mod level_text {
+    use command::Consistency;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
+
+    pub fn serialize<S: Serializer>(level: &Option<Consistency>, serializer: S) -> Result<S::Ok, S::Error> {
+        level.map(|level| level.to_string()).serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Consistency>, D::Error> {
+        Option::<String>::deserialize(deserializer)?.map(|text| text.parse().map_err(D::Error::custom)).transpose()
+    }
+}
+
+impl ClusterMap {
+    /// Whether all shards of a namespace have elected their first leader, so that it serves every key.
+    #[must_use]
+    pub fn is_ready(&self, namespace: NamespaceId) -> bool {
+        self.namespaces.contains_key(&namespace) && self.shards_of(namespace).all(|(_, shard)| shard.forming.is_none())
+    }
+
+    /// The group within which placement evens out replicas and leaders. Namespaces of one shard are balanced together, by layout.
+    pub(crate) fn pool(&self, namespace: NamespaceId) -> NamespaceId {
+        match self.namespaces.get(&namespace).map(|record| record.layout) {
+            Some(Layout::Colocated) => DEFAULT_NAMESPACE,
+            Some(Layout::Coordination) => COORDINATION_NAMESPACE,
+            _ => namespace,
+        }
+    }
+
+    pub(crate) fn create_namespace(
+        &mut self,
+        name: &str,
+        layout: Layout,
+        shards: Option<u16>,
+        settings: &NamespaceSettings,
+    ) -> Result<(), Refusal> {
+        let count = self.check_new_namespace(name, layout, shards)?;
+        let id = self.peek_number();
+        let factor = self.namespaces.get(&DEFAULT_NAMESPACE).map_or(1, |default| default.replication_factor);
+        self.namespaces
+            .insert(id, NamespaceRecord { initial_shards: count, ..NamespaceRecord::new(name, layout, factor) });
+        // Given explicitly, so that too few nodes are refused also for the default.
+        let replicas = settings.replicas.unwrap_or(factor);
+        self.configure(id, &NamespaceSettings { replicas: Some(replicas), ..settings.clone() })?;
+        let mut spread = Spread::new(self, id);
+        for slots in even_slots(count) {
+            let record = ShardRecord::new(id, slots, spread.next(usize::from(replicas)));
+            let keyspace = (layout == Layout::Coordination).then(|| name.to_owned());
+            self.form(ShardRecord { keyspace, ..record }, None)?;
+        }
+        assert!(
+            self.shards.get(&id).is_some_and(|first| first.namespace == id),
+            "a namespace has the number of its first shard"
+        );
+        Ok(())
+    }
+
+    /// Returns the number of shards.
+    fn check_new_namespace(&self, name: &str, layout: Layout, shards: Option<u16>) -> Result<u16, Refusal> {
+        if !is_name(name) {
+            return Err(Refusal::NamespaceName(name.to_owned()));
+        }
+        if BUILT_IN.contains(&name) || self.namespace(name).is_some() || self.keyspace(name).is_ok() {
+            return Err(Refusal::NamespaceExists(name.to_owned()));
+        }
+        let count = match (layout, shards) {
+            (Layout::System, _) => return Err(Refusal::SystemLayout),
+            (Layout::Sharded, None) => SHARDS_DEFAULT,
+            (Layout::Sharded, Some(count @ 1..=SHARDS_MAX)) => count,
+            (Layout::Colocated | Layout::Coordination, None | Some(1)) => 1,
+            (_, Some(count)) => return Err(Refusal::ShardCount(count)),
+        };
+        if self.namespaces.len() >= NAMESPACES_MAX || self.shards.len() + usize::from(count) > CLUSTER_SHARDS_MAX {
+            return Err(Refusal::TooManyNamespaces);
+        }
+        Ok(count)
+    }
+
+    pub(crate) fn set_namespace(&mut self, name: &str, settings: &NamespaceSettings) -> Result<(), Refusal> {
+        let (id, record) = self.namespace(name).ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
+        if record.layout == Layout::System && (settings.port.is_some() || settings.consistency.is_some()) {
+            return Err(Refusal::SystemLayout);
+        }
+        self.configure(id, settings)
+    }
+
+    fn configure(&mut self, id: NamespaceId, settings: &NamespaceSettings) -> Result<(), Refusal> {
+        let record = self.namespaces.get_mut(&id).expect("the caller has found or inserted the namespace");
+        record.replication_factor = settings.replicas.unwrap_or(record.replication_factor);
+        record.regions = settings.regions.clone().unwrap_or_else(|| record.regions.clone());
+        record.consistency =
+            settings.consistency.or(record.consistency).filter(|level| *level != Consistency::Linearizable);
+        record.port = settings.port.or(record.port).filter(|port| *port != 0);
+        let (replicas, is_anywhere) = (record.replication_factor, record.regions.is_empty());
+        if !(1..=REPLICAS_MAX).contains(&replicas) {
+            return Err(Refusal::Replicas(replicas));
+        }
+        let nodes = self.holders(id).count();
+        if nodes < usize::from(replicas) && (settings.replicas.is_some() || settings.regions.is_some()) {
+            let anywhere = Refusal::TooFewNodes { left: nodes, replicas: usize::from(replicas) };
+            return Err(if is_anywhere { anywhere } else { Refusal::TooFewInRegions { nodes, replicas } });
+        }
+        if settings.port.is_some() {
+            self.assign_port_offsets();
+            self.check_port(id)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn delete_namespace(&mut self, name: &str) -> Result<(), Refusal> {
+        let (id, record) = self.namespace(name).ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
+        if record.is_built_in() {
+            return Err(Refusal::BuiltIn(name.to_owned()));
+        }
+        self.shards.retain(|_, shard| shard.namespace != id);
+        Ok(())
+    }
+
+    /// Restores the invariants of namespaces after any change of the map `before`.
+    pub(crate) fn settle_namespaces(&mut self, before: &ClusterMap) {
+        if !self.level.allows(Feature::Namespaces) {
+            return;
+        }
+        self.promote_keyspaces();
+        let (old, new) = (before.shapes(), self.shapes());
+        self.namespaces.retain(|id, record| record.is_built_in() || new.contains_key(id));
+        self.retired.retain(|_, shard| self.namespaces.contains_key(&shard.namespace));
+        for (id, record) in &mut self.namespaces {
+            record.generation += u64::from(old.get(id).is_some_and(|shape| Some(shape) != new.get(id)));
+        }
+        self.assign_port_offsets();
+    }
+
+    /// Gives each keyspace that is a shard of `coordination` its own namespace, with the same policy. Keyspace names were never checked
+    /// against namespaces, so one that is taken gets the suffix `.etcd`. Clients keep using the name of the keyspace.
+    fn promote_keyspaces(&mut self) {
+        let Some((shared, policy)) = self.namespace("coordination").map(|(id, record)| (id, record.clone())) else {
+            return;
+        };
+        let named = self.shards_of(shared).filter_map(|(id, shard)| Some((id.0, shard.keyspace.clone()?)));
+        for (id, keyspace) in named.collect::<Vec<_>>() {
+            let name = if self.namespace(&keyspace).is_some() { format!("{keyspace}.etcd") } else { keyspace };
+            let record = NamespaceRecord::new(&name, Layout::Coordination, policy.replication_factor);
+            self.namespaces
+                .insert(id, NamespaceRecord { regions: policy.regions.clone(), initial_shards: 1, ..record });
+            self.shards.entry(id).and_modify(|shard| shard.namespace = id);
+        }
+    }
+
+    /// For each namespace, everything that decides which log holds a key's history.
+    fn shapes(&self) -> BTreeMap<NamespaceId, Vec<impl PartialEq + use<>>> {
+        let mut shapes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (id, shard) in &self.shards {
+            shapes.entry(shard.namespace).or_default().push((*id, shard.slots, shard.merging, shard.recovered));
+        }
+        shapes
+    }
+}

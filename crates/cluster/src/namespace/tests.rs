@@ -1,0 +1,135 @@
+use super::*;
+use crate::keyspace::Retention;
+use crate::level::Level;
+use crate::order::Order;
+use crate::placement::{Rules, plan};
+use crate::testing::{after, map};
+
+fn create(name: &str, layout: Layout, shards: Option<u16>, settings: NamespaceSettings) -> Order {
+    Order::CreateNamespace { name: name.into(), layout, shards, settings }
+}
+
+fn single(name: &str) -> Order {
+    create(name, Layout::Colocated, None, NamespaceSettings::default())
+}
+
+fn on_port(name: &str, port: u16) -> Order {
+    create(name, Layout::Colocated, None, NamespaceSettings { port: Some(port), ..NamespaceSettings::default() })
+}
+
+fn formed(mut map: ClusterMap) -> ClusterMap {
+    map.shards.values_mut().for_each(|shard| shard.forming = None);
+    map
+}
+
+#[test]
+fn a_namespace_serves_once_all_its_shards_are_formed() {
+    let mut map = after(&map(&["a", "b", "c"]), create("app", Layout::Sharded, Some(3), NamespaceSettings::default()));
+    let (id, _) = map.namespace("app").unwrap();
+    let slots: Vec<_> = map.shards_of(id).map(|(_, shard)| (shard.slots.start, shard.slots.end)).collect();
+    assert_eq!(slots, [(0, 5460), (5461, 10921), (10922, 16383)]);
+    for shard in id..id + 3 {
+        assert!(!map.is_ready(id));
+        map = after(&map, Order::Formed { shard });
+    }
+    assert!(map.is_ready(id));
+    assert_eq!(ClusterMap::from_json(&map.to_json()).unwrap(), map);
+}
+
+#[test]
+fn the_number_of_a_deleted_namespace_is_not_used_again() {
+    let first = after(&map(&["a", "b", "c"]), single("app"));
+    let (id, _) = first.namespace("app").unwrap();
+    let deleted = after(&first, Order::DeleteNamespace { name: "app".into() });
+    assert!(deleted.namespace("app").is_none() && deleted.is_gone(stdx::ShardId(id)));
+    assert!(after(&deleted, single("app")).namespace("app").unwrap().0 > id);
+}
+
+#[test]
+fn bad_requests_are_refused() {
+    let map = after(&map(&["a", "b", "c"]), on_port("app", 6400));
+    let refusal = |order| map.after(&order).unwrap_err();
+    for name in ["", "a/b", "a\nb", "App", "a.b", &"x".repeat(64)] {
+        assert_eq!(refusal(single(name)), Refusal::NamespaceName(name.into()));
+    }
+    for name in ["app", "default", "coordination"] {
+        assert_eq!(refusal(single(name)), Refusal::NamespaceExists(name.into()));
+    }
+    let plain = NamespaceSettings::default;
+    assert_eq!(refusal(create("x", Layout::Colocated, Some(2), plain())), Refusal::ShardCount(2));
+    assert_eq!(refusal(create("x", Layout::Sharded, Some(0), plain())), Refusal::ShardCount(0));
+    assert_eq!(refusal(create("x", Layout::System, None, plain())), Refusal::SystemLayout);
+    let five = NamespaceSettings { replicas: Some(5), ..plain() };
+    assert_eq!(refusal(create("x", Layout::Colocated, None, five)), Refusal::TooFewNodes { left: 3, replicas: 5 });
+    assert_eq!(
+        refusal(on_port("x", 6400)),
+        Refusal::PortTaken { address: "n1:6400".into(), by: "namespace app".into() }
+    );
+    assert_eq!(refusal(on_port("x", 2)), Refusal::PortTaken { address: "n1:2".into(), by: "node 1".into() });
+    assert_eq!(refusal(Order::DeleteNamespace { name: "cluster".into() }), Refusal::BuiltIn("cluster".into()));
+    assert_eq!(refusal(Order::DeleteNamespace { name: "x".into() }), Refusal::NoNamespace("x".into()));
+}
+
+#[test]
+fn nodes_of_one_host_take_consecutive_ports() {
+    let mut map = map(&["a", "b", "c"]);
+    map.nodes.iter_mut().for_each(|(id, node)| node.redis = format!("host:{}", 6378 + id));
+    let map = after(&map, on_port("app", 6400));
+    let (id, _) = map.namespace("app").unwrap();
+    assert_eq!([1, 2, 3].map(|node| map.namespace_port(id, node).unwrap().1), [6400, 6401, 6402]);
+    assert!(matches!(map.after(&on_port("x", 6402)), Err(Refusal::PortTaken { .. })));
+    assert_eq!(map.after(&on_port("x", 65535)), Err(Refusal::PortRange(65535)));
+}
+
+#[test]
+fn new_namespaces_are_spread_so_that_placement_has_nothing_to_do() {
+    let (silent, rules) = (BTreeMap::new(), Rules::default());
+    let mut map = map(&["", "", "", "", ""]);
+    while let Some(step) = plan(&map, &silent, &rules).into_iter().next() {
+        map = after(&map, step.order);
+        map.shards.values_mut().for_each(|shard| (shard.moving, shard.from) = (false, Vec::new()));
+    }
+    for number in 0..49 {
+        map = formed(after(&map, single(&format!("tenant-{number}"))));
+    }
+    for node in 1..=5 {
+        let singles = map.shards.values().filter(|shard| map.has_layout(shard, Layout::Colocated));
+        assert_eq!(singles.filter(|shard| shard.replicas.contains(&node)).count(), 30);
+    }
+    assert_eq!(plan(&map, &silent, &rules), []);
+}
+
+#[test]
+fn keyspaces_become_namespaces_when_the_cluster_version_rises() {
+    let mut old = map(&["a", "b", "c"]);
+    old.level = Level(9);
+    old.nodes.values_mut().for_each(|node| node.region = "eu".into());
+    old = after(&old, Order::Reside { namespace: "coordination".into(), regions: ["eu".to_owned()].into() });
+    for name in ["k8s", "cluster"] {
+        old = formed(after(&old, Order::CreateKeyspace { name: name.into(), retention: Retention::default() }));
+    }
+    assert_eq!(old.namespaces.len(), 4, "earlier releases read this map");
+    assert_eq!(old.after(&single("app")), Err(Refusal::NotYet(Feature::Namespaces)));
+    let mut new = after(&old, Order::Raise { level: Level::LATEST });
+    for node in 1..=3 {
+        new = after(&new, Order::Promise { node, level: Level::LATEST });
+    }
+    for (keyspace, namespace) in [("k8s", "k8s"), ("cluster", "cluster.etcd")] {
+        let (id, record) = new.namespace(namespace).unwrap();
+        assert_eq!(record.regions, ["eu".to_owned()].into());
+        assert_eq!(new.served_keyspace(keyspace).unwrap().1.namespace, id);
+        assert_eq!(new.keyspace(keyspace).unwrap().0, old.keyspace(keyspace).unwrap().0);
+    }
+    let fewer = after(&new, Order::Replicate { namespace: Some("coordination".into()), replicas: 1 });
+    assert_eq!(fewer.namespace("k8s").unwrap().1.replication_factor, 1);
+    assert!(after(&new, Order::DeleteKeyspace { name: "k8s".into() }).namespace("k8s").is_none());
+}
+
+#[test]
+fn the_generation_rises_at_both_ends_of_a_split_and_not_with_a_move() {
+    let generation = |map: &ClusterMap| map.namespaces[&CLUSTER_NAMESPACE].generation;
+    let moved = after(&map(&["a", "b", "c"]), Order::Place { shard: 2, replicas: vec![3, 2, 1], epoch: 1 });
+    let begun = after(&moved, Order::Split { shard: 2, at: Some(100) });
+    let ended = after(&begun, Order::Formed { shard: begun.next_shard - 1 });
+    assert_eq!([&moved, &begun, &ended].map(generation), [0, 1, 2]);
+}

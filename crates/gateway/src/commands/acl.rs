@@ -1,0 +1,173 @@
+//! ACL and its subcommands. What changes users is carried out by the system shard.
+
+use super::{NOT_AN_INTEGER, error, integer, text, word, wrong_arguments};
+use crate::action::{Action, Finish};
+use crate::context::Context;
+use crate::session::Session;
+use access::{Digest, Selector, User};
+use bytes::Bytes;
+use cluster::Layout;
+use command::{Category, Command, Reply, Work, specs};
+
+/// Entries of ACL LOG that are shown when it is not said how many.
+const DEFAULT_COUNT: usize = 10;
+/// The longest password that ACL GENPASS makes, and the usual one, in bits.
+const PASSWORD_BITS_MAX: i64 = 4096;
+const PASSWORD_BITS: i64 = 256;
+
+const NO_FILE: Reply = Reply::error(
+    "ERR This Redis instance is not configured to use an ACL file. Users are kept by the cluster: what ACL SETUSER changes \
+     is durable and in force on every node",
+);
+
+impl Session {
+    pub(super) fn acl(&mut self, command: &Command, cx: Context<'_>) -> Reply {
+        let args = &command.args[2..];
+        let users = cx.gateway.users.get();
+        match command.spec.name {
+            "acl|whoami" => Reply::bulk(self.user()),
+            "acl|users" => Reply::Array(users.iter().map(|user| Reply::Bulk(user.name.clone())).collect()),
+            "acl|list" => {
+                let line = |user: &User| [b"user ", user.name.as_ref(), b" ", &user.describe()].concat();
+                Reply::Array(users.iter().map(|user| Reply::Bulk(line(user).into())).collect())
+            }
+            "acl|getuser" => users.get(&args[0]).map_or(Reply::Null, |user| details(user)),
+            "acl|cat" => categories(command),
+            "acl|genpass" => password(command, cx),
+            "acl|log" => log(command, cx),
+            "acl|dryrun" => match users.get(&args[0]) {
+                Some(user) => dry_run(user, &args[1..]),
+                None => error(format!("ERR User '{}' not found", word(&args[0]))),
+            },
+            "acl|load" | "acl|save" => NO_FILE,
+            _ => error(format!("ERR Polder does not serve '{}' yet", command.spec.display_name())),
+        }
+    }
+
+    /// CONFIG SET requirepass: the default user gets another password, or needs none.
+    pub(super) fn require_password(&mut self, password: &Bytes, cx: Context<'_>) -> Action {
+        let rule =
+            if password.is_empty() { Bytes::from_static(b"nopass") } else { [b">", password.as_ref()].concat().into() };
+        let words = ["acl", "setuser", "default", "resetpass"].map(|word| Bytes::from_static(word.as_bytes()));
+        match Command::parse(words.into_iter().chain([rule]).collect()) {
+            Ok(command) => self.change_users(command, cx),
+            Err(reply) => Action::Reply(reply),
+        }
+    }
+
+    /// ACL SETUSER and ACL DELUSER. Passwords do not leave this node: their hashes do.
+    pub(crate) fn change_users(&mut self, mut command: Command, cx: Context<'_>) -> Action {
+        if command.spec.name == "acl|setuser" {
+            command.args[3..].iter_mut().for_each(hide_password);
+        }
+        let system = cx.table.shards.values().find(|shard| shard.layout == Layout::System);
+        let Some(shard) = system.map(|shard| shard.id) else {
+            return Action::Reply(Reply::error("CLUSTERDOWN there is no system shard"));
+        };
+        // What comes behind it finds the change in force.
+        self.in_turn(None, command.clone());
+        Action::Dispatch(self.request(shard, Work::Single(command), false, cx), Finish::Plain)
+    }
+}
+
+/// The password in CONFIG SET requirepass.
+pub(crate) fn required_password(command: &Command) -> Option<&Bytes> {
+    match &command.args[..] {
+        [_, _, name, password] if command.spec.name == "config|set" && name.eq_ignore_ascii_case(b"requirepass") => {
+            Some(password)
+        }
+        _ => None,
+    }
+}
+
+fn hide_password(rule: &mut Bytes) {
+    let sign = match rule.first() {
+        Some(b'>') => '#',
+        Some(b'<') => '!',
+        _ => return,
+    };
+    *rule = format!("{sign}{}", Digest::of(&rule[1..])).into();
+}
+
+fn details(user: &User) -> Reply {
+    let list = |words: Vec<Reply>| words;
+    let flags = list(user.flags().into_iter().map(text).collect());
+    let passwords = list(user.passwords().into_iter().map(text).collect());
+    let mut fields = vec![(text("flags"), Reply::Set(flags)), (text("passwords"), Reply::Array(passwords))];
+    fields.extend(permissions(user.root()));
+    let selectors = user.selectors().iter().map(|selector| Reply::Map(permissions(selector)));
+    fields.push((text("selectors"), Reply::Array(selectors.collect())));
+    Reply::Map(fields)
+}
+
+fn permissions(selector: &Selector) -> Vec<(Reply, Reply)> {
+    vec![
+        (text("commands"), text(selector.commands())),
+        (text("keys"), Reply::Bulk(selector.keys().into())),
+        (text("channels"), Reply::Bulk(selector.channels().into())),
+    ]
+}
+
+fn categories(command: &Command) -> Reply {
+    match &command.args[2..] {
+        [] => Reply::Array(Category::ALL.into_iter().map(|category| text(category.name())).collect()),
+        [name] => {
+            let wanted = Category::ALL.into_iter().find(|c| name.eq_ignore_ascii_case(c.name().as_bytes()));
+            let Some(wanted) = wanted else { return error(format!("ERR Unknown category '{}'", word(name))) };
+            let found = specs().iter().filter(|spec| spec.served && spec.categories.has(wanted));
+            Reply::Array(found.map(|spec| text(spec.name)).collect())
+        }
+        _ => wrong_arguments(command),
+    }
+}
+
+fn password(command: &Command, cx: Context<'_>) -> Reply {
+    let bits = match &command.args[2..] {
+        [] => Some(PASSWORD_BITS),
+        [bits] => integer(bits),
+        _ => return wrong_arguments(command),
+    };
+    let Some(bits) = bits else { return NOT_AN_INTEGER };
+    if !(1..=PASSWORD_BITS_MAX).contains(&bits) {
+        return Reply::error(
+            "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096",
+        );
+    }
+    let digits = (bits as usize).div_ceil(4);
+    let mut bytes = vec![0; digits.div_ceil(2)];
+    if !cx.gateway.facts.secret.is_some_and(|fill| fill(&mut bytes)) {
+        return Reply::error("ERR this machine gives no random numbers that nobody can guess");
+    }
+    let mut hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    hex.truncate(digits);
+    text(hex)
+}
+
+fn log(command: &Command, cx: Context<'_>) -> Reply {
+    let count = match &command.args[2..] {
+        [] => DEFAULT_COUNT,
+        [reset] if reset.eq_ignore_ascii_case(b"reset") => {
+            cx.gateway.access_log.reset();
+            return Reply::OK;
+        }
+        [count] => match integer(count) {
+            Some(count) => usize::try_from(count).unwrap_or(0),
+            None => return NOT_AN_INTEGER,
+        },
+        _ => return wrong_arguments(command),
+    };
+    cx.gateway.access_log.latest(count, cx.wall)
+}
+
+fn dry_run(user: &User, words: &[Bytes]) -> Reply {
+    let Some(spec) = command::named(words) else {
+        return error(format!("ERR Command '{}' not found", word(&words[0])));
+    };
+    if !spec.arity.allows(words.len()) {
+        return error(format!("ERR wrong number of arguments for '{}' command", spec.name));
+    }
+    match user.check(spec, words) {
+        Ok(()) => Reply::OK,
+        Err(denied) => Reply::Bulk(denied.explain_to_others(user, spec, words).into()),
+    }
+}

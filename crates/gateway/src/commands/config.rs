@@ -1,0 +1,52 @@
+//! CONFIG GET and CONFIG SET.
+//!
+//! Most parameters are this node's own. A few belong to the namespace (`settings::SHARED`): leaders act on them, wherever they are, so the
+//! shards keep them. They are in force on all of them when the client has its OK, and every node gives the same answer.
+
+use crate::action::{Action, Finish};
+use crate::context::Context;
+use crate::session::Session;
+use crate::settings::SHARED;
+use bytes::Bytes;
+use command::{Args, Command, Reply, Work};
+
+impl Session {
+    pub(super) fn config_get(&mut self, command: &Command, cx: Context<'_>) -> Action {
+        let own = cx.gateway.settings.get(command.args[2..].iter().map(|a| a.as_ref()));
+        let Reply::Map(own) = own else { return Action::Reply(own) };
+        let is_shared = |name: &Reply| SHARED.iter().any(|shared| *name == Reply::bulk(shared.as_bytes()));
+        let asked = own.iter().any(|(name, _)| is_shared(name));
+        match cx.table.shards_of(self.namespace).next().filter(|_| asked) {
+            Some(shard) => {
+                let request = self.request(shard.id, Work::Single(command.clone()), false, cx);
+                Action::Dispatch(request, Finish::Settings(own))
+            }
+            None => Action::Reply(Reply::Map(own)),
+        }
+    }
+
+    pub(super) fn config_set(&mut self, command: &Command, cx: Context<'_>) -> Action {
+        let changed = match cx.gateway.settings.set(&command.args[2..]) {
+            Ok(changed) => changed,
+            Err(reply) => return Action::Reply(reply),
+        };
+        if let Some(max) = changed.max_clients {
+            cx.gateway.clients.set_max(max);
+        }
+        cx.gateway.tracker.limit(cx.gateway.settings.tracked_keys(), cx.gateway.voice(cx.now));
+        if changed.shared.is_empty() {
+            return Action::Reply(Reply::OK);
+        }
+        let shards: Vec<_> = cx.table.shards_of(self.namespace).map(|shard| shard.id).collect();
+        let shared = changed.shared.into_iter().flat_map(|(name, value)| [name.to_owned(), value]);
+        let words = ["CONFIG".to_owned(), "SET".to_owned()].into_iter().chain(shared);
+        let words: Args = words.chain(["shards".to_owned(), shards.len().to_string()]).map(Bytes::from).collect();
+        match Command::parse(words) {
+            Ok(command) => {
+                let request = |shard| self.request(shard, cx.table.on_all_keys(shard, command.clone()), false, cx);
+                Action::Fan(shards.into_iter().map(request).collect(), Finish::Succeeded(Reply::OK))
+            }
+            Err(reply) => Action::Reply(reply),
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! HELLO, AUTH, PING, ECHO, SELECT, QUIT, RESET.
+
+use super::{NOT_AN_INTEGER, error, integer, text, word};
+use crate::action::Action;
+use crate::clients::Profile;
+use crate::context::Context;
+use crate::session::{Port, ReplyMode, Session};
+use access::DEFAULT_USER;
+use bytes::Bytes;
+use command::{Command, Reply};
+
+/// Databases of the co-located namespace.
+const DATABASES: i64 = state::DATABASES as i64;
+
+/// The release of Redis whose behaviour is served, for clients that ask.
+pub(crate) const REDIS_VERSION: &str = "7.2.4";
+
+const HELLO_WITHOUT_AUTH: Reply = Reply::error(
+    "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> \
+     option can be used to authenticate the client and select the RESP protocol version at the same time",
+);
+
+const BAD_NAME: Reply = Reply::error("ERR Client names cannot contain spaces, newlines or special characters.");
+const LONG_NAME: Reply = Reply::error("ERR Client names cannot be longer than 1024 bytes.");
+
+/// Longest name of a client or its library, in bytes: every entry of ACL LOG repeats them.
+const NAME_BYTES_MAX: usize = 1024;
+
+impl Session {
+    pub(super) fn connection(&mut self, command: &Command, cx: Context<'_>) -> Reply {
+        let args = &command.args;
+        match command.spec.name {
+            "ping" => match args.get(1) {
+                _ if args.len() > 2 => Reply::error("ERR wrong number of arguments for 'ping' command"),
+                message if self.hears_only() => {
+                    Reply::Array(vec![text("pong"), Reply::Bulk(message.cloned().unwrap_or_default())])
+                }
+                Some(message) => Reply::Bulk(message.clone()),
+                None => Reply::Simple("PONG".into()),
+            },
+            "echo" => Reply::Bulk(args[1].clone()),
+            "select" => self.select(&args[1]),
+            "auth" => self.auth(&args[1..], cx).err().unwrap_or(Reply::OK),
+            "quit" => {
+                self.close = true;
+                Reply::OK
+            }
+            _ => self.hello(&args[1..], cx),
+        }
+    }
+
+    fn select(&mut self, index: &[u8]) -> Reply {
+        match self.database(index) {
+            Ok(db) => {
+                self.profile.db = db;
+                self.profile_changed = true;
+                Reply::OK
+            }
+            Err(refused) => refused,
+        }
+    }
+
+    /// The database that SELECT chooses by `index`.
+    ///
+    /// # Errors
+    /// What SELECT answers instead.
+    pub(crate) fn database(&self, index: &[u8]) -> Result<u16, Reply> {
+        match integer(index).ok_or(NOT_AN_INTEGER)? {
+            db if self.port == Port::Cluster && db != 0 => {
+                Err(Reply::error("ERR SELECT is not allowed in cluster mode"))
+            }
+            db if (0..DATABASES).contains(&db) => Ok(db as u16),
+            _ => Err(Reply::error("ERR DB index is out of range")),
+        }
+    }
+
+    fn hello(&mut self, args: &[Bytes], cx: Context<'_>) -> Reply {
+        let mut resp = self.profile.resp;
+        if let Some(version) = args.first() {
+            resp = match integer(version) {
+                Some(v @ (2 | 3)) => v as u8,
+                Some(_) => return Reply::error("NOPROTO unsupported protocol version"),
+                None => return Reply::error("ERR Protocol version is not an integer or out of range"),
+            };
+        }
+        let (mut name, mut login) = (None, None);
+        let mut rest = args.get(1..).unwrap_or_default();
+        while let Some((option, values)) = rest.split_first() {
+            if option.eq_ignore_ascii_case(b"auth") && values.len() >= 2 {
+                login = Some((&values[0], &values[1]));
+                rest = &values[2..];
+            } else if option.eq_ignore_ascii_case(b"setname") && !values.is_empty() {
+                name = match client_name(&values[0]) {
+                    Ok(name) => Some(name),
+                    Err(refused) => return refused,
+                };
+                rest = &values[1..];
+            } else {
+                return error(format!("ERR Syntax error in HELLO option '{}'", word(option)));
+            }
+        }
+        if let Some((user, password)) = login
+            && let Err(reply) = self.authenticate(user, password, cx)
+        {
+            return reply;
+        }
+        if !self.is_authenticated() {
+            return HELLO_WITHOUT_AUTH;
+        }
+        self.profile.resp = resp;
+        if let Some(name) = name {
+            self.profile.name = name;
+        }
+        self.profile_changed = true;
+        if self.tracking.is_some()
+            && let Some(client) = cx.gateway.clients.get(self.id.client)
+        {
+            // What it is told of its copies is in the protocol that it speaks.
+            client.publish(&self.profile);
+        }
+        let mode = if self.port == Port::Cluster { "cluster" } else { "standalone" };
+        Reply::Map(vec![
+            (text("server"), text("redis")),
+            (text("version"), text(REDIS_VERSION)),
+            (text("proto"), Reply::Integer(resp.into())),
+            (text("id"), Reply::Integer(i64::try_from(self.id.client).unwrap_or(i64::MAX))),
+            (text("mode"), text(mode)),
+            (text("role"), text("master")),
+            (text("modules"), Reply::Array(Vec::new())),
+            (text("polder_version"), text(cx.gateway.facts.version)),
+        ])
+    }
+
+    /// RESET: everything as when the connection was opened, but for what the client's library says of itself.
+    pub(super) fn reset(&mut self, command: &Command, cx: Context<'_>) -> Action {
+        // Subscriptions end where the reply stands.
+        self.in_turn(None, command.clone());
+        self.queue = None;
+        // It is answered where nothing was before; after SKIP it is skipped all the same.
+        self.mute &= self.reply_mode != ReplyMode::Off;
+        self.reply_mode = ReplyMode::On;
+        self.login = None;
+        let Profile { lib_name, lib_version, .. } = std::mem::take(&mut self.profile);
+        self.profile = Profile { resp: 2, lib_name, lib_version, ..Profile::default() };
+        self.tracking = None;
+        self.profile_changed = true;
+        self.forget_watches(Reply::Simple("RESET".into()), cx)
+    }
+
+    /// AUTH: with one word the password of the default user.
+    fn auth(&mut self, args: &[Bytes], cx: Context<'_>) -> Result<(), Reply> {
+        match args {
+            [_] if cx.gateway.users.get().get(DEFAULT_USER).is_some_and(|user| user.needs_no_password()) => {
+                Err(Reply::error(
+                    "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
+                     configuration is correct?",
+                ))
+            }
+            [password] => self.authenticate(DEFAULT_USER, password, cx),
+            [user, password] => self.authenticate(user, password, cx),
+            _ => Err(super::SYNTAX_ERROR),
+        }
+    }
+
+    /// CLIENT SETNAME.
+    pub(super) fn set_name(&mut self, name: &[u8]) -> Reply {
+        match client_name(name) {
+            Ok(name) => {
+                self.profile.name = name;
+                self.profile_changed = true;
+                Reply::OK
+            }
+            Err(refused) => refused,
+        }
+    }
+}
+
+/// The name of a client.
+///
+/// # Errors
+/// The reply to one that cannot stand in a line of CLIENT LIST.
+fn client_name(name: &[u8]) -> Result<String, Reply> {
+    match name {
+        _ if is_printable(name) => Ok(String::from_utf8_lossy(name).into_owned()),
+        _ if name.len() > NAME_BYTES_MAX => Err(LONG_NAME),
+        _ => Err(BAD_NAME),
+    }
+}
+
+/// Whether a name can stand in a line of CLIENT LIST: it has no blanks, and is not too long.
+pub(super) fn is_printable(name: &[u8]) -> bool {
+    name.len() <= NAME_BYTES_MAX && name.iter().all(|b| (b'!'..=b'~').contains(b))
+}

@@ -1,0 +1,66 @@
+//! CLIENT PAUSE and CLIENT UNPAUSE, and which commands wait while a pause goes on.
+
+use super::{integer, wrong_arguments};
+use crate::context::Context;
+use crate::pause::Said;
+use crate::session::{By, Session, served_by};
+use command::{Command, Flag, Group, Reply};
+use std::time::Duration;
+
+/// How often a command that waits is looked at again, whatever is said.
+pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(500);
+
+/// CLIENT PAUSE, CLIENT UNPAUSE.
+pub(crate) fn pause(command: &Command, cx: Context<'_>) -> Reply {
+    if command.spec.name == "client|unpause" {
+        cx.gateway.pauses.end(cx.wall);
+        cx.gateway.clients.resume();
+        return Reply::OK;
+    }
+    let everything = match &command.args[3..] {
+        [] => true,
+        [mode] if mode.eq_ignore_ascii_case(b"all") => true,
+        [mode] if mode.eq_ignore_ascii_case(b"write") => false,
+        [_] => return Reply::error("ERR CLIENT PAUSE mode must be WRITE or ALL"),
+        _ => return wrong_arguments(command),
+    };
+    match integer(&command.args[2]).map(u64::try_from) {
+        None => Reply::error("ERR timeout is not an integer or out of range"),
+        Some(Err(_)) => Reply::error("ERR timeout is negative"),
+        Some(Ok(ms)) => {
+            cx.gateway.pauses.begin(everything, Duration::from_millis(ms), cx.now, cx.wall);
+            Reply::OK
+        }
+    }
+}
+
+impl Session {
+    /// Whether a command waits for the end of `pause`. Whoever is to end it is not kept from doing so.
+    pub(crate) fn waits_for(&self, pause: Said, command: &Command, cx: Context<'_>) -> bool {
+        let spec = command.spec;
+        if pause.everything {
+            return !spec.flags.has(Flag::NoAuth) && !spec.name.starts_with("client|");
+        }
+        match &self.queue {
+            Some(queue) if spec.name == "exec" => queue.commands().iter().any(|command| self.changes(command, cx)),
+            _ => self.changes(command, cx),
+        }
+    }
+
+    /// Whether a command may change data, or is heard by others. Of a script that says nothing of itself, or is not known here,
+    /// both are to be expected.
+    fn changes(&self, command: &Command, cx: Context<'_>) -> bool {
+        let spec = command.spec;
+        if spec.is_write() || !spec.flags.has(Flag::MayReplicate) {
+            return spec.is_write();
+        }
+        if matches!(served_by(spec), By::System) {
+            return false;
+        }
+        let local = cx.table.shards_of(self.namespace).find_map(|shard| shard.local.as_ref());
+        let says_no = |local: &node::Local| {
+            state::declares_no_writes(command, &local.replica.read(), &local.directory).unwrap_or(false)
+        };
+        spec.group != Group::Scripting || !local.is_some_and(says_no)
+    }
+}

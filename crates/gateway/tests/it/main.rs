@@ -1,0 +1,5 @@
+//! Connections, driven through the gateway's public interface.
+#![allow(clippy::unwrap_used)]
+
+mod support;
+mod turns;

@@ -1,0 +1,38 @@
+//! The HTTP answers of a node that waits for its peers before it takes part.
+
+use super::{VERSION, lines};
+use crate::bootstrap::Reason;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::routing::get;
+use axum::{Json, Router};
+use serde::Serialize;
+
+/// The body of `GET /status`. It comes with status 503, so that no client takes it for a view of the cluster.
+#[derive(Serialize)]
+struct WaitingBody {
+    version: &'static str,
+    waiting: bool,
+    ready: bool,
+    unready: Vec<String>,
+}
+
+/// `/livez` answers 200; every other path answers 503 with what the node waits for.
+pub(super) fn routes(reason: Reason) -> Router {
+    let livez = get(|| async { "alive\n" });
+    Router::new().route("/livez", livez).route("/status", get(status)).fallback(unavailable).with_state(reason)
+}
+
+fn reasons(reason: &Reason) -> Vec<String> {
+    let reasons = reason.lock().clone();
+    if reasons.is_empty() { vec!["the node is contacting its peers".to_owned()] } else { reasons }
+}
+
+async fn status(State(reason): State<Reason>) -> (StatusCode, Json<WaitingBody>) {
+    let body = WaitingBody { version: VERSION, waiting: true, ready: false, unready: reasons(&reason) };
+    (StatusCode::SERVICE_UNAVAILABLE, Json(body))
+}
+
+async fn unavailable(State(reason): State<Reason>) -> (StatusCode, String) {
+    (StatusCode::SERVICE_UNAVAILABLE, lines(&reasons(&reason)))
+}

@@ -1,0 +1,101 @@
+//! Binding a port, and the accept loop.
+
+use super::Stream;
+use crate::error::StartError;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::sync::Semaphore;
+
+/// Connections that may wait to be accepted. Clients that reconnect together after a failover must not run into the kernel's retries.
+const BACKLOG: u32 = 4096;
+/// Idle time before TCP probes a connection. `CONFIG GET tcp-keepalive` reports the same value.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(300);
+/// Pause after a failed accept, whose usual cause is the limit of open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A port that is bound and still refuses connections.
+pub struct BoundPort {
+    socket: TcpSocket,
+    address: SocketAddr,
+    purpose: &'static str,
+}
+
+impl BoundPort {
+    /// Binds `address`. `purpose` names the port in errors and logs.
+    pub fn new(address: SocketAddr, purpose: &'static str) -> Result<BoundPort, StartError> {
+        let socket = bind(address).map_err(|error| StartError::Listen { address, purpose, error })?;
+        Ok(BoundPort { socket, address, purpose })
+    }
+
+    /// Starts listening. Must be called within a runtime.
+    pub fn listen(self) -> Result<Listener, StartError> {
+        let BoundPort { socket, address, purpose } = self;
+        let socket = socket.listen(BACKLOG).map_err(|error| StartError::Listen { address, purpose, error })?;
+        Ok(Listener { socket: Arc::new(socket), purpose })
+    }
+}
+
+fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    // A restart must not wait for the previous process's connections to leave TIME_WAIT.
+    socket.set_reuseaddr(true)?;
+    // Accepted connections inherit keepalive, so a client that vanished does not hold its place for ever.
+    socket.set_keepalive(true)?;
+    rustix::net::sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE)?;
+    socket.bind(address)?;
+    Ok(socket)
+}
+
+/// A listening port. It closes when the last clone is dropped.
+#[derive(Clone)]
+pub struct Listener {
+    socket: Arc<TcpListener>,
+    purpose: &'static str,
+}
+
+impl Listener {
+    /// A limit for protocols that count and refuse their connections themselves.
+    pub const UNLIMITED: usize = Semaphore::MAX_PERMITS;
+
+    /// Runs `connection` as a task for each client, until this future is dropped. Clients beyond `limit` wait in the backlog.
+    pub async fn serve<F>(&self, limit: usize, mut connection: impl FnMut(Stream) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let places = Arc::new(Semaphore::new(limit));
+        while let Ok(place) = places.clone().acquire_owned().await {
+            let serving = connection(self.accept().await);
+            tokio::spawn(async move {
+                serving.await;
+                drop(place);
+            });
+        }
+    }
+
+    async fn accept(&self) -> Stream {
+        loop {
+            match self.socket.accept().await {
+                // Every protocol writes whole messages, so Nagle's algorithm would only delay them.
+                Ok((socket, remote)) if socket.set_nodelay(true).is_ok() => return Stream::new(socket, remote),
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::warn!(%error, port = self.purpose, "a connection could not be accepted");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+impl Listener {
+    /// A listener on a free loopback port, and its address.
+    pub fn on_free_port() -> (Listener, SocketAddr) {
+        let listener = BoundPort::new(([127, 0, 0, 1], 0).into(), "a test").and_then(BoundPort::listen).unwrap();
+        let address = listener.socket.local_addr().unwrap();
+        (listener, address)
+    }
+}

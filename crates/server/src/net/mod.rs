@@ -1,0 +1,31 @@
+//! Sockets: one listener and one stream type for every port, outgoing connections, and the guard of the HTTP ports.
+//!
+//! Invariant: knows no protocol and nothing of the node. Protocols see a [`Stream`], never the socket under it, so transport security
+//! belongs here alone.
+
+mod connect;
+mod guard;
+mod listener;
+mod stream;
+
+pub(crate) use connect::connect;
+pub use connect::{ConnectError, connect_blocking};
+pub use guard::Guard;
+pub use listener::{BoundPort, Listener};
+pub use stream::Stream;
+
+use tokio::sync::watch;
+
+/// Completes when the watched flag is set, or its sender is gone.
+pub async fn told(flag: &mut watch::Receiver<bool>) {
+    // The guard that the watch returns must not live across the caller's other awaits.
+    let _ = flag.wait_for(|set| *set).await.map(|_| ());
+}
+
+/// Runs `work` until it ends or `stop` is set.
+pub async fn until(mut stop: watch::Receiver<bool>, work: impl Future<Output = ()>) {
+    tokio::select! {
+        () = work => {}
+        () = told(&mut stop) => {}
+    }
+}

@@ -1,0 +1,230 @@
+//! Taking over a newer cluster map while the node runs, and asking for changes of it.
+
+use crate::clock;
+use crate::datadir::FIRST_MAP;
+use crate::inbox::Hurry;
+use crate::mailbox::{Answer, Mailbox, Waiter, Wakes};
+use crate::node::{End, Node};
+use bytes::Bytes;
+use cluster::{ClusterMap, Doubt, Order, PeerMessage, Refused, Request};
+use command::{Fault, Reply, SessionId, Work};
+use node::hosting::{Adoption, Host, adopt, without};
+use node::{ConsensusInput, StateInput, Task, worker_of};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+use stdx::ShardId;
+
+/// The shard that holds the cluster map.
+const SYSTEM: ShardId = ShardId(0);
+
+/// How the leader of any release refuses an admin command before it has stored that map.
+const NO_MAP_YET: &str = "the cluster has no map yet";
+/// How often such a command is sent again.
+const FIRST_MAP_POLL: Duration = Duration::from_millis(20);
+
+/// What became of an order: carried out, or refused; a fault where nobody knows.
+pub type Ordered = Result<Result<(), Refused>, Fault>;
+
+/// Reads a leader's answer as that.
+pub fn ordered(answer: Answer) -> Ordered {
+    match answer? {
+        Reply::Error(line) => Ok(Err(Refused::of_line(&line))),
+        _ => Ok(Ok(())),
+    }
+}
+
+impl Node {
+    /// Takes over a newer map: from here on this node holds the replicas that the map places here.
+    pub fn adopt_map(&self, map: &Arc<ClusterMap>) {
+        let _one_at_a_time = self.adopting.lock();
+        let table = self.shared.table();
+        let same_shards = map.founded().eq(table.map.founded());
+        // The first map was made here: what this node serves is not the cluster's.
+        if !same_shards && (map.version == table.map.version || table.map.version == FIRST_MAP) {
+            let (theirs, ours) = (map.founded().count(), table.map.founded().count());
+            self.fail(format!(
+                "the cluster was founded with {theirs} shards and this node with {ours}: give all nodes the same \
+                 namespaces.cluster.shards, and this one an empty data_dir"
+            ));
+            return;
+        }
+        if map.version <= table.map.version {
+            return;
+        }
+        if !same_shards {
+            tracing::warn!(version = map.version, "a cluster map with other shards is not served by this version");
+            return;
+        }
+        let is_forgotten = table.map.nodes.contains_key(&self.id.0) && !map.nodes.contains_key(&self.id.0);
+        // The level may have waited for this very node, which has to hear that it is forgotten, not that it is outdated.
+        if is_forgotten && map.level > self.config.knows {
+            self.end(End::Forgotten);
+            return;
+        }
+        if !self.note_level(map.level) {
+            return;
+        }
+        if let Err(error) = crate::datadir::save_map(&self.store, map) {
+            // A node that started with an older map would let go of what it is to hold by now.
+            tracing::warn!(%error, "the cluster map could not be saved; it will be learned again");
+            return;
+        }
+        if is_forgotten {
+            self.end(End::Forgotten);
+            return;
+        }
+        if map.nodes.get(&self.id.0).is_some_and(|record| record.joined > self.config.advertise.joined) {
+            self.end(End::Refused(Doubt::Replaced(self.id.0).to_string()));
+            return;
+        }
+        if let Err(error) = crate::datadir::save_map_copy(&self.config.data_dir, map) {
+            tracing::warn!(%error, "the copy of the cluster map could not be saved; it is written with the next map");
+        }
+        // Whoever is forgotten hears it from those who did so.
+        for gone in self.others().into_iter().filter(|id| !map.nodes.contains_key(&id.0)) {
+            self.peers.send(gone, PeerMessage::Map { json: map.to_json() });
+        }
+        self.host(map.clone());
+        self.meet();
+    }
+
+    /// Another node's map of this version lacks this node.
+    pub fn not_a_member(&self, version: u64) {
+        let map = &self.shared.table().map;
+        if version > map.version && map.nodes.contains_key(&self.id.0) {
+            self.end(End::Forgotten);
+        }
+    }
+
+    /// Brings what is held here in line with a map that is saved.
+    fn host(&self, map: Arc<ClusterMap>) {
+        let (version, level, before) = (map.version, map.level, self.shared.table());
+        let host = Host { node: self.id, engine: self.config.advertise.engine, workers: self.workers.len() };
+        let adoption = match adopt(host, &before, map, &self.store, clock::now()) {
+            Ok(adoption) => adoption,
+            Err(error) => {
+                tracing::warn!(%error, version, "no replica could be created; the cluster map will be learned again");
+                return;
+            }
+        };
+        let Adoption { hosted, placed, abandoned, table } = adoption;
+        for boot in hosted {
+            let handle = &boot.handle;
+            tracing::info!(shard = %handle.id, "this node gets a replica");
+            if handle.fenced() {
+                self.arriving.lock().insert(handle.id);
+            }
+            let worker = self.worker(handle.id);
+            worker.state.send(StateInput::Host(handle.clone()));
+            worker.consensus.send(ConsensusInput::Host(boot));
+        }
+        let mut by_worker: Vec<Vec<ConsensusInput>> = self.workers.iter().map(|_| Vec::new()).collect();
+        for (shard, placement) in placed {
+            by_worker[worker_of(shard, self.workers.len())].push(ConsensusInput::Place(shard, placement));
+        }
+        for shard in abandoned {
+            if before.shards.get(&shard).is_some_and(|handle| handle.extent().forming) {
+                tracing::info!(%shard, "a shard that was being formed is given up");
+            }
+            by_worker[worker_of(shard, self.workers.len())].push(ConsensusInput::Abandon(shard));
+        }
+        for (worker, mut inputs) in self.workers.iter().zip(by_worker) {
+            worker.consensus.send_all(&mut inputs, Hurry::Soon);
+        }
+        tracing::info!(version, "cluster map adopted");
+        self.shared.replace(table);
+        // Slots may have gone to a shard that is led elsewhere.
+        self.gateway.shed_channels(&self.shared.table(), clock::now());
+        if level != before.map.level {
+            tracing::info!(%level, "the cluster has risen to another level");
+            self.workers.iter().for_each(|w| w.state.send(StateInput::Level(level)));
+        }
+    }
+
+    /// A replica here belongs to its group no more, and its worker has let go of it.
+    pub fn release(&self, shard: ShardId) {
+        let _one_at_a_time = self.adopting.lock();
+        self.fenced.lock().remove(&shard);
+        self.arriving.lock().remove(&shard);
+        let table = without(&self.shared.table(), shard, clock::now());
+        let map = table.map.clone();
+        self.shared.replace(table);
+        match self.store.remove_replica(shard) {
+            Ok(()) => tracing::info!(%shard, "this node has given its replica up"),
+            // It is asked about again after the next start.
+            Err(error) => tracing::warn!(%shard, %error, "a replica that is not needed could not be removed"),
+        }
+        if map.hosts(self.id, shard) {
+            // The map has placed it here again meanwhile.
+            self.host(map);
+        }
+    }
+
+    /// An order as a request to the leader of a shard.
+    #[must_use]
+    pub fn order_for(&self, shard: ShardId, order: Bytes) -> Request {
+        Request {
+            shard,
+            session: SessionId { node: self.id, client: 0 },
+            db: 0,
+            resp: 3,
+            timeout_ms: u32::try_from(self.config.timeouts.request.as_millis()).unwrap_or(u32::MAX),
+            stale_ok: false,
+            user: None,
+            work: Work::Order(order),
+        }
+    }
+
+    /// Brings an order to the leader of a shard. The answer goes to `mailbox`.
+    fn submit_order(&self, shard: ShardId, order: Bytes, mailbox: Arc<Mailbox>, wakes: &mut Wakes) {
+        let request = self.order_for(shard, order);
+        self.submit_elsewhere([Task::new(request, clock::now(), Waiter::Client { mailbox, slot: 0, part: 0 })], wakes);
+    }
+
+    /// Asks for a change of which nobody needs the outcome: it is asked for again if need be.
+    pub fn suggest(&self, order: &Order, wakes: &mut Wakes) {
+        self.tell_leader(SYSTEM, order.to_json(), wakes);
+    }
+
+    /// Tells the leader of a shard something; nobody needs the answer.
+    pub fn tell_leader(&self, shard: ShardId, order: Bytes, wakes: &mut Wakes) {
+        self.submit_order(shard, order, Arc::default(), wakes);
+    }
+
+    /// Asks for a change and waits for what becomes of it.
+    ///
+    /// # Errors
+    /// As for any write.
+    pub async fn order(&self, order: &Order) -> Ordered {
+        // A leader of an earlier version could not say why it refuses this.
+        if let Err(refusal) = self.shared.table().map.permits(order) {
+            return Ok(Err(refusal.into()));
+        }
+        let began = clock::now();
+        loop {
+            let outcome = ordered(self.ask_leader(SYSTEM, order.to_json()).await);
+            // A new cluster is ready a moment before its leader has stored the first map. Nothing was done, so ask again.
+            let is_early = matches!(&outcome, Ok(Err(refused)) if refused.why.starts_with(NO_MAP_YET));
+            if !is_early || clock::now().since(began) >= self.config.timeouts.request {
+                return outcome;
+            }
+            tokio::time::sleep(FIRST_MAP_POLL).await;
+        }
+    }
+
+    /// Tells the leader of a shard something and waits for the answer.
+    ///
+    /// # Errors
+    /// As for any write.
+    pub async fn ask_leader(&self, shard: ShardId, order: Bytes) -> Answer {
+        let mailbox = Arc::new(Mailbox::default());
+        let mut wakes = Wakes::default();
+        self.submit_order(shard, order, mailbox.clone(), &mut wakes);
+        wakes.finish(&self.peers);
+        let mut deliveries = Vec::with_capacity(1);
+        // Nothing but the answer is put into this mailbox, and it comes by the deadline.
+        poll_fn(|cx| mailbox.poll(cx, &mut deliveries)).await;
+        deliveries.pop().map_or(Err(Fault::Deadline), |delivery| delivery.answer)
+    }
+}

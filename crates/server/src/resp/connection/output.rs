@@ -1,0 +1,123 @@
+//! What leaves a connection: replies in the order of commands, and what the client is told without having asked.
+
+use super::{Connection, Manner, OUTPUT_KEEP_BYTES, OUTPUT_PAUSE_BYTES};
+use crate::clock;
+use cluster::PeerMessage;
+use command::Reply;
+use gateway::{Context, Told, Turn};
+use protocol::resp::encode;
+use std::io;
+use std::sync::Arc;
+
+impl Connection {
+    pub(super) fn reply(&mut self, reply: Reply, turns: Vec<Turn>, manner: Manner) {
+        if self.pipeline.is_empty() {
+            self.emit(reply, turns, manner);
+        } else {
+            self.pipeline.ready(reply, turns, manner);
+        }
+    }
+
+    /// Puts a reply behind those before it. What waited for this moment is carried out first.
+    fn emit(&mut self, reply: Reply, turns: Vec<Turn>, manner: Manner) {
+        if !turns.is_empty() {
+            return self.take_turns(reply, turns, manner);
+        }
+        if !manner.mute {
+            encode(&reply, manner.version, &mut self.output);
+        }
+    }
+
+    /// What others told this client before the turns were taken is written before the replies to them, and what they told it
+    /// since behind them; where it hears something no more, nothing of it is left to tell.
+    fn take_turns(&mut self, reply: Reply, turns: Vec<Turn>, manner: Manner) {
+        let node = self.node.clone();
+        let table = self.table.clone();
+        let cx = Context { gateway: &node.gateway, table: &table, now: clock::now(), wall: clock::wall() };
+        // Others decide by it what this client may hear, and in which protocol.
+        self.publish_profile();
+        let before = self.mailbox.pushes();
+        let Told { replies, aloud, ended, users, listens, pauses, publications } =
+            self.session.take_turns(reply, turns, cx);
+        if users {
+            node.keep_users();
+        }
+        if listens {
+            node.peers.send_to_all(&PeerMessage::Listen);
+        }
+        if pauses {
+            node.tell_pause();
+        }
+        node.tell_peers(publications);
+        let earlier = if ended { self.mailbox.pushes() } else { before };
+        for _ in 0..earlier {
+            let Some(message) = self.mailbox.next_push() else { break };
+            self.tell(message);
+        }
+        if aloud || !manner.mute {
+            replies.iter().for_each(|reply| encode(reply, manner.version, &mut self.output));
+        }
+        self.addressed = true;
+        self.encode_pushes();
+    }
+
+    pub(super) fn encode_ready(&mut self) {
+        while self.may_encode()
+            && let Some((reply, turns, manner)) = self.pipeline.pop()
+        {
+            self.emit(reply, turns, manner);
+            while let Some(message) = self.pipeline.next_follower() {
+                encode(&message, self.version(), &mut self.output);
+            }
+        }
+    }
+
+    /// Encodes what the client is told without having asked, as far as there is room.
+    pub(super) fn encode_pushes(&mut self) {
+        while self.addressed && self.may_encode() && self.pipeline.may_follow() {
+            // The reply to a command that waited is not known to be due before it is taken.
+            let waits = self.pipeline.blocked().is_some();
+            let next = if waits { self.mailbox.next_push_behind_answers() } else { self.mailbox.next_push() };
+            match next {
+                Some(message) => self.tell(message),
+                None => self.addressed = false,
+            }
+        }
+    }
+
+    /// That a key changed is told behind the replies that are due: one of them may show what it was before.
+    fn tell(&mut self, message: Arc<Reply>) {
+        let about_copies = matches!(&*message, Reply::Push(items) if matches!(items.first(), Some(Reply::Bulk(word)) if word == "invalidate"));
+        let message = if about_copies { self.pipeline.follow(message) } else { Some(message) };
+        if let Some(message) = message {
+            encode(&message, self.version(), &mut self.output);
+        }
+    }
+
+    /// Writes what the socket takes.
+    pub(super) fn write(&mut self) -> io::Result<()> {
+        while self.written < self.output.len() {
+            match self.stream.try_write(&self.output[self.written..]) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(n) => {
+                    self.written += n;
+                    self.sent += n as u64;
+                }
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(e) => return Err(e),
+            }
+        }
+        if self.written == self.output.len() {
+            self.output.clear();
+            self.written = 0;
+            if self.output.capacity() > OUTPUT_KEEP_BYTES {
+                self.output = Vec::new();
+            }
+        } else if self.written > OUTPUT_PAUSE_BYTES {
+            self.output.drain(..self.written);
+            self.written = 0;
+        }
+        Ok(())
+    }
+}

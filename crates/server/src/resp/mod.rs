@@ -1,0 +1,71 @@
+//! Clients of the Redis protocol: listening, one task for each connection, and closing those that only hold memory.
+
+mod connection;
+
+use crate::clock;
+use crate::mailbox::{Mailbox, MailboxCloser};
+use crate::node::Node;
+use command::Reply;
+use connection::Connection;
+use gateway::Port;
+use protocol::resp::{Version, encode};
+
+use crate::net::{Listener, Stream, told};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+
+/// How often idle and stuck connections are looked for.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// A client that left replies unread for so long is closed.
+const WRITE_STALL_MAX: Duration = Duration::from_secs(60);
+
+/// The reply to a client of another machine while nobody has to say who they are.
+const PROTECTED: Reply = Reply::error(
+    "DENIED Polder is in protected mode: the default user has no password, so only clients on the same machine are served. \
+     Set one there with ACL SETUSER default resetpass >password, or set protected_mode = false if the network is trusted",
+);
+
+/// Accepts the connections of one port until the task is dropped.
+pub async fn listen(node: Arc<Node>, listener: Listener, port: Port) {
+    // Until the users are known, nothing can be authorised: clients wait in the backlog.
+    told(&mut node.knows_users.subscribe()).await;
+    listener.serve(Listener::UNLIMITED, |stream| accept(node.clone(), stream, port)).await;
+}
+
+async fn accept(node: Arc<Node>, stream: Stream, port: Port) {
+    let (stats, from) = (&node.gateway.stats, stream.remote_addr());
+    stats.connections.fetch_add(1, Relaxed);
+    let is_remote = !from.ip().to_canonical().is_loopback();
+    if is_remote && node.config.protected_mode && node.gateway.users.are_open() {
+        return refuse(stream, PROTECTED).await;
+    }
+    let here = stream.local_addr().map_or_else(|_| String::new(), |a| a.to_string());
+    let mailbox = Arc::new(Mailbox::default());
+    let closer = Box::new(MailboxCloser(mailbox.clone()));
+    match node.gateway.clients.connect(from.to_string(), here, clock::now(), closer) {
+        Ok(client) => Connection::new(node, stream, client, mailbox, port).serve().await,
+        Err(reply) => {
+            stats.rejected_connections.fetch_add(1, Relaxed);
+            refuse(stream, reply).await;
+        }
+    }
+}
+
+async fn refuse(mut stream: Stream, reply: Reply) {
+    let mut out = Vec::new();
+    encode(&reply, Version::V2, &mut out);
+    // The client is told if it listens; either way the connection ends here.
+    let _ = stream.write_all(&out).await;
+}
+
+/// Closes connections that were idle for too long, if a limit is set, and those that do not read their replies.
+pub async fn sweep(node: Arc<Node>) {
+    let mut interval = tokio::time::interval(SWEEP_INTERVAL);
+    loop {
+        interval.tick().await;
+        let settings = &node.gateway.settings;
+        node.gateway.clients.sweep(clock::now(), settings.idle_timeout(), WRITE_STALL_MAX);
+    }
+}

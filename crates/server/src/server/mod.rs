@@ -1,0 +1,255 @@
+//! Starting a node, running it until it is told to stop, and draining it.
+
+mod assembly;
+mod listeners;
+mod signals;
+
+use crate::bootstrap;
+use crate::clock;
+use crate::config::Config;
+use crate::datadir::{DataDir, write_whole};
+use crate::error::StartError;
+use crate::logging;
+use crate::mailbox::Wakes;
+use crate::node::{End, LogWatch, Node};
+use crate::worker::FlushThread;
+use ::cluster::Fitness;
+use ::node::{ConsensusInput, StateInput};
+use signals::Signals;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+use storage::Store;
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+
+/// How often waiting conditions of the drain are looked at.
+const DRAIN_POLL: Duration = Duration::from_millis(10);
+/// How long connections have to notice that they are closed.
+const CLOSE_LIMIT: Duration = Duration::from_secs(1);
+/// How often memory and processor time are measured.
+const USAGE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs one node until it is told to stop by SIGTERM or SIGINT, then drains it.
+///
+/// # Errors
+/// When it cannot start, or cannot go on.
+pub fn run(config: Config) -> Result<(), StartError> {
+    logging::init(&config.log);
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
+    let signals = Signals::hear().map_err(StartError::System)?;
+    loop {
+        let server = match assembly::start(config.clone(), &signals) {
+            Err(StartError::Stopped) => {
+                tracing::info!("{}", StartError::Stopped);
+                return Ok(());
+            }
+            started => started?,
+        };
+        match server.runtime.block_on(signals.unless_stopped(server.node.ended())) {
+            None => {
+                tracing::info!("draining");
+                server.stop();
+                tracing::info!("stopped");
+                return Ok(());
+            }
+            // Nothing that is in memory may be trusted to be durable: no drain, no flush; the peers take over.
+            Some(End::Failed(why)) => {
+                if let Some(damage) = server.store.engine().damage() {
+                    // The next process would fail as soon as it meets it.
+                    server.node.engine_damaged(damage);
+                    server.runtime.block_on(mark_engine(&server.node, &server.data.engine_mark()));
+                }
+                return Err(StartError::Failed(why));
+            }
+            Some(End::Forgotten) => {
+                server.stop();
+                return Err(StartError::Forgotten);
+            }
+            Some(End::Refused(why)) => {
+                server.stop();
+                return Err(StartError::Refused(why));
+            }
+            Some(End::EngineDamaged) => {
+                tracing::warn!("draining, to begin again without the damaged engine");
+                server.stop();
+            }
+        }
+    }
+}
+
+/// How often it is looked whether a damaged engine may be set aside.
+const ENGINE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Ends the node for a new beginning when its engine is damaged and enough others are whole.
+async fn watch_engine(node: Arc<Node>, mark: PathBuf) {
+    loop {
+        tokio::time::sleep(ENGINE_INTERVAL).await;
+        if mark_engine(&node, &mark).await {
+            return node.end(End::EngineDamaged);
+        }
+    }
+}
+
+/// Notes for the next start that the engine is to be set aside, if it is damaged and enough others are whole. Returns
+/// whether that is so.
+async fn mark_engine(node: &Node, mark: &Path) -> bool {
+    let Some(why) = node.engine_damage() else { return false };
+    if !bootstrap::enough_are_whole(&node.config, &node.shared.table().map, &node.standing()).await {
+        return false;
+    }
+    match write_whole(mark, why.as_bytes()) {
+        Ok(()) => true,
+        Err(error) => {
+            tracing::error!(%error, "it could not be noted that the engine is damaged");
+            false
+        }
+    }
+}
+
+/// A running node.
+pub struct Server {
+    node: Arc<Node>,
+    runtime: Runtime,
+    store: Store,
+    workers: Vec<Threads>,
+    aides: Vec<JoinHandle<()>>,
+    flush: Flusher,
+    /// Ends the listeners for clients.
+    stop_clients: watch::Sender<bool>,
+    /// Ends the listener for peers.
+    stop_peers: watch::Sender<bool>,
+    data: DataDir,
+}
+
+/// The threads of one worker.
+struct Threads {
+    state: JoinHandle<()>,
+    consensus: JoinHandle<()>,
+    log: JoinHandle<()>,
+}
+
+/// The flush thread; it ends when the sender is dropped.
+struct Flusher {
+    stop: mpsc::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl Server {
+    /// Starts a node: opens its data, starts its threads and listens.
+    ///
+    /// # Errors
+    /// When anything of that fails; nothing is left running then.
+    pub fn start(config: Config) -> Result<Server, StartError> {
+        assembly::start(config, &Signals::UNHEARD)
+    }
+
+    /// Whether this node leads every shard it prefers to, and all shards here have leaders: for tests.
+    #[must_use]
+    pub fn has_leaders(&self) -> bool {
+        self.node.shared.table().shards.values().all(|s| s.leader().is_some())
+    }
+
+    /// Hands leaderships over, finishes what is under way, writes everything down and ends. Takes at most the
+    /// configured time for the drain, and that of a flush.
+    ///
+    /// While leaderships move, clients are served as ever. Then each connection is answered what it asked and refused what
+    /// it asks after that, before it is closed: a request without an answer was not carried out.
+    pub fn stop(self) {
+        let deadline = Instant::now() + self.node.config.timeouts.drain;
+        self.node.begin_drain();
+        self.stop_clients.send_replace(true);
+        if !self.node.others().is_empty() {
+            self.node.tell_consensus(|| ConsensusInput::StepDown);
+            wait(deadline, || self.node.leading() == 0);
+        }
+        self.node.workers.iter().for_each(|w| w.state.send(StateInput::Drain));
+        self.node.begin_refusing();
+        wait(deadline, || self.node.is_finished());
+        self.node.gateway.clients.close_all();
+        wait(Instant::now() + CLOSE_LIMIT, || self.node.gateway.clients.is_empty());
+        self.node.begin_stop();
+        for (worker, threads) in self.node.workers.iter().zip(self.workers) {
+            worker.state.stop();
+            // A thread that panicked has ended the process.
+            let _ = threads.state.join();
+            worker.consensus.stop();
+            let _ = threads.consensus.join();
+            let _ = threads.log.join();
+        }
+        // They end with the last state thread.
+        self.aides.into_iter().for_each(|thread| drop(thread.join()));
+        drop(self.flush.stop);
+        let _ = self.flush.thread.join();
+        self.stop_peers.send_replace(true);
+        self.runtime.shutdown_timeout(CLOSE_LIMIT);
+        if let Err(error) = self.store.engine().close() {
+            tracing::warn!(%error, "the engine's background work had failed");
+        }
+    }
+}
+
+/// Waits until `done` or the deadline.
+fn wait(deadline: Instant, done: impl Fn() -> bool) {
+    while !done() && Instant::now() < deadline {
+        std::thread::sleep(DRAIN_POLL);
+    }
+}
+
+/// Lets time pass for what has no thread of its own: requests that wait, and liveness.
+async fn keep_time(node: Arc<Node>) {
+    let mut tick = tokio::time::interval(node.config.raft.tick);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    let mut heartbeat_at = clock::now();
+    let mut usage_at = clock::now();
+    let mut condition = Fitness::Fit;
+    let mut logs = LogWatch::default();
+    loop {
+        tick.tick().await;
+        let now = clock::now();
+        let mut wakes = Wakes::default();
+        node.tick_dispatcher(&mut wakes);
+        if condition != node.condition() {
+            condition = node.condition();
+            // Peers hear of it at once.
+            heartbeat_at = now;
+            node.liveness(&mut wakes, |liveness, out| liveness.set_condition(condition, now, out));
+        }
+        if now >= heartbeat_at {
+            heartbeat_at = now + node.config.raft.heartbeat;
+            let times = logs.look(&node.workers, now);
+            let mut probe = false;
+            node.liveness(&mut wakes, |liveness, out| {
+                probe = liveness.observe(times);
+                liveness.tick(now, out);
+            });
+            node.workers.iter().for_each(|worker| worker.probe.store(probe, Relaxed));
+        }
+        if now >= usage_at {
+            usage_at = now + USAGE_INTERVAL;
+            node.gateway.set_usage(logging::usage());
+            node.correct_addresses(&mut wakes);
+        }
+        wakes.finish(&node.peers);
+    }
+}
+
+/// Starts the flush thread.
+fn start_flusher<D: storage::Disk + Send + Sync + 'static>(
+    node: &Arc<Node>,
+    store: &Store,
+    preparers: Vec<storage::log::Preparer<D>>,
+) -> std::io::Result<Flusher>
+where
+    storage::log::Preparer<D>: Send,
+{
+    let (stop, stopped) = mpsc::channel();
+    let thread = FlushThread { node: node.clone(), store: store.clone(), preparers, stop: stopped };
+    let thread = crate::worker::spawn("flush".into(), move || thread.run())?;
+    Ok(Flusher { stop, thread })
+}

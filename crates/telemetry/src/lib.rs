@@ -1,0 +1,5 @@
+//! Metrics as values.
+
+mod histogram;
+
+pub use histogram::Histogram;
