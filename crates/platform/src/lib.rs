@@ -8,6 +8,7 @@
 //! | [`preallocate`] | `fallocate` | nothing |
 //! | [`lower_thread_priority`] | `nice` | nothing: `nice` would slow the whole process |
 //! | [`process_usage`], [`memory_total`], [`os_release`] | `/proc` | the process's CPU clock, `sysctl` |
+//! | [`memory_limit`], [`cpu_limit`] | the machine, cgroups v1 and v2, the CPU affinity | the machine |
 //! | [`resident_bytes`], [`port_owner`] | `/proc` | unknown |
 //!
 //! Invariants: no other crate of the product has a `cfg` for an operating system or reads `/proc`; this crate knows nothing of Polder.
@@ -15,6 +16,8 @@
 //! Not here: durable syncs. `File::sync_all` and `File::sync_data` both issue `F_FULLFSYNC` on macOS, and the log and the engine
 //! sync through them alone.
 
+#[cfg(target_os = "linux")]
+mod cgroup;
 #[cfg(target_os = "linux")]
 mod linux;
 // Also compiled for the tests on Linux, so that it cannot rot unnoticed.
@@ -28,8 +31,8 @@ use linux as os;
 use portable as os;
 
 pub use os::{
-    die_with_parent, lower_thread_priority, memory_total, os_release, port_owner, preallocate, process_usage,
-    resident_bytes, set_tcp_user_timeout,
+    cpu_limit, die_with_parent, lower_thread_priority, memory_limit, memory_total, os_release, port_owner, preallocate,
+    process_usage, resident_bytes, set_tcp_user_timeout,
 };
 
 use rustix::process::{Resource, Rlimit};
@@ -90,6 +93,14 @@ fn is_parent(pid: i32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn limits_do_not_exceed_the_machine() {
+        assert!((1..=memory_total().unwrap()).contains(&memory_limit().unwrap()));
+        // The standard library rounds a quota down to whole cores, but not below one.
+        let whole = std::thread::available_parallelism().unwrap().get() as f64;
+        assert!(cpu_limit() > 0.0 && cpu_limit() < whole + 1.0);
+    }
 
     #[test]
     fn secrets_differ() {

@@ -81,6 +81,22 @@ pub fn memory_total() -> Option<u64> {
     bytes_field(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")
 }
 
+/// Bytes of memory that this process may use: the lower of the machine's memory and the limit of its control group.
+#[must_use]
+pub fn memory_limit() -> Option<u64> {
+    memory_total().into_iter().chain(crate::cgroup::memory_limit("/".as_ref())).min()
+}
+
+/// Cores that this process may use: the lower of its CPU affinity and the quota of its control group, which may be a fraction.
+#[must_use]
+pub fn cpu_limit() -> f64 {
+    let cores = match rustix::thread::sched_getaffinity(None) {
+        Ok(affinity) => f64::from(affinity.count()),
+        Err(_) => std::thread::available_parallelism().map_or(1.0, |cores| cores.get() as f64),
+    };
+    crate::cgroup::cpu_limit("/".as_ref()).map_or(cores, |quota| quota.min(cores))
+}
+
 /// Name and release of the operating system, as `uname -sr` prints them.
 #[must_use]
 pub fn os_release() -> Option<String> {

@@ -78,6 +78,18 @@ pub fn memory_total() -> Option<u64> {
     *TOTAL.get_or_init(|| output("/usr/sbin/sysctl", &["-n", "hw.memsize"])?.parse().ok())
 }
 
+/// Bytes of memory that this process may use: all of the machine's.
+#[must_use]
+pub fn memory_limit() -> Option<u64> {
+    memory_total()
+}
+
+/// Cores that this process may use: all of the machine's.
+#[must_use]
+pub fn cpu_limit() -> f64 {
+    std::thread::available_parallelism().map_or(1.0, |cores| cores.get() as f64)
+}
+
 /// Name and release of the operating system, as `uname -sr` prints them.
 #[must_use]
 pub fn os_release() -> Option<String> {

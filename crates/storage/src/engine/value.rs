@@ -9,6 +9,9 @@ use bytes::Bytes;
 /// Values above this many bytes share the entry they arrived in: they are most of it anyway, and copying takes long.
 const COPIED_BYTES: usize = 64 * 1024;
 
+/// Bytes that a copy takes for its reference count and padding.
+pub(crate) const HEADER_BYTES: usize = 32;
+
 /// Up to `N` bytes in place.
 struct InPlace<const N: usize> {
     len: u8,
@@ -48,6 +51,11 @@ pub(crate) fn copied(value: &[u8]) -> Bytes {
 /// `value` in an allocation that holds little else.
 pub(crate) fn owned(value: &Bytes) -> Bytes {
     if value.len() <= COPIED_BYTES { copied(value) } else { value.clone() }
+}
+
+/// A result of [`owned`] that keeps nothing else in memory: for the cache, where it may outlive the rest of its log entry.
+pub(crate) fn detached(value: Bytes) -> Bytes {
+    if value.len() <= COPIED_BYTES { value } else { copied(&value) }
 }
 
 #[cfg(test)]

@@ -5,24 +5,25 @@
 //! reader can fill a key that is being flushed, and the flush sets or removes those keys here before it takes the frozen
 //! table away. So no lock covers the cache and a table together.
 
+use super::sharded::{Sharded, allocated_bytes, slot_bytes};
 use super::table::{Probe, Slot};
+use crate::engine::value::{HEADER_BYTES, detached};
 use bytes::Bytes;
-use quick_cache::sync::Cache as QuickCache;
-use quick_cache::{Equivalent, OptionsBuilder, Weighter};
+use quick_cache::{Equivalent, Weighter};
+use smallvec::SmallVec;
 use std::hash::{BuildHasher, Hash, Hasher};
 
-/// Memory of an entry beyond the bytes of its key and value: its slot and its share of growth (about 120), headers and
-/// rounding of two allocations (about 56).
-const ENTRY_OVERHEAD_BYTES: usize = 176;
+/// Keys up to this length are stored in their slot, which saves a hit one miss of the processor's cache.
+const INLINE_KEY_BYTES: usize = 32;
 
-/// Bytes of key and value by which the number of slots is first estimated.
+/// An entry's share of the ghost list and of unused slots, as a part (1/n) of its own memory.
+const SLACK_PART: usize = 8;
+
+/// The entry size by which the ghost list is sized.
 const EXPECTED_ENTRY_BYTES: u64 = 1024;
 
 /// A value that takes more than this part of the cache is not worth what it would push out.
 const LARGEST_PART: u64 = 64;
-
-/// Shards of locks: a few per core of a node.
-const LOCKS: usize = 16;
 
 /// Tells the incarnations of all replicas of a process apart. Never used twice, so entries of an abandoned incarnation are
 /// unreachable and age out.
@@ -32,13 +33,23 @@ pub(crate) struct Owner(pub(crate) u64);
 struct CacheKey {
     hash: u64,
     owner: Owner,
-    bytes: Box<[u8]>,
+    bytes: SmallVec<[u8; INLINE_KEY_BYTES]>,
 }
 
 struct Lookup<'a> {
     hash: u64,
     owner: Owner,
     bytes: &'a [u8],
+}
+
+impl<'a> Lookup<'a> {
+    fn new(owner: Owner, probe: Probe<'a>) -> Lookup<'a> {
+        Lookup { hash: mix(owner, probe.hash), owner, bytes: probe.bytes }
+    }
+
+    fn to_key(&self) -> CacheKey {
+        CacheKey { hash: self.hash, owner: self.owner, bytes: SmallVec::from_slice(self.bytes) }
+    }
 }
 
 impl PartialEq for CacheKey {
@@ -98,65 +109,59 @@ impl Hasher for CarriedHasher {
     }
 }
 
-#[derive(Clone)]
+#[derive(Default)]
 struct ByBytes;
 
 impl Weighter<CacheKey, Bytes> for ByBytes {
     fn weight(&self, key: &CacheKey, value: &Bytes) -> u64 {
-        (key.bytes.len() + value.len() + ENTRY_OVERHEAD_BYTES) as u64
+        let key = if key.bytes.spilled() { allocated_bytes(key.bytes.len()) } else { 0 };
+        let bytes = slot_bytes::<CacheKey, Bytes>() + key + allocated_bytes(value.len()) + HEADER_BYTES;
+        (bytes + bytes / SLACK_PART) as u64
     }
 }
 
 /// See the module.
 pub(crate) struct Cache {
-    map: QuickCache<CacheKey, Bytes, ByBytes, Carried>,
-    largest: u64,
+    map: Sharded<CacheKey, Bytes, ByBytes, Carried>,
 }
 
 impl Cache {
     /// A cache of `capacity` bytes.
     pub(crate) fn new(capacity: u64) -> Cache {
-        let items = (capacity / EXPECTED_ENTRY_BYTES) as usize;
-        let options = OptionsBuilder::new()
-            .shards(LOCKS)
-            .estimated_items_capacity(items.max(1))
-            .weight_capacity(capacity.max(1))
-            .build()
-            .expect("both required options are set above");
-        let map = QuickCache::with_options(options, ByBytes, Carried, Default::default());
-        Cache { map, largest: capacity / LARGEST_PART }
+        Cache { map: Sharded::new(capacity, EXPECTED_ENTRY_BYTES) }
+    }
+
+    /// Changes the capacity, evicting what exceeds it.
+    pub(crate) fn set_capacity(&self, capacity: u64) {
+        self.map.set_capacity(capacity);
     }
 
     pub(crate) fn get(&self, owner: Owner, probe: Probe<'_>) -> Option<Bytes> {
-        self.map.get(&Lookup { hash: mix(owner, probe.hash), owner, bytes: probe.bytes })
+        self.map.get(&Lookup::new(owner, probe))
     }
 
-    /// Sets the value of a key, or forgets it when it is too large to keep.
-    pub(crate) fn set(&self, owner: Owner, probe: Probe<'_>, value: Bytes) {
-        if (probe.bytes.len() + value.len()) as u64 > self.largest {
-            return self.remove(owner, probe);
+    /// Caches a value that was read from the engine, unless it is too large.
+    pub(crate) fn fill(&self, owner: Owner, probe: Probe<'_>, value: &Bytes) {
+        if self.admits(probe, value) {
+            self.map.insert(Lookup::new(owner, probe).to_key(), value.clone());
         }
-        let hash = mix(owner, probe.hash);
-        self.map.insert(CacheKey { hash, owner, bytes: probe.bytes.into() }, value);
     }
 
-    /// Takes over what a table says of a key, if that has a value here. That is no use of it.
-    pub(crate) fn renew(&self, owner: Owner, slot: Slot<'_>) {
-        let probe = slot.probe();
-        let hash = mix(owner, probe.hash);
-        if !self.map.contains_key(&Lookup { hash, owner, bytes: probe.bytes }) {
+    /// Takes over an entry of a flushed table if it was read there or its key is cached. That does not count as a use.
+    pub(crate) fn update(&self, owner: Owner, slot: Slot<'_>) {
+        let lookup = Lookup::new(owner, slot.probe());
+        if !slot.is_hot() && !self.map.contains(&lookup) {
             return;
         }
-        let Some(value) = slot.to_bytes().filter(|value| (probe.bytes.len() + value.len()) as u64 <= self.largest)
-        else {
-            return self.remove(owner, probe);
-        };
-        // It is refused only if the former value has left meanwhile, or leaves because this one is too large.
-        let _ = self.map.replace(CacheKey { hash, owner, bytes: probe.bytes.into() }, value, true);
+        match slot.to_bytes().filter(|value| self.admits(slot.probe(), value)).map(detached) {
+            Some(value) if slot.is_hot() => self.map.insert(lookup.to_key(), value),
+            Some(value) => self.map.replace(lookup.to_key(), value),
+            None => self.map.remove(&lookup),
+        }
     }
 
-    fn remove(&self, owner: Owner, probe: Probe<'_>) {
-        self.map.remove(&Lookup { hash: mix(owner, probe.hash), owner, bytes: probe.bytes });
+    fn admits(&self, probe: Probe<'_>, value: &[u8]) -> bool {
+        (probe.bytes.len() + value.len()) as u64 <= self.map.capacity() / LARGEST_PART
     }
 
     /// Bytes of memory, overhead included.

@@ -104,13 +104,7 @@ impl Portion {
         let shared = &self.replica.shared;
         // Oldest table first, so that what a newer one says comes last.
         for slot in self.tables.iter().flat_map(|frozen| frozen.table.slots()) {
-            if slot.is_hot()
-                && let Some(value) = slot.to_bytes()
-            {
-                shared.cache.set(self.owner, slot.probe(), value);
-            } else {
-                shared.cache.renew(self.owner, slot);
-            }
+            shared.cache.update(self.owner, slot);
         }
         self.ranges.absorb(&shared.ranges, |span| self.layers(span));
     }

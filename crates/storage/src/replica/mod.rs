@@ -30,6 +30,7 @@ mod merge;
 mod order;
 mod ranges;
 mod read;
+mod sharded;
 mod snapshot;
 mod store;
 mod table;

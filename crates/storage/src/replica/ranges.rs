@@ -15,12 +15,12 @@
 //! to look for before, is not kept.
 
 use super::merge::{Below, Direction, Layers, Span, Visit};
+use super::sharded::{Sharded, allocated_bytes};
 use super::table::Slot;
 use crate::EngineError;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quick_cache::sync::Cache as QuickCache;
-use quick_cache::{OptionsBuilder, Weighter};
+use quick_cache::Weighter;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -32,7 +32,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 const RANGE_BYTES: usize = if cfg!(test) { 48 } else { 4096 };
 
 /// Memory of a range beyond its pairs: its bounds here and in the index, while they are short, its slot in the cache, four allocations.
-const RANGE_OVERHEAD_BYTES: usize = 400;
+const RANGE_OVERHEAD_BYTES: usize = 480;
+
+/// The range size by which the ghost list is sized.
+const EXPECTED_RANGE_BYTES: u64 = 4096;
 
 /// A walk leaves at most this part of the cache behind, so that a long one does not push out all others.
 const LARGEST_PART: usize = 16;
@@ -75,9 +78,8 @@ struct Gathered {
 
 /// All ranges of a node, whoever they belong to. The least useful ones leave when there are too many.
 pub(crate) struct RangeCache {
-    map: QuickCache<u64, Arc<Range>, ByBytes, BuildHasherDefault<Spread>>,
+    map: Sharded<u64, Arc<Range>, ByBytes, BuildHasherDefault<Spread>>,
     next: AtomicU64,
-    largest: usize,
 }
 
 /// The ranges of one incarnation of a replica.
@@ -110,14 +112,15 @@ enum Found {
     Gap(Key, u64),
 }
 
-#[derive(Clone)]
+#[derive(Default)]
 struct ByBytes;
 
 impl Weighter<u64, Arc<Range>> for ByBytes {
     fn weight(&self, _: &u64, range: &Arc<Range>) -> u64 {
         let long = |bound: &Key| if bound.spilled() { bound.len() } else { 0 };
         let bounds = 2 * long(&range.start) + long(&range.end);
-        (range.pairs.bytes.len() + range.pairs.places.len() * size_of::<Place>() + bounds + RANGE_OVERHEAD_BYTES) as u64
+        let pairs = allocated_bytes(range.len()) + allocated_bytes(size_of_val(&range.pairs.places[..]));
+        (pairs + bounds + RANGE_OVERHEAD_BYTES) as u64
     }
 }
 
@@ -230,14 +233,12 @@ impl Range {
 impl RangeCache {
     /// A cache of `capacity` bytes.
     pub(crate) fn new(capacity: u64) -> RangeCache {
-        let items = (capacity / RANGE_BYTES as u64) as usize;
-        let options = OptionsBuilder::new()
-            .estimated_items_capacity(items.max(1))
-            .weight_capacity(capacity.max(1))
-            .build()
-            .expect("both required options are set above");
-        let map = QuickCache::with_options(options, ByBytes, Default::default(), Default::default());
-        RangeCache { map, next: AtomicU64::new(0), largest: capacity as usize / LARGEST_PART }
+        RangeCache { map: Sharded::new(capacity, EXPECTED_RANGE_BYTES), next: AtomicU64::new(0) }
+    }
+
+    /// Changes the capacity, evicting what exceeds it. Returns whether so much was evicted that indexes should be pruned.
+    pub(crate) fn set_capacity(&self, capacity: u64) -> bool {
+        self.map.set_capacity(capacity)
     }
 
     /// Bytes of memory, overhead included.
@@ -268,9 +269,13 @@ impl Index {
     /// Forgets all that left the cache when that may be half: whoever walks in one direction never meets them again.
     fn tidy(&mut self, cache: &RangeCache) {
         if self.by_start.len() > 2 * self.kept.max(TIDY_MIN) {
-            self.by_start.retain(|_, number| cache.map.peek(number).is_some());
-            self.kept = self.by_start.len();
+            self.prune(cache);
         }
+    }
+
+    fn prune(&mut self, cache: &RangeCache) {
+        self.by_start.retain(|_, number| cache.map.contains(number));
+        self.kept = self.by_start.len();
     }
 
     fn forget(&mut self, cache: &RangeCache, start: &Key) {
@@ -329,29 +334,33 @@ impl Ranges {
         index.tidy(cache);
     }
 
-    /// The engine has taken changes, which `layers` gives for a span.
+    /// Drops the index entries of evicted ranges.
+    pub(super) fn prune(&self, cache: &RangeCache) {
+        self.0.lock().prune(cache);
+    }
+
+    /// Applies the changes that the engine has taken, which `layers` gives for a span. It skips from change to range and back,
+    /// so that a small flush does not visit every range of a large cache.
     pub(super) fn absorb<'t>(&self, cache: &RangeCache, layers: impl Fn(Span<'_>) -> Layers<'t>) {
-        let known: Vec<(Key, u64)> = {
+        let mut next = {
             let mut index = self.0.lock();
             (index.changes, index.changing) = (index.changes + 1, true);
-            index.by_start.iter().map(|(start, number)| (start.clone(), *number)).collect()
+            index.by_start.keys().next().cloned()
         };
-        for (start, number) in known {
-            let changed = cache.map.peek(&number).map(|range| {
-                let mut changes = layers(Span { start: &range.start, end: Some(&range.end) }).peekable();
-                changes.peek().is_some().then(|| range.changed(changes))
-            });
-            let changed = match changed {
-                Some(None) => continue,
-                Some(Some(range)) => Some(range).filter(|range| range.len() <= 2 * RANGE_BYTES),
-                None => None,
-            };
-            let mut index = self.0.lock();
-            index.forget(cache, &start);
-            if let Some(range) = changed {
-                let number = cache.add(range);
-                index.by_start.insert(start, number);
+        while let Some((key, _)) = next.and_then(|start| layers(Span { start: &start, end: None }).next()) {
+            let up_to_key = (Bound::Unbounded, Bound::Included(key));
+            let number = self.0.lock().by_start.range::<[u8], _>(up_to_key).next_back().map(|(_, number)| *number);
+            if let Some(range) = number.and_then(|number| cache.map.peek(&number)).filter(|range| key < &range.end[..])
+            {
+                let changed = range.changed(layers(Span { start: key, end: Some(&range.end) }));
+                let mut index = self.0.lock();
+                index.forget(cache, &range.start);
+                if changed.len() <= 2 * RANGE_BYTES {
+                    index.by_start.insert(range.start.clone(), cache.add(changed));
+                }
             }
+            let after_key = (Bound::Excluded(key), Bound::Unbounded);
+            next = self.0.lock().by_start.range::<[u8], _>(after_key).next().map(|(start, _)| start.clone());
         }
         self.0.lock().changing = false;
     }
@@ -365,7 +374,7 @@ impl<E: Below> Remembered<'_, E> {
             near: if direction == Direction::Ascending { from.clone() } else { to.clone() },
             gathered: Gathered::default(),
             direction,
-            room: Some(self.cache.largest),
+            room: Some(self.cache.map.capacity() as usize / LARGEST_PART),
             keep: &mut |range| self.ranges.add(self.cache, range, changes),
         };
         let mut goes_on = true;
@@ -556,8 +565,7 @@ mod tests {
     fn a_long_walk_leaves_only_a_part_behind() {
         let pairs = (0..=255u8).map(|k| (vec![k], Bytes::from(vec![k, 7]))).collect();
         let engine = Counted { pairs, walks: Cell::new(0) };
-        let (cache, ranges) = (RangeCache::new(60_000), Ranges::default());
-        let cache = RangeCache { largest: 90, ..cache };
+        let (cache, ranges) = (RangeCache::new(90 * LARGEST_PART as u64), Ranges::default());
         let below = Remembered { cache: &cache, ranges: &ranges, engine: &engine };
         assert_eq!(walked(&below, (&[0], &[255]), true, 999).0.len(), 255);
         assert_eq!(walked(&below, (&[0], &[30]), true, 999).1, 0);

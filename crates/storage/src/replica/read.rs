@@ -53,7 +53,7 @@ impl<'a> ReadGuard<'a> {
         let shared = &self.replica.shared;
         let value = shared.engine.get(&join(self.replica.prefix(&self.state), probe.bytes))?;
         if let Some(value) = &value {
-            shared.cache.set(self.state.owner, probe, value.clone());
+            shared.cache.fill(self.state.owner, probe, value);
         }
         Ok(value)
     }

@@ -19,11 +19,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use stdx::ShardId;
 
+/// The part (1/n) of the cache budget that holds ranges.
+const RANGES_PART: u64 = 4;
+
 /// Settings of a `Store`.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
     /// Bytes of what was read lately kept in memory, for all replicas together: three quarters for single values, the rest for
-    /// ranges of keys.
+    /// ranges of keys. [`Store::set_cache_bytes`] changes it, but not the number of locks, which is lower below 8 MiB.
     pub cache_bytes: u64,
     /// Bytes of tables, for all replicas together, at which `Store::needs_flush` says so.
     pub flush_bytes: u64,
@@ -85,8 +88,8 @@ impl Store {
         let found = survey(engine.as_ref())?;
         let shared = Arc::new(Shared {
             engine,
-            cache: Cache::new(options.cache_bytes - options.cache_bytes / 4),
-            ranges: RangeCache::new(options.cache_bytes / 4),
+            cache: Cache::new(options.cache_bytes - options.cache_bytes / RANGES_PART),
+            ranges: RangeCache::new(options.cache_bytes / RANGES_PART),
             hash_seed: options.hash_seed,
             flush_bytes: options.flush_bytes,
             maintenance: Mutex::new(()),
@@ -207,8 +210,28 @@ impl Store {
         MemoryUse {
             active: shared.active_bytes.load(Relaxed) as u64,
             frozen: shared.frozen_bytes.load(Relaxed) as u64,
-            cache: shared.cache.memory() + shared.ranges.memory(),
+            cache: self.cache_bytes_used(),
         }
+    }
+
+    /// Resizes the value and range caches to `bytes` in total. Growing allocates nothing. Shrinking evicts before it returns, which
+    /// takes time in proportion to the evicted entries and blocks the readers of one shard of a cache at a time.
+    /// The caller must hold no `ReadGuard`.
+    pub fn set_cache_bytes(&self, bytes: u64) {
+        let shared = &self.inner.shared;
+        shared.cache.set_capacity(bytes - bytes / RANGES_PART);
+        if shared.ranges.set_capacity(bytes / RANGES_PART) {
+            for replica in self.replicas() {
+                let ranges = Arc::clone(&replica.state.read().ranges);
+                ranges.prune(&shared.ranges);
+            }
+        }
+    }
+
+    /// Bytes that the value and range caches hold, overhead included.
+    #[must_use]
+    pub fn cache_bytes_used(&self) -> u64 {
+        self.inner.shared.cache.memory() + self.inner.shared.ranges.memory()
     }
 
     /// Whether tables have reached the limit of the options.

@@ -1,3 +1,4 @@
+mod caches;
 mod faults;
 mod model;
 mod threads;

@@ -1,0 +1,54 @@
+//! Resizing the caches of a store.
+
+use super::*;
+use crate::MemEngine;
+
+const KEYS: usize = 5000;
+
+fn key(number: usize) -> String {
+    format!("key:{number:06}")
+}
+
+fn replica() -> (Store, Arc<Replica>) {
+    let store = open(&(Arc::new(MemEngine::default()) as Arc<dyn Engine>));
+    let replica = store.create_replica(ShardId(1), at(0)).unwrap();
+    (store, replica)
+}
+
+#[test]
+fn caches_follow_their_budget_and_stay_coherent() {
+    let (store, replica) = replica();
+    for (index, budget) in (1..).zip([10 << 30, 400_000, 0, 10 << 30, 100_000]) {
+        store.set_cache_bytes(budget);
+        assert!(store.cache_bytes_used() <= budget);
+        let value = format!("value {index}");
+        apply(&replica, index, (0..KEYS).map(|n| put(&key(n), &value)).collect());
+        store.flush().unwrap();
+        assert!((0..KEYS).all(|n| replica.read().get(key(n).as_bytes()).unwrap() == Some(b(&value))));
+        assert_eq!(contents(&replica), (0..KEYS).map(|n| (b(&key(n)), b(&value))).collect());
+        let used = store.cache_bytes_used();
+        assert!(((budget / 2).min(KEYS as u64 * 150)..=budget).contains(&used), "{used} of {budget}");
+    }
+}
+
+#[test]
+fn the_largest_cached_value_follows_the_budget() {
+    let (store, replica) = replica();
+    apply(&replica, 1, vec![put("large", &"x".repeat(1 << 20))]);
+    store.flush().unwrap();
+    for (budget, is_cached) in [(32 << 20, false), (1 << 30, true)] {
+        store.set_cache_bytes(budget);
+        replica.read().get(b"large").unwrap().unwrap();
+        assert_eq!(store.cache_bytes_used() > 1 << 20, is_cached);
+    }
+}
+
+#[test]
+fn a_cached_value_does_not_keep_its_log_entry_in_memory() {
+    let (store, replica) = replica();
+    let entry = Bytes::from(vec![7; 4 << 20]);
+    apply(&replica, 1, vec![Op::Put(b("k"), entry.slice(..100_000))]);
+    replica.read().get(b"k").unwrap().unwrap();
+    store.flush().unwrap();
+    assert!(store.cache_bytes_used() > 100_000 && entry.is_unique());
+}
