@@ -1,5 +1,25 @@
-//! Metrics as values.
+//! Metrics: histograms that hot paths record into, and the registry that a scrape is rendered from.
+//!
+//! ```text
+//!   atomics, Histograms ──▶ collector functions ──▶ Registry ──▶ prometheus-client ──▶ /metrics
+//!   (owned by what they count)  (run on each scrape)
+//! ```
+//!
+//! To add a metric, add one line to a collector:
+//!
+//! ```
+//! let mut metrics = telemetry::Registry::default();
+//! metrics.gauge("polder_ready", "Whether the node can serve.", true);
+//! metrics.counters("polder_requests_total", "Requests.").set(&[("protocol", "redis")], 7);
+//! assert!(metrics.render().ends_with("polder_requests_total{protocol=\"redis\"} 7\n"));
+//! ```
+//!
+//! Invariants: recording takes no lock and does not involve the registry; no label value can break a page.
+//!
+//! Not here: which metrics exist, clocks, HTTP.
 
 mod histogram;
+mod registry;
 
 pub use histogram::Histogram;
+pub use registry::{CONTENT_TYPE, Collecting, Collector, Family, Number, Registry};

@@ -1,4 +1,4 @@
-//! What the nodes have to do: their metrics, read again and again.
+//! The load of each node, from repeated scrapes of its metrics.
 
 use crate::admin::{self, ANSWER_LIMIT};
 use crate::http;
@@ -18,7 +18,7 @@ struct Reading {
     at: Instant,
     /// Counters.
     cpu_us: f64,
-    commands: f64,
+    requests: f64,
     cores: f64,
     /// What needs no earlier reading.
     now: Load,
@@ -39,15 +39,21 @@ impl Reading {
             disk_total: (used + free) as u64,
             ..Load::default()
         };
-        let (cpu_us, commands) = (value("cpu_microseconds_total")?, value("commands_total")?);
-        Some(Reading { at, cpu_us, commands, cores: value("cores")?.max(1.0), now })
+        let by_protocol = page
+            .lines()
+            .filter_map(|line| line.strip_prefix("polder_requests_total{")?.rsplit_once("} ")?.1.parse::<f64>().ok());
+        // Older nodes count only Redis commands.
+        let requests = by_protocol.reduce(|sum, count| sum + count).or_else(|| value("commands_total"))?;
+        // A node that cannot tell reports 0.
+        let cores = value("cores").map(|cores| if cores > 0.0 { cores } else { 1.0 })?;
+        Some(Reading { at, cpu_us: value("cpu_microseconds_total")?, requests, cores, now })
     }
 
     /// The load since an earlier reading of the same process.
     fn since(&self, earlier: &Reading) -> Load {
         let seconds = (self.at - earlier.at).as_secs_f64().max(0.001);
         let cpu = (self.cpu_us - earlier.cpu_us) / 1e6 / seconds / self.cores;
-        Load { cpu, requests: (self.commands - earlier.commands) / seconds, ..self.now }
+        Load { cpu, requests: (self.requests - earlier.requests) / seconds, ..self.now }
     }
 }
 
@@ -105,7 +111,7 @@ impl Meter {
             return None;
         };
         // Counters that fell are those of another process.
-        if readings.back().is_some_and(|last| reading.cpu_us < last.cpu_us || reading.commands < last.commands) {
+        if readings.back().is_some_and(|last| reading.cpu_us < last.cpu_us || reading.requests < last.requests) {
             readings.clear();
         }
         let load = readings.front().map(|first| reading.since(first));
@@ -128,6 +134,19 @@ mod tests {
              polder_disk_used_bytes 30\npolder_disk_free_bytes 70\npolder_cpu_microseconds_total {cpu_us}\n\
              polder_commands_total {commands}\npolder_commands_total_of_others 5\n"
         )
+    }
+
+    #[test]
+    fn load_counts_all_protocols_and_fractions_of_cores() {
+        let begun = Instant::now();
+        let read = |second, cpu_us, redis, etcd: u64| {
+            let page = page(cpu_us, redis).replace("polder_cores 2", "polder_cores 0.5")
+                + &format!("polder_requests_total{{protocol=\"etcd\"}} {etcd}\n")
+                + &format!("polder_requests_total{{protocol=\"redis\"}} {redis}\n");
+            Reading::parse(&page, begun + Duration::from_secs(second)).unwrap()
+        };
+        let load = read(10, 4_000_000, 100, 400).since(&read(0, 0, 0, 0));
+        assert_eq!((load.cpu, load.requests), (0.8, 50.0));
     }
 
     #[test]

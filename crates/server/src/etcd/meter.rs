@@ -1,16 +1,15 @@
-//! How many calls there were, by method and outcome, and how long they took: what people's alerts for etcd rest on.
+//! Counts and durations of calls, by method and outcome.
 
-use super::metrics::Page;
 use crate::clock;
 use parking_lot::Mutex;
 use std::array;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use stdx::Mono;
-use telemetry::Histogram;
+use telemetry::{Histogram, Registry};
 use tonic::{Code, Status};
 
-/// Codes of gRPC, by their numbers.
+/// gRPC status codes, by number.
 const CODES: [&str; 17] = [
     "OK",
     "Canceled",
@@ -34,12 +33,12 @@ const CODES: [&str; 17] = [
 /// One method's counters.
 #[derive(Debug)]
 pub struct Counted {
-    labels: String,
+    labels: [(&'static str, &'static str); 3],
     codes: [AtomicU64; CODES.len()],
     times: Histogram,
 }
 
-/// A call that is under way. It is counted when this is dropped: as given up by its client, unless it has ended.
+/// A call in progress. It is counted when dropped, as `Canceled` unless it has ended.
 pub struct Handling {
     counted: Arc<Counted>,
     began: Mono,
@@ -47,12 +46,12 @@ pub struct Handling {
 }
 
 impl Handling {
-    /// One that begins now.
+    /// Starts timing a call.
     pub fn begin(counted: &Arc<Counted>) -> Handling {
         Handling { counted: counted.clone(), began: clock::now(), code: Code::Cancelled }
     }
 
-    /// It ends, well or with an error.
+    /// Ends the call, with an error or without.
     pub fn end(mut self, error: Option<&Status>) {
         self.code = error.map_or(Code::Ok, Status::code);
     }
@@ -75,25 +74,31 @@ impl Meter {
     /// The counters of a new method, `package.Service/Method`.
     pub fn method(&self, name: &'static str, kind: &'static str) -> Arc<Counted> {
         let (service, method) = name.split_once('/').unwrap_or((name, ""));
-        let labels = format!("grpc_method=\"{method}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"");
+        let labels = [("grpc_method", method), ("grpc_service", service), ("grpc_type", kind)];
         let codes = array::from_fn(|_| AtomicU64::new(0));
         let counted = Arc::new(Counted { labels, codes, times: Histogram::default() });
         self.0.lock().push(counted.clone());
         counted
     }
 
-    /// All that happened at least once.
-    pub fn write(&self, page: &mut Page) {
+    /// Finished calls of all methods.
+    pub fn calls(&self) -> u64 {
+        self.0.lock().iter().flat_map(|method| &method.codes).map(|count| count.load(Relaxed)).sum()
+    }
+
+    /// Adds the series of the methods and outcomes that have occurred.
+    pub fn collect(&self, metrics: &mut Registry) {
         let methods = self.0.lock();
-        let mut handled = page.metric("grpc_server_handled_total", "counter", "Calls, by method and outcome.");
+        let mut handled = metrics.counters("grpc_server_handled_total", "Finished calls, by method and outcome.");
         for method in methods.iter() {
             for (code, count) in CODES.iter().zip(&method.codes).filter(|(_, count)| count.load(Relaxed) > 0) {
-                handled.value(&format!("grpc_code=\"{code}\",{}", method.labels), count.load(Relaxed));
+                let [name, service, kind] = method.labels;
+                handled.set(&[("grpc_code", code), name, service, kind], count.load(Relaxed));
             }
         }
-        let mut handling = page.metric("grpc_server_handling_seconds", "histogram", "From a request to its end.");
+        let mut handling = metrics.histograms("grpc_server_handling_seconds", "Durations of finished calls.");
         for method in methods.iter().filter(|method| method.times.count() > 0) {
-            handling.times(&method.labels, &method.times);
+            handling.set(&method.labels, &method.times);
         }
     }
 }

@@ -58,7 +58,9 @@ const CLUSTER_VERSION: &str = "3.5.0";
 /// Serves until `stop` says so, and then what is under way.
 pub async fn serve(node: Arc<Node>, listener: Listener, stop: Receiver<bool>) {
     let connections_max = node.config.limits.max_etcd_clients;
-    connections::serve(listener, service(&Arc::new(Port::new(node))), connections_max, stop).await;
+    let port = Arc::new(Port::new(node));
+    port.node.etcd_metrics.get_or_init(|| Arc::<Port>::downgrade(&port));
+    connections::serve(listener, service(&port), connections_max, stop).await;
 }
 
 fn service(port: &Arc<Port>) -> Service {

@@ -42,9 +42,3 @@ pub fn usage() -> Usage {
         cpu_system_us: usage.cpu_system.as_micros() as u64,
     }
 }
-
-/// Bytes of main memory; 0 when unknown.
-#[must_use]
-pub fn memory_total() -> u64 {
-    platform::memory_total().unwrap_or(0)
-}

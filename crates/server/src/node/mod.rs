@@ -54,6 +54,8 @@ pub struct Node {
     pub(crate) sync_times: Histogram,
     /// What it took each time to write applied state to the engine.
     pub(crate) flush_times: Histogram,
+    /// The etcd port's metrics, for the admin port's page.
+    pub(crate) etcd_metrics: std::sync::OnceLock<std::sync::Weak<dyn telemetry::Collector>>,
     /// Ranges of coordination keyspaces that are read beside the workers.
     pub(crate) long_ranges: LongRanges,
     dispatcher: Mutex<Dispatcher<Waiter>>,
@@ -125,6 +127,7 @@ impl Node {
             peers,
             sync_times: Histogram::default(),
             flush_times: Histogram::default(),
+            etcd_metrics: Default::default(),
             long_ranges: LongRanges::default(),
             forwarded: Mutex::default(),
             listeners: Mutex::default(),

@@ -12,7 +12,6 @@ use crate::error::StartError;
 use crate::etcd;
 use crate::inbox::{Inbox, Outlet};
 use crate::link::Peers;
-use crate::logging;
 use crate::mailbox::Waiter;
 use crate::net::until;
 use crate::node::keep_promises;
@@ -260,7 +259,7 @@ fn gateway(config: &Config, users: Users) -> Gateway {
         port: config.listen.redis.port(),
         cluster_port: config.listen.redis_cluster.port(),
         config_file: String::new(),
-        memory_total: logging::memory_total(),
+        memory_total: platform::memory_limit().unwrap_or(0),
         secret: Some(fill_secret),
     };
     let limits = &config.limits;

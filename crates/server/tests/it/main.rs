@@ -12,6 +12,7 @@ mod etcd_cluster;
 mod joining;
 mod levels;
 mod links;
+mod metrics;
 mod one_node;
 mod peers;
 mod pipelining;

@@ -1,4 +1,4 @@
-//! The backlogs of consumer groups among the metrics: a bounded number of series, those that are furthest behind.
+//! Backlogs of consumer groups. The number of series is bounded: those furthest behind are shown.
 
 use crate::clock;
 use crate::node::Node;
@@ -6,7 +6,7 @@ use node::Backlog;
 use sha2::{Digest as _, Sha256};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use telemetry::Registry;
 
 /// Groups that are shown, of all shards that this node leads.
 const GROUPS_MAX: usize = 200;
@@ -15,8 +15,8 @@ const NAME_CHARS_MAX: usize = 128;
 /// Bytes of that digest: enough that nobody finds two names with the same one.
 const DIGEST_BYTES: usize = 16;
 
-/// Adds what the groups of streams led here have before them.
-pub(super) fn write(node: &Node, out: &mut String) {
+/// Adds the backlogs of the shards that this node leads.
+pub(super) fn collect(node: &Node, metrics: &mut Registry) {
     let (table, wall) = (node.shared.table(), clock::wall());
     let mut all: Vec<(&str, Backlog)> = Vec::new();
     for shard in table.serving().filter(|shard| shard.leader() == Some(node.id)) {
@@ -25,25 +25,26 @@ pub(super) fn write(node: &Node, out: &mut String) {
     }
     all.sort_by_key(|(_, backlog)| Reverse((backlog.lag, backlog.pending)));
     all.truncate(GROUPS_MAX);
-    // While a slot moves, two shards may report the same group; a page with a series twice would be refused.
-    let series: BTreeMap<String, Backlog> = all.into_iter().rev().map(|(n, b)| (labels(n, &b), b)).collect();
-    let mut metric = |name: &str, help: &str, value: fn(&Backlog) -> Option<u64>| {
-        // Writing to a String cannot fail.
-        let _ = writeln!(out, "# HELP polder_{name} {help}\n# TYPE polder_{name} gauge");
-        for (labels, value) in series.iter().filter_map(|(labels, b)| Some((labels, value(b)?))) {
-            let _ = writeln!(out, "polder_{name}{{{labels}}} {value}");
+    // While a slot moves, two shards may report the same group. The larger backlog comes last, and wins.
+    let series: BTreeMap<_, Backlog> = all.into_iter().rev().map(|(n, b)| (labels(n, &b), b)).collect();
+    let mut gauges = |name, help, value: fn(&Backlog) -> Option<u64>| {
+        let mut family = metrics.gauges(name, help);
+        for (labels, backlog) in &series {
+            if let Some(value) = value(backlog) {
+                family.set(&labels.each_ref().map(|(name, text)| (*name, text.as_str())), value);
+            }
         }
     };
-    metric("stream_group_lag", "Entries that a consumer group has not delivered.", |b| b.lag);
-    metric("stream_group_pending", "Entries that nobody acknowledged.", |b| Some(b.pending));
+    gauges("polder_stream_group_lag", "Entries that a consumer group has not delivered.", |b| b.lag);
+    gauges("polder_stream_group_pending", "Entries delivered but not acknowledged.", |b| Some(b.pending));
 }
 
-fn labels(namespace: &str, backlog: &Backlog) -> String {
+fn labels(namespace: &str, backlog: &Backlog) -> [(&'static str, String); 4] {
     let [namespace, stream, group] = [namespace.as_bytes(), &backlog.stream, &backlog.group].map(label_value);
-    format!("namespace=\"{namespace}\",db=\"{}\",stream=\"{stream}\",group=\"{group}\"", backlog.db)
+    [("namespace", namespace), ("db", backlog.db.to_string()), ("stream", stream), ("group", group)]
 }
 
-/// A name as it stands between the quotes of a label. Different names give different values.
+/// A name as the value of a label. Different names give different values.
 fn label_value(name: &[u8]) -> String {
     let shown = stdx::escape::prefix(name, NAME_CHARS_MAX);
     let mut value = stdx::escape(shown).to_string();
@@ -51,8 +52,7 @@ fn label_value(name: &[u8]) -> String {
         value.push('…');
         value.extend(Sha256::digest(name).iter().take(DIGEST_BYTES).map(|byte| format!("{byte:02x}")));
     }
-    // The quoting of the exposition format, which Prometheus removes.
-    value.replace('\\', "\\\\").replace('"', "\\\"")
+    value
 }
 
 #[cfg(test)]
@@ -60,8 +60,8 @@ mod tests {
     use super::label_value;
 
     #[test]
-    fn names_do_not_end_their_label() {
-        assert_eq!(label_value(b"a\"b\\c\nd\xff"), r#"a\"b\\c\\x0ad\\xff"#);
+    fn control_characters_and_invalid_bytes_are_escaped() {
+        assert_eq!(label_value(b"a\"b\\c\nd\xff"), r#"a"b\c\x0ad\xff"#);
     }
 
     #[test]

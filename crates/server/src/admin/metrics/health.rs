@@ -1,38 +1,27 @@
-//! The states of the nodes among the metrics, with the times that slow ones are found by.
+//! Node states, and the latencies by which slow nodes are detected.
 
 use crate::clock;
 use crate::node::{Node, NodeState};
-use std::fmt::{Display, Write as _};
 use stdx::NodeId;
+use telemetry::Registry;
 
-/// Adds how this node sees all of them.
-pub(super) fn write(node: &Node, out: &mut String) {
+/// Adds this node's view of every node.
+pub(super) fn collect(node: &Node, metrics: &mut Registry) {
     let now = clock::now();
-    let ids = || node.shared.table().map.nodes.keys().map(|id| NodeId(*id)).collect::<Vec<_>>();
-    metric(out, "node_state", "What state each node is in, as this one sees it.", |line| {
-        for id in ids() {
-            let state = NodeState::of(&node.evidence(id, now)).name();
-            line(&format!("{{node=\"{}\",state=\"{state}\"}}", id.0), &1);
+    let ids: Vec<u64> = node.shared.table().map.nodes.keys().copied().collect();
+    let mut states = metrics.gauges("polder_node_state", "The state of each node, as seen by this one.");
+    for id in &ids {
+        let state = NodeState::of(&node.evidence(NodeId(*id), now)).name();
+        states.set(&[("node", &id.to_string()), ("state", state)], true);
+    }
+    let mut round_trips = metrics.gauges("polder_round_trip_microseconds", "Round-trip time to each other node.");
+    for id in &ids {
+        if let Some(time) = node.health(NodeId(*id), now).round_trip {
+            round_trips.set(&[("node", &id.to_string())], time.as_micros() as u64);
         }
-    });
-    metric(out, "round_trip_microseconds", "What a round trip to each other node takes.", |line| {
-        for id in ids() {
-            if let Some(time) = node.health(id, now).round_trip {
-                line(&format!("{{node=\"{}\"}}", id.0), &time.as_micros());
-            }
-        }
-    });
-    metric(out, "log_sync_microseconds", "What a sync of this node's slowest log takes.", |line| {
-        if let Some(us) = node.health(node.id, now).vitals.and_then(|vitals| vitals.sync_us) {
-            line("", &us);
-        }
-    });
-}
-
-fn metric(out: &mut String, name: &str, help: &str, values: impl FnOnce(&mut dyn FnMut(&str, &dyn Display))) {
-    // Writing to a String cannot fail.
-    let _ = writeln!(out, "# HELP polder_{name} {help}\n# TYPE polder_{name} gauge");
-    values(&mut |labels, value| {
-        let _ = writeln!(out, "polder_{name}{labels} {value}");
-    });
+    }
+    let mut sync = metrics.gauges("polder_log_sync_microseconds", "Fsync time of this node's slowest log.");
+    if let Some(micros) = node.health(node.id, now).vitals.and_then(|vitals| vitals.sync_us) {
+        sync.set(&[], micros);
+    }
 }

@@ -1,4 +1,6 @@
-//! `GET /metrics`.
+//! `GET /metrics`: every metric of the node, including those of the etcd port.
+//!
+//! A collector is a function that reads current values into the [`Registry`]. A new metric is one line in a collector.
 
 mod groups;
 mod health;
@@ -10,47 +12,46 @@ use crate::redundancy;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use std::fmt::Write as _;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use telemetry::Registry;
+
+/// The collectors that do not wait.
+const COLLECTORS: &[fn(&Node, &mut Registry)] = &[clients, cluster, health::collect, groups::collect];
 
 pub(super) async fn page(State(node): State<Arc<Node>>) -> Response {
+    let mut metrics = Registry::default();
+    COLLECTORS.iter().for_each(|collect| collect(&node, &mut metrics));
+    if let Some(etcd) = node.etcd_metrics.get().and_then(Weak::upgrade) {
+        etcd.collect(&mut metrics).await;
+    }
+    machine::collect(&node, &mut metrics).await;
+    ([(header::CONTENT_TYPE, telemetry::CONTENT_TYPE)], metrics.render()).into_response()
+}
+
+fn clients(node: &Node, metrics: &mut Registry) {
     let stats = &node.gateway.stats;
-    let usage = node.gateway.usage();
-    let data = node.config.data_dir.clone();
-    let machine = tokio::task::spawn_blocking(move || machine::look(&data)).await.unwrap_or_default();
-    let mut out = String::new();
-    let mut line = |name: &str, kind: &str, help: &str, value: u64| {
-        // Writing to a String cannot fail.
-        let _ = writeln!(out, "# HELP polder_{name} {help}\n# TYPE polder_{name} {kind}\npolder_{name} {value}");
-    };
-    line("connected_clients", "gauge", "Client connections.", node.gateway.clients.len() as u64);
-    line("connections_total", "counter", "Connections accepted.", stats.connections.load(Relaxed));
-    line("commands_total", "counter", "Commands processed.", stats.commands.load(Relaxed));
-    line("local_reads_total", "counter", "Reads served under a lease.", stats.local_reads.load(Relaxed));
-    line("errors_total", "counter", "Error replies.", stats.errors.load(Relaxed));
-    line("received_bytes_total", "counter", "Bytes read from clients.", stats.bytes_in.load(Relaxed));
-    line("sent_bytes_total", "counter", "Bytes written to clients.", stats.bytes_out.load(Relaxed));
-    line("resident_bytes", "gauge", "Resident memory.", usage.resident);
-    line("memory_bytes", "gauge", "Main memory of the machine.", machine.memory);
-    line("cpu_microseconds_total", "counter", "Processor time used.", machine.cpu_us);
-    line("cores", "gauge", "Processors that the node may use.", machine.cores);
-    line("disk_used_bytes", "gauge", "What the data directory takes.", machine.disk_used);
-    line("disk_free_bytes", "gauge", "What is free on its disk.", machine.disk_free);
-    line("shards_led", "gauge", "Shards this node leads.", node.leading() as u64);
-    line("requests_pending", "gauge", "Requests under way.", node.pending() as u64);
-    line("peer_messages_dropped_total", "counter", "Messages to peers thrown away.", node.peers.dropped());
-    line("replicas_fenced", "gauge", "Replicas here that are being rebuilt.", node.fenced().len() as u64);
-    let differing = node.differences().len() as u64;
-    line("shards_differing", "gauge", "Shards whose replicas differed when they were last compared.", differing);
-    let short = redundancy::under_replicated(&node.shared.table().map).len() as u64;
+    let commands = stats.commands.load(Relaxed);
+    metrics.gauge("polder_connected_clients", "Open Redis connections.", node.gateway.clients.len());
+    metrics.counter("polder_connections_total", "Redis connections accepted.", stats.connections.load(Relaxed));
+    metrics.counter("polder_commands_total", "Redis commands processed.", commands);
+    metrics.counters("polder_requests_total", "Client requests, by protocol.").set(&[("protocol", "redis")], commands);
+    metrics.counter("polder_local_reads_total", "Reads served under a lease.", stats.local_reads.load(Relaxed));
+    metrics.counter("polder_errors_total", "Error replies.", stats.errors.load(Relaxed));
+    metrics.counter("polder_received_bytes_total", "Bytes read from clients.", stats.bytes_in.load(Relaxed));
+    metrics.counter("polder_sent_bytes_total", "Bytes written to clients.", stats.bytes_out.load(Relaxed));
+    metrics.gauge("polder_requests_pending", "Requests in progress.", node.pending());
+}
+
+fn cluster(node: &Node, metrics: &mut Registry) {
+    let table = node.shared.table();
+    metrics.gauge("polder_ready", "Whether the node can serve.", reasons(node).is_empty());
+    metrics.gauge("polder_shards_led", "Shards that this node leads.", node.leading());
+    metrics.counter("polder_peer_messages_dropped_total", "Messages to peers that were dropped.", node.peers.dropped());
+    metrics.gauge("polder_replicas_fenced", "Quarantined replicas on this node.", node.fenced().len());
+    metrics.gauge("polder_shards_differing", "Shards that failed a consistency check.", node.differences().len());
     let help = "Shards with fewer than 3 replicas although 3 nodes exist. Remedy: polder cluster replicas 3.";
-    line("shards_under_replicated", "gauge", help, short);
-    let level = node.shared.table().map.level;
-    line("level", "gauge", "Level of the cluster, as this node has it.", level.0.into());
-    line("level_known", "gauge", "Highest level that this node knows.", node.config.knows.0.into());
-    line("ready", "gauge", "Whether the node can serve.", u64::from(reasons(&node).is_empty()));
-    health::write(&node, &mut out);
-    groups::write(&node, &mut out);
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], out).into_response()
+    metrics.gauge("polder_shards_under_replicated", help, redundancy::under_replicated(&table.map).len());
+    metrics.gauge("polder_level", "The cluster version, as known to this node.", table.map.level.0);
+    metrics.gauge("polder_level_known", "The highest cluster version that this node supports.", node.config.knows.0);
 }
