@@ -33,6 +33,7 @@
 
 mod check;
 mod files;
+mod large;
 mod merger;
 
 use super::compactor::Compactor;
@@ -45,6 +46,7 @@ use fjall::config::{
     BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
 };
 use fjall::{AbstractTree, CompressionType, Database, Guard, Keyspace, KeyspaceCreateOptions, Readable, Snapshot};
+use large::{Ingested, WAIT_AT_TABLES};
 use merger::Merger;
 use parking_lot::Mutex;
 use rustix::io::Errno;
@@ -121,6 +123,7 @@ pub struct FjallEngine {
     compactor: Compactor,
     tree: Tree,
     reserve_bytes: u64,
+    table_bytes: u64,
 }
 
 #[derive(Clone)]
@@ -130,6 +133,8 @@ struct Tree {
     path: PathBuf,
     /// Held while tables are ingested.
     ingesting: Arc<Mutex<()>>,
+    /// The ingestions that may still have tables in the first level.
+    ingested: Arc<Mutex<Vec<Ingested>>>,
     /// When a part of a copy last came.
     copied_at: Arc<Mutex<Option<Instant>>>,
     /// Every snapshot has a handle of what is inside. Locked while one is taken, and while old versions are let go.
@@ -194,7 +199,7 @@ impl FjallEngine {
         };
         let compactor = Compactor::start(options.calm_after, move |pace| merger.round(pace))?;
         compactor.signal();
-        Ok(FjallEngine { compactor, tree, reserve_bytes })
+        Ok(FjallEngine { compactor, tree, reserve_bytes, table_bytes: options.table_bytes })
     }
 
     /// Checks that the directory `path` holds an engine: `open` would create an empty one in place of one that was lost.
@@ -217,12 +222,14 @@ impl FjallEngine {
         self.tree.damage.contained(|| Ok(self.tree.keyspace.disk_space())).unwrap_or(0)
     }
 
-    /// Waits while too many runs lie in the first level, so that reads stay cheap and the pile stays bounded.
+    /// Waits while too many runs lie in the first level, or runs with too large values, so that reads stay cheap and
+    /// the memory of compaction stays bounded.
     fn wait_for_compaction(&self) -> Result<(), EngineError> {
         let began = Instant::now();
         loop {
             let runs = self.tree.first_level()?.runs;
-            let left = delay(runs).saturating_sub(began.elapsed());
+            let is_heavy = self.tree.compaction_bytes()? >= self.table_bytes.saturating_mul(WAIT_AT_TABLES);
+            let left = if is_heavy { DELAY_MAX } else { delay(runs) }.saturating_sub(began.elapsed());
             if left.is_zero() {
                 return Ok(());
             }
@@ -278,6 +285,7 @@ impl Tree {
             keyspace,
             path: path.to_path_buf(),
             ingesting: Arc::default(),
+            ingested: Arc::default(),
             copied_at: Arc::default(),
             snapshots: Arc::default(),
             merged: Arc::default(),
@@ -327,6 +335,7 @@ impl Tree {
     }
 
     fn ingest(&self, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<Result<(), EngineError>, fjall::Error> {
+        let (first_table, mut largest_bytes) = (self.keyspace.tree.next_table_id(), 0);
         let mut ingestion = self.keyspace.start_ingestion()?;
         let (mut last, mut key) = (Vec::new(), Vec::new());
         for (number, change) in changes.enumerate() {
@@ -339,6 +348,7 @@ impl Tree {
             if key.len() > MAX_ENGINE_KEY_BYTES {
                 return Ok(Err(EngineError::Damaged("a key is too long".into())));
             }
+            largest_bytes = largest_bytes.max(change.value.map_or(0, <[u8]>::len) as u64);
             match change.value {
                 Some(value) => ingestion.write(&key[..], value)?,
                 None => ingestion.write_tombstone(&key[..])?,
@@ -346,6 +356,7 @@ impl Tree {
             std::mem::swap(&mut last, &mut key);
         }
         ingestion.finish()?;
+        self.ingested.lock().push(Ingested { tables: first_table..self.keyspace.tree.next_table_id(), largest_bytes });
         Ok(Ok(()))
     }
 }

@@ -229,6 +229,20 @@ fn eventually(what: &str, is_so: impl Fn() -> bool) {
     }
 }
 
+/// Compaction holds a block of each run in memory, and a block is as large as its value.
+#[test]
+fn runs_with_large_values_do_not_pile_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = FjallOptions { calm_after: Duration::from_secs(3600), ..options() };
+    let engine = FjallEngine::open(dir.path(), &options).unwrap();
+    let value = Bytes::from(vec![7; 4 * options.table_bytes as usize]);
+    for round in 0..20 {
+        ingest_all(&engine, [(b("a"), Some(b("1"))), (b(&format!("k{round}")), Some(value.clone()))]).unwrap();
+        assert!(engine.first_level_tables() <= 3, "round {round}");
+    }
+    assert!((0..20).all(|round| engine.get(format!("k{round}").as_bytes()).unwrap().as_ref() == Some(&value)));
+}
+
 #[test]
 fn what_stays_is_compressed() {
     let dir = tempfile::tempdir().unwrap();

@@ -4,6 +4,7 @@
 //! |---|---|---|---|
 //! | somebody writes | 8 | `table_bytes` | what a merge finds in the next level is written again: the more comes at once, the less often |
 //! | nobody does | 4 | the same levels | each table costs every read something |
+//! | values are large | 2 | the same levels | a merge holds a block of each run in memory: see `large` |
 //! | the disk is short of room | 2 | half as large | hidden values give their room back, and a merge writes before it deletes |
 //!
 //! While a replica is copied here, merges wait as long as readers lose nothing by it: its parts come in order, so that all of them are one run, and
@@ -17,6 +18,7 @@
 //! then. This is tried when there may be enough of that, and what stays may fit into what is free. Nobody needs to write for it.
 
 use super::Tree;
+use super::large::COMPACT_AT_TABLES;
 use crate::EngineError;
 use crate::engine::compactor::{Pace, Round};
 use fjall::AbstractTree;
@@ -28,6 +30,8 @@ use std::time::{Duration, Instant};
 const BUSY_TABLES: u8 = 8;
 /// The same when nobody does.
 const CALM_TABLES: u8 = 4;
+/// The same when its values are large.
+const LARGE_TABLES: u8 = 2;
 /// The same when the disk is short of room.
 const SCARCE_TABLES: u8 = 2;
 /// A copy is over, or slow enough to be merged as it comes, when nothing of it came for so long.
@@ -81,6 +85,10 @@ impl Merger {
         let free = self.tree.file_system()?.free;
         if free >= self.scarce_bytes {
             self.failed = None;
+            if self.tree.compaction_bytes()? >= self.table_bytes.saturating_mul(COMPACT_AT_TABLES) {
+                let table_bytes = self.table_bytes * u64::from(BUSY_TABLES / LARGE_TABLES);
+                return self.tree.merge(leveled(LARGE_TABLES, table_bytes, LEVEL_RATIO));
+            }
             let is_copying = self.tree.copied_at.lock().is_some_and(|at| at.elapsed() < COPY_PAUSE);
             if is_copying && self.tree.first_level()?.can_wait(free - self.scarce_bytes) {
                 return Ok(Round::Idle);
