@@ -52,7 +52,7 @@ pub enum Number {
     Real(f64),
 }
 
-/// Names and escaped values.
+/// Names and values. The encoder escapes the values.
 type Labels = Vec<(&'static str, String)>;
 
 #[derive(Clone, Debug)]
@@ -126,14 +126,14 @@ impl Registry {
 impl Family<'_, Number> {
     /// Sets one series. Label values may be any text.
     pub fn set(&mut self, labels: &[(&'static str, &str)], value: impl Into<Number>) {
-        self.series.insert(escaped(labels), Sample::Gauge(value.into()));
+        self.series.insert(owned(labels), Sample::Gauge(value.into()));
     }
 }
 
 impl Family<'_, u64> {
     /// Sets one series. Label values may be any text.
     pub fn set(&mut self, labels: &[(&'static str, &str)], value: u64) {
-        self.series.insert(escaped(labels), Sample::Counter(value));
+        self.series.insert(owned(labels), Sample::Counter(value));
     }
 }
 
@@ -147,14 +147,12 @@ impl Family<'_, Histogram> {
         }
         // The last bucket also holds all longer times: it is `+Inf`, which the library adds.
         buckets.pop();
-        self.series.insert(escaped(labels), Sample::Histogram { sum: times.seconds(), count, buckets });
+        self.series.insert(owned(labels), Sample::Histogram { sum: times.seconds(), count, buckets });
     }
 }
 
-/// The library writes label values as they are.
-fn escaped(labels: &[(&'static str, &str)]) -> Labels {
-    let escape = |value: &str| value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-    labels.iter().map(|(name, value)| (*name, escape(value))).collect()
+fn owned(labels: &[(&'static str, &str)]) -> Labels {
+    labels.iter().map(|(name, value)| (*name, (*value).to_owned())).collect()
 }
 
 impl prometheus_client::collector::Collector for Registry {
