@@ -1,4 +1,4 @@
-//! Who becomes a node of the cluster: tokens, each of which lets one new node in.
+//! Who becomes a node of the cluster: tokens, each of which lets one new node in, and one reusable token for gateways.
 //!
 //! The cluster map keeps what is known of a token besides its secret, so that the entry that makes somebody a node is the one that uses
 //! his token up: of two who show the same one, the log has one first.
@@ -18,11 +18,14 @@ pub const TOKEN_SECRET_BYTES: usize = 20;
 /// The highest number that a node can have.
 const NODE_MAX: u64 = u32::MAX as u64;
 
-/// Lets one new node into one cluster, once. Written `NUMBER.CLUSTER.SECRET`, so that whoever has it knows who he is to be.
+/// Stands in the place of the number in the token for gateways.
+const GATEWAYS: &str = "gateways";
+
+/// A join token. `NUMBER.CLUSTER.SECRET` admits that node once; `gateways.CLUSTER.SECRET` admits any number of gateways.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Token {
-    /// The number of the node that it lets in.
+    /// The number of the node that it lets in; 0 in the token for gateways.
     pub node: u64,
     /// The name of the cluster.
     pub cluster: String,
@@ -42,13 +45,33 @@ impl Token {
         Token { node, cluster: cluster.to_owned(), secret: hex }
     }
 
+    /// A token for gateways, with a secret that nobody can guess.
+    #[must_use]
+    pub fn for_gateways(cluster: &str, secret: [u8; TOKEN_SECRET_BYTES]) -> Token {
+        Token::new(0, cluster, secret)
+    }
+
+    /// Whether it is the reusable token for gateways.
+    #[must_use]
+    pub fn is_for_gateways(&self) -> bool {
+        self.node == 0
+    }
+
+    /// The part before the first dot.
+    fn subject(&self) -> String {
+        if self.is_for_gateways() { GATEWAYS.to_owned() } else { self.node.to_string() }
+    }
+
     /// Reads what `Display` wrote.
     #[must_use]
     pub fn parse(text: &str) -> Option<Token> {
         let (node, rest) = text.split_once('.')?;
         // Names of clusters may hold dots.
         let (cluster, secret) = rest.rsplit_once('.')?;
-        let node = node.parse::<u64>().ok().filter(|node| (1..=NODE_MAX).contains(node))?;
+        let node = match node {
+            GATEWAYS => 0,
+            number => number.parse::<u64>().ok().filter(|node| (1..=NODE_MAX).contains(node))?,
+        };
         let is_secret =
             secret.len() == 2 * TOKEN_SECRET_BYTES && secret.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
         let token = Token { node, cluster: cluster.to_owned(), secret: secret.to_owned() };
@@ -64,14 +87,14 @@ impl Token {
 
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{}", self.node, self.cluster, self.secret)
+        write!(f, "{}.{}.{}", self.subject(), self.cluster, self.secret)
     }
 }
 
 /// Without the secret: what is printed for debugging ends up in logs.
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Token({}.{}.…)", self.node, self.cluster)
+        write!(f, "Token({}.{}.…)", self.subject(), self.cluster)
     }
 }
 
@@ -98,6 +121,9 @@ pub struct Admission {
     /// The latest token for each number.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tokens: BTreeMap<u64, Invitation>,
+    /// The token for gateways, which is never used up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateways: Option<Invitation>,
 }
 
 /// What is kept of a token.
@@ -146,6 +172,12 @@ impl Admission {
         Ok(())
     }
 
+    fn check_gateway_token(&self, token: &Token, now: WallMs) -> Result<(), Refusal> {
+        let known = self.gateways.as_ref().filter(|known| known.digest == token.digest());
+        let is_open = known.ok_or(Refusal::GatewayTokenUnknown)?.is_open(now);
+        if is_open { Ok(()) } else { Err(Refusal::GatewayTokenExpired) }
+    }
+
     /// Uses a token up for a data directory. `false` if that one has used it before: it did not hear the answer.
     fn redeem(&mut self, node: u64, token: &Token, directory: u64, now: WallMs) -> Result<bool, Refusal> {
         let known = self.tokens.get_mut(&node).filter(|known| token.node == node && known.digest == token.digest());
@@ -181,10 +213,12 @@ impl Applicant {
     /// When it cannot be the node whose number it has.
     pub fn order(self, known: Option<&NodeRecord>, runs: bool) -> Result<Option<Order>, Doubt> {
         let Applicant { node, record, directory, token } = self;
-        match (token, known) {
-            (None, Some(_)) if runs => Err(Doubt::Runs(node)),
+        // A reusable token says nothing about whether the applicant is new.
+        let claims_new = token.as_ref().is_some_and(|token| !token.is_for_gateways());
+        match (token, known.filter(|_| !claims_new)) {
+            (_, Some(_)) if runs => Err(Doubt::Runs(node)),
             // It needs nobody's leave, and the cluster may need it to elect a leader. Its zone and region it tells when there is one.
-            (None, Some(known)) if known.addresses().eq(record.addresses()) => Ok(None),
+            (_, Some(known)) if known.addresses().eq(record.addresses()) => Ok(None),
             (None, _) => Ok(Some(Order::Admit { node, record })),
             (Some(token), _) => Ok(Some(Order::Join { node, record, directory, token })),
         }
@@ -192,11 +226,22 @@ impl Applicant {
 }
 
 impl ClusterMap {
-    /// The number for the next new node: above those of all nodes and of all that may still come.
+    /// The number for the next new node: above those of all nodes but gateways, and of all that may still come.
     #[must_use]
     pub fn next_node(&self, now: WallMs) -> u64 {
         let invited = self.admission.tokens.iter().filter(|(_, token)| token.is_open(now)).map(|(node, _)| *node);
-        self.nodes.keys().copied().chain(invited).max().unwrap_or(0) + 1
+        let mut next = self.stateful_nodes().chain(invited).max().unwrap_or(0) + 1;
+        while self.nodes.contains_key(&next) {
+            next += 1;
+        }
+        next
+    }
+
+    /// Replaces the token for gateways.
+    pub(crate) fn invite_gateways(&mut self, digest: &str, until_ms: u64) -> Result<(), Refusal> {
+        Digest::parse(digest.as_bytes()).ok_or(Refusal::NoDigest)?;
+        self.admission.gateways = Some(Invitation { digest: digest.to_owned(), until_ms, used_by: 0 });
+        Ok(())
     }
 
     /// Keeps a token for a node that is to come.
@@ -219,7 +264,7 @@ impl ClusterMap {
         self.admission.invite(node, invitation, renew, now)
     }
 
-    /// Lets in whoever shows a token, which is used up by that.
+    /// Lets in whoever shows a token, which is used up by that unless it is the one for gateways.
     pub(crate) fn join(
         &mut self,
         node: u64,
@@ -228,6 +273,13 @@ impl ClusterMap {
         token: &Token,
         now: WallMs,
     ) -> Result<(), Refusal> {
+        if token.is_for_gateways() != record.role.is_gateway() {
+            return Err(Refusal::TokenForOtherRole(record.role));
+        }
+        if token.is_for_gateways() {
+            self.admission.check_gateway_token(token, now)?;
+            return self.admit(node, record);
+        }
         let is_new = self.admission.redeem(node, token, directory, now)?;
         if is_new && self.nodes.contains_key(&node) {
             return Err(Refusal::NumberTaken(node));

@@ -6,25 +6,32 @@ use crate::order::Refusal;
 use std::collections::BTreeSet;
 
 impl ClusterMap {
-    /// The node that is missed least, if any can go without costing a shard a replica or a zone: one of the zone that has most nodes,
+    /// The data node that is missed least, if any can go without costing a shard a replica or a zone: one of the zone that has most nodes,
     /// and of those the one with the highest number.
     #[must_use]
     pub fn first_to_leave(&self) -> Option<u64> {
-        let in_zone = |node: u64| self.staying().filter(|other| self.zone(*other) == self.zone(node)).count();
-        let spare = self.staying().filter(|node| self.may_drain(*node).is_ok() && self.keeps_zones(*node));
+        let data_nodes = || self.staying().filter(|node| self.role(*node).holds_data());
+        let in_zone = |node: u64| data_nodes().filter(|other| self.zone(*other) == self.zone(node)).count();
+        let spare = data_nodes().filter(|node| self.may_drain(*node).is_ok() && self.keeps_zones(*node));
         spare.max_by_key(|node| (in_zone(*node), *node))
     }
 
     /// Makes sure that what a node may hold has somewhere else to go.
     pub(crate) fn may_drain(&self, node: u64) -> Result<(), Refusal> {
         self.known(node)?;
+        if self.is_gateway(node) {
+            return Err(Refusal::DrainsGateway(node));
+        }
         let (left, replicas) = (self.staying().filter(|other| *other != node).count(), self.largest_factor());
         if left < replicas {
-            return Err(Refusal::TooFewNodes { left, replicas });
+            return Err(self.too_few_nodes(left, replicas));
         }
         for (id, namespace) in self.namespaces.iter().filter(|(id, _)| self.may_hold(node, **id)) {
-            let left = self.holders(*id).filter(|other| *other != node).count();
+            let left = self.candidates(*id).filter(|other| *other != node).count();
             let replicas = usize::from(namespace.replication_factor);
+            if left < replicas && namespace.regions.is_empty() {
+                return Err(self.too_few_nodes(left, replicas));
+            }
             if left < replicas {
                 return Err(Refusal::NeededInRegions { namespace: namespace.name.clone(), left, replicas });
             }
@@ -49,12 +56,17 @@ impl ClusterMap {
         (zone, zone.is_empty().then_some(node))
     }
 
-    /// Nodes that are not being drained.
-    fn staying(&self) -> impl Iterator<Item = u64> {
-        self.nodes.keys().copied().filter(|node| !self.draining.contains(node))
+    /// Nodes that are not gateways and are not being drained.
+    pub(crate) fn staying(&self) -> impl Iterator<Item = u64> {
+        self.stateful_nodes().filter(|node| !self.draining.contains(node))
     }
 
-    /// Those of them that are in the regions of a namespace.
+    /// Those of them that could hold a namespace if other nodes left: `holders`, and for the system shard the storage nodes too.
+    pub(crate) fn candidates(&self, namespace: NamespaceId) -> impl Iterator<Item = u64> {
+        self.staying().filter(move |node| self.role_suits(*node, namespace) && self.is_in_regions(*node, namespace))
+    }
+
+    /// Those of them whose role and region allow them a replica of a namespace.
     pub(crate) fn holders(&self, namespace: NamespaceId) -> impl Iterator<Item = u64> {
         self.staying().filter(move |node| self.may_hold(*node, namespace))
     }

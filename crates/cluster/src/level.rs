@@ -45,6 +45,8 @@ pub enum Feature {
     Namespaces = 10,
     /// Session, bounded and eventual reads. An earlier release could not decode them when they are forwarded.
     ReadConsistency = 11,
+    /// Node roles and the gateway join token. An earlier release would give replicas to any node.
+    Roles = 12,
 }
 
 impl Feature {
@@ -67,6 +69,7 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::SystemKeyspace, "the cluster map can be read and watched as a keyspace"),
     (Feature::Namespaces, "namespaces can be created and granted to users"),
     (Feature::ReadConsistency, "reads can choose their consistency level"),
+    (Feature::Roles, "nodes can have the roles gateway, storage and control"),
 ];
 
 impl Level {
@@ -122,6 +125,8 @@ impl ClusterMap {
     /// When a node may not know what it means.
     pub fn permits(&self, order: &Order) -> Result<(), Refusal> {
         let needed = match order {
+            Order::Admit { record, .. } | Order::Join { record, .. } if !record.role.is_all() => Feature::Roles,
+            Order::InviteGateways { .. } => Feature::Roles,
             Order::Invite { .. } | Order::Join { .. } | Order::Admission { by_token: true } => Feature::Tokens,
             Order::Split { .. } => Feature::Splits,
             Order::CreateKeyspace { .. } | Order::LimitKeyspace { .. } => Feature::Keyspaces,

@@ -28,6 +28,7 @@ mod order;
 pub mod placement;
 pub mod recovery;
 mod refused;
+mod role;
 pub mod scaling;
 mod split;
 #[cfg(test)]
@@ -49,4 +50,5 @@ pub use message::{
 pub use namespace::{CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Layout, NamespaceId, NamespaceRecord, NamespaceSettings};
 pub use order::{NODES_MAX, Order, REPLICAS_MAX, Refusal, carry_out};
 pub use refused::Refused;
+pub use role::{Role, gateway_number};
 pub use vitals::Vitals;

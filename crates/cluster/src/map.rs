@@ -6,6 +6,7 @@ use crate::level::{Level, Rise};
 use crate::merge::Merging;
 use crate::namespace::{Layout, NamespaceId, NamespaceRecord};
 use crate::placement::Decided;
+use crate::role::Role;
 use crate::scaling::Policy;
 use crate::unknown::Unknown;
 use crate::{SLOT_COUNT, SlotRange};
@@ -41,6 +42,9 @@ pub struct NodeRecord {
     /// founded since. 0 where that was not heard yet.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub engine: u64,
+    /// Which replicas it may hold.
+    #[serde(default, skip_serializing_if = "Role::is_all")]
+    pub role: Role,
 }
 
 impl NodeRecord {
@@ -58,6 +62,7 @@ impl NodeRecord {
             region: String::new(),
             joined: 0,
             engine: 0,
+            role: Role::All,
         }
     }
 
@@ -78,6 +83,11 @@ impl NodeRecord {
     /// Every address.
     pub fn addresses(&self) -> impl Iterator<Item = &str> {
         [&self.peer, &self.redis, &self.redis_cluster, &self.http, &self.etcd].into_iter().map(String::as_str)
+    }
+
+    /// An address that both records have.
+    pub(crate) fn shared_address(&self, other: &NodeRecord) -> Option<&str> {
+        self.addresses().find(|a| !a.is_empty() && other.addresses().any(|b| b == *a))
     }
 }
 
@@ -298,9 +308,14 @@ impl ClusterMap {
         self.namespaces.get(&shard.namespace).is_some_and(|namespace| namespace.layout == layout)
     }
 
-    /// Whether a node is in one of the regions that a namespace is kept in.
+    /// Whether a node's role and region allow it a replica of a namespace.
     #[must_use]
     pub fn may_hold(&self, node: u64, namespace: NamespaceId) -> bool {
+        self.role_allows(node, namespace) && self.is_in_regions(node, namespace)
+    }
+
+    /// Whether a node is in one of the regions that a namespace is kept in.
+    pub(crate) fn is_in_regions(&self, node: u64, namespace: NamespaceId) -> bool {
         let regions = self.namespaces.get(&namespace).map(|n| &n.regions).filter(|regions| !regions.is_empty());
         regions.is_none_or(|regions| self.nodes.get(&node).is_some_and(|node| regions.contains(&node.region)))
     }
@@ -358,8 +373,8 @@ pub(crate) fn even_slots(count: u16) -> impl Iterator<Item = SlotRange> {
 /// `cluster` (sharded over `sharded`, at least one and at most `SHARDS_MAX`) and namespace `coordination` (one keyspace), replicas and preferred leaders spread round-robin. A pure function, so that every node
 /// of a statically configured cluster starts from the same map. Its level is the latest one.
 ///
-/// It does not look at zones, which a founder may know of itself only: two that differed about the voters of a shard could each elect
-/// a leader. Placement spreads the replicas as soon as the cluster runs.
+/// It does not look at zones or roles, which a founder may know of itself only: two that differed about the voters of a shard could each elect
+/// a leader. Placement moves the replicas as soon as the cluster runs.
 #[must_use]
 pub fn bootstrap(nodes: BTreeMap<u64, NodeRecord>, sharded: u16) -> ClusterMap {
     let sharded = sharded.clamp(1, SHARDS_MAX);

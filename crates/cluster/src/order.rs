@@ -9,7 +9,7 @@ use crate::admission::{Invitation, Token};
 use crate::keyspace::Retention;
 use crate::level::Level;
 use crate::map::{ClusterMap, NodeRecord, ShardRecord};
-use crate::namespace::{Layout, NamespaceRecord, NamespaceSettings};
+use crate::namespace::{DEFAULT_NAMESPACE, Layout, NamespaceRecord, NamespaceSettings};
 use crate::refused::Refused;
 use crate::scaling::Policy;
 use bytes::Bytes;
@@ -81,6 +81,13 @@ pub enum Order {
         /// Whether it takes the place of another token for the same number.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         renew: bool,
+    },
+    /// Sets the join token that admits any number of gateways. It replaces the previous one.
+    InviteGateways {
+        /// The SHA-256 of the token, in hexadecimal digits.
+        digest: String,
+        /// For how long it is valid.
+        ttl_ms: u64,
     },
     /// Says whether a new node has to show a token.
     Admission {
@@ -297,8 +304,9 @@ impl ClusterMap {
                 self.known(*node)?;
                 map.draining.remove(node);
             }
-            Order::Admit { node, .. } if self.admission.by_token && !self.nodes.contains_key(node) => {
-                return Err(Refusal::TokenNeeded(*node));
+            Order::Admit { node, record } if self.admission.by_token && !self.nodes.contains_key(node) => {
+                let is_gateway = record.role.is_gateway();
+                return Err(if is_gateway { Refusal::GatewayTokenNeeded } else { Refusal::TokenNeeded(*node) });
             }
             Order::Admit { node, record } => map.admit(*node, record)?,
             Order::Join { node, record, directory, token } => map.join(*node, record, *directory, token, now)?,
@@ -306,6 +314,7 @@ impl ClusterMap {
                 let until_ms = now.0.saturating_add(*ttl_ms);
                 map.invite(*node, Invitation { digest: digest.clone(), until_ms, used_by: 0 }, *renew, now)?;
             }
+            Order::InviteGateways { digest, ttl_ms } => map.invite_gateways(digest, now.0.saturating_add(*ttl_ms))?,
             Order::Admission { by_token } => map.admission.by_token = *by_token,
             Order::Forget { node } => {
                 self.known(*node)?;
@@ -356,13 +365,16 @@ impl ClusterMap {
     /// How many shards have a replica on a node, or may have one because their members are changing: at zero it can be switched off.
     #[must_use]
     pub fn held(&self, node: u64) -> usize {
+        if self.is_gateway(node) {
+            return 0;
+        }
         self.shards.values().filter(|s| s.moving || s.replicas.contains(&node)).count()
     }
 
     pub(crate) fn admit(&mut self, node: u64, record: &NodeRecord) -> Result<(), Refusal> {
+        self.check_number(node, record.role)?;
         for (id, other) in self.nodes.iter().filter(|(id, _)| **id != node) {
-            let taken = record.addresses().find(|a| !a.is_empty() && other.addresses().any(|b| b == *a));
-            if let Some(address) = taken {
+            if let Some(address) = record.shared_address(other) {
                 return Err(Refusal::AddressTaken { address: address.to_owned(), node: *id });
             }
         }
@@ -396,7 +408,11 @@ impl ClusterMap {
         }
         let mut newcomers = replicas.iter().filter(|node| !old.replicas.contains(node));
         if let Some(outsider) = newcomers.find(|node| !self.may_hold(**node, old.namespace)) {
-            return Err(Refusal::OutsideRegions(*outsider));
+            return Err(if self.role_allows(*outsider, old.namespace) {
+                Refusal::OutsideRegions(*outsider)
+            } else {
+                Refusal::RoleForbids { node: *outsider, role: self.role(*outsider), shard }
+            });
         }
         let record = record(self, shard)?;
         let others = |a: &[u64], b: &[u64]| a.iter().any(|id| !b.contains(id));
@@ -424,9 +440,10 @@ impl ClusterMap {
         if replicas == 0 || replicas > REPLICAS_MAX {
             return Err(Refusal::Replicas(replicas));
         }
-        let left = self.nodes.len() - self.draining.len();
+        let named = namespace.and_then(|name| self.namespace(name)).map_or(DEFAULT_NAMESPACE, |(id, _)| id);
+        let left = self.staying().filter(|node| self.role_suits(*node, named)).count();
         if left < usize::from(replicas) {
-            return Err(Refusal::TooFewNodes { left, replicas: usize::from(replicas) });
+            return Err(self.too_few_nodes(left, usize::from(replicas)));
         }
         let mut wanted =
             self.namespaces.values_mut().filter(|n| namespace.is_none_or(|name| is_meant(n, name))).peekable();

@@ -6,7 +6,7 @@
 //! 1. *repair*: no replica on a node that has been silent for `Rules::repair_after`;
 //! 2. *drain*: none on a node that is to be switched off;
 //! 3. *factor*: as many replicas as the namespace wants; of the system shard three and five, as nodes come;
-//! 4. *regions*: no replica outside of those that its namespace is kept in;
+//! 4. *roles and regions*: no replica on a node whose role or region does not allow it (placement/roles.rs);
 //! 5. *zones*: no two replicas in one zone where another zone has a node;
 //! 6. *balance*: of each namespace, nodes hold as many replicas as each other, give or take one, and are to lead as many shards;
 //! 7. *split*: no shard holds, or is asked, more than `Rules` say (placement/split.rs);
@@ -14,6 +14,8 @@
 //! 9. *merge*: no two neighbours that are both small and quiet (placement/merge.rs).
 //!
 //! While a node is silent and may still come back, only the first two apply: nothing is evened out that a restart undoes.
+//!
+//! Gateways are outside of these rules. One that is unreachable delays nothing, and is removed after `Rules::repair_after`.
 //!
 //! A node whose disk is full or stands still is given nothing. A replica that is on its way there goes elsewhere if it takes the place
 //! of one that is lost or is to go; any other move waits for that disk, and keeps no other one waiting. Only a repair crowds a zone
@@ -25,6 +27,7 @@
 //! its nodes are back, and keeps no other one waiting.
 
 mod merge;
+mod roles;
 mod seen;
 mod split;
 mod step;
@@ -82,10 +85,13 @@ impl Default for Rules {
 /// The next changes, none that depends on another.
 #[must_use]
 pub fn plan<'a>(map: &'a ClusterMap, seen: impl Into<Seen<'a>>, rules: &'a Rules) -> Vec<Step> {
-    if map.placement_paused {
-        return Vec::new();
-    }
     let seen = seen.into();
+    let mut steps = if map.placement_paused { Vec::new() } else { plan_replicas(map, seen, rules) };
+    steps.extend(roles::remove_dead_gateways(map, seen, rules));
+    steps
+}
+
+fn plan_replicas<'a>(map: &'a ClusterMap, seen: Seen<'a>, rules: &'a Rules) -> Vec<Step> {
     let mut planner = Planner::new(map, seen, rules);
     // Who founds a shard is settled: it moves once it is formed.
     let may_move = |s: &ShardRecord| s.forming.is_none() && planner.has_majority(s);
@@ -94,9 +100,16 @@ pub fn plan<'a>(map: &'a ClusterMap, seen: impl Into<Seen<'a>>, rules: &'a Rules
     let moving = || led.iter().filter(|(_, s)| s.moving && planner.held_up(s).is_none());
     let (repairing, moving) = (moving().filter(|(_, s)| planner.has_lost_one(s)).count(), moving().count());
     let mut steps = Vec::new();
-    let in_doubt = seen.silent.values().any(|silent| *silent < rules.repair_after);
-    let look: [Rule<'a>; 6] =
-        [Planner::repair, Planner::drain, Planner::factor, Planner::reside, Planner::spread, Planner::balance];
+    let in_doubt = seen.silent.iter().any(|(node, silent)| *silent < rules.repair_after && !map.is_gateway(*node));
+    let look: [Rule<'a>; 7] = [
+        Planner::repair,
+        Planner::drain,
+        Planner::factor,
+        Planner::roles,
+        Planner::reside,
+        Planner::spread,
+        Planner::balance,
+    ];
     for (rule, look) in look.into_iter().enumerate().take(if in_doubt { URGENT } else { look.len() }) {
         let mut room = rules.moves_max.saturating_sub(if rule == REPAIR { repairing } else { moving });
         for (id, shard) in &led {
@@ -155,9 +168,12 @@ pub fn regional_shortages<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>) -> BT
 /// What is missing when there are fewer nodes to hold replicas than shards want: how many there are, and how many it takes.
 #[must_use]
 pub fn shortage<'a>(map: &ClusterMap, seen: impl Into<Seen<'a>>) -> Option<(usize, usize)> {
-    let able = usable(map, seen.into()).len();
-    let wanted = map.largest_factor();
-    (able < wanted).then_some((able, wanted))
+    let usable = usable(map, seen.into());
+    let counts = map.namespaces.iter().map(|(id, namespace)| {
+        let able = usable.iter().filter(|node| map.role_allows(**node, *id)).count();
+        (able, usize::from(namespace.replication_factor))
+    });
+    counts.filter(|(able, wanted)| able < wanted).max_by_key(|(able, wanted)| wanted - able)
 }
 
 /// Shards that lost their majority for the same reason: nobody leads them, and nothing moves them, before nodes are back.
@@ -195,7 +211,7 @@ fn absent(map: &ClusterMap, shard: &ShardRecord, is_away: impl Fn(u64) -> bool) 
 
 /// Nodes that may be given replicas.
 fn usable(map: &ClusterMap, seen: Seen<'_>) -> BTreeSet<u64> {
-    map.nodes.keys().copied().filter(|id| stays(map, seen, *id) && !seen.disks.contains_key(id)).collect()
+    map.stateful_nodes().filter(|id| stays(map, seen, *id) && !seen.disks.contains_key(id)).collect()
 }
 
 /// Whether a node is heard and not to be switched off.
@@ -281,7 +297,7 @@ impl<'a> Planner<'a> {
     }
 
     fn reside(&mut self, id: u32, shard: &ShardRecord) -> Option<Step> {
-        let outside = shard.replicas.iter().copied().find(|n| !self.map.may_hold(*n, shard.namespace))?;
+        let outside = shard.replicas.iter().copied().find(|n| !self.map.is_in_regions(*n, shard.namespace))?;
         let reason =
             |to: u64| format!("node {outside} is outside of the namespace's regions; node {to} takes its replica");
         self.replace(id, shard, outside, reason)
@@ -301,7 +317,8 @@ impl<'a> Planner<'a> {
             let first = *shard.replicas.first()?;
             let is_crowded = |n: u64| self.conflicts(n, &shard.replicas) > 1;
             let is_to_go = |n: u64| self.map.draining.contains(&n) || !self.map.may_hold(n, shard.namespace);
-            let useless = |n: u64| (self.is_dead(n), is_to_go(n), is_crowded(n), n != first);
+            let is_substitute = |n: u64| self.map.is_substitute(n, shard.namespace);
+            let useless = |n: u64| (self.is_dead(n), is_to_go(n), is_crowded(n), is_substitute(n), n != first);
             let from =
                 shard.replicas.iter().copied().max_by_key(|n| (useless(*n), self.held(shard.namespace, *n), *n))?;
             let replicas = shard.replicas.iter().copied().filter(|n| *n != from).collect();
@@ -388,11 +405,12 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Where one more replica is best: in a zone of its own, then where there are fewest of the namespace, then fewest of all.
+    /// Where one more replica is best: in a zone of its own, then on a node meant for it, then where there are fewest of the namespace, then fewest of all.
     fn best(&self, namespace: NamespaceId, others: &[u64]) -> Option<u64> {
         let all = |node: u64| self.load.range((node, 0)..=(node, NamespaceId::MAX)).map(|(_, n)| n).sum::<usize>();
         let free = self.usable.iter().copied().filter(|n| !others.contains(n) && self.map.may_hold(*n, namespace));
-        free.min_by_key(|n| (self.conflicts(*n, others), self.held(namespace, *n), all(*n), *n))
+        let is_substitute = |node: u64| self.map.is_substitute(node, namespace);
+        free.min_by_key(|n| (self.conflicts(*n, others), is_substitute(*n), self.held(namespace, *n), all(*n), *n))
     }
 
     fn held(&self, namespace: NamespaceId, node: u64) -> usize {

@@ -102,12 +102,12 @@ impl ClusterMap {
     /// An empty shard takes the place of another one. It has another number, so that nothing of the old one is taken for its own.
     pub(crate) fn begin_empty(&mut self, shard: u32) -> Result<(), Refusal> {
         let old = self.shards.get(&shard).ok_or(Refusal::NoShard(shard))?.clone();
-        // Placement keeps the system shard on nodes that live. Where its regions have no node left, it begins elsewhere, and is moved later.
-        let mut replicas: Vec<u64> = self.nodes.keys().copied().collect();
+        // Placement keeps the system shard on nodes that live. Where no node that is left may hold the shard, it begins elsewhere, and is moved later.
+        let mut replicas: Vec<u64> = self.stateful_nodes().collect();
         if replicas.iter().any(|node| self.may_hold(*node, old.namespace)) {
             replicas.retain(|node| self.may_hold(*node, old.namespace));
         }
-        replicas.sort_by_key(|node| !self.hosts(NodeId(*node), ShardId::SYSTEM));
+        replicas.sort_by_key(|node| (!self.role(*node).holds_data(), !self.hosts(NodeId(*node), ShardId::SYSTEM)));
         replicas.truncate(old.replicas.len());
         if shard == ShardId::SYSTEM.0 || self.trades_slots(shard) || replicas.is_empty() {
             return Err(Refusal::NothingLeft(shard));

@@ -13,6 +13,8 @@
 //!
 //! A dead node carries nothing and counts for nothing: where it is missed, another one comes. It is the first to leave.
 //!
+//! Only nodes that hold data are counted and scaled. Requests that gateways and control nodes receive end up on them, and add to their load.
+//!
 //! Loads are taken as if nodes were alike and shared them evenly, which placement sees to.
 
 use crate::order::NODES_MAX;
@@ -141,6 +143,8 @@ pub struct Fleet {
     pub spare: Option<u64>,
     /// The most replicas that a shard has: there are never fewer nodes.
     pub replicas: usize,
+    /// Requests each second that nodes without data receive and forward to these.
+    pub forwarded_requests: f64,
 }
 
 /// What has to be remembered from one decision to the next. Begins as its default, with a cool-down.
@@ -282,7 +286,7 @@ fn hardest(policy: &Policy, fleet: &Fleet, leaver: Option<u64>) -> Demand {
         share("disk", disks, disk_percent),
         Demand {
             what: "requests",
-            total: sum(|load| load.requests),
+            total: sum(|load| load.requests) + fleet.forwarded_requests,
             limit: policy.requests_per_second as f64 * margin,
             is_share: false,
         },

@@ -51,7 +51,7 @@ impl ClusterMap {
 
     /// Adds a shard whose nodes found its group; it takes its slots `from` another one, or begins empty.
     pub(crate) fn form(&mut self, record: ShardRecord, from: Option<u32>) -> Result<(), Refusal> {
-        if let Some((unaware, _)) = self.nodes.iter().find(|(_, node)| node.engine == 0) {
+        if let Some((unaware, _)) = self.nodes.iter().find(|(_, node)| node.engine == 0 && !node.role.is_gateway()) {
             return Err(Refusal::Unaware(*unaware));
         }
         let engine = |node: &u64| self.nodes.get(node).map(|record| (*node, record.engine));

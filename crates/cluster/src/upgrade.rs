@@ -76,8 +76,9 @@ pub fn advise(map: &ClusterMap, found: &BTreeMap<u64, Found>, latest: &Program) 
 
 fn obstacles(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Vec<String> {
     let mut all = Vec::new();
-    for id in map.nodes.keys() {
-        match found.get(id) {
+    // No shard depends on a gateway.
+    for id in map.stateful_nodes() {
+        match found.get(&id) {
             None => all.push(format!("n{id} does not answer")),
             Some(node) if !node.ready => all.push(format!("n{id} is not ready")),
             Some(node) if !node.behind.is_empty() => {
@@ -87,8 +88,8 @@ fn obstacles(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Vec<String> {
             Some(_) => {}
         }
     }
-    let nodes = map.nodes.len().saturating_sub(map.draining.len());
     for (id, shard) in &map.shards {
+        let nodes = map.staying().filter(|node| map.role_suits(*node, shard.namespace)).count();
         let wanted = map.namespaces.get(&shard.namespace).map_or(1, |n| usize::from(n.replication_factor)).min(nodes);
         if shard.moving {
             all.push(format!("s{id} is moving"));

@@ -31,7 +31,7 @@ pub fn run(args: &JoinArgs) -> ExitCode {
         Ok(config) => config,
         Err(code) => return code,
     };
-    if config.join.token.is_none() {
+    if config.join.token.is_none() && !config.is_gateway() {
         eprintln!("polder: a node joins with a token: `polder cluster token` makes one, on any node of the cluster");
         return EXIT_USAGE.into();
     }

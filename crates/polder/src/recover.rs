@@ -55,7 +55,7 @@ fn survey(address: &str, lost: &BTreeSet<u64>) -> Result<(ClusterMap, BTreeMap<u
     }
     let mut survivors = BTreeMap::new();
     while let Some((&node, record)) =
-        map.nodes.iter().find(|(id, _)| !lost.contains(id) && !survivors.contains_key(*id))
+        map.nodes.iter().find(|(id, _)| !map.is_gateway(**id) && !lost.contains(id) && !survivors.contains_key(*id))
     {
         let silent = |_| {
             Failure::usage(format!(

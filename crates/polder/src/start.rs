@@ -59,7 +59,9 @@ pub fn check(args: &ConfigArgs) -> ExitCode {
     let others = config.peers.len() - 1;
     let beside = if others == 0 { "alone".to_owned() } else { format!("with {others} others") };
     let (node, cluster, data) = (config.node, &config.cluster, config.data_dir.display());
-    print(&format!("The configuration is valid: node {node} of cluster {cluster}, {beside}, data in {data}.\n"));
+    let setup =
+        if config.is_gateway() { "a gateway without data".to_owned() } else { format!("{beside}, data in {data}") };
+    print(&format!("The configuration is valid: node {node} of cluster {cluster}, {setup}.\n"));
     print(&format!("\n{effective}"));
     ExitCode::SUCCESS
 }

@@ -92,7 +92,7 @@ fn finish(address: &str) -> Result<ExitCode, Failure> {
 
 /// The level that every node knows, when all run the same program.
 fn level_for_all(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Result<Level, String> {
-    if let Some(id) = map.nodes.keys().find(|id| !found.contains_key(id)) {
+    if let Some(id) = map.stateful_nodes().find(|id| !found.contains_key(id)) {
         return Err(format!(
             "n{id} does not answer, and nothing was changed\n    start it, or take it out with `polder cluster forget {id}`"
         ));

@@ -56,7 +56,7 @@ pub async fn log_warnings(node: Arc<Node>) {
 }
 
 fn usable_nodes(map: &ClusterMap) -> usize {
-    map.nodes.keys().filter(|node| !map.draining.contains(node)).count()
+    map.data_nodes().filter(|node| !map.draining.contains(node)).count()
 }
 
 fn remedy(map: &ClusterMap) -> Option<String> {
@@ -81,7 +81,7 @@ fn remedy(map: &ClusterMap) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster::{NodeRecord, bootstrap};
+    use cluster::{NodeRecord, Role, bootstrap};
 
     /// A cluster of four shards that was bootstrapped with `initial` nodes and has `nodes`.
     fn grown(initial: u64, nodes: u64) -> ClusterMap {
@@ -100,6 +100,11 @@ mod tests {
         let mut map = grown(1, 3);
         map.draining.insert(3);
         assert_eq!(warning(&map), None, "the remedy would be refused");
+        for role in [Role::Gateway, Role::Control] {
+            let mut map = grown(1, 3);
+            map.nodes.entry(3).and_modify(|node| node.role = role);
+            assert_eq!(warning(&map), None, "a {role} node holds no data");
+        }
     }
 
     #[test]

@@ -229,7 +229,7 @@ impl ClusterMap {
         }
         let nodes = self.holders(id).count();
         if nodes < usize::from(replicas) && (settings.replicas.is_some() || settings.regions.is_some()) {
-            let anywhere = Refusal::TooFewNodes { left: nodes, replicas: usize::from(replicas) };
+            let anywhere = self.too_few_nodes(nodes, usize::from(replicas));
             return Err(if is_anywhere { anywhere } else { Refusal::TooFewInRegions { nodes, replicas } });
         }
         if settings.port.is_some() {

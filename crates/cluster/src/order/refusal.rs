@@ -6,6 +6,7 @@ use crate::keyspace::{KEYSPACES_MAX, NAME_BYTES_MAX};
 use crate::level::{Feature, Level};
 use crate::map::SHARDS_MAX;
 use crate::namespace::{CLUSTER_SHARDS_MAX, NAMESPACES_MAX};
+use crate::role::Role;
 
 /// Why an order is not carried out. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -189,6 +190,57 @@ pub enum Refusal {
     /// The shard's namespace is kept in other regions.
     #[error("node {0} is outside of the regions of the shard's namespace")]
     OutsideRegions(u64),
+    /// The node's role does not allow the replica.
+    #[error("node {node} has the role {role}, and cannot hold a replica of shard {shard}")]
+    RoleForbids {
+        /// The node.
+        node: u64,
+        /// Its role.
+        role: Role,
+        /// The shard.
+        shard: u32,
+    },
+    /// A node cannot become a gateway or stop being one.
+    #[error(
+        "node {node} has the role {known}, so a node with the role {wanted} cannot use its number; choose another `node`"
+    )]
+    OtherRole {
+        /// The number.
+        node: u64,
+        /// The role of the node that has it.
+        known: Role,
+        /// The role of the node that wants it.
+        wanted: Role,
+    },
+    /// There is nothing to drain.
+    #[error("node {0} is a gateway and holds no replicas; stop it, and it leaves the cluster")]
+    DrainsGateway(u64),
+    /// The cluster requires join tokens.
+    #[error("a gateway needs a join token in this cluster: `polder cluster token --gateways` makes one")]
+    GatewayTokenNeeded,
+    /// It was never issued, or was replaced.
+    #[error(
+        "this is not the cluster's current join token for gateways; `polder cluster token --gateways` makes a new one"
+    )]
+    GatewayTokenUnknown,
+    /// Its time is over.
+    #[error("the join token for gateways has expired; `polder cluster token --gateways` makes a new one")]
+    GatewayTokenExpired,
+    /// Gateways and other nodes have different kinds of join token.
+    #[error(
+        "this kind of join token does not admit the role {0}: gateways, and only they, use `polder cluster token --gateways`"
+    )]
+    TokenForOtherRole(Role),
+    /// As `TooFewNodes`, in a cluster with gateways or control nodes.
+    #[error(
+        "{left} nodes that are not being drained and have a suitable role would be left for shards of {replicas} replicas; add a node first"
+    )]
+    TooFewWithRole {
+        /// Nodes that could hold the replicas.
+        left: usize,
+        /// The replication factor.
+        replicas: usize,
+    },
     /// There is nothing to go on from.
     #[error("no replica of shard {0} is left, and it cannot begin empty; one of its nodes has to come back")]
     NothingLeft(u32),
@@ -208,8 +260,10 @@ impl Refusal {
     /// Whether a node that applies would be refused again, whatever the cluster does meanwhile.
     #[must_use]
     pub fn is_final(&self) -> bool {
-        use Refusal::{NumberTaken, TokenExpired, TokenNeeded, TokenUnknown, TokenUsed};
+        use Refusal::*;
         matches!(self, TokenNeeded(_) | TokenUnknown(_) | TokenUsed(_) | TokenExpired(_) | NumberTaken(_))
+            || matches!(self, GatewayTokenNeeded | GatewayTokenUnknown | GatewayTokenExpired)
+            || matches!(self, TokenForOtherRole(_) | OtherRole { .. })
     }
 }
 

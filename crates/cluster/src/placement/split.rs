@@ -66,7 +66,7 @@ impl Planner<'_> {
         if !may_split || shards.values().any(|s| s.forming.is_some() || s.merging.is_some()) {
             return None;
         }
-        let most = SHARDS_PER_NODE * self.map.nodes.len();
+        let most = SHARDS_PER_NODE * self.map.data_nodes().count();
         let has_room = |s: &ShardRecord| shards.values().filter(|o| o.namespace == s.namespace).count() < most;
         let wanted = self.seen.loads.iter().filter_map(|(id, load)| {
             let shard = shards.get(id).filter(|s| s.slots == load.slots && has_room(s) && self.has_majority(s));

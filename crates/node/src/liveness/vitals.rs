@@ -2,7 +2,8 @@
 
 use super::{Liveness, LivenessOutput, Peer};
 use cluster::vitals::{Sign, Trouble, signs};
-use cluster::{Fitness, Vitals};
+use cluster::{Fitness, Role, Vitals};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,15 +106,23 @@ impl Liveness {
     }
 
     /// Finds out who is in trouble, and whether others had better lead in this node's place.
+    ///
+    /// Gateways are left out: they neither lead nor vote. Nodes with data also leave out control nodes, beside whose idle disks every busy
+    /// one would look slow.
     pub(super) fn judge_all(&mut self, mine: &Vitals, passed: Duration, now: Mono, out: &mut Vec<LivenessOutput>) {
-        let me = self.shared.node;
-        let nodes = self.peers.len() + 1;
-        let alive: BTreeMap<NodeId, &Peer> =
-            self.peers.iter().filter(|(_, peer)| peer.is_alive()).map(|(id, peer)| (*id, peer)).collect();
-        let theirs = alive.iter().filter_map(|(id, peer)| Some((*id, peer.vitals.as_deref()?)));
-        let views: BTreeMap<NodeId, &Vitals> = theirs.chain([(me, mine)]).collect();
-        self.judge.look(signs(&views, nodes), passed, now);
-        let alive: BTreeSet<NodeId> = alive.into_keys().chain([me]).collect();
+        let (me, table) = (self.shared.node, self.shared.table());
+        let counts = |id: &NodeId| match table.map.role(id.0) {
+            Role::All | Role::Storage => true,
+            Role::Control => table.map.role(me.0) == Role::Control,
+            Role::Gateway => false,
+        };
+        let nodes = self.peers.keys().chain([&me]).filter(|id| counts(id)).count();
+        let peers = self.peers.iter().filter(|(_, peer)| peer.is_alive());
+        let alive = peers.map(|(id, peer)| (*id, peer.vitals.as_deref())).chain([(me, Some(mine))]);
+        let alive: BTreeMap<NodeId, Option<&Vitals>> = alive.filter(|(id, _)| counts(id)).collect();
+        let views: Vec<_> = alive.iter().filter_map(|(id, view)| Some((*id, restricted((*view)?, counts)))).collect();
+        self.judge.look(signs(&views.iter().map(|(id, view)| (*id, &**view)).collect(), nodes), passed, now);
+        let alive: BTreeSet<NodeId> = alive.into_keys().collect();
         self.impaired = self.judge.impaired(&alive, nodes).contains(&me);
         self.update_fitness(now, out);
     }
@@ -128,6 +137,15 @@ impl Liveness {
             out.push(LivenessOutput::Fitness(self.shared.node, fitness));
         }
     }
+}
+
+/// A node's measurements without the peers that do not count.
+fn restricted(vitals: &Vitals, counts: impl Fn(&NodeId) -> bool) -> Cow<'_, Vitals> {
+    let mut vitals = Cow::Borrowed(vitals);
+    if !vitals.reaches.keys().all(&counts) {
+        vitals.to_mut().reaches.retain(|id, _| counts(id));
+    }
+    vitals
 }
 
 /// Whole microseconds.

@@ -147,7 +147,7 @@ impl Controller {
             return Ok(());
         }
         // Machines that are dead, or that somebody else drains, are there until they are switched off.
-        let nodes = decision.nodes + map.nodes.len() - size;
+        let nodes = decision.nodes + map.data_nodes().count() - size;
         if self.asked.is_some_and(|(asked, at)| asked >= nodes && at.elapsed() < START_PATIENCE) {
             return Ok(());
         }
@@ -174,7 +174,7 @@ impl Controller {
         if map.held(node) > 0 {
             return Ok(());
         }
-        self.actuator.act(&Wish { nodes: map.nodes.len() - 1, reason: &leaver.reason, remove: Some(node) })?;
+        self.actuator.act(&Wish { nodes: map.data_nodes().count() - 1, reason: &leaver.reason, remove: Some(node) })?;
         self.leaver = Some(Leaver { is_off: true, ..leaver.clone() });
         self.order(&Order::Forget { node })?;
         self.leaver = None;

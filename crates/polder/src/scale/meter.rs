@@ -65,7 +65,7 @@ fn ask(address: &str) -> Option<Reading> {
 /// Nodes that do not answer here, and are dead for one that does: a controller that is cut off from some replaces nobody.
 fn dead(map: &ClusterMap, answers: &BTreeMap<u64, Option<Reading>>) -> BTreeSet<u64> {
     let answered = |id: u64| answers.get(&id).is_some_and(Option::is_some);
-    if map.nodes.keys().all(|id| answered(*id)) {
+    if map.data_nodes().all(answered) {
         return BTreeSet::new();
     }
     let mut witnesses = map.nodes.iter().filter(|(id, _)| answered(**id));
@@ -93,7 +93,9 @@ impl Meter {
         let mut fleet = Fleet { spare: map.first_to_leave(), replicas: map.largest_factor(), ..Fleet::default() };
         for (id, answer) in answers {
             let load = self.add(id, answer);
-            if map.draining.contains(&id) {
+            if !map.role(id).holds_data() {
+                fleet.forwarded_requests += load.map_or(0.0, |load| load.requests);
+            } else if map.draining.contains(&id) {
                 fleet.draining.insert(id, load);
             } else if dead.contains(&id) {
                 fleet.dead.insert(id);

@@ -117,7 +117,8 @@ fn reasons(node: &Node) -> Vec<String> {
     if !*node.knows_users.borrow() {
         reasons.push("the cluster's users are not known yet".to_owned());
     }
-    let leaderless = table.serving().filter(|s| s.local.is_some() && s.leader().is_none());
+    let leaderless =
+        table.serving().filter(|s| (s.local.is_some() || node.config.is_gateway()) && s.leader().is_none());
     reasons.extend(leaderless.map(|s| format!("{} has no known leader", s.id)));
     // A missing link does not make a node unready, but it is often the cause.
     if !reasons.is_empty() {

@@ -24,7 +24,7 @@ pub async fn heir(State(node): State<Arc<Node>>, Json(shards): Json<BTreeSet<u32
     let table = node.shared.table();
     for shard in shards.into_iter().map(ShardId).filter(|shard| table.shards.contains_key(shard)) {
         tracing::warn!(%shard, "by an operator's order this shard goes on without its majority; writes may be lost");
-        node.worker(shard).consensus.send(ConsensusInput::DecideAlone(shard));
+        node.tell_group(shard, ConsensusInput::DecideAlone(shard));
     }
     "begun\n"
 }

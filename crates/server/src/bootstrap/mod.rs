@@ -17,8 +17,11 @@
 //!
 //! Why twice: between the two rounds nobody's directory was replaced unnoticed, so whoever founded with an earlier one says so.
 
+mod roles;
 #[cfg(test)]
 mod tests;
+
+pub use roles::join_as_gateway;
 
 use crate::clock;
 use crate::config::{Config, Join};
@@ -47,6 +50,9 @@ pub const ASK_LIMIT: Duration = Duration::from_secs(1);
 /// Pause between two rounds of questions, which doubles up to the longest: nodes that start together find each other within a few.
 const ROUND_PAUSE: Duration = Duration::from_millis(20);
 const ROUND_PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// Why a node that was told to join is still waiting.
+const NO_MEMBER: &str = "no member of the cluster that this node is to join has answered yet";
 
 /// Others may doubt for a moment who a node is: the process before it has died, and they have not noticed. After so many election
 /// timeouts they are right.
@@ -116,6 +122,12 @@ async fn settle<T, E>(
 /// A round for an empty data directory. Where all are empty, it is over when they were so twice.
 async fn consider(config: &Config, hello: &Hello) -> Round<(Decision, Joined, Level)> {
     let directory = hello.standing.directory;
+    if !config.advertise.role.is_all() {
+        let members = roles::ask_versions(config, &hello.standing).await;
+        if let Some(why) = roles::obstacle(config, directory, &members) {
+            return members.waits(why);
+        }
+    }
     let mut before = None;
     loop {
         let heard = ask_all(config, &config.peers, &Hello { wall: clock::wall(), ..hello.clone() }).await;
@@ -130,7 +142,7 @@ async fn consider(config: &Config, hello: &Hello) -> Round<(Decision, Joined, Le
             },
             Verdict::Decided(decision) => (decision, Joined::default()),
             Verdict::AllEmpty(_) | Verdict::Waits(_) if config.join != Join::default() => {
-                return heard.waits("no member of the cluster that this node is to join has answered yet");
+                return heard.waits(NO_MEMBER);
             }
             Verdict::AllEmpty(directories) if before.as_ref() == Some(&directories) => {
                 (Decision::Found(directories), Joined::default())
@@ -292,7 +304,9 @@ impl Heard {
     /// What this node begins with in the cluster of these founders, or why it is not let in.
     fn admission(&self, config: &Config, founders: &Directories) -> Result<Joined, Refused> {
         let me = config.node.0;
-        if let Some(map) = self.maps.iter().filter(|map| map.nodes.contains_key(&me)).max_by_key(|map| map.version) {
+        if let Some(map) =
+            self.maps.iter().filter(|map| map.lists(me, config.advertise.role)).max_by_key(|map| map.version)
+        {
             return Ok(Joined { version: map.version, map: Some(map.clone()) });
         }
         if let Some(refused) = self.refused() {
@@ -316,10 +330,15 @@ impl Heard {
 
 /// Asks these nodes, and where a node that applies was told to, until all have answered or had their time.
 async fn ask_all(config: &Config, nodes: &Nodes, hello: &Hello) -> Heard {
+    ask_each(config, nodes, config.join.address.as_ref().filter(|_| hello.applies.is_some()), hello).await
+}
+
+/// Asks these nodes, except gateways, and whichever node listens at `join_address`.
+async fn ask_each(config: &Config, nodes: &Nodes, join_address: Option<&String>, hello: &Hello) -> Heard {
     let mut asking = JoinSet::new();
-    let others = nodes.iter().filter(|(id, _)| **id != config.node.0);
+    let others = nodes.iter().filter(|(id, record)| **id != config.node.0 && !record.role.is_gateway());
     let known = others.map(|(id, record)| (Some(NodeId(*id)), record.peer.clone()));
-    let told = config.join.address.iter().filter(|_| hello.applies.is_some()).map(|address| (None, address.clone()));
+    let told = join_address.map(|address| (None, address.clone()));
     for (node, address) in known.chain(told) {
         let hello = hello.clone();
         asking.spawn(async move {

@@ -4,10 +4,12 @@ use super::error::Report;
 use super::quantity::{show_duration, show_size};
 use super::typed::Typed;
 use super::{Config, Listen, data_dir, listeners, peers};
+use cluster::NodeRecord;
 
 /// Checks everything. The result is consistent only if the report has no errors.
 pub(super) fn check(typed: &Typed<'_>, report: &mut Report) -> Config {
-    report.node_has_run = typed.usable(&["data_dir"]) && data_dir::has_data(&typed.data_dir);
+    report.node_has_run =
+        typed.usable(&["data_dir"]) && typed.text("role") != "gateway" && data_dir::has_data(&typed.data_dir);
     let listen = Listen {
         peer: typed.address("listen.peer"),
         redis: typed.address("listen.redis"),
@@ -20,23 +22,47 @@ pub(super) fn check(typed: &Typed<'_>, report: &mut Report) -> Config {
         listeners::check(typed, &config, report);
         peers::check(typed, &config, report);
         check_token(typed, &config, report);
+        check_gateway(typed, &config, report);
         check_times(typed, &config, report);
         check_sizes(typed, &config, report);
         check_maxmemory_units(typed, report);
-        if typed.usable(&["data_dir"]) {
+        if typed.usable(&["data_dir"]) && !config.is_gateway() {
             data_dir::check(&config.data_dir, &typed.origin("data_dir"), report);
         }
     }
-    let own = config.peers.get(&config.node.0).cloned();
+    let own = config.peers.get(&config.node.0).map(|own| NodeRecord { role: config.advertise.role, ..own.clone() });
     Config { advertise: own.unwrap_or(config.advertise), ..config }
 }
 
-/// A token is for one node of one cluster.
+/// A gateway never bootstraps a cluster, and ignores any data.
+fn check_gateway(typed: &Typed<'_>, config: &Config, report: &mut Report) {
+    if !config.is_gateway() {
+        return;
+    }
+    if config.join.address.is_none() && typed.usable(&["join.address"]) {
+        let remedy = "set it to the peer address of any member, such as \"10.0.0.1:8379\"";
+        report.error(&typed.culprit(&["role", "join.token"]), "a gateway needs `join.address`", remedy);
+    }
+    if typed.is_written("data_dir") && data_dir::has_data(&config.data_dir) {
+        let what = format!("`data_dir`: a gateway does not use the data in {}", config.data_dir.display());
+        report.warning(&typed.origin("data_dir"), what, "remove the setting, or correct `role`");
+    }
+}
+
+/// A token is for one cluster, and for one node or for gateways.
 fn check_token(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     let Some(token) = &config.join.token else { return };
     let mut differs = |key: &str, what: String, remedy: String| report.error(&typed.origin(key), what, remedy);
     let (node, cluster) = (config.node.0, &config.cluster);
-    if typed.usable(&["node"]) && token.node != node {
+    if token.is_for_gateways() != config.is_gateway() {
+        let (role, kind) =
+            (config.advertise.role, if token.is_for_gateways() { "gateways" } else { "a node with data" });
+        let command = if config.is_gateway() { "polder cluster token --gateways" } else { "polder cluster token" };
+        if typed.usable(&["role"]) {
+            let what = format!("`role` is \"{role}\", and `join.token` is for {kind}");
+            differs("role", what, format!("leave `role` out, or make another token: `{command}`"));
+        }
+    } else if typed.usable(&["node"]) && !token.is_for_gateways() && token.node != node {
         let what = format!("`node` is {node}, and `join.token` is for node {}", token.node);
         differs("node", what, format!("leave `node` out, or make another token: `polder cluster token --node {node}`"));
     }

@@ -34,7 +34,12 @@ fn setting_line(Setting { key, kind, .. }: &Setting, typed: &Typed<'_>, config: 
         _ => format!("{key} = {}", kind.to_toml(value)),
     };
     let comment = match (kind, value) {
-        (Kind::Name | Kind::Count { .. }, _) if derived.is_some() && origin == Origin::Default => "join.token".into(),
+        (Kind::Count { .. }, _) if *key == "node" && derived.is_some() && config.is_gateway() => {
+            "derived from the peer address".into()
+        }
+        (Kind::Name | Kind::Count { .. } | Kind::OneOf(_), _) if derived.is_some() && origin == Origin::Default => {
+            "join.token".into()
+        }
         _ if derived.is_some() => format!("{origin}, from {}", kind.to_toml(parsed)),
         (Kind::Size { .. }, Value::Number(bytes @ 1..)) => format!("{origin}, {bytes} bytes"),
         _ => origin.to_string(),
@@ -46,6 +51,7 @@ fn setting_line(Setting { key, kind, .. }: &Setting, typed: &Typed<'_>, config: 
 fn derived_value(key: &str, config: &Config) -> Option<Value> {
     Some(match key {
         "node" => Value::Number(config.node.0),
+        "role" => Value::Text(config.advertise.role.to_string()),
         "cluster" => Value::Text(config.cluster.clone()),
         "data_dir" => Value::Text(config.data_dir.to_string_lossy().into_owned()),
         "workers" => Value::Number(config.workers as u64),

@@ -1,6 +1,6 @@
 //! The kinds of values that settings have: how each is read, and how it is described.
 
-use super::address::{self, quoted};
+use super::address::{self, AddressError, Host, quoted};
 use super::quantity::{parse_duration, parse_size, show_duration, show_size};
 use super::{PEER_PORT, allowed};
 use cluster::Token;
@@ -50,6 +50,8 @@ pub(super) enum Kind {
     EndpointOrEmpty,
     /// What `polder cluster token` printed, or empty.
     TokenOrEmpty,
+    /// A host name or IP address that others can connect to, or empty.
+    HostOrEmpty,
     /// A list of host names.
     Hosts,
     /// A list of web origins.
@@ -101,6 +103,10 @@ impl Kind {
             Kind::EndpointOrEmpty if !text.is_empty() => {
                 address::parse_endpoint(text, None, PEER_PORT).map(Value::Text).map_err(|why| wrong(&why))
             }
+            Kind::HostOrEmpty if !text.is_empty() => match Host::parse(text).map_err(|why| wrong(&why))? {
+                host if host.is_unspecified() => Err(wrong(&AddressError::Unspecified)),
+                host => Ok(Value::Text(host.to_string())),
+            },
             Kind::OneOf(choices) => {
                 let synonym = SYNONYMS.iter().find(|(other, _)| *other == word);
                 let choice = synonym.map_or_else(|| word.replace('_', "-"), |(_, ours)| (*ours).to_owned());
@@ -113,9 +119,12 @@ impl Kind {
             Kind::Name | Kind::NameOrEmpty if !is_name(text) => Err(wrong(&"is not a name")),
             // A secret, even if a letter of it is missing.
             Kind::TokenOrEmpty if !text.is_empty() && !is_token(text) => Err("this is no token".to_owned()),
-            Kind::Path | Kind::Name | Kind::NameOrEmpty | Kind::EndpointOrEmpty | Kind::TokenOrEmpty => {
-                Ok(Value::Text(text.to_owned()))
-            }
+            Kind::Path
+            | Kind::Name
+            | Kind::NameOrEmpty
+            | Kind::EndpointOrEmpty
+            | Kind::TokenOrEmpty
+            | Kind::HostOrEmpty => Ok(Value::Text(text.to_owned())),
         }
     }
 
@@ -140,6 +149,7 @@ impl Kind {
             Kind::OneOf(words) => format!("one of \"{}\"", words.join("\", \"")),
             Kind::EndpointOrEmpty => "host:port, such as \"10.0.0.1:8379\", or nothing".into(),
             Kind::TokenOrEmpty => "what `polder cluster token` printed, or nothing".into(),
+            Kind::HostOrEmpty => "a host name or IP address without a port, such as \"10.0.0.7\", or nothing".into(),
             Kind::Hosts => "a list of host names, such as [\"polder.example\", \"*.svc.cluster.local\"]".into(),
             Kind::Origins => "a list of origins, such as [\"https://ui.example\", \"http://localhost:3000\"]".into(),
         }

@@ -16,9 +16,16 @@ pub(super) fn check(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     check_protection(typed, report);
     let node = config.node.0;
     let wildcard = KEYS.iter().find(|key| typed.address(key).ip().is_unspecified());
-    if let Some(key) = wildcard.filter(|_| !typed.written.peers.contains_key(&node)) {
+    let has_table = typed.written.peers.contains_key(&node);
+    let has_host = !typed.text("advertise_host").is_empty() || !typed.usable(&["advertise_host"]);
+    if has_table && has_host {
+        let what = format!("`advertise_host` has no effect: [peers.{node}] says how others reach this node");
+        report.warning(&typed.origin("advertise_host"), what, "remove one of the two");
+    }
+    if let Some(key) = wildcard.filter(|_| !has_table && !has_host) {
         let what = format!("`{key}` = {} is no address that clients and peers can be sent to", typed.address(key));
-        let remedy = format!("say how others reach this node: [peers.{node}] host = \"10.0.0.1\"");
+        let setting = if config.is_gateway() { "advertise_host".to_owned() } else { format!("[peers.{node}] host") };
+        let remedy = format!("say how others reach this node: {setting} = \"10.0.0.1\"");
         return report.error(&typed.origin(key), what, remedy);
     }
     if typed.usable(&KEYS) && typed.usable(&["node"]) {
@@ -26,7 +33,7 @@ pub(super) fn check(typed: &Typed<'_>, config: &Config, report: &mut Report) {
         // One mismatch usually causes the others, so only the first is reported.
         if let Some(own) = own.first()
             && !check_peer_listener(typed, config, own, &others, report)
-            && !check_loopback_among_remote(own, &others, report)
+            && !check_loopback_among_remote(config, own, &others, report)
         {
             check_client_listeners(typed, config, report);
         }
@@ -149,7 +156,7 @@ fn check_peer_listener(
 }
 
 /// No node is announced on loopback while another is on a different machine. Returns whether one was reported.
-fn check_loopback_among_remote(own: &PeerPort, others: &[PeerPort], report: &mut Report) -> bool {
+fn check_loopback_among_remote(config: &Config, own: &PeerPort, others: &[PeerPort], report: &mut Report) -> bool {
     let (local, remote): (Vec<_>, Vec<_>) = others.iter().chain([own]).partition(|port| port.host.is_loopback());
     let mut is_reported = false;
     for local in local.into_iter().filter(|port| port.node.is_some()) {
@@ -163,7 +170,11 @@ fn check_loopback_among_remote(own: &PeerPort, others: &[PeerPort], report: &mut
             local.describe(),
             remote.describe()
         );
-        let remedy = "give every node a `host` in [peers.N] that the others can reach, and listen there";
+        let remedy = if config.is_gateway() && local.node == own.node {
+            "listen on an address that the other nodes can reach, or on 0.0.0.0 with `advertise_host`"
+        } else {
+            "give every node a `host` in [peers.N] that the others can reach, and listen there"
+        };
         report.refuse_if(same_port.is_some(), &local.origin, what, remedy);
         is_reported = true;
     }

@@ -80,7 +80,7 @@ pub struct Config {
     pub allowed: Allowed,
     /// Addresses this node listens on; all different.
     pub listen: Listen,
-    /// How others reach this node: its own record in `peers`.
+    /// How others reach this node: its own record in `peers`, with its role. The first cluster map is made from `peers`, and has no roles.
     pub advertise: NodeRecord,
     /// Every initial node of the cluster by number, this one included. One entry: a cluster of one node.
     pub peers: BTreeMap<u64, NodeRecord>,
@@ -113,6 +113,14 @@ pub struct Config {
     pub knows: Level,
     /// Things that are allowed but that the operator should know; to be logged at start.
     pub warnings: Vec<String>,
+}
+
+impl Config {
+    /// Whether this node has the role gateway: no data directory, no replicas and no workers.
+    #[must_use]
+    pub fn is_gateway(&self) -> bool {
+        self.advertise.role.is_gateway()
+    }
 }
 
 /// How a node with an empty data directory comes into a cluster. One that is told anything of this founds none.

@@ -6,7 +6,7 @@ use super::kind::{Kind, is_name, unwrapped};
 use super::source::{Values, Written};
 use super::typed::Typed;
 use super::{Config, Listen};
-use cluster::NodeRecord;
+use cluster::{NodeRecord, Role};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// More initial nodes than this are a mistake: each talks to every other.
@@ -73,7 +73,7 @@ fn read_peer(id: u64, written: &Values, listen: &Listen, report: &mut Report) ->
         }
         name.to_owned()
     });
-    NodeRecord { redis, redis_cluster, peer, http, etcd, zone, region, joined: 0, engine: 0 }
+    NodeRecord { redis, redis_cluster, peer, http, etcd, zone, region, joined: 0, engine: 0, role: Role::All }
 }
 
 /// Reads `peers.N.host`. Where a mistake is only a warning, the result is the host that was evidently meant.
@@ -140,7 +140,7 @@ pub(super) fn check(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     if !typed.written.peers.is_empty() {
         check_distinct(typed.written, config, report);
     }
-    if config.peers.len() == 2 {
+    if config.peers.len() == 2 && !config.is_gateway() {
         report.note("a cluster of two nodes stops when either of them stops: use one, or three and more");
     }
 }

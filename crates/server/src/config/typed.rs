@@ -7,7 +7,7 @@ use super::settings::{self, SETTINGS};
 use super::source::{Values, Written};
 use super::{Allowed, Config, Join, Limits, Listen, LogLimits, Logging, Memory, Raft, ScriptLimits, Timeouts};
 use cluster::placement::Rules;
-use cluster::{Level, NamespaceId, NodeRecord, Token};
+use cluster::{Level, NamespaceId, NodeRecord, Role, Token, gateway_number};
 use node::{Budget, Policy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -109,7 +109,7 @@ impl<'a> Typed<'a> {
         if let Value::List(entries) = self.value(key) { entries.clone() } else { Vec::new() }
     }
 
-    fn text(&self, key: &str) -> String {
+    pub fn text(&self, key: &str) -> String {
         if let Value::Text(t) = self.value(key) { t.clone() } else { String::new() }
     }
 
@@ -118,11 +118,19 @@ impl<'a> Typed<'a> {
         let token = Token::parse(&self.text("join.token"));
         // Whoever has a token knows by it who he is.
         let told = |key: &str| token.as_ref().filter(|_| !self.is_written(key));
-        let node = told("node").map_or_else(|| self.number("node"), |token| token.node);
+        let role = match told("role") {
+            Some(token) if token.is_for_gateways() => Role::Gateway,
+            _ => Role::named(&self.text("role")).unwrap_or_default(),
+        };
+        let advertise = self.own_record(&listen);
+        let node = match told("node") {
+            _ if role.is_gateway() && !self.is_written("node") => gateway_number(&advertise.peer),
+            Some(token) if !token.is_for_gateways() => token.node,
+            _ => self.number("node"),
+        };
         let cluster = told("cluster").map_or_else(|| self.text("cluster"), |token| token.cluster.clone());
-        let advertise = record_of(&listen, self.text("zone"), self.text("region"));
-        if peers.is_empty() {
-            peers.insert(node, advertise.clone());
+        if peers.is_empty() || role.is_gateway() {
+            peers.entry(node).or_insert_with(|| advertise.clone());
         }
         if let Some(own) = peers.get_mut(&node).filter(|own| own.zone.is_empty()) {
             own.zone.clone_from(&advertise.zone);
@@ -138,7 +146,7 @@ impl<'a> Typed<'a> {
             join: Join { address: Some(self.text("join.address")).filter(|address| !address.is_empty()), token },
             data_dir: self.data_dir.clone(),
             listen,
-            advertise,
+            advertise: NodeRecord { role, ..advertise },
             peers,
             shards: u16::try_from(self.number("namespaces.cluster.shards")).unwrap_or(cluster::SHARDS_MAX),
             budgets: self.budgets(),
@@ -180,6 +188,16 @@ impl<'a> Typed<'a> {
         }
     }
 
+    /// How others reach this node unless it has a `[peers.N]` table.
+    fn own_record(&self, listen: &Listen) -> NodeRecord {
+        let host = self.text("advertise_host");
+        let [redis, redis_cluster, peer, http, etcd] = listen.by_field().map(|(_, listener)| {
+            if host.is_empty() { listener.to_string() } else { format!("{host}:{}", listener.port()) }
+        });
+        let (zone, region) = (self.text("zone"), self.text("region"));
+        NodeRecord { peer, redis, redis_cluster, http, etcd, zone, region, joined: 0, engine: 0, role: Role::All }
+    }
+
     /// By the numbers of the namespaces, for those that have a limit.
     fn budgets(&self) -> BTreeMap<NamespaceId, Budget> {
         let shards = u16::try_from(self.number("namespaces.cluster.shards")).unwrap_or(cluster::SHARDS_MAX);
@@ -216,20 +234,5 @@ impl<'a> Typed<'a> {
                 reserve_bytes: self.number("limits.log.reserve"),
             },
         }
-    }
-}
-
-/// How others reach a node that listens there.
-fn record_of(listen: &Listen, zone: String, region: String) -> NodeRecord {
-    NodeRecord {
-        peer: listen.peer.to_string(),
-        redis: listen.redis.to_string(),
-        redis_cluster: listen.redis_cluster.to_string(),
-        http: listen.http.to_string(),
-        etcd: listen.etcd.to_string(),
-        zone,
-        region,
-        joined: 0,
-        engine: 0,
     }
 }

@@ -6,7 +6,7 @@
 //!     identity.json   format, cluster, node, number of workers, and how far this directory has come (`Stage`). The format is the
 //!                     level of the cluster: only programs that know it start here
 //!     joined.json     the cluster map with which the node joined, if it did: for when the engine holds none
-//!     nodes.json      the nodes of the cluster as they were last known: also for when the engine is damaged
+//!     nodes.json      the nodes of the cluster as they were last known, without gateways: also for when the engine is damaged
 //!     map.json        a copy of the last cluster map, which takes precedence over joined.json
 //!     log-0/ …        a worker's log
 //!     engine/         applied state
@@ -494,7 +494,7 @@ pub fn load_map(store: &Store, config: &Config, data: &DataDir) -> Result<Arc<Cl
         return Ok(Arc::new(map));
     };
     let map = ClusterMap::from_json(&json).map_err(EngineError::Damaged)?;
-    if map.version > FIRST_MAP && !map.nodes.contains_key(&config.node.0) {
+    if map.version > FIRST_MAP && !map.lists(config.node.0, config.advertise.role) {
         return Err(StartError::Forgotten);
     }
     Ok(Arc::new(map))
@@ -509,7 +509,9 @@ pub fn save_map_copy(data_dir: &Path, map: &ClusterMap) -> io::Result<()> {
         let file = data_dir.join(name);
         if std::fs::read(&file).is_ok_and(|known| known == bytes) { Ok(()) } else { write_whole(&file, bytes) }
     };
-    save(NODES, &serde_json::to_vec_pretty(&map.nodes)?)?;
+    // A start must not wait for a gateway, nor count it as a source of data.
+    let nodes: BTreeMap<_, _> = map.nodes.iter().filter(|(_, record)| !record.role.is_gateway()).collect();
+    save(NODES, &serde_json::to_vec_pretty(&nodes)?)?;
     save(MAP, &map.to_json())
 }
 

@@ -56,7 +56,8 @@ impl Node {
             tracing::warn!(version = map.version, "a cluster map with other shards is not served by this version");
             return;
         }
-        let is_forgotten = table.map.nodes.contains_key(&self.id.0) && !map.nodes.contains_key(&self.id.0);
+        let is_forgotten =
+            table.map.nodes.contains_key(&self.id.0) && !map.lists(self.id.0, self.config.advertise.role);
         // The level may have waited for this very node, which has to hear that it is forgotten, not that it is outdated.
         if is_forgotten && map.level > self.config.knows {
             self.end(End::Forgotten);
@@ -78,7 +79,9 @@ impl Node {
             self.end(End::Refused(Doubt::Replaced(self.id.0).to_string()));
             return;
         }
-        if let Err(error) = crate::datadir::save_map_copy(&self.config.data_dir, map) {
+        if !self.config.is_gateway()
+            && let Err(error) = crate::datadir::save_map_copy(&self.config.data_dir, map)
+        {
             tracing::warn!(%error, "the copy of the cluster map could not be saved; it is written with the next map");
         }
         // Whoever is forgotten hears it from those who did so.
@@ -115,9 +118,8 @@ impl Node {
             if handle.fenced() {
                 self.arriving.lock().insert(handle.id);
             }
-            let worker = self.worker(handle.id);
-            worker.state.send(StateInput::Host(handle.clone()));
-            worker.consensus.send(ConsensusInput::Host(boot));
+            self.tell_state(handle.id, StateInput::Host(handle.clone()));
+            self.tell_group(handle.id, ConsensusInput::Host(boot));
         }
         let mut by_worker: Vec<Vec<ConsensusInput>> = self.workers.iter().map(|_| Vec::new()).collect();
         for (shard, placement) in placed {

@@ -156,7 +156,8 @@ impl Node {
         let others = self.others();
         let gone = self.liveness.lock().meet(&others, clock::now());
         // What they said of their disks is not true of whoever takes their number.
-        gone.into_iter().for_each(|id| self.tell_fitness(id, Fitness::Fit));
+        gone.iter().for_each(|id| self.tell_fitness(*id, Fitness::Fit));
+        gone.iter().for_each(|id| self.set_listener(*id, false));
         self.peers.meet(&others);
     }
 
@@ -168,8 +169,8 @@ impl Node {
 
     /// Corrects how others reach this node, if the cluster knows it differently.
     pub fn correct_addresses(&self, wakes: &mut Wakes) {
-        let record = &self.config.advertise;
         let map = &self.shared.table().map;
+        let record = &map.storable(&self.config.advertise);
         let Some(known) = map.nodes.get(&self.id.0).filter(|known| *known != record) else { return };
         let admit = Order::Admit { node: self.id.0, record: record.clone() };
         self.suggest(&admit, wakes);
@@ -183,10 +184,24 @@ impl Node {
         }
     }
 
-    /// The queues of the worker that owns a shard.
+    /// The queues of the worker that owns a shard. A gateway has no workers.
     #[must_use]
-    pub fn worker(&self, shard: ShardId) -> &WorkerInbox {
-        &self.workers[worker_of(shard, self.workers.len())]
+    pub fn worker(&self, shard: ShardId) -> Option<&WorkerInbox> {
+        self.workers.get(worker_of(shard, self.workers.len()))
+    }
+
+    /// Tells the state side of the worker that owns a shard, if this node has workers.
+    pub fn tell_state(&self, shard: ShardId, input: StateInput<Waiter>) {
+        if let Some(worker) = self.worker(shard) {
+            worker.state.send(input);
+        }
+    }
+
+    /// Tells the consensus side of the worker that owns a shard, if this node has workers.
+    pub fn tell_group(&self, shard: ShardId, input: ConsensusInput) {
+        if let Some(worker) = self.worker(shard) {
+            worker.consensus.send(input);
+        }
     }
 
     /// Hands tasks to a worker, all with one send. Without room, all are refused.
@@ -381,7 +396,7 @@ impl Node {
         let Blocked { session, number, .. } = *blocked;
         blocked.end(how);
         for shard in blocked.places(&self.shared.table()) {
-            self.worker(shard).state.send(StateInput::Unblock { shard, session, number, how });
+            self.tell_state(shard, StateInput::Unblock { shard, session, number, how });
             self.dispatch(wakes, |dispatcher, out| dispatcher.unblock(shard, session, number, how, out));
         }
     }

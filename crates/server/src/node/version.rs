@@ -38,6 +38,10 @@ impl Node {
             self.fail(StartError::Outdated { level, knows }.to_string());
             return false;
         }
+        // A gateway has no data directory. Its release is checked each time it joins.
+        if self.config.is_gateway() {
+            return true;
+        }
         let noted = note_level(&self.config.data_dir, level);
         if let Err(error) = &noted {
             tracing::warn!(%error, %level, "the level of the cluster could not be noted; it is tried again");

@@ -3,10 +3,12 @@
 
 use crate::bootstrap::ASK_LIMIT;
 use crate::clock;
+use crate::mailbox::Wakes;
 use crate::node::Node;
-use cluster::{Applicant, Doubt, Life, NodeRecord, Refused, Skew, believe};
+use cluster::{Applicant, Doubt, Life, NodeRecord, Order, Refused, Skew, believe};
 use command::Fault;
 use protocol::peer::Hello;
+use stdx::NodeId;
 
 /// What a node answers to an introduction.
 #[derive(Default)]
@@ -46,6 +48,16 @@ pub async fn judge(node: &Node, theirs: &Hello, last: Option<(Life, bool)>) -> V
 
 /// A node with an empty data directory wants to take part: a new one, or one that lost what it had.
 async fn apply(node: &Node, theirs: &Hello, record: NodeRecord, known: Option<NodeRecord>) -> Verdict {
+    let map = node.shared.table().map.clone();
+    if let Err(refusal) = map.check_number(theirs.node.0, record.role) {
+        return Verdict { member: false, refused: Some(refusal.into()) };
+    }
+    // A dead gateway need not keep its addresses until the planner removes it. The applicant asks again.
+    for dead in map.gateways_at(theirs.node.0, &record).filter(|id| !node.alive(NodeId(*id))) {
+        let mut wakes = Wakes::default();
+        node.suggest(&Order::Forget { node: dead }, &mut wakes);
+        wakes.finish(&node.peers);
+    }
     let (directory, token) = (theirs.standing.directory, theirs.token.clone());
     let applicant = Applicant { node: theirs.node.0, record, directory, token };
     let order = match applicant.order(known.as_ref(), node.alive(theirs.node)) {

@@ -47,6 +47,13 @@ impl Router {
     /// Takes one message.
     pub fn take(&mut self, message: PeerMessage) {
         match message {
+            // A gateway has no workers. What is meant for a replica reaches it only from a peer with an outdated map.
+            PeerMessage::Raft { .. } | PeerMessage::Hibernate { .. } | PeerMessage::Unblock { .. }
+                if self.workers.is_empty() => {}
+            PeerMessage::Forward { id, .. } if self.workers.is_empty() => {
+                let outcome = ForwardedReply::Failed(Fault::NotLeader { leader: None });
+                self.wakes.send(self.from, PeerMessage::ForwardReply { id, outcome });
+            }
             PeerMessage::Raft { shard, message } => {
                 let batch = self.batch(shard);
                 batch.raft += 1;
@@ -84,7 +91,7 @@ impl Router {
             | PeerMessage::SnapshotData { shard, .. }
             | PeerMessage::SnapshotGone { shard, .. }
             | PeerMessage::SnapshotDone { shard, .. } => {
-                self.node.worker(shard).state.send(StateInput::Snapshot(self.from, message));
+                self.node.tell_state(shard, StateInput::Snapshot(self.from, message));
             }
         }
     }

@@ -535,7 +535,7 @@ impl Connection {
                 Some(leader) if leader != self.node.id => {
                     self.node.peers.send(leader, PeerMessage::SessionClosed { session })
                 }
-                _ => self.node.worker(shard).state.send(StateInput::SessionClosed(session)),
+                _ => self.node.tell_state(shard, StateInput::SessionClosed(session)),
             }
         }
     }

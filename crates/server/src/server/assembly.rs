@@ -1,7 +1,7 @@
 //! Bringing the parts of a node together.
 
 use super::listeners::{Entrance, Listeners};
-use super::{Server, Signals, Threads, keep_time, start_flusher, watch_engine};
+use super::{Server, Signals, Threads, keep_time, start_flusher, stateless, watch_engine};
 use crate::admin;
 use crate::bootstrap::{Reason, confirm, decide, others_whole};
 use crate::clock;
@@ -24,8 +24,9 @@ use crate::worker::{
     StateThread, spawn,
 };
 use ::node::{
-    Boot, CheckConfig, ConsensusConfig, ConsensusInput, ConsensusSide, CoordinationLimits, Origin, SWEEP_INTERVAL,
-    ScriptLimits, Shared, SplitConfig, StateConfig, StateInput, StateSide, TransferConfig, WorkerBoot, boot,
+    Boot, CheckConfig, ConsensusConfig, ConsensusInput, ConsensusSide, CoordinationLimits, Origin, RouteTable,
+    SWEEP_INTERVAL, ScriptLimits, Shared, SplitConfig, StateConfig, StateInput, StateSide, TransferConfig, WorkerBoot,
+    boot,
 };
 use access::Users;
 use gateway::{Facts, Gateway, Port, Settings};
@@ -67,6 +68,9 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
         .thread_name("io")
         .enable_all()
         .build()?;
+    if config.is_gateway() {
+        return stateless::start(config, runtime, signals);
+    }
     let entrance = Entrance::open(&runtime, &config, signals)?;
     let mut data = DataDir::open(&config, entropy() >> 1, secret()?)?;
     config.workers = data.workers;
@@ -103,17 +107,12 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
             tracing::warn!(%error, "the copy of the cluster map could not be saved; it is written with the next map");
         }
     }
+    if table.map.storable(&config.advertise).role != config.advertise.role {
+        tracing::warn!(role = %config.advertise.role, "this node keeps the role all until the cluster version allows roles");
+    }
     let listeners = entrance.listen()?;
-    let shared = Arc::new(Shared::new(config.node, table));
-    let users = load_users(&store)?;
-    let knows_users = users.is_some();
-    let gateway = Arc::new(gateway(&config, users.unwrap_or_default()));
-    gateway.users.doubt(gateway.started);
-    let peers = Peers::new(config.limits.peer_queue_bytes);
     let (inboxes, queues): (Vec<_>, Vec<_>) = (0..config.workers).map(|_| queues(config.limits.worker_queue)).unzip();
-    let standing = standing(&data);
-    let node = Arc::new(Node::new(config, shared, gateway, inboxes, peers, store.clone(), standing, entropy() >> 1));
-    node.knows_users.send_replace(knows_users);
+    let node = new_node(config, table, inboxes, &store, standing(&data))?;
     rebuilt.into_iter().for_each(|(shard, why)| node.fence(shard, why));
     let mut preparers = Vec::new();
     let mut workers = Vec::new();
@@ -124,13 +123,38 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     }
     drop(to_aides);
     let flush = start_flusher(&node, &store, preparers)?;
+    runtime.spawn(watch_engine(node.clone(), data.engine_mark()));
+    Ok(Server { workers, aides, flush: Some(flush), data: Some(data), ..serve(runtime, node, store, hello, listeners) })
+}
+
+/// The state that all tasks and threads share.
+pub(super) fn new_node(
+    config: Config,
+    table: RouteTable,
+    inboxes: Vec<WorkerInbox>,
+    store: &Store,
+    standing: Standing,
+) -> Result<Arc<Node>, StartError> {
+    let shared = Arc::new(Shared::new(config.node, table));
+    let users = load_users(store)?;
+    let knows_users = users.is_some();
+    let gateway = Arc::new(gateway(&config, users.unwrap_or_default()));
+    gateway.users.doubt(gateway.started);
+    let peers = Peers::new(config.limits.peer_queue_bytes);
+    let node = Arc::new(Node::new(config, shared, gateway, inboxes, peers, store.clone(), standing, entropy() >> 1));
+    node.knows_users.send_replace(knows_users);
+    Ok(node)
+}
+
+/// Starts serving clients and peers. The result lacks what only a node with a data directory has.
+pub(super) fn serve(runtime: Runtime, node: Arc<Node>, store: Store, hello: Hello, listeners: Listeners) -> Server {
     let (stop_clients, clients_stopped) = watch::channel(false);
     let (stop_peers, peers_stopped) = watch::channel(false);
     runtime.spawn(learn_users(node.clone()));
     start_tasks(&runtime, &node, hello, listeners, clients_stopped, peers_stopped);
-    runtime.spawn(watch_engine(node.clone(), data.engine_mark()));
     tracing::info!(
         node = node.id.0,
+        role = %node.config.advertise.role,
         redis = %node.config.listen.redis,
         redis_cluster = %node.config.listen.redis_cluster,
         http = %node.config.listen.http,
@@ -138,7 +162,17 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
         peer = %node.config.listen.peer,
         "listening"
     );
-    Ok(Server { node, runtime, store, workers, aides, flush, stop_clients, stop_peers, data })
+    Server {
+        node,
+        runtime,
+        store,
+        workers: Vec::new(),
+        aides: Vec::new(),
+        flush: None,
+        stop_clients,
+        stop_peers,
+        data: None,
+    }
 }
 
 /// A log as `boot` wants it: to be read, and what opening it found.
@@ -284,7 +318,7 @@ fn secret() -> io::Result<u64> {
 }
 
 /// Bits that differ from process to process: for seeds, not for secrets.
-fn entropy() -> u64 {
+pub(super) fn entropy() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 

@@ -3,6 +3,7 @@
 mod assembly;
 mod listeners;
 mod signals;
+mod stateless;
 
 use crate::bootstrap;
 use crate::clock;
@@ -60,12 +61,16 @@ pub fn run(config: Config) -> Result<(), StartError> {
             }
             // Nothing that is in memory may be trusted to be durable: no drain, no flush; the peers take over.
             Some(End::Failed(why)) => {
-                if let Some(damage) = server.store.engine().damage() {
+                if let Some((damage, data)) = server.store.engine().damage().zip(server.data.as_ref()) {
                     // The next process would fail as soon as it meets it.
                     server.node.engine_damaged(damage);
-                    server.runtime.block_on(mark_engine(&server.node, &server.data.engine_mark()));
+                    server.runtime.block_on(mark_engine(&server.node, &data.engine_mark()));
                 }
                 return Err(StartError::Failed(why));
+            }
+            Some(End::Forgotten) if config.is_gateway() => {
+                tracing::warn!("this gateway was removed from the cluster; draining, to join again");
+                server.stop();
             }
             Some(End::Forgotten) => {
                 server.stop();
@@ -119,12 +124,14 @@ pub struct Server {
     store: Store,
     workers: Vec<Threads>,
     aides: Vec<JoinHandle<()>>,
-    flush: Flusher,
+    /// `None` on a gateway.
+    flush: Option<Flusher>,
     /// Ends the listeners for clients.
     stop_clients: watch::Sender<bool>,
     /// Ends the listener for peers.
     stop_peers: watch::Sender<bool>,
-    data: DataDir,
+    /// `None` on a gateway.
+    data: Option<DataDir>,
 }
 
 /// The threads of one worker.
@@ -173,6 +180,9 @@ impl Server {
         wait(deadline, || self.node.is_finished());
         self.node.gateway.clients.close_all();
         wait(Instant::now() + CLOSE_LIMIT, || self.node.gateway.clients.is_empty());
+        if self.node.config.is_gateway() {
+            self.runtime.block_on(stateless::leave(&self.node));
+        }
         self.node.begin_stop();
         for (worker, threads) in self.node.workers.iter().zip(self.workers) {
             worker.state.stop();
@@ -184,8 +194,10 @@ impl Server {
         }
         // They end with the last state thread.
         self.aides.into_iter().for_each(|thread| drop(thread.join()));
-        drop(self.flush.stop);
-        let _ = self.flush.thread.join();
+        if let Some(flush) = self.flush {
+            drop(flush.stop);
+            let _ = flush.thread.join();
+        }
         self.stop_peers.send_replace(true);
         self.runtime.shutdown_timeout(CLOSE_LIMIT);
         if let Err(error) = self.store.engine().close() {

@@ -43,7 +43,10 @@ impl Presence {
     /// For how long each of `nodes` has been silent; those that are heard are left out. One that was never heard counts from the first
     /// time that it is asked for.
     pub fn silent(&mut self, nodes: impl Iterator<Item = u64>, now: Mono) -> BTreeMap<u64, Duration> {
-        let unheard = nodes.filter(|id| !self.heard.contains(&NodeId(*id)));
+        let nodes: BTreeSet<u64> = nodes.collect();
+        // A node that was removed starts from zero if it joins again.
+        self.silent_since.retain(|id, _| nodes.contains(&id.0));
+        let unheard = nodes.into_iter().filter(|id| !self.heard.contains(&NodeId(*id)));
         unheard.map(|id| (id, now.since(*self.silent_since.entry(NodeId(id)).or_insert(now)))).collect()
     }
 }
@@ -64,6 +67,8 @@ mod tests {
         assert_eq!(silent(&mut presence, 10), [(2, Duration::from_secs(5)), (3, Duration::ZERO)]);
         presence.found(NodeId(2));
         assert_eq!(silent(&mut presence, 12), [(3, Duration::from_secs(2))]);
+        assert!(presence.silent([1, 2].into_iter(), at(13)).is_empty());
+        assert_eq!(silent(&mut presence, 14), [(3, Duration::ZERO)], "it was removed and has joined again");
     }
 
     #[test]

@@ -41,6 +41,11 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Makes the file, and then sends it.
 pub async fn snapshot(call: Call, _: Requests<SnapshotRequest>) -> Result<Answers<SnapshotResponse>, Status> {
     let api = call.api.clone();
+    if api.node.config.is_gateway() {
+        return Err(super::status::not_here(
+            "a gateway has no disk to build a snapshot on; ask a node of another role",
+        ));
+    }
     let turn = api.port.snapshots.clone().try_acquire_owned().map_err(|_| of(Error::TooManyRequests))?;
     let source = Source::open(call).await?;
     // Dropped with this call, when its client goes.
