@@ -96,6 +96,7 @@ pub enum Command {
 impl Default for Command {
     fn default() -> Command {
         Command::Dev(DevArgs {
+            gateways: 0,
             nodes: None,
             fresh: false,
             data: PathBuf::from(DEV_DATA),
@@ -114,6 +115,9 @@ pub struct DevArgs {
     /// How many nodes [default: 3, or as many as the data directory has]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=DEV_NODES_MAX as i64))]
     pub nodes: Option<u8>,
+    /// How many gateway nodes to start as well; they are numbered from 10, and are not remembered for the next start
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=DEV_NODES_MAX as i64))]
+    pub gateways: u8,
     /// Delete the data of an earlier development cluster first
     #[arg(long)]
     pub fresh: bool,

@@ -79,7 +79,7 @@ pub fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
             admin::post(address, "/cluster/check", "")?;
             "replicas are being compared; `polder status` shows which differ\n".to_owned()
         }
-        ClusterCommand::Token { ttl, node } => return token(address, ttl, node),
+        ClusterCommand::Token { ttl, node, gateways } => return token(address, ttl, node, gateways),
         ClusterCommand::Merge { shard } => merge(address, shard)?,
         ClusterCommand::Drain { node } => order(Order::Drain { node })?,
         ClusterCommand::Keep { node } => order(Order::Keep { node })?,
@@ -98,13 +98,18 @@ pub fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
 }
 
 /// The token alone goes to standard output, for scripts.
-fn token(address: &str, ttl: Duration, node: Option<u64>) -> Result<ExitCode, Failure> {
-    let wish = json!({ "ttl_ms": ttl.as_millis() as u64, "node": node });
+fn token(address: &str, ttl: Duration, node: Option<u64>, gateways: bool) -> Result<ExitCode, Failure> {
+    let mut wish = json!({ "ttl_ms": ttl.as_millis() as u64, "node": node });
+    // An earlier release refuses the field.
+    if gateways {
+        wish["gateways"] = true.into();
+    }
     let made = serde_json::from_str(&admin::post(address, "/cluster/tokens", &wish.to_string())?);
     let Made { token, node, address } =
         made.map_err(|e| Failure::failed(format!("the answer of {address} is not a token: {e}")))?;
     print(&format!("{token}\n"));
-    eprintln!("    lets node {node} in, once: POLDER_JOIN_TOKEN=… polder join {address}");
+    let admits = if gateways { "any number of gateways in".to_owned() } else { format!("node {node} in, once") };
+    eprintln!("    lets {admits}: POLDER_JOIN_TOKEN=… polder join {address}");
     Ok(ExitCode::SUCCESS)
 }
 

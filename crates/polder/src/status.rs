@@ -44,6 +44,8 @@ pub struct Status {
 #[serde(default)]
 pub struct NodeStatus {
     pub id: u64,
+    /// Empty from a release without roles.
+    pub role: String,
     pub redis: String,
     pub redis_cluster: String,
     pub http: String,
@@ -215,6 +217,10 @@ fn render(status: &Status) -> String {
             &zone,
             &status.led_by(n.id),
         ]));
+    }
+    if status.nodes.iter().any(|n| !matches!(n.role.as_str(), "" | "all")) {
+        let roles = ["role"].into_iter().chain(status.nodes.iter().map(|n| n.role.as_str()));
+        nodes.iter_mut().zip(roles).for_each(|(cells, role)| cells.splice(1..1, row([&role])).for_each(drop));
     }
     lines.extend(align(&nodes));
     lines.push(String::new());

@@ -68,6 +68,7 @@ pub const PARTS: &[Part] = &[
     gate("kills", Py("kills quick"), &[Binary], "leaders killed and paused under load"),
     gate("etcd", Py("etcd"), &[Etcd, Binary], "etcdctl beside a real etcd, watchers, fencing"),
     gate("access", Py("access"), &[Binary], "users across nodes, kill -9 of all nodes"),
+    gate("gateways", Py("gateways"), &[Etcd, Binary], "gateways killed and added under load; storage and control nodes"),
     gate("bad-input", Py("bad_input"), &[Binary], "malformed, oversized and foreign input; misbehaving clients"),
     gate("damage", Py("disks damage"), &[Binary], "a corrupt log, corrupt tables, an emptied data directory"),
     gate("import-aof", Py("import_aof"), &[PythonClients, Redis, Binary], "append-only files import as Redis loads them"),

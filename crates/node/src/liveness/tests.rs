@@ -1,6 +1,7 @@
 use super::*;
 use crate::shared::RouteTable;
 use cluster::vitals::Measured;
+use cluster::{NodeRecord, Role};
 use std::collections::VecDeque;
 
 const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -161,4 +162,35 @@ fn a_node_that_dies_leaves_nobody_impaired() {
     cluster.run(2);
     cluster.way = |from, to| (from != 5 && to != 5).then_some(Duration::from_millis(1));
     (0..20).for_each(|_| assert_eq!(cluster.run(1), NOBODY));
+}
+
+/// Nodes 1 to 3 hold data, and the others have this role.
+fn with_role(nodes: u64, role: Role) -> Cluster {
+    let record = |id| NodeRecord { role: if id > 3 { role } else { Role::Storage }, ..NodeRecord::at("", [0; 5]) };
+    let mut map = ClusterMap::default();
+    map.nodes = (1..=nodes).map(|id| (id, record(id))).collect();
+    let (cluster, map) = (Cluster::new(nodes), Arc::new(map));
+    cluster.nodes.iter().for_each(|node| node.shared.replace(RouteTable::new(map.clone(), BTreeMap::new())));
+    cluster
+}
+
+#[test]
+fn a_node_that_is_cut_from_a_gateway_keeps_leading() {
+    for (role, impaired) in [(Role::All, vec![1, 4]), (Role::Gateway, vec![])] {
+        let mut cluster = with_role(4, role);
+        cluster.run(2);
+        cluster.way = |from, to| (![(1, 4), (4, 1)].contains(&(from, to))).then_some(Duration::from_millis(1));
+        assert_eq!(cluster.run(6), impaired, "{role}");
+    }
+}
+
+#[test]
+fn disks_of_data_nodes_are_compared_with_each_other() {
+    for role in [Role::Control, Role::Gateway] {
+        let mut cluster = with_role(6, role);
+        cluster.syncs[..3].fill(Duration::from_millis(100));
+        assert_eq!(cluster.run(5), NOBODY, "beside idle {role} nodes");
+        cluster.syncs[0] = Duration::from_millis(900);
+        assert_eq!(cluster.run(6), [1]);
+    }
 }

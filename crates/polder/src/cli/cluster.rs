@@ -81,6 +81,9 @@ pub enum ClusterCommand {
         /// The number of the new node, whose earlier token ends by this [default: the next free one]
         #[arg(long, value_name = "N")]
         node: Option<u64>,
+        /// Make the reusable token for gateways instead; the previous one ends by this
+        #[arg(long, conflicts_with = "node")]
+        gateways: bool,
     },
     /// Say who may become a node
     Admission {

@@ -120,6 +120,10 @@ impl Node {
                 command.env_remove(name);
             }
         }
+        if self.plan.is_gateway() {
+            // The environment would override the file.
+            command.env_remove("POLDER_ROLE");
+        }
         // A group of its own: Ctrl-C in the terminal reaches the supervisor alone, which then stops the nodes in order.
         command.process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let process = command.spawn()?;

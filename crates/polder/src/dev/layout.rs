@@ -7,7 +7,7 @@
 //!     dev.json        endpoints and process numbers, while it runs; for tests and tools
 //!     n1/polder.toml  written at every start
 //!     n1/log.txt      standard error of the node; n1/log.1.txt holds what came before
-//!     n1/data/        the node's own
+//!     n1/data/        the node's own; a gateway has none
 //! ```
 
 use super::DevError;
@@ -56,7 +56,7 @@ pub struct Layout {
     pub dir: PathBuf,
     /// As the user wrote it.
     pub shown: String,
-    /// The nodes in order.
+    /// The nodes, gateways included, in the order in which they were planned.
     pub nodes: Vec<NodePlan>,
     /// Whether the data of an earlier run is there and stays.
     pub has_data: bool,
@@ -91,6 +91,17 @@ impl NodePlan {
             etcd: etcd_port(base_port) + u16::from(index),
             dir: dir.join(format!("n{id}")),
         }
+    }
+
+    /// The nodes with data, then the gateways. Those take the numbers and ports after the last possible node, so that nodes can be added.
+    fn all(dir: &Path, base_port: u16, nodes: u8, gateways: u8) -> Vec<NodePlan> {
+        let indices = (0..nodes).chain(DEV_NODES_MAX..DEV_NODES_MAX + gateways);
+        indices.map(|index| NodePlan::new(dir, base_port, index)).collect()
+    }
+
+    /// Whether it has the role gateway.
+    pub fn is_gateway(&self) -> bool {
+        self.id > u64::from(DEV_NODES_MAX)
     }
 
     /// Each port with what it is for.
@@ -153,7 +164,11 @@ impl Layout {
             Some(found) => found.agree(args, &shown)?,
             None => Marker::create(args),
         };
-        let nodes = (0..marker.nodes).map(|i| NodePlan::new(&dir, marker.base_port, i)).collect();
+        if marker.base_port.checked_add(3 * PORT_RANGE + u16::from(DEV_NODES_MAX + args.gateways)).is_none() {
+            let what = format!("the first port {} leaves no ports for {} gateways", marker.base_port, args.gateways);
+            return Err(DevError::usage(format!("{what}\n    choose a lower --base-port")));
+        }
+        let nodes = NodePlan::all(&dir, marker.base_port, marker.nodes, args.gateways);
         Ok(Layout { dir, shown, nodes, has_data, marker, fresh: args.fresh, _lock: lock })
     }
 
@@ -167,10 +182,15 @@ impl Layout {
         self.marker.base_port
     }
 
+    /// How many of the nodes are gateways.
+    pub fn gateways(&self) -> u8 {
+        self.nodes.iter().filter(|node| node.is_gateway()).count() as u8
+    }
+
     /// Every port that the cluster would have with another base port.
     pub fn ports_at(&self, base_port: u16) -> Vec<u16> {
-        let nodes = (0..self.marker.nodes).map(|i| NodePlan::new(&self.dir, base_port, i));
-        nodes.flat_map(|node| node.ports()).map(|(_, port)| port).collect()
+        let nodes = NodePlan::all(&self.dir, base_port, self.marker.nodes, self.gateways());
+        nodes.iter().flat_map(NodePlan::ports).map(|(_, port)| port).collect()
     }
 
     /// Adds a node to a cluster that runs, and writes its files. The others learn of it when it joins.
@@ -207,16 +227,21 @@ impl Layout {
         // The nodes share this machine, so each takes its part of the cores.
         let workers = (cores / (2 * self.nodes.len())).max(1);
         let io_threads = (cores / self.nodes.len()).max(2);
+        let kind =
+            if node.is_gateway() { "role = \"gateway\"".to_owned() } else { format!("data_dir = {:?}", node.data()) };
         let mut text = format!(
-            "# Written by `polder dev` at every start; changes are lost.\nnode = {}\ncluster = {:?}\ndata_dir = {:?}\n\
+            "# Written by `polder dev` at every start; changes are lost.\nnode = {}\ncluster = {:?}\n{kind}\n\
              workers = {workers}\nio_threads = {io_threads}\n\n[log]\nformat = \"human\"\n\n[namespaces.cluster]\nshards = {}\n\n[listen]\n",
             node.id,
             self.cluster(),
-            node.data(),
             self.marker.shards,
         );
         text.push_str(&endpoints(node));
-        for peer in &self.nodes {
+        if node.is_gateway() {
+            let first = NodePlan::new(&self.dir, self.marker.base_port, 0);
+            text.push_str(&format!("\n[join]\naddress = {:?}\n", local(first.peer)));
+        }
+        for peer in self.nodes.iter().filter(|peer| !peer.is_gateway()) {
             text.push_str(&format!("\n[peers.{}]\n{}", peer.id, endpoints(peer)));
         }
         text
@@ -226,7 +251,7 @@ impl Layout {
     pub fn write_endpoints(&self, pids: &[Option<u32>]) -> std::io::Result<()> {
         let nodes = self.nodes.iter().zip(pids).map(|(node, pid)| {
             serde_json::json!({
-                "id": node.id, "pid": pid, "redis": local(node.redis), "redis_cluster": local(node.redis_cluster),
+                "id": node.id, "gateway": node.is_gateway(), "pid": pid, "redis": local(node.redis), "redis_cluster": local(node.redis_cluster),
                 "peer": local(node.peer), "http": local(node.http), "etcd": local(node.etcd), "dir": node.dir, "config": node.config(), "log": node.log(),
             })
         });
@@ -380,8 +405,16 @@ mod tests {
         }
 
         fn open(&self, nodes: Option<u8>, fresh: bool, base_port: Option<u16>) -> Result<Layout, String> {
-            Layout::open(&DevArgs { nodes, fresh, data: self.0.clone(), base_port, shards: None, scale: None })
-                .map_err(|e| e.to_string())
+            Layout::open(&DevArgs {
+                nodes,
+                gateways: 0,
+                fresh,
+                data: self.0.clone(),
+                base_port,
+                shards: None,
+                scale: None,
+            })
+            .map_err(|e| e.to_string())
         }
     }
 
@@ -471,6 +504,22 @@ mod tests {
         let _held = dir.open(None, false, None).unwrap();
         assert!(dir.open(None, false, None).unwrap_err().contains("runs in"));
         assert!(dir.open(None, true, None).unwrap_err().contains("runs in"));
+    }
+
+    #[test]
+    fn gateways_leave_room_for_more_nodes_and_are_not_initial_members() {
+        let dir = Dir::new("gateways");
+        let data = dir.0.clone();
+        let args = DevArgs { nodes: None, gateways: 2, fresh: false, data, base_port: None, shards: None, scale: None };
+        let mut layout = Layout::open(&args).unwrap();
+        assert_eq!(layout.add_node().unwrap().id, 4);
+        let load = |node: &NodePlan| {
+            let sources = server::config::Sources { file: Some(node.config()), ..Default::default() };
+            let config = server::config::load(&sources).unwrap();
+            (config.node.0, config.is_gateway(), config.peers.contains_key(&10))
+        };
+        let loaded: Vec<_> = layout.nodes.iter().map(load).collect();
+        assert_eq!(loaded[2..], [(3, false, false), (10, true, true), (11, true, false), (4, false, false)]);
     }
 
     #[test]

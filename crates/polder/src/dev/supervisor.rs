@@ -179,7 +179,7 @@ impl Supervisor {
     /// Starts nodes until there are so many: in the place of those that were forgotten, then further ones. What it did, in words.
     fn grow(&mut self, wanted: usize) -> Result<String, DevError> {
         let failed = |e: std::io::Error| DevError::failed(format!("a node cannot be started: {e}"));
-        let there = self.nodes.iter().filter(|node| !node.forgotten).count();
+        let there = self.nodes.iter().filter(|node| !node.forgotten && !node.plan.is_gateway()).count();
         let mut started = Vec::new();
         for _ in there..wanted {
             if let Some(i) = self.nodes.iter().position(|node| node.forgotten) {

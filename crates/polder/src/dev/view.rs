@@ -10,8 +10,12 @@ use std::time::Duration;
 /// The first line: what is being started, and where.
 pub fn greeting(layout: &Layout) -> String {
     let found = if layout.has_data { "with the data of" } else { "with new data in" };
-    let count = layout.nodes.len();
-    let nodes = if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") };
+    let counted = |count: usize, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
+    let gateways = usize::from(layout.gateways());
+    let mut nodes = counted(layout.nodes.len() - gateways, "node");
+    if gateways > 0 {
+        nodes = format!("{} and {nodes}", counted(gateways, "gateway"));
+    }
     format!("Polder {}: starting {nodes} {found} {}", env!("CARGO_PKG_VERSION"), layout.shown)
 }
 
@@ -26,7 +30,8 @@ pub fn block(layout: &Layout, nodes: &[Node], seen: &[Seen], up: Duration) -> Ve
         let pid = node.pid().map_or_else(dash, |pid| pid.to_string());
         let up = node.uptime().map_or_else(dash, span);
         let memory = node.resident_bytes().map_or_else(dash, |bytes| format!("{} MiB", bytes >> 20));
-        let leads = status.map_or_else(dash, |s| s.led_by(plan.id));
+        let leads =
+            if plan.is_gateway() { "(gateway)".to_owned() } else { status.map_or_else(dash, |s| s.led_by(plan.id)) };
         let name = format!("n{}", plan.id);
         let (redis, cluster, http) = (local(plan.redis), local(plan.redis_cluster), local(plan.http));
         rows.push(row([&name, &state(node, seen.health), &pid, &up, &memory, &redis, &cluster, &http, &leads]));

@@ -164,6 +164,7 @@ struct StatusBody {
 #[derive(Serialize)]
 struct NodeBody {
     id: u64,
+    role: cluster::Role,
     redis: String,
     redis_cluster: String,
     http: String,
@@ -200,6 +201,7 @@ async fn status(State(node): State<Arc<Node>>) -> Json<StatusBody> {
         let evidence = node.evidence(NodeId(*id), now);
         NodeBody {
             id: *id,
+            role: n.role,
             redis: n.redis.clone(),
             redis_cluster: n.redis_cluster.clone(),
             http: n.http.clone(),

@@ -23,6 +23,9 @@ pub struct Wish {
     /// The number of the new node; the next free one without.
     #[serde(default)]
     node: Option<u64>,
+    /// Makes the reusable token for gateways instead, which replaces the previous one.
+    #[serde(default)]
+    gateways: bool,
 }
 
 /// What it answers.
@@ -30,7 +33,7 @@ pub struct Wish {
 pub struct Made {
     /// The token. Nobody can tell it again.
     token: String,
-    /// The node that it lets in.
+    /// The node that it lets in; 0 for the token for gateways.
     node: u64,
     /// Where this node listens for others: an address to join at.
     address: String,
@@ -41,6 +44,18 @@ pub async fn make(State(node): State<Arc<Node>>, Json(wish): Json<Wish>) -> Resu
     let mut secret = [0; TOKEN_SECRET_BYTES];
     if !fill_secret(&mut secret) {
         return Err((StatusCode::INTERNAL_SERVER_ERROR, "the system gives no random numbers\n".to_owned()));
+    }
+    if wish.gateways {
+        if wish.node.is_some() {
+            return Err((StatusCode::CONFLICT, "the token for gateways names no node\n".to_owned()));
+        }
+        let token = Token::for_gateways(&node.config.cluster, secret);
+        outcome(node.order(&Order::InviteGateways { digest: token.digest(), ttl_ms: wish.ttl_ms }).await)?;
+        return Ok(Json(Made {
+            token: token.to_string(),
+            node: token.node,
+            address: node.config.advertise.peer.clone(),
+        }));
     }
     let first = wish.node.unwrap_or_else(|| node.shared.table().map.next_node(clock::wall()));
     let mut number = first;
