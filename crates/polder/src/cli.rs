@@ -396,7 +396,9 @@ mod tests {
         assert_eq!((args.address.as_str(), args.token.as_deref()), ("n1:8379", Some("4.x.y")));
         assert!(parse("join").is_err());
         let Ok(Command::Cluster(args)) = parse("cluster token --ttl 30m") else { panic!("not cluster") };
-        assert!(matches!(args.command, ClusterCommand::Token { ttl, node: None } if ttl == Duration::from_secs(1800)));
+        assert!(
+            matches!(args.command, ClusterCommand::Token { ttl, node: None, .. } if ttl == Duration::from_secs(1800))
+        );
         assert!(parse("cluster token --ttl soon").unwrap_err().contains("30m"));
         assert!(parse("cluster admission token").is_ok() && parse("cluster admission maybe").is_err());
     }
