@@ -22,12 +22,15 @@ const EDGES: &[(&str, &[&str])] = &[
     ("script", &["command", "stdx"]),
     ("state", &["access", "script", "storage", "command", "etcd", "stdx"]),
     ("telemetry", &[]),
+    // It translates its admin commands into those of the cluster map, for the server and for nodes of an earlier release.
+    ("api", &["cluster"]),
     ("node", &["access", "cluster", "consensus", "state", "storage", "telemetry", "command", "etcd", "stdx"]),
     ("gateway", &["access", "cluster", "node", "state", "storage", "telemetry", "command", "etcd", "stdx"]),
     (
         "server",
         &[
             "access",
+            "api",
             "bolt",
             "gateway",
             "node",
@@ -64,7 +67,7 @@ const EDGES: &[(&str, &[&str])] = &[
     // A client of Polder: it speaks the protocol and reads Redis' encodings, and knows nothing of a node. It replays an
     // append-only file with the evaluator, over a temporary engine.
     ("import", &["bolt", "protocol", "state", "storage", "command", "etcd", "stdx"]),
-    ("polder", &["platform", "server", "sim", "import", "stdx"]),
+    ("polder", &["api", "platform", "server", "sim", "import", "stdx"]),
     ("nemesis", &["workload", "protocol", "command", "etcd", "stdx"]),
     ("load", &[]),
     ("rust-client", &[]),

@@ -61,6 +61,7 @@ struct Peer {
     vitals: Option<Arc<Vitals>>,
     fitness: Fitness,
     fitness_since: Mono,
+    map_version: u64,
 }
 
 /// The liveness of every other node, as seen from this one.
@@ -181,6 +182,7 @@ impl Liveness {
                 (peer.their_sent_at, peer.their_sent_heard) = (*sent_at, now);
                 peer.answer(*echo, *held_us, now);
                 peer.vitals.clone_from(vitals);
+                peer.map_version = *map_version;
                 if peer.fitness != *fitness {
                     (peer.fitness, peer.fitness_since) = (*fitness, now);
                     out.push(LivenessOutput::Fitness(from, *fitness));

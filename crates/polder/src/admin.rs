@@ -1,50 +1,107 @@
-//! What commands share that steer a cluster from outside: asking its nodes, giving orders, and failing.
+//! What the admin commands share: calls of the admin API, output as text or JSON, and failures with their exit codes.
 
-use crate::cli::{EXIT_FAILED, EXIT_USAGE};
-use crate::http::{self, Response};
-use serde::de::DeserializeOwned;
-use server::{ClusterMap, Order};
+use crate::cli::{EXIT_FAILED, EXIT_USAGE, print, print_json};
+use api::{Client, ClientError, Command, ErrorCode};
+use serde_json::{Value, json};
+use server::ClusterMap;
 use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Pause between two looks at a cluster that is waited for.
+/// Pause between two polls of a cluster.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
-/// An order is a write: it waits for a leader, if there is none.
-const ORDER_LIMIT: Duration = Duration::from_secs(10);
-/// A node that lives answers in milliseconds; the rest is for a slow network.
-pub const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+/// How long a node may take to answer a read.
+pub const ANSWER_LIMIT: Duration = api::READ_TIMEOUT;
 
-/// Why something was not done.
+/// What a command shows, in both forms.
+pub struct Output {
+    /// For people.
+    pub text: String,
+    /// For `--json`.
+    pub json: Value,
+}
+
+impl Output {
+    /// The output of a change that has nothing else to report.
+    pub fn done(text: impl Into<String>) -> Output {
+        Output { text: text.into(), json: json!({ "done": true }) }
+    }
+
+    /// Prints one of the forms.
+    pub fn print(&self, as_json: bool) {
+        if as_json { print_json(&self.json) } else { print(&self.text) }
+    }
+}
+
+/// Why a command failed.
 #[derive(Debug)]
 pub struct Failure {
-    /// What a person reads.
+    /// For people.
     pub message: String,
-    /// The exit code of a command that ends with it.
+    /// The exit code.
     pub code: u8,
+    /// The node's error, if it sent one.
+    cause: Option<api::Error>,
 }
 
 impl Failure {
-    /// The person who asked can put it right.
+    /// The user can correct it.
     pub fn usage(message: String) -> Failure {
-        Failure { message, code: EXIT_USAGE }
+        Failure { message, code: EXIT_USAGE, cause: None }
     }
 
-    /// It did not work out.
+    /// Any other failure.
     pub fn failed(message: String) -> Failure {
-        Failure { message, code: EXIT_FAILED }
+        Failure { message, code: EXIT_FAILED, cause: None }
+    }
+
+    fn of_call(address: &str, error: ClientError) -> Failure {
+        let hint = "name the HTTP address of a running node with --http";
+        Failure::failed(match error {
+            ClientError::Api(error) => return Failure::of_api(address, error),
+            ClientError::Http(error) => format!("{address} cannot be asked: {error}\n    {hint}"),
+            ClientError::Status(response) => {
+                format!("{address} answers {}: {}\n    {hint}", response.code, response.body.trim_end())
+            }
+            ClientError::Body(why) => {
+                format!("the answer of {address} is not that of a Polder node: {why}\n    {hint}")
+            }
+        })
+    }
+
+    fn of_api(address: &str, error: api::Error) -> Failure {
+        let failure = match error.code.status() {
+            400 | 404 | 409 if error.code != ErrorCode::UnknownRoute => {
+                Failure::usage(format!("refused, and nothing was changed: {error}"))
+            }
+            status => Failure::failed(format!("{address} answers {status}: {}", error.message.replace('\n', "\n    "))),
+        };
+        Failure { cause: Some(error), ..failure }
+    }
+
+    /// Prints the message, and with `as_json` also an error in the admin API's format to standard output.
+    pub fn report(&self, as_json: bool) -> ExitCode {
+        eprintln!("polder: {}", self.message);
+        if as_json {
+            self.print_json();
+        }
+        self.code.into()
+    }
+
+    /// Prints the error in the admin API's format.
+    pub fn print_json(&self) {
+        let code = if self.code == EXIT_USAGE { "usage" } else { "failed" };
+        let own = || json!({ "code": code, "message": self.message, "retryable": false });
+        print_json(&json!({ "error": self.cause.as_ref().map_or_else(own, |cause| json!(cause)) }));
     }
 }
 
-/// How a command ends; a failure is told.
-pub fn conclude(done: Result<ExitCode, Failure>) -> ExitCode {
-    done.unwrap_or_else(|failure| {
-        eprintln!("polder: {}", failure.message);
-        failure.code.into()
-    })
+/// The exit code of a command, after reporting its failure.
+pub fn conclude(as_json: bool, done: Result<ExitCode, Failure>) -> ExitCode {
+    done.unwrap_or_else(|failure| failure.report(as_json))
 }
 
-/// Looks again and again, until `look` finds something or fails; `None` when `limit` has passed.
+/// Polls until `look` finds something or fails; `None` when `limit` has passed.
 pub fn wait_for<T>(
     limit: Duration,
     mut look: impl FnMut() -> Result<Option<T>, Failure>,
@@ -59,44 +116,17 @@ pub fn wait_for<T>(
     }
 }
 
-/// What a node answers at a path, in JSON.
-pub fn get<T: DeserializeOwned>(address: &str, path: &str) -> Result<T, Failure> {
-    let response = answer(address, http::get(address, path, ANSWER_LIMIT))?;
-    serde_json::from_str(&response.body).map_err(|e| Failure::failed(format!("the answer of {address} to {path}: {e}")))
+/// Calls the node at an HTTP address.
+pub fn call<T>(address: &str, call: impl FnOnce(&Client) -> Result<T, ClientError>) -> Result<T, Failure> {
+    call(&Client::new(address)).map_err(|error| Failure::of_call(address, error))
 }
 
-/// Has a node do something; what it answers.
-pub fn post(address: &str, path: &str, json: &str) -> Result<String, Failure> {
-    answer(address, http::post(address, path, json, ORDER_LIMIT)).map(|response| response.body)
-}
-
-/// The cluster map, as the node at this HTTP address has it.
+/// A node's copy of the cluster map.
 pub fn map(address: &str) -> Result<ClusterMap, Failure> {
-    let response = answer(address, http::get(address, "/cluster/map", ANSWER_LIMIT))?;
-    ClusterMap::from_json(response.body.as_bytes())
-        .map_err(|e| Failure::failed(format!("the answer of {address}: {e}")))
+    call(address, Client::map)
 }
 
-/// Has an order carried out.
-pub fn order(address: &str, order: &Order) -> Result<(), Failure> {
-    post(address, "/cluster/orders", &String::from_utf8_lossy(&order.to_json())).map(drop)
-}
-
-/// An answer that is what was asked for.
-fn answer(address: &str, answered: Result<Response, http::HttpError>) -> Result<Response, Failure> {
-    let hint = "name the HTTP address of a running node with --http";
-    match answered {
-        Ok(response) if response.code == 200 => Ok(response),
-        Ok(Response { code: 409, body }) => {
-            Err(Failure::usage(format!("refused, and nothing was changed: {}", body.trim_end())))
-        }
-        // The node runs, but waits for its peers or has no leader.
-        Ok(Response { code: 503, body }) => {
-            Err(Failure::failed(format!("{address} answers 503: {}", body.trim_end().replace('\n', "\n    "))))
-        }
-        Ok(Response { code, body }) => {
-            Err(Failure::failed(format!("{address} answers {code}: {}\n    {hint}", body.trim_end())))
-        }
-        Err(error) => Err(Failure::failed(format!("{address} cannot be asked: {error}\n    {hint}"))),
-    }
+/// Commits an admin command.
+pub fn submit(address: &str, command: &Command) -> Result<(), Failure> {
+    call(address, |client| client.run(command))
 }

@@ -1,11 +1,13 @@
 //! The command line.
 
 mod cluster;
+mod namespace;
 mod values;
 
 pub use cluster::{
     AdmissionMode, ClusterArgs, ClusterCommand, KeyspaceArgs, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs,
 };
+pub use namespace::{NamespaceArgs, NamespaceCommand, join_consistency_bound};
 
 use clap::{Args, Parser, Subcommand};
 use std::io::Write;
@@ -71,6 +73,8 @@ pub enum Command {
     Import(ImportArgs),
     /// See and order where replicas are, and who may join
     Cluster(ClusterArgs),
+    /// Create, inspect, change and delete namespaces: the tenants of a cluster
+    Namespace(NamespaceArgs),
     /// Create, limit and delete keyspaces for etcd's clients
     Keyspace(KeyspaceArgs),
     /// Let the number of nodes follow the load
@@ -212,6 +216,9 @@ pub struct ImportArgs {
     /// Where it is kept how far the import has come: the same command goes on there
     #[arg(long, value_name = "FILE", default_value = "polder-import.json", value_parser = path())]
     pub state: PathBuf,
+    /// Print the report as JSON
+    #[arg(long)]
+    pub json: bool,
 }
 
 #[derive(Args, Debug)]
@@ -230,6 +237,9 @@ pub enum ScaleCommand {
         /// HTTP address of any node
         #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379", value_parser = http_address)]
         http: String,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
     },
     /// Replay a synthetic day against a policy: nodes, load and cost; no cluster is needed
     Simulate {
@@ -239,6 +249,9 @@ pub enum ScaleCommand {
         /// Draw the day as SVG, too
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
     },
     /// Follow the policy of a cluster until stopped: decide every few seconds, have nodes started, drain and remove them
     Run(ScaleRunArgs),
@@ -296,6 +309,9 @@ pub struct SimArgs {
     /// Nodes of the cluster of --speed
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub nodes: u8,
+    /// Print the result as JSON, and the text to standard error
+    #[arg(long)]
+    pub json: bool,
 }
 
 fn seed(text: &str) -> Result<u64, String> {
@@ -305,9 +321,19 @@ fn seed(text: &str) -> Result<u64, String> {
 #[derive(Subcommand, Debug)]
 pub enum ConfigCommand {
     /// Report every mistake of a configuration at once, or print its effective values; start nothing
-    Check(ConfigArgs),
+    Check {
+        #[command(flatten)]
+        config: ConfigArgs,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
     /// Print a file with every setting, its default and its meaning
-    PrintDefault,
+    PrintDefault {
+        /// Print only the defaults, as JSON
+        #[arg(long)]
+        json: bool,
+    },
 }
 
 fn key_value(text: &str) -> Result<(String, String), String> {
@@ -321,6 +347,11 @@ fn key_value(text: &str) -> Result<(String, String), String> {
 pub fn print(text: &str) {
     let mut out = std::io::stdout().lock();
     let _ = out.write_all(stdx::escape_lines(text).as_bytes()).and_then(|()| out.flush());
+}
+
+/// Writes one JSON document to standard output.
+pub fn print_json(value: &serde_json::Value) {
+    print(&stdx::escape_json(&format!("{value:#}\n")));
 }
 
 #[cfg(test)]
@@ -405,8 +436,8 @@ mod tests {
 
     #[test]
     fn config_and_status_parse() {
-        assert!(matches!(parse("config check --config x"), Ok(Command::Config(ConfigCommand::Check(_)))));
-        assert!(matches!(parse("config print-default"), Ok(Command::Config(ConfigCommand::PrintDefault))));
+        assert!(matches!(parse("config check --config x"), Ok(Command::Config(ConfigCommand::Check { .. }))));
+        assert!(matches!(parse("config print-default"), Ok(Command::Config(ConfigCommand::PrintDefault { .. }))));
         assert!(matches!(parse("status --http 127.0.0.1:1"), Ok(Command::Status(StatusArgs { .. }))));
         assert!(parse("stauts").is_err());
         let Ok(Command::Cluster(args)) = parse("cluster drain 4 --http 127.0.0.1:1") else { panic!("not cluster") };

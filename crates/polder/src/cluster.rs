@@ -1,122 +1,76 @@
 //! `polder cluster`: where replicas are to be, and why; who may join.
 
-use crate::admin::{self, Failure};
-use crate::cli::{AdmissionMode, ClusterArgs, ClusterCommand, print};
+use crate::admin::{self, Failure, Output};
+use crate::cli::{AdmissionMode, ClusterArgs, ClusterCommand};
 use crate::table::span;
 use crate::{recover, upgrade};
-use serde::Deserialize;
+use api::{Client, Command, CreateToken, PastStep, Plan, StuckShards};
 use serde_json::json;
-use server::Order;
-use std::collections::BTreeMap;
+
 use std::process::ExitCode;
 use std::time::Duration;
 
 /// A merge is over in a moment, or is given up after a minute.
 const MERGE_LIMIT: Duration = Duration::from_secs(90);
 
-/// The body of `GET /cluster/plan`.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Plan {
-    warnings: Vec<String>,
-    paused: bool,
-    stuck: Vec<Stuck>,
-    silent: BTreeMap<u64, usize>,
-    full: Vec<u64>,
-    stalled: Vec<u64>,
-    draining: BTreeMap<u64, usize>,
-    moving: BTreeMap<u32, Vec<u64>>,
-    splitting: BTreeMap<u32, u16>,
-    merging: BTreeMap<u32, u32>,
-    regional_shortages: BTreeMap<String, (usize, usize)>,
-    shortage: Option<(usize, usize)>,
-    next: Vec<Step>,
-    later: Vec<Step>,
-    decided: Vec<Decided>,
-}
-
-/// Shards without a majority: of the nodes that they miss, so many are needed.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Stuck {
-    shards: Vec<u32>,
-    missing: Vec<u64>,
-    needed: usize,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Step {
-    reason: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Decided {
-    seconds_ago: u64,
-    reason: String,
-}
-
-/// The body of what `POST /cluster/tokens` answers.
-#[derive(Deserialize)]
-struct Made {
-    token: String,
-    node: u64,
-    address: String,
-}
-
-/// Asks a node, or orders something.
+/// Runs the command.
 pub fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
-    let address = &args.http;
-    let order = |order| {
-        admin::order(address, &order).map(|()| "done; `polder cluster plan` shows what follows from it\n".to_owned())
+    let (address, as_json) = (&args.http, args.json);
+    let submit = |command| {
+        admin::submit(address, &command)
+            .map(|()| Output::done("done; `polder cluster plan` shows what follows from it\n"))
     };
-    let told = match args.command {
-        ClusterCommand::Upgrade(args) => return upgrade::run(address, &args),
-        ClusterCommand::Recover(args) => recover::run(address, &args)?,
-        ClusterCommand::Plan => render(&admin::get(address, "/cluster/plan")?),
+    let output = match args.command {
+        ClusterCommand::Upgrade(args) => return upgrade::run(address, &args, as_json),
+        ClusterCommand::Recover(args) => recover::run(address, &args, as_json)?,
+        ClusterCommand::Plan => {
+            let plan = admin::call(address, Client::plan)?;
+            Output { text: render(&plan), json: json!(plan) }
+        }
         ClusterCommand::Check => {
-            admin::post(address, "/cluster/check", "")?;
-            "replicas are being compared; `polder status` shows which differ\n".to_owned()
+            admin::call(address, Client::start_check)?;
+            Output::done("replicas are being compared; `polder status` shows which differ\n")
         }
-        ClusterCommand::Token { ttl, node, gateways } => return token(address, ttl, node, gateways),
-        ClusterCommand::Merge { shard } => merge(address, shard)?,
-        ClusterCommand::Drain { node } => order(Order::Drain { node })?,
-        ClusterCommand::Keep { node } => order(Order::Keep { node })?,
-        ClusterCommand::Forget { node } => order(Order::Forget { node })?,
-        ClusterCommand::Replicas { replicas, namespace } => order(Order::Replicate { namespace, replicas })?,
-        ClusterCommand::Reside { namespace, regions, .. } => {
-            order(Order::Reside { namespace, regions: regions.into_iter().collect() })?
+        ClusterCommand::Token { ttl, node, gateways } => {
+            let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+            return token(address, &CreateToken { ttl_ms, node, gateways }, as_json);
         }
-        ClusterCommand::Admission { mode } => order(Order::Admission { by_token: mode == AdmissionMode::Token })?,
-        ClusterCommand::Split { shard, at } => order(Order::Split { shard, at })?,
-        ClusterCommand::Pause => order(Order::Pause)?,
-        ClusterCommand::Resume => order(Order::Resume)?,
+        ClusterCommand::Merge { shard } => Output::done(merge(address, shard)?),
+        ClusterCommand::Drain { node } => submit(Command::Drain { node })?,
+        ClusterCommand::Keep { node } => submit(Command::Undrain { node })?,
+        ClusterCommand::Forget { node } => submit(Command::RemoveNode { node })?,
+        ClusterCommand::Replicas { replicas, namespace } => submit(Command::SetReplicas { namespace, replicas })?,
+        ClusterCommand::Reside { namespace, regions, .. } => submit(Command::SetRegions { namespace, regions })?,
+        ClusterCommand::Admission { mode } => {
+            submit(Command::SetAdmission { require_token: mode == AdmissionMode::Token })?
+        }
+        ClusterCommand::Split { shard, at } => submit(Command::Split { shard, at })?,
+        ClusterCommand::Pause => submit(Command::Pause {})?,
+        ClusterCommand::Resume => submit(Command::Resume {})?,
     };
-    print(&told);
+    output.print(as_json);
     Ok(ExitCode::SUCCESS)
 }
 
 /// The token alone goes to standard output, for scripts.
-fn token(address: &str, ttl: Duration, node: Option<u64>, gateways: bool) -> Result<ExitCode, Failure> {
-    let mut wish = json!({ "ttl_ms": ttl.as_millis() as u64, "node": node });
-    // An earlier release refuses the field.
-    if gateways {
-        wish["gateways"] = true.into();
+fn token(address: &str, request: &CreateToken, as_json: bool) -> Result<ExitCode, Failure> {
+    let created = admin::call(address, |client| client.create_token(request))?;
+    Output { text: format!("{}\n", created.token), json: json!(created) }.print(as_json);
+    if !as_json {
+        let admits = if request.gateways {
+            "any number of gateways in".to_owned()
+        } else {
+            format!("node {} in, once", created.node)
+        };
+        eprintln!("    lets {admits}: POLDER_JOIN_TOKEN=… polder join {}", created.address);
     }
-    let made = serde_json::from_str(&admin::post(address, "/cluster/tokens", &wish.to_string())?);
-    let Made { token, node, address } =
-        made.map_err(|e| Failure::failed(format!("the answer of {address} is not a token: {e}")))?;
-    print(&format!("{token}\n"));
-    let admits = if gateways { "any number of gateways in".to_owned() } else { format!("node {node} in, once") };
-    eprintln!("    lets {admits}: POLDER_JOIN_TOKEN=… polder join {address}");
     Ok(ExitCode::SUCCESS)
 }
 
 /// Orders a merge and waits for its end, because the shard may decline.
 fn merge(address: &str, shard: u32) -> Result<String, Failure> {
     let before = admin::map(address)?.next_shard;
-    admin::order(address, &Order::Merge { shard })?;
+    admin::submit(address, &Command::Merge { shard })?;
     let merged = admin::wait_for(MERGE_LIMIT, || {
         let map = admin::map(address)?;
         let record = map.shards.get(&shard);
@@ -180,7 +134,7 @@ fn render(plan: &Plan) -> String {
     if lines.is_empty() {
         lines.push("Every replica is where it should be.".to_owned());
     }
-    for Decided { seconds_ago, reason } in plan.decided.iter().rev() {
+    for PastStep { seconds_ago, reason } in plan.decided.iter().rev() {
         lines.push(format!("{} ago: {reason}", span(Duration::from_secs(*seconds_ago))));
     }
     // Reasons quote zones and regions.
@@ -188,7 +142,7 @@ fn render(plan: &Plan) -> String {
 }
 
 /// What is lost with a majority, and how it comes back.
-fn explain(stuck: &Stuck) -> String {
+fn explain(stuck: &StuckShards) -> String {
     let (shards, missing) = (names('s', &stuck.shards), names('n', &stuck.missing));
     let some = if stuck.needed < stuck.missing.len() { format!("{} of ", stuck.needed) } else { String::new() };
     format!(

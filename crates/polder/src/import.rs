@@ -1,6 +1,7 @@
 //! `polder import`: draws how far it has come, and takes Ctrl-C.
 
-use crate::cli::{EXIT_FAILED, EXIT_INCOMPLETE, EXIT_INTERRUPTED, EXIT_USAGE, ImportArgs, print};
+use crate::admin::{Failure, Output};
+use crate::cli::{EXIT_INCOMPLETE, EXIT_INTERRUPTED, ImportArgs};
 use ::import::file::FileError;
 use ::import::{Address, Control, Error, Options, Progress, Report};
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
@@ -18,6 +19,8 @@ const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// Runs an import until its end, or until Ctrl-C.
 pub fn run(args: &ImportArgs) -> ExitCode {
+    let usage = |text: &str| Failure::usage(text.to_owned()).report(args.json);
+    let failed = |text: &str| Failure::failed(text.to_owned()).report(args.json);
     let source = if args.source.contains("://") {
         match Address::parse(&args.source) {
             Ok(address) => Some(address),
@@ -53,11 +56,13 @@ pub fn run(args: &ImportArgs) -> ExitCode {
     });
     match watch(&runtime, &control, import) {
         Ok(report) => {
-            print(&report.render());
+            let mut json = serde_json::json!(report);
+            json["complete"] = report.is_complete().into();
+            Output { text: report.render(), json }.print(args.json);
             if report.is_complete() { ExitCode::SUCCESS } else { EXIT_INCOMPLETE.into() }
         }
         Err(Error::Interrupted) => {
-            eprintln!("polder: interrupted; the same command goes on where it ended");
+            failed("interrupted; the same command goes on where it ended");
             EXIT_INTERRUPTED.into()
         }
         Err(error @ (Error::NotEmpty(_) | Error::KeysThere | Error::NoCheckpoint(_) | Error::OtherImport { .. })) => {
@@ -80,16 +85,6 @@ fn are_one(a: &Address, b: &Address) -> bool {
     };
     let places_of_b = places(b);
     places(a).iter().any(|place| places_of_b.contains(place))
-}
-
-fn usage(text: &str) -> ExitCode {
-    eprintln!("polder: {text}");
-    EXIT_USAGE.into()
-}
-
-fn failed(text: &str) -> ExitCode {
-    eprintln!("polder: {text}");
-    EXIT_FAILED.into()
 }
 
 /// Draws the progress until the import has ended, and passes Ctrl-C on to it.

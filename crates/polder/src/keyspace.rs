@@ -1,39 +1,50 @@
 //! `polder keyspace`: the coordination keyspaces of a cluster.
 
-use crate::admin::{self, Failure};
-use crate::cli::{KeyspaceArgs, KeyspaceCommand, RetentionArgs, print};
+use crate::admin::{self, Failure, Output};
+use crate::cli::{KeyspaceArgs, KeyspaceCommand, RetentionArgs};
 use crate::cluster::names;
 use crate::table::{align, row, span};
+use api::Command;
 use indicatif::HumanBytes;
-use server::{ClusterMap, Order, Retention};
+use serde_json::{Value, json};
+use server::ClusterMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
 /// A new keyspace has a leader within a second, unless nodes fail.
 const CREATE_LIMIT: Duration = Duration::from_secs(60);
 
-/// Carries the command out.
+/// Runs the command.
 pub fn run(args: KeyspaceArgs) -> Result<ExitCode, Failure> {
     let address = &args.http;
-    let order = |order| admin::order(address, &order).map(|()| "done\n".to_owned());
-    print(&match args.command {
-        KeyspaceCommand::List => render(&admin::map(address)?),
-        KeyspaceCommand::Create { name, keeps } => create(address, &name, retention(&keeps))?,
-        KeyspaceCommand::Limit { name, keeps } => order(Order::LimitKeyspace { name, retention: retention(&keeps) })?,
-        KeyspaceCommand::Delete { name, .. } => order(Order::DeleteKeyspace { name })?,
-    });
+    let submit = |command| admin::submit(address, &command).map(|()| Output::done("done\n"));
+    let output = match args.command {
+        KeyspaceCommand::List => {
+            let map = admin::map(address)?;
+            Output { text: render(&map), json: to_json(&map) }
+        }
+        KeyspaceCommand::Create { name, keeps } => Output::done(create(address, &name, &keeps)?),
+        KeyspaceCommand::Limit { name, keeps } => submit(Command::LimitKeyspace {
+            name,
+            quota_bytes: keeps.quota,
+            history_ms: history_ms(&keeps),
+            revisions: keeps.revisions,
+        })?,
+        KeyspaceCommand::Delete { name, .. } => submit(Command::DeleteKeyspace { name })?,
+    };
+    output.print(args.json);
     Ok(ExitCode::SUCCESS)
 }
 
-fn retention(args: &RetentionArgs) -> Retention {
-    let history_ms = args.history.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-    Retention { quota_bytes: args.quota, history_ms, revisions: args.revisions }
+fn history_ms(args: &RetentionArgs) -> Option<u64> {
+    args.history.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Comes back when every node that answers serves the keyspace: a client may begin with any of them.
-fn create(address: &str, name: &str, retention: Retention) -> Result<String, Failure> {
+fn create(address: &str, name: &str, keeps: &RetentionArgs) -> Result<String, Failure> {
     let before = admin::map(address)?.next_shard;
-    admin::order(address, &Order::CreateKeyspace { name: name.to_owned(), retention })?;
+    let (quota_bytes, history_ms, revisions) = (keeps.quota, history_ms(keeps), keeps.revisions);
+    admin::submit(address, &Command::CreateKeyspace { name: name.to_owned(), quota_bytes, history_ms, revisions })?;
     let serves = |map: &ClusterMap| {
         map.keyspace(name).is_ok_and(|(shard, record)| shard.0 >= before && record.forming.is_none())
     };
@@ -63,4 +74,20 @@ fn render(map: &ClusterMap) -> String {
         rows.push(row([&name, &shard, &quota, &history, &revisions, &(names('n', &record.replicas) + forming)]));
     }
     align(&rows).join("\n") + "\n"
+}
+
+/// A limit is null where the nodes' configuration applies.
+fn to_json(map: &ClusterMap) -> Value {
+    let keyspaces = map.keyspaces().map(|(name, shard, record)| {
+        json!({
+            "name": name,
+            "shard": shard.0,
+            "quota_bytes": record.retention.quota_bytes,
+            "history_ms": record.retention.history_ms,
+            "revisions": record.retention.revisions,
+            "replicas": record.replicas,
+            "ready": record.forming.is_none(),
+        })
+    });
+    json!({ "keyspaces": keyspaces.collect::<Value>() })
 }

@@ -4,9 +4,10 @@
 //!   polder            = polder dev: a cluster on this machine, one child process per node
 //!   polder start      ─▶ server::config ─▶ server::run: one node
 //!   polder join       ─▶ the same, for a node that comes into a cluster with a token
-//!   polder status     ─▶ GET /status of a node
+//!   polder status     ─▶ the cluster as one node sees it
 //!   polder import     ─▶ import: from a Redis or an RDB file into a cluster
 //!   polder cluster    ─▶ where replicas are to be: plan, drain, pause; who may join; rolling upgrades; recovery
+//!   polder namespace  ─▶ tenants: create, list, show, set, delete
 //!   polder keyspace   ─▶ coordination keyspaces, and how much each keeps
 //!   polder scale     ─▶ how many nodes there are to be: a controller outside of them, and a day to try a policy on
 //!   polder sim       histories of simulated clusters, by seed
@@ -14,7 +15,7 @@
 //!   polder completions, polder man     shell completions and man pages
 //! ```
 //!
-//! Invariants: no logic of the cluster lives here; everything asked of a node goes through its HTTP endpoints; what `dev` does
+//! Invariants: no logic of the cluster lives here; everything asked of a node goes through `api`; what `dev` does
 //! to a directory it first recognises as its own.
 //!
 //! Not here: signals of a single node and its drain (`server::run`).
@@ -30,11 +31,12 @@ mod admin;
 mod cli;
 mod cluster;
 mod dev;
-mod http;
+
 mod import;
 mod join;
 mod keyspace;
 mod manual;
+mod namespace;
 mod recover;
 mod scale;
 mod sim;
@@ -51,23 +53,21 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = Cli::parse_from(cli::join_consistency_bound(std::env::args_os()));
     match cli.command.unwrap_or_default() {
         Command::Dev(args) => dev::run(&args),
         Command::Start(args) => start::run(&args),
         Command::Join(args) => join::run(&args),
-        Command::Status(args) => status::run(&args),
+        Command::Status(args) => admin::conclude(args.json, status::run(&args)),
         Command::Import(args) => import::run(&args),
-        Command::Cluster(args) => admin::conclude(cluster::run(args)),
-        Command::Keyspace(args) => admin::conclude(keyspace::run(args)),
+        Command::Cluster(args) => admin::conclude(args.json, cluster::run(args)),
+        Command::Namespace(args) => admin::conclude(args.json, namespace::run(args)),
+        Command::Keyspace(args) => admin::conclude(args.json, keyspace::run(args)),
         Command::Scale(args) => scale::run(&args),
         Command::Sim(args) => sim::run_sim(&args),
         Command::Completions { shell } => manual::print_completions(shell),
         Command::Man { dir } => manual::write_man_pages(&dir),
-        Command::Config(ConfigCommand::Check(args)) => start::check(&args),
-        Command::Config(ConfigCommand::PrintDefault) => {
-            cli::print(&server::config::annotated_default());
-            ExitCode::SUCCESS
-        }
+        Command::Config(ConfigCommand::Check { config, json }) => start::check(&config, json),
+        Command::Config(ConfigCommand::PrintDefault { json }) => start::print_default(json),
     }
 }

@@ -1,22 +1,22 @@
 //! `polder cluster recover`: going on without nodes that held the majority of some shards. What is decided is `server::recovery`'s; here the
 //! survivors are asked, people are told, and, if they insist, it is done.
 
-use crate::admin::{self, Failure};
+use crate::admin::{self, Failure, Output};
 use crate::cli::{RecoverArgs, print};
 use crate::cluster::names;
-use crate::status::Status;
 use crate::table::{align, row};
-use serde_json::json;
+use api::{Client, Command};
+use serde_json::{Value, json};
+use server::ClusterMap;
 use server::recovery::{Logs, Recovery, assess};
-use server::{ClusterMap, Order};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// An heir waits for some election timeouts, and applies its whole log.
 const LEAD_LIMIT: Duration = Duration::from_secs(300);
 
-/// Explains a recovery, and carries it out if that is wanted; the last words.
-pub fn run(address: &str, args: &RecoverArgs) -> Result<String, Failure> {
+/// Explains a recovery, and carries it out if data loss is accepted.
+pub fn run(address: &str, args: &RecoverArgs, as_json: bool) -> Result<Output, Failure> {
     let lost: BTreeSet<u64> = args.nodes.iter().copied().collect();
     let (map, survivors) = survey(address, &lost)?;
     let refused = |refusal| Failure::usage(format!("this cannot be recovered, and nothing was changed: {refusal}"));
@@ -25,20 +25,23 @@ pub fn run(address: &str, args: &RecoverArgs) -> Result<String, Failure> {
         let instead = "their replicas are made anew by themselves, and `polder cluster forget` takes them out";
         return Err(Failure::usage(format!("every shard has a majority without these nodes: {instead}")));
     }
-    let order = Order::Lose {
-        nodes: lost,
-        inherited: recovery.heirs.keys().copied().collect(),
-        emptied: recovery.emptied.clone(),
+    let command = Command::RemoveLostNodes {
+        nodes: lost.iter().copied().collect(),
+        recovered: recovery.heirs.keys().copied().collect(),
+        emptied: recovery.emptied.iter().copied().collect(),
     };
     // The last step must not turn out impossible when the first cannot be taken back.
-    map.after(&order).map_err(refused)?;
-    print(&explain(&map, &args.nodes, &recovery));
+    map.after(&command.clone().into()).map_err(refused)?;
+    if !as_json {
+        print(&explain(&map, &args.nodes, &recovery));
+    }
+    let output = |text: &str| Output { text: text.to_owned(), json: to_json(&lost, &recovery, args.accept_data_loss) };
     if !args.accept_data_loss {
-        return Ok("Nothing was changed. To do it, repeat the command with --accept-data-loss.\n".to_owned());
+        return Ok(output("Nothing was changed. To do it, repeat the command with --accept-data-loss.\n"));
     }
     inherit(&map, &recovery)?;
-    admin::order(address, &order)?;
-    Ok("Done. Add nodes now: `polder cluster plan` says what is missing.\n".to_owned())
+    admin::submit(address, &command)?;
+    Ok(output("Done. Add nodes now: `polder cluster plan` says what is missing.\n"))
 }
 
 /// The newest map that a survivor has, and the logs of all of them. Each has to answer, and none may hear a node that is called lost.
@@ -62,11 +65,11 @@ fn survey(address: &str, lost: &BTreeSet<u64>) -> Result<(ClusterMap, BTreeMap<u
                 "n{node} does not answer, and may have the latest writes: start it, or name it as lost, too"
             ))
         };
-        let status: Status = admin::get(&record.http, "/status").map_err(silent)?;
+        let status = admin::call(&record.http, Client::status).map_err(silent)?;
         if let Some(heard) = status.nodes.iter().find(|other| lost.contains(&other.id) && other.alive == Some(true)) {
             return Err(runs(heard.id));
         }
-        survivors.insert(node, admin::get(&record.http, "/recovery/logs")?);
+        survivors.insert(node, admin::call(&record.http, Client::logs)?);
         let theirs = admin::map(&record.http)?;
         if theirs.version > map.version {
             map = theirs;
@@ -107,9 +110,9 @@ fn inherit(map: &ClusterMap, recovery: &Recovery) -> Result<(), Failure> {
         shards_of.entry(&map.nodes[node].http).or_default().push(*shard);
     }
     for (address, shards) in &shards_of {
-        admin::post(address, "/recovery/heir", &json!(shards).to_string())?;
+        admin::call(address, |client| client.force_leaders(shards))?;
     }
-    let is_led = |address: &str, shard: &u32| admin::post(address, "/recovery/led", &shard.to_string()).is_ok();
+    let is_led = |address: &str, shard: &u32| Client::new(address).probe_leader(*shard).is_ok();
     for (address, shards) in &mut shards_of {
         let led = admin::wait_for(LEAD_LIMIT, || {
             while shards.pop_if(|shard| is_led(address, shard)).is_some() {}
@@ -120,4 +123,12 @@ fn inherit(map: &ClusterMap, recovery: &Recovery) -> Result<(), Failure> {
         })?;
     }
     Ok(())
+}
+
+fn to_json(lost: &BTreeSet<u64>, recovery: &Recovery, done: bool) -> Value {
+    let recovered = recovery
+        .heirs
+        .iter()
+        .map(|(shard, (node, end))| json!({ "shard": shard, "node": node, "term": end.term, "index": end.index }));
+    json!({ "lost_nodes": lost, "recovered": recovered.collect::<Value>(), "emptied": recovery.emptied, "done": done })
 }

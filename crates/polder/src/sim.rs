@@ -1,7 +1,8 @@
 //! `polder sim`: histories of a simulated cluster, one per seed.
 
-use crate::cli::{EXIT_FAILED, SimArgs};
+use crate::cli::{EXIT_FAILED, SimArgs, print_json};
 use rustix::time::{ClockId, clock_gettime};
+use serde_json::{Value, json};
 use sim::{Outcome, Plan, RUNS_MAX, Story, Summary, regressions, run, shrink};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -15,6 +16,13 @@ const SPEED_WORKLOADS: [u64; 2] = [2, 4];
 const SPEED_GOAL: f64 = 1.0;
 const SPEED_GOAL_NODES: u64 = 5;
 
+/// Prints a line for people. With `--json` standard output is kept for the result.
+macro_rules! say {
+    ($args:expr, $($line:tt)+) => {
+        if $args.json { eprintln!($($line)+) } else { println!($($line)+) }
+    };
+}
+
 /// Runs what was asked for.
 pub fn run_sim(args: &SimArgs) -> ExitCode {
     // An assertion of the core that fails is a finding like any other: it comes with its seed.
@@ -23,14 +31,14 @@ pub fn run_sim(args: &SimArgs) -> ExitCode {
         return speed(args);
     }
     if let Some(seed) = args.seed {
-        return replay(seed);
+        return replay(seed, args);
     }
     if args.regressions {
         let seeds: Vec<u64> = regressions().iter().map(|r| r.seed).collect();
         return batch(seeds.len() as u64, |at| seeds[at as usize], args);
     }
     let first = args.first.unwrap_or_else(fresh_seed);
-    println!("first seed {first}");
+    say!(args, "first seed {first}");
     batch(args.seeds.unwrap_or(u64::MAX - first), |at| first + at, args)
 }
 
@@ -50,16 +58,16 @@ fn batch(count: u64, seed: impl Fn(u64) -> u64 + Sync, args: &SimArgs) -> ExitCo
             if args.twice {
                 let again = run(&Plan::draw(seed(at)));
                 if (again.trace, again.answered) != (outcome.trace, outcome.answered) {
-                    println!("seed {}: two runs differ: {:016x} and {:016x}", seed(at), outcome.trace, again.trace);
+                    say!(args, "seed {}: two runs differ: {:016x} and {:016x}", seed(at), outcome.trace, again.trace);
                     differ.store(true, Relaxed);
                 }
             }
             if let Some(failure) = &outcome.failure {
-                println!("seed {}: {failure}", seed(at));
+                say!(args, "seed {}: {failure}", seed(at));
                 stop.store(!args.keep_going, Relaxed);
             }
             if outcome.undecided > 0 {
-                println!("seed {}: {} histories are undecided", seed(at), outcome.undecided);
+                say!(args, "seed {}: {} histories are undecided", seed(at), outcome.undecided);
             }
             sum.add(seed(at), &outcome);
         }
@@ -73,20 +81,20 @@ fn batch(count: u64, seed: impl Fn(u64) -> u64 + Sync, args: &SimArgs) -> ExitCo
             match thread.join() {
                 Ok(part) => sum.merge(part),
                 Err(_) => {
-                    println!("a thread of the simulator panicked: its seeds are not in the sums");
+                    say!(args, "a thread of the simulator panicked: its seeds are not in the sums");
                     panicked = true;
                 }
             }
         }
     });
-    print_summary(&sum, began.elapsed());
+    print_summary(&sum, began.elapsed(), args);
     if let Some((seed, _)) = sum.failures.first() {
-        tell(*seed, run(&Plan::draw(*seed)));
+        tell(*seed, run(&Plan::draw(*seed)), args);
         return ExitCode::from(EXIT_FAILED);
     }
     let too_many_undecided = if args.strict { sum.undecided > 0 } else { sum.leaves_too_much_undecided() };
     if too_many_undecided {
-        println!("{} of {} seeds are undecided, which is too many", sum.undecided, sum.seeds);
+        say!(args, "{} of {} seeds are undecided, which is too many", sum.undecided, sum.seeds);
     }
     if panicked || differ.load(Relaxed) || too_many_undecided {
         return ExitCode::from(EXIT_FAILED);
@@ -96,20 +104,44 @@ fn batch(count: u64, seed: impl Fn(u64) -> u64 + Sync, args: &SimArgs) -> ExitCo
         return ExitCode::SUCCESS;
     }
     let names: Vec<_> = missing.into_iter().map(sim::Kind::name).collect();
-    println!("these never happened in the whole batch: {}", names.join(", "));
+    say!(args, "these never happened in the whole batch: {}", names.join(", "));
     ExitCode::from(EXIT_FAILED)
 }
 
-fn print_summary(sum: &Summary, wall: Duration) {
-    print!("{sum}");
+fn print_summary(sum: &Summary, wall: Duration, args: &SimArgs) {
+    if args.json {
+        let failures =
+            sum.failures.iter().map(|(seed, failure)| json!({ "seed": seed, "failure": failure.to_string() }));
+        print_json(&json!({
+            "seeds": sum.seeds,
+            "answered": sum.answered,
+            "unknown": sum.unknown,
+            "undecided": sum.undecided,
+            "simulated_seconds": sum.simulated.as_secs_f64(),
+            "failures": failures.collect::<Value>(),
+        }));
+    }
+    say!(args, "{}", sum.to_string().trim_end());
     let wall = wall.as_secs_f64();
-    println!("in {wall:.1} s: {:.0} simulated seconds per second", sum.simulated.as_secs_f64() / wall);
+    say!(args, "in {wall:.1} s: {:.0} simulated seconds per second", sum.simulated.as_secs_f64() / wall);
 }
 
 /// One history again.
-fn replay(seed: u64) -> ExitCode {
+fn replay(seed: u64, args: &SimArgs) -> ExitCode {
     let outcome = run(&Plan::draw(seed));
-    println!(
+    if args.json {
+        print_json(&json!({
+            "seed": seed,
+            "trace": format!("{:016x}", outcome.trace),
+            "answered": outcome.answered,
+            "unknown": outcome.unknown,
+            "undecided": outcome.undecided,
+            "simulated_seconds": outcome.simulated.as_secs_f64(),
+            "failure": outcome.failure.as_ref().map(ToString::to_string),
+        }));
+    }
+    say!(
+        args,
         "seed {seed} · trace {:016x} · {:.1} simulated seconds · {} answered, {} unknown",
         outcome.trace,
         outcome.simulated.as_secs_f64(),
@@ -118,23 +150,24 @@ fn replay(seed: u64) -> ExitCode {
     );
     if outcome.failure.is_none() {
         match outcome.undecided {
-            0 => println!("no violation"),
-            n => println!("no violation found; {n} histories are UNDECIDED: a search was given up"),
+            0 => say!(args, "no violation"),
+            n => say!(args, "no violation found; {n} histories are UNDECIDED: a search was given up"),
         }
         return ExitCode::SUCCESS;
     }
-    tell(seed, outcome);
+    tell(seed, outcome, args);
     ExitCode::from(EXIT_FAILED)
 }
 
 /// The story of a failure, from the smallest plan that fails alike.
-fn tell(seed: u64, outcome: Outcome) {
+fn tell(seed: u64, outcome: Outcome, args: &SimArgs) {
     let Some(failure) = &outcome.failure else { return };
-    println!(
+    say!(
+        args,
         "\nseed {seed}: {failure}\nreplay: polder sim --seed {seed}\nlooking for the smallest plan, up to {RUNS_MAX} runs"
     );
     if let Some(shrunk) = shrink(Plan::draw(seed), outcome) {
-        println!("after {} runs:\n{}", shrunk.runs, Story { plan: &shrunk.plan, outcome: &shrunk.outcome });
+        say!(args, "after {} runs:\n{}", shrunk.runs, Story { plan: &shrunk.plan, outcome: &shrunk.outcome });
     }
 }
 
@@ -146,6 +179,7 @@ fn processor_time() -> Duration {
 
 /// How fast a cluster without faults is simulated, under a steady load. To miss the goal is no failure: the machine decides that, too.
 fn speed(args: &SimArgs) -> ExitCode {
+    let mut runs = Vec::new();
     for workloads in SPEED_WORKLOADS {
         let plan = Plan::steady(args.first.unwrap_or(1), u64::from(args.nodes), workloads, SPEED_LASTS);
         let began = processor_time();
@@ -153,21 +187,28 @@ fn speed(args: &SimArgs) -> ExitCode {
         let used = (processor_time() - began).as_secs_f64();
         let simulated = outcome.simulated.as_secs_f64();
         let hours_per_minute = simulated / used / 60.0;
-        println!(
+        say!(
+            args,
             "{} nodes, {} clients: {simulated:.0} simulated seconds in {used:.1} s of one core, {hours_per_minute:.2} simulated hours per minute, \
              {:.0} requests answered per simulated second",
             args.nodes,
             plan.workloads.iter().map(|l| l.clients).sum::<u64>(),
             outcome.answered as f64 / simulated
         );
+        runs.push(
+            json!({ "nodes": args.nodes, "workloads": workloads, "simulated_hours_per_minute": hours_per_minute }),
+        );
         if let Some(failure) = outcome.failure {
-            println!("{failure}");
+            say!(args, "{failure}");
             return ExitCode::from(EXIT_FAILED);
         }
         if (plan.shape.nodes, workloads) == (SPEED_GOAL_NODES, SPEED_WORKLOADS[0]) {
             let verdict = if hours_per_minute >= SPEED_GOAL { "reached" } else { "NOT reached" };
-            println!("the goal of {SPEED_GOAL} simulated hour per minute under this load is {verdict}");
+            say!(args, "the goal of {SPEED_GOAL} simulated hour per minute under this load is {verdict}");
         }
+    }
+    if args.json {
+        print_json(&json!({ "runs": runs }));
     }
     ExitCode::SUCCESS
 }

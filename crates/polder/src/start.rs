@@ -1,6 +1,8 @@
 //! `polder start` and `polder config check`.
 
-use crate::cli::{ConfigArgs, EXIT_FAILED, EXIT_FORGOTTEN, EXIT_REFUSED, EXIT_USAGE, StartArgs, print};
+use crate::admin::{Failure, Output};
+use crate::cli::{ConfigArgs, EXIT_FAILED, EXIT_FORGOTTEN, EXIT_REFUSED, EXIT_USAGE, StartArgs};
+use serde_json::{Value, json};
 use server::config::{Config, ConfigErrors, Sources};
 use server::{Level, StartError};
 use std::process::ExitCode;
@@ -48,10 +50,15 @@ pub fn serve(mut config: Config) -> ExitCode {
 }
 
 /// Checks a configuration and says what is wrong, or prints its warnings and effective values.
-pub fn check(args: &ConfigArgs) -> ExitCode {
+pub fn check(args: &ConfigArgs, as_json: bool) -> ExitCode {
     let (config, effective) = match server::config::explain(&with_environment(sources(args))) {
         Ok(explained) => explained,
-        Err(errors) => return refuse(&errors),
+        Err(errors) => {
+            if as_json {
+                Failure::usage(errors.to_string()).print_json();
+            }
+            return refuse(&errors);
+        }
     };
     for warning in &config.warnings {
         eprintln!("warning: {warning}");
@@ -61,8 +68,24 @@ pub fn check(args: &ConfigArgs) -> ExitCode {
     let (node, cluster, data) = (config.node, &config.cluster, config.data_dir.display());
     let setup =
         if config.is_gateway() { "a gateway without data".to_owned() } else { format!("{beside}, data in {data}") };
-    print(&format!("The configuration is valid: node {node} of cluster {cluster}, {setup}.\n"));
-    print(&format!("\n{effective}"));
+    let text = format!("The configuration is valid: node {node} of cluster {cluster}, {setup}.\n\n{effective}");
+    print_settings(text, &effective, json!({ "warnings": config.warnings }), as_json)
+}
+
+/// Prints every setting with its default.
+pub fn print_default(as_json: bool) -> ExitCode {
+    print_settings(server::config::annotated_default(), &server::config::plain_default(), json!({}), as_json)
+}
+
+/// Prints `text`, or `json` with the values of a TOML document as its `settings`.
+fn print_settings(text: String, toml: &str, mut json: Value, as_json: bool) -> ExitCode {
+    if as_json {
+        match toml::from_str(toml) {
+            Ok(settings) => json["settings"] = settings,
+            Err(error) => return Failure::failed(format!("the settings have no JSON form: {error}")).report(as_json),
+        }
+    }
+    Output { text, json }.print(as_json);
     ExitCode::SUCCESS
 }
 

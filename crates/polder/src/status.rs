@@ -1,192 +1,28 @@
-//! What a node says of its cluster, and `polder status`.
+//! `polder status`: the cluster as one node sees it.
 
-use crate::admin::ANSWER_LIMIT;
+use crate::admin::{self, Failure};
 use crate::cli::{EXIT_FAILED, EXIT_NO_LEADER, StatusArgs, print};
-use crate::http;
 use crate::table::{align, row, span};
-use serde::Deserialize;
-use std::collections::{BTreeMap, BTreeSet};
+use api::{Client, Evidence, NodeStatus, Status};
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 use stdx::{escape, escape_json};
 
-/// The body of `GET /status`. Fields that a node of another version does not send are empty.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Status {
-    /// The node that answered.
-    pub node: u64,
-    /// Its cluster.
-    pub cluster: String,
-    /// Its version of Polder.
-    pub version: String,
-    /// The level of the cluster, and the highest one that the node knows; 0 if it does not say.
-    pub level: u32,
-    pub knows: u32,
-    /// Whether it still waits for its peers, and so has no view of the cluster.
-    pub waiting: bool,
-    /// Whether it can serve.
-    pub ready: bool,
-    /// Why it cannot, in words.
-    pub unready: Vec<String>,
-    /// How replicas differed when they were last compared, in words.
-    pub differences: Vec<String>,
-    /// What puts data at risk, each with its remedy.
-    pub warnings: Vec<String>,
-    /// The nodes it knows.
-    pub nodes: Vec<NodeStatus>,
-    /// The shards it knows.
-    pub shards: Vec<ShardStatus>,
-}
-
-/// A node as the one that answered sees it.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct NodeStatus {
-    pub id: u64,
-    /// Empty from a release without roles.
-    pub role: String,
-    pub redis: String,
-    pub redis_cluster: String,
-    pub http: String,
-    pub zone: String,
-    pub region: String,
-    /// Heard from lately; absent if the node that answered does not say.
-    pub alive: Option<bool>,
-    /// `alive`, or what is wrong with it; empty from an earlier version.
-    pub state: String,
-    /// Why it is in that state.
-    pub evidence: Vec<Evidence>,
-    /// The address and error of the last attempt to connect to it, if that failed.
-    pub link_error: Option<String>,
-}
-
-/// What is wrong with a node, and how that is known.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Evidence {
-    pub state: String,
-    /// What is seen, in words and figures.
-    pub why: String,
-    /// The nodes that say so; none where the cluster map does.
-    pub by: Vec<u64>,
-    /// For how many seconds.
-    pub seconds: Option<u64>,
-}
-
-impl NodeStatus {
-    /// One line for each thing that is wrong with it.
-    fn explain(&self) -> impl Iterator<Item = String> + '_ {
-        self.evidence.iter().map(move |Evidence { state, why, by, seconds }| {
-            let by: Vec<_> = by.iter().map(|id| format!("n{id}")).collect();
-            let by = if by.is_empty() { "the cluster map".to_owned() } else { by.join(" ") };
-            let time = seconds.map_or_else(String::new, |s| format!(" for {}", span(Duration::from_secs(s))));
-            format!("n{} is {}: {}, by {by}{time}", self.id, escape(state), escape(why))
-        })
-    }
-}
-
-/// A shard as the node that answered sees it. Indices are of its own replica.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct ShardStatus {
-    pub id: u32,
-    pub namespace: String,
-    /// Number of the leading node; absent or 0 when none is known.
-    pub leader: Option<u64>,
-    pub term: u64,
-    pub applied: u64,
-    pub commit: u64,
-    pub replicas: Vec<u64>,
-    /// Whether the node that answered holds a replica; absent if it does not say. Of others' shards it may know little.
-    pub hosted: Option<bool>,
-}
-
-impl ShardStatus {
-    /// The leading node, if one is known.
-    pub fn leader(&self) -> Option<u64> {
-        self.leader.filter(|id| *id != 0)
-    }
-}
-
-impl Status {
-    /// Reads the body of an answer.
-    pub fn parse(body: &str) -> Result<Status, serde_json::Error> {
-        serde_json::from_str(body)
-    }
-
-    /// Shards that are known to be without a leader: of a shard held elsewhere, not to know one says nothing.
-    pub fn leaderless(&self) -> usize {
-        self.shards.iter().filter(|s| s.leader().is_none() && s.hosted != Some(false)).count()
-    }
-
-    /// Puts the views of several nodes together: of each shard, what the one that knows of the highest term says.
-    pub fn merge(views: impl IntoIterator<Item = Status>) -> Option<Status> {
-        let rank = |s: &ShardStatus| (s.term, s.leader().is_some(), s.commit);
-        views.into_iter().reduce(|mut merged, view| {
-            for shard in view.shards {
-                match merged.shards.iter_mut().find(|s| s.id == shard.id) {
-                    Some(known) if rank(known) < rank(&shard) => *known = shard,
-                    Some(_) => (),
-                    None => merged.shards.push(shard),
-                }
-            }
-            merged
-        })
-    }
-
-    /// What `node` leads: `default, system, 6 of cluster`.
-    pub fn led_by(&self, node: u64) -> String {
-        let mut led: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
-        for shard in &self.shards {
-            let (mine, all) = led.entry(&shard.namespace).or_default();
-            *mine += usize::from(shard.leader() == Some(node));
-            *all += 1;
-        }
-        let named: Vec<_> = led
-            .iter()
-            .filter(|(_, (mine, _))| *mine > 0)
-            .map(|(name, (mine, all))| if *all == 1 { (*name).to_owned() } else { format!("{mine} of {name}") })
-            .collect();
-        if named.is_empty() { "-".to_owned() } else { named.join(", ") }
-    }
-}
-
 /// Asks one node and prints its view of the cluster.
-pub fn run(args: &StatusArgs) -> ExitCode {
-    let address = &args.http;
-    let response = match http::get(address, "/status", ANSWER_LIMIT) {
-        Ok(response) if response.code == 200 || Status::parse(&response.body).is_ok_and(|s| s.waiting) => response,
-        Ok(response) => {
-            let said = response.body.lines().next().unwrap_or_default();
-            eprintln!(
-                "polder: {address} answers {} to GET /status {said}\n    is it the HTTP address of a Polder node?",
-                response.code
-            );
-            return EXIT_FAILED.into();
-        }
-        Err(error) => {
-            eprintln!(
-                "polder: {address} cannot be asked: {error}\n    start a node, or name another one's HTTP address with --http"
-            );
-            return EXIT_FAILED.into();
-        }
+pub fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
+    let body = admin::call(&args.http, Client::status_json)?;
+    let not_a_status = |error| {
+        Failure::failed(format!("the answer of {} is not a status: {error}\n    is it a Polder node?", args.http))
     };
-    match Status::parse(&response.body) {
-        Ok(status) => {
-            let text = if args.json { escape_json(&response.body) } else { render(&status) };
-            print(&format!("{}\n", text.trim_end()));
-            match status.leaderless() {
-                _ if status.waiting => EXIT_FAILED.into(),
-                0 => ExitCode::SUCCESS,
-                _ => EXIT_NO_LEADER.into(),
-            }
-        }
-        Err(error) => {
-            eprintln!("polder: the answer of {address} is not a status: {error}\n    is the node of another version?");
-            EXIT_FAILED.into()
-        }
-    }
+    let status = Status::parse(&body).map_err(not_a_status)?;
+    let text = if args.json { escape_json(&body) } else { render(&status) };
+    print(&format!("{}\n", text.trim_end()));
+    Ok(match status.leaderless() {
+        _ if status.waiting => EXIT_FAILED.into(),
+        0 => ExitCode::SUCCESS,
+        _ => EXIT_NO_LEADER.into(),
+    })
 }
 
 /// The status for people.
@@ -235,7 +71,7 @@ fn render(status: &Status) -> String {
     lines.extend(align(&shards));
     lines.push(String::new());
     lines.push(summary(status));
-    lines.extend(status.nodes.iter().flat_map(NodeStatus::explain));
+    lines.extend(status.nodes.iter().flat_map(explain));
     // A node that is not ready has its link errors among the reasons.
     for n in status.nodes.iter().filter(|_| status.unready.is_empty()) {
         lines.extend(
@@ -262,6 +98,15 @@ fn summary(status: &Status) -> String {
     };
     let heard = if silent.is_empty() { String::new() } else { format!("; not heard from: {}", silent.join(", ")) };
     format!("{counted}, {led}{heard}")
+}
+
+/// One line for each thing that is wrong with a node.
+fn explain(node: &NodeStatus) -> impl Iterator<Item = String> + '_ {
+    node.evidence.iter().map(move |Evidence { state, why, by, seconds, .. }| {
+        let by = if by.is_empty() { "the cluster map".to_owned() } else { crate::cluster::names('n', by) };
+        let time = seconds.map_or_else(String::new, |s| format!(" for {}", span(Duration::from_secs(s))));
+        format!("n{} is {}: {}, by {by}{time}", node.id, escape(state), escape(why))
+    })
 }
 
 #[cfg(test)]
@@ -334,7 +179,7 @@ s3     cluster    none    1     1       1        n1 n2
         let fresh = view(r#"{"id": 0, "leader": 2, "term": 4}, {"id": 1, "leader": 3, "term": 1}"#);
         assert_eq!((stale.leaderless(), fresh.leaderless()), (0, 0));
         for views in [[stale.clone(), fresh.clone()], [fresh, stale]] {
-            let leaders: Vec<_> = Status::merge(views).unwrap().shards.iter().map(ShardStatus::leader).collect();
+            let leaders: Vec<_> = Status::merge(views).unwrap().shards.iter().map(api::ShardStatus::leader).collect();
             assert_eq!(leaders, [Some(2), Some(3)]);
         }
     }

@@ -1,14 +1,14 @@
 //! `polder cluster upgrade`: which node is to be restarted next with a later version, whether now, and the end of the
 //! upgrade. What is decided is `server::upgrade`'s; here the nodes are asked, and people are told.
 
-use crate::admin::{ANSWER_LIMIT, Failure, map, order};
-use crate::cli::{EXIT_NOT_NOW, UpgradeArgs, print};
+use crate::admin::{Failure, Output, map, submit};
+use crate::cli::{EXIT_NOT_NOW, UpgradeArgs};
 use crate::cluster::names;
-use crate::http;
-use crate::status::Status;
 use crate::table::{align, row};
+use api::{Client, Command, Status};
+use serde_json::{Value, json};
 use server::upgrade::{Advice, Found, Program, advise, latest};
-use server::{ClusterMap, Level, Order};
+use server::{ClusterMap, Level};
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::thread;
@@ -29,12 +29,16 @@ struct Look {
 }
 
 /// Carries the command out.
-pub fn run(address: &str, args: &UpgradeArgs) -> Result<ExitCode, Failure> {
-    if args.finish { finish(address) } else { guide(address, args.wait) }
+pub fn run(address: &str, args: &UpgradeArgs, as_json: bool) -> Result<ExitCode, Failure> {
+    if !args.finish {
+        return guide(address, args.wait, as_json);
+    }
+    finish(address)?.print(as_json);
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Says what to do next; with `wait` not before something can be done.
-fn guide(address: &str, wait: bool) -> Result<ExitCode, Failure> {
+fn guide(address: &str, wait: bool, as_json: bool) -> Result<ExitCode, Failure> {
     let mut told = String::new();
     loop {
         let obstacles = match look(address) {
@@ -42,7 +46,8 @@ fn guide(address: &str, wait: bool) -> Result<ExitCode, Failure> {
                 let newest = newest(&look.found);
                 let advice = advise(&look.map, &look.found, &newest);
                 if advice.obstacles.is_empty() || !wait {
-                    print(&render(&look, &advice, &newest));
+                    Output { text: render(&look, &advice, &newest), json: to_json(&look, &advice, &newest) }
+                        .print(as_json);
                     let may_go_on = advice.obstacles.is_empty();
                     return Ok(if may_go_on { ExitCode::SUCCESS } else { EXIT_NOT_NOW.into() });
                 }
@@ -67,20 +72,22 @@ fn newest(found: &BTreeMap<u64, Found>) -> Program {
 }
 
 /// Has the cluster rise to the level that all nodes know, and waits until it is there.
-fn finish(address: &str) -> Result<ExitCode, Failure> {
+fn finish(address: &str) -> Result<Output, Failure> {
+    let reached = |level: Level, text| Output { text, json: json!({ "done": true, "cluster_version": level }) };
     let Look { map: before, found } = look(address)?;
     let level = level_for_all(&before, &found).map_err(Failure::usage)?;
     if level <= before.level {
-        print(&format!("The cluster is at level {} already: nothing is left to do.\n", before.level));
-        return Ok(ExitCode::SUCCESS);
+        return Ok(reached(
+            before.level,
+            format!("The cluster is at level {} already: nothing is left to do.\n", before.level),
+        ));
     }
-    order(address, &Order::Raise { level })?;
+    submit(address, &Command::RaiseVersion { version: level.0 })?;
     let end = Instant::now() + RISE_LIMIT;
     loop {
         let now = map(address)?;
         if now.level >= level {
-            print(&format!("The cluster is at level {level}{}\n", gains(before.level, level)));
-            return Ok(ExitCode::SUCCESS);
+            return Ok(reached(level, format!("The cluster is at level {level}{}\n", gains(before.level, level))));
         }
         if Instant::now() > end {
             let why = waits(&now).unwrap_or_else(|| "somebody withdrew the order".to_owned());
@@ -132,10 +139,7 @@ fn look(address: &str) -> Result<Look, Failure> {
 
 /// What each node says that answers.
 fn ask_all(map: &ClusterMap) -> BTreeMap<u64, Status> {
-    let ask = |address: &str| {
-        let answer = http::get(address, "/status", ANSWER_LIMIT).ok().filter(|answer| answer.code == 200)?;
-        Status::parse(&answer.body).ok()
-    };
+    let ask = |address: &str| Client::new(address).status().ok();
     thread::scope(|scope| {
         // All of them are asked before the first answer is waited for.
         let asked: Vec<_> = map.nodes.iter().map(|(id, node)| (*id, scope.spawn(move || ask(&node.http)))).collect();
@@ -220,6 +224,32 @@ fn render(look: &Look, advice: &Advice, newest: &Program) -> String {
         }
     }
     lines.join("\n") + "\n"
+}
+
+fn to_json(look: &Look, advice: &Advice, newest: &Program) -> Value {
+    let Look { map, found } = look;
+    let nodes = map.nodes.keys().map(|id| {
+        let node = found.get(id);
+        json!({
+            "id": id,
+            "reachable": node.is_some(),
+            "version": node.map(|node| &node.program.version),
+            "cluster_version_max": node.map(|node| node.program.knows),
+            "ready": node.is_some_and(|node| node.ready),
+            "leads": node.map(|node| &node.leads),
+            "behind": node.map(|node| &node.behind),
+        })
+    });
+    json!({
+        "cluster_version": map.level,
+        "rising_to": map.rise.as_ref().map(|rise| rise.to),
+        "target": { "version": newest.version, "cluster_version_max": newest.knows },
+        "nodes": nodes.collect::<Value>(),
+        "obstacles": advice.obstacles,
+        "restart_order": advice.outdated,
+        "interrupted_shards": advice.interrupted,
+        "can_finish": advice.outdated.is_empty() && level_for_all(map, found).is_ok_and(|level| level > map.level),
+    })
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ mod worker;
 
 /// What `GET /cluster/map` answers, and what is decided from it, for programs that steer a cluster from outside.
 pub use cluster::{
-    ClusterMap, Level, Order, Retention, Role, SLOT_COUNT, placement::MERGE_BYTES_MAX, recovery, scaling, upgrade,
+    ClusterMap, Consistency, Level, Order, Role, SLOT_COUNT, placement::MERGE_BYTES_MAX, recovery, scaling, upgrade,
 };
 pub use datadir::{create_private_dir, make_private};
 pub use error::StartError;

@@ -38,6 +38,8 @@ pub struct Health {
     pub all_round_trips: Option<Arc<Histogram>>,
     /// Trouble that was seen for a while, and since when.
     pub troubles: Vec<(Sign, Mono)>,
+    /// The version of the cluster map in its last heartbeat; `None` for this node.
+    pub map_version: Option<u64>,
 }
 
 impl Peer {
@@ -85,6 +87,7 @@ impl Liveness {
         let mine = || (self.fitness, self.fitness_since);
         Health {
             silent: self.silent_for(node, now),
+            map_version: peer.map(|peer| peer.map_version),
             reached_by: self.peers.iter().filter_map(reaches).collect(),
             fitness: peer.map_or_else(mine, |peer| (peer.fitness, peer.fitness_since)),
             vitals: if is_me { Some(Arc::new(self.vitals())) } else { peer.and_then(|peer| peer.vitals.clone()) },

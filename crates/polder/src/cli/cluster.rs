@@ -10,6 +10,9 @@ pub struct ClusterArgs {
     /// HTTP address of any node
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379", global = true, value_parser = http_address)]
     pub http: String,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
     #[command(subcommand)]
     pub command: ClusterCommand,
 }
@@ -127,6 +130,9 @@ pub struct KeyspaceArgs {
     /// HTTP address of any node
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379", global = true, value_parser = http_address)]
     pub http: String,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
     #[command(subcommand)]
     pub command: KeyspaceCommand,
 }

@@ -1,8 +1,7 @@
 //! Asks the nodes over HTTP how they are, each from a thread of its own, so that one that hangs delays nobody.
 
 use super::layout::{NodePlan, local};
-use crate::http;
-use crate::status::Status;
+use api::{Client, Status, http};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -76,10 +75,10 @@ impl Probe {
             let health = next(self.health(), answer.as_ref().map(|r| r.code));
             let reason = answer.filter(|r| r.code != 200).and_then(|r| r.body.lines().next().map(str::to_owned));
             let status = match health {
-                Health::Ready | Health::NotReady => http::get(address, "/status", ANSWER_LIMIT).ok(),
+                Health::Ready | Health::NotReady => Client::new(address).with_read_timeout(ANSWER_LIMIT).status().ok(),
                 Health::Starting | Health::Silent => None,
             };
-            let status = status.filter(|r| r.code == 200).and_then(|r| Status::parse(&r.body).ok());
+
             {
                 let mut seen = self.lock();
                 seen.health = health;

@@ -1,10 +1,10 @@
 //! The autoscaler of a development cluster: the controller of `polder scale run` in a thread of its own, with the
 //! supervisor as its actuator.
 
-use crate::admin::order;
+use crate::admin::submit;
 use crate::cli::EXIT_USAGE;
 use crate::scale::{Actuator, Controller, News};
-use server::Order;
+use api::Command;
 use server::scaling::Policy;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
@@ -17,10 +17,10 @@ const INTERVAL: Duration = Duration::from_secs(2);
 pub fn begin(address: String, policy: Policy) -> std::io::Result<Receiver<News>> {
     let (news, heard) = mpsc::channel();
     let steer = move || {
-        let wanted = Order::Scale { policy: Some(policy) };
+        let wanted = Command::SetScaling(policy.into());
         let mut said = String::new();
         // At first there is no leader yet. What is refused may be possible later, with fewer replicas.
-        while let Err(failure) = order(&address, &wanted) {
+        while let Err(failure) = submit(&address, &wanted) {
             if failure.code == EXIT_USAGE && failure.message != said {
                 said = failure.message;
                 // Without a supervisor nobody is left to hear it.

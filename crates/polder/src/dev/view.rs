@@ -3,8 +3,8 @@
 use super::child::Node;
 use super::layout::{Layout, local};
 use super::probe::{Health, Seen};
-use crate::status::Status;
 use crate::table::{align, row, span};
+use api::Status;
 use std::time::Duration;
 
 /// The first line: what is being started, and where.

@@ -1,7 +1,7 @@
 //! Who starts and stops machines: a command, a web hook, or the supervisor of a development cluster.
 
 use crate::cli::print;
-use crate::http;
+use api::http;
 use server::config::Address;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::Sender;

@@ -9,10 +9,11 @@
 use super::actuator::Wish;
 use super::lock::Lock;
 use super::meter::Meter;
-use super::{Actuator, Failure, map, order};
+use super::{Actuator, Failure, map, submit};
 use crate::cli::{EXIT_USAGE, ScaleRunArgs};
+use api::Command;
+use server::ClusterMap;
 use server::scaling::{Decision, History, decide};
-use server::{ClusterMap, Order};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -137,7 +138,7 @@ impl Controller {
             return self.see_off(&leaver, map, decision.nodes > size);
         }
         if let Some(node) = decision.remove {
-            self.order(&Order::Drain { node })?;
+            self.submit(&Command::Drain { node })?;
             let reason = decision.reason.clone();
             self.leaver = Some(Leaver { node, reason, since: map.version, is_off: false });
             return Ok(());
@@ -167,7 +168,7 @@ impl Controller {
             return Ok(());
         }
         if is_needed && !leaver.is_off {
-            self.order(&Order::Keep { node })?;
+            self.submit(&Command::Undrain { node })?;
             self.leaver = None;
             return Ok(());
         }
@@ -176,18 +177,18 @@ impl Controller {
         }
         self.actuator.act(&Wish { nodes: map.data_nodes().count() - 1, reason: &leaver.reason, remove: Some(node) })?;
         self.leaver = Some(Leaver { is_off: true, ..leaver.clone() });
-        self.order(&Order::Forget { node })?;
+        self.submit(&Command::RemoveNode { node })?;
         self.leaver = None;
         let text = format!("node {node} is gone");
         self.say(&text, &text);
         Ok(())
     }
 
-    /// Any node takes an order; one that was removed meanwhile does not answer.
-    fn order(&self, wanted: &Order) -> Result<(), String> {
+    /// Any node takes a command; one that was removed meanwhile does not answer.
+    fn submit(&self, wanted: &Command) -> Result<(), String> {
         let mut why = String::new();
         for address in self.addresses() {
-            match order(&address, wanted) {
+            match submit(&address, wanted) {
                 Ok(()) => return Ok(()),
                 // Others would say the same.
                 Err(failure) if failure.code == EXIT_USAGE => return Err(failure.message),

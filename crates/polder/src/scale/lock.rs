@@ -2,7 +2,7 @@
 //! it is gone, the lease ends and another one takes over.
 
 use crate::admin::ANSWER_LIMIT;
-use crate::http;
+use api::http;
 use serde_json::{Value, json};
 use server::ClusterMap;
 

@@ -1,8 +1,6 @@
 //! The load of each node, from repeated scrapes of its metrics.
 
-use crate::admin::{self, ANSWER_LIMIT};
-use crate::http;
-use crate::status::Status;
+use api::Client;
 use server::ClusterMap;
 use server::scaling::{Fleet, Load};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -58,8 +56,7 @@ impl Reading {
 }
 
 fn ask(address: &str) -> Option<Reading> {
-    let response = http::get(address, "/metrics", ANSWER_LIMIT).ok().filter(|r| r.code == 200)?;
-    Reading::parse(&response.body, Instant::now())
+    Reading::parse(&Client::new(address).metrics().ok()?, Instant::now())
 }
 
 /// Nodes that do not answer here, and are dead for one that does: a controller that is cut off from some replaces nobody.
@@ -69,7 +66,7 @@ fn dead(map: &ClusterMap, answers: &BTreeMap<u64, Option<Reading>>) -> BTreeSet<
         return BTreeSet::new();
     }
     let mut witnesses = map.nodes.iter().filter(|(id, _)| answered(**id));
-    let status: Status = witnesses.find_map(|(_, node)| admin::get(&node.http, "/status").ok()).unwrap_or_default();
+    let status = witnesses.find_map(|(_, node)| Client::new(&node.http).status().ok()).unwrap_or_default();
     status.nodes.iter().filter(|node| node.state == "dead" && !answered(node.id)).map(|node| node.id).collect()
 }
 

@@ -19,38 +19,40 @@ mod simulate;
 pub use actuator::{Actuator, Hook, News};
 pub use control::Controller;
 
-use crate::admin::{Failure, conclude, map, order};
-use crate::cli::{ScaleArgs, ScaleCommand, print};
-use server::Order;
+use crate::admin::{Failure, Output, conclude, map, submit};
+use crate::cli::{ScaleArgs, ScaleCommand};
+use api::Command;
+use serde_json::json;
 use server::scaling::Policy;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// Carries out a command.
+/// Runs the command.
 pub fn run(args: &ScaleArgs) -> ExitCode {
-    let done = match &args.command {
-        ScaleCommand::Policy { file, http } => policy(file.as_deref(), http),
-        ScaleCommand::Simulate { policy, out } => simulate::run(policy.as_deref(), out.as_deref()),
-        ScaleCommand::Run(args) => control::run(args),
+    let (as_json, done) = match &args.command {
+        ScaleCommand::Policy { file, http, json } => {
+            (*json, policy(file.as_deref(), http).map(|output| output.print(*json)))
+        }
+        ScaleCommand::Simulate { policy, out, json } => {
+            (*json, simulate::run(policy.as_deref(), out.as_deref(), *json))
+        }
+        ScaleCommand::Run(args) => (false, control::run(args)),
     };
-    conclude(done.map(|()| ExitCode::SUCCESS))
+    conclude(as_json, done.map(|()| ExitCode::SUCCESS))
 }
 
 /// Shows the policy of a cluster, or replaces it by that of a file.
-fn policy(file: Option<&Path>, address: &str) -> Result<(), Failure> {
+fn policy(file: Option<&Path>, address: &str) -> Result<Output, Failure> {
     if let Some(file) = file {
-        order(address, &Order::Scale { policy: Some(read_policy(file)?) })?;
-        print("done; `polder scale run` follows it\n");
-        return Ok(());
+        submit(address, &Command::SetScaling(read_policy(file)?.into()))?;
+        return Ok(Output::done("done; `polder scale run` follows it\n"));
     }
-    match map(address)?.scaling {
-        Some(policy) => {
-            let text = serde_json::to_string_pretty(&policy).map_err(|e| Failure::failed(e.to_string()))?;
-            print(&format!("{text}\n"));
-        }
-        None => print("The cluster has no scaling policy; `polder scale policy FILE` gives it one.\n"),
-    }
-    Ok(())
+    let policy = map(address)?.scaling;
+    let text = match policy {
+        Some(policy) => serde_json::to_string_pretty(&policy).map_err(|e| Failure::failed(e.to_string()))?,
+        None => "The cluster has no scaling policy; `polder scale policy FILE` gives it one.".to_owned(),
+    };
+    Ok(Output { text: text + "\n", json: json!({ "policy": policy }) })
 }
 
 /// The policy in a file.

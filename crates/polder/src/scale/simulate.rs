@@ -1,22 +1,24 @@
 //! `polder scale simulate`: a day of load against a policy, as text and as a picture.
 
 use super::day::Day;
-use super::{Failure, plot, read_policy};
-use crate::cli::print;
+use super::{Failure, Output, plot, read_policy};
+
 use crate::table::{align, row};
+use serde_json::{Value, json};
 use server::scaling::Policy;
 use std::path::Path;
 
 /// Replays the day, tells what happened, and draws it if it is told where.
-pub fn run(policy: Option<&Path>, out: Option<&Path>) -> Result<(), Failure> {
+pub fn run(policy: Option<&Path>, out: Option<&Path>, as_json: bool) -> Result<(), Failure> {
     let policy = policy.map_or_else(|| Ok(Policy::default()), read_policy)?;
     let day = Day::replay(&policy);
-    print(&render(&day));
+    let mut output = Output { text: render(&day), json: to_json(&day) };
     if let Some(out) = out {
         let shown = out.display();
         std::fs::write(out, plot::draw(&day)).map_err(|e| Failure::failed(format!("{shown}: {e}")))?;
-        print(&format!("drawn in {shown}\n"));
+        output.text += &format!("drawn in {shown}\n");
     }
+    output.print(as_json);
     Ok(())
 }
 
@@ -40,6 +42,20 @@ fn render(day: &Day) -> String {
 /// `$12.34`.
 pub fn dollars(cents: u64) -> String {
     format!("${}.{:02}", cents / 100, cents % 100)
+}
+
+fn to_json(day: &Day) -> Value {
+    let changes = day.changes.iter().map(|change| {
+        let (before, after) = change.nodes;
+        json!({ "minute": change.minute, "nodes_before": before, "nodes_after": after, "reason": change.reason })
+    });
+    json!({
+        "changes": changes.collect::<Value>(),
+        "nodes_max": day.nodes_most(),
+        "cost_cents": day.cents(),
+        "cost_without_scaling_cents": day.cents_without_scaling(),
+        "overloaded_minutes": day.minutes_overloaded(),
+    })
 }
 
 #[cfg(test)]

@@ -1,19 +1,18 @@
 //! Comparing the replicas of all shards, on demand.
 
 use crate::node::Node;
-use axum::extract::State;
-use axum::http::StatusCode;
+use api::{Error, ErrorCode};
 use bytes::Bytes;
 use cluster::Feature;
 use command::Reply;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-/// Has every shard's leader begin at once; the work goes on behind the answer. It names the shards of which nobody did.
-pub async fn begin(State(node): State<Arc<Node>>) -> (StatusCode, String) {
+/// Starts a check on every shard's leader. The error has a line for each shard whose check did not start.
+pub async fn begin(node: &Arc<Node>) -> Result<(), Error> {
     if !node.shared.table().map.level.allows(Feature::Comparing) {
-        let why = format!("replicas are compared from level {} of the cluster on\n", Feature::Comparing as u32);
-        return (StatusCode::CONFLICT, why);
+        let why = format!("replicas are compared from level {} of the cluster on", Feature::Comparing as u32);
+        return Err(Error::new(ErrorCode::UpgradeRequired, why));
     }
     let mut asked = JoinSet::new();
     for shard in node.shared.table().serving().map(|shard| shard.id) {
@@ -24,15 +23,15 @@ pub async fn begin(State(node): State<Arc<Node>>) -> (StatusCode, String) {
     while let Some(answered) = asked.join_next().await {
         match answered {
             Ok((shard, Ok(Reply::Error(why)))) => {
-                refused.push(format!("{shard}: {}\n", why.trim_start_matches("ERR ")));
+                refused.push(format!("{shard}: {}", why.trim_start_matches("ERR ")));
             }
-            Ok((shard, Err(fault))) => refused.push(format!("{shard}: {fault}\n")),
+            Ok((shard, Err(fault))) => refused.push(format!("{shard}: {fault}")),
             Ok((_, Ok(_))) | Err(_) => {}
         }
     }
     if refused.is_empty() {
-        return (StatusCode::OK, "begun\n".to_owned());
+        return Ok(());
     }
     refused.sort();
-    (StatusCode::SERVICE_UNAVAILABLE, refused.concat())
+    Err(Error::new(ErrorCode::Unavailable, refused.join("\n")))
 }

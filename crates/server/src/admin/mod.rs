@@ -1,46 +1,41 @@
-//! Health and status over HTTP.
+//! The admin port: the versioned API, probes and metrics.
 //!
 //! ```text
-//!   GET /livez    200 while the process runs
-//!   GET /readyz   200 when this node can serve, else 503 with one reason a line
-//!   GET /status   the cluster as this node sees it, JSON
-//!   GET /metrics  counters, in the text format of Prometheus
-//!   GET /cluster/map      nodes, shards and policies: `cluster::ClusterMap`, JSON
-//!   GET /cluster/plan     which replicas move, and why
-//!   POST /cluster/orders  a change of the map: `cluster::Order`, JSON
-//!   POST /cluster/tokens  makes a token that lets a new node in
-//!   POST /cluster/check   compares the replicas of all shards
-//!   GET /recovery/logs    where the logs of this node's replicas end
-//!   POST /recovery/heir   these shards go on from this node's replicas alone
-//!   POST /recovery/led    200 when this shard has a leader that a majority follows
+//!   /api/...  ─▶ v1: guard, route, read the body, JSON errors ─┐
+//!                                                              ├─▶ status, placement, commands, tokens, check, recovery
+//!   any other ─▶ guard ─▶ unversioned: errors as text ─────────┘
 //! ```
+//!
+//! The operations and their bodies are defined in crate `api`.
 
 mod check;
+mod commands;
 mod metrics;
+mod namespaces;
 mod placement;
 mod recovery;
+mod status;
 mod tokens;
+mod unversioned;
+mod v1;
 mod waiting;
 
 use crate::net::{Guard, Listener, Stream};
 
 use crate::bootstrap::Reason;
-use crate::clock;
-use crate::node::{Evidence, Node, NodeState};
-use crate::redundancy;
+use crate::node::Node;
+use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::routing::get;
 use hyper::server::conn::http1::Builder;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use serde::Serialize;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::NodeId;
 
 use tokio::sync::watch;
 
@@ -59,28 +54,20 @@ pub async fn serve(node: Arc<Node>, listener: Listener) {
     let app = Router::new()
         .route("/livez", get(|| async { "alive\n" }))
         .route("/readyz", get(ready))
-        .route("/status", get(status))
         .route("/metrics", get(metrics::page))
-        .route("/cluster/map", get(placement::map))
-        .route("/cluster/plan", get(placement::show))
-        .route("/cluster/orders", post(placement::order))
-        .route("/cluster/tokens", post(tokens::make))
-        .route("/cluster/check", post(check::begin))
-        .route("/recovery/logs", get(recovery::logs))
-        .route("/recovery/heir", post(recovery::heir))
-        .route("/recovery/led", post(recovery::led))
-        .with_state(node);
-    accept(app, guard, listener).await;
+        .merge(unversioned::routes())
+        .with_state(node.clone());
+    accept(v1::mount(app, guard, v1::Backend::Running(node)), listener).await;
 }
 
 /// Serves while a node waits for others before it takes part.
 pub async fn serve_waiting(reason: Reason, guard: Guard, listener: Listener) {
-    accept(waiting::routes(reason), guard, listener).await;
+    let app = waiting::routes(reason.clone());
+    accept(v1::mount(app, guard, v1::Backend::Waiting(reason)), listener).await;
 }
 
 /// Accepts connections until it is dropped. They end with it: whoever serves the port next has other answers.
-async fn accept(app: Router, guard: Guard, listener: Listener) {
-    let app = guard.protect(app);
+async fn accept(app: Router, listener: Listener) {
     let (_serving, served) = watch::channel(());
     listener.serve(CONNECTIONS_MAX, |stream| connection(stream, app.clone(), served.clone())).await;
 }
@@ -139,110 +126,6 @@ async fn ready(State(node): State<Arc<Node>>) -> Response {
         return "ready\n".into_response();
     }
     (StatusCode::SERVICE_UNAVAILABLE, lines(&reasons)).into_response()
-}
-
-#[derive(Serialize)]
-struct StatusBody {
-    node: u64,
-    cluster: String,
-    version: &'static str,
-    /// The level of the cluster.
-    level: u32,
-    /// The highest level that this node knows.
-    knows: u32,
-    ready: bool,
-    /// Why it is not.
-    unready: Vec<String>,
-    /// How replicas differed that were not found equal since.
-    differences: Vec<String>,
-    /// What puts data at risk, each with its remedy.
-    warnings: Vec<String>,
-    nodes: Vec<NodeBody>,
-    shards: Vec<ShardBody>,
-}
-
-#[derive(Serialize)]
-struct NodeBody {
-    id: u64,
-    role: cluster::Role,
-    redis: String,
-    redis_cluster: String,
-    http: String,
-    etcd: String,
-    peer: String,
-    zone: String,
-    region: String,
-    alive: bool,
-    state: NodeState,
-    /// Why it is in that state, if it is not simply alive.
-    evidence: Vec<Evidence>,
-    /// The address and error of the last attempt to connect to it, if that failed.
-    link_error: Option<String>,
-}
-
-#[derive(Serialize)]
-struct ShardBody {
-    id: u32,
-    namespace: String,
-    slots: [u16; 2],
-    replicas: Vec<u64>,
-    leader: Option<u64>,
-    term: u64,
-    applied: u64,
-    commit: u64,
-    hosted: bool,
-}
-
-async fn status(State(node): State<Arc<Node>>) -> Json<StatusBody> {
-    let table = node.shared.table();
-    let map = &table.map;
-    let now = clock::now();
-    let nodes = map.nodes.iter().map(|(id, n)| {
-        let evidence = node.evidence(NodeId(*id), now);
-        NodeBody {
-            id: *id,
-            role: n.role,
-            redis: n.redis.clone(),
-            redis_cluster: n.redis_cluster.clone(),
-            http: n.http.clone(),
-            etcd: n.etcd.clone(),
-            peer: n.peer.clone(),
-            zone: n.zone.clone(),
-            region: n.region.clone(),
-            alive: node.alive(NodeId(*id)),
-            state: NodeState::of(&evidence),
-            evidence,
-            link_error: node.peers.link_error(NodeId(*id)),
-        }
-    });
-    let shards = table.shards.values().filter_map(|s| {
-        let record = map.shards.get(&s.id.0).filter(|record| record.forming.is_none())?;
-        Some(ShardBody {
-            id: s.id.0,
-            namespace: map.namespaces.get(&s.namespace).map_or_else(String::new, |n| n.name.clone()),
-            slots: [record.slots.start, record.slots.end],
-            replicas: record.replicas.clone(),
-            leader: s.leader().map(|n| n.0),
-            term: s.term(),
-            applied: s.applied(),
-            commit: s.committed(),
-            hosted: s.local.is_some(),
-        })
-    });
-    let unready = reasons(&node);
-    Json(StatusBody {
-        node: node.id.0,
-        cluster: node.config.cluster.clone(),
-        version: VERSION,
-        level: map.level.0,
-        knows: node.config.knows.0,
-        ready: unready.is_empty(),
-        unready,
-        differences: node.differences().into_iter().map(|(shard, how)| format!("{shard}: {how}")).collect(),
-        warnings: redundancy::warning(map).into_iter().collect(),
-        nodes: nodes.collect(),
-        shards: shards.collect(),
-    })
 }
 
 #[cfg(test)]

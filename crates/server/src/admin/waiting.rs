@@ -17,13 +17,13 @@ struct WaitingBody {
     unready: Vec<String>,
 }
 
-/// `/livez` answers 200; every other path answers 503 with what the node waits for.
+/// `/livez` answers 200; every other path outside the API answers 503 with what the node waits for.
 pub(super) fn routes(reason: Reason) -> Router {
     let livez = get(|| async { "alive\n" });
     Router::new().route("/livez", livez).route("/status", get(status)).fallback(unavailable).with_state(reason)
 }
 
-fn reasons(reason: &Reason) -> Vec<String> {
+pub(super) fn reasons(reason: &Reason) -> Vec<String> {
     let reasons = reason.lock().clone();
     if reasons.is_empty() { vec!["the node is contacting its peers".to_owned()] } else { reasons }
 }

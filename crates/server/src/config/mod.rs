@@ -45,7 +45,7 @@ pub use error::{ConfigError, ConfigErrors, Origin};
 pub(crate) use peers::endpoints;
 pub use quantity::{QuantityError, parse_duration, parse_size};
 pub(crate) use record::{check_name, check_record};
-pub use reference::{annotated_default, markdown};
+pub use reference::{annotated_default, markdown, plain_default};
 pub use source::Sources;
 
 use cluster::placement::Rules;

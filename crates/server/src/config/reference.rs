@@ -44,6 +44,12 @@ pub fn annotated_default() -> String {
     out
 }
 
+/// Every default as TOML, without comments.
+#[must_use]
+pub fn plain_default() -> String {
+    SETTINGS.iter().map(|setting| format!("{} = {}\n", setting.key, value(setting))).collect()
+}
+
 /// The reference table of docs/configuration.md.
 #[must_use]
 pub fn markdown() -> String {

@@ -10,7 +10,7 @@ mod stream;
 
 pub(crate) use connect::connect;
 pub use connect::{ConnectError, connect_blocking};
-pub use guard::Guard;
+pub use guard::{Guard, Refusal as GuardRefusal};
 pub use listener::{BoundPort, Listener};
 pub use stream::Stream;
 

@@ -7,7 +7,7 @@ use cluster::Fitness;
 use cluster::placement::{Disk, Survey};
 use cluster::vitals::{Sign, Trouble};
 use node::{Health, LogTimes};
-use serde::{Serialize, Serializer};
+
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use stdx::{Mono, NodeId};
@@ -80,14 +80,8 @@ impl NodeState {
     }
 }
 
-impl Serialize for NodeState {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.name())
-    }
-}
-
 /// Why a node is in a state.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
 pub struct Evidence {
     /// The state that follows from it.
     pub state: NodeState,

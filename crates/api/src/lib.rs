@@ -1,0 +1,41 @@
+//! The admin API under `/api/v1/`: its operations, bodies and errors, its OpenAPI description, and a blocking client.
+//!
+//! ```text
+//!   polder ─▶ Client ─▶ http ═══▶ server::admin ─▶ Operation::route ─▶ parse_body ─▶ handler
+//!
+//!   the table of operations + the types of their bodies ─▶ openapi()
+//! ```
+//!
+//! Invariants: routing, the client and the description use one table of operations. Requests reject unknown fields. Responses
+//! may gain fields, and the client ignores those that it does not know.
+//!
+//! Doc comments on the body types become the descriptions in the OpenAPI document.
+//!
+//! Not here: serving requests (`server`), and what a command does to the cluster map (`cluster`).
+
+mod client;
+mod command;
+mod error;
+pub mod http;
+mod namespace;
+mod openapi;
+mod operation;
+mod plan;
+mod recovery;
+mod request;
+mod status;
+mod token;
+
+pub use client::{Client, ClientError, READ_TIMEOUT};
+pub use command::{Command, ScalingPolicy};
+pub use error::{Error, ErrorBody, ErrorCode};
+pub use namespace::{
+    CreateNamespace, Endpoint, Layout, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceShard, UpdateNamespace,
+};
+pub use openapi::openapi;
+pub use operation::{Operation, PREFIX};
+pub use plan::{PastStep, Plan, PlannedStep, StuckShards};
+pub use recovery::{ForceLeaders, LeaderProbe, ReplicaLog, ReplicaLogs};
+pub use request::{BODY_BYTES_MAX, parse_body};
+pub use status::{Evidence, NodeStatus, ShardStatus, Status};
+pub use token::{CreateToken, JoinToken};

@@ -1,0 +1,178 @@
+//! Namespaces.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize, de};
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+/// How long a node waits for a committed change of a namespace to take effect on all reachable nodes.
+pub const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How a namespace lays out its keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Layout {
+    /// One shard, for Redis clients. Transactions and scripts may use any keys.
+    Single,
+    /// 16,384 slots over several shards, for Redis Cluster clients.
+    Sharded,
+    /// One shard, for etcd clients.
+    Coordination,
+    /// The cluster's own records. No such namespace can be created.
+    System,
+}
+
+impl From<cluster::Layout> for Layout {
+    fn from(layout: cluster::Layout) -> Layout {
+        match layout {
+            cluster::Layout::Colocated => Layout::Single,
+            cluster::Layout::Sharded => Layout::Sharded,
+            cluster::Layout::Coordination => Layout::Coordination,
+            cluster::Layout::System => Layout::System,
+        }
+    }
+}
+
+impl From<Layout> for cluster::Layout {
+    fn from(layout: Layout) -> cluster::Layout {
+        match layout {
+            Layout::Single => cluster::Layout::Colocated,
+            Layout::Sharded => cluster::Layout::Sharded,
+            Layout::Coordination => cluster::Layout::Coordination,
+            Layout::System => cluster::Layout::System,
+        }
+    }
+}
+
+impl fmt::Display for Layout {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(cluster::Layout::from(*self).name())
+    }
+}
+
+impl FromStr for Layout {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Layout, String> {
+        let mut layouts = [Layout::Single, Layout::Sharded, Layout::Coordination, Layout::System].into_iter();
+        let found = layouts.find(|layout| layout.to_string() == text);
+        found.ok_or_else(|| format!("{text:?} is not a layout: write single, sharded or coordination"))
+    }
+}
+
+/// The derived implementation would also accept `{"single": null}`.
+impl<'de> Deserialize<'de> for Layout {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Layout, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
+    }
+}
+
+/// A namespace to create.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateNamespace {
+    /// Its name.
+    #[schemars(regex(pattern = "^[a-z0-9_-]{1,63}$"))]
+    pub name: String,
+    /// Its layout.
+    pub layout: Layout,
+    /// The number of shards, for the sharded layout. The default is 16.
+    #[serde(default)]
+    #[schemars(range(min = 1, max = cluster::SHARDS_MAX))]
+    pub shards: Option<u16>,
+    /// Replicas of each shard. The default is that of namespace `default`.
+    #[serde(default)]
+    #[schemars(range(min = 1, max = cluster::REPLICAS_MAX))]
+    pub replicas: Option<u8>,
+    /// The regions that may hold replicas. Empty means any.
+    #[serde(default)]
+    pub regions: Vec<String>,
+    /// The default level of reads: `linearizable`, `session`, `bounded:MS` or `eventual`.
+    #[serde(default)]
+    pub consistency: Option<String>,
+    /// A port of its own. Nodes that share a host take consecutive ports. 0 means none.
+    #[serde(default)]
+    pub port: Option<u16>,
+}
+
+/// Changes of a namespace. Absent fields keep their values.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UpdateNamespace {
+    /// Replicas of each shard.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = cluster::REPLICAS_MAX))]
+    pub replicas: Option<u8>,
+    /// The regions that may hold replicas. Empty or null means any.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "null_clears")]
+    pub regions: Option<Vec<String>>,
+    /// The default level of reads: `linearizable`, `session`, `bounded:MS` or `eventual`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consistency: Option<String>,
+    /// A port of its own. 0 or null removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "null_clears")]
+    pub port: Option<u16>,
+}
+
+fn null_clears<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    Ok(Some(Option::deserialize(deserializer)?.unwrap_or_default()))
+}
+
+/// A namespace, as the answering node sees it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Namespace {
+    /// Its name.
+    pub name: String,
+    /// Its layout.
+    pub layout: Layout,
+    /// Whether every cluster has it. Such a namespace cannot be deleted.
+    pub built_in: bool,
+    /// Whether each of its shards has elected its first leader.
+    pub ready: bool,
+    /// The replication factor.
+    pub replicas: u8,
+    /// The regions that may hold replicas. Empty means any.
+    pub regions: Vec<String>,
+    /// The default level of reads.
+    pub consistency: String,
+    /// Its own port, on the first node of each host.
+    pub port: Option<u16>,
+    /// Its shards, in slot order.
+    pub shards: Vec<NamespaceShard>,
+    /// Where clients reach it.
+    pub endpoints: Vec<Endpoint>,
+}
+
+/// A shard of a namespace.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NamespaceShard {
+    /// Its number.
+    pub id: u32,
+    /// Its first and last slot.
+    pub slots: [u16; 2],
+    /// The nodes that are to hold its replicas.
+    pub replicas: Vec<u64>,
+    /// The leading node, if one is known.
+    pub leader: Option<u64>,
+}
+
+/// Where one node serves a namespace.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Endpoint {
+    /// The node.
+    pub node: u64,
+    /// The `host:port` at which clients log in as `NAMESPACE/USER`.
+    pub shared_address: String,
+    /// The `host:port` of the namespace's own port, if it has one.
+    pub own_address: Option<String>,
+}
+
+/// All namespaces.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NamespaceList {
+    /// The namespaces, oldest first.
+    pub namespaces: Vec<Namespace>,
+}

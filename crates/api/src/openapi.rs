@@ -1,0 +1,100 @@
+//! The OpenAPI 3.1 description, generated from the table of operations and the types of their bodies.
+
+use crate::ErrorBody;
+use crate::operation::{Body, NAME, OPERATIONS, PREFIX, Spec};
+use schemars::SchemaGenerator;
+use schemars::generate::SchemaSettings;
+use serde_json::{Value, json};
+
+/// Any request can meet the Host and Origin guard, or a node that is waiting for its peers.
+const COMMON_ERRORS: &[u16] = &[403, 503];
+const BODY_ERRORS: &[u16] = &[400, 408, 413, 415];
+
+/// The description.
+#[must_use]
+pub fn openapi() -> Value {
+    let settings =
+        SchemaSettings::draft2020_12().with(|settings| settings.definitions_path = "/components/schemas".into());
+    // A field with a default is optional in a request, and always present in a response.
+    let mut requests = settings.clone().for_deserialize().into_generator();
+    let mut responses = settings.for_serialize().into_generator();
+    let mut paths = json!({});
+    for spec in OPERATIONS {
+        paths[format!("{PREFIX}{}", spec.path)][spec.method.to_lowercase()] =
+            operation(spec, &mut requests, &mut responses);
+    }
+    let mut schemas = responses.take_definitions(true);
+    schemas.extend(requests.take_definitions(true));
+    json!({
+        "openapi": "3.1.0",
+        "info": { "title": "Polder admin API", "version": env!("CARGO_PKG_VERSION") },
+        "paths": paths,
+        "components": { "schemas": schemas },
+    })
+}
+
+fn operation(spec: &Spec, requests: &mut SchemaGenerator, responses: &mut SchemaGenerator) -> Value {
+    let mut described = json!({ "operationId": format!("{:?}", spec.operation), "summary": spec.summary });
+    if spec.path.ends_with(NAME) {
+        let schema = json!({ "type": "string", "minLength": 1 });
+        described["parameters"] = json!([{ "name": "name", "in": "path", "required": true, "schema": schema }]);
+    }
+    if let Some(schema) = spec.request {
+        described["requestBody"] = json!({ "required": true, "content": json_content(schema(requests).into()) });
+    }
+    let mut success = json!({ "description": "Success." });
+    match spec.response {
+        Body::Empty => {}
+        Body::Json(schema) => success["content"] = json_content(schema(responses).into()),
+        Body::Object => success["content"] = json_content(json!({ "type": "object" })),
+        Body::Text => success["content"] = json!({ "text/plain": { "schema": { "type": "string" } } }),
+    }
+    described["responses"][spec.status.to_string()] = success;
+    let content = json_content(responses.subschema_for::<ErrorBody>().into());
+    let body_errors = if spec.request.is_some() { BODY_ERRORS } else { &[] };
+    for status in [COMMON_ERRORS, body_errors, spec.errors].concat() {
+        described["responses"][status.to_string()] =
+            json!({ "description": "Failure: see `error.code`.", "content": content });
+    }
+    described
+}
+
+fn json_content(schema: Value) -> Value {
+    json!({ "application/json": { "schema": schema } })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_reference_resolves() {
+        let description = openapi();
+        let text = description.to_string();
+        let references: Vec<_> =
+            text.split(r##""$ref":"#"##).skip(1).map(|rest| rest.split('"').next().unwrap()).collect();
+        assert!(references.len() > OPERATIONS.len());
+        for pointer in references {
+            assert!(description.pointer(pointer).is_some(), "{pointer}");
+        }
+    }
+
+    #[test]
+    fn the_manual_lists_every_operation_and_error_code() {
+        let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/admin-api.md")).unwrap();
+        for spec in OPERATIONS {
+            assert!(
+                manual.contains(&format!("| `{} {}` | {} |", spec.method, spec.path, spec.status)),
+                "{}",
+                spec.path
+            );
+        }
+        for variant in openapi()["components"]["schemas"]["ErrorCode"]["oneOf"].as_array().unwrap() {
+            let name = variant["const"].as_str().unwrap();
+            let error = crate::Error::new(serde_json::from_value(name.into()).unwrap(), "");
+            let row =
+                format!("| {} | `{name}` | {} |", error.code.status(), if error.retryable { "yes" } else { "no" });
+            assert!(manual.contains(&row), "{row}");
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! The table of operations, and routing by it.
+
+use crate::{Error, ErrorCode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use schemars::{Schema, SchemaGenerator};
+
+/// The start of every path of this version of the API.
+pub const PREFIX: &str = "/api/v1";
+
+/// The only path parameter. It is always the last segment.
+pub(crate) const NAME: &str = "{name}";
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
+
+/// An operation of the API.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Operation {
+    /// `GET /openapi.json`
+    Describe,
+    /// `GET /live`
+    Live,
+    /// `GET /ready`
+    Ready,
+    /// `GET /status`
+    GetStatus,
+    /// `GET /metrics`
+    GetMetrics,
+    /// `GET /namespaces`
+    ListNamespaces,
+    /// `POST /namespaces`
+    CreateNamespace,
+    /// `GET /namespaces/{name}`
+    GetNamespace,
+    /// `PATCH /namespaces/{name}`
+    UpdateNamespace,
+    /// `DELETE /namespaces/{name}`
+    DeleteNamespace,
+    /// `GET /cluster/map`
+    GetMap,
+    /// `GET /cluster/plan`
+    GetPlan,
+    /// `POST /cluster/commands`
+    RunCommand,
+    /// `POST /cluster/tokens`
+    CreateToken,
+    /// `POST /cluster/check`
+    StartCheck,
+    /// `GET /recovery/logs`
+    GetLogs,
+    /// `POST /recovery/force-leaders`
+    ForceLeaders,
+    /// `POST /recovery/probe-leader`
+    ProbeLeader,
+}
+
+pub(crate) const OPERATIONS: &[Spec] = &[
+    Spec::new(Operation::Describe, "GET", "/openapi.json", 200).summary("This description.").response(Body::Object),
+    Spec::new(Operation::Live, "GET", "/live", 204).summary("Succeeds while the process runs."),
+    Spec::new(Operation::Ready, "GET", "/ready", 204).summary("Succeeds if this node can serve."),
+    Spec::new(Operation::GetStatus, "GET", "/status", 200)
+        .summary("The cluster as this node sees it.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Status>)),
+    Spec::new(Operation::GetMetrics, "GET", "/metrics", 200)
+        .summary("This node's metrics, for Prometheus.")
+        .response(Body::Text),
+    Spec::new(Operation::ListNamespaces, "GET", "/namespaces", 200)
+        .summary("Lists the namespaces.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::NamespaceList>)),
+    Spec::new(Operation::CreateNamespace, "POST", "/namespaces", 201)
+        .summary("Creates a namespace, and answers when every reachable node serves it.")
+        .request(SchemaGenerator::subschema_for::<crate::CreateNamespace>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Namespace>))
+        .errors(&[409]),
+    Spec::new(Operation::GetNamespace, "GET", "/namespaces/{name}", 200)
+        .summary("Describes a namespace.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Namespace>))
+        .errors(&[404]),
+    Spec::new(Operation::UpdateNamespace, "PATCH", "/namespaces/{name}", 200)
+        .summary("Changes a namespace, and answers when every reachable node has the change.")
+        .request(SchemaGenerator::subschema_for::<crate::UpdateNamespace>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Namespace>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::DeleteNamespace, "DELETE", "/namespaces/{name}", 204)
+        .summary("Deletes a namespace with its data, and answers when every reachable node has the change.")
+        .errors(&[404, 409]),
+    Spec::new(Operation::GetMap, "GET", "/cluster/map", 200)
+        .summary("This node's copy of the cluster map, in its stored format.")
+        .response(Body::Object),
+    Spec::new(Operation::GetPlan, "GET", "/cluster/plan", 200)
+        .summary("Which replicas move, and why.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Plan>)),
+    Spec::new(Operation::RunCommand, "POST", "/cluster/commands", 204)
+        .summary("Commits a change of the cluster map. Moves that follow from it continue in the background.")
+        .request(SchemaGenerator::subschema_for::<crate::Command>)
+        .errors(&[404, 409]),
+    Spec::new(Operation::CreateToken, "POST", "/cluster/tokens", 201)
+        .summary("Creates a join token.")
+        .request(SchemaGenerator::subschema_for::<crate::CreateToken>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::JoinToken>))
+        .errors(&[404, 409, 500]),
+    Spec::new(Operation::StartCheck, "POST", "/cluster/check", 202)
+        .summary("Starts comparing the replicas of every shard.")
+        .errors(&[409]),
+    Spec::new(Operation::GetLogs, "GET", "/recovery/logs", 200)
+        .summary("Where the logs of this node's replicas end.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::ReplicaLogs>)),
+    Spec::new(Operation::ForceLeaders, "POST", "/recovery/force-leaders", 202)
+        .summary("Makes this node's replicas the only voters of leaderless shards. Acknowledged writes may be lost.")
+        .request(SchemaGenerator::subschema_for::<crate::ForceLeaders>)
+        .errors(&[404]),
+    Spec::new(Operation::ProbeLeader, "POST", "/recovery/probe-leader", 204)
+        .summary("Succeeds if a shard has a leader that a majority follows.")
+        .request(SchemaGenerator::subschema_for::<crate::LeaderProbe>)
+        .errors(&[404]),
+];
+
+impl Operation {
+    /// Finds the operation of a request, and the decoded name in its path, which is empty if it takes none.
+    ///
+    /// # Errors
+    /// `UnknownRoute` or `MethodNotAllowed`.
+    pub fn route(method: &str, path: &str) -> Result<(Operation, String), Error> {
+        let wanted = if method == "HEAD" { "GET" } else { method };
+        let mut candidates = OPERATIONS.iter().filter(|spec| spec.method == wanted);
+        if let Some((operation, name)) = candidates.find_map(|spec| Some((spec.operation, spec.name_in(path)?))) {
+            return Ok((operation, percent_decode_str(name).decode_utf8_lossy().into_owned()));
+        }
+        Err(match Operation::allowed_methods(path).as_str() {
+            "" => Error::new(ErrorCode::UnknownRoute, format!("there is no path {path:?}; see {PREFIX}/openapi.json")),
+            allowed => Error::new(ErrorCode::MethodNotAllowed, format!("{path:?} takes {allowed}, not {method}")),
+        })
+    }
+
+    /// The methods of a path, as in the `Allow` header.
+    #[must_use]
+    pub fn allowed_methods(path: &str) -> String {
+        let matching = OPERATIONS.iter().filter(|spec| spec.name_in(path).is_some());
+        matching.map(|spec| spec.method).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Whether a request needs a JSON body.
+    #[must_use]
+    pub fn takes_body(self) -> bool {
+        self.spec().request.is_some()
+    }
+
+    /// The HTTP status of success.
+    #[must_use]
+    pub fn success_status(self) -> u16 {
+        self.spec().status
+    }
+
+    pub(crate) fn spec(self) -> &'static Spec {
+        OPERATIONS.iter().find(|spec| spec.operation == self).expect("every operation has a row")
+    }
+}
+
+type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
+
+/// The body of a successful response.
+#[derive(Clone, Copy)]
+pub(crate) enum Body {
+    Empty,
+    Json(SchemaOf),
+    /// A JSON object whose format is defined elsewhere.
+    Object,
+    Text,
+}
+
+/// A row of the table.
+pub(crate) struct Spec {
+    pub operation: Operation,
+    pub method: &'static str,
+    /// Without the prefix.
+    pub path: &'static str,
+    pub status: u16,
+    pub summary: &'static str,
+    pub request: Option<SchemaOf>,
+    pub response: Body,
+    /// Error statuses besides those that any request, or any request with a body, can get.
+    pub errors: &'static [u16],
+}
+
+impl Spec {
+    const fn new(operation: Operation, method: &'static str, path: &'static str, status: u16) -> Spec {
+        Spec { operation, method, path, status, summary: "", request: None, response: Body::Empty, errors: &[] }
+    }
+
+    const fn summary(self, summary: &'static str) -> Spec {
+        Spec { summary, ..self }
+    }
+
+    const fn request(self, schema: SchemaOf) -> Spec {
+        Spec { request: Some(schema), ..self }
+    }
+
+    const fn response(self, response: Body) -> Spec {
+        Spec { response, ..self }
+    }
+
+    const fn errors(self, errors: &'static [u16]) -> Spec {
+        Spec { errors, ..self }
+    }
+
+    /// The full path of a request.
+    pub fn path_with(&self, name: &str) -> String {
+        PREFIX.to_owned() + &self.path.replace(NAME, &utf8_percent_encode(name, RESERVED).to_string())
+    }
+
+    /// The encoded name in `path`, if that is this row's path.
+    fn name_in<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let path = path.strip_prefix(PREFIX)?;
+        match self.path.strip_suffix(NAME) {
+            Some(parent) => path.strip_prefix(parent).filter(|name| !name.contains('/')),
+            None => (path == self.path).then_some(""),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_path_that_the_client_builds_is_routed_back() {
+        for spec in OPERATIONS {
+            let name = if spec.path.ends_with(NAME) { "a/b ?#%\né" } else { "" };
+            assert_eq!(Operation::route(spec.method, &spec.path_with(name)), Ok((spec.operation, name.to_owned())));
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The placement plan.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Which replicas move, which would move next, and why.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Plan {
+    /// What puts data at risk, each with its remedy.
+    pub warnings: Vec<String>,
+    /// Whether placement is paused.
+    pub paused: bool,
+    /// Shards that have lost their majority.
+    pub stuck: Vec<StuckShards>,
+    /// Unreachable nodes, with the number of replicas placed on each.
+    pub silent: BTreeMap<u64, usize>,
+    /// Nodes that get no replicas because their disk is full.
+    pub full: Vec<u64>,
+    /// Nodes that get no replicas because their disk has stalled.
+    pub stalled: Vec<u64>,
+    /// Nodes being drained, with the number of replicas that each may still hold.
+    pub draining: BTreeMap<u64, usize>,
+    /// Moving shards, with their target nodes.
+    pub moving: BTreeMap<u32, Vec<u64>>,
+    /// Splitting shards, with the first slot of the new shard.
+    pub splitting: BTreeMap<u32, u16>,
+    /// Merging shards, with the shard that takes their slots.
+    pub merging: BTreeMap<u32, u32>,
+    /// As `shortage`, within the regions of each namespace.
+    pub regional_shortages: BTreeMap<String, (usize, usize)>,
+    /// The numbers of usable and of needed nodes, if there are too few.
+    pub shortage: Option<(usize, usize)>,
+    /// The next steps.
+    pub next: Vec<PlannedStep>,
+    /// If there are none: the steps that would follow once placement runs and all moves are done.
+    pub later: Vec<PlannedStep>,
+    /// The latest steps taken, oldest first.
+    pub decided: Vec<PastStep>,
+}
+
+/// Shards that have lost their majority for the same reason.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct StuckShards {
+    /// The shards.
+    pub shards: Vec<u32>,
+    /// The unreachable nodes that hold their replicas.
+    pub missing: Vec<u64>,
+    /// How many of those must return.
+    pub needed: usize,
+}
+
+/// A step that placement would take.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PlannedStep {
+    /// The change in the form that nodes exchange, which may differ between releases.
+    pub order: serde_json::Value,
+    /// What changes and why, for people.
+    pub reason: String,
+}
+
+/// A step that placement took.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PastStep {
+    /// When.
+    pub seconds_ago: u64,
+    /// What changed and why, for people.
+    pub reason: String,
+}

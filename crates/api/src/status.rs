@@ -1,0 +1,165 @@
+//! The cluster as one node sees it. Fields that a node of another release does not send have their defaults.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The cluster as the answering node sees it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Status {
+    /// The answering node.
+    pub node: u64,
+    /// The name of the cluster.
+    pub cluster: String,
+    /// The node's version of Polder.
+    pub version: String,
+    /// The cluster version.
+    pub level: u32,
+    /// The highest cluster version that the node supports.
+    pub knows: u32,
+    /// Whether the node is waiting for its peers. Only the unversioned `/status` reports this.
+    #[serde(skip_serializing)]
+    pub waiting: bool,
+    /// Whether the node can serve.
+    pub ready: bool,
+    /// Why it cannot.
+    pub unready: Vec<String>,
+    /// How replicas differed when they were last compared.
+    pub differences: Vec<String>,
+    /// What puts data at risk, each with its remedy.
+    pub warnings: Vec<String>,
+    /// The nodes.
+    pub nodes: Vec<NodeStatus>,
+    /// The shards.
+    pub shards: Vec<ShardStatus>,
+}
+
+/// A node, as the answering node sees it. Addresses are `host:port`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct NodeStatus {
+    /// Its number.
+    pub id: u64,
+    /// `all`, `gateway`, `storage` or `control`.
+    pub role: String,
+    /// Its Redis address.
+    pub redis: String,
+    /// Its Redis Cluster address.
+    pub redis_cluster: String,
+    /// Its admin address.
+    pub http: String,
+    /// Its etcd address.
+    pub etcd: String,
+    /// Its address for other nodes.
+    pub peer: String,
+    /// Its zone, or empty.
+    pub zone: String,
+    /// Its region, or empty.
+    pub region: String,
+    /// Whether its heartbeats arrive.
+    pub alive: Option<bool>,
+    /// `alive`, `draining`, `slow`, `cut off`, `full`, `suspect` or `dead`.
+    pub state: String,
+    /// Why it is in a state other than `alive`.
+    pub evidence: Vec<Evidence>,
+    /// The address and error of the last attempt to connect to it, if that failed.
+    pub link_error: Option<String>,
+}
+
+/// One observation of what is wrong with a node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Evidence {
+    /// The state that follows from it.
+    pub state: String,
+    /// The observation, for people.
+    pub why: String,
+    /// The measured value, if there is one.
+    pub value: Option<f64>,
+    /// The value at which the state begins.
+    pub bound: Option<f64>,
+    /// The unit of both.
+    pub unit: String,
+    /// The nodes that report it. Empty if it comes from the cluster map.
+    pub by: Vec<u64>,
+    /// How long it has lasted, if that is known.
+    pub seconds: Option<u64>,
+}
+
+/// A shard, as the answering node sees it. Indexes are those of that node's replica.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ShardStatus {
+    /// Its number.
+    pub id: u32,
+    /// Its namespace.
+    pub namespace: String,
+    /// Its first and last slot.
+    pub slots: [u16; 2],
+    /// The nodes that are to hold its replicas.
+    pub replicas: Vec<u64>,
+    /// The leading node, if one is known.
+    pub leader: Option<u64>,
+    /// The Raft term.
+    pub term: u64,
+    /// The applied index.
+    pub applied: u64,
+    /// The commit index.
+    pub commit: u64,
+    /// Whether the answering node holds a replica.
+    pub hosted: Option<bool>,
+}
+
+impl ShardStatus {
+    /// The leading node, if one is known.
+    pub fn leader(&self) -> Option<u64> {
+        self.leader.filter(|id| *id != 0)
+    }
+}
+
+impl Status {
+    /// Parses the body of a response.
+    ///
+    /// # Errors
+    /// It is not a status.
+    pub fn parse(body: &str) -> Result<Status, serde_json::Error> {
+        serde_json::from_str(body)
+    }
+
+    /// Counts the shards known to have no leader. A node may not know the leader of a shard that it does not host.
+    pub fn leaderless(&self) -> usize {
+        self.shards.iter().filter(|s| s.leader().is_none() && s.hosted != Some(false)).count()
+    }
+
+    /// Merges the views of several nodes, taking each shard from the view with the highest term.
+    pub fn merge(views: impl IntoIterator<Item = Status>) -> Option<Status> {
+        let rank = |s: &ShardStatus| (s.term, s.leader().is_some(), s.commit);
+        views.into_iter().reduce(|mut merged, view| {
+            for shard in view.shards {
+                match merged.shards.iter_mut().find(|s| s.id == shard.id) {
+                    Some(known) if rank(known) < rank(&shard) => *known = shard,
+                    Some(_) => (),
+                    None => merged.shards.push(shard),
+                }
+            }
+            merged
+        })
+    }
+
+    /// What `node` leads: `default, system, 6 of cluster`.
+    pub fn led_by(&self, node: u64) -> String {
+        let mut led: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+        for shard in &self.shards {
+            let (mine, all) = led.entry(&shard.namespace).or_default();
+            *mine += usize::from(shard.leader() == Some(node));
+            *all += 1;
+        }
+        let named: Vec<_> = led
+            .iter()
+            .filter(|(_, (mine, _))| *mine > 0)
+            .map(|(name, (mine, all))| if *all == 1 { (*name).to_owned() } else { format!("{mine} of {name}") })
+            .collect();
+        if named.is_empty() { "-".to_owned() } else { named.join(", ") }
+    }
+}

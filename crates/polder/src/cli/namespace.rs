@@ -1,0 +1,146 @@
+//! The command line of `polder namespace`.
+
+use super::values::http_address;
+use api::Layout;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::{ArgGroup, Args, Subcommand};
+use server::Consistency;
+use std::ffi::OsString;
+
+#[derive(Args, Debug)]
+pub struct NamespaceArgs {
+    /// HTTP address of any node
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379", global = true, value_parser = http_address)]
+    pub http: String,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
+    #[command(subcommand)]
+    pub command: NamespaceCommand,
+}
+
+#[derive(Subcommand, Debug)]
+pub enum NamespaceCommand {
+    /// Create a namespace, and wait until every reachable node serves it
+    Create {
+        /// Lower-case letters, digits, - and _
+        name: String,
+        /// How it lays out its keys; this cannot be changed later
+        #[arg(long, value_parser = layout(), ignore_case = true)]
+        layout: Layout,
+        /// Number of shards, for the sharded layout [default: 16]
+        #[arg(long, value_name = "N")]
+        shards: Option<u16>,
+        #[command(flatten)]
+        settings: SettingsArgs,
+    },
+    /// List all namespaces
+    List,
+    /// Show a namespace's settings and shards, and how to connect to it
+    Show {
+        /// The namespace
+        name: String,
+    },
+    /// Change a namespace; settings that are not named stay as they are
+    #[command(group = ArgGroup::new("change").required(true).multiple(true).args(["replicas", "regions", "anywhere", "consistency", "port"]))]
+    Set {
+        /// The namespace
+        name: String,
+        #[command(flatten)]
+        settings: SettingsArgs,
+        /// Allow replicas in any region again
+        #[arg(long, conflicts_with = "regions")]
+        anywhere: bool,
+    },
+    /// Delete a namespace with everything in it
+    Delete {
+        /// The namespace
+        name: String,
+        /// Its data cannot be brought back
+        #[arg(long, required = true)]
+        accept_data_loss: bool,
+    },
+}
+
+#[derive(Args, Debug)]
+pub struct SettingsArgs {
+    /// Replicas of each shard; a new namespace has as many as `default`
+    #[arg(long, value_name = "N")]
+    pub replicas: Option<u8>,
+    /// Keep replicas on the nodes of this region (may be repeated)
+    #[arg(long = "region", value_name = "REGION", value_delimiter = ',')]
+    pub regions: Vec<String>,
+    /// Default level of reads: linearizable, session, bounded MS or eventual
+    #[arg(long, value_name = "LEVEL", value_parser = consistency)]
+    pub consistency: Option<String>,
+    /// A port that serves only this namespace, or `none`; nodes that share a host take consecutive ports
+    #[arg(long, value_name = "PORT", value_parser = port)]
+    pub port: Option<u16>,
+}
+
+fn layout() -> impl TypedValueParser<Value = Layout> {
+    let layouts = [
+        PossibleValue::new("single").help("One shard, for Redis clients"),
+        PossibleValue::new("sharded").help("Several shards, for Redis Cluster clients"),
+        PossibleValue::new("coordination").help("One shard, for etcd clients"),
+    ];
+    PossibleValuesParser::new(layouts).try_map(|name| name.to_lowercase().parse::<Layout>())
+}
+
+fn consistency(text: &str) -> Result<String, String> {
+    text.parse::<Consistency>().map(|level| level.to_string()).map_err(|why| why.to_string())
+}
+
+fn port(text: &str) -> Result<u16, &'static str> {
+    if text.eq_ignore_ascii_case("none") {
+        Ok(0)
+    } else {
+        text.parse().map_err(|_| "write a port from 1 to 65535, or none")
+    }
+}
+
+/// Turns `--consistency bounded 500` into `--consistency bounded:500`. A flag that takes one or two values would swallow the name in
+/// `--consistency eventual NAME`.
+pub fn join_consistency_bound(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let mut joined: Vec<OsString> = Vec::new();
+    for argument in arguments {
+        let follows_bounded = match joined.as_slice() {
+            [.., flag, level] if flag == "--consistency" => level.eq_ignore_ascii_case("bounded"),
+            [.., flag] => flag.eq_ignore_ascii_case("--consistency=bounded"),
+            [] => false,
+        };
+        match joined.last_mut() {
+            Some(level) if follows_bounded && argument.as_encoded_bytes().first().is_some_and(u8::is_ascii_digit) => {
+                level.push(":");
+                level.push(argument);
+            }
+            _ => joined.push(argument),
+        }
+    }
+    joined
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::{Cli, Command};
+    use clap::Parser;
+
+    #[test]
+    fn a_bound_may_be_a_word_of_its_own() {
+        for (line, level) in [
+            ("shop --consistency bounded 500", "bounded:500"),
+            ("--consistency BOUNDED 2s shop", "bounded:2000"),
+            ("--consistency=bounded 500 shop", "bounded:500"),
+            ("--consistency eventual shop", "eventual"),
+        ] {
+            let words = ["polder", "namespace", "set"].into_iter().chain(line.split(' ')).map(OsString::from);
+            let Some(Command::Namespace(args)) = Cli::try_parse_from(join_consistency_bound(words)).unwrap().command
+            else {
+                panic!("{line}")
+            };
+            let NamespaceCommand::Set { name, settings, .. } = args.command else { panic!("{line}") };
+            assert_eq!((name.as_str(), settings.consistency.as_deref()), ("shop", Some(level)));
+        }
+    }
+}

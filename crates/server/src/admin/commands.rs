@@ -1,0 +1,126 @@
+//! Submits admin commands to the leader of the system shard, and gives its refusals an error code.
+
+use crate::clock;
+use crate::config::{check_name, check_record};
+use crate::node::{Node, Ordered, ordered};
+use api::{Error, ErrorCode};
+use bytes::Bytes;
+use cluster::{Feature, Order, Refusal};
+use command::{Fault, Reply};
+use node::MIDDLE;
+use std::time::Duration;
+use stdx::{NodeId, ShardId};
+use tokio::time::{Instant, sleep};
+
+/// How far this node's cluster map is expected to lag behind the leader's: several heartbeats.
+pub const MAP_LAG_MAX: Duration = Duration::from_secs(1);
+/// How long the nodes of a new cluster may take to register. Each tries once a second.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Validates and commits a command.
+pub async fn run(node: &Node, order: &Order) -> Result<(), Error> {
+    check_names(order).map_err(|why| Error::new(ErrorCode::InvalidArgument, why))?;
+    if let Some(refusal) = local_refusal(node, order).filter(is_independent_of_map) {
+        return Err((&refusal).into());
+    }
+    await_registration(node, order).await;
+    let mut order = order.clone();
+    match submit(node, &mut order).await.map_err(unavailable)? {
+        Ok(()) => Ok(()),
+        Err(refused) => Err(classify(node, &order, refused.why).await),
+    }
+}
+
+/// A shard can be added only once every node has registered its engine in the cluster map. A new cluster is ready a moment earlier.
+pub async fn await_registration(node: &Node, order: &Order) {
+    if matches!(order, Order::CreateNamespace { .. } | Order::CreateKeyspace { .. } | Order::Split { .. }) {
+        let are_registered = || {
+            let map = node.shared.table().map.clone();
+            map.stateful_nodes().all(|id| map.nodes[&id].engine != 0 || !node.alive(NodeId(id))).then_some(())
+        };
+        poll(REGISTRATION_TIMEOUT, are_registered).await;
+    }
+}
+
+/// Sends a command to the leader. A split without a slot first gets the one that halves the shard.
+pub async fn submit(node: &Node, order: &mut Order) -> Ordered {
+    if let Order::Split { shard, at: at @ None } = order {
+        let map = node.shared.table().map.clone();
+        // Otherwise the leader refuses the split, and says why.
+        if map.level.allows(Feature::Splits) && map.shards.contains_key(shard) {
+            match node.ask_leader(ShardId(*shard), Bytes::from_static(MIDDLE)).await {
+                Ok(Reply::Integer(middle)) => *at = u16::try_from(middle).ok(),
+                answer => return ordered(answer),
+            }
+        }
+    }
+    node.order(order).await
+}
+
+/// Checks the names that a command would put into the cluster map. The leader does not: it must go on admitting members whose
+/// records an earlier release accepted.
+pub fn check_names(order: &Order) -> Result<(), String> {
+    let regions = match order {
+        Order::Admit { record, .. } | Order::Join { record, .. } => return check_record(record),
+        Order::Reside { regions, .. } => Some(regions),
+        Order::CreateNamespace { settings, .. } | Order::SetNamespace { settings, .. } => settings.regions.as_ref(),
+        _ => None,
+    };
+    regions.into_iter().flatten().try_for_each(|region| check_name("regions", region))
+}
+
+fn local_refusal(node: &Node, order: &Order) -> Option<Refusal> {
+    node.shared.table().map.after_at(order, clock::wall()).err()
+}
+
+/// Whether the leader would refuse the command too, whatever its map holds. Such a refusal needs no leader.
+fn is_independent_of_map(refusal: &Refusal) -> bool {
+    use Refusal::{
+        BuiltIn, DefaultKeyspace, KeyspaceName, NamespaceName, NotDistinct, Replicas, ShardCount, SystemLayout,
+    };
+    matches!(
+        refusal,
+        NamespaceName(_)
+            | KeyspaceName(_)
+            | SystemLayout
+            | ShardCount(_)
+            | Replicas(_)
+            | NotDistinct
+            | BuiltIn(_)
+            | DefaultKeyspace
+    )
+}
+
+/// A leader's refusal arrives as text. Its code is that of the refusal with the same text from this node's map, which may first
+/// have to catch up.
+pub async fn classify(node: &Node, order: &Order, why: String) -> Error {
+    let mut evaluated = None;
+    let same_refusal = || {
+        let version = Some(node.shared.table().map.version);
+        let is_new = std::mem::replace(&mut evaluated, version) != version;
+        is_new.then(|| local_refusal(node, order)).flatten().filter(|refusal| refusal.to_string() == why)
+    };
+    match poll(MAP_LAG_MAX, same_refusal).await {
+        Some(refusal) => (&refusal).into(),
+        None => Error::new(ErrorCode::Conflict, why),
+    }
+}
+
+/// The error for a request that no leader answered.
+pub fn unavailable(fault: Fault) -> Error {
+    let code = if fault == Fault::OutcomeUnknown { ErrorCode::OutcomeUnknown } else { ErrorCode::Unavailable };
+    Error::new(code, fault.to_string())
+}
+
+/// Polls until `probe` finds something, or `timeout` has passed.
+pub async fn poll<T>(timeout: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<T> {
+    let deadline = Instant::now() + timeout;
+    loop {
+        let found = probe();
+        if found.is_some() || Instant::now() >= deadline {
+            return found;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}

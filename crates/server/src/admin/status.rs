@@ -1,0 +1,65 @@
+//! The cluster as this node sees it.
+
+use super::{VERSION, reasons};
+use crate::node::{Evidence, Node, NodeState};
+use crate::{clock, redundancy};
+use api::{NodeStatus, ShardStatus, Status};
+use stdx::NodeId;
+
+pub fn status(node: &Node) -> Status {
+    let table = node.shared.table();
+    let map = &table.map;
+    let now = clock::now();
+    let nodes = map.nodes.iter().map(|(id, n)| {
+        let evidence = node.evidence(NodeId(*id), now);
+        NodeStatus {
+            id: *id,
+            role: n.role.name().to_owned(),
+            redis: n.redis.clone(),
+            redis_cluster: n.redis_cluster.clone(),
+            http: n.http.clone(),
+            etcd: n.etcd.clone(),
+            peer: n.peer.clone(),
+            zone: n.zone.clone(),
+            region: n.region.clone(),
+            alive: Some(node.alive(NodeId(*id))),
+            state: NodeState::of(&evidence).name().to_owned(),
+            evidence: evidence.into_iter().map(describe).collect(),
+            link_error: node.peers.link_error(NodeId(*id)),
+        }
+    });
+    let shards = table.shards.values().filter_map(|s| {
+        let record = map.shards.get(&s.id.0).filter(|record| record.forming.is_none())?;
+        Some(ShardStatus {
+            id: s.id.0,
+            namespace: map.namespaces.get(&s.namespace).map_or_else(String::new, |n| n.name.clone()),
+            slots: [record.slots.start, record.slots.end],
+            replicas: record.replicas.clone(),
+            leader: s.leader().map(|n| n.0),
+            term: s.term(),
+            applied: s.applied(),
+            commit: s.committed(),
+            hosted: Some(s.local.is_some()),
+        })
+    });
+    let unready = reasons(node);
+    Status {
+        waiting: false,
+        node: node.id.0,
+        cluster: node.config.cluster.clone(),
+        version: VERSION.to_owned(),
+        level: map.level.0,
+        knows: node.config.knows.0,
+        ready: unready.is_empty(),
+        unready,
+        differences: node.differences().into_iter().map(|(shard, how)| format!("{shard}: {how}")).collect(),
+        warnings: redundancy::warning(map).into_iter().collect(),
+        nodes: nodes.collect(),
+        shards: shards.collect(),
+    }
+}
+
+fn describe(evidence: Evidence) -> api::Evidence {
+    let Evidence { state, why, value, bound, unit, by, seconds } = evidence;
+    api::Evidence { state: state.name().to_owned(), why, value, bound, unit: unit.to_owned(), by, seconds }
+}
