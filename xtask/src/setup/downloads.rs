@@ -24,6 +24,7 @@ const ETCD_CLIENT: &str = "etcd-client = \"=0.21.1\"";
 
 pub const RUFF: Venv = Venv { folder: "venv-lint", list: "tests/requirements-lint.txt" };
 pub const CLIENTS: Venv = Venv { folder: "venv", list: "tests/requirements.txt" };
+pub const SCHEMATHESIS: Venv = Venv { folder: "venv-schemathesis", list: "tests/requirements-schemathesis.txt" };
 pub const SUITES_CLIENTS: Venv = Venv { folder: "venv-suites", list: "tests/suites/requirements.txt" };
 pub const PATRONI: Venv = Venv { folder: "venv-patroni", list: "tests/patroni/requirements.txt" };
 

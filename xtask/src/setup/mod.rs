@@ -37,6 +37,8 @@ pub enum Need {
     Ruff,
     /// A Python environment with `tests/requirements.txt`.
     PythonClients,
+    /// A Python environment with schemathesis.
+    Schemathesis,
     /// Node.js with BullMQ.
     BullMq,
     /// PostgreSQL, and a Python environment with Patroni.
@@ -92,6 +94,7 @@ fn provide(need: Need) -> Outcome {
         Need::LaterEtcd => downloads::later_etcd(),
         Need::Ruff => downloads::RUFF.create(),
         Need::PythonClients => downloads::CLIENTS.create(),
+        Need::Schemathesis => downloads::SCHEMATHESIS.create(),
         Need::BullMq => downloads::bullmq(),
         Need::Patroni => downloads::PATRONI.create(),
         Need::Kubernetes => downloads::kubernetes(),
@@ -139,6 +142,7 @@ pub fn python(needs: &[Need]) -> OsString {
     let environments = [
         (Need::ClientSuites, downloads::SUITES_CLIENTS),
         (Need::Patroni, downloads::PATRONI),
+        (Need::Schemathesis, downloads::SCHEMATHESIS),
         (Need::PythonClients, downloads::CLIENTS),
     ];
     match environments.iter().find(|(need, _)| needs.contains(need)) {

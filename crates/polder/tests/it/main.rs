@@ -5,6 +5,7 @@ mod config;
 mod dev;
 mod first_start;
 mod lost_files;
+mod namespaces;
 mod nodes;
 mod packaging;
 mod status;

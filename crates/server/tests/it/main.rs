@@ -5,6 +5,7 @@
 
 mod harness;
 
+mod admin_api;
 mod browsers;
 mod calls;
 mod escaping;
