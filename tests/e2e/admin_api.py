@@ -47,7 +47,8 @@ def freeze(system):
 
     def is_at_rest(current):
         is_moving = any(shard.get("moving") or shard.get("forming") for shard in current["shards"].values())
-        return current.get("placement_paused") and not is_moving
+        are_registered = all(node.get("engine") for node in current["nodes"].values())
+        return current.get("placement_paused") and are_registered and not is_moving
 
     def agreed():
         found = maps(system)
@@ -132,7 +133,7 @@ def json_output(report, system):
 def body(report):
     """Runs every case on one cluster."""
     with cluster.start(arguments=["--shards", "2"]) as system:
-        for case in (json_output, lifecycle, ports, malformed_bodies):
+        for case in (lifecycle, json_output, ports, malformed_bodies):
             report.run(case.__name__, case, report, system)
 
 
