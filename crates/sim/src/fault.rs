@@ -90,6 +90,8 @@ pub enum Kind {
     TokenUsed,
     /// A node was forgotten, and ended.
     Forget,
+    /// A dead gateway was removed from the cluster map.
+    Gateway,
     /// A node went on with a later program.
     Upgrade,
     /// A node went on with an earlier program.
@@ -116,7 +118,7 @@ pub enum Kind {
 
 impl Kind {
     /// All of them, in the order of reports.
-    pub const ALL: [Kind; 52] = [
+    pub const ALL: [Kind; 53] = [
         Kind::Loss,
         Kind::Delay,
         Kind::Duplication,
@@ -158,6 +160,7 @@ impl Kind {
         Kind::Join,
         Kind::TokenUsed,
         Kind::Forget,
+        Kind::Gateway,
         Kind::Upgrade,
         Kind::Downgrade,
         Kind::Outdated,
@@ -214,6 +217,7 @@ impl Kind {
             Kind::ClockStep => "wall clock step",
             Kind::Move => "replica moved",
             Kind::Join => "node joined",
+            Kind::Gateway => "dead gateway removed",
             Kind::TokenUsed => "used token refused",
             Kind::Forget => "node forgotten",
             Kind::Upgrade => "node upgraded",

@@ -23,6 +23,15 @@ const TROUBLES: [Kind; 6] =
 /// How many of these each of them has, at most.
 const TROUBLES_MAX: u64 = 4;
 
+/// The number of the gateway node, which no other node reaches.
+pub const GATEWAY: NodeId = NodeId(100);
+/// One seed in so many has a gateway.
+const GATEWAY_ONE_IN: u64 = 5;
+/// Separates the gateway's random stream from that of the other chores.
+const GATEWAY_STREAM: u64 = 0x0067_6174_6577_6179;
+/// The faults of a gateway, which has no disk.
+const GATEWAY_TROUBLES: [Kind; 5] = [Kind::Kill, Kind::KillAtEffect, Kind::Pause, Kind::OneWayCut, Kind::Partition];
+
 /// Everything that operators do.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Upkeep {
@@ -52,6 +61,8 @@ pub enum Work {
     Leave(NodeId),
     /// All nodes are restarted with a later program, and then the level is raised.
     Upgrade,
+    /// A gateway joins, serves clients for a while, and is killed for good.
+    Gateway,
 }
 
 impl Default for Upkeep {
@@ -63,6 +74,17 @@ impl Default for Upkeep {
 impl Upkeep {
     /// That of a seed, for a cluster of so many founders with faults for so long.
     pub fn draw(seed: u64, nodes: u64, faulty: Duration) -> Upkeep {
+        let mut upkeep = Upkeep::draw_members(seed, nodes, faulty);
+        let mut rng = Rng::new(seed ^ GATEWAY_STREAM);
+        if rng.one_in(GATEWAY_ONE_IN) {
+            let at = Duration::from_millis(CALM_MS + rng.below(CALM_MS));
+            upkeep.chores.push(Chore { at, work: Work::Gateway, dice: rng.next_u64() });
+        }
+        upkeep
+    }
+
+    /// The chores that concern nodes with data.
+    fn draw_members(seed: u64, nodes: u64, faulty: Duration) -> Upkeep {
         let mut rng = Rng::new(seed ^ STREAM);
         let mut upkeep = Upkeep::default();
         if !rng.one_in(ONE_IN) {
@@ -87,7 +109,7 @@ impl Upkeep {
         let joins = self.chores.iter().filter(|chore| matches!(chore.work, Work::Join(_))).count() as u64;
         let mut spare = (nodes + joins).saturating_sub(nodes.min(REPLICAS));
         self.chores.retain(|chore| match chore.work {
-            Work::Join(_) | Work::Upgrade => true,
+            Work::Join(_) | Work::Upgrade | Work::Gateway => true,
             Work::Leave(node) => {
                 let is_possible = node.0 <= nodes && spare > 0;
                 spare -= u64::from(is_possible);
@@ -104,14 +126,18 @@ impl Upkeep {
         let mut rng = Rng::new(seed.rotate_left(32) ^ STREAM);
         let mut faults = Vec::new();
         for chore in &self.chores {
-            let Work::Join(node) = chore.work else { continue };
+            let (node, kinds, peers): (_, &[Kind], _) = match chore.work {
+                Work::Join(node) => (node, &TROUBLES, node.0 - 1),
+                Work::Gateway => (GATEWAY, &GATEWAY_TROUBLES, 1),
+                Work::Leave(_) | Work::Upgrade => continue,
+            };
             let left = faulty.saturating_sub(chore.at).as_millis() as u64;
             for _ in 0..rng.below(TROUBLES_MAX + 1) {
                 faults.push(Fault {
                     at: chore.at + Duration::from_millis(rng.below(left.max(1))),
-                    kind: TROUBLES[rng.below(TROUBLES.len() as u64) as usize],
+                    kind: kinds[rng.below(kinds.len() as u64) as usize],
                     node,
-                    peer: NodeId(1 + rng.below(node.0 - 1)),
+                    peer: NodeId(1 + rng.below(peers)),
                     // Long enough for a disk to be lost.
                     lasts: Duration::from_millis(rng.range(1_500, 4_000)),
                     dice: rng.next_u64(),
@@ -137,6 +163,7 @@ impl fmt::Display for Work {
             Work::Join(node) => write!(f, "{node} joins"),
             Work::Leave(node) => write!(f, "{node} is drained and forgotten"),
             Work::Upgrade => write!(f, "all nodes are upgraded"),
+            Work::Gateway => write!(f, "gateway {GATEWAY} joins, is killed for good, and is removed"),
         }
     }
 }
@@ -164,6 +191,7 @@ mod tests {
         let all: Vec<Upkeep> = (0..200).map(|seed| Upkeep::draw(seed, 3, Duration::from_secs(10))).collect();
         let some = |is: fn(&Work) -> bool| all.iter().filter(|u| u.chores.iter().any(|c| is(&c.work))).count();
         assert!(some(|w| matches!(w, Work::Join(_))) > 10 && some(|w| matches!(w, Work::Leave(_))) > 10);
-        assert!(some(|w| matches!(w, Work::Upgrade)) > 10 && some(|_| true) < 100);
+        assert!(some(|w| matches!(w, Work::Upgrade)) > 10 && some(|w| *w != Work::Gateway) < 100);
+        assert!(some(|w| *w == Work::Gateway) > 10);
     }
 }

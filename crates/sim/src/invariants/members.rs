@@ -1,8 +1,8 @@
 //! Nothing is committed that a majority of the members does not hold durably, whoever the members are at that moment; while they change,
-//! a majority of both halves. And whoever the cluster forgets votes nowhere any more.
+//! a majority of both halves. And whoever the cluster forgets votes nowhere any more. A gateway gets neither a replica nor a vote.
 
 use super::{Broken, Print};
-use cluster::ClusterMap;
+use cluster::{ClusterMap, Role};
 use consensus::Membership;
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::{NodeId, ShardId};
@@ -12,7 +12,7 @@ use stdx::{NodeId, ShardId};
 pub struct Members {
     /// The memberships of all shards, each from the index of the entry that brought it.
     shards: BTreeMap<ShardId, BTreeMap<u64, Membership>>,
-    /// The latest cluster map that somebody acts by: its version and its nodes.
+    /// The latest cluster map that somebody acts by: its version and its nodes, without gateways.
     cluster: (u64, BTreeSet<NodeId>),
     /// Shards that are no more: nobody needs their votes.
     gone: BTreeSet<ShardId>,
@@ -31,7 +31,14 @@ impl Members {
         if map.version <= self.cluster.0 {
             return Ok(());
         }
-        self.cluster = (map.version, map.nodes.keys().map(|id| NodeId(*id)).collect());
+        let is_gateway = |id: &u64| map.nodes.get(id).is_some_and(|node| node.role == Role::Gateway);
+        if let Some((shard, _)) = map.shards.iter().find(|(_, record)| record.replicas.iter().any(is_gateway)) {
+            return Err(format!(
+                "version {} of the cluster map gives a gateway a replica of shard {shard}",
+                map.version
+            ));
+        }
+        self.cluster = (map.version, map.nodes.keys().filter(|id| !is_gateway(id)).map(|id| NodeId(*id)).collect());
         self.gone = (0..map.next_shard).map(ShardId).filter(|shard| map.is_gone(*shard)).collect();
         self.shards.keys().try_for_each(|shard| self.no_strangers(*shard))
     }

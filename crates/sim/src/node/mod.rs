@@ -136,6 +136,10 @@ impl SimNode {
     /// A message arrives.
     pub fn receive(&mut self, from: NodeId, message: PeerMessage, now: Mono, wall: WallMs, out: &mut Vec<NodeEffect>) {
         match message {
+            PeerMessage::Forward { id, .. } if self.workers.is_empty() => {
+                let outcome = ForwardedReply::Failed(Fault::NotLeader { leader: None });
+                out.push(NodeEffect::send(from, PeerMessage::ForwardReply { id, outcome }));
+            }
             PeerMessage::Raft { shard, message } => {
                 let worker = self.worker_of(shard);
                 self.consensus_input(worker, ConsensusInput::Raft(shard, message), out);
@@ -442,16 +446,19 @@ impl SimNode {
 
     /// What can wait is handled with whatever comes next, a tick at the latest.
     fn consensus_input(&mut self, worker: usize, input: ConsensusInput, out: &mut Vec<NodeEffect>) {
+        // A gateway has no workers.
+        let Some(queues) = self.workers.get_mut(worker) else { return };
         if !input.can_wait() {
             out.push(NodeEffect::StepConsensus(worker));
         }
-        self.workers[worker].to_consensus.push_back(input);
+        queues.to_consensus.push_back(input);
     }
 
     fn state_input(&mut self, worker: usize, input: StateInput<Waiter>, out: &mut Vec<NodeEffect>) {
+        let Some(queues) = self.workers.get_mut(worker) else { return };
         if !matches!(&input, StateInput::Event(event) if event.can_wait()) {
             out.push(NodeEffect::StepState(worker));
         }
-        self.workers[worker].to_state.push_back(input);
+        queues.to_state.push_back(input);
     }
 }

@@ -5,8 +5,9 @@ use super::worker::Worker;
 use super::{Disks, NodeEffect, SimNode};
 use crate::invariants::{Recovery, Seen};
 use crate::plan::Shape;
+use crate::upkeep::GATEWAY;
 use cluster::placement::Rules;
-use cluster::{ClusterMap, Fitness, Level, NodeRecord, PeerMessage};
+use cluster::{ClusterMap, Fitness, Level, NodeRecord, PeerMessage, Role};
 use gateway::{Facts, Gateway, Settings};
 use node::hosting::{Adoption, Host, adopt, without};
 use node::{
@@ -63,6 +64,7 @@ pub fn record(id: u64, zones: u64) -> NodeRecord {
     NodeRecord {
         zone: zone.map(|zone| format!("z{zone}")).unwrap_or_default(),
         region: format!("r{}", zone.unwrap_or(id) % REGIONS),
+        role: if id == GATEWAY.0 { Role::Gateway } else { Role::All },
         ..NodeRecord::at(&format!("sim{id}"), [1, 2, 3, 4, 5])
     }
 }
@@ -109,9 +111,12 @@ impl Start {
         };
         let level = map.level;
         let peers: Vec<NodeId> = map.nodes.keys().map(|n| NodeId(*n)).filter(|n| *n != id).collect();
-        let engine = engine_number(&store, rng).map_err(|e| e.to_string())?;
+        let (joined, engine) = match id {
+            GATEWAY => (0, 0),
+            _ => (identity.joined, engine_number(&store, rng).map_err(|e| e.to_string())?),
+        };
         // Of one worker: each of them may get a replica here.
-        let shards = map.shards.len().div_ceil(disks.logs.len()) as u64;
+        let shards = map.shards.len().div_ceil(disks.logs.len().max(1)) as u64;
         let Boot { table, workers: boots, rebuilt } =
             boot(id, map, &store, &recovered, origin, now).map_err(|e| e.to_string())?;
         let shared = Arc::new(Shared::new(id, table));
@@ -132,7 +137,7 @@ impl Start {
         let gateway = gateway(id, now);
         let process = SimNode {
             id,
-            record: NodeRecord { joined: identity.joined, engine, ..record(id.0, shape.zones) },
+            record: NodeRecord { joined, engine, ..record(id.0, shape.zones) },
             news: None,
             dispatcher: Dispatcher::new(shared.clone(), LEADER_WAIT, rng.next_u64() >> 1),
             liveness: Liveness::new(shared.clone(), gateway.users.clone(), peers, Duration::from_secs(1)),

@@ -3,7 +3,8 @@
 
 use super::{Event, World, reshape};
 use crate::fault::Kind;
-use crate::node::{Identity, SimNode, record};
+use crate::node::{Disks, Identity, SimNode, record};
+use crate::upkeep::GATEWAY;
 use cluster::{Applicant, ClusterMap, Level, Order, PeerMessage};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,11 @@ impl World {
     /// Whether a node can start: with an empty data directory it has to be told what it begins with, and its program has to know what the
     /// directory may hold. Otherwise it is started again later.
     pub(super) fn may_start(&mut self, id: NodeId) -> bool {
-        let Some(slot) = self.nodes.get(&id) else { return false };
+        let Some(slot) = self.nodes.get_mut(&id) else { return false };
+        if id == GATEWAY {
+            // Nothing survives its process, and without logs it gets no workers.
+            slot.disks = Disks::new(0);
+        }
         let program = slot.program;
         let mut identity = match slot.disks.identity.clone() {
             Some(identity) => identity,
@@ -151,8 +156,11 @@ impl World {
         self.with(id, None, |node, now, _, out| node.suggest(&promise, now, out));
     }
 
-    /// The cluster has no such node any more: its process ends, and its machine is switched off.
+    /// The cluster has no such node any more: its process ends, and its machine is switched off. A gateway applies again instead.
     fn part(&mut self, id: NodeId) {
+        if id == GATEWAY {
+            return self.kill(id, ASK_PAUSE);
+        }
         self.kill(id, Duration::ZERO);
         self.switch_off(id);
     }

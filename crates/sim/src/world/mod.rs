@@ -4,6 +4,7 @@ mod agenda;
 mod clients;
 mod effects;
 mod faults;
+mod gateway_node;
 mod membership;
 mod operators;
 mod reshape;

@@ -1,6 +1,7 @@
 //! Operators do what the plan has for them, and look again and again until it is done: nodes join, nodes are drained and forgotten, and all
 //! are restarted with a later program. They ask any node that runs, as they would over HTTP.
 
+use super::gateway_node::Phase;
 use super::{Event, Slot, World};
 use crate::fault::{Counts, Kind};
 use crate::node::{SimNode, record};
@@ -41,6 +42,7 @@ enum State {
     Joining(Joining),
     Leaving(NodeId),
     Upgrading(Upgrading),
+    Gateway(Phase),
     Done,
 }
 
@@ -89,6 +91,7 @@ impl State {
                 State::Joining(Joining { node, token, directories, refused: vec![false; copies], member: None })
             }
             Work::Leave(node) => State::Leaving(node),
+            Work::Gateway => State::Gateway(Phase::draw(&mut rng)),
             Work::Upgrade => {
                 let regrets = (!rng.one_in(3)).then(|| rng.below(6));
                 State::Upgrading(Upgrading { careless: rng.one_in(2), regrets })
@@ -130,6 +133,9 @@ impl World {
                 State::Joining(joining) => self.join(joining),
                 State::Leaving(node) => self.let_go(node),
                 State::Upgrading(upgrading) => self.upgrade(upgrading),
+                State::Gateway(phase) => {
+                    self.tend_gateway(phase, &mut Rng::new(chore.dice)).map_or(State::Done, State::Gateway)
+                }
                 State::Done => continue,
             };
             if matches!(state, State::Done) {
@@ -150,7 +156,7 @@ impl World {
     }
 
     /// Orders something by way of any node, and does not wait for what becomes of it.
-    fn suggest(&mut self, order: &Order) {
+    pub(super) fn suggest(&mut self, order: &Order) {
         if let Some(by) = self.anybody() {
             self.with(by, None, |node, now, _, out| node.suggest(order, now, out));
         }

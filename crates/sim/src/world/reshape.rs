@@ -47,7 +47,7 @@ fn any_namespace<'a>(map: &'a ClusterMap, rng: &mut Rng) -> Option<&'a Namespace
 
 /// One namespace, or all, get another number of replicas.
 fn replicated(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<Order> {
-    let allowed: Vec<usize> = atlas::factors(plan).filter(|factor| *factor <= map.nodes.len()).collect();
+    let allowed: Vec<usize> = atlas::factors(plan).filter(|factor| *factor <= map.data_nodes().count()).collect();
     let replicas = *allowed.get(rng.below(allowed.len().max(1) as u64) as usize)? as u8;
     let namespace = any_namespace(map, rng).filter(|_| rng.one_in(2)).map(|namespace| namespace.name.clone());
     Some(Order::Replicate { namespace, replicas })
@@ -57,7 +57,8 @@ fn replicated(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<Order> {
 fn resident(map: &ClusterMap, plan: &Plan, rng: &mut Rng) -> Option<Order> {
     let namespace = any_namespace(map, rng)?;
     let stays = |id: u64| !plan.upkeep.chores.iter().any(|chore| chore.work == Work::Leave(NodeId(id)));
-    let mut staying: Vec<&String> = map.nodes.iter().filter(|(id, _)| stays(**id)).map(|(_, n)| &n.region).collect();
+    let mut staying: Vec<&String> =
+        map.nodes.iter().filter(|(id, _)| stays(**id) && !map.is_gateway(**id)).map(|(_, n)| &n.region).collect();
     let needed = usize::from(namespace.replication_factor).max(plan.founding_factor());
     let mut regions = BTreeSet::new();
     let (all, anywhere) = (staying.len(), rng.one_in(ANYWHERE_ONE_IN));
