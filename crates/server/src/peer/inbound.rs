@@ -99,7 +99,8 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
     if let Some(why) = why {
         return Err(LinkError::Refused(why));
     }
-    if theirs.asks_only {
+    // A gateway that has just joined may dial before the map that lists it has arrived here. It dials again.
+    if theirs.asks_only || (!member && theirs.map_version > map.version) {
         return Ok(());
     }
     if !member {

@@ -171,7 +171,7 @@ impl Server {
         let deadline = Instant::now() + self.node.config.timeouts.drain;
         self.node.begin_drain();
         self.stop_clients.send_replace(true);
-        if !self.node.others().is_empty() {
+        if self.node.shared.table().map.stateful_nodes().any(|id| id != self.node.id.0) {
             self.node.tell_consensus(|| ConsensusInput::StepDown);
             wait(deadline, || self.node.leading() == 0);
         }

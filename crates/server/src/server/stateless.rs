@@ -31,7 +31,11 @@ pub(super) fn start(mut config: Config, runtime: Runtime, signals: &Signals) -> 
     let store = Store::open(Arc::new(MemEngine::new()), StoreOptions::default())?;
     let table = boot::<SharedDisk>(config.node, Arc::new(map), &store, &[], Origin::Existing, clock::now())?.table;
     assert!(store.replicas().is_empty(), "the cluster map gives a gateway no replica");
-    let hello = Hello { knows: config.knows, ..Hello::new(config.cluster.clone(), config.node, entropy()) };
+    let hello = Hello {
+        knows: config.knows,
+        map_version: table.map.version,
+        ..Hello::new(config.cluster.clone(), config.node, entropy())
+    };
     let listeners = entrance.listen()?;
     let node = new_node(config, table, Vec::new(), &store, standing)?;
     Ok(serve(runtime, node, store, hello, listeners))
