@@ -78,7 +78,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     row("join.address", Kind::EndpointOrEmpty, "",
         "Where any member of the cluster listens for other nodes: a node that joins needs no list of peers then. Looked at while data_dir is empty."),
     row("join.token", Kind::TokenOrEmpty, "",
-        "What `polder cluster token` printed. It lets this node in, once, and says its number and its cluster where `node` and `cluster` do not. A token from `--gateways` is reusable and implies role = gateway. It need not stand in a file: POLDER_JOIN_TOKEN."),
+        "What `polder cluster token` printed. It lets this node in, once, and says its number and its cluster where `node` and `cluster` do not. A token from `--gateways` is reusable and implies the role gateway. It need not stand in a file: POLDER_JOIN_TOKEN."),
     row("listen.redis", Kind::Address, "127.0.0.1:6379",
         "Redis protocol: namespace `default`, any keys together, SELECT 0 to 15."),
     row("listen.redis_cluster", Kind::Address, "127.0.0.1:7379",
