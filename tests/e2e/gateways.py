@@ -86,7 +86,7 @@ class RedisWriter:
     """One connection to a Redis port."""
 
     def __init__(self, node):
-        self.connection = Connection(node.redis, timeout=3.0)
+        self.connection = Connection(node.redis, timeout=COMMAND_SECONDS)
 
     def put(self, key):
         """Whether the write was acknowledged."""
@@ -101,7 +101,7 @@ class EtcdWriter:
     """One connection to an etcd port."""
 
     def __init__(self, node):
-        self.connection = http.client.HTTPConnection(node.host, node.etcd, timeout=3.0)
+        self.connection = http.client.HTTPConnection(node.host, node.etcd, timeout=COMMAND_SECONDS)
 
     def _post(self, path, body):
         self.connection.request("POST", path, json.dumps(body))
