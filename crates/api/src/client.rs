@@ -153,7 +153,13 @@ impl Client {
         let timeout = if spec.method == "GET" { self.read_timeout } else { WRITE_TIMEOUT };
         let send = |path: &str, body| interpret(http::request(&self.address, spec.method, path, body, timeout)?);
         match send(&spec.path_with(""), body) {
-            Err(ClientError::Status(Response { code: 404, .. })) => send(old_path, old_body),
+            Err(ClientError::Status(Response { code: 404, .. })) => {
+                send(old_path, old_body).map_err(|error| match error {
+                    // An earlier release rejects a field that it does not know.
+                    ClientError::Status(Response { code: 422, .. }) => upgrade_required(),
+                    other => other,
+                })
+            }
             other => other,
         }
     }
@@ -162,10 +168,7 @@ impl Client {
         let spec = operation.spec();
         let timeout = if spec.method == "GET" { self.read_timeout } else { WRITE_TIMEOUT + NAMESPACE_TIMEOUT };
         match interpret(http::request(&self.address, spec.method, &spec.path_with(name), body, timeout)?) {
-            Err(ClientError::Status(Response { code: 404, .. })) if self.map().is_ok() => {
-                let why = "this node's release cannot manage namespaces; see `polder cluster upgrade`";
-                Err(Error::new(ErrorCode::UpgradeRequired, why).into())
-            }
+            Err(ClientError::Status(Response { code: 404, .. })) if self.map().is_ok() => Err(upgrade_required()),
             other => other,
         }
     }
@@ -185,6 +188,11 @@ fn interpret(response: Response) -> Result<String> {
         (_, 503) => Error::new(ErrorCode::Unavailable, response.body.trim_end()).into(),
         _ => ClientError::Status(response),
     })
+}
+
+fn upgrade_required() -> ClientError {
+    Error::new(ErrorCode::UpgradeRequired, "this node's release does not support that; see `polder cluster upgrade`")
+        .into()
 }
 
 fn encode(body: &impl Serialize) -> String {
@@ -214,6 +222,7 @@ mod tests {
                 ("/cluster/orders", r#"{"order":"keep","node":4}"#)
                 | ("/recovery/heir", "[2,3]")
                 | ("/recovery/led", "2") => (200, "done"),
+                ("/cluster/tokens", _) => (422, "unknown field `gateways`"),
                 ("/cluster/orders", _) => (409, "there is no node 5"),
                 ("/recovery/logs", _) => (200, r#"{"2":{"term":3,"index":4}}"#),
                 ("/cluster/map", _) => (200, r#"{"version":1,"nodes":{},"namespaces":{},"shards":{}}"#),
@@ -226,6 +235,8 @@ mod tests {
         client.probe_leader(2).unwrap();
         assert_eq!(client.logs().unwrap()[&2].index, 4);
         assert_eq!(code(client.run(&Command::Undrain { node: 5 })), ErrorCode::Conflict);
+        let for_gateways = CreateToken { ttl_ms: 1, node: None, gateways: true };
+        assert_eq!(code(client.create_token(&for_gateways)), ErrorCode::UpgradeRequired);
         assert_eq!(code(client.namespaces()), ErrorCode::UpgradeRequired);
     }
 

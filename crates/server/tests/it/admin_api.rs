@@ -38,7 +38,10 @@ fn every_error_has_a_code_and_changes_nothing() {
     let cluster = Cluster::start(1, &[]);
     let (port, client) = (cluster.ports[0].http, client(&cluster, 0));
     client.run(&Command::Pause {}).unwrap();
-    eventually("the node has the change", || client.map().unwrap().placement_paused);
+    eventually("placement is paused and the node has registered", || {
+        let map = client.map().unwrap();
+        map.placement_paused && map.nodes[&1].engine != 0
+    });
     let before = client.map().unwrap();
     let (create, command) = ("POST /api/v1/namespaces", "POST /api/v1/cluster/commands");
     let own_port = format!(r#"{{"name": "a", "layout": "single", "port": {port}}}"#);
