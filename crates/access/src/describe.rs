@@ -45,6 +45,7 @@ impl User {
         rules.extend(self.root.rules());
         let selector = |s: &Selector| [b"(".as_slice(), &s.rules().join(&b' '), b")"].concat();
         rules.extend(self.selectors.iter().map(selector));
+        rules.extend(self.scope_rules().into_iter().map(String::into_bytes));
         rules
     }
 }

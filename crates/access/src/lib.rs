@@ -21,6 +21,7 @@ mod commands;
 mod describe;
 mod password;
 mod rules;
+mod scope;
 mod selector;
 #[cfg(test)]
 mod tests;
@@ -31,7 +32,8 @@ mod users;
 pub use check::Denied;
 pub use password::Digest;
 pub use rules::InvalidRule;
+pub use scope::is_scope_rule;
 pub use selector::Selector;
-pub use token::Token;
+pub use token::{Token, signature};
 pub use user::User;
 pub use users::{DEFAULT_USER, Refused, Users};

@@ -36,6 +36,12 @@ pub enum InvalidRule {
     /// `+config|get|x`.
     #[error("Allowing first-arg of a subcommand is not supported")]
     ArgumentOfSubcommand,
+    /// In `namespaces=` or `home=`.
+    #[error("the name of a namespace has 1 to 63 lower-case letters, digits, - and _")]
+    Namespace,
+    /// In `consistency=`.
+    #[error("{0}")]
+    Consistency(command::InvalidConsistency),
 }
 
 impl From<Invalid> for InvalidRule {
@@ -109,6 +115,7 @@ impl User {
                 b"resetpass" => (self.no_password, self.passwords) = (false, Vec::new()),
                 b"clearselectors" => self.selectors.clear(),
                 b"reset" => *self = User::new(self.name.clone(), self.created),
+                _ if self.scope.apply(rule)? => {}
                 _ => self.root.apply(rule, lenient)?,
             },
         }

@@ -72,6 +72,12 @@ fn read(body: &[u8]) -> Result<Token, DecodeError> {
     Ok(Token { name, revision, issued_s })
 }
 
+/// The HMAC-SHA-256 of `body`.
+#[must_use]
+pub fn signature(secret: &[u8], body: &[u8]) -> [u8; 32] {
+    mac(secret, body).finalize().into_bytes().into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::Token;

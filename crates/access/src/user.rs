@@ -1,6 +1,7 @@
 //! One user.
 
 use crate::password::Digest;
+use crate::scope::Scope;
 use crate::selector::Selector;
 use bytes::Bytes;
 
@@ -21,6 +22,7 @@ pub struct User {
     pub(crate) selectors: Vec<Selector>,
     /// Whether a selector allows everything, so that no command has to be looked at.
     pub(crate) unrestricted: bool,
+    pub(crate) scope: Scope,
 }
 
 impl User {
@@ -37,6 +39,7 @@ impl User {
             root: Selector::none(),
             selectors: Vec::new(),
             unrestricted: false,
+            scope: Scope::default(),
         }
     }
 

@@ -16,6 +16,7 @@
 //! Not here: Raft itself (`consensus`), how frames are encoded (`protocol`), who executes a change (`node`).
 
 mod admission;
+mod control;
 mod identity;
 mod keyspace;
 mod leaving;
@@ -28,6 +29,7 @@ mod order;
 pub mod placement;
 pub mod recovery;
 mod refused;
+mod request;
 mod role;
 pub mod scaling;
 mod split;
@@ -39,16 +41,18 @@ pub mod vitals;
 
 pub use admission::{Admission, Applicant, Invitation, TOKEN_SECRET_BYTES, Token};
 pub use command::{Consistency, SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
+pub use control::{Check, Control, Handoff, MergePayload};
 pub use identity::{CLOCKS_APART_MAX, Doubt, Life, Skew, believe};
 pub use keyspace::{DEFAULT_KEYSPACE, Retention, SYSTEM_KEYSPACE};
 pub use level::{Feature, Level, Rise};
 pub use map::{ClusterMap, Forming, NodeRecord, Retired, SHARDS_DEFAULT, SHARDS_MAX, ShardRecord, bootstrap};
 pub use merge::Merging;
 pub use message::{
-    Changes, Fitness, ForwardedReply, Pause, PeerMessage, Publication, Request, SnapshotChunk, SnapshotId, Unblock,
+    Changes, Fitness, ForwardedReply, Pause, PeerMessage, Publication, ReadMarks, SnapshotChunk, SnapshotId, Unblock,
 };
 pub use namespace::{CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Layout, NamespaceId, NamespaceRecord, NamespaceSettings};
 pub use order::{NODES_MAX, Order, REPLICAS_MAX, Refusal, carry_out};
 pub use refused::Refused;
+pub use request::{Freshness, Principal, Request, Work};
 pub use role::{Role, gateway_number};
 pub use vitals::Vitals;

@@ -1,39 +1,17 @@
 //! What nodes say to each other. The encoding lives in `protocol::peer`.
 
-use crate::{NamespaceId, Vitals};
-use access::User;
+use crate::{NamespaceId, Request, Vitals};
 use bytes::Bytes;
-use command::{Command, Fault, Reply, SessionId, Work};
+use command::{Command, Fault, Reply, SessionId};
 use consensus::{Message, SnapshotMeta};
 use std::sync::Arc;
 use stdx::{NodeId, ShardId};
 
-/// Work for a shard, from whichever node the client is connected to.
-#[derive(Clone, Debug)]
-pub struct Request {
-    /// The shard it is for.
-    pub shard: ShardId,
-    /// Who asks.
-    pub session: SessionId,
-    /// The selected database, 0 to 15 (0 in sharded namespaces).
-    pub db: u16,
-    /// RESP version of the client, 2 or 3: a few commands nest differently.
-    pub resp: u8,
-    /// Milliseconds from receipt after which nobody waits for the answer.
-    pub timeout_ms: u32,
-    /// A read that may be answered from applied state without proof of leadership (READONLY connections).
-    pub stale_ok: bool,
-    /// Who may what a script in `work` does; `None`: it may everything. The commands themselves were checked where the client is.
-    pub user: Option<Arc<User>>,
-    /// What to do.
-    pub work: Work,
-}
-
 /// The answer to a forwarded request.
 #[derive(Clone, Debug)]
 pub enum ForwardedReply {
-    /// It was carried out.
-    Done(Reply),
+    /// It was carried out. The reply reflects no entry after this log index, which is 0 from a release that does not report it.
+    Done(Reply, u64),
     /// It was not, or nobody knows.
     Failed(Fault),
     /// Not the answer: it waits for what it did not find, for as long as it wants to. Should it be sent elsewhere later,
@@ -122,6 +100,8 @@ pub struct Publication {
 /// What was said last about whether commands of clients wait (CLIENT PAUSE).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pause {
+    /// The namespace whose clients wait. `None` stands for both `default` and `cluster`.
+    pub namespace: Option<NamespaceId>,
     /// Of two, the one with the higher stamp was said later.
     pub stamp: u64,
     /// Whether those wait, too, that change nothing.
@@ -137,6 +117,16 @@ pub struct Changes {
     pub namespace: NamespaceId,
     /// The keys, each with the session that changed it; `None`: any key may have been changed.
     pub keys: Option<Vec<(Bytes, SessionId)>>,
+}
+
+/// The part of a heartbeat that lets the receiver's replicas serve bounded reads.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ReadMarks {
+    /// Shards that the sender leads under a valid lease, with their applied index. Each covers every write that was acknowledged when the
+    /// receiver sent the heartbeat that this one echoes.
+    pub applied: Vec<(ShardId, u64)>,
+    /// Shards that the receiver leads and the sender serves bounded reads of. They must not hibernate, because that ends their lease.
+    pub wanted: Vec<ShardId>,
 }
 
 /// A message between two nodes. Links may lose messages when they break; nothing relies on delivery.
@@ -169,6 +159,8 @@ pub enum PeerMessage {
         held_us: Option<u64>,
         /// What the sender measured lately; `None` from a node that does not say.
         vitals: Option<Arc<Vitals>>,
+        /// What bounded reads rest on.
+        marks: ReadMarks,
     },
     /// "All your replicas of these groups match mine: let us stop ticking until one of us fails or something happens."
     Hibernate {

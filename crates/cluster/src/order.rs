@@ -240,7 +240,7 @@ impl Order {
     }
 }
 
-/// Carries out an order as it travels, against the map as it is stored: the new record, or `None` when nothing changes. `known` is the map
+/// Carries out an admin command against the map as it is stored: the new record, or `None` when nothing changes. `known` is the map
 /// that this node acts by. It counts where it is newer: the system shard may have lost that one with its majority.
 ///
 /// # Errors
@@ -248,20 +248,11 @@ impl Order {
 pub fn carry_out(
     stored: Option<&[u8]>,
     known: Option<&ClusterMap>,
-    order: &[u8],
+    order: &Order,
     now: WallMs,
 ) -> Result<Option<Bytes>, String> {
-    try_carry_out(stored, known, order, now).map_err(|refused| refused.line())
-}
-
-fn try_carry_out(
-    stored: Option<&[u8]>,
-    known: Option<&ClusterMap>,
-    order: &[u8],
-    now: WallMs,
-) -> Result<Option<Bytes>, Refused> {
-    let order: Order = serde_json::from_slice(order).map_err(|e| Refused::for_now(format!("that is no order: {e}")))?;
-    Ok(latest(stored, known)?.after_at(&order, now)?.map(|map| map.to_json()))
+    let after = latest(stored, known).and_then(|map| Ok(map.after_at(order, now)?));
+    after.map(|map| map.map(|map| map.to_json())).map_err(|refused| refused.line())
 }
 
 /// The map that a change is made to: the stored one, unless a newer one is known.

@@ -173,7 +173,7 @@ mod tests {
     fn what_survivors_know_of_the_map_is_not_lost_with_the_system_shard() {
         let stored = map(&["", "", ""]);
         let latest = after(&stored, Order::Pause);
-        let order = lose(&[2, 3], &[]).to_json();
+        let order = lose(&[2, 3], &[]);
         let left = crate::carry_out(Some(&stored.to_json()), Some(&latest), &order, stdx::WallMs(1)).unwrap().unwrap();
         let left = ClusterMap::from_json(&left).unwrap();
         assert!(left.placement_paused && left.version > latest.version);

@@ -60,7 +60,7 @@ mod tests {
         let open = map(&["", "", ""]);
         let closed = open.after(&Order::Admission { by_token: true }).unwrap().unwrap();
         let refused = |map: &ClusterMap, number: u64| {
-            let order = Order::Admit { node: 4, record: node(number, "") }.to_json();
+            let order = Order::Admit { node: 4, record: node(number, "") };
             carry_out(Some(&map.to_json()), None, &order, WallMs(1)).map_err(|line| Refused::of_line(&line))
         };
         let taken = Refused { is_final: false, why: "n3:1 is an address of node 3".to_owned() };

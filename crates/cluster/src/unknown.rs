@@ -109,7 +109,7 @@ mod tests {
     }
 
     fn ordered(stored: &Value, order: &Order) -> Value {
-        let written = carry_out(Some(stored.to_string().as_bytes()), None, &order.to_json(), WallMs(1)).unwrap();
+        let written = carry_out(Some(stored.to_string().as_bytes()), None, order, WallMs(1)).unwrap();
         serde_json::from_slice(&written.expect("the order changes something")).unwrap()
     }
 

@@ -53,6 +53,11 @@ pub enum Fault {
     /// A wait was ended because the node that kept it ends, or lost the shard.
     #[error("UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)")]
     Unblocked,
+    /// No reachable replica meets the consistency level of a read.
+    #[error(
+        "STALE no replica that this node reaches meets the consistency level of the read; retry, or choose a weaker level"
+    )]
+    Stale,
     /// A request or its effects exceed a limit.
     #[error("ERR {0}")]
     TooLarge(&'static str),
@@ -67,7 +72,7 @@ const LIMITS: [&str; 3] = [
 ];
 
 /// Every fault as it stands in a reply. Who leads is not said in words.
-const EVERY: [Fault; 13] = [
+const EVERY: [Fault; 14] = [
     Fault::NoLeader,
     Fault::NotLeader { leader: None },
     Fault::Overwritten,
@@ -78,6 +83,7 @@ const EVERY: [Fault; 13] = [
     Fault::Fenced,
     Fault::ShuttingDown,
     Fault::Unblocked,
+    Fault::Stale,
     Fault::TooLarge(LIMITS[0]),
     Fault::TooLarge(LIMITS[1]),
     Fault::TooLarge(LIMITS[2]),
@@ -116,7 +122,8 @@ impl Fault {
             | Fault::Deadline
             | Fault::Overloaded
             | Fault::DiskFull
-            | Fault::Fenced => Retry::Safe,
+            | Fault::Fenced
+            | Fault::Stale => Retry::Safe,
             Fault::NotLeader { .. } | Fault::ShuttingDown | Fault::Unblocked => Retry::Elsewhere,
             Fault::OutcomeUnknown => Retry::Unknown,
             Fault::TooLarge(_) => Retry::Never,

@@ -2,7 +2,7 @@
 //! command once.
 //!
 //! ```text
-//! words ─ Command::parse ─▶ Command { spec, args } ─▶ Work ─▶ … ─▶ Reply
+//! words ─ Command::parse ─▶ Command { spec, args } ─▶ … ─▶ Reply
 //!               │
 //!         table: a row (`Spec`) for every command: arity, flags, keys, words about it
 //!               └─ introspect: COMMAND, COMMAND INFO / DOCS / GETKEYS / LIST, HELP
@@ -23,11 +23,11 @@ pub mod introspect;
 mod keys;
 mod parse;
 mod reply;
+mod scope;
 mod slot;
 mod table;
 #[cfg(test)]
 mod tests;
-mod work;
 
 pub use auth::{Auth, Right};
 pub use consistency::{Consistency, InvalidConsistency};
@@ -36,12 +36,13 @@ pub use error::{Fault, Retry};
 pub use keys::{InvalidKeys, KeyUse, Keys, Positions};
 pub use parse::{Refused, named};
 pub use reply::Reply;
+pub use scope::{Scope, SessionId};
+pub use slot::{Mark, put_slots, read_slots};
 pub use slot::{SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
 pub use table::{
     Arity, Begin, COMMAND_COUNT, Categories, Category, CommandId, Find, Flag, Flags, Group, KeyFlag, KeyRange, KeySpec,
     Spec, lookup, specs,
 };
-pub use work::{Scope, SessionId, Work};
 
 use bytes::Bytes;
 use smallvec::SmallVec;

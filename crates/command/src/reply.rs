@@ -51,6 +51,21 @@ impl Reply {
         }
     }
 
+    /// An estimate of the heap memory that it holds: unlike `size_bytes`, with the slot and allocation of each element.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        const ELEMENT_BYTES: usize = size_of::<Reply>() + 32;
+        match self {
+            Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
+                items.iter().map(|item| ELEMENT_BYTES + item.memory_bytes()).sum()
+            }
+            Reply::Map(pairs) => {
+                pairs.iter().map(|(k, v)| 2 * ELEMENT_BYTES + k.memory_bytes() + v.memory_bytes()).sum()
+            }
+            scalar => scalar.size_bytes(),
+        }
+    }
+
     /// An error line known at compile time.
     #[must_use]
     pub const fn error(line: &'static str) -> Reply {

@@ -1,5 +1,6 @@
 //! The 16,384 hash slots of Redis Cluster (Redis Cluster specification, "Key distribution model").
 
+use stdx::codec::{DecodeError, Put, Reader};
 /// Number of hash slots.
 pub const SLOT_COUNT: u16 = 16_384;
 
@@ -45,6 +46,57 @@ pub fn hash_tag(key: &[u8]) -> &[u8] {
 #[must_use]
 pub fn slot_of(key: &[u8]) -> Slot {
     Slot(stdx::crc::crc16_xmodem(hash_tag(key)) % SLOT_COUNT)
+}
+
+/// Identifies one part of the copy that a split makes of a shard's slots. Marks sort in the order in which parts are made.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct Mark {
+    /// The term of the leader that makes the copy.
+    pub term: u64,
+    /// Which of its copies it is.
+    pub copy: u64,
+    /// The part's number, from 1.
+    pub part: u64,
+}
+
+impl Mark {
+    /// Whether both are parts of one copy.
+    #[must_use]
+    pub fn is_of(self, other: Mark) -> bool {
+        (self.term, self.copy) == (other.term, other.copy)
+    }
+
+    /// Appends it.
+    pub fn put(self, out: &mut Vec<u8>) {
+        [self.term, self.copy, self.part].into_iter().for_each(|number| out.put_varint(number));
+    }
+
+    /// Reads what `put` wrote.
+    ///
+    /// # Errors
+    /// When it is cut short.
+    pub fn read(r: &mut Reader) -> Result<Mark, DecodeError> {
+        Ok(Mark { term: r.varint()?, copy: r.varint()?, part: r.varint()? })
+    }
+}
+
+/// Appends a range of slots.
+pub fn put_slots(slots: SlotRange, out: &mut Vec<u8>) {
+    out.put_varint(u64::from(slots.start));
+    out.put_varint(u64::from(slots.end));
+}
+
+/// Reads what `put_slots` wrote.
+///
+/// # Errors
+/// When it is cut short, or no range.
+pub fn read_slots(r: &mut Reader) -> Result<SlotRange, DecodeError> {
+    let (start, end) = (u16::try_from(r.varint()?), u16::try_from(r.varint()?));
+    match (start, end) {
+        (Ok(start), Ok(end)) if start <= end && end <= SlotRange::ALL.end => Ok(SlotRange { start, end }),
+        (Ok(start), Ok(end)) if (SlotRange { start, end }) == SlotRange::NONE => Ok(SlotRange::NONE),
+        _ => Err(DecodeError::Malformed("a range of slots")),
+    }
 }
 
 #[cfg(test)]

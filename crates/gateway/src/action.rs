@@ -3,8 +3,9 @@
 use super::observe::Call;
 use super::pause::Held;
 use bytes::Bytes;
-use cluster::Request;
-use command::{Command, Fault, Reply};
+use cluster::{NamespaceId, Request};
+use command::{Args, Command, Fault, Reply};
+use node::SnapshotRead;
 
 /// What the shell does for one command.
 #[derive(Debug)]
@@ -17,6 +18,10 @@ pub enum Action {
     Fan(Vec<Request>, Finish),
     /// A pause goes on: the same words are to be given again later, and none behind them before.
     Hold(Held),
+    /// Requests under way must be answered first: the same words are to be given again once `Session::is_quiet`, and none before them.
+    Defer(Args),
+    /// Run this read from its snapshot; its result is the reply.
+    Long(Box<SnapshotRead>),
 }
 
 /// A command that is carried out when the replies to all commands before it are on their way: what it tells others, or is told
@@ -26,6 +31,8 @@ pub struct Turn {
     /// Whose place in the array of EXEC its reply takes; `None`: it is the whole reply.
     pub(super) at: Option<usize>,
     pub(super) command: Command,
+    /// The namespace that it was authorised in. A later login may leave that before a `PUBLISH` has its turn.
+    pub(super) namespace: NamespaceId,
 }
 
 /// An action with what the connection does besides.

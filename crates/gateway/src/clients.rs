@@ -3,13 +3,13 @@
 use crate::pubsub::PushLimits;
 use access::{DEFAULT_USER, User};
 use bytes::Bytes;
-use cluster::Unblock;
+use cluster::{DEFAULT_NAMESPACE, NamespaceId, Unblock};
 use command::Reply;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use stdx::Mono;
 
@@ -77,6 +77,7 @@ pub struct Client {
     pub laddr: String,
     /// When it connected.
     pub since: Mono,
+    namespace: AtomicU32,
     killed: AtomicBool,
     /// It takes nothing more, though its last replies may be on their way still.
     left: AtomicBool,
@@ -94,6 +95,17 @@ pub struct Client {
 }
 
 impl Client {
+    /// The namespace that it is in.
+    #[must_use]
+    pub fn namespace(&self) -> NamespaceId {
+        self.namespace.load(Relaxed)
+    }
+
+    /// Records the namespace that it is in.
+    pub fn set_namespace(&self, namespace: NamespaceId) {
+        self.namespace.store(namespace, Relaxed);
+    }
+
     /// Whether CLIENT KILL chose it.
     #[must_use]
     pub fn killed(&self) -> bool {
@@ -154,7 +166,7 @@ impl Client {
         self.monitoring.store(on, Relaxed);
     }
 
-    fn is_monitoring(&self) -> bool {
+    pub(crate) fn is_monitoring(&self) -> bool {
         self.monitoring.load(Relaxed)
     }
 
@@ -269,6 +281,8 @@ pub enum ClientKind {
 /// Which connections CLIENT KILL and LIST mean; all conditions must hold.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
+    /// Of this namespace. Always a condition.
+    pub namespace: NamespaceId,
     /// These numbers.
     pub ids: Option<Vec<u64>>,
     /// This remote address.
@@ -289,6 +303,7 @@ impl Filter {
     fn matches(&self, c: &Client, now: Mono) -> bool {
         let is_user = |name: &Bytes| c.user().map_or(name == DEFAULT_USER, |user| user.name == *name);
         !c.killed()
+            && c.namespace() == self.namespace
             && self.kind.is_none_or(|kind| kind == c.kind())
             && self.user.as_ref().is_none_or(is_user)
             && self.ids.as_ref().is_none_or(|ids| ids.contains(&c.id))
@@ -339,6 +354,7 @@ impl Clients {
             addr,
             laddr,
             since: now,
+            namespace: AtomicU32::new(DEFAULT_NAMESPACE),
             killed: AtomicBool::new(false),
             left: AtomicBool::new(false),
             blocked: AtomicU64::new(0),
@@ -362,6 +378,20 @@ impl Clients {
     #[must_use]
     pub fn get(&self, id: u64) -> Option<Arc<Client>> {
         self.live.lock().get(&id).cloned()
+    }
+
+    /// The connection of this number, if it is in `namespace`.
+    #[must_use]
+    pub fn get_in(&self, namespace: NamespaceId, id: u64) -> Option<Arc<Client>> {
+        self.get(id).filter(|client| client.namespace() == namespace)
+    }
+
+    /// How many connections a namespace has, and how many of them wait in a blocking command or for the end of a pause.
+    #[must_use]
+    pub fn count_in(&self, namespace: NamespaceId) -> (usize, usize) {
+        let live = self.live.lock();
+        let own = || live.values().filter(|client| client.namespace() == namespace);
+        (own().count(), own().filter(|client| client.is_blocked()).count())
     }
 
     /// Bytes that connections hold in their buffers, as last seen.
@@ -408,9 +438,8 @@ impl Clients {
     }
 
     /// Ends the wait of a connection; whether it was in one.
-    pub fn unblock(&self, id: u64, how: Unblock) -> bool {
-        let client = self.live.lock().get(&id).cloned();
-        client.is_some_and(|client| match client.blocked.swap(0, Relaxed) {
+    pub fn unblock(&self, namespace: NamespaceId, id: u64, how: Unblock) -> bool {
+        self.get_in(namespace, id).is_some_and(|client| match client.blocked.swap(0, Relaxed) {
             0 => false,
             number => {
                 client.closer.unblock(number, how);
@@ -422,12 +451,6 @@ impl Clients {
     /// Lets those look again whose command waits for the end of a pause.
     pub(super) fn resume(&self) {
         self.live.lock().values().filter(|client| client.held.load(Relaxed)).for_each(|client| client.closer.resume());
-    }
-
-    /// How many connections wait for what a blocking command did not find, or for the end of a pause.
-    #[must_use]
-    pub fn blocked(&self) -> usize {
-        self.live.lock().values().filter(|client| client.is_blocked()).count()
     }
 
     /// Kills connections that were idle for `idle`, if given, and those that left output unread for `stall`.

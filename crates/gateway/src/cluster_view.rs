@@ -5,7 +5,8 @@
 //! waits for the election or is redirected.
 
 use super::context::Context;
-use ::cluster::{NamespaceId, NodeRecord, SLOT_COUNT, SlotRange};
+use crate::session::Port;
+use ::cluster::{ClusterMap, NamespaceId, SLOT_COUNT, SlotRange};
 use command::Reply;
 use node::ShardHandle;
 use std::fmt::Write as _;
@@ -56,11 +57,18 @@ fn ranges<'a>(namespace: NamespaceId, cx: Context<'a>) -> Vec<Range<'a>> {
     out
 }
 
-/// `host:port` as the two words of the protocol. An address that cannot be split is shown as it is, with port 0.
-fn endpoint(node: &NodeRecord) -> (&str, u16) {
-    let split = node.redis_cluster.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    let (host, port) = split.unwrap_or((node.redis_cluster.as_str(), 0));
-    (host.trim_start_matches('[').trim_end_matches(']'), port)
+/// Where a client that came by `port` reaches a node: at the namespace's own port, or else at the node's Redis Cluster port. An address
+/// that cannot be split is shown as it is, with port 0.
+pub(super) fn endpoint(map: &ClusterMap, port: Port, node: NodeId) -> Option<(&str, u16)> {
+    let address = map.nodes.get(&node.0)?.redis_cluster.as_str();
+    let own = if let Port::Namespace(namespace) = port { map.namespace_port(namespace, node.0) } else { None };
+    let split = || address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    Some(own.or_else(split).unwrap_or((address, 0)))
+}
+
+/// The same with an IPv6 address out of its brackets.
+fn bare_endpoint(map: &ClusterMap, port: Port, node: NodeId) -> Option<(&str, u16)> {
+    endpoint(map, port, node).map(|(host, port)| (host.trim_start_matches('[').trim_end_matches(']'), port))
 }
 
 fn bulk(s: impl Into<String>) -> Reply {
@@ -68,9 +76,9 @@ fn bulk(s: impl Into<String>) -> Reply {
 }
 
 /// CLUSTER SLOTS.
-pub(super) fn slots(namespace: NamespaceId, cx: Context<'_>) -> Reply {
+pub(super) fn slots(namespace: NamespaceId, entry: Port, cx: Context<'_>) -> Reply {
     let node = |id: NodeId| {
-        let (host, port) = cx.table.map.nodes.get(&id.0).map(endpoint)?;
+        let (host, port) = bare_endpoint(&cx.table.map, entry, id)?;
         Some(Reply::Array(vec![bulk(host), Reply::Integer(port.into()), bulk(node_name(id)), Reply::Array(Vec::new())]))
     };
     let entry = |range: Range<'_>| {
@@ -83,9 +91,9 @@ pub(super) fn slots(namespace: NamespaceId, cx: Context<'_>) -> Reply {
 }
 
 /// CLUSTER SHARDS.
-pub(super) fn shards(namespace: NamespaceId, cx: Context<'_>) -> Reply {
+pub(super) fn shards(namespace: NamespaceId, entry: Port, cx: Context<'_>) -> Reply {
     let node = |id: NodeId, role: &'static str, applied: u64| {
-        let (host, port) = cx.table.map.nodes.get(&id.0).map(endpoint)?;
+        let (host, port) = bare_endpoint(&cx.table.map, entry, id)?;
         let health = if cx.gateway.alive(id) { "online" } else { "failed" };
         Some(Reply::Map(vec![
             (bulk("id"), bulk(node_name(id))),
@@ -108,12 +116,11 @@ pub(super) fn shards(namespace: NamespaceId, cx: Context<'_>) -> Reply {
 }
 
 /// CLUSTER NODES: every node is a master, with the slots of the shards it leads.
-pub(super) fn nodes(namespace: NamespaceId, cx: Context<'_>) -> Reply {
+pub(super) fn nodes(namespace: NamespaceId, entry: Port, cx: Context<'_>) -> Reply {
     let ranges = ranges(namespace, cx);
     let mut out = String::new();
-    for (id, node) in &cx.table.map.nodes {
-        let id = NodeId(*id);
-        let (host, port) = endpoint(node);
+    for id in cx.table.map.nodes.keys().map(|id| NodeId(*id)) {
+        let Some((host, port)) = bare_endpoint(&cx.table.map, entry, id) else { continue };
         let alive = cx.gateway.alive(id);
         let flags = match (id == cx.gateway.node, alive) {
             (true, _) => "myself,master",

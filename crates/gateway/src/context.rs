@@ -1,19 +1,20 @@
 //! What every session of a node shares, and what one call is told.
 
-use super::auth::AccessLog;
 use super::clients::Clients;
-use super::observe::{LatencyEvents, Monitors, SlowLog, Stats};
-use super::pause::Pauses;
+use super::namespaces::Namespaces;
+use super::observe::{LatencyEvents, Monitors, Stats};
 use super::settings::Settings;
 use crate::pubsub::Hub;
 use crate::tracking::{Tracker, Voice};
 use access::Users;
-use cluster::{Layout, Pause, Publication, slot_of};
+use cluster::{Layout, Publication, slot_of};
 use node::KnownUsers;
+use node::MemoryBudget;
 use node::RouteTable;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use stdx::{Mono, NodeId, WallMs};
 
 /// What is known about the process; does not change.
@@ -35,6 +36,8 @@ pub struct Facts {
     pub config_file: String,
     /// Bytes of main memory of the machine.
     pub memory_total: u64,
+    /// Signs consistency tokens. The same on every node of a cluster, and on no other.
+    pub token_key: Vec<u8>,
     /// Fills a buffer with random bytes that nobody can guess, for ACL GENPASS; false when it cannot.
     pub secret: Option<fn(&mut [u8]) -> bool>,
 }
@@ -65,18 +68,17 @@ pub struct Gateway {
     pub settings: Settings,
     /// Who may do what.
     pub users: Arc<KnownUsers>,
-    /// ACL LOG.
-    pub access_log: AccessLog,
+    /// The memory for requests and replies. Unlimited until the shell sets it.
+    pub memory: Arc<MemoryBudget>,
     /// INFO.
     pub stats: Stats,
     /// Who hears what is published.
     pub hub: Hub,
     /// Who keeps copies of keys.
     pub tracker: Tracker,
-    /// CLIENT PAUSE.
-    pub pauses: Pauses,
-    /// SLOWLOG.
-    pub slow_log: SlowLog,
+    pub(crate) namespaces: Namespaces,
+    /// The number of the next etcd call.
+    pub(crate) calls: AtomicU64,
     /// LATENCY.
     pub latency: LatencyEvents,
     /// MONITOR.
@@ -110,12 +112,12 @@ impl Gateway {
             clients,
             settings,
             users: Arc::new(KnownUsers::new(users)),
-            access_log: AccessLog::default(),
+            memory: Arc::default(),
             stats: Stats::default(),
             hub: Hub::default(),
             tracker: Tracker::default(),
-            pauses: Pauses::default(),
-            slow_log: SlowLog::default(),
+            namespaces: Namespaces::default(),
+            calls: AtomicU64::new(crate::etcd::FIRST_CALL),
             latency: LatencyEvents::default(),
             monitors: Monitors::default(),
             started,
@@ -129,15 +131,6 @@ impl Gateway {
     /// Tells the subscribers on this node what was published, here or elsewhere; how many those are.
     pub fn publish(&self, what: &Publication, now: Mono) -> usize {
         self.hub.publish(what, self.settings.push_limits(), now)
-    }
-
-    /// Another node says who waits; whether that is news.
-    pub fn adopt_pause(&self, pause: Pause, now: Mono) -> bool {
-        let is_news = self.pauses.adopt(pause, now);
-        if is_news {
-            self.clients.resume();
-        }
-        is_news
     }
 
     /// What telling clients takes.

@@ -1,11 +1,11 @@
 //! INFO: the sections of Redis that mean something here, and one of Polder's own.
 
-use super::commands::evaluate;
+use super::cluster_view::endpoint;
 use super::context::Context;
-use super::session::Port;
+use super::session::{Port, Session};
 use crate::pubsub::Kind;
 use bytes::Bytes;
-use cluster::{Layout, Slot};
+use cluster::Layout;
 use command::{Command, Reply, specs};
 use state::Budget;
 use std::fmt::Write as _;
@@ -27,8 +27,8 @@ const SECTIONS: [(&str, bool); 12] = [
     ("keyspace", true),
 ];
 
-/// The text of INFO with these words.
-pub(super) fn render(words: &[Bytes], port: Port, cx: Context<'_>) -> String {
+/// The text of INFO with these words. Tenants do not get the statistics by command and by error, which span namespaces.
+pub(super) fn render(words: &[Bytes], me: &Session, cx: Context<'_>) -> String {
     let wanted = |name: &str, default: bool| {
         if words.is_empty() {
             return default;
@@ -42,31 +42,31 @@ pub(super) fn render(words: &[Bytes], port: Port, cx: Context<'_>) -> String {
     };
     let mut out = String::new();
     for (name, default) in SECTIONS {
-        if !wanted(name, default) {
+        if !wanted(name, default) || (me.is_tenant() && name.ends_with("stats") && name != "stats") {
             continue;
         }
         if !out.is_empty() {
             out.push_str("\r\n");
         }
-        section(name, port, cx, &mut out);
+        section(name, me, cx, &mut out);
     }
     out
 }
 
-fn section(name: &str, port: Port, cx: Context<'_>, out: &mut String) {
+fn section(name: &str, me: &Session, cx: Context<'_>, out: &mut String) {
     match name {
-        "server" => server(port, cx, out),
-        "clients" => clients(cx, out),
-        "memory" => memory(port, cx, out),
+        "server" => server(me, cx, out),
+        "clients" => clients(me, cx, out),
+        "memory" => memory(me, cx, out),
         "persistence" => persistence(cx, out),
-        "stats" => stats(port, cx, out),
+        "stats" => stats(me, cx, out),
         "replication" => replication(out),
         "cpu" => cpu(cx, out),
         "commandstats" => command_stats(cx, out),
         "errorstats" => error_stats(cx, out),
         "latencystats" => latency_stats(cx, out),
-        "cluster" => title("Cluster", &[("cluster_enabled", &u8::from(port == Port::Cluster))], out),
-        _ => keyspace(port, cx, out),
+        "cluster" => title("Cluster", &[("cluster_enabled", &u8::from(me.layout == Layout::Sharded))], out),
+        _ => keyspace(me, cx, out),
     }
 }
 
@@ -80,12 +80,14 @@ fn title(name: &str, fields: &[Field<'_>], out: &mut String) {
     }
 }
 
-fn server(port: Port, cx: Context<'_>, out: &mut String) {
+fn server(me: &Session, cx: Context<'_>, out: &mut String) {
     let facts = &cx.gateway.facts;
     let up = cx.now.since(cx.gateway.started).as_secs();
-    let (mode, tcp) = match port {
-        Port::Plain => ("standalone", facts.port),
-        Port::Cluster => ("cluster", facts.cluster_port),
+    let mode = if me.layout == Layout::Sharded { "cluster" } else { "standalone" };
+    let tcp = match me.port {
+        Port::Plain => facts.port,
+        Port::Cluster => facts.cluster_port,
+        Port::Namespace(_) => endpoint(&cx.table.map, me.port, cx.gateway.node).map_or(0, |(_, port)| port),
     };
     title(
         "Server",
@@ -94,6 +96,7 @@ fn server(port: Port, cx: Context<'_>, out: &mut String) {
             ("redis_mode", &mode),
             ("polder_version", &facts.version),
             ("polder_node", &cx.gateway.node.0),
+            ("polder_namespace", &me.state.name),
             ("polder_map_version", &cx.table.map.version),
             ("polder_users_version", &cx.gateway.users.version()),
             ("os", &facts.os),
@@ -111,9 +114,8 @@ fn server(port: Port, cx: Context<'_>, out: &mut String) {
     );
 }
 
-fn clients(cx: Context<'_>, out: &mut String) {
-    let connected = cx.gateway.clients.len();
-    let blocked = cx.gateway.clients.blocked();
+fn clients(me: &Session, cx: Context<'_>, out: &mut String) {
+    let (connected, blocked) = cx.gateway.clients.count_in(me.namespace);
     let max = cx.gateway.settings.max_clients();
     title(
         "Clients",
@@ -129,16 +131,15 @@ fn clients(cx: Context<'_>, out: &mut String) {
 }
 
 /// What the namespace behind a port may hold, and what its replicas here do, as applied.
-fn budgets(port: Port, cx: Context<'_>) -> Vec<Budget> {
-    let layout = if port == Port::Cluster { Layout::Sharded } else { Layout::Colocated };
-    let local = cx.table.serving().filter(|s| s.layout == layout).filter_map(|s| s.local.as_ref());
+fn budgets(me: &Session, cx: Context<'_>) -> Vec<Budget> {
+    let local = cx.table.shards_of(me.namespace).filter_map(|s| s.local.as_ref());
     local.filter_map(|local| Budget::read(&local.replica.read()).ok()).collect()
 }
 
 /// `used_memory` is what `maxmemory` limits: the size of the data where there is a limit, else what the process takes.
-fn memory(port: Port, cx: Context<'_>, out: &mut String) {
+fn memory(me: &Session, cx: Context<'_>, out: &mut String) {
     let usage = cx.gateway.usage();
-    let budgets = budgets(port, cx);
+    let budgets = budgets(me, cx);
     let limit = budgets.first().map_or(0, |b| b.limit);
     let policy = budgets.first().map_or("noeviction", |b| b.policy.name());
     let used = if limit > 0 { budgets.iter().map(Budget::size).sum() } else { usage.resident };
@@ -190,14 +191,14 @@ fn persistence(cx: Context<'_>, out: &mut String) {
     );
 }
 
-fn stats(port: Port, cx: Context<'_>, out: &mut String) {
-    let evicted: u64 = budgets(port, cx).iter().map(|b| b.evicted).sum();
+fn stats(me: &Session, cx: Context<'_>, out: &mut String) {
+    let evicted: u64 = budgets(me, cx).iter().map(|b| b.evicted).sum();
     let s = &cx.gateway.stats;
     let get = |c: &AtomicU64| c.load(Relaxed);
-    let denied = |reason| cx.gateway.access_log.denied(reason);
-    let namespaces = || cx.table.map.namespaces.keys();
+    let denied = |reason| me.state.access_log.denied(reason);
+
     let tracked = cx.gateway.tracker.counts();
-    let count = |kind| namespaces().map(|namespace| cx.gateway.hub.count(kind, *namespace)).sum::<usize>();
+    let count = |kind| cx.gateway.hub.count(kind, me.namespace);
     title(
         "Stats",
         &[
@@ -278,10 +279,10 @@ fn error_stats(cx: Context<'_>, out: &mut String) {
 
 /// Counts keys in the replicas held here, as applied: exact, though a moment old where another node leads. A shard
 /// without a replica here is left out. How many keys expire is not counted by the shards and shown as 0.
-fn keyspace(port: Port, cx: Context<'_>, out: &mut String) {
+fn keyspace(me: &Session, cx: Context<'_>, out: &mut String) {
     title("Keyspace", &[], out);
     let Ok(count) = Command::parse([Bytes::from_static(b"DBSIZE")].into_iter().collect()) else { return };
-    let keys = |handle: &node::ShardHandle, db: u16| match evaluate(handle, &count, db, 2, cx.wall, 0) {
+    let keys = |handle: &node::ShardHandle, db: u16| match node::peek(handle, &count, db, cx.wall) {
         Some(Reply::Integer(n)) => Some(n),
         _ => None,
     };
@@ -290,14 +291,11 @@ fn keyspace(port: Port, cx: Context<'_>, out: &mut String) {
             let _ = write!(out, "db{db}:keys={keys},expires=0,avg_ttl=0\r\n");
         }
     };
-    let layout = if port == Port::Cluster { Layout::Sharded } else { Layout::Colocated };
-    let shards = || cx.table.serving().filter(|s| s.layout == layout);
-    if port == Port::Cluster {
+    let shards = || cx.table.shards_of(me.namespace);
+    if me.layout == Layout::Sharded {
         let led = shards().filter(|s| s.leader() == Some(cx.gateway.node));
         line(0, led.filter_map(|s| keys(s, 0)).sum());
-    } else if let Some(shard) =
-        shards().find(|s| cx.table.shard(s.namespace, Slot(0)).is_some_and(|only| only.id == s.id))
-    {
+    } else if let Some(shard) = shards().next() {
         for db in 0..state::DATABASES {
             line(db, keys(shard, db).unwrap_or(0));
         }

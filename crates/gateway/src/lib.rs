@@ -1,29 +1,30 @@
-//! The gateway: what a connection's commands mean, before any shard is asked.
+//! The gateway: every request of every port passes here before it is read locally or sent to a shard.
 //!
 //! ```text
-//!   words ─▶ Session::command ─▶ Outcome { action } ─ Reply ────────────▶ the gateway knew, or read locally under a lease
-//!              │ multi: queue                        ├ Dispatch ─▶ one shard ─▶ Finish::apply ─▶ reply
-//!              │ route: slot, MOVED                  └ Fan ──────▶ many shards ─▶ Finish::apply ─▶ reply
-//!              └ connection, clients, config, info, cluster: answered here
+//!   Redis command ─▶ Session::command ─┐ authenticate, choose the namespace,     ┌─ answered here
+//!   etcd request ──▶ etcd::route ──────┼─ authorise, choose the consistency ─────┼─ node::read, from the local replica
+//!   admin command ─▶ Gateway::control ─┘ level                                   └─ a Request for a worker or the dispatcher
 //! ```
 //!
-//! Replies leave a connection in the order of its commands; `Pipeline` keeps that order, because answers of shards come
-//! back in any. The shell tells the session how many requests are under way (`sent`, `answered`): a read is served from the
-//! local replica only when the connection has nothing under way on that shard, so that it sees the connection's own
-//! pipelined writes.
+//! Replies leave a Redis connection in the order of its commands, which [`Pipeline`] keeps. A read is served locally only while the
+//! connection has nothing under way to its shard, so that it sees the connection's pipelined writes.
 //!
-//! Invariants: no clock and no I/O; a `Session` is one connection's and holds nothing that another could change; a
-//! plain connection never sees MOVED.
+//! Invariants: no clock, thread or I/O. A connection sees nothing of another namespace. A connection to a namespace of one shard is never
+//! redirected.
 //!
-//! Not here: reading and writing sockets (`server`), evaluating commands on data (`state`).
+//! Not here: sockets and codecs (`server`, `protocol`), evaluating commands (`state`), replication (`node`).
 
 mod action;
+mod admin;
 mod auth;
 mod clients;
 mod cluster_view;
 mod commands;
+pub mod consistency;
 mod context;
+pub mod etcd;
 mod info;
+mod namespaces;
 mod observe;
 mod pause;
 mod pipeline;
@@ -38,13 +39,13 @@ pub mod tracking;
 mod turns;
 
 pub use action::{Action, Finish, Outcome, Turn};
-pub use auth::AccessLog;
+
 pub use clients::{Client, ClientKind, Clients, Closer, Filter, Profile};
 pub use context::{Context, Facts, Gateway, Usage};
-pub use observe::{Call, LatencyEvents, Monitors, SlowLog, Stats, Tally};
-pub use pause::{Held, Pauses};
+pub use observe::{Call, LatencyEvents, Monitors, Stats, Tally};
+pub use pause::Held;
 pub use pipeline::{Answer, Blocked, Delivered, Pipeline, Way};
-pub use route::read;
+
 pub use session::{Port, Session};
 pub use settings::{Changed, Settings};
 pub use turns::Told;

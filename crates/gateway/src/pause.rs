@@ -11,9 +11,10 @@
 //! that asked has its answer before other nodes have heard: what their clients write until then is written.
 
 use super::commands::LOOK_AGAIN;
-use cluster::Pause;
+use cluster::{NamespaceId, Pause};
 use command::Args;
 use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{
     AtomicU64,
     Ordering::{Acquire, Release},
@@ -33,7 +34,9 @@ pub(super) struct Said {
 
 /// See the module.
 #[derive(Debug, Default)]
-pub struct Pauses {
+pub(crate) struct Pauses {
+    /// `None` for the built-in namespaces, which share theirs.
+    namespace: Option<NamespaceId>,
     /// Until when the latest pause goes on: while there is none, a command costs a load.
     until: AtomicU64,
     said: Mutex<Said>,
@@ -47,16 +50,28 @@ pub struct Held {
     /// When they are to be given again at the latest.
     pub until: Mono,
     stamp: u64,
+    pauses: Arc<Pauses>,
 }
 
 impl Held {
     /// It is looked at again now and then: the script that it runs may have become known here.
-    pub(super) fn new(words: Args, pause: Said, now: Mono) -> Held {
-        Held { words, until: pause.until.min(now + LOOK_AGAIN), stamp: pause.stamp }
+    pub(super) fn new(words: Args, pause: Said, pauses: Arc<Pauses>, now: Mono) -> Held {
+        Held { words, until: pause.until.min(now + LOOK_AGAIN), stamp: pause.stamp, pauses }
+    }
+
+    /// Whether the pause was changed or ended since the command was held.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.pauses.said.lock().stamp != self.stamp
     }
 }
 
 impl Pauses {
+    /// Those of one namespace.
+    pub(crate) fn of(namespace: NamespaceId) -> Pauses {
+        Pauses { namespace: Some(namespace), ..Pauses::default() }
+    }
+
     /// The pause that goes on.
     pub(super) fn in_force(&self, now: Mono) -> Option<Said> {
         if self.until.load(Acquire) <= now.0 {
@@ -103,13 +118,12 @@ impl Pauses {
     pub fn latest(&self, now: Mono) -> Option<Pause> {
         let said = *self.said.lock();
         let left_ms = u64::try_from(said.until.since(now).as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
-        (said.stamp > 0).then_some(Pause { stamp: said.stamp, everything: said.everything, left_ms })
-    }
-
-    /// Whether something was said since a command was held.
-    #[must_use]
-    pub fn changed_since(&self, held: &Held) -> bool {
-        self.said.lock().stamp != held.stamp
+        (said.stamp > 0).then_some(Pause {
+            namespace: self.namespace,
+            stamp: said.stamp,
+            everything: said.everything,
+            left_ms,
+        })
     }
 }
 

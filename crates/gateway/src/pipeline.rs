@@ -2,8 +2,11 @@
 
 use super::action::{Finish, Turn};
 use super::session::Session;
+use crate::consistency::{Ticket, read_fault};
+use crate::namespaces::DELETED;
+use cluster::Work;
 use cluster::{Request, Unblock};
-use command::{Fault, Reply, Retry, Scope, SessionId, Work};
+use command::{Fault, Reply, Retry, Scope, SessionId};
 use node::Ended;
 use node::RouteTable;
 use node::Task;
@@ -34,16 +37,27 @@ enum State {
     Ready(Reply),
     /// One shard was asked.
     Asked {
-        shard: ShardId,
+        asked: Asked,
         finish: Finish,
     },
+    /// A read runs from a snapshot.
+    Long,
     /// Several were.
     Fanned {
-        shards: Vec<ShardId>,
+        parts: Vec<Asked>,
         answers: Vec<Option<Answer>>,
         missing: usize,
         finish: Finish,
     },
+}
+
+/// One request to a shard.
+#[derive(Clone, Copy, Debug)]
+struct Asked {
+    ticket: Ticket,
+    is_read: bool,
+    /// It goes to whichever replica qualifies, in no order with other requests.
+    at_replica: bool,
 }
 
 /// The last answer to a command arrived.
@@ -69,6 +83,8 @@ pub struct Pipeline<M> {
     /// Bytes of replies that wait for earlier ones.
     ready_bytes: usize,
     blocked: Option<Blocked>,
+    /// Reads that run from a snapshot.
+    long_reads: usize,
     /// What the client is told behind replies: before the command of which number it leaves.
     followers: VecDeque<(u64, Arc<Reply>)>,
 }
@@ -132,6 +148,7 @@ impl<M> Default for Pipeline<M> {
             reads: 0,
             ready_bytes: 0,
             blocked: None,
+            long_reads: 0,
             followers: VecDeque::new(),
         }
     }
@@ -153,13 +170,11 @@ impl<M> Pipeline<M> {
     /// How a request travels: as those before it that are under way to its shard, because it could overtake them otherwise;
     /// else straight to the worker here if this node leads the shard. A worker that leads no more gives all of them back in
     /// order.
-    #[must_use]
-    pub fn way(&self, request: &Request, table: &RouteTable, node: NodeId) -> Way {
+    fn way(&self, request: &Request, table: &RouteTable, node: NodeId) -> Way {
         let Some(handle) = table.shards.get(&request.shard).filter(|h| h.local.is_some()) else {
             return Way::Dispatched;
         };
-        let direct = handle.leader() == Some(node) || request.stale_ok;
-        let here = if direct { Way::Local(handle.worker) } else { Way::Dispatched };
+        let here = if handle.leader() == Some(node) { Way::Local(handle.worker) } else { Way::Dispatched };
         self.ways.iter().find(|w| w.shard == request.shard).map_or(here, |w| w.way)
     }
 
@@ -214,11 +229,40 @@ impl<M> Pipeline<M> {
         self.entries.front().is_some_and(|entry| matches!(entry.state, State::Ready(_)))
     }
 
-    /// Takes a request to one shard; the number under which its answer is to be delivered.
-    pub fn asked(&mut self, shard: ShardId, finish: Finish, way: Way, read: bool, manner: M) -> u64 {
-        self.sent(shard, way);
-        self.reads += usize::from(read);
-        self.push(State::Asked { shard, finish }, manner, read)
+    /// Takes a request to one shard. Returns how it travels, and the number under which its answer is to be delivered.
+    pub fn ask(
+        &mut self,
+        request: &Request,
+        finish: Finish,
+        manner: M,
+        session: &mut Session,
+        table: &RouteTable,
+    ) -> (Way, u64) {
+        let (way, asked) = self.send(request, session, table);
+        self.reads += usize::from(asked.is_read);
+        (way, self.push(State::Asked { asked, finish }, manner, asked.is_read))
+    }
+
+    /// Takes a read that runs from a snapshot. Returns the number under which its answer is to be delivered.
+    pub fn read_long(&mut self, manner: M) -> u64 {
+        self.reads += 1;
+        self.long_reads += 1;
+        self.push(State::Long, manner, true)
+    }
+
+    /// Whether a read runs from a snapshot. Its reply may be of any size, so the connection should take up nothing behind it.
+    #[must_use]
+    pub fn has_long_read(&self) -> bool {
+        self.long_reads > 0
+    }
+
+    /// Whether the request of this number only reads, so that its answer may be replaced by a refusal.
+    #[must_use]
+    pub fn is_read(&self, slot: u64) -> bool {
+        let entry = slot.checked_sub(self.first).and_then(|at| self.entries.get(usize::try_from(at).ok()?));
+        entry.is_some_and(|entry| {
+            matches!(entry.state, State::Long | State::Asked { asked: Asked { is_read: true, .. }, .. })
+        })
     }
 
     /// Notes that the request of this number may wait, if its task says so.
@@ -236,14 +280,34 @@ impl<M> Pipeline<M> {
         self.blocked.as_ref()
     }
 
-    /// Takes requests to several shards; the number under which their answers are to be delivered, by part.
-    pub fn fanned(&mut self, parts: Vec<(ShardId, Way)>, finish: Finish, manner: M) -> u64 {
-        parts.iter().for_each(|(shard, way)| self.sent(*shard, *way));
-        let shards: Vec<ShardId> = parts.into_iter().map(|(shard, _)| shard).collect();
-        let answers = shards.iter().map(|_| None).collect();
-        let missing = shards.len();
+    /// Takes requests to several shards. Returns how each travels, and the number under which their answers are to be delivered, by part.
+    pub fn fan(
+        &mut self,
+        requests: &[Request],
+        finish: Finish,
+        manner: M,
+        session: &mut Session,
+        table: &RouteTable,
+    ) -> (Vec<Way>, u64) {
+        let (ways, parts): (Vec<Way>, Vec<Asked>) =
+            requests.iter().map(|request| self.send(request, session, table)).unzip();
+        let (answers, missing) = (parts.iter().map(|_| None).collect(), parts.len());
         self.reads += 1;
-        self.push(State::Fanned { shards, answers, missing, finish }, manner, true)
+        (ways, self.push(State::Fanned { parts, answers, missing, finish }, manner, true))
+    }
+
+    fn send(&mut self, request: &Request, session: &mut Session, table: &RouteTable) -> (Way, Asked) {
+        let way = self.way(request, table, request.session.node);
+        let at_replica = way == Way::Dispatched && request.is_replica_read();
+        if at_replica {
+            assert_eq!(session.under_way(request.shard), 0, "a read at a replica overtakes no request");
+            session.reads.at_replicas += 1;
+        } else {
+            session.sent(request.shard);
+            self.sent(request.shard, way);
+        }
+        let ticket = session.reads.position.ticket(request.shard, request.freshness);
+        (way, Asked { ticket, is_read: request.work.is_read(), at_replica })
     }
 
     fn sent(&mut self, shard: ShardId, way: Way) {
@@ -259,33 +323,42 @@ impl<M> Pipeline<M> {
         self.first + self.entries.len() as u64 - 1
     }
 
-    /// The answer to a part of the request of this number arrived. The command's reply, if that was the last part.
-    pub fn deliver(&mut self, slot: u64, part: u32, answer: Answer, session: &mut Session) -> Option<Delivered<'_, M>> {
+    /// Takes the answer to a part of the request of this number, with the log index that it is no newer than. `table` must be the latest
+    /// one. Returns the command's reply if that was the last part.
+    pub fn deliver(
+        &mut self,
+        (slot, part): (u64, u32),
+        answer: Answer,
+        index: u64,
+        session: &mut Session,
+        table: &RouteTable,
+    ) -> Option<Delivered<'_, M>> {
         let at = slot.checked_sub(self.first).and_then(|at| usize::try_from(at).ok())?;
         let entry = self.entries.get_mut(at)?;
-        let mut refused = false;
+        let mut refused = answer.as_ref().is_err_and(|fault| fault.retry() != Retry::Unknown);
+        session.follow_map(table);
         let reply = match &mut entry.state {
             State::Ready(_) => return None,
-            State::Asked { shard, finish } => {
+            State::Long => {
+                self.long_reads -= 1;
+                answer.unwrap_or_else(Reply::from)
+            }
+            State::Asked { asked, finish } => {
                 self.blocked.take_if(|blocked| blocked.slot == slot);
-                session.answered(*shard);
-                answered(&mut self.ways, *shard);
-                refused = answer.as_ref().is_err_and(|fault| fault.retry() != Retry::Unknown);
-                match (std::mem::replace(finish, Finish::Plain), answer) {
+                match (std::mem::replace(finish, Finish::Plain), settle(*asked, answer, index, &mut self.ways, session))
+                {
                     (Finish::Plain, answer) => answer.unwrap_or_else(Reply::from),
                     (finish, answer) => finish.apply(vec![answer]),
                 }
             }
-            State::Fanned { shards, answers, missing, finish } => {
-                let part = part as usize;
-                let Some(cell @ None) = answers.get_mut(part) else { return None };
-                *cell = Some(answer);
-                session.answered(shards[part]);
-                answered(&mut self.ways, shards[part]);
+            State::Fanned { parts, answers, missing, finish } => {
+                let Some(cell @ None) = answers.get_mut(part as usize) else { return None };
+                *cell = Some(settle(parts[part as usize], answer, index, &mut self.ways, session));
                 *missing -= 1;
                 if *missing > 0 {
                     return None;
                 }
+                refused = false;
                 let answers = std::mem::take(answers).into_iter().flatten().collect();
                 std::mem::replace(finish, Finish::Plain).apply(answers)
             }
@@ -332,8 +405,34 @@ impl<M> Pipeline<M> {
                 self.ready_bytes -= reply.size_bytes();
                 Some((reply, entry.turns, entry.manner))
             }
-            State::Asked { .. } | State::Fanned { .. } => None,
+            State::Asked { .. } | State::Long | State::Fanned { .. } => None,
         }
+    }
+}
+
+/// Ends a request, and moves the session's position to its answer.
+fn settle(
+    asked: Asked,
+    answer: Answer,
+    index: u64,
+    ways: &mut SmallVec<[UnderWay; 2]>,
+    session: &mut Session,
+) -> Answer {
+    let Ticket { shard, freshness, .. } = asked.ticket;
+    if asked.at_replica {
+        session.reads.at_replicas -= 1;
+    } else {
+        session.answered(shard);
+        answered(ways, shard);
+    }
+    match answer {
+        // Changes of users are no part of a namespace's history.
+        Ok(reply) if shard == ShardId::SYSTEM => Ok(reply),
+        Ok(reply) => {
+            Ok(session.reads.observe(asked.ticket, index, asked.is_read).map_or_else(|refusal| refusal, |()| reply))
+        }
+        Err(_) if session.is_deleted => Ok(DELETED),
+        Err(fault) => Err(read_fault(freshness, fault)),
     }
 }
 
@@ -350,63 +449,61 @@ fn answered(ways: &mut SmallVec<[UnderWay; 2]>, shard: ShardId) {
 mod tests {
     use super::*;
     use crate::Port;
-    use cluster::{ClusterMap, Layout};
-    use command::SessionId;
+    use cluster::{ClusterMap, Layout, Principal};
     use node::ShardHandle;
     use std::collections::BTreeMap;
     use stdx::Mono;
 
-    const PLAIN: () = ();
+    const HERE: NodeId = NodeId(1);
+
+    fn request(shard: u32) -> Request {
+        Request::new(ShardId(shard), SessionId { node: HERE, client: 1 }, Principal::Client, Work::Unwatch, 1_000)
+    }
+
+    fn table() -> RouteTable {
+        let handle = ShardHandle::new(ShardId(1), 1, Layout::Colocated, 0, None, Mono(0));
+        RouteTable::new(Arc::new(ClusterMap::default()), BTreeMap::from([(ShardId(1), Arc::new(handle))]))
+    }
 
     #[test]
     fn replies_leave_in_the_order_of_commands() {
-        let mut session = Session::new(SessionId::default(), Port::Plain);
+        let (mut session, table) = (Session::new(SessionId::default(), Port::Plain), table());
         let mut p = Pipeline::<()>::default();
-        let shard = ShardId(1);
-        let (a, b) = (
-            p.asked(shard, Finish::Plain, Way::Local(0), false, PLAIN),
-            p.asked(shard, Finish::Plain, Way::Local(0), true, PLAIN),
-        );
-        p.ready(Reply::OK, Vec::new(), PLAIN);
-        let c = p.fanned(vec![(ShardId(2), Way::Dispatched), (ShardId(3), Way::Local(1))], Finish::Sum, PLAIN);
-        let counts: Vec<_> = p.ways.iter().map(|w| (w.shard.0, w.way, w.count)).collect();
-        assert_eq!(counts, [(1, Way::Local(0), 2), (2, Way::Dispatched, 1), (3, Way::Local(1), 1)]);
-        let deliver = |p: &mut Pipeline<()>, session: &mut Session, slot, part, n| {
-            p.deliver(slot, part, Ok(Reply::Integer(n)), session);
+        let [a, b] = [(); 2].map(|()| p.ask(&request(1), Finish::Plain, (), &mut session, &table).1);
+        p.ready(Reply::OK, Vec::new(), ());
+        let (_, c) = p.fan(&[request(2), request(3)], Finish::Sum, (), &mut session, &table);
+        let counts: Vec<_> = p.ways.iter().map(|w| (w.shard.0, w.count)).collect();
+        assert_eq!(counts, [(1, 2), (2, 1), (3, 1)]);
+        let mut deliver = |p: &mut Pipeline<()>, slot, part, n| {
+            p.deliver((slot, part), Ok(Reply::Integer(n)), 0, &mut session, &table);
         };
-        deliver(&mut p, &mut session, b, 0, 2);
-        deliver(&mut p, &mut session, c, 1, 30);
+        deliver(&mut p, b, 0, 2);
+        deliver(&mut p, c, 1, 30);
         assert!(p.pop().is_none());
-        deliver(&mut p, &mut session, a, 0, 1);
-        let mut popped = Vec::new();
-        while let Some((reply, ..)) = p.pop() {
-            popped.push(reply);
-        }
+        deliver(&mut p, a, 0, 1);
+        let popped: Vec<_> = std::iter::from_fn(|| p.pop()).map(|(reply, ..)| reply).collect();
         assert_eq!(popped, [Reply::Integer(1), Reply::Integer(2), Reply::OK]);
-        deliver(&mut p, &mut session, c, 0, 4);
+        deliver(&mut p, c, 0, 4);
         // An answer that comes twice, or to nobody, changes nothing.
-        deliver(&mut p, &mut session, c, 0, 5);
-        deliver(&mut p, &mut session, 99, 0, 5);
+        deliver(&mut p, c, 0, 5);
+        deliver(&mut p, 99, 0, 5);
         assert_eq!(p.pop().map(|(r, ..)| r), Some(Reply::Integer(34)));
         assert!(p.is_empty() && p.ways.is_empty() && p.ready_bytes() == 0);
     }
 
     #[test]
-    fn what_would_go_another_way_now_is_not_followed_until_it_is_answered() {
-        let (here, there, shard) = (NodeId(1), NodeId(2), ShardId(1));
-        let handle = Arc::new(ShardHandle::new(shard, 1, Layout::Colocated, 0, None, Mono(0)));
-        let table = RouteTable::new(Arc::new(ClusterMap::default()), BTreeMap::from([(shard, handle.clone())]));
-        let mut session = Session::new(SessionId::default(), Port::Plain);
+    fn a_change_of_leader_strands_requests_that_took_the_other_route() {
+        let (shard, table) = (ShardId(1), table());
         for (way, led_here) in [(Way::Local(0), true), (Way::Dispatched, false)] {
             let mut p = Pipeline::<()>::default();
-            let slot = p.asked(shard, Finish::Plain, way, false, PLAIN);
-            for leader in [None, Some(here), Some(there)] {
-                handle.set_leader(leader, 1, Mono(0));
-                let strands = (leader == Some(here)) != led_here;
-                assert_eq!(p.is_stranded(&table, here), strands, "{way:?}, then {leader:?} leads");
+            p.sent(shard, way);
+            for leader in [None, Some(HERE), Some(NodeId(2))] {
+                table.shards[&shard].set_leader(leader, 1, Mono(0));
+                let strands = (leader == Some(HERE)) != led_here;
+                assert_eq!(p.is_stranded(&table, HERE), strands, "{way:?}, then {leader:?} leads");
             }
-            p.deliver(slot, 0, Ok(Reply::OK), &mut session);
-            assert!(!p.is_stranded(&table, here), "nothing is under way");
+            answered(&mut p.ways, shard);
+            assert!(!p.is_stranded(&table, HERE), "nothing is in flight");
         }
     }
 }

@@ -10,8 +10,9 @@ use super::context::Context;
 use super::session::{By, Session, Watching, served_by};
 use access::Denied;
 use bytes::Bytes;
-use cluster::Slot;
-use command::{Command, Flag, Reply, Work};
+use cluster::Work;
+use cluster::{Layout, Slot};
+use command::{Command, Fault, Flag, Reply};
 use node::{Local, ShardHandle};
 use state::Budget;
 
@@ -38,6 +39,10 @@ pub(super) struct Queue {
 impl Queue {
     pub(super) fn len(&self) -> usize {
         self.commands.len()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        if self.commands.is_empty() { 0 } else { self.bytes }
     }
 
     pub(super) fn commands(&self) -> &[Command] {
@@ -111,6 +116,12 @@ impl Session {
     pub(super) fn enqueue(&mut self, command: Command, cx: Context<'_>) -> Action {
         let refused = if command.spec.flags.has(Flag::NoMulti) {
             Err(Reply::error("ERR Command not allowed inside a transaction"))
+        } else if self.queued_bytes() >= node::LARGE_BYTES
+            && cx.gateway.memory.is_exhausted_without(self.queued_bytes())
+        {
+            // It cannot wait: the memory may be held by other transactions that wait, too. What it has queued is freed.
+            self.queue.iter_mut().for_each(|queue| queue.commands = Vec::new());
+            Err(Fault::Overloaded.into())
         } else {
             self.check_queueable(&command, cx)
         };
@@ -144,7 +155,7 @@ impl Session {
                 let name = command.spec.display_name();
                 Err(Reply::Error(format!("ERR Polder does not serve '{name}' in a transaction").into()))
             }
-            By::AllShards if self.layout() == cluster::Layout::Sharded => Err(Reply::error(
+            By::AllShards if self.layout == Layout::Sharded => Err(Reply::error(
                 "ERR Polder does not serve commands on all keys in a transaction of a sharded namespace",
             )),
             _ => Ok(()),
@@ -203,7 +214,7 @@ impl Session {
         let Some(shard) = shard.filter(|_| watched || !commands.is_empty()) else {
             return Action::Reply(Reply::Array(local.into_iter().flatten().collect()));
         };
-        let mut request = self.request(shard, Work::Transaction { commands, watched }, false, cx);
+        let mut request = self.request(shard, Work::Transaction { commands, watched }, cx);
         request.db = queue.data_db.unwrap_or(request.db);
         Action::Dispatch(request, Finish::Exec(local))
     }
@@ -261,11 +272,11 @@ impl Session {
         let term = self.watching.map_or_else(|| handle.term(), |w| w.term);
         self.watching = Some(Watching { shard, slot, term });
         self.profile_changed = true;
-        if !self.touched.contains(&slots) {
-            self.touched.push(slots);
+        if !self.touched.contains(&(self.namespace, slots)) {
+            self.touched.push((self.namespace, slots));
         }
         let keys = command.args.into_iter().skip(1).collect();
-        Action::Dispatch(self.request(shard, Work::Watch { keys, continues }, false, cx), Finish::Plain)
+        Action::Dispatch(self.request(shard, Work::Watch { keys, continues }, cx), Finish::Plain)
     }
 
     fn unwatch(&mut self, cx: Context<'_>) -> Action {
@@ -277,7 +288,7 @@ impl Session {
     /// gone with the leader that kept them, or make one later EXEC abort: never more than that.
     pub(super) fn forget_watches(&mut self, reply: Reply, cx: Context<'_>) -> Action {
         let Some(Watching { shard, slot, .. }) = self.watching.take() else { return Action::Reply(reply) };
-        let unwatch = |shard| self.request(shard, Work::Unwatch, false, cx);
+        let unwatch = |shard| self.request(shard, Work::Unwatch, cx);
         // A WATCH that met its slot on the way to another shard has followed it.
         let holder = slot.and_then(|slot| cx.table.holder(self.namespace, slot)).map(|holder| holder.id);
         match holder.filter(|holder| *holder != shard) {

@@ -1,15 +1,16 @@
-//! Which shard a command is for, what a cluster client is told when that shard is led elsewhere, and reading here.
+//! Which shard a command is for, and what a cluster client is told when that shard is led elsewhere.
 
 use super::action::{Action, Finish};
 use super::context::Context;
-use super::session::{Port, Session};
+use super::session::Session;
 use cluster::{Layout, Slot, slot_of};
-use command::{Command, Group, Reply, Scope, Work};
-use node::RouteTable;
+use command::{Command, Consistency, Group, Reply};
+
+use crate::cluster_view::endpoint;
 use node::ShardHandle;
 use std::sync::Arc;
 use std::time::Duration;
-use stdx::{Mono, NodeId, ShardId, WallMs};
+use stdx::{NodeId, ShardId};
 
 /// Where a command goes.
 #[derive(Clone, Copy, Debug)]
@@ -17,8 +18,6 @@ pub(super) struct Routed<'a> {
     pub(super) shard: &'a Arc<ShardHandle>,
     /// The slot of its keys; `None` in a namespace without slots.
     pub(super) slot: Option<Slot>,
-    /// May be answered by a replica.
-    pub(super) stale: bool,
 }
 
 /// The reply to keys of different slots.
@@ -37,9 +36,9 @@ impl Session {
     /// The reply to send instead: on the cluster port, keys of different slots, or a slot that is led elsewhere or by
     /// nobody.
     pub(super) fn route<'a>(&self, command: &Command, cx: Context<'a>) -> Result<Routed<'a>, Reply> {
-        if self.port == Port::Plain {
+        if self.layout != Layout::Sharded {
             let shard = cx.table.shard(self.namespace, Slot(0)).ok_or_else(not_served)?;
-            return Ok(Routed { shard, slot: None, stale: false });
+            return Ok(Routed { shard, slot: None });
         }
         let mut keys = command.keys();
         let slot = match keys.next() {
@@ -51,22 +50,20 @@ impl Session {
             return Err(cross_slot());
         }
         let shard = self.holder(slot, cx).ok_or_else(not_served)?;
-        // Scripts run on leaders alone. What a client keeps must not be older than what it was told.
-        let stale = self.profile.readonly
-            && self.tracking.is_none()
-            && command.spec.is_readonly()
-            && command.spec.group != Group::Scripting;
-        if stale && shard.local.is_some() {
-            return Ok(Routed { shard, slot: Some(slot), stale });
+        // A chosen level is served from the nearest replica. READONLY, as in Redis, redirects unless this node has one.
+        let is_weak = self.level(command) != Consistency::Linearizable;
+        let is_readonly_wait = self.profile.readonly && command.spec.is_readonly() && command.may_wait();
+        if (is_weak && self.chosen_level().is_some()) || ((is_weak || is_readonly_wait) && shard.local.is_some()) {
+            return Ok(Routed { shard, slot: Some(slot) });
         }
         match shard.leader() {
             Some(leader) if leader == cx.gateway.node => {}
-            Some(leader) => return Err(moved(cx.table, slot, leader)),
+            Some(leader) => return Err(self.moved(slot, leader, cx)),
             // An election takes a fraction of a second: the request is parked for a while, then refused at once.
             None if self.waiting_is_over(shard, cx) => return Err(not_served()),
             None => {}
         }
-        Ok(Routed { shard, slot: Some(slot), stale: false })
+        Ok(Routed { shard, slot: Some(slot) })
     }
 
     /// The shard to ask for a slot. While requests of this connection are under way to the one that gave the slot away, and none to the
@@ -92,7 +89,7 @@ impl Session {
             "ssubscribe" | "sunsubscribe" => &command.args[1..],
             _ => return Ok(()),
         };
-        let Some(slot) = names.first().map(|name| slot_of(name)).filter(|_| self.port == Port::Cluster) else {
+        let Some(slot) = names.first().map(|name| slot_of(name)).filter(|_| self.layout == Layout::Sharded) else {
             return Ok(());
         };
         if names.iter().any(|name| slot_of(name) != slot) {
@@ -100,9 +97,15 @@ impl Session {
         }
         match cx.table.holder(self.namespace, slot).and_then(|shard| shard.leader()) {
             Some(leader) if leader == cx.gateway.node => Ok(()),
-            Some(leader) => Err(moved(cx.table, slot, leader)),
+            Some(leader) => Err(self.moved(slot, leader, cx)),
             None => Err(not_served()),
         }
+    }
+
+    /// The redirection of Redis Cluster to the node that leads a slot.
+    fn moved(&self, slot: Slot, leader: NodeId, cx: Context<'_>) -> Reply {
+        let redirect = |(host, port)| Reply::Error(format!("MOVED {} {host}:{port}", slot.0).into());
+        endpoint(&cx.table.map, self.port, leader).map_or_else(not_served, redirect)
     }
 
     fn waiting_is_over(&self, shard: &ShardHandle, cx: Context<'_>) -> bool {
@@ -113,8 +116,8 @@ impl Session {
     /// A command on all keys of the namespace. In a sharded one, as in Redis Cluster, a node answers for the shards it
     /// leads.
     pub(super) fn everywhere(&mut self, command: Command, cx: Context<'_>) -> Action {
-        if self.layout() == Layout::Colocated {
-            return self.data_on_only_shard(command, cx);
+        if self.layout == Layout::Colocated {
+            return self.data(command, cx);
         }
         // Scripts are the namespace's: every shard is to know them, whoever leads it.
         let is_about_scripts = command.spec.group == Group::Scripting;
@@ -140,20 +143,8 @@ impl Session {
             return Action::Reply(finish.apply(Vec::new()));
         }
         let work = |shard: ShardId| cx.table.on_all_keys(shard, command.clone());
-        let requests = led.iter().map(|s| self.request(s.id, work(s.id), false, cx)).collect();
+        let requests = led.iter().map(|s| self.request(s.id, work(s.id), cx)).collect();
         Action::Fan(requests, finish)
-    }
-
-    fn data_on_only_shard(&mut self, command: Command, cx: Context<'_>) -> Action {
-        let Some(shard) = cx.table.shard(self.namespace, Slot(0)) else { return Action::Reply(not_served()) };
-        if command.spec.is_readonly()
-            && self.under_way(shard.id) == 0
-            && let Some(reply) = read(shard, &command, self.profile.db, self.profile.resp, false, cx.now, cx.wall)
-        {
-            self.tally.local_read();
-            return Action::Reply(reply);
-        }
-        Action::Dispatch(self.request(shard.id, Work::Single(command), false, cx), Finish::Plain)
     }
 
     /// Cursors are in slot order over the whole namespace, so the cursor says which shard goes on; where that shard is
@@ -175,42 +166,6 @@ impl Session {
         }
         let next = rest.next().and_then(|s| slots(s)).map(|(start, _)| start << 32);
         let work = cx.table.on_all_keys(shard.id, command);
-        Action::Dispatch(self.request(shard.id, work, false, cx), Finish::Scan { next })
+        Action::Dispatch(self.request(shard.id, work, cx), Finish::Scan { next })
     }
-}
-
-/// The redirection of Redis Cluster to the node that leads a slot.
-fn moved(table: &RouteTable, slot: Slot, leader: NodeId) -> Reply {
-    match table.map.nodes.get(&leader.0) {
-        Some(node) => Reply::Error(format!("MOVED {} {}", slot.0, node.redis_cluster).into()),
-        None => not_served(),
-    }
-}
-
-/// Answers a read-only command from the local replica's applied state; `None` when that is not allowed here and at
-/// `now` (no replica, no valid lease), would take long, or the replica cannot be read: then the worker has to decide.
-///
-/// `now` must have been read from the clock after the request arrived: whatever was acknowledged before is applied
-/// here, as long as the lease excludes other leaders at `now`. With `stale` the lease is not asked for.
-#[must_use]
-pub fn read(
-    handle: &ShardHandle,
-    command: &Command,
-    db: u16,
-    resp: u8,
-    stale: bool,
-    now: Mono,
-    wall: WallMs,
-) -> Option<Reply> {
-    // Applying waits for whoever reads, and other readers, connections and links among them, wait for that. What looks at every key is
-    // for the worker, which applies and so keeps nobody from reading.
-    let takes_long = command.spec.name == "keys";
-    if takes_long || handle.fenced() || (!stale && !handle.lease_valid(now)) {
-        return None;
-    }
-    let reply = super::commands::evaluate(handle, command, db, resp, wall, now.0)?;
-    // Whoever asks for everything without saying of which slots does not know that the shard was split, and would miss what it gave away.
-    // Asked after reading: what was given away before that is known by now.
-    let leaves_out = handle.held().is_some() && command.scope() == Scope::Everything;
-    (!leaves_out).then_some(reply)
 }

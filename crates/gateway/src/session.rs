@@ -4,25 +4,44 @@ use super::action::{Action, Finish, Outcome, Turn};
 use super::auth::Login;
 use super::clients::Profile;
 use super::commands::Tracking;
-use super::context::Context;
+use super::consistency::Reads;
+use super::context::{Context, Gateway};
+use super::namespaces::NamespaceState;
 use super::observe::{Call, Lap, Tally};
 use super::pause::Held;
 use super::queue::Queue;
 use crate::pubsub::Subscriber;
-use cluster::{Layout, NamespaceId, Request, Slot, SlotRange};
-use command::{Args, Command, Flag, Group, SessionId, Work};
-use node::RouteTable;
+use cluster::Work;
+use cluster::{
+    CLUSTER_NAMESPACE, Consistency, DEFAULT_NAMESPACE, Freshness, Layout, NamespaceId, Request, Slot, SlotRange,
+};
+use command::{Args, Command, Flag, Group, Reply, SessionId};
+use node::{Read, RouteTable, ShardHandle};
 use smallvec::SmallVec;
 use std::sync::Arc;
 use stdx::ShardId;
 
-/// Which of the two ports a client came in by.
+/// The port that a client came by. It chooses the namespace of a login that names none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Port {
-    /// The co-located namespace: any keys together, 16 databases, never redirected.
+    /// `listen.redis`.
     Plain,
-    /// The sharded namespace: the Redis Cluster protocol.
+    /// `listen.redis_cluster`.
     Cluster,
+    /// A namespace's own port, which serves no other one.
+    Namespace(NamespaceId),
+}
+
+impl Port {
+    /// The namespace that a connection begins in.
+    #[must_use]
+    pub fn namespace(self) -> NamespaceId {
+        match self {
+            Port::Plain => DEFAULT_NAMESPACE,
+            Port::Cluster => CLUSTER_NAMESPACE,
+            Port::Namespace(namespace) => namespace,
+        }
+    }
 }
 
 /// CLIENT REPLY.
@@ -49,6 +68,12 @@ pub struct Session {
     pub(super) id: SessionId,
     pub(super) port: Port,
     pub(super) namespace: NamespaceId,
+    pub(super) layout: Layout,
+    pub(super) state: Arc<NamespaceState>,
+    /// The version of the cluster map that `layout`, `is_deleted` and `reads` follow.
+    pub(super) seen_map: Option<u64>,
+    pub(super) is_deleted: bool,
+    pub(super) reads: Reads,
     pub(super) profile: Profile,
     pub(super) profile_changed: bool,
     /// Who the client is; `None` before its first command.
@@ -57,7 +82,7 @@ pub struct Session {
     pub(super) queue: Option<Queue>,
     pub(super) watching: Option<Watching>,
     /// The slots of each shard on which a watch was ever asked for: who has them is told when the connection ends.
-    pub(super) touched: SmallVec<[SlotRange; 2]>,
+    pub(super) touched: SmallVec<[(NamespaceId, SlotRange); 2]>,
     pub(super) close: bool,
     pub(super) mute: bool,
     /// What it subscribes to, once it has subscribed to anything.
@@ -83,14 +108,6 @@ pub struct Session {
     pub(super) lap: Lap,
 }
 
-/// The namespace behind each port, by the names the cluster is created with.
-fn namespace_of(port: Port) -> NamespaceId {
-    match port {
-        Port::Plain => 1,
-        Port::Cluster => 2,
-    }
-}
-
 impl Session {
     /// A fresh connection: RESP2, database 0.
     #[must_use]
@@ -98,7 +115,12 @@ impl Session {
         Session {
             id,
             port,
-            namespace: namespace_of(port),
+            namespace: port.namespace(),
+            layout: Layout::Colocated,
+            state: Arc::default(),
+            seen_map: None,
+            is_deleted: false,
+            reads: Reads::default(),
             profile: Profile { resp: 2, ..Profile::default() },
             profile_changed: true,
             login: None,
@@ -138,7 +160,7 @@ impl Session {
     }
 
     /// A request of this connection is under way to `shard`.
-    pub fn sent(&mut self, shard: ShardId) {
+    pub(crate) fn sent(&mut self, shard: ShardId) {
         match self.outstanding.iter_mut().find(|(s, _)| *s == shard) {
             Some((_, n)) => *n += 1,
             None => self.outstanding.push((shard, 1)),
@@ -146,7 +168,7 @@ impl Session {
     }
 
     /// A request of this connection to `shard` was answered.
-    pub fn answered(&mut self, shard: ShardId) {
+    pub(crate) fn answered(&mut self, shard: ShardId) {
         if let Some(at) = self.outstanding.iter().position(|(s, _)| *s == shard) {
             self.outstanding[at].1 -= 1;
             if self.outstanding[at].1 == 0 {
@@ -157,7 +179,7 @@ impl Session {
 
     /// Requests of this connection under way to `shard`.
     #[must_use]
-    pub fn under_way(&self, shard: ShardId) -> u32 {
+    pub(crate) fn under_way(&self, shard: ShardId) -> u32 {
         self.outstanding.iter().find(|(s, _)| *s == shard).map_or(0, |(_, n)| *n)
     }
 
@@ -168,13 +190,20 @@ impl Session {
         if self.touched.is_empty() {
             return Vec::new();
         }
-        let is_touched = |slots: SlotRange| self.touched.iter().any(|t| t.start <= slots.end && slots.start <= t.end);
-        let ours = table.shards.values().filter(|shard| shard.namespace == self.namespace);
-        ours.filter(|shard| is_touched(shard.extent().slots)).map(|shard| shard.id).collect()
+        let is_touched = |shard: &ShardHandle| {
+            let overlaps =
+                |watched: &SlotRange, slots: SlotRange| watched.start <= slots.end && slots.start <= watched.end;
+            self.touched
+                .iter()
+                .any(|(namespace, watched)| *namespace == shard.namespace && overlaps(watched, shard.extent().slots))
+        };
+        table.shards.values().filter(|shard| is_touched(shard)).map(|shard| shard.id).collect()
     }
 
     /// What the words of one command lead to.
     pub fn command(&mut self, args: Args, cx: Context<'_>) -> Outcome {
+        self.follow_map(cx.table);
+        self.reads.begin_command();
         let reply_mode = self.reply_mode;
         self.mute = match reply_mode {
             ReplyMode::On => false,
@@ -194,9 +223,10 @@ impl Session {
         };
         let clock = match &action {
             Action::Reply(reply) => self.answered_here(reply, cx),
-            Action::Hold(_) => {
+            Action::Hold(_) | Action::Defer(_) => {
                 // As if it had not been said yet.
                 self.reply_mode = reply_mode;
+                self.reads.undo_command();
                 return Outcome { action, call: None, clock: false, turns: Vec::new(), mute: false, close: false };
             }
             _ => false,
@@ -214,15 +244,18 @@ impl Session {
 
     fn run(&mut self, command: Command, cx: Context<'_>) -> Action {
         let spec = command.spec;
+        if self.must_wait(&command) {
+            return Action::Defer(command.args);
+        }
         if let Err(reply) = self.admit(&command, cx).and_then(|()| self.check_mode(spec)) {
             self.turned_away(Some(spec), cx);
             self.spoil();
             return Action::Reply(reply);
         }
-        if let Some(pause) = cx.gateway.pauses.in_force(cx.now)
+        if let Some(pause) = self.state.pauses.in_force(cx.now)
             && self.waits_for(pause, &command, cx)
         {
-            return Action::Hold(Held::new(command.args, pause, cx.now));
+            return Action::Hold(Held::new(command.args, pause, self.state.pauses.clone(), cx.now));
         }
         self.taken_up(&command, cx);
         if self.queue.is_some() && !runs_inside_multi(spec.name) {
@@ -238,8 +271,8 @@ impl Session {
         }
     }
 
-    /// A command on data: read here if that is allowed, otherwise sent to the shard.
-    fn data(&mut self, command: Command, cx: Context<'_>) -> Action {
+    /// A command on data.
+    pub(super) fn data(&mut self, command: Command, cx: Context<'_>) -> Action {
         let routed = match self.route(&command, cx) {
             Ok(routed) => routed,
             Err(reply) => {
@@ -248,59 +281,102 @@ impl Session {
             }
         };
         self.note_reads(&command, cx);
-        let stale_ok = routed.stale;
-        if command.spec.is_readonly()
-            && self.under_way(routed.shard.id) == 0
-            && let Some(reply) = super::route::read(
-                routed.shard,
-                &command,
-                self.profile.db,
-                self.profile.resp,
-                stale_ok,
-                cx.now,
-                cx.wall,
-            )
-        {
-            self.tally.local_read();
-            return Action::Reply(reply);
-        }
-        let shard = routed.shard.id;
-        self.leaves(&command, cx);
+        let level = self.level(&command);
+        self.run_on(routed.shard, command, level, cx)
+    }
+
+    /// Reads from the local replica where that meets `level`, and otherwise sends the command to the shard.
+    pub(super) fn run_on(
+        &mut self,
+        shard: &ShardHandle,
+        command: Command,
+        level: Consistency,
+        cx: Context<'_>,
+    ) -> Action {
+        let is_first = self.under_way(shard.id) == 0;
+        // Behind the connection's own requests a read goes their way, to the leader.
+        let freshness = match level {
+            _ if is_first => self.reads.position.freshness(level, shard),
+            Consistency::Session => Freshness::Ordered,
+            _ => Freshness::Latest,
+        };
         let work = if command.may_wait() {
             self.waits += 1;
             Work::Blocking { command, number: self.waits, waited_ms: 0 }
         } else {
             Work::Single(command)
         };
-        Action::Dispatch(self.request(shard, work, stale_ok, cx), Finish::Plain)
+        let mut request = self.request(shard.id, work, cx);
+        request.freshness = freshness;
+        let (action, index) = match is_first.then(|| node::read(shard, &request, &cx.gateway.memory, cx.now, cx.wall)) {
+            Some(Read::Done(reply, index)) => (Action::Reply(reply), index),
+            Some(Read::Long(read)) => {
+                self.leaves(&request.work, cx);
+                let index = read.index;
+                (Action::Long(read), index)
+            }
+            Some(Read::Pass) | None => {
+                self.leaves(&request.work, cx);
+                return Action::Dispatch(request, Finish::Plain);
+            }
+        };
+        self.tally.local_read();
+        let ticket = self.reads.position.ticket(shard.id, freshness);
+        self.reads.observe(ticket, index, true).map_or_else(Action::Reply, |()| action)
     }
 
-    /// A request on behalf of this connection.
-    pub(super) fn request(&self, shard: ShardId, work: Work, stale_ok: bool, cx: Context<'_>) -> Request {
+    /// A request of this connection to the leader of a shard.
+    pub(super) fn request(&self, shard: ShardId, work: Work, cx: Context<'_>) -> Request {
         Request {
             shard,
             session: self.id,
             db: self.profile.db,
             resp: self.profile.resp,
             timeout_ms: cx.gateway.request_timeout_ms,
-            stale_ok,
-            user: self.acts_as(&work),
+            freshness: Freshness::Latest,
+            principal: self.principal(&work),
             work,
         }
+    }
+
+    /// Whether no request of this connection is under way.
+    #[must_use]
+    pub fn is_quiet(&self) -> bool {
+        self.outstanding.is_empty() && self.reads.at_replicas == 0
+    }
+
+    /// Whether a command has to wait until the connection is quiet.
+    fn must_wait(&self, command: &Command) -> bool {
+        // Reads at other replicas are in no order with anything, which only reads that promise no order can bear.
+        if self.reads.at_replicas > 0 {
+            return self.queue.is_some()
+                || self.login.is_none()
+                || !matches!(self.level(command), Consistency::Eventual | Consistency::Bounded(_));
+        }
+        // These may change the namespace, or report on the replies before them.
+        let spec = command.spec;
+        !self.outstanding.is_empty()
+            && (self.login.is_none()
+                || (spec.group == Group::Connection
+                    && matches!(spec.name, "auth" | "hello" | "polder|token" | "polder|lastread")))
+    }
+
+    /// The bytes of the commands that `MULTI` has queued.
+    #[must_use]
+    pub fn queued_bytes(&self) -> usize {
+        self.queue.as_ref().map_or(0, Queue::bytes)
+    }
+
+    /// A request was refused before it was read whole. An open transaction aborts.
+    pub fn refuse_request(&mut self, gateway: &Gateway, reply: &Reply) {
+        self.spoil();
+        gateway.stats.reply(reply);
     }
 
     /// Marks the transaction being queued, if any, as one that EXEC must abort.
     pub(super) fn spoil(&mut self) {
         if let Some(queue) = &mut self.queue {
             queue.spoil();
-        }
-    }
-
-    /// The layout of the namespace behind the port.
-    pub(super) fn layout(&self) -> Layout {
-        match self.port {
-            Port::Plain => Layout::Colocated,
-            Port::Cluster => Layout::Sharded,
         }
     }
 }

@@ -10,7 +10,8 @@ use crate::pubsub::PushLimits;
 use ::access::Users;
 use ::cluster::{Layout, NodeRecord, Request, SHARDS_DEFAULT, bootstrap};
 use bytes::Bytes;
-use command::{Args, Reply, SessionId, Work};
+use cluster::Work;
+use command::{Args, Reply, SessionId};
 use node::{RouteTable, ShardHandle};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -142,6 +143,8 @@ impl World {
                 session.sent(request.shard);
                 format!("-> {} finish {finish:?}", request_line(&request))
             }
+            Action::Defer(_) => "deferred".to_owned(),
+            Action::Long(_) => unreachable!("there are no replicas here"),
             Action::Hold(held) => {
                 let client = self.gateway.clients.get(session.id.client);
                 client.expect("it is connected").set_held(true);
@@ -183,9 +186,14 @@ fn request_line(r: &Request) -> String {
         Work::Watch { keys, .. } => format!("watch {} keys", keys.len()),
         Work::Unwatch => "unwatch".into(),
         Work::Coordinate(request) => format!("{request:?}"),
-        Work::Order(_) => "order".into(),
+        Work::Control(control) => format!("{control:?}"),
     };
-    format!("{} db{}{} [{work}]", r.shard, r.db, if r.stale_ok { " stale" } else { "" })
+    let freshness = match r.freshness {
+        ::cluster::Freshness::Latest => String::new(),
+        ::cluster::Freshness::Any => " stale".to_owned(),
+        other => format!(" {other:?}"),
+    };
+    format!("{} db{}{freshness} [{work}]", r.shard, r.db)
 }
 
 fn show(reply: &Reply) -> String {
@@ -304,6 +312,6 @@ fn every_served_command_has_somebody_who_answers_it() {
 
 #[test]
 fn layouts_agree() {
-    assert_eq!(Session::new(SessionId::default(), Port::Plain).layout(), Layout::Colocated);
-    assert_eq!(Session::new(SessionId::default(), Port::Cluster).layout(), Layout::Sharded);
+    assert_eq!(Session::new(SessionId::default(), Port::Plain).layout, Layout::Colocated);
+    assert_eq!(Session::new(SessionId::default(), Port::Cluster).layout, Layout::Sharded);
 }

@@ -11,7 +11,7 @@ use super::session::{By, Session, served_by};
 use crate::pubsub::{Kind, Subscriber, confirmation};
 use access::Users;
 use bytes::Bytes;
-use cluster::{Layout, Publication};
+use cluster::{Layout, NamespaceId, Pause, Publication};
 use command::{Command, Reply, Spec};
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
@@ -41,16 +41,18 @@ pub struct Told {
     pub users: bool,
     /// All other nodes are to tell this one which keys change.
     pub listens: bool,
-    /// All other nodes are to know what `Gateway::pauses` says.
-    pub pauses: bool,
+    /// A pause that all other nodes are to know of.
+    pub pause: Option<Pause>,
     /// To the subscribers of all other nodes.
     pub publications: Vec<Publication>,
 }
 
 impl Told {
-    fn concerns_others(&mut self, name: &str) {
+    fn concerns_others(&mut self, name: &str, session: &Session, cx: Context<'_>) {
         self.listens |= name == "client|tracking";
-        self.pauses |= matches!(name, "client|pause" | "client|unpause");
+        if matches!(name, "client|pause" | "client|unpause") {
+            self.pause = session.state.pauses.latest(cx.now);
+        }
     }
 }
 
@@ -58,7 +60,7 @@ impl Session {
     /// Puts a command off until its turn.
     pub(super) fn in_turn(&mut self, at: Option<usize>, command: Command) -> Action {
         self.unsettled |= settles(&command);
-        self.turns.push(Turn { at, command });
+        self.turns.push(Turn { at, command, namespace: self.namespace });
         Action::Reply(Reply::Null)
     }
 
@@ -71,7 +73,7 @@ impl Session {
         let mut told = Told::default();
         let mut places: Vec<(usize, Replies)> = Vec::new();
         let aborted = !matches!(reply, Reply::Array(_));
-        for Turn { at, command } in turns {
+        for Turn { at, command, namespace } in turns {
             match at {
                 None if command.spec.name == "reset" => {
                     self.hear_nothing(cx.gateway);
@@ -83,17 +85,17 @@ impl Session {
                     return told;
                 }
                 None => {
-                    told.replies = self.turn(&command, false, &mut told.publications, cx);
+                    told.replies = self.turn(&command, namespace, false, &mut told.publications, cx);
                     told.aloud = !matches!(command.spec.name, "publish" | "spublish")
                         && !command.spec.name.starts_with("client|");
-                    told.concerns_others(command.spec.name);
+                    told.concerns_others(command.spec.name, self, cx);
                     told.ended = command.spec.name.ends_with("unsubscribe");
                     return told;
                 }
                 Some(_) if aborted => {}
                 Some(at) => {
-                    told.concerns_others(command.spec.name);
-                    places.push((at, self.turn(&command, true, &mut told.publications, cx)));
+                    places.push((at, self.turn(&command, namespace, true, &mut told.publications, cx)));
+                    told.concerns_others(command.spec.name, self, cx);
                 }
             }
         }
@@ -104,12 +106,13 @@ impl Session {
     fn turn(
         &mut self,
         command: &Command,
+        namespace: NamespaceId,
         in_transaction: bool,
         publications: &mut Vec<Publication>,
         cx: Context<'_>,
     ) -> Replies {
         let replies = match self.route_channels(command, cx) {
-            Ok(()) => self.carry_out(command, in_transaction, publications, cx),
+            Ok(()) => self.carry_out(command, namespace, in_transaction, publications, cx),
             Err(refused) => smallvec![refused],
         };
         // The call was counted before it was known what it answers.
@@ -123,6 +126,7 @@ impl Session {
     fn carry_out(
         &mut self,
         command: &Command,
+        namespace: NamespaceId,
         in_transaction: bool,
         publications: &mut Vec<Publication>,
         cx: Context<'_>,
@@ -136,7 +140,7 @@ impl Session {
             }
             "ssubscribe" => self.subscribe("ssubscribe", Kind::Shard, names, cx),
             "client|tracking" => smallvec![self.track(command, cx)],
-            "client|pause" | "client|unpause" => smallvec![pause(command, cx)],
+            "client|pause" | "client|unpause" => smallvec![pause(command, &self.state.pauses, cx)],
             "monitor" if in_transaction => {
                 smallvec![Reply::error("ERR MONITOR isn't allowed for DENY BLOCKING client")]
             }
@@ -158,10 +162,10 @@ impl Session {
             name => {
                 let (channel, payload) = (names[0].clone(), names[1].clone());
                 let sharded = name == "spublish";
-                let publication = Publication { namespace: self.namespace, sharded, channel, payload };
+                let publication = Publication { namespace, sharded, channel, payload };
                 let told = cx.gateway.publish(&publication, cx.now);
                 // A shard channel's subscribers are all where its slot is.
-                if !(sharded && self.layout() == Layout::Sharded) {
+                if !(sharded && self.layout == Layout::Sharded) {
                     publications.push(publication);
                 }
                 smallvec![Reply::Integer(told as i64)]
@@ -202,7 +206,9 @@ impl Session {
         // of the two finds what may not be heard.
         let users = cx.gateway.users.get();
         let user = users.get(self.user());
-        if !names.iter().all(|name| user.is_some_and(|user| user.may_hear(name, kind == Kind::Pattern))) {
+        if !names.iter().all(|name| {
+            user.is_some_and(|user| user.may_use(&self.state.name) && user.may_hear(name, kind == Kind::Pattern))
+        }) {
             subscriber.client.expel();
         }
         replies
@@ -231,7 +237,7 @@ impl Session {
     }
 
     /// Ends whatever others tell this connection because it asked for that.
-    fn hear_nothing(&self, gateway: &Gateway) {
+    pub(crate) fn hear_nothing(&self, gateway: &Gateway) {
         gateway.monitors.remove(self.id.client);
         gateway.tracker.stop(self.id.client);
         if let Some(subscriber) = &self.subscriber {

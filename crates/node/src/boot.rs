@@ -1,7 +1,8 @@
 //! What a node starts from: the cluster map, what the log recovered and what the engine holds are brought together into
 //! replicas, or the contradiction between them is named and the replica rebuilt from its peers.
 
-use crate::shared::{Local, RouteTable, ShardHandle};
+use crate::routes::RouteTable;
+use crate::shared::{Local, ShardHandle};
 use crate::worker::{Placement, ReplicaBoot, forget_records};
 use cluster::{ClusterMap, Layout};
 use consensus::{HardState, Membership, Restored};

@@ -15,10 +15,14 @@
 //! A shard may give slots to another one. What it sends back then follows them, as soon as the cluster map says where to, and nothing
 //! about the same slot is under way to the old one.
 
+mod replica_reads;
+
 use crate::io::Task;
-use crate::shared::Shared;
+use crate::routes::Shared;
+use cluster::Work;
 use cluster::{ForwardedReply, Layout, PeerMessage, Unblock};
-use command::{Command, Coordinate, Fault, Reply, Retry, Scope, SessionId, Work};
+use command::{Command, Coordinate, Fault, Reply, Retry, Scope, SessionId};
+use replica_reads::ReplicaRead;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -48,8 +52,8 @@ pub enum DispatchOutput<R> {
     },
     /// Send to a peer.
     Send(NodeId, PeerMessage),
-    /// Answer the waiter.
-    Reply(R, Result<Reply, Fault>),
+    /// Answer the waiter. The number is a log index that the reply is no newer than, or 0 if none is known.
+    Reply(R, Result<Reply, Fault>, u64),
 }
 
 #[derive(Debug)]
@@ -99,6 +103,7 @@ pub struct Dispatcher<R> {
     parked: BTreeMap<ShardId, VecDeque<Parked<R>>>,
     parked_count: usize,
     forwarded: BTreeMap<u64, Forwarded<R>>,
+    replica_reads: BTreeMap<u64, ReplicaRead<R>>,
     /// At which node those of a sequence are, all of them, and how many.
     places: BTreeMap<Sequence, (NodeId, usize)>,
     /// Requests under way that may wait, by session.
@@ -123,6 +128,7 @@ impl<R> Dispatcher<R> {
             parked: BTreeMap::new(),
             parked_count: 0,
             forwarded: BTreeMap::new(),
+            replica_reads: BTreeMap::new(),
             places: BTreeMap::new(),
             blocking: BTreeMap::new(),
             orphans: BTreeMap::new(),
@@ -137,6 +143,9 @@ impl<R> Dispatcher<R> {
         if let Some(worker) = self.served_here(&task) {
             out.push(DispatchOutput::Local { worker, task });
             return;
+        }
+        if task.request.is_replica_read() {
+            return self.read_nearest(task, now, out);
         }
         let order = self.order();
         let parked = Parked { order, task, since: now, not_before: now };
@@ -165,7 +174,7 @@ impl<R> Dispatcher<R> {
     pub fn bounced(&mut self, task: Task<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         let order = self.order();
         if now >= task.deadline {
-            out.push(DispatchOutput::Reply(task.to, Err(Fault::NoLeader)));
+            out.push(DispatchOutput::Reply(task.to, Err(Fault::NoLeader), 0));
         } else {
             self.park(Parked { order, task, since: now, not_before: now + RETRY_DELAY }, out);
         }
@@ -179,6 +188,9 @@ impl<R> Dispatcher<R> {
 
     /// A peer answered a forwarded request.
     pub fn replied(&mut self, id: u64, outcome: ForwardedReply, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+        if let Some(read) = self.replica_reads.remove(&id) {
+            return self.replica_replied(id, read, outcome, now, out);
+        }
         // An unknown id is an answer that came after its deadline: the client has been told.
         if let ForwardedReply::Waits(again) = outcome {
             return self.waits(id, again);
@@ -191,15 +203,21 @@ impl<R> Dispatcher<R> {
                 }
                 self.park(Parked { order, task, since: now, not_before: now + RETRY_DELAY }, out);
             }
-            ForwardedReply::Done(reply) => {
+            ForwardedReply::Done(reply, index) => {
                 self.overtaken(order, &task, out);
-                out.push(DispatchOutput::Reply(task.to, Ok(reply)));
+                out.push(DispatchOutput::Reply(task.to, Ok(reply), index));
             }
             ForwardedReply::Failed(fault) => {
                 if fault.retry() == Retry::Unknown {
                     self.overtaken(order, &task, out);
                 }
-                out.push(DispatchOutput::Reply(task.to, Err(fault)));
+                // The link had no room for the reply to a read.
+                let is_dropped_read = fault == Fault::OutcomeUnknown && task.request.work.is_read();
+                out.push(DispatchOutput::Reply(
+                    task.to,
+                    Err(if is_dropped_read { Fault::Overloaded } else { fault }),
+                    0,
+                ));
             }
             ForwardedReply::Waits(_) => {}
         }
@@ -228,7 +246,7 @@ impl<R> Dispatcher<R> {
         {
             if let Some(parked) = queue.remove(at) {
                 self.parked_count -= 1;
-                out.push(DispatchOutput::Reply(parked.task.to, how.answer()));
+                out.push(DispatchOutput::Reply(parked.task.to, how.answer(), 0));
             }
             if queue.is_empty() {
                 self.parked.remove(&shard);
@@ -276,7 +294,7 @@ impl<R> Dispatcher<R> {
         }
         self.parked_count -= gone.len();
         let fault = || Err(Fault::NotLeader { leader: None });
-        out.extend(gone.into_iter().map(|p| DispatchOutput::Reply(p.task.to, fault())));
+        out.extend(gone.into_iter().map(|p| DispatchOutput::Reply(p.task.to, fault(), 0)));
     }
 
     /// A link to `node` is usable.
@@ -290,6 +308,7 @@ impl<R> Dispatcher<R> {
     /// The link to `node` broke: what was under way to it may or may not have arrived.
     pub fn link_down(&mut self, node: NodeId, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         self.links.remove(&node);
+        self.replica_lost(node, now, out);
         let lost: Vec<u64> = self.forwarded.iter().filter(|(_, f)| f.to == node).map(|(id, _)| *id).collect();
         for id in lost {
             let Some(Forwarded { order, mut task, .. }) = self.take(id) else { continue };
@@ -304,7 +323,7 @@ impl<R> Dispatcher<R> {
                 self.park(Parked { order, task, since: now, not_before: now + RETRY_DELAY }, out);
             } else {
                 self.overtaken(order, &task, out);
-                out.push(DispatchOutput::Reply(task.to, Err(Fault::OutcomeUnknown)));
+                out.push(DispatchOutput::Reply(task.to, Err(Fault::OutcomeUnknown), 0));
             }
         }
     }
@@ -317,32 +336,37 @@ impl<R> Dispatcher<R> {
     /// Time has passed.
     pub fn tick(&mut self, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         self.unpark(now, out);
+        self.expire_replica_reads(now, out);
         let late: Vec<u64> =
             self.forwarded.iter().filter(|(_, f)| !f.waits && now >= f.task.deadline).map(|(id, _)| *id).collect();
         for id in late {
             let Some(Forwarded { order, task, to, .. }) = self.take(id) else { continue };
             out.extend(forget_wait(&task).map(|message| DispatchOutput::Send(to, message)));
             self.overtaken(order, &task, out);
-            let fault = if task.request.work.is_read() { Fault::Deadline } else { Fault::OutcomeUnknown };
-            out.push(DispatchOutput::Reply(task.to, Err(fault)));
+            // A leader that is heard and does not answer is overloaded. One that lost its majority has stepped down by now.
+            let still_leads =
+                self.shared.table().shards.get(&task.request.shard).is_some_and(|shard| shard.leader() == Some(to));
+            let unanswered = if still_leads { Fault::Overloaded } else { Fault::Deadline };
+            let fault = if task.request.work.is_read() { unanswered } else { Fault::OutcomeUnknown };
+            out.push(DispatchOutput::Reply(task.to, Err(fault), 0));
         }
     }
 
     /// Requests waiting here for a leader or for a peer's answer.
     #[must_use]
     pub fn pending(&self) -> usize {
-        self.parked_count + self.forwarded.len()
+        self.parked_count + self.forwarded.len() + self.replica_reads.len()
     }
 
     fn route(&mut self, parked: Parked<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         let Parked { order, task, since, .. } = parked;
         if let Some(how) = task.ended() {
-            out.push(DispatchOutput::Reply(task.to, how.answer()));
+            out.push(DispatchOutput::Reply(task.to, how.answer(), 0));
             return;
         }
         // It may have waited for those before it until nobody wants it any more.
         if now >= task.deadline {
-            out.push(DispatchOutput::Reply(task.to, Err(Fault::Deadline)));
+            out.push(DispatchOutput::Reply(task.to, Err(Fault::Deadline), 0));
             return;
         }
         let table = self.shared.table();
@@ -350,7 +374,7 @@ impl<R> Dispatcher<R> {
             return self.park(Parked { order, task, since, not_before: now }, out);
         }
         let Some(handle) = table.shards.get(&task.request.shard) else {
-            out.push(DispatchOutput::Reply(task.to, Err(Fault::NoLeader)));
+            out.push(DispatchOutput::Reply(task.to, Err(Fault::NoLeader), 0));
             return;
         };
         // Those before it may come back from another node, and must not be overtaken.
@@ -364,7 +388,7 @@ impl<R> Dispatcher<R> {
                 self.forward(leader, order, task, now, out)
             }
             None if now.since(handle.leaderless_since()) > self.leader_wait && now.since(since) >= RETRY_DELAY => {
-                out.push(DispatchOutput::Reply(task.to, Err(Fault::NoLeader)));
+                out.push(DispatchOutput::Reply(task.to, Err(Fault::NoLeader), 0));
             }
             _ => self.park(Parked { order, task, since, not_before: now }, out),
         }
@@ -372,7 +396,7 @@ impl<R> Dispatcher<R> {
 
     fn forward(&mut self, to: NodeId, order: u64, mut task: Task<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
         if self.forwarded.len() >= FORWARDED_MAX {
-            out.push(DispatchOutput::Reply(task.to, Err(Fault::Overloaded)));
+            out.push(DispatchOutput::Reply(task.to, Err(Fault::Overloaded), 0));
             return;
         }
         let id = self.draw_id();
@@ -388,12 +412,12 @@ impl<R> Dispatcher<R> {
     /// Keeps a request for later, in order.
     fn park(&mut self, mut parked: Parked<R>, out: &mut Vec<DispatchOutput<R>>) {
         if let Some(how) = parked.task.ended() {
-            out.push(DispatchOutput::Reply(parked.task.to, how.answer()));
+            out.push(DispatchOutput::Reply(parked.task.to, how.answer(), 0));
             return;
         }
         let former = sequence(&parked.task);
         if let Err(fault) = self.shared.table().follow_slots(&mut parked.task.request) {
-            out.push(DispatchOutput::Reply(parked.task.to, Err(fault)));
+            out.push(DispatchOutput::Reply(parked.task.to, Err(fault), 0));
             return;
         }
         if parked.task.request.shard != former.0 && self.is_accompanied(former, &parked.task) {
@@ -402,7 +426,7 @@ impl<R> Dispatcher<R> {
             self.map_version = 0;
         }
         if self.parked_count >= PARKED_MAX {
-            out.push(DispatchOutput::Reply(parked.task.to, Err(Fault::Overloaded)));
+            out.push(DispatchOutput::Reply(parked.task.to, Err(Fault::Overloaded), 0));
             return;
         }
         self.parked_count += 1;
@@ -457,7 +481,7 @@ impl<R> Dispatcher<R> {
                 if !held_up {
                     self.route(parked, now, out);
                 } else if waited {
-                    out.push(DispatchOutput::Reply(parked.task.to, Err(Fault::NoLeader)));
+                    out.push(DispatchOutput::Reply(parked.task.to, Err(Fault::NoLeader), 0));
                 } else {
                     self.parked_count += 1;
                     self.parked.entry(shard).or_default().push_back(parked);

@@ -7,7 +7,8 @@
 //! lost it since may have voted already, and joins like any other.
 
 use crate::boot::worker_of;
-use crate::shared::{Local, RouteTable, ShardHandle};
+use crate::routes::RouteTable;
+use crate::shared::{Local, ShardHandle};
 use crate::worker::{Placement, ReplicaBoot};
 use cluster::{ClusterMap, Layout, ShardRecord};
 use consensus::{Membership, Restored};

@@ -1,12 +1,14 @@
 //! The closed input and output enums of a worker's two machines.
 
 use crate::patience::{Ended, Patience};
+use crate::read::SnapshotRead;
 use crate::shared::ShardHandle;
 use crate::worker::{Copied, CopyTask, Loan, Placement, ReplicaBoot, Returned};
 use access::Users;
 use bytes::Bytes;
-use cluster::{Changes, ClusterMap, Fitness, Level, Order, PeerMessage, Publication, Request, Unblock};
-use command::{Command, Fault, Reply, SessionId, Work};
+use cluster::Work;
+use cluster::{Changes, ClusterMap, Control, Fitness, Level, Order, PeerMessage, Publication, Request, Unblock};
+use command::{Command, Fault, Reply, SessionId};
 use consensus::{Entry, Membership, Message, Role, SnapshotMeta};
 use std::sync::Arc;
 use std::time::Duration;
@@ -317,8 +319,10 @@ pub enum StateOutput<R> {
     Publish(Publication),
     /// Tell the subscribers on this node.
     PublishHere(Publication),
-    /// Tell the leader of a shard, as an order; nobody waits for the answer.
-    Tell(ShardId, Bytes),
+    /// Send to the leader of a shard; nobody waits for the answer.
+    Tell(ShardId, Control),
+    /// Run a read from its snapshot where no shard waits for it, and answer the waiter.
+    Read(R, Box<SnapshotRead>),
     /// How replicas of a shard differ, this one or others; `None` when all of them were compared and do not.
     Compared(ShardId, Option<String>),
     /// Send to a peer (snapshot traffic).

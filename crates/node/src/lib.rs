@@ -22,7 +22,11 @@ mod dispatch;
 pub mod hosting;
 pub mod io;
 mod liveness;
+mod memory;
 mod patience;
+mod read;
+mod routes;
+mod safe_time;
 
 mod shared;
 mod users;
@@ -34,13 +38,16 @@ pub use boot::{Boot, Origin, WorkerBoot, boot, worker_of};
 pub use dispatch::{DispatchOutput, Dispatcher};
 pub use io::{ConsensusInput, ConsensusOutput, StateEvent, StateInput, StateOutput, Task};
 pub use liveness::{Health, Liveness, LivenessOutput, LogTimes};
+pub use memory::{LARGE_BYTES, MemoryBudget, Reservation, WRITE_COPIES};
 pub use patience::{Ended, Patience};
-pub use shared::{Extent, Local, RouteTable, ShardHandle, Shared};
+pub use read::{Read, SnapshotRead, peek, read};
+pub use routes::{RouteTable, Shared};
+pub use shared::{Extent, Local, ShardHandle};
 pub use state::coordination::Limits as CoordinationLimits;
 pub use state::{Backlog, Budget, Policy, ScriptLimits};
 pub use users::KnownUsers;
-pub use uses::Uses;
+
 pub use worker::{
-    CHECK, CheckConfig, ConsensusConfig, ConsensusSide, Copied, CopyTask, Loan, MIDDLE, Placement, ReplicaBoot,
-    Returned, SURVEY, SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide, TransferConfig,
+    CheckConfig, ConsensusConfig, ConsensusSide, Copied, CopyTask, Loan, Placement, ReplicaBoot, Returned,
+    SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide, TransferConfig,
 };

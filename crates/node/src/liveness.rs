@@ -2,18 +2,19 @@
 //! are newer, and who is slow. Why silence has a fixed limit: docs/adr/0018-silence-is-measured-by-the-election-timeout.md.
 
 mod judge;
+mod marks;
 mod meter;
 mod vitals;
 
 pub use vitals::{Health, LogTimes};
 
-use crate::shared::Shared;
+use crate::routes::Shared;
 use crate::users::KnownUsers;
 use access::Users;
 use cluster::{ClusterMap, Fitness, PeerMessage, Vitals};
 use judge::Judge;
 use meter::Meter;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId};
@@ -72,6 +73,8 @@ pub struct Liveness {
     timeout: Duration,
     peers: BTreeMap<NodeId, Peer>,
     ticked_at: Option<Mono>,
+    /// When the latest heartbeats were sent.
+    sent: VecDeque<Mono>,
     round: u64,
     syncs: Meter,
     room_bytes: u64,
@@ -101,6 +104,7 @@ impl Liveness {
             timeout,
             peers,
             ticked_at: None,
+            sent: VecDeque::new(),
             round: 0,
             syncs: Meter::default(),
             room_bytes: 0,
@@ -134,6 +138,10 @@ impl Liveness {
         let passed = self.ticked_at.replace(now).map_or(Duration::ZERO, |at| now.since(at)).min(self.timeout / 2);
         let vitals = Arc::new(self.vitals());
         self.judge_all(&vitals, passed, now, out);
+        let mut marks = self.marks(now);
+        self.shared.set_round_trips(
+            self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.round_trips.median()?))).collect(),
+        );
         for (id, peer) in &mut self.peers {
             peer.silence += passed;
             peer.unanswered += passed;
@@ -148,6 +156,7 @@ impl Liveness {
                 fitness: self.fitness,
                 held_us: Some(vitals::micros(now.since(peer.their_sent_heard))),
                 vitals: Some(vitals.clone()),
+                marks: marks.remove(id).unwrap_or_default(),
             };
             peer.told.clone_from(&leading);
             out.push(LivenessOutput::Send(*id, message));
@@ -178,6 +187,7 @@ impl Liveness {
                 fitness,
                 held_us,
                 vitals,
+                marks,
             } => {
                 (peer.their_sent_at, peer.their_sent_heard) = (*sent_at, now);
                 peer.answer(*echo, *held_us, now);
@@ -187,6 +197,7 @@ impl Liveness {
                     (peer.fitness, peer.fitness_since) = (*fitness, now);
                     out.push(LivenessOutput::Fitness(from, *fitness));
                 }
+                self.take_marks(marks, Mono(*echo), now);
                 if *full {
                     self.learn_leaders(from, leading, now, out);
                 }
@@ -271,14 +282,15 @@ impl Liveness {
     /// Shards with a local replica that takes part learn their leader from Raft; the others from here.
     fn learn_leaders(&self, from: NodeId, leading: &[(ShardId, u64)], now: Mono, out: &mut Vec<LivenessOutput>) {
         let table = self.shared.table();
+        let leading: BTreeMap<ShardId, u64> = leading.iter().copied().collect();
         let mut changed = false;
         for handle in table.shards.values().filter(|h| h.local.is_none() || h.fenced()) {
-            match leading.iter().find(|(shard, _)| *shard == handle.id) {
-                Some((_, term)) if handle.leader() != Some(from) && *term >= handle.term() => {
+            match leading.get(&handle.id) {
+                Some(term) if handle.leader() != Some(from) && *term >= handle.term() => {
                     handle.set_leader(Some(from), *term, now);
                     changed = true;
                 }
-                Some((_, term)) => handle.set_leader(handle.leader(), (*term).max(handle.term()), now),
+                Some(term) => handle.set_leader(handle.leader(), (*term).max(handle.term()), now),
                 None => handle.forget_leader(from, now),
             }
         }

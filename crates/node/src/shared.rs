@@ -1,19 +1,19 @@
-//! What connections share with the workers: where each shard is led, and whether it may be read here.
+//! One shard as connections and workers share it: who leads it, and how fresh the local replica is.
 
 use crate::backlog::Streams;
+use crate::safe_time::SafeTime;
 use crate::uses::Uses;
 use cluster::recovery::LogEnd;
-use cluster::{ClusterMap, Feature, Layout, Merging, NamespaceId, Request, Retention, SLOT_COUNT, Slot, SlotRange};
-use command::{Command, Fault, Scope, Work};
-use parking_lot::{Mutex, RwLock};
+use cluster::{ClusterMap, Freshness, Layout, Merging, NamespaceId, Retention, SlotRange};
+use parking_lot::Mutex;
 use state::{Directory, Env};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{
     AtomicBool, AtomicU64,
     Ordering::{Acquire, Release},
 };
+use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId, WallMs};
 use storage::{EngineError, Replica};
 
@@ -56,6 +56,9 @@ pub struct ShardHandle {
     /// Some of its slots come from another shard.
     inherits: AtomicBool,
     uses: Uses,
+    safe_time: SafeTime,
+    /// Until when the group must not hibernate while it is led here.
+    awake_until: AtomicU64,
 }
 
 /// Terms whose leader was known here.
@@ -95,6 +98,14 @@ pub struct Absorbed {
     pub slots: SlotRange,
     /// The number of the merge.
     pub number: u32,
+}
+
+impl Extent {
+    /// Whether the shard is on either side of a split or a merge.
+    #[must_use]
+    pub fn trades_slots(&self) -> bool {
+        self.forming || self.child.is_some() || self.merging.is_some() || self.absorbs.is_some()
+    }
 }
 
 impl Default for Extent {
@@ -175,6 +186,8 @@ impl ShardHandle {
             map: Mutex::default(),
             inherits: AtomicBool::new(false),
             uses: Uses::default(),
+            safe_time: SafeTime::default(),
+            awake_until: AtomicU64::new(0),
         }
     }
 
@@ -184,14 +197,25 @@ impl ShardHandle {
         *self.extent.lock()
     }
 
+    /// Takes over what a new map says of the shard.
+    pub(crate) fn describe(&self, extent: Extent, inherits: bool, map: &Arc<ClusterMap>) {
+        self.inherits.store(inherits, Release);
+        *self.extent.lock() = extent;
+        *self.map.lock() = Some(map.clone());
+    }
+
+    /// Whether some of its slots come from another shard.
+    pub(crate) fn inherits(&self) -> bool {
+        self.inherits.load(Acquire)
+    }
+
     /// That map itself.
     pub(crate) fn map(&self) -> Option<Arc<ClusterMap>> {
         self.map.lock().clone()
     }
 
     /// What it is asked here.
-    #[must_use]
-    pub fn uses(&self) -> &Uses {
+    pub(crate) fn uses(&self) -> &Uses {
         &self.uses
     }
 
@@ -242,6 +266,46 @@ impl ShardHandle {
         now.0 < self.lease_until.load(Acquire)
     }
 
+    /// Whether the local replica's applied state may answer a read at `now`. To be asked before the data is read.
+    #[must_use]
+    pub fn is_fresh(&self, freshness: Freshness, now: Mono) -> bool {
+        !self.fenced()
+            && match freshness {
+                Freshness::Latest => self.lease_valid(now),
+                Freshness::Ordered => false,
+                Freshness::Index(index) => self.applied() >= index,
+                Freshness::Age(ms) => {
+                    self.safe_time.want(now);
+                    self.lease_valid(now)
+                        || self.safe_time.is_within(Duration::from_millis(ms.into()), now, self.applied())
+                }
+                Freshness::Any => true,
+            }
+    }
+
+    /// The index to report with a reply from the state at `applied`. The leader reports its commit index, which no replica has applied
+    /// beyond: a session that has this index need not know what it has read elsewhere.
+    pub(crate) fn reply_index(&self, freshness: Freshness, applied: u64) -> u64 {
+        if matches!(freshness, Freshness::Latest | Freshness::Ordered) {
+            applied.max(self.committed())
+        } else {
+            applied
+        }
+    }
+
+    pub(crate) fn safe_time(&self) -> &SafeTime {
+        &self.safe_time
+    }
+
+    /// Keeps the group from hibernating, and so its lease valid, until then.
+    pub(crate) fn keep_awake(&self, until: Mono) {
+        self.awake_until.fetch_max(until.0, Release);
+    }
+
+    pub(crate) fn is_kept_awake(&self, now: Mono) -> bool {
+        now.0 < self.awake_until.load(Acquire)
+    }
+
     /// Whether the local replica's data is damaged and being rebuilt: nothing may be read from it.
     #[must_use]
     pub fn fenced(&self) -> bool {
@@ -251,6 +315,7 @@ impl ShardHandle {
     /// Fences the local replica, or opens it again.
     pub fn set_fenced(&self, fenced: bool) {
         self.fenced.store(fenced, Release);
+        self.safe_time.reset();
     }
 
     /// Whether somebody waits for events of the local replica.
@@ -372,185 +437,5 @@ impl ShardHandle {
     /// Publishes what the local replica knows to be committed.
     pub fn set_committed(&self, index: u64) {
         self.committed.store(index, Release);
-    }
-}
-
-/// Where every key is, as one immutable value.
-#[derive(Debug)]
-pub struct RouteTable {
-    /// The map it was made from.
-    pub map: Arc<ClusterMap>,
-    /// All shards, those that are being formed among them.
-    pub shards: BTreeMap<ShardId, Arc<ShardHandle>>,
-    by_slot: BTreeMap<NamespaceId, Vec<Arc<ShardHandle>>>,
-    /// Those that serve a namespace, in slot order.
-    by_namespace: BTreeMap<NamespaceId, Vec<Arc<ShardHandle>>>,
-    /// Those that are about to take slots from others.
-    taking: Vec<Arc<ShardHandle>>,
-}
-
-impl RouteTable {
-    /// Builds the table; every shard of `map` must have its handle in `shards`, which is told what the map says of its slots.
-    #[must_use]
-    pub fn new(map: Arc<ClusterMap>, shards: BTreeMap<ShardId, Arc<ShardHandle>>) -> RouteTable {
-        let mut by_slot = BTreeMap::new();
-        for (id, record) in &map.namespaces {
-            if record.layout != Layout::Sharded {
-                continue;
-            }
-            let mut slots = vec![None; usize::from(SLOT_COUNT)];
-            for (shard, record) in map.shards_of(*id) {
-                let range = usize::from(record.slots.start)..=usize::from(record.slots.end);
-                slots[range].fill(shards.get(&shard).cloned());
-            }
-            let slots: Vec<_> = slots.into_iter().flatten().collect();
-            assert_eq!(slots.len(), usize::from(SLOT_COUNT), "every slot of a sharded namespace has a shard");
-            by_slot.insert(*id, slots);
-        }
-        let mut by_namespace: BTreeMap<NamespaceId, Vec<Arc<ShardHandle>>> = BTreeMap::new();
-        let mut taking = Vec::new();
-        let (mut children, mut absorbed) = (BTreeMap::new(), BTreeMap::new());
-        for (id, record) in &map.shards {
-            let (shard, slots) = (ShardId(*id), record.slots);
-            children.extend(record.parent().map(|parent| (parent, (shard, slots))));
-            absorbed.extend(record.merging.map(|Merging { into, number }| (into, Absorbed { shard, slots, number })));
-        }
-        for (id, handle) in &shards {
-            // The replica of one that the map does not have any more is about to go.
-            let Some(record) = map.shards.get(&id.0) else { continue };
-            let extent = Extent {
-                slots: record.slots,
-                forming: record.forming.is_some(),
-                child: children.get(&id.0).copied(),
-                may_split: map.level.allows(Feature::Splits),
-                merging: record.merging,
-                absorbs: absorbed.get(&id.0).copied(),
-                recovered: record.recovered,
-                retention: record.retention,
-            };
-            handle.inherits.store(record.split_off || record.grown, Release);
-            *handle.extent.lock() = extent;
-            *handle.map.lock() = Some(map.clone());
-            if extent.forming || extent.absorbs.is_some() {
-                taking.push(handle.clone());
-            }
-            if !extent.forming {
-                by_namespace.entry(handle.namespace).or_default().push(handle.clone());
-            }
-        }
-        let first_slot = |handle: &Arc<ShardHandle>| map.shards.get(&handle.id.0).map(|record| record.slots.start);
-        by_namespace.values_mut().for_each(|handles| handles.sort_by_key(first_slot));
-        RouteTable { map, shards, by_slot, by_namespace, taking }
-    }
-
-    /// The shard of a slot; a namespace that is not sharded has one shard for all of them.
-    #[must_use]
-    pub fn shard(&self, namespace: NamespaceId, slot: Slot) -> Option<&Arc<ShardHandle>> {
-        match self.by_slot.get(&namespace) {
-            Some(slots) => slots.get(usize::from(slot.0)),
-            None => self.shards_of(namespace).next(),
-        }
-    }
-
-    /// The shard that has a slot, as far as is known here. That is one that takes it over as soon as its replica here holds the slot:
-    /// the map says so a moment later, on each node at another time, and nodes that differ would send a client to and fro.
-    #[must_use]
-    pub fn holder(&self, namespace: NamespaceId, slot: Slot) -> Option<&Arc<ShardHandle>> {
-        let holds = |shard: &&Arc<ShardHandle>| {
-            shard.namespace == namespace && shard.held().is_some_and(|held| held.contains(slot))
-        };
-        self.taking.iter().find(holds).or_else(|| self.shard(namespace, slot))
-    }
-
-    /// Shards that serve a namespace, in slot order.
-    pub fn shards_of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<ShardHandle>> {
-        self.by_namespace.get(&namespace).into_iter().flatten()
-    }
-
-    /// All shards but those that are being formed, or are no more.
-    pub fn serving(&self) -> impl Iterator<Item = &Arc<ShardHandle>> {
-        self.by_namespace.values().flatten()
-    }
-
-    /// A command on all keys of a shard. Where shards are split it says which slots it is about, so that none is left out.
-    #[must_use]
-    pub fn on_all_keys(&self, shard: ShardId, command: Command) -> Work {
-        match self.map.shards.get(&shard.0) {
-            Some(record) if self.map.next_shard > 0 => Work::Everywhere { command, slots: record.slots },
-            _ => Work::Single(command),
-        }
-    }
-
-    /// Names the shard in a request that holds what it is about, should the one that it names have given that away.
-    ///
-    /// # Errors
-    /// When it is about all keys of a shard that was split since, or may have been: others would have to be asked, too.
-    pub fn follow_slots(&self, request: &mut Request) -> Result<(), Fault> {
-        if self.map.next_shard == 0 {
-            return Ok(());
-        }
-        let Some(record) = self.map.shards.get(&request.shard.0) else { return self.follow_retired(request) };
-        match request.work.scope() {
-            Scope::Slot(slot) if !record.slots.contains(slot) => {
-                // It was sent ahead of the map, and those behind it go the same way.
-                let is_left =
-                    |s: &ShardHandle| s.extent().merging.is_some_and(|merging| merging.into == request.shard.0);
-                let holder = self.shard(record.namespace, slot).filter(|holder| !is_left(holder));
-                request.shard = holder.map_or(request.shard, |holder| holder.id);
-                Ok(())
-            }
-            Scope::Slots(slots) if slots != record.slots => Err(Fault::NotLeader { leader: None }),
-            // Made before any shard was split: see `on_all_keys`.
-            Scope::Everything if self.by_slot.contains_key(&record.namespace) => Err(Fault::NotLeader { leader: None }),
-            _ => Ok(()),
-        }
-    }
-
-    /// The same for a shard that the map does not have.
-    fn follow_retired(&self, request: &mut Request) -> Result<(), Fault> {
-        let Some(retired) = self.map.retired.get(&request.shard.0) else { return Ok(()) };
-        let slot = match (request.work.scope(), &request.work) {
-            (Scope::Slot(slot), _) => Some(slot),
-            (Scope::Nothing, Work::Transaction { .. } | Work::Unwatch) => Some(Slot(retired.first_slot)),
-            _ => None,
-        };
-        let heir = slot.and_then(|slot| self.shard(retired.namespace, slot));
-        request.shard = heir.ok_or(Fault::NotLeader { leader: None })?.id;
-        Ok(())
-    }
-}
-
-/// The current route table, replaced as a whole.
-#[derive(Debug)]
-pub struct Shared {
-    /// This node.
-    pub node: NodeId,
-    version: AtomicU64,
-    table: RwLock<Arc<RouteTable>>,
-}
-
-impl Shared {
-    /// Starts with `table`.
-    #[must_use]
-    pub fn new(node: NodeId, table: RouteTable) -> Shared {
-        Shared { node, version: AtomicU64::new(1), table: RwLock::new(Arc::new(table)) }
-    }
-
-    /// A number that changes when the table does: a connection keeps its `Arc` until then.
-    #[must_use]
-    pub fn version(&self) -> u64 {
-        self.version.load(Acquire)
-    }
-
-    /// The current table.
-    #[must_use]
-    pub fn table(&self) -> Arc<RouteTable> {
-        self.table.read().clone()
-    }
-
-    /// Replaces the table.
-    pub fn replace(&self, table: RouteTable) {
-        *self.table.write() = Arc::new(table);
-        self.version.fetch_add(1, Release);
     }
 }

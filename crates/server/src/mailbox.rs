@@ -9,12 +9,13 @@ use command::Reply;
 pub use gateway::Answer;
 use gateway::Closer;
 use gateway::pubsub::{PushLimits, Pushes};
+use node::Reservation;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll, Waker};
-use stdx::{Mono, NodeId};
+use stdx::{Mono, NodeId, ShardId};
 
 /// Who waits for an answer.
 #[derive(Clone, Debug)]
@@ -27,6 +28,8 @@ pub enum Waiter {
         slot: u64,
         /// Which part of the request, when it went to several shards.
         part: u32,
+        /// The shard that was asked.
+        shard: ShardId,
     },
     /// Another node, on behalf of its connection `client`.
     Peer {
@@ -36,7 +39,24 @@ pub enum Waiter {
         id: u64,
         /// Its connection.
         client: u64,
+        /// The shard that was asked.
+        shard: ShardId,
+        /// What a large request holds until it is answered.
+        _memory: Option<Arc<Reservation>>,
     },
+}
+
+impl Waiter {
+    /// The waiter of the only request that is answered into `mailbox`.
+    pub fn only(mailbox: Arc<Mailbox>, shard: ShardId) -> Waiter {
+        Waiter::Client { mailbox, slot: 0, part: 0, shard }
+    }
+
+    /// The shard that was asked.
+    pub fn shard(&self) -> ShardId {
+        let (Waiter::Client { shard, .. } | Waiter::Peer { shard, .. }) = self;
+        *shard
+    }
 }
 
 /// One answer in a mailbox.
@@ -48,6 +68,10 @@ pub struct Delivery {
     pub part: u32,
     /// The answer.
     pub answer: Answer,
+    /// A log index that the answer is no newer than; 0 if none is known.
+    pub index: u64,
+    /// What a large answer holds until the connection has taken it over.
+    pub memory: Option<Reservation>,
 }
 
 /// Answers for one connection that it has not taken yet. Bounded by the requests the connection may have under way.
@@ -97,6 +121,23 @@ impl Mailbox {
         if let Some(waker) = waker {
             waker.wake();
         }
+    }
+
+    /// Waits for the answer to the only request of this mailbox.
+    pub async fn answer(&self) -> Delivery {
+        let mut deliveries = Vec::new();
+        loop {
+            std::future::poll_fn(|cx| self.poll(cx, &mut deliveries)).await;
+            if let Some(delivery) = deliveries.pop() {
+                return delivery;
+            }
+        }
+    }
+
+    /// Closes the connection, or notes that it has ended: work that is still done for it is dropped.
+    pub fn close(&self) {
+        self.closed.store(true, Relaxed);
+        self.wake();
     }
 
     /// Whether the connection is to be closed.
@@ -173,8 +214,7 @@ pub struct MailboxCloser(pub Arc<Mailbox>);
 
 impl Closer for MailboxCloser {
     fn close(&self) {
-        self.0.closed.store(true, Relaxed);
-        self.0.wake();
+        self.0.close();
     }
 
     fn finish(&self) {
@@ -220,8 +260,8 @@ pub struct Wakes {
 
 impl Wakes {
     /// Delivers an answer to a connection of this node.
-    pub fn deliver(&mut self, mailbox: Arc<Mailbox>, slot: u64, part: u32, answer: Answer) {
-        if mailbox.put(Delivery { slot, part, answer }) {
+    pub fn deliver(&mut self, mailbox: Arc<Mailbox>, delivery: Delivery) {
+        if mailbox.put(delivery) {
             self.mailboxes.push(mailbox);
         }
     }
@@ -258,7 +298,10 @@ mod tests {
         let mailbox = Arc::new(Mailbox::default());
         let mut wakes = Wakes::default();
         for slot in 0..3 {
-            wakes.deliver(mailbox.clone(), slot, 0, Ok(Reply::OK));
+            wakes.deliver(
+                mailbox.clone(),
+                Delivery { slot: slot, part: 0, answer: Ok(Reply::OK), index: 0, memory: None },
+            );
         }
         assert_eq!(wakes.mailboxes.len(), 1);
         wakes.finish(&Peers::default());
@@ -269,7 +312,7 @@ mod tests {
         out.clear();
         assert_eq!(mailbox.poll(&mut cx, &mut out), Poll::Pending);
         let limits = PushLimits::DEFAULT;
-        wakes.deliver(mailbox.clone(), 3, 0, Ok(Reply::OK));
+        wakes.deliver(mailbox.clone(), Delivery { slot: 3, part: 0, answer: Ok(Reply::OK), index: 0, memory: None });
         MailboxCloser(mailbox.clone()).push(&Arc::new(Reply::OK), limits, Mono(1));
         assert_eq!(mailbox.next_push_behind_answers(), None, "the answer was given before");
         assert_eq!(mailbox.poll(&mut cx, &mut out), Poll::Ready(Mail::Answers));

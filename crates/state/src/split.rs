@@ -13,7 +13,9 @@ use crate::directory::read_directory;
 use crate::eviction::{BUDGET_KEY, Budget};
 use crate::records::{self, KeyBuf, Kind, Name, damaged, slot_of_record, slots_range, successor};
 use bytes::Bytes;
+pub use command::Mark;
 use command::{Slot, SlotRange};
+use command::{put_slots, read_slots};
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use stdx::ShardId;
@@ -37,17 +39,6 @@ const PASSED_MAX: usize = 20_000;
 /// Records that one step of emptying a shard deletes.
 const CLEARED_MAX: usize = 10_000;
 
-/// A part of a copy, in the order in which they are made.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub struct Mark {
-    /// The term of the leader that makes the copy.
-    pub term: u64,
-    /// Which of its copies it is.
-    pub copy: u64,
-    /// The part's number, from 1.
-    pub part: u64,
-}
-
 /// Slots that were given away, until everybody asks the shard that has them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Given {
@@ -66,46 +57,6 @@ pub struct Taken {
     pub mark: Mark,
     /// Whether it completes the copy.
     pub is_last: bool,
-}
-
-impl Mark {
-    /// Whether both are parts of one copy.
-    #[must_use]
-    pub fn is_of(self, other: Mark) -> bool {
-        (self.term, self.copy) == (other.term, other.copy)
-    }
-
-    /// Appends it.
-    pub fn put(self, out: &mut Vec<u8>) {
-        [self.term, self.copy, self.part].into_iter().for_each(|number| out.put_varint(number));
-    }
-
-    /// Reads what `put` wrote.
-    ///
-    /// # Errors
-    /// When it is cut short.
-    pub fn read(r: &mut Reader) -> Result<Mark, DecodeError> {
-        Ok(Mark { term: r.varint()?, copy: r.varint()?, part: r.varint()? })
-    }
-}
-
-/// Appends a range of slots.
-pub fn put_slots(slots: SlotRange, out: &mut Vec<u8>) {
-    out.put_varint(u64::from(slots.start));
-    out.put_varint(u64::from(slots.end));
-}
-
-/// Reads what `put_slots` wrote.
-///
-/// # Errors
-/// When it is cut short, or no range.
-pub fn read_slots(r: &mut Reader) -> Result<SlotRange, DecodeError> {
-    let (start, end) = (u16::try_from(r.varint()?), u16::try_from(r.varint()?));
-    match (start, end) {
-        (Ok(start), Ok(end)) if start <= end && end <= SlotRange::ALL.end => Ok(SlotRange { start, end }),
-        (Ok(start), Ok(end)) if (SlotRange { start, end }) == SlotRange::NONE => Ok(SlotRange::NONE),
-        _ => Err(DecodeError::Malformed("a range of slots")),
-    }
 }
 
 fn read_record<T>(

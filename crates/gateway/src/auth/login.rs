@@ -2,9 +2,13 @@
 
 use super::log::Entry;
 use crate::context::{Context, Gateway};
+use crate::namespaces::DELETED;
 use crate::session::Session;
+use crate::settings::SHARED;
 use access::{DEFAULT_USER, Denied, User};
-use command::{Command, Flag, Group, Reply, Work};
+use cluster::Principal;
+use cluster::Work;
+use command::{Command, Consistency, Flag, Group, Reply};
 use std::sync::Arc;
 
 /// The user of a connection.
@@ -15,6 +19,8 @@ pub struct Login {
     seen: u64,
     /// Whether the client has proven it, or did not have to when it came.
     proven: bool,
+    /// Whether the user is granted the namespace that the connection is in.
+    granted: bool,
 }
 
 const NO_AUTH: Reply = Reply::error("NOAUTH Authentication required.");
@@ -27,19 +33,23 @@ impl Login {
 }
 
 impl Session {
-    /// Whether the client may run a command. That costs a load where the user may everything.
+    /// Whether the client may run a command. Unrestricted users cost one atomic load.
     ///
     /// # Errors
     /// The reply to send instead.
     pub(crate) fn admit(&mut self, command: &Command, cx: Context<'_>) -> Result<(), Reply> {
-        if self.login.as_ref().is_none_or(|login| login.seen != cx.gateway.users.version()) {
-            self.renew_login(cx)?;
+        let needs_login = !command.spec.flags.has(Flag::NoAuth);
+        if self.login.as_ref().is_none_or(|login| login.seen != cx.gateway.users.version() || !login.granted) {
+            self.renew_login(needs_login, cx)?;
         }
         let Some(login) = &self.login else { return Err(NO_AUTH) };
-        if !login.is_valid() && !command.spec.flags.has(Flag::NoAuth) {
+        if needs_login && !login.is_valid() {
             return Err(NO_AUTH);
         }
-        if login.user.is_unrestricted() {
+        if needs_login && self.is_deleted {
+            return Err(DELETED);
+        }
+        if login.user.is_unrestricted() && !login.user.is_tenant() {
             return Ok(());
         }
         self.permit(command, self.queue.is_some(), cx).map_err(|denied| {
@@ -48,25 +58,46 @@ impl Session {
         })
     }
 
-    /// The connection's user is looked up again. One that is gone takes its connections with it.
-    fn renew_login(&mut self, cx: Context<'_>) -> Result<(), Reply> {
+    /// Looks the connection's user up again. The connection is closed if the user was deleted, or has lost the namespace. One that has
+    /// not logged in is the default user's, in the namespace that this user would be given.
+    fn renew_login(&mut self, needs_login: bool, cx: Context<'_>) -> Result<(), Reply> {
         let users = cx.gateway.users.get();
         let before = self.login.take();
         let name = before.as_ref().map_or(DEFAULT_USER, |login| &login.user.name);
+        let was_granted = before.as_ref().is_some_and(|login| login.granted);
         let is_same = |user: &&Arc<User>| before.as_ref().is_none_or(|login| login.user.created == user.created);
-        let Some(user) = users.get(name).filter(is_same) else {
+        let Some(user) = users.get(name).filter(is_same).filter(|user| !was_granted || user.may_use(&self.state.name))
+        else {
             self.close = true;
             return Err(NO_AUTH);
         };
         let proven = before.as_ref().map_or_else(|| user.is_open(), |login| login.proven);
-        self.log_in(user, users.version(), proven);
-        Ok(())
+        let mut login = Login { user: user.clone(), seen: users.version(), proven, granted: was_granted };
+        let mut outcome = Ok(());
+        if !was_granted {
+            let destination = if login.is_valid() { self.destination(user, None, &cx.table.map) } else { Err(NO_AUTH) };
+            self.enter(*destination.as_ref().unwrap_or(&self.port.namespace()), cx);
+            login.granted = destination.is_ok();
+            outcome = destination.map(drop).or_else(|refusal| if needs_login { Err(refusal) } else { Ok(()) });
+        }
+        self.log_in(login);
+        outcome
     }
 
-    fn log_in(&mut self, user: &Arc<User>, seen: u64, proven: bool) {
-        self.profile.user = Some(user.clone());
+    fn log_in(&mut self, login: Login) {
+        self.profile.user = Some(login.user.clone());
         self.profile_changed = true;
-        self.login = Some(Login { user: user.clone(), seen, proven });
+        self.login = Some(login);
+    }
+
+    /// Whether the client's user is limited to some namespaces.
+    pub(crate) fn is_tenant(&self) -> bool {
+        self.login.as_ref().is_some_and(|login| login.user.is_tenant())
+    }
+
+    /// The default consistency level of the client's user.
+    pub(crate) fn user_consistency(&self) -> Option<Consistency> {
+        self.login.as_ref()?.user.consistency()
     }
 
     /// Whether the user's rules allow a command; what they deny is logged.
@@ -75,7 +106,12 @@ impl Session {
     /// What is denied.
     pub(crate) fn permit(&self, command: &Command, in_multi: bool, cx: Context<'_>) -> Result<(), Denied> {
         let Some(login) = &self.login else { return Err(Denied::Command) };
-        login.user.check(command.spec, &command.args).inspect_err(|denied| {
+        let checked = if login.user.is_tenant() && spans_namespaces(command) {
+            Err(Denied::Command)
+        } else {
+            login.user.check(command.spec, &command.args)
+        };
+        checked.inspect_err(|denied| {
             let (reason, object) = match denied {
                 Denied::Command => ("command", command.spec.name.as_bytes()),
                 Denied::Key(at) => ("key", command.args[*at].as_ref()),
@@ -90,20 +126,26 @@ impl Session {
         let context = if in_multi { "multi" } else { "toplevel" };
         let client = cx.gateway.clients.get(self.id.client).map_or_else(String::new, |client| client.line(cx.now));
         let entry = Entry::new(reason, context, object, user, client, cx.wall);
-        cx.gateway.access_log.add(entry, cx.gateway.settings.access_log_len());
+        self.state.access_log.add(entry, cx.gateway.settings.access_log_len());
     }
 
-    /// The client says who it is.
+    /// Logs in as `USER` or `NAMESPACE/USER`. A user whose own name holds a slash comes first.
     ///
     /// # Errors
     /// The reply to send instead.
     pub(crate) fn authenticate(&mut self, name: &[u8], password: &[u8], cx: Context<'_>) -> Result<(), Reply> {
         let users = cx.gateway.users.get();
-        let Some(user) = users.get(name).filter(|user| user.admits(password)) else {
+        let (namespace, user) = match name.iter().position(|byte| *byte == b'/').filter(|_| users.get(name).is_none()) {
+            Some(slash) => (Some(String::from_utf8_lossy(&name[..slash])), &name[slash + 1..]),
+            None => (None, name),
+        };
+        let Some(user) = users.get(user).filter(|user| user.admits(password)) else {
             self.note("auth", self.queue.is_some(), b"AUTH", name, cx);
             return Err(Reply::error("WRONGPASS invalid username-password pair or user is disabled."));
         };
-        self.log_in(user, users.version(), true);
+        let destination = self.destination(user, namespace.as_deref(), &cx.table.map)?;
+        self.enter(destination, cx);
+        self.log_in(Login { user: user.clone(), seen: users.version(), proven: true, granted: true });
         Ok(())
     }
 
@@ -123,17 +165,32 @@ impl Session {
         self.login.as_ref().map_or(DEFAULT_USER, |login| &login.user.name)
     }
 
-    /// Whose permissions are to go with a request: scripts run commands that are not known here.
-    pub(crate) fn acts_as(&self, work: &Work) -> Option<Arc<User>> {
-        let login = self.login.as_ref().filter(|login| !login.user.is_unrestricted())?;
+    /// The principal of a request. Only scripts need the user's ACL: the gateway cannot see the commands that they run.
+    pub(crate) fn principal(&self, work: &Work) -> Principal {
         let is_script = |command: &Command| command.spec.group == Group::Scripting;
-        let has_script = match work {
+        let has_script = || match work {
             Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
                 is_script(command)
             }
             Work::Transaction { commands, .. } => commands.iter().any(is_script),
             _ => false,
         };
-        has_script.then(|| login.user.clone())
+        match &self.login {
+            Some(login) if !login.user.is_unrestricted() && has_script() => Principal::User(login.user.clone()),
+            _ => Principal::Client,
+        }
+    }
+}
+
+/// Whether a command shows or changes what all namespaces share: users, and the node's settings and statistics.
+fn spans_namespaces(command: &Command) -> bool {
+    match command.spec.name {
+        "acl|setuser" | "acl|deluser" | "acl|list" | "acl|users" | "acl|getuser" | "acl|dryrun" => true,
+        "config|resetstat" | "config|rewrite" => true,
+        "config|set" => !command.args[2..]
+            .iter()
+            .step_by(2)
+            .all(|name| SHARED.iter().any(|own| name.eq_ignore_ascii_case(own.as_bytes()))),
+        name => name.starts_with("latency|"),
     }
 }

@@ -1,7 +1,7 @@
 //! Putting changed users in force, and closing the connections that the change revokes.
 
 use crate::Gateway;
-use access::{DEFAULT_USER, Users};
+use access::{DEFAULT_USER, User, Users};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -21,7 +21,11 @@ impl Gateway {
             let user = client.user().or_else(|| before.get(DEFAULT_USER).cloned());
             let Some(user) = user.filter(|user| !same(&user.name)) else { continue };
             let came_in_doubt = in_doubt.is_some_and(|since| client.since >= since);
-            let now = users.get(&user.name).filter(|now| now.created == user.created);
+            let namespace = self.namespaces.get(client.namespace());
+            let keeps_namespace = |now: &User| {
+                namespace.as_ref().is_none_or(|state| now.may_use(&state.name) || !user.may_use(&state.name))
+            };
+            let now = users.get(&user.name).filter(|now| now.created == user.created && keeps_namespace(now));
             match now.filter(|now| !came_in_doubt || now.is_proven_like(&user)) {
                 Some(now) if client.is_subscribed() => drop(subscribers.insert(client.id, (client, now))),
                 Some(_) => {}

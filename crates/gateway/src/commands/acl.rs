@@ -2,12 +2,14 @@
 
 use super::{NOT_AN_INTEGER, error, integer, text, word, wrong_arguments};
 use crate::action::{Action, Finish};
+use crate::auth::AccessLog;
 use crate::context::Context;
 use crate::session::Session;
 use access::{Digest, Selector, User};
 use bytes::Bytes;
-use cluster::Layout;
-use command::{Category, Command, Reply, Work, specs};
+use cluster::Work;
+use cluster::{Feature, Layout};
+use command::{Category, Command, Reply, specs};
 
 /// Entries of ACL LOG that are shown when it is not said how many.
 const DEFAULT_COUNT: usize = 10;
@@ -34,7 +36,7 @@ impl Session {
             "acl|getuser" => users.get(&args[0]).map_or(Reply::Null, |user| details(user)),
             "acl|cat" => categories(command),
             "acl|genpass" => password(command, cx),
-            "acl|log" => log(command, cx),
+            "acl|log" => log(command, &self.state.access_log, cx),
             "acl|dryrun" => match users.get(&args[0]) {
                 Some(user) => dry_run(user, &args[1..]),
                 None => error(format!("ERR User '{}' not found", word(&args[0]))),
@@ -58,6 +60,12 @@ impl Session {
     /// ACL SETUSER and ACL DELUSER. Passwords do not leave this node: their hashes do.
     pub(crate) fn change_users(&mut self, mut command: Command, cx: Context<'_>) -> Action {
         if command.spec.name == "acl|setuser" {
+            let needed = Feature::ReadConsistency;
+            if !cx.table.map.level.allows(needed) && command.args[3..].iter().any(|rule| access::is_scope_rule(rule)) {
+                let why =
+                    format!("need cluster version {}; `polder cluster upgrade` says how to get there", needed as u32);
+                return Action::Reply(error(format!("ERR rules for namespaces and consistency {why}")));
+            }
             command.args[3..].iter_mut().for_each(hide_password);
         }
         let system = cx.table.shards.values().find(|shard| shard.layout == Layout::System);
@@ -66,7 +74,7 @@ impl Session {
         };
         // What comes behind it finds the change in force.
         self.in_turn(None, command.clone());
-        Action::Dispatch(self.request(shard, Work::Single(command), false, cx), Finish::Plain)
+        Action::Dispatch(self.request(shard, Work::Single(command), cx), Finish::Plain)
     }
 }
 
@@ -97,6 +105,9 @@ fn details(user: &User) -> Reply {
     fields.extend(permissions(user.root()));
     let selectors = user.selectors().iter().map(|selector| Reply::Map(permissions(selector)));
     fields.push((text("selectors"), Reply::Array(selectors.collect())));
+    // Only where there are any, so that other users look as they do in Redis.
+    let scope = user.scope_rules();
+    fields.extend((!scope.is_empty()).then(|| (text("polder"), text(scope.join(" ")))));
     Reply::Map(fields)
 }
 
@@ -143,11 +154,11 @@ fn password(command: &Command, cx: Context<'_>) -> Reply {
     text(hex)
 }
 
-fn log(command: &Command, cx: Context<'_>) -> Reply {
+fn log(command: &Command, log: &AccessLog, cx: Context<'_>) -> Reply {
     let count = match &command.args[2..] {
         [] => DEFAULT_COUNT,
         [reset] if reset.eq_ignore_ascii_case(b"reset") => {
-            cx.gateway.access_log.reset();
+            log.reset();
             return Reply::OK;
         }
         [count] => match integer(count) {
@@ -156,7 +167,7 @@ fn log(command: &Command, cx: Context<'_>) -> Reply {
         },
         _ => return wrong_arguments(command),
     };
-    cx.gateway.access_log.latest(count, cx.wall)
+    log.latest(count, cx.wall)
 }
 
 fn dry_run(user: &User, words: &[Bytes]) -> Reply {

@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::session::{ReplyMode, Session};
 use access::Users;
 use bytes::Bytes;
-use cluster::Unblock;
+use cluster::{NamespaceId, Unblock};
 use command::{Command, Reply};
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ impl Session {
             "client|info" => self.own_line(command, cx),
             "client|list" => {
                 self.show_own(command, cx);
-                list(&args[1..], cx)
+                list(&args[1..], self.namespace, cx)
             }
             "client|kill" => self.kill(&args[1..], cx),
             "client|no-evict" => self.flag(&args[1], |p| &mut p.no_evict),
@@ -32,7 +32,7 @@ impl Session {
             "client|caching" => self.caching(&args[1]),
             "client|getredir" => self.redirect(),
             "client|trackinginfo" => self.tracking_info(cx),
-            "client|unblock" => unblock(&args[1..], cx),
+            "client|unblock" => unblock(&args[1..], self.namespace, cx),
             _ => error(format!("ERR Polder does not serve '{}' yet", command.spec.display_name())),
         }
     }
@@ -104,7 +104,7 @@ impl Session {
         let caller = self.id.client;
         // The old form names one connection by its address and answers OK; it may be the caller's own.
         if let [addr] = args {
-            let filter = Filter { addr: Some(word(addr)), ..Filter::default() };
+            let filter = Filter { namespace: self.namespace, addr: Some(word(addr)), ..Filter::default() };
             return match cx.gateway.clients.kill(&filter, caller, cx.now) {
                 (0, _) => Reply::error("ERR No such client"),
                 (_, own) => {
@@ -113,9 +113,10 @@ impl Session {
                 }
             };
         }
-        match kill_filter(args, caller, &cx.gateway.users.get()) {
+        match kill_filter(args, caller, (!self.is_tenant()).then(|| cx.gateway.users.get()).as_deref()) {
             Err(reply) => reply,
             Ok(filter) => {
+                let filter = Filter { namespace: self.namespace, ..filter };
                 let (killed, own) = cx.gateway.clients.kill(&filter, caller, cx.now);
                 self.close |= own;
                 Reply::Integer(killed as i64)
@@ -124,7 +125,7 @@ impl Session {
     }
 }
 
-fn unblock(args: &[Bytes], cx: Context<'_>) -> Reply {
+fn unblock(args: &[Bytes], namespace: NamespaceId, cx: Context<'_>) -> Reply {
     let how = match args {
         [_] => Unblock::Timeout,
         [_, reason] if reason.eq_ignore_ascii_case(b"timeout") => Unblock::Timeout,
@@ -133,7 +134,7 @@ fn unblock(args: &[Bytes], cx: Context<'_>) -> Reply {
         _ => return SYNTAX_ERROR,
     };
     let Some(id) = integer(&args[0]) else { return NOT_AN_INTEGER };
-    Reply::Integer(u64::try_from(id).is_ok_and(|id| cx.gateway.clients.unblock(id, how)).into())
+    Reply::Integer(u64::try_from(id).is_ok_and(|id| cx.gateway.clients.unblock(namespace, id, how)).into())
 }
 
 /// Bytes of a request as clients send it: an array of strings, each with its length in front.
@@ -142,8 +143,8 @@ fn request_bytes(words: &[Bytes]) -> usize {
     head(words.len()) + words.iter().map(|word| head(word.len()) + word.len() + "\r\n".len()).sum::<usize>()
 }
 
-fn list(args: &[Bytes], cx: Context<'_>) -> Reply {
-    let mut filter = Filter::default();
+fn list(args: &[Bytes], namespace: NamespaceId, cx: Context<'_>) -> Reply {
+    let mut filter = Filter { namespace, ..Filter::default() };
     match args {
         [] => {}
         [option, kind] if option.eq_ignore_ascii_case(b"type") => match client_type(kind) {
@@ -180,7 +181,8 @@ fn client_type(kind: &[u8]) -> Result<ClientKind, Reply> {
     }
 }
 
-fn kill_filter(args: &[Bytes], caller: u64, users: &Users) -> Result<Filter, Reply> {
+/// Without `users`, an unknown user is no error: a tenant must not learn which users exist.
+fn kill_filter(args: &[Bytes], caller: u64, users: Option<&Users>) -> Result<Filter, Reply> {
     let mut filter = Filter { except: Some(caller), ..Filter::default() };
     if args.is_empty() || !args.len().is_multiple_of(2) {
         return Err(SYNTAX_ERROR);
@@ -195,7 +197,7 @@ fn kill_filter(args: &[Bytes], caller: u64, users: &Users) -> Result<Filter, Rep
             "type" => filter.kind = Some(client_type(value)?),
             "addr" => filter.addr = Some(word(value)),
             "laddr" => filter.laddr = Some(word(value)),
-            "user" if users.get(value).is_some() => filter.user = Some(value.clone()),
+            "user" if users.is_none_or(|users| users.get(value).is_some()) => filter.user = Some(value.clone()),
             "user" => return Err(error(format!("ERR No such user '{}'", word(value)))),
             "skipme" if value.eq_ignore_ascii_case(b"yes") => filter.except = Some(caller),
             "skipme" if value.eq_ignore_ascii_case(b"no") => filter.except = None,

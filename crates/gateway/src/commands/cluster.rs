@@ -1,12 +1,13 @@
 //! CLUSTER and its subcommands.
 
 use super::{NOT_AN_INTEGER, error, integer, word};
-use crate::action::{Action, Finish};
+use crate::action::Action;
 use crate::cluster_view as view;
 use crate::context::Context;
 use crate::session::Session;
 use ::cluster::{SLOT_COUNT, Slot, slot_of};
-use command::{Command, Reply, Work};
+use command::Consistency;
+use command::{Command, Reply};
 use stdx::NodeId;
 
 impl Session {
@@ -15,9 +16,9 @@ impl Session {
             "cluster|info" => view::info(self.namespace, cx),
             // A node leads several shards of ours; what Redis calls one is a master with its replicas.
             "cluster|myid" | "cluster|myshardid" => Reply::Bulk(view::node_name(cx.gateway.node).into()),
-            "cluster|slots" => view::slots(self.namespace, cx),
-            "cluster|shards" => view::shards(self.namespace, cx),
-            "cluster|nodes" => view::nodes(self.namespace, cx),
+            "cluster|slots" => view::slots(self.namespace, self.port, cx),
+            "cluster|shards" => view::shards(self.namespace, self.port, cx),
+            "cluster|nodes" => view::nodes(self.namespace, self.port, cx),
             "cluster|links" => view::links(cx),
             "cluster|replicas" | "cluster|slaves" => replicas(&command.args[2], cx),
             "cluster|keyslot" => Reply::Integer(slot_of(&command.args[2]).0.into()),
@@ -48,13 +49,13 @@ impl Session {
             };
             return Action::Reply(none);
         };
-        let stale = shard.leader() != Some(cx.gateway.node);
-        if self.under_way(shard.id) == 0
-            && let Some(reply) = crate::read(shard, command, 0, self.profile.resp, stale, cx.now, cx.wall)
-        {
-            return Action::Reply(reply);
-        }
-        Action::Dispatch(self.request(shard.id, Work::Single(command.clone()), stale, cx), Finish::Plain)
+        let is_led_here = shard.leader() == Some(cx.gateway.node);
+        self.run_on(
+            shard,
+            command.clone(),
+            if is_led_here { Consistency::Linearizable } else { Consistency::Eventual },
+            cx,
+        )
     }
 }
 

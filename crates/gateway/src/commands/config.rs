@@ -8,7 +8,8 @@ use crate::context::Context;
 use crate::session::Session;
 use crate::settings::SHARED;
 use bytes::Bytes;
-use command::{Args, Command, Reply, Work};
+use cluster::Work;
+use command::{Args, Command, Reply};
 
 impl Session {
     pub(super) fn config_get(&mut self, command: &Command, cx: Context<'_>) -> Action {
@@ -18,7 +19,7 @@ impl Session {
         let asked = own.iter().any(|(name, _)| is_shared(name));
         match cx.table.shards_of(self.namespace).next().filter(|_| asked) {
             Some(shard) => {
-                let request = self.request(shard.id, Work::Single(command.clone()), false, cx);
+                let request = self.request(shard.id, Work::Single(command.clone()), cx);
                 Action::Dispatch(request, Finish::Settings(own))
             }
             None => Action::Reply(Reply::Map(own)),
@@ -43,7 +44,7 @@ impl Session {
         let words: Args = words.chain(["shards".to_owned(), shards.len().to_string()]).map(Bytes::from).collect();
         match Command::parse(words) {
             Ok(command) => {
-                let request = |shard| self.request(shard, cx.table.on_all_keys(shard, command.clone()), false, cx);
+                let request = |shard| self.request(shard, cx.table.on_all_keys(shard, command.clone()), cx);
                 Action::Fan(shards.into_iter().map(request).collect(), Finish::Succeeded(Reply::OK))
             }
             Err(reply) => Action::Reply(reply),

@@ -4,9 +4,10 @@ use super::{NOT_AN_INTEGER, error, integer, text, word};
 use crate::action::Action;
 use crate::clients::Profile;
 use crate::context::Context;
-use crate::session::{Port, ReplyMode, Session};
+use crate::session::{ReplyMode, Session};
 use access::DEFAULT_USER;
 use bytes::Bytes;
+use cluster::Layout;
 use command::{Command, Reply};
 
 /// Databases of the co-located namespace.
@@ -66,7 +67,7 @@ impl Session {
     /// What SELECT answers instead.
     pub(crate) fn database(&self, index: &[u8]) -> Result<u16, Reply> {
         match integer(index).ok_or(NOT_AN_INTEGER)? {
-            db if self.port == Port::Cluster && db != 0 => {
+            db if self.layout == Layout::Sharded && db != 0 => {
                 Err(Reply::error("ERR SELECT is not allowed in cluster mode"))
             }
             db if (0..DATABASES).contains(&db) => Ok(db as u16),
@@ -118,7 +119,7 @@ impl Session {
             // What it is told of its copies is in the protocol that it speaks.
             client.publish(&self.profile);
         }
-        let mode = if self.port == Port::Cluster { "cluster" } else { "standalone" };
+        let mode = if self.layout == Layout::Sharded { "cluster" } else { "standalone" };
         Reply::Map(vec![
             (text("server"), text("redis")),
             (text("version"), text(REDIS_VERSION)),
@@ -140,6 +141,7 @@ impl Session {
         self.mute &= self.reply_mode != ReplyMode::Off;
         self.reply_mode = ReplyMode::On;
         self.login = None;
+        self.reads.reset();
         let Profile { lib_name, lib_version, .. } = std::mem::take(&mut self.profile);
         self.profile = Profile { resp: 2, lib_name, lib_version, ..Profile::default() };
         self.tracking = None;

@@ -1,4 +1,4 @@
-//! The commands that the gateway answers itself, and the reading of local state.
+//! The commands that the gateway answers itself.
 
 mod acl;
 mod client;
@@ -21,10 +21,9 @@ pub(super) use tracking::Tracking;
 
 use super::action::Action;
 use super::context::Context;
-use super::session::{Port, Session};
-use command::{Command, Reply, Scope, introspect};
-use node::ShardHandle;
-use stdx::{Rng, WallMs};
+use super::session::Session;
+use ::cluster::Layout;
+use command::{Command, Reply, introspect};
 
 impl Session {
     /// Carries out a command of the gateway.
@@ -39,7 +38,7 @@ impl Session {
         match name.split('|').next().unwrap_or(name) {
             "acl" => Action::Reply(self.acl(command, cx)),
             "client" => Action::Reply(self.client(command, cx)),
-            "cluster" if self.port == Port::Plain => {
+            "cluster" if self.layout != Layout::Sharded => {
                 Action::Reply(Reply::error("ERR This instance has cluster support disabled"))
             }
             "cluster" => self.cluster(command, cx),
@@ -47,12 +46,13 @@ impl Session {
             "auth" | "hello" | "ping" | "echo" | "select" | "quit" => Action::Reply(self.connection(command, cx)),
             "config" if name == "config|get" => self.config_get(command, cx),
             "config" if name == "config|set" => self.config_set(command, cx),
+            "polder" => Action::Reply(self.polder(command, cx)),
             "reset" => self.reset(command, cx),
             "latency" => Action::Reply(self.latency(command, cx)),
             "memory" => Action::Reply(memory::memory(command, cx)),
             "pubsub" => Action::Reply(self.pubsub(command, cx)),
             "save" | "bgsave" | "bgrewriteaof" | "lastsave" => Action::Reply(saving::saving(command, cx)),
-            "slowlog" => Action::Reply(slowlog::slowlog(command, cx)),
+            "slowlog" => Action::Reply(slowlog::slowlog(command, &self.state.slow_log)),
             // A script is over before anything else is evaluated on its shard, at its limits at the latest.
             _ if name == "script|kill" || name == "function|kill" => {
                 Action::Reply(Reply::error("NOTBUSY No scripts in execution right now."))
@@ -62,7 +62,7 @@ impl Session {
     }
 
     fn cluster_mode(&mut self, name: &str) -> Reply {
-        if self.port == Port::Plain {
+        if self.layout != Layout::Sharded {
             return Reply::error("ERR This instance has cluster support disabled");
         }
         match name {
@@ -91,12 +91,12 @@ fn integer(word: &[u8]) -> Option<i64> {
 }
 
 /// An error with a client's words in it, which must not break the line.
-fn error(line: String) -> Reply {
+pub(crate) fn error(line: String) -> Reply {
     Reply::Error(line.replace(['\r', '\n'], " ").into())
 }
 
 /// A subcommand got more words than it takes.
-fn wrong_arguments(command: &Command) -> Reply {
+pub(crate) fn wrong_arguments(command: &Command) -> Reply {
     let container = command.spec.name.split('|').next().unwrap_or_default();
     let own = command.args.get(1).map_or_else(String::new, |own| word(own));
     error(format!(
@@ -105,7 +105,7 @@ fn wrong_arguments(command: &Command) -> Reply {
     ))
 }
 
-fn text(s: impl Into<String>) -> Reply {
+pub(crate) fn text(s: impl Into<String>) -> Reply {
     Reply::Bulk(s.into().into())
 }
 
@@ -116,30 +116,3 @@ fn word(w: &[u8]) -> String {
 
 const NOT_AN_INTEGER: Reply = Reply::error("ERR value is not an integer or out of range");
 const SYNTAX_ERROR: Reply = Reply::error("ERR syntax error");
-
-/// Evaluates a read-only command on the local replica. Random replies (RANDOMKEY, HRANDFIELD) follow from `seed`, which
-/// should differ from call to call. `None` when the worker must answer: the reply rests on an expiry
-/// that the log does not prove yet, or the engine cannot be read (the worker will meet the same failure and fence the replica).
-pub(super) fn evaluate(
-    handle: &ShardHandle,
-    command: &Command,
-    db: u16,
-    resp: u8,
-    wall: WallMs,
-    seed: u64,
-) -> Option<Reply> {
-    let local = handle.local.as_ref()?;
-    let view = local.replica.read();
-    // Asked under the lock that keeps the state from changing: what was given away may be deleted in part.
-    let is_elsewhere = match handle.held() {
-        Some(held) => matches!(command.scope(), Scope::Slot(slot) if !held.contains(slot)),
-        None => handle.awaits_slots(),
-    };
-    if is_elsewhere {
-        return None;
-    }
-    handle.uses().note(seed, || command.scope());
-    let env = handle.env(db, resp, wall, view.applied().stamp_ms);
-    let mut rng = Rng::new(seed);
-    state::evaluate_read(command, &view, &local.directory, env, &mut rng).ok().flatten()
-}

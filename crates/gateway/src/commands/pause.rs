@@ -2,7 +2,7 @@
 
 use super::{integer, wrong_arguments};
 use crate::context::Context;
-use crate::pause::Said;
+use crate::pause::{Pauses, Said};
 use crate::session::{By, Session, served_by};
 use command::{Command, Flag, Group, Reply};
 use std::time::Duration;
@@ -11,9 +11,9 @@ use std::time::Duration;
 pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 /// CLIENT PAUSE, CLIENT UNPAUSE.
-pub(crate) fn pause(command: &Command, cx: Context<'_>) -> Reply {
+pub(crate) fn pause(command: &Command, pauses: &Pauses, cx: Context<'_>) -> Reply {
     if command.spec.name == "client|unpause" {
-        cx.gateway.pauses.end(cx.wall);
+        pauses.end(cx.wall);
         cx.gateway.clients.resume();
         return Reply::OK;
     }
@@ -28,7 +28,7 @@ pub(crate) fn pause(command: &Command, cx: Context<'_>) -> Reply {
         None => Reply::error("ERR timeout is not an integer or out of range"),
         Some(Err(_)) => Reply::error("ERR timeout is negative"),
         Some(Ok(ms)) => {
-            cx.gateway.pauses.begin(everything, Duration::from_millis(ms), cx.now, cx.wall);
+            pauses.begin(everything, Duration::from_millis(ms), cx.now, cx.wall);
             Reply::OK
         }
     }

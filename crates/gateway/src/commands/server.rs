@@ -24,7 +24,7 @@ impl Session {
             "role" => Reply::Array(vec![text("master"), Reply::Integer(0), Reply::Array(Vec::new())]),
             "info" => {
                 self.tally.flush(&cx.gateway.stats, cx.gateway.settings.tracks_latency());
-                Reply::Verbatim(*b"txt", info::render(&args[1..], self.port, cx).into())
+                Reply::Verbatim(*b"txt", info::render(&args[1..], self, cx).into())
             }
             // Clients look for the words that Redis begins its last line with.
             "lolwut" => text(format!("Polder {}, as Redis ver. {REDIS_VERSION}\n", cx.gateway.facts.version)),

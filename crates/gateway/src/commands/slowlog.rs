@@ -1,26 +1,25 @@
 //! SLOWLOG and its subcommands.
 
 use super::{integer, text};
-use crate::context::Context;
+use crate::observe::SlowLog;
 use command::{Command, Reply};
 
 /// Entries that GET shows when it is not told how many.
 const DEFAULT_COUNT: usize = 10;
 
 /// Carries out a subcommand.
-pub(super) fn slowlog(command: &Command, cx: Context<'_>) -> Reply {
-    let log = &cx.gateway.slow_log;
+pub(super) fn slowlog(command: &Command, log: &SlowLog) -> Reply {
     match command.spec.name {
         "slowlog|len" => Reply::Integer(log.count() as i64),
         "slowlog|reset" => {
             log.reset();
             Reply::OK
         }
-        _ => get(command, cx),
+        _ => get(command, log),
     }
 }
 
-fn get(command: &Command, cx: Context<'_>) -> Reply {
+fn get(command: &Command, log: &SlowLog) -> Reply {
     let count = match &command.args[2..] {
         [] => DEFAULT_COUNT,
         [count] => match integer(count) {
@@ -31,7 +30,7 @@ fn get(command: &Command, cx: Context<'_>) -> Reply {
         _ => return super::wrong_arguments(command),
     };
     let number = |n: u64| Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX));
-    let calls = cx.gateway.slow_log.newest(count).into_iter().map(|call| {
+    let calls = log.newest(count).into_iter().map(|call| {
         Reply::Array(vec![
             number(call.id),
             number(call.at_s),

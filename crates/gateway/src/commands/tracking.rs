@@ -5,6 +5,7 @@ use crate::context::Context;
 use crate::session::Session;
 use crate::tracking::{Noting, Wishes};
 use bytes::Bytes;
+use cluster::NamespaceId;
 use command::{Command, Group, Reply};
 use std::collections::BTreeSet;
 
@@ -31,7 +32,7 @@ struct Options {
 }
 
 impl Options {
-    fn parse(words: &[Bytes], cx: Context<'_>) -> Result<Options, Reply> {
+    fn parse(words: &[Bytes], namespace: NamespaceId, cx: Context<'_>) -> Result<Options, Reply> {
         let mut o = Options::default();
         let mut rest = words;
         while let Some((option, more)) = rest.split_first() {
@@ -42,7 +43,7 @@ impl Options {
                         return Err(Reply::error("ERR A client can only redirect to a single other client"));
                     }
                     let id = integer(id).ok_or(NOT_AN_INTEGER)?;
-                    let known = u64::try_from(id).ok().filter(|id| cx.gateway.clients.get(*id).is_some());
+                    let known = u64::try_from(id).ok().filter(|id| cx.gateway.clients.get_in(namespace, *id).is_some());
                     o.redirect = known.ok_or(Reply::error("ERR The client ID you want redirect to does not exist"))?;
                     rest = more;
                 }
@@ -130,7 +131,7 @@ impl Session {
     }
 
     fn try_track(&mut self, command: &Command, cx: Context<'_>) -> Result<(), Reply> {
-        let options = Options::parse(&command.args[3..], cx)?;
+        let options = Options::parse(&command.args[3..], self.namespace, cx)?;
         match word(&command.args[2]).to_ascii_lowercase().as_str() {
             "on" => {
                 let wishes = options.wishes(self.tracking.as_ref().map(|tracking| &tracking.wishes))?;

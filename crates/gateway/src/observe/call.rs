@@ -6,6 +6,7 @@ use super::slow_log::{SlowCall, trimmed};
 use crate::context::Context;
 use crate::session::Session;
 use crate::{Gateway, Settings};
+use cluster::Work;
 use command::{Args, Command, Flag, Reply, Spec};
 use stdx::{Mono, WallMs};
 
@@ -90,8 +91,9 @@ impl Session {
     }
 
     /// A command goes to a shard, which may be far away: the slow log wants its words even if it is fast.
-    pub(crate) fn leaves(&mut self, command: &Command, cx: Context<'_>) {
-        if let Some(call) = &mut self.call
+    pub(crate) fn leaves(&mut self, work: &Work, cx: Context<'_>) {
+        if let Work::Single(command) | Work::Blocking { command, .. } = work
+            && let Some(call) = &mut self.call
             && call.words.is_none()
             && cx.gateway.settings.slower_than_us().is_some()
             && !command.spec.flags.has(Flag::SkipSlowlog)
@@ -189,7 +191,7 @@ impl Session {
             addr: gateway.clients.get(self.id.client).map_or_else(String::new, |client| client.addr.clone()),
             name: self.profile.name.clone(),
         };
-        gateway.slow_log.add(call, gateway.settings.slow_log_len());
+        self.state.slow_log.add(call, gateway.settings.slow_log_len());
     }
 }
 

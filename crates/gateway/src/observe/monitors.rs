@@ -51,6 +51,7 @@ impl Session {
         if monitors.count.load(Relaxed) == 0 || command.spec.flags.has(Flag::Admin) {
             return;
         }
+
         let addr = cx.gateway.clients.get(self.id.client).map_or_else(String::new, |client| client.addr.clone());
         let ms = cx.wall.0;
         let mut line = format!("{}.{:06} [{} {addr}]", ms / 1000, ms % 1000 * 1000, self.profile.db);
@@ -59,7 +60,9 @@ impl Session {
         }
         let line = Arc::new(Reply::Simple(line.into()));
         let ends = |client: &Client| client.id == self.id.client && command.spec.name == "reset";
-        for client in monitors.clients.read().iter().filter(|client| !ends(client)) {
+        for client in
+            monitors.clients.read().iter().filter(|client| client.namespace() == self.namespace && !ends(client))
+        {
             client.push(&line, cx.gateway.settings.push_limits(), cx.now);
         }
     }

@@ -101,7 +101,7 @@ impl Tracker {
                 inner.broadcast(changes.namespace, keys, voice);
             }
             Some(_) => {}
-            None => inner.forget(voice),
+            None => inner.forget_namespace(changes.namespace, voice),
         }
     }
 
@@ -179,6 +179,17 @@ impl Inner {
         }
     }
 
+    /// The notes of the namespace's keys stay while other namespaces have notes, too. They only cause a needless invalidation.
+    fn forget_namespace(&mut self, namespace: NamespaceId, voice: Voice<'_>) {
+        if self.clients.values().all(|tracked| tracked.namespace == namespace) {
+            self.table.clear();
+        }
+        self.clients
+            .values_mut()
+            .filter(|tracked| tracked.namespace == namespace)
+            .for_each(|tracked| tracked.tell(Reply::Null, voice));
+    }
+
     fn forget(&mut self, voice: Voice<'_>) {
         self.table.clear();
         self.clients.values_mut().for_each(|tracked| tracked.tell(Reply::Null, voice));
@@ -193,8 +204,11 @@ impl Tracked {
 
     fn tell(&mut self, what: Reply, voice: Voice<'_>) {
         let redirect = self.wishes.redirect;
-        let target =
-            if redirect == 0 { Some(self.client.clone()) } else { voice.clients.get(redirect).filter(|c| c.listens()) };
+        let target = if redirect == 0 {
+            Some(self.client.clone())
+        } else {
+            voice.clients.get_in(self.namespace, redirect).filter(|c| c.listens())
+        };
         let (target, message) = match target {
             Some(target) if target.resp() >= 3 => (target, vec![word("invalidate"), what]),
             Some(target) if redirect != 0 && target.subscriptions() != [0; 3] => {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::shared::RouteTable;
+use crate::routes::RouteTable;
 use cluster::vitals::Measured;
 use cluster::{NodeRecord, Role};
 use std::collections::VecDeque;

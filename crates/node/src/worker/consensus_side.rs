@@ -314,6 +314,10 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     fn tick(&mut self, now: Mono, out: &mut Vec<ConsensusOutput>) {
         let mut asleep: BTreeMap<NodeId, Vec<(ShardId, u64, u64)>> = BTreeMap::new();
         for (shard, slot) in &mut self.slots {
+            if slot.handle.is_kept_awake(now) && slot.group.role() == Role::Leader {
+                slot.wake(now);
+                slot.active_at = now;
+            }
             if slot.hibernating {
                 continue;
             }

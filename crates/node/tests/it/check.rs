@@ -5,10 +5,11 @@
 
 use crate::support::{BEGIN, SHARD, WALL, founded_as};
 use bytes::Bytes;
+use cluster::Work;
 use cluster::{Level, Request};
-use command::{Command, SessionId, Work};
+use command::{Command, SessionId};
 use consensus::{Entry, EntryKind, Role};
-use node::{CHECK, CheckConfig, ConsensusInput, StateEvent, StateInput, StateOutput, StateSide, Task};
+use node::{CheckConfig, ConsensusInput, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::collections::VecDeque;
 use std::time::Duration;
 use stdx::{Mono, NodeId};
@@ -92,7 +93,7 @@ impl Bench {
                     }
                     StateOutput::Tell(shard, order) => {
                         assert_eq!(shard, SHARD);
-                        queue.push_back((self.leader, self.task(Work::Order(order))));
+                        queue.push_back((self.leader, self.task(Work::Control(order))));
                     }
                     StateOutput::Compared(shard, how) => {
                         assert_eq!(shard, SHARD);
@@ -106,8 +107,16 @@ impl Bench {
 
     fn task(&self, work: Work) -> StateInput<()> {
         let session = SessionId { node: NodeId(1), client: 1 };
-        let request =
-            Request { shard: SHARD, session, db: 0, resp: 2, timeout_ms: 5000, stale_ok: false, user: None, work };
+        let request = Request {
+            shard: SHARD,
+            session,
+            db: 0,
+            resp: 2,
+            timeout_ms: 5000,
+            freshness: cluster::Freshness::Latest,
+            principal: cluster::Principal::Client,
+            work,
+        };
         StateInput::Tasks(vec![Task::new(request, self.now, ())])
     }
 
@@ -133,7 +142,7 @@ impl Bench {
     }
 
     fn check(&mut self) {
-        self.ask(Work::Order(Bytes::from_static(CHECK)));
+        self.ask(Work::Control(cluster::Control::Check(cluster::Check::Begin)));
         self.pass(CHECKED);
     }
 

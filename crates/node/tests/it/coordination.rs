@@ -6,7 +6,8 @@
 use crate::support::{BEGIN, COORDINATION, WALL, founded_with};
 use bytes::Bytes;
 use cluster::Request;
-use command::{Coordinate, Reply, SessionId, Work};
+use cluster::Work;
+use command::{Coordinate, Reply, SessionId};
 use consensus::{Entry, EntryKind, Role};
 use etcd::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveResponse, PutRequest,
@@ -129,8 +130,8 @@ impl Bench {
             db: 0,
             resp: 3,
             timeout_ms: 60_000,
-            stale_ok: false,
-            user: None,
+            freshness: cluster::Freshness::Latest,
+            principal: cluster::Principal::Client,
             work,
         };
         self.tell(StateInput::Tasks(vec![Task::new(request, self.now, name)]));

@@ -6,12 +6,13 @@
 use crate::support::{BEGIN, SHARD, WALL, founded};
 use access::Users;
 use bytes::Bytes;
+use cluster::Work;
 use cluster::{Changes, Request, Unblock};
-use command::{Command, Reply, SessionId, Work};
+use command::{Command, Reply, SessionId};
 use consensus::{Entry, EntryKind, Role};
 use gateway::pubsub::PushLimits;
 use gateway::tracking::Wishes;
-use gateway::{Answer, Closer, Facts, Finish, Gateway, Pipeline, Port, Profile, Session, Settings, Way};
+use gateway::{Answer, Closer, Facts, Finish, Gateway, Pipeline, Port, Profile, Session, Settings};
 use node::{ConsensusInput, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -46,6 +47,7 @@ struct World {
     side: StateSide<u64>,
     handle: Arc<ShardHandle>,
     gateway: Gateway,
+    table: node::RouteTable,
     client: u64,
     last: u64,
     /// What was proposed and is not committed.
@@ -74,6 +76,7 @@ impl World {
         let mut world = World {
             side,
             last: handle.applied(),
+            table: node::RouteTable::new(Arc::default(), BTreeMap::from([(SHARD, handle.clone())])),
             handle,
             gateway,
             client: client.id,
@@ -122,8 +125,16 @@ impl World {
         let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
         let work = Work::Single(Command::parse(words).unwrap());
         let session = SessionId { node: NODE, client: if to == WRITER { 77 } else { self.client } };
-        let request =
-            Request { shard: SHARD, session, db: 0, resp: 3, timeout_ms: 5000, stale_ok: false, user: None, work };
+        let request = Request {
+            shard: SHARD,
+            session,
+            db: 0,
+            resp: 3,
+            timeout_ms: 5000,
+            freshness: cluster::Freshness::Latest,
+            principal: cluster::Principal::Client,
+            work,
+        };
         self.tell(StateInput::Tasks(vec![Task::new(request, BEGIN, to)]));
     }
 
@@ -143,8 +154,10 @@ impl World {
     fn read(&mut self, key: &str) {
         let name = Bytes::copy_from_slice(key.as_bytes());
         self.gateway.tracker.note(self.client, [&name].into_iter(), 3, self.gateway.voice(BEGIN));
-        self.session.sent(SHARD);
-        let slot = self.pipeline.asked(SHARD, Finish::Plain, Way::Dispatched, true, name.clone());
+        let work =
+            Work::Single(Command::parse([Bytes::from_static(b"get"), name.clone()].into_iter().collect()).unwrap());
+        let request = Request::new(SHARD, SessionId::default(), cluster::Principal::Client, work, 5000);
+        let (_, slot) = self.pipeline.ask(&request, Finish::Plain, name, &mut self.session, &self.table);
         self.ask(&["get", key], slot);
     }
 
@@ -169,7 +182,9 @@ impl World {
                 None => return false,
             },
             2 => match self.answers.pop_front() {
-                Some((slot, answer)) => drop(self.pipeline.deliver(slot, 0, answer, &mut self.session)),
+                Some((slot, answer)) => {
+                    drop(self.pipeline.deliver((slot, 0), answer, 0, &mut self.session, &self.table))
+                }
                 None => return false,
             },
             3 => match self.pipeline.pop() {

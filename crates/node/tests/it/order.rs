@@ -4,8 +4,9 @@
 
 use crate::support::{BEGIN, SHARD, records};
 use bytes::Bytes;
+use cluster::Work;
 use cluster::{ClusterMap, ForwardedReply, Layout, Order, PeerMessage, Request, Unblock, bootstrap};
-use command::{Command, Fault, Reply, SessionId, Work};
+use command::{Command, Fault, Reply, SessionId};
 use node::{DispatchOutput, Dispatcher, RouteTable, ShardHandle, Shared, Task};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -114,8 +115,8 @@ impl Bench {
                 }
                 DispatchOutput::Send(to, message) => panic!("{to}: {message:?}"),
                 DispatchOutput::Local { task, .. } => format!("{}>here", task.to),
-                DispatchOutput::Reply(to, Ok(_)) => format!("{to}:done"),
-                DispatchOutput::Reply(to, Err(fault)) => {
+                DispatchOutput::Reply(to, Ok(_), _) => format!("{to}:done"),
+                DispatchOutput::Reply(to, Err(fault), _) => {
                     format!("{to}:{}", fault.to_string().split(' ').next().unwrap_or_default())
                 }
             });
@@ -158,8 +159,8 @@ fn task_of(work: Work, name: &'static str, client: u64, now: Mono) -> Task<&'sta
         db: 0,
         resp: 2,
         timeout_ms: 5000,
-        stale_ok: false,
-        user: None,
+        freshness: cluster::Freshness::Latest,
+        principal: cluster::Principal::Client,
         work,
     };
     Task::new(request, now, name)
@@ -188,7 +189,7 @@ fn what_came_back_fails_when_a_successor_was_carried_out() {
     bench.seen();
     bench.replied("a", ForwardedReply::Failed(MOVED));
     bench.replied("x", ForwardedReply::Failed(MOVED));
-    bench.replied("b", ForwardedReply::Done(Reply::OK));
+    bench.replied("b", ForwardedReply::Done(Reply::OK, 0));
     assert_eq!(bench.seen(), "a:TRYAGAIN b:done");
     bench.replied("c", ForwardedReply::Failed(MOVED));
     bench.wait(100);
@@ -225,9 +226,10 @@ fn nothing_overtakes_requests_that_are_at_the_old_leader() {
 
 #[test]
 fn what_follows_its_slot_to_another_shard_leaves_no_successor_behind() {
-    for (outcome, at_once, later) in
-        [(ForwardedReply::Done(Reply::OK), "a:TRYAGAIN {a}:done", ""), (ForwardedReply::Failed(MOVED), "", "a>3 {a}>3")]
-    {
+    for (outcome, at_once, later) in [
+        (ForwardedReply::Done(Reply::OK, 0), "a:TRYAGAIN {a}:done", ""),
+        (ForwardedReply::Failed(MOVED), "", "a>3 {a}>3"),
+    ] {
         let mut bench = Bench::new();
         bench.shared.table().shards[&OLD].set_leader(Some(NodeId(2)), 5, bench.now);
         ["a", "{a}"].iter().for_each(|name| bench.submit_in_slot(name));
@@ -276,7 +278,7 @@ fn no_deadline_counts_while_a_request_waits_at_its_leader() {
     bench.wait(5_000);
     assert_eq!(bench.seen(), "client 2 wait 1 Gone>2 b:UNKNOWNOUTCOME", "nothing was heard of b");
     bench.wait(100_000);
-    bench.replied("a", ForwardedReply::Done(Reply::OK));
+    bench.replied("a", ForwardedReply::Done(Reply::OK, 0));
     assert_eq!(bench.seen(), "a:done");
 }
 

@@ -3,9 +3,9 @@
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
-use crate::support::{BEGIN, FLUSH_BYTES, SHARD, WALL, founded};
+use crate::support::{BEGIN, FLUSH_BYTES, SHARD, WALL, founded, read_locally};
 use bytes::Bytes;
-use command::{Command, Fault, Reply};
+use command::{Fault, Reply};
 use consensus::{Entry, EntryKind, Role};
 use node::{ConsensusInput, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::sync::Arc;
@@ -26,6 +26,7 @@ struct Bench {
     /// What was proposed and is not committed.
     open: Vec<Entry>,
     barriers: usize,
+    long_reads: Vec<Box<node::SnapshotRead>>,
     now: Mono,
 }
 
@@ -34,7 +35,17 @@ impl Bench {
     fn new() -> Bench {
         let (side, handle, store) = founded();
         let last = handle.applied();
-        let mut bench = Bench { side, handle, store, term: 2, last, open: Vec::new(), barriers: 0, now: BEGIN };
+        let mut bench = Bench {
+            side,
+            handle,
+            store,
+            term: 2,
+            last,
+            open: Vec::new(),
+            barriers: 0,
+            long_reads: Vec::new(),
+            now: BEGIN,
+        };
         bench.handle.set_lease(LEASE);
         let role = StateEvent::Role { shard: SHARD, role: Role::Leader, term: 2, leader: Some(NodeId(1)) };
         assert_eq!(bench.tell(StateInput::Event(role)), "");
@@ -84,6 +95,10 @@ impl Bench {
                     let placed = StateEvent::Proposed { shard: SHARD, sequence, count, term, index };
                     let more = self.tell(StateInput::Event(placed));
                     assert_eq!(more, "", "a place in the log answers nobody");
+                }
+                StateOutput::Read(to, read) => {
+                    answered.push(format!("{to}=snapshot"));
+                    self.long_reads.push(read);
                 }
                 StateOutput::Consensus(ConsensusInput::Barrier { .. }) => self.barriers += 1,
                 StateOutput::Consensus(ConsensusInput::Applied { .. }) => {}
@@ -141,18 +156,34 @@ fn without_a_lease_a_read_of_applied_state_needs_a_barrier() {
     assert_eq!(bench.barriers, 1);
 }
 
-/// Applying waits for whoever reads, and everybody else who reads for that: nodes would fall silent over millions of keys.
-#[test]
-fn only_the_worker_looks_at_every_key() {
+/// A set too large to read under the replica's lock.
+fn with_large_set() -> Bench {
     let mut bench = Bench::new();
-    assert_eq!(bench.ask("set k 1"), "");
-    assert_eq!(bench.commit(), "set k 1=Ok(Simple(\"OK\"))");
-    let read = |line: &str| {
-        let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes()));
-        gateway::read(&bench.handle, &Command::parse(words.collect()).unwrap(), 0, 2, false, BEGIN, WALL)
-    };
-    assert_eq!((read("get k"), read("keys *")), (Some(Reply::bulk(b"1")), None));
-    assert_eq!(bench.ask("keys *"), "keys *=Ok(Array([Bulk(b\"k\")]))");
+    let members: Vec<String> = (0..12_000).map(|n| n.to_string()).collect();
+    assert_eq!(bench.ask_for("fill", &format!("sadd s {}", members.join(" "))), "");
+    assert_eq!(bench.commit(), "fill=Ok(Integer(12000))");
+    bench
+}
+
+#[test]
+fn a_long_read_runs_from_a_snapshot_at_its_place_in_the_order() {
+    let mut bench = with_large_set();
+    assert_eq!(read_locally(&bench.handle, "scard s", BEGIN), Some(Reply::Integer(12_000)));
+    assert_eq!(read_locally(&bench.handle, "smembers s", BEGIN), None);
+    assert_eq!([bench.ask("sadd s before"), bench.ask("smembers s"), bench.ask("sadd s after")], ["", "", ""]);
+    assert_eq!(bench.commit(), "sadd s before=Ok(Integer(1)) smembers s=snapshot");
+    assert_eq!(bench.commit(), "sadd s after=Ok(Integer(1))");
+    let read = bench.long_reads.pop().unwrap();
+    let Ok(Reply::Set(members)) = read.run(&|| true) else { panic!("no set") };
+    assert_eq!(members.len(), 12_001);
+    assert_eq!(read.run(&|| false), Err(Fault::Overloaded), "a read ends when its client has left");
+}
+
+#[test]
+fn without_a_lease_a_long_read_waits_for_a_barrier() {
+    let mut bench = with_large_set();
+    bench.handle.set_lease(Mono(0));
+    assert_eq!((bench.ask("smembers s").as_str(), bench.barriers), ("", 1));
 }
 
 /// What is applied stays in memory until it is flushed: a leader whose engine falls behind lets writes wait.

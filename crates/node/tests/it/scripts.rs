@@ -5,7 +5,8 @@
 use crate::support::{BEGIN, SHARD, WALL, founded_whole, request, tell};
 use bytes::Bytes;
 use cluster::Request;
-use command::{Fault, Reply, SessionId, Work};
+use cluster::Work;
+use command::{Fault, Reply, SessionId};
 use consensus::{Entry, EntryKind, Role};
 use node::{CheckConfig, ConsensusInput, Loan, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::collections::BTreeMap;

@@ -2,14 +2,15 @@
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
-use crate::support::{BEGIN, WALL, founded_whole};
+use crate::support::{BEGIN, WALL, founded_whole, read_locally};
 use bytes::Bytes;
-use cluster::{Order, Request, Slot, SlotRange, slot_of};
-use command::{Command, Fault, Reply, SessionId, Work};
+use cluster::Work;
+use cluster::{Control, Order, Principal, Request, Slot, SlotRange, slot_of};
+use command::{Command, Fault, Reply, SessionId};
 use consensus::{Entry, EntryKind, Role};
-use gateway::{Action, Context, Facts, Gateway, Port, Session, Settings, read};
+use gateway::{Action, Context, Facts, Finish, Gateway, Pipeline, Port, Session, Settings};
 use node::hosting::{Host, adopt};
-use node::{CheckConfig, ConsensusInput, MIDDLE, RouteTable, StateEvent, StateInput, StateOutput, StateSide, Task};
+use node::{CheckConfig, ConsensusInput, RouteTable, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +34,7 @@ struct Bench {
     answers: BTreeMap<u64, Option<Result<Reply, Fault>>>,
     asked: u64,
     /// What the shards tell each other, on its way.
-    mail: VecDeque<(ShardId, Bytes)>,
+    mail: VecDeque<(ShardId, Control)>,
     /// Whether it is lost.
     deaf: bool,
     /// What the leader of the system shard was told.
@@ -103,7 +104,7 @@ impl Bench {
                         }));
                         queue.push_back(self.committed(shard, entries));
                     }
-                    StateOutput::Tell(SYSTEM, order) => self.orders.push(serde_json::from_slice(&order).unwrap()),
+                    StateOutput::Tell(SYSTEM, Control::Admin(order)) => self.orders.push(Order::clone(&order)),
                     StateOutput::Tell(shard, order) => self.mail.push_back((shard, order)),
                     StateOutput::Reply(to, answer) => drop(self.answers.insert(to, Some(answer))),
                     StateOutput::Bounce(task, _) => drop(self.answers.insert(task.to, None)),
@@ -116,7 +117,16 @@ impl Bench {
     fn task(&mut self, shard: ShardId, work: Work) -> StateInput<u64> {
         self.asked += 1;
         let session = SessionId { node: NodeId(1), client: 1 };
-        let request = Request { shard, session, db: 0, resp: 2, timeout_ms: 5000, stale_ok: false, user: None, work };
+        let request = Request {
+            shard,
+            session,
+            db: 0,
+            resp: 2,
+            timeout_ms: 5000,
+            freshness: cluster::Freshness::Latest,
+            principal: cluster::Principal::Client,
+            work,
+        };
         StateInput::Tasks(vec![Task::new(request, self.now, self.asked)])
     }
 
@@ -143,7 +153,7 @@ impl Bench {
         for _ in 0..most {
             let Some((shard, order)) = self.mail.pop_front() else { return };
             if !self.deaf {
-                let task = self.task(shard, Work::Order(order));
+                let task = self.task(shard, Work::Control(order));
                 self.tell(vec![task]);
             }
         }
@@ -321,7 +331,7 @@ fn a_shard_that_takes_nothing_is_given_up_for_good() {
 #[test]
 fn a_shard_is_halved_by_what_it_holds() {
     let mut bench = Bench::new();
-    let mut middle = || match bench.ask(OLD, Work::Order(Bytes::from_static(MIDDLE))) {
+    let mut middle = || match bench.ask(OLD, Work::Control(cluster::Handoff::Middle.into())) {
         Some(Reply::Integer(middle)) => middle,
         answer => panic!("{answer:?}"),
     };
@@ -329,7 +339,7 @@ fn a_shard_is_halved_by_what_it_holds() {
     let low: Vec<String> =
         (0..).map(|i| format!("k{i}")).filter(|key| slot_of(key.as_bytes()) < Slot(100)).take(40).collect();
     low.iter().for_each(|key| assert_eq!(bench.run(OLD, &format!("SET {key} 1")), ok()));
-    let Some(Reply::Integer(middle)) = bench.ask(OLD, Work::Order(Bytes::from_static(MIDDLE))) else {
+    let Some(Reply::Integer(middle)) = bench.ask(OLD, Work::Control(cluster::Handoff::Middle.into())) else {
         panic!("no middle")
     };
     let before = low.iter().filter(|key| i64::from(slot_of(key.as_bytes()).0) < middle).count();
@@ -347,6 +357,12 @@ impl Client {
         let settings = Settings::new(12, 1 << 20, "127.0.0.1", 6379);
         let gateway = Gateway::new(NodeId(1), Facts::default(), settings, Default::default(), BEGIN, 5000, 1000);
         Client { gateway, session: Session::new(SessionId { node: NodeId(1), client: 1 }, Port::Cluster) }
+    }
+
+    /// Leaves a request in flight to a shard.
+    fn sends(&mut self, bench: &Bench, shard: ShardId) {
+        let request = Request::new(shard, SessionId::default(), Principal::Client, Work::Unwatch, 1_000);
+        Pipeline::default().ask(&request, Finish::Plain, (), &mut self.session, &bench.table);
     }
 
     /// The shards that are asked for a command.
@@ -369,9 +385,9 @@ fn clients_are_sent_to_the_new_shard_before_the_map_says_so() {
     assert_eq!(client.asks(&bench, "SET {a} 1"), [OLD]);
     bench.pass(Duration::from_secs(10));
     assert_eq!([client.asks(&bench, "SET {a} 1"), client.asks(&bench, "SET {b} 1")], [[NEW], [OLD]]);
-    client.session.sent(OLD);
+    client.sends(&bench, OLD);
     assert_eq!(client.asks(&bench, "SET {a} 1"), [OLD], "behind what is under way there");
-    client.session.sent(NEW);
+    client.sends(&bench, NEW);
     assert_eq!(client.asks(&bench, "SET {a} 1"), [NEW], "what is under way there came later");
 }
 
@@ -390,7 +406,7 @@ fn a_watch_is_forgotten_wherever_it_went() {
 #[test]
 fn who_does_not_know_of_the_split_does_not_read_half_of_the_keys() {
     let mut bench = Bench::new();
-    let reads = |bench: &Bench, line| read(&bench.table.shards[&OLD], &parse(line), 0, 2, false, bench.now, WALL);
+    let reads = |bench: &Bench, line| read_locally(&bench.table.shards[&OLD], line, bench.now);
     assert_eq!(reads(&bench, "DBSIZE"), Some(Reply::Integer(0)));
     bench.split();
     bench.pass(Duration::from_secs(10));
@@ -448,8 +464,8 @@ fn what_is_sent_to_the_neighbour_overtakes_nothing() {
     let (mut bench, mut client) = (merging(), Client::new());
     bench.pass(Duration::from_secs(2));
     assert_eq!(client.asks(&bench, "SET {a} 1"), [OLD]);
-    client.session.sent(OLD);
-    client.session.sent(NEW);
+    client.sends(&bench, OLD);
+    client.sends(&bench, NEW);
     assert_eq!(client.asks(&bench, "SET {a} 1"), [NEW], "behind what is under way there");
 }
 

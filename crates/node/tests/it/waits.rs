@@ -5,8 +5,9 @@
 
 use crate::support::{BEGIN, SHARD, WALL, founded_on};
 use bytes::Bytes;
+use cluster::Work;
 use cluster::{Request, Unblock};
-use command::{Command, Fault, Reply, SessionId, Work};
+use command::{Command, Fault, Reply, SessionId};
 use consensus::{Entry, EntryKind, Role};
 use node::{ConsensusInput, Ended, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::collections::BTreeMap;
@@ -78,8 +79,16 @@ impl Bench {
             command => Work::Single(command),
         };
         let session = session(client);
-        let request =
-            Request { shard: SHARD, session, db: 0, resp: 2, timeout_ms: 5000, stale_ok: false, user: None, work };
+        let request = Request {
+            shard: SHARD,
+            session,
+            db: 0,
+            resp: 2,
+            timeout_ms: 5000,
+            freshness: cluster::Freshness::Latest,
+            principal: cluster::Principal::Client,
+            work,
+        };
         self.send(Task::new(request, self.now, client))
     }
 

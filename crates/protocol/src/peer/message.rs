@@ -5,8 +5,8 @@ use super::hello::{OLDEST_VERSION, PROTOCOL_VERSION};
 use super::wire::Wire;
 use bytes::{Bytes, BytesMut};
 use cluster::{
-    Changes, Fitness, ForwardedReply, Pause, PeerMessage, Publication, Request, SnapshotChunk, SnapshotId, Unblock,
-    Vitals,
+    Changes, Fitness, ForwardedReply, Pause, PeerMessage, Publication, ReadMarks, Request, SnapshotChunk, SnapshotId,
+    Unblock, Vitals,
 };
 use command::SessionId;
 use consensus::{Message, SnapshotMeta};
@@ -37,11 +37,15 @@ mod tag {
     pub(super) const DEAF: u8 = 19;
     pub(super) const CHANGED: u8 = 20;
     pub(super) const PAUSE: u8 = 21;
+    /// Sent only for namespaces that need `Feature::Namespaces`.
+    pub(super) const PAUSE_NAMESPACE: u8 = 22;
 }
 
 /// The version that added what a node measures to its sign of life, and two reasons for not leading. Every other body is as in the
 /// first version, and says so.
 const WITH_VITALS: u8 = 2;
+/// The version that added read marks to heartbeats, and the log index to replies.
+const WITH_INDEXES: u8 = 3;
 
 /// Appends the frame of `message` to `out`; frames may follow each other in one buffer.
 ///
@@ -57,7 +61,13 @@ pub fn encode_into(out: &mut Vec<u8>, message: &PeerMessage) -> Result<(), Frame
 /// # Errors
 /// As for `encode_into`.
 pub fn encode_for(out: &mut Vec<u8>, message: &PeerMessage, spoken: u8, link: Link) -> Result<(), FrameError> {
-    let version = if matches!(message, PeerMessage::Liveness { .. }) { spoken } else { OLDEST_VERSION };
+    let version = match message {
+        PeerMessage::Liveness { .. } => spoken,
+        PeerMessage::ForwardReply { outcome: ForwardedReply::Done(_, 1..), .. } if spoken >= WITH_INDEXES => {
+            WITH_INDEXES
+        }
+        _ => OLDEST_VERSION,
+    };
     encode_frame(out, version, kind(message), link, |body| put_body(message, version, body))
 }
 
@@ -97,7 +107,8 @@ fn kind(message: &PeerMessage) -> u8 {
         PeerMessage::Listen => tag::LISTEN,
         PeerMessage::Deaf => tag::DEAF,
         PeerMessage::Changed(_) => tag::CHANGED,
-        PeerMessage::Pause(_) => tag::PAUSE,
+        PeerMessage::Pause(Pause { namespace: None, .. }) => tag::PAUSE,
+        PeerMessage::Pause(_) => tag::PAUSE_NAMESPACE,
     }
 }
 
@@ -117,6 +128,7 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             fitness,
             held_us,
             vitals,
+            marks,
         } => {
             sent_at.put(out);
             echo.put(out);
@@ -134,6 +146,10 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             fitness.put(out);
             held_us.put(out);
             vitals.put(out);
+            if version >= WITH_INDEXES {
+                marks.applied.put(out);
+                marks.wanted.put(out);
+            }
         }
         PeerMessage::Hibernate { shards } => shards.put(out),
         PeerMessage::MapWanted | PeerMessage::UsersWanted | PeerMessage::Listen | PeerMessage::Deaf => {}
@@ -146,6 +162,9 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
         PeerMessage::ForwardReply { id, outcome } => {
             id.put(out);
             outcome.put(out);
+            if let (ForwardedReply::Done(_, index), WITH_INDEXES..) = (outcome, version) {
+                index.put(out);
+            }
         }
         PeerMessage::SessionClosed { session } => session.put(out),
         PeerMessage::SnapshotOffer { shard, id, meta, stamp_ms, message } => {
@@ -178,7 +197,8 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             changes.namespace.put(out);
             changes.keys.put(out);
         }
-        PeerMessage::Pause(Pause { stamp, everything, left_ms }) => {
+        PeerMessage::Pause(Pause { namespace, stamp, everything, left_ms }) => {
+            namespace.iter().for_each(|namespace| namespace.put(out));
             stamp.put(out);
             everything.put(out);
             left_ms.put(out);
@@ -201,6 +221,11 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
             fitness: Fitness::read(r)?,
             held_us: if has_vitals { Option::read(r)? } else { None },
             vitals: if has_vitals { Option::read(r)? } else { None },
+            marks: if version >= WITH_INDEXES {
+                ReadMarks { applied: Vec::read(r)?, wanted: Vec::read(r)? }
+            } else {
+                ReadMarks::default()
+            },
         },
         tag::HIBERNATE => PeerMessage::Hibernate { shards: Vec::read(r)? },
         tag::MAP_WANTED => PeerMessage::MapWanted,
@@ -208,7 +233,13 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
         tag::USERS_WANTED => PeerMessage::UsersWanted,
         tag::USERS => PeerMessage::Users { encoded: Bytes::read(r)? },
         tag::FORWARD => forwarded(r)?,
-        tag::FORWARD_REPLY => PeerMessage::ForwardReply { id: u64::read(r)?, outcome: ForwardedReply::read(r)? },
+        tag::FORWARD_REPLY => {
+            let (id, mut outcome) = (u64::read(r)?, ForwardedReply::read(r)?);
+            if let (ForwardedReply::Done(_, index), WITH_INDEXES..) = (&mut outcome, version) {
+                *index = u64::read(r)?;
+            }
+            PeerMessage::ForwardReply { id, outcome }
+        }
         tag::SESSION_CLOSED => PeerMessage::SessionClosed { session: SessionId::read(r)? },
         tag::SNAPSHOT_OFFER => {
             let (shard, id, stamp_ms) = Wire::read(r)?;
@@ -241,8 +272,14 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
         tag::LISTEN => PeerMessage::Listen,
         tag::DEAF => PeerMessage::Deaf,
         tag::CHANGED => PeerMessage::Changed(Changes { namespace: u32::read(r)?, keys: Option::read(r)? }),
-        tag::PAUSE => {
-            PeerMessage::Pause(Pause { stamp: u64::read(r)?, everything: bool::read(r)?, left_ms: u64::read(r)? })
+        tag::PAUSE | tag::PAUSE_NAMESPACE => {
+            let namespace = if kind == tag::PAUSE { None } else { Some(u32::read(r)?) };
+            PeerMessage::Pause(Pause {
+                namespace,
+                stamp: u64::read(r)?,
+                everything: bool::read(r)?,
+                left_ms: u64::read(r)?,
+            })
         }
         _ => return Ok(None),
     }))

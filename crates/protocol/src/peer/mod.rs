@@ -6,8 +6,8 @@
 //!     │ magic │ver│knd│flg│ reserved  │ length u32 LE │ CRC-32C u32 LE│ body
 //!     │ 9E 50 │   │   │   │ 00 00 00  │ of the body   │               │
 //!
-//! ver  version of the protocol between nodes in which the body is encoded; 0 in a Hello, whose layout never changes. 2 is the
-//!      latest: it adds what a node measures to its sign of life, and all other bodies are still those of 1
+//! ver  version of the protocol between nodes in which the body is encoded; 0 in a Hello, whose layout never changes. 2 adds
+//!      measurements to heartbeats. 3 adds read marks to heartbeats and the log index to replies. Other bodies are those of 1
 //! knd  0 Hello, otherwise the tag of the message
 //! flg  bit 0: the body is compressed, as large ones are while the link is slow; all other bits zero
 //! CRC  over bytes 0 to 11 and the body as sent

@@ -23,7 +23,8 @@ const WAITS: u8 = 3;
 impl Wire for ForwardedReply {
     fn put(&self, out: &mut Vec<u8>) {
         match self {
-            ForwardedReply::Done(reply) => {
+            // The index follows in the versions that have it (`message`).
+            ForwardedReply::Done(reply, _) => {
                 out.put_u8(DONE);
                 put_reply(reply, out);
             }
@@ -40,7 +41,7 @@ impl Wire for ForwardedReply {
 
     fn read(r: &mut Reader) -> Result<ForwardedReply, DecodeError> {
         Ok(match r.u8()? {
-            DONE => ForwardedReply::Done(Replies { left: MAX_ELEMENTS }.take(r, 0)?),
+            DONE => ForwardedReply::Done(Replies { left: MAX_ELEMENTS }.take(r, 0)?, 0),
             FAILED => ForwardedReply::Failed(Fault::read(r)?),
             WAITS => ForwardedReply::Waits(Option::<Command>::read(r)?),
             _ => return Err(DecodeError::Malformed("kind of outcome")),
@@ -189,6 +190,7 @@ impl Wire for Fault {
                 out.put_bytes(sentence.as_bytes());
             }
             Fault::Unblocked => out.put_u8(11),
+            Fault::Stale => out.put_u8(12),
         }
     }
 
@@ -205,6 +207,7 @@ impl Wire for Fault {
             9 => Fault::ShuttingDown,
             10 => Fault::too_large(&String::read(r)?),
             11 => Fault::Unblocked,
+            12 => Fault::Stale,
             _ => return Err(DecodeError::Malformed("kind of fault")),
         })
     }

@@ -5,11 +5,12 @@ use super::{
 };
 use access::User;
 use bytes::{Bytes, BytesMut};
+use cluster::Work;
 use cluster::{
-    Changes, Fitness, ForwardedReply, Level, Pause, PeerMessage, Publication, Refused, Request, SnapshotChunk,
-    SnapshotId, TOKEN_SECRET_BYTES, Token, Unblock, Vitals,
+    Changes, Fitness, ForwardedReply, Freshness, Level, Pause, PeerMessage, Publication, ReadMarks, Refused, Request,
+    SnapshotChunk, SnapshotId, TOKEN_SECRET_BYTES, Token, Unblock, Vitals,
 };
-use command::{Auth, Command, Coordinate, Fault, Reply, Right, SessionId, SlotRange, Work};
+use command::{Auth, Command, Coordinate, Fault, Reply, Right, SessionId, SlotRange};
 use consensus::{Entry, EntryKind, Membership, Message, MessageKind, SnapshotMeta};
 use etcd::authpb::Permission;
 use etcd::etcdserverpb::{PutRequest, RangeRequest};
@@ -87,14 +88,22 @@ fn vitals(sync_us: u64) -> Arc<Vitals> {
 
 fn forward(work: Work) -> PeerMessage {
     let session = SessionId { node: NodeId(2), client: 77 };
-    let request =
-        Request { shard: ShardId(5), session, db: 3, resp: 2, timeout_ms: 1500, stale_ok: false, user: None, work };
+    let request = Request {
+        shard: ShardId(5),
+        session,
+        db: 3,
+        resp: 2,
+        timeout_ms: 1500,
+        freshness: cluster::Freshness::Latest,
+        principal: cluster::Principal::Client,
+        work,
+    };
     PeerMessage::Forward { id: 9, request }
 }
 
 fn forward_for(user: User) -> PeerMessage {
     let PeerMessage::Forward { id, request } = forward(Work::Single(command("EVAL s 0"))) else { unreachable!() };
-    PeerMessage::Forward { id, request: Request { user: Some(Arc::new(user)), ..request } }
+    PeerMessage::Forward { id, request: Request { principal: cluster::Principal::User(Arc::new(user)), ..request } }
 }
 
 fn answer(outcome: ForwardedReply) -> PeerMessage {
@@ -138,6 +147,7 @@ fn samples() -> Vec<PeerMessage> {
             fitness: Fitness::Full,
             held_us: Some(300),
             vitals: Some(vitals(900)),
+            marks: ReadMarks::default(),
         },
         PeerMessage::Hibernate { shards: vec![(ShardId(1), 2, 3)] },
         PeerMessage::MapWanted,
@@ -150,7 +160,7 @@ fn samples() -> Vec<PeerMessage> {
         forward(Work::Watch { keys: vec![Bytes::from_static(b"k")], continues: true }),
         forward(Work::Unwatch),
         forward(Work::Blocking { command: command("BLPOP a b 0"), number: 300, waited_ms: 1_000 }),
-        answer(ForwardedReply::Done(every_reply)),
+        answer(ForwardedReply::Done(every_reply, 0)),
         answer(ForwardedReply::Waits(None)),
         answer(ForwardedReply::Waits(Some(command("BLPOP a 0")))),
         PeerMessage::SessionClosed { session: SessionId { node: NodeId(2), client: 77 } },
@@ -179,7 +189,7 @@ fn samples() -> Vec<PeerMessage> {
     }
     let key = (Bytes::from_static(b"k"), session);
     all.extend([PeerMessage::Listen, PeerMessage::Deaf]);
-    all.push(PeerMessage::Pause(Pause { stamp: 300, everything: true, left_ms: 1_000 }));
+    all.push(PeerMessage::Pause(Pause { namespace: None, stamp: 300, everything: true, left_ms: 1_000 }));
     for keys in [None, Some(vec![key])] {
         all.push(PeerMessage::Changed(Changes { namespace: 1, keys }));
     }
@@ -253,14 +263,47 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
+/// Version 2 is what the previous release speaks.
 #[test]
 fn golden_bytes_of_every_message() {
-    let found: Vec<String> = samples().iter().map(|m| hex(&frame(m))).collect();
+    let in_version_2 = |message| {
+        let mut out = Vec::new();
+        encode_for(&mut out, message, 2, Link::Fast).unwrap();
+        hex(&out)
+    };
+    let samples = samples();
+    let found: Vec<String> = samples.iter().map(in_version_2).collect();
     let expected: Vec<&str> = include_str!("golden.txt").lines().collect();
-    for (i, (found, message)) in found.iter().zip(samples()).enumerate() {
+    for (i, (found, message)) in found.iter().zip(&samples).enumerate() {
         assert_eq!(Some(found.as_str()), expected.get(i).copied(), "line {} of golden.txt: {message:?}", i + 1);
     }
     assert_eq!(expected.len(), found.len());
+}
+
+#[test]
+fn golden_bodies_of_version_3() {
+    let read = |freshness| {
+        let PeerMessage::Forward { id, request } = forward(Work::Single(command("GET k"))) else { unreachable!() };
+        PeerMessage::Forward { id, request: Request { freshness, ..request } }
+    };
+    let mut heartbeat = samples().swap_remove(2);
+    let PeerMessage::Liveness { marks, .. } = &mut heartbeat else { unreachable!("the third sample") };
+    *marks = ReadMarks { applied: vec![(ShardId(1), 300)], wanted: vec![ShardId(2)] };
+    let golden = [
+        (heartbeat, "G0"),
+        (answer(ForwardedReply::Done(Reply::OK, 300)), "G1"),
+        (answer(ForwardedReply::Failed(Fault::Stale)), "G2"),
+        (PeerMessage::Pause(Pause { namespace: Some(7), stamp: 300, everything: true, left_ms: 1_000 }), "G3"),
+        (read(Freshness::Ordered), "G4"),
+        (read(Freshness::Index(300)), "G5"),
+        (read(Freshness::Age(300)), "G6"),
+        (read(Freshness::Any), "G7"),
+    ];
+    let bodies = golden.each_ref().map(|(message, _)| hex(&frame(message)[HEADER_BYTES..]));
+    assert_eq!(bodies, golden.each_ref().map(|(_, body)| *body));
+    for (message, _) in golden {
+        assert_eq!(text(messages(&frame(&message), 7).unwrap()), text([message]));
+    }
 }
 
 /// A node of the first version reads no byte that it does not know: a link on which it met one would end.
@@ -557,6 +600,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
                 fitness: [Fitness::Fit, Fitness::Full, Fitness::Unfit, Fitness::Stalled, Fitness::Impaired][fitness],
                 held_us: full.then_some(echo),
                 vitals: full.then(|| vitals(sent_at)),
+                marks: ReadMarks { applied: vec![(ShardId(3), echo)], wanted: vec![ShardId(4)] },
             }),
         vec((shard(), any::<u64>(), any::<u64>()), 0..9).prop_map(|shards| PeerMessage::Hibernate { shards }),
         (any::<u64>(), any_bytes(), any_bytes()).prop_map(|(id, key, value)| {

@@ -3,8 +3,8 @@
 use super::wire::{Wire, put_list, take_count};
 use access::User;
 use bytes::Bytes;
-use cluster::Request;
-use command::{Args, Command, Coordinate, MAX_ARGUMENTS, SessionId, SlotRange, Work};
+use cluster::{Control, Freshness, Principal, Request, Work};
+use command::{Args, Command, Coordinate, MAX_ARGUMENTS, SessionId, SlotRange};
 use std::sync::Arc;
 use stdx::codec::{DecodeError, Put, Reader};
 use stdx::{NodeId, ShardId};
@@ -15,7 +15,7 @@ const WATCH: u8 = 3;
 const UNWATCH: u8 = 4;
 const BLOCKING: u8 = 5;
 const COORDINATE: u8 = 6;
-const ORDER: u8 = 7;
+const CONTROL: u8 = 7;
 /// Sent only where a shard was ever split, which needs nodes that know it.
 const EVERYWHERE: u8 = 8;
 
@@ -26,21 +26,47 @@ impl Wire for Request {
         self.db.put(out);
         self.resp.put(out);
         self.timeout_ms.put(out);
-        self.stale_ok.put(out);
-        self.user.put(out);
+        self.freshness.put(out);
+        self.principal.script_user().cloned().put(out);
         self.work.put(out);
     }
 
     fn read(r: &mut Reader) -> Result<Request, DecodeError> {
+        let (shard, session) = (ShardId::read(r)?, SessionId::read(r)?);
+        let without_acl = if session.client == 0 { Principal::Node } else { Principal::Client };
         Ok(Request {
-            shard: ShardId::read(r)?,
-            session: SessionId::read(r)?,
+            shard,
+            session,
             db: u16::read(r)?,
             resp: u8::read(r)?,
             timeout_ms: u32::read(r)?,
-            stale_ok: bool::read(r)?,
-            user: Option::read(r)?,
+            freshness: Freshness::read(r)?,
+            principal: Option::read(r)?.map_or(without_acl, Principal::User),
             work: Work::read(r)?,
+        })
+    }
+}
+
+/// Tags above 1 need `Feature::ReadConsistency`.
+impl Wire for Freshness {
+    fn put(&self, out: &mut Vec<u8>) {
+        match *self {
+            Freshness::Latest => out.put_u8(0),
+            Freshness::Any => out.put_u8(1),
+            Freshness::Index(index) => (2u8, index).put(out),
+            Freshness::Age(ms) => (3u8, ms).put(out),
+            Freshness::Ordered => out.put_u8(4),
+        }
+    }
+
+    fn read(r: &mut Reader) -> Result<Freshness, DecodeError> {
+        Ok(match r.u8()? {
+            0 => Freshness::Latest,
+            1 => Freshness::Any,
+            2 => Freshness::Index(u64::read(r)?),
+            3 => Freshness::Age(u32::read(r)?),
+            4 => Freshness::Ordered,
+            _ => return Err(DecodeError::Malformed("freshness of a read")),
         })
     }
 }
@@ -98,9 +124,9 @@ impl Wire for Work {
                 out.put_u8(COORDINATE);
                 request.put(out);
             }
-            Work::Order(json) => {
-                out.put_u8(ORDER);
-                json.put(out);
+            Work::Control(control) => {
+                out.put_u8(CONTROL);
+                control.encode().put(out);
             }
         }
     }
@@ -116,7 +142,7 @@ impl Wire for Work {
                 Work::Blocking { command: Command::read(r)?, number, waited_ms }
             }
             COORDINATE => Work::Coordinate(Coordinate::read(r)?),
-            ORDER => Work::Order(Bytes::read(r)?),
+            CONTROL => Work::Control(Control::decode(&Bytes::read(r)?)?),
             EVERYWHERE => {
                 let (start, end) = Wire::read(r)?;
                 Work::Everywhere { slots: SlotRange { start, end }, command: Command::read(r)? }

@@ -42,6 +42,8 @@ pub struct Decoder {
     word_max: Option<usize>,
     /// Whether the client has yet to say who it is.
     stranger: bool,
+    /// The unfinished request was abandoned: its bytes are dropped as they arrive.
+    skipping: bool,
     /// Where the words are: begin and end.
     spans: SmallVec<[(u32, u32); INLINE_SPANS]>,
 }
@@ -69,6 +71,9 @@ impl Decoder {
     /// # Errors
     /// The bytes are no request: the stream has lost its place and the connection is to be closed.
     pub fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Args>, ProtocolError> {
+        if self.skipping && !self.skip(buffer)? {
+            return Ok(None);
+        }
         loop {
             if self.missing == 0 {
                 match buffer.first() {
@@ -107,6 +112,55 @@ impl Decoder {
         }
     }
 
+    /// Gives up the request that is being received, and frees what `buffer` holds of it. `decode` drops the rest as it arrives, and goes on
+    /// with the next request. Returns `false` if no request is past its header.
+    pub fn abandon(&mut self, buffer: &mut BytesMut) -> bool {
+        if self.missing == 0 || self.skipping {
+            return false;
+        }
+        // The length of the current word counts its line end from here on.
+        let length = self.word.map_or(0, |length| length + 2);
+        let dropped = length.min(buffer.len() - self.at);
+        *buffer = BytesMut::from(&buffer[self.at + dropped..]);
+        (self.at, self.skipping, self.spans) = (0, true, SmallVec::new());
+        self.word = self.word.map(|_| length - dropped);
+        true
+    }
+
+    /// Drops bytes of an abandoned request. Returns whether it has ended.
+    #[cold]
+    fn skip(&mut self, buffer: &mut BytesMut) -> Result<bool, ProtocolError> {
+        while self.missing > 0 {
+            let left = match self.word {
+                Some(left) => left,
+                None => {
+                    let Some(claimed) = self.header(buffer, Header::Word)? else { return Ok(false) };
+                    buffer.advance(std::mem::take(&mut self.at));
+                    usize::try_from(claimed)
+                        .ok()
+                        .filter(|n| *n <= MAX_VALUE_BYTES)
+                        .ok_or(ProtocolError::InvalidBulkLength)?
+                        + 2
+                }
+            };
+            let dropped = left.min(buffer.len());
+            buffer.advance(dropped);
+            self.word = Some(left - dropped).filter(|left| *left > 0);
+            if self.word.is_some() {
+                return Ok(false);
+            }
+            self.missing -= 1;
+        }
+        self.skipping = false;
+        Ok(true)
+    }
+
+    /// Bytes that the unfinished request has in `buffer`, given that `buffer` is what [`Decoder::decode`] left when it needed more.
+    #[must_use]
+    pub fn bytes_held(&self, buffer: &BytesMut) -> usize {
+        if self.missing > 0 && !self.skipping { buffer.len() } else { 0 }
+    }
+
     /// Whether a request has begun and not ended, given that `buffer` is what [`Decoder::decode`] left.
     #[must_use]
     pub fn is_mid_request(&self, buffer: &BytesMut) -> bool {
@@ -117,7 +171,7 @@ impl Decoder {
     /// room, in bounded steps: it is only what the client claims.
     #[must_use]
     pub fn bytes_wanted(&self, buffer: &BytesMut) -> usize {
-        self.word.map_or(0, |length| (self.at + length + 2).saturating_sub(buffer.len()))
+        self.word.filter(|_| !self.skipping).map_or(0, |length| (self.at + length + 2).saturating_sub(buffer.len()))
     }
 
     /// Understands as many words as `data` holds; whether that was all of them.

@@ -295,3 +295,20 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_abandoned_request_is_skipped_wherever_it_was_cut() {
+    let (first, second) = (b"*3\r\n$3\r\nSET\r\n$0\r\n\r\n$10\r\n*1\r\n$0\r\n\r\n\r\n", b"*1\r\n$4\r\nPING\r\n");
+    for cut in 4..first.len() {
+        let (mut decoder, mut buffer) = (Decoder::new(), bytes::BytesMut::from(&first[..cut]));
+        assert_eq!(decoder.decode(&mut buffer), Ok(None));
+        assert!(decoder.abandon(&mut buffer));
+        let mut requests = Vec::new();
+        for byte in first[cut..].iter().chain(second) {
+            buffer.extend_from_slice(&[*byte]);
+            requests.extend(decoder.decode(&mut buffer).unwrap().map(|args| args.to_vec()));
+            assert!(buffer.len() < second.len(), "nothing piles up");
+        }
+        assert_eq!(requests, [vec![bytes::Bytes::from("PING")]], "cut at {cut}");
+    }
+}

@@ -2,7 +2,7 @@
 
 use crate::node::Node;
 use api::{Error, ErrorCode};
-use bytes::Bytes;
+
 use cluster::Feature;
 use command::Reply;
 use std::sync::Arc;
@@ -17,7 +17,9 @@ pub async fn begin(node: &Arc<Node>) -> Result<(), Error> {
     let mut asked = JoinSet::new();
     for shard in node.shared.table().serving().map(|shard| shard.id) {
         let node = node.clone();
-        asked.spawn(async move { (shard, node.ask_leader(shard, Bytes::from_static(::node::CHECK)).await) });
+        asked.spawn(
+            async move { (shard, node.ask_leader(shard, cluster::Control::Check(cluster::Check::Begin)).await) },
+        );
     }
     let mut refused = Vec::new();
     while let Some(answered) = asked.join_next().await {

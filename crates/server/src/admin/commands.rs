@@ -4,10 +4,9 @@ use crate::clock;
 use crate::config::{check_name, check_record};
 use crate::node::{Node, Ordered, ordered};
 use api::{Error, ErrorCode};
-use bytes::Bytes;
+
 use cluster::{Feature, Order, Refusal};
 use command::{Fault, Reply};
-use node::MIDDLE;
 use std::time::Duration;
 use stdx::{NodeId, ShardId};
 use tokio::time::{Instant, sleep};
@@ -49,7 +48,7 @@ pub async fn submit(node: &Node, order: &mut Order) -> Ordered {
         let map = node.shared.table().map.clone();
         // Otherwise the leader refuses the split, and says why.
         if map.level.allows(Feature::Splits) && map.shards.contains_key(shard) {
-            match node.ask_leader(ShardId(*shard), Bytes::from_static(MIDDLE)).await {
+            match node.ask_leader(ShardId(*shard), cluster::Handoff::Middle.into()).await {
                 Ok(Reply::Integer(middle)) => *at = u16::try_from(middle).ok(),
                 answer => return ordered(answer),
             }

@@ -3,10 +3,9 @@
 use crate::node::Node;
 use crate::{clock, redundancy};
 use api::{PastStep, Plan, PlannedStep, StuckShards};
-use bytes::Bytes;
+
 use cluster::placement::{Disk, Step, Stuck, Survey, foresee, plan, regional_shortages, shortage, stuck};
 use command::Reply;
-use node::SURVEY;
 use std::time::Duration;
 use stdx::ShardId;
 
@@ -15,7 +14,7 @@ const SURVEY_LIMIT: Duration = Duration::from_millis(500);
 
 /// What the leader of the system shard plans by; `None` while it does not answer, or is of a version that does not tell.
 async fn leaders_survey(node: &Node) -> Option<Survey> {
-    match tokio::time::timeout(SURVEY_LIMIT, node.ask_leader(ShardId::SYSTEM, Bytes::from_static(SURVEY))).await {
+    match tokio::time::timeout(SURVEY_LIMIT, node.ask_leader(ShardId::SYSTEM, cluster::Control::Survey)).await {
         Ok(Ok(Reply::Bulk(json))) => serde_json::from_slice(&json).ok(),
         _ => None,
     }

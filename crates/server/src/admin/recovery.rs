@@ -1,7 +1,7 @@
 //! A node's part in `polder cluster recover`.
 
 use crate::node::Node;
-use bytes::Bytes;
+
 use cluster::recovery::Logs;
 use command::Fault;
 use node::ConsensusInput;
@@ -25,7 +25,7 @@ pub fn force_leaders(node: &Node, shards: BTreeSet<u32>) {
 }
 
 /// Succeeds if a shard has a leader with a majority. An idle leader may not have noticed that it lost its majority, but without one
-/// it answers nothing, not even an invalid command.
+/// it answers no ping.
 pub async fn probe_leader(node: &Node, shard: u32) -> Result<(), Fault> {
-    node.ask_leader(ShardId(shard), Bytes::from_static(b"{}")).await.map(drop)
+    node.ask_leader(ShardId(shard), cluster::Control::Ping).await.map(drop)
 }

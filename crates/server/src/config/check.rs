@@ -25,6 +25,7 @@ pub(super) fn check(typed: &Typed<'_>, report: &mut Report) -> Config {
         check_gateway(typed, &config, report);
         check_times(typed, &config, report);
         check_sizes(typed, &config, report);
+        check_memory(typed, &config, report);
         check_maxmemory_units(typed, report);
         if typed.usable(&["data_dir"]) && !config.is_gateway() {
             data_dir::check(&config.data_dir, &typed.origin("data_dir"), report);
@@ -164,6 +165,30 @@ fn check_sizes(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     };
     segments("limits.log.max", log.max_log_bytes, 4, "the log could not free one while writing another");
     segments("limits.log.reserve", log.reserve_bytes, 2, "the log could not go on while space is made");
+}
+
+/// These are warnings, because a configuration that sets the caches by hand and no budget has to keep starting.
+fn check_memory(typed: &Typed<'_>, config: &Config, report: &mut Report) {
+    let (memory, total) = (config.limits.memory, "limits.memory.total");
+    let show = |bytes: usize| show_size((bytes >> 20 << 20) as u64);
+    if let Some(limit) = platform::memory_limit().filter(|limit| memory.total_bytes as u64 > *limit) {
+        let what = format!(
+            "`{total}` ({}) is more than the {} that this process may use",
+            show(memory.total_bytes),
+            show(limit as usize)
+        );
+        report.warning(&typed.origin(total), what, "lower it, or leave it at auto");
+    }
+    let parts = ["limits.memory.cache", "limits.memory.block_cache", "limits.memory.active_table"];
+    let fixed = memory.cache_bytes.unwrap_or(0) + memory.block_cache_bytes + memory.active_table_bytes;
+    if fixed > memory.total_bytes && typed.usable(&parts) {
+        let what = format!(
+            "the caches and the active table ({}) exceed `{total}` ({})",
+            show(fixed),
+            show(memory.total_bytes)
+        );
+        report.warning(&typed.culprit(&parts), what, format!("leave the caches at auto, or raise `{total}`"));
+    }
 }
 
 /// `CONFIG SET maxmemory` follows Redis, where `mb` is a power of 1024: the same text gives another limit there.

@@ -36,6 +36,8 @@ pub(super) enum Kind {
     Duration { min: Duration, max: Duration },
     /// A size in bytes.
     Size { min: u64, max: u64 },
+    /// A size in bytes, or `auto`.
+    SizeOrAuto { min: u64, max: u64 },
     /// The address of a listener.
     Address,
     /// A path that is not empty.
@@ -84,17 +86,19 @@ impl Kind {
                 "false" | "no" | "off" | "0" => Ok(Value::Bool(false)),
                 _ => Err(wrong(&"is neither true nor false")),
             },
-            Kind::CountOrAuto { .. } if word == "auto" => Ok(Value::Auto),
+            Kind::CountOrAuto { .. } | Kind::SizeOrAuto { .. } if word == "auto" => Ok(Value::Auto),
             Kind::Count { min, max } | Kind::CountOrAuto { min, max } => {
                 let count = text.replace('_', "").parse().map_err(|_| wrong(&"is not understood"))?;
                 within(count, min, max).map(Value::Number).map_err(|why| wrong(&why))
             }
-            Kind::Size { min, max } => match parse_size(text).map_err(|why| wrong(&why))? {
-                1..BARE_SIZE_MIN if !text.ends_with(char::is_alphabetic) => Err(wrong(&"has no unit")),
-                bytes => within(bytes, min, max)
-                    .map(Value::Number)
-                    .map_err(|why| wrong(&format_args!("({bytes} bytes) {why}"))),
-            },
+            Kind::Size { min, max } | Kind::SizeOrAuto { min, max } => {
+                match parse_size(text).map_err(|why| wrong(&why))? {
+                    1..BARE_SIZE_MIN if !text.ends_with(char::is_alphabetic) => Err(wrong(&"has no unit")),
+                    bytes => within(bytes, min, max)
+                        .map(Value::Number)
+                        .map_err(|why| wrong(&format_args!("({bytes} bytes) {why}"))),
+                }
+            }
             Kind::Duration { min, max } => {
                 let duration = parse_duration(text).map_err(|why| wrong(&why))?;
                 within(duration, min, max).map(Value::Duration).map_err(|why| wrong(&why))
@@ -138,6 +142,7 @@ impl Kind {
                 let (min, max) = (show_duration(min), show_duration(max));
                 format!("a duration with its unit (ms, s, m, h, d) from \"{min}\" to \"{max}\"")
             }
+            Kind::SizeOrAuto { min, max } => format!("\"auto\" or {}", Kind::Size { min, max }.describe()),
             Kind::Size { min, max } => {
                 let (min, max) = (show_size(min), show_size(max));
                 format!("a size with its unit (B, MB, MiB, GB, GiB, …) from \"{min}\" to \"{max}\"")
@@ -164,7 +169,9 @@ impl Kind {
     pub fn to_toml(self, value: &Value) -> String {
         match value {
             Value::Bool(flag) => flag.to_string(),
-            Value::Number(bytes) if matches!(self, Kind::Size { .. }) => toml_string(&show_size(*bytes)),
+            Value::Number(bytes) if matches!(self, Kind::Size { .. } | Kind::SizeOrAuto { .. }) => {
+                toml_string(&show_size(*bytes))
+            }
             Value::Number(count) => count.to_string(),
             Value::Auto => toml_string("auto"),
             Value::Duration(duration) => toml_string(&show_duration(*duration)),

@@ -192,7 +192,7 @@ pub struct Limits {
     pub peer_queue_bytes: usize,
     /// What one script may use.
     pub script: ScriptLimits,
-    /// Memory of the storage.
+    /// The memory budget.
     pub memory: Memory,
     /// Disk of the log.
     pub log: LogLimits,
@@ -207,13 +207,15 @@ pub struct ScriptLimits {
     pub memory_bytes: usize,
 }
 
-/// Memory of the storage, of the whole node.
+/// The memory of the whole node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Memory {
+    /// The budget that everything else is part of.
+    pub total_bytes: usize,
     /// Applied and not yet flushed; when it is reached, a flush begins.
     pub active_table_bytes: usize,
-    /// What was read lately, in front of the engine: three quarters for values, a quarter for ranges of keys.
-    pub cache_bytes: usize,
+    /// What was read lately, in front of the engine: three quarters for values, a quarter for ranges of keys. `None`: whatever is free.
+    pub cache_bytes: Option<usize>,
     /// Blocks cached by the engine.
     pub block_cache_bytes: usize,
 }
@@ -236,6 +238,8 @@ pub struct Timeouts {
     pub request: Duration,
     /// How long a command waits for a leader to be elected before an error says that there is none.
     pub leader_wait: Duration,
+    /// How long a large request or a long read waits for its turn.
+    pub busy: Duration,
     /// At shutdown, handing leaderships over and finishing requests.
     pub drain: Duration,
     /// How long a login to the coordination namespace lasts.

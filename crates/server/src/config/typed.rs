@@ -176,6 +176,7 @@ impl<'a> Typed<'a> {
             timeouts: Timeouts {
                 request: self.duration("timeouts.request"),
                 leader_wait: self.duration("timeouts.leader_wait"),
+                busy: self.duration("timeouts.busy"),
                 drain: self.duration("timeouts.drain"),
                 token: self.duration("timeouts.token"),
             },
@@ -211,6 +212,17 @@ impl<'a> Typed<'a> {
             .collect()
     }
 
+    fn memory(&self) -> Memory {
+        let total_bytes = self.count_or("limits.memory.total", default_memory_budget());
+        let cache = "limits.memory.cache";
+        Memory {
+            total_bytes,
+            active_table_bytes: self.count("limits.memory.active_table"),
+            cache_bytes: (*self.value(cache) != Value::Auto).then(|| self.count(cache)),
+            block_cache_bytes: self.count_or("limits.memory.block_cache", (total_bytes / 16).min(1 << 30)),
+        }
+    }
+
     fn limits(&self) -> Limits {
         Limits {
             max_clients: self.count("limits.max_clients"),
@@ -223,11 +235,7 @@ impl<'a> Typed<'a> {
                 time: self.duration("limits.script.time"),
                 memory_bytes: self.count("limits.script.memory"),
             },
-            memory: Memory {
-                active_table_bytes: self.count("limits.memory.active_table"),
-                cache_bytes: self.count("limits.memory.cache"),
-                block_cache_bytes: self.count("limits.memory.block_cache"),
-            },
+            memory: self.memory(),
             log: LogLimits {
                 segment_bytes: self.number("limits.log.segment"),
                 max_log_bytes: self.number("limits.log.max"),
@@ -235,4 +243,14 @@ impl<'a> Typed<'a> {
             },
         }
     }
+}
+
+/// A container is the node's alone, so most of its limit is taken. A machine is shared with other programs and its page cache.
+fn default_memory_budget() -> usize {
+    let bytes = match (platform::memory_limit(), platform::memory_total()) {
+        (Some(limit), Some(machine)) if limit >= machine => machine / 2,
+        (Some(limit), _) => limit / 10 * 7,
+        (None, _) => 1 << 30,
+    };
+    usize::try_from(bytes).unwrap_or(usize::MAX)
 }

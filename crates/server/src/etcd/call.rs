@@ -1,42 +1,34 @@
 //! One request of a client, and its way to the keyspace and back.
 
 use super::auth::unexpired;
+use super::consistency::{Choice, Client};
 use super::header::Headed;
 use super::port::{Port, addressed};
 use super::status::{internal, is_refusal, no_keyspace, of, of_fault, of_text};
 use super::watch::Watching;
 use crate::clock;
-use crate::mailbox::{Answer, Mailbox, Waiter, Wakes};
+use crate::mailbox::{Delivery, Mailbox, Waiter, Wakes};
 use crate::node::Node;
-use crate::node::ranges;
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use cluster::{DEFAULT_KEYSPACE, Request, ShardRecord};
-use command::{Auth, Coordinate, Fault, Reply, Right, SessionId, Work};
+use gateway::Context;
+use gateway::consistency::read_fault;
+use gateway::etcd::Route;
+
+use cluster::{Consistency, DEFAULT_KEYSPACE, Freshness, ShardRecord};
+use command::{Auth, Coordinate, Fault, Reply, Right};
 use etcd::Error;
 use etcd::etcdserverpb::{AuthStatusResponse, ResponseHeader};
-use node::{RouteTable, ShardHandle, Task};
+use node::{LARGE_BYTES, Reservation, RouteTable, ShardHandle, WRITE_COPIES};
 use prost::Message;
-use std::future::poll_fn;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
-use stdx::{Mono, NodeId, ShardId};
+
+use stdx::{NodeId, ShardId};
 use storage::Replica;
 use tonic::Status;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-/// Numbers of calls begin here; below are connections of the Redis protocols. Each call is a session of its own: calls have no order.
-const FIRST_CALL: u64 = 1 << 63;
-
-/// Which replica answers.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum By {
-    /// The leader, or this node while it is sure to lead: nothing acknowledged is missing.
-    Leader,
-    /// This node, as far as it has come.
-    Here,
-}
 
 /// What all calls to one keyspace share.
 pub struct Api {
@@ -48,11 +40,11 @@ pub struct Api {
     pub port: Arc<Port>,
     /// The keyspace's name.
     pub name: String,
-    shard: ShardId,
+    /// The shard that holds it.
+    pub shard: ShardId,
     cluster_id: u64,
     /// The highest term that was told to anybody.
     term: AtomicU64,
-    calls: AtomicU64,
     /// Writes that the cluster could not carry out, or not in time.
     pub failed_writes: AtomicU64,
 }
@@ -66,6 +58,8 @@ pub struct Call {
     pub needs_leader: bool,
     /// What it shows as the answer to its login.
     token: Option<Bytes>,
+    client: Arc<Client>,
+    choice: Option<Arc<Choice>>,
 }
 
 impl Api {
@@ -84,7 +78,7 @@ impl Api {
             name: name.to_owned(),
             shard,
             term: AtomicU64::new(1),
-            calls: AtomicU64::new(FIRST_CALL),
+
             failed_writes: AtomicU64::new(0),
         }
     }
@@ -124,76 +118,54 @@ impl Api {
         header.raft_term = self.term.fetch_max(known, Relaxed).max(known);
     }
 
-    /// Asks the keyspace.
+    /// Asks the keyspace on behalf of the node, outside of any session: linearizably, or else any replica.
     ///
     /// # Errors
     /// etcd's, for refusals and for what the cluster cannot do at the moment.
-    pub async fn ask<T: Message + Default>(&self, work: Coordinate, by: By) -> Result<T, Status> {
-        let patience = match &work {
-            Coordinate::Events { wait_ms, .. } => Duration::from_millis(u64::from(*wait_ms)),
-            _ => Duration::ZERO,
-        };
+    pub async fn ask<T: Message + Default>(&self, work: Coordinate, level: Consistency) -> Result<T, Status> {
+        let freshness = if level == Consistency::Eventual { Freshness::Any } else { Freshness::Latest };
+        decode(self.answer(work, freshness).await.map_err(|fault| self.status(&fault))?.0)
+    }
+
+    fn status(&self, fault: &Fault) -> Status {
+        if self.exists() { of_fault(fault) } else { no_keyspace(&self.name) }
+    }
+
+    /// The reply to a request, and a log index that it is no newer than.
+    async fn answer(&self, work: Coordinate, freshness: Freshness) -> Result<(Reply, u64), Fault> {
         let writes = !work.is_read();
-        let refusal = |fault| {
-            self.failed_writes.fetch_add(u64::from(writes), Relaxed);
-            if self.exists() { of_fault(&fault) } else { no_keyspace(&self.name) }
-        };
-        decode(self.answer(work, by, patience).await.map_err(refusal)?)
+        let answer = self.try_answer(work, freshness).await;
+        self.failed_writes.fetch_add(u64::from(writes && answer.is_err()), Relaxed);
+        answer
     }
 
-    async fn answer(&self, work: Coordinate, by: By, patience: Duration) -> Answer {
-        let mailbox = Arc::new(Mailbox::default());
-        if let Some(reply) = self.submit(work, by, patience, &mailbox)? {
-            return Ok(reply);
-        }
-        let mut deliveries = Vec::new();
-        // Nothing but the answer is ever put into this mailbox, and it comes by the deadline, or when a long range is read.
-        poll_fn(|cx| mailbox.poll(cx, &mut deliveries)).await;
-        deliveries.pop().map_or(Err(Fault::Deadline), |delivery| delivery.answer)
-    }
-
-    /// Answers from the local replica where that is allowed; else the answer comes to the mailbox.
-    fn submit(
-        &self,
-        work: Coordinate,
-        by: By,
-        patience: Duration,
-        mailbox: &Arc<Mailbox>,
-    ) -> Result<Option<Reply>, Fault> {
-        if self.node.is_refusing() {
+    async fn try_answer(&self, work: Coordinate, freshness: Freshness) -> Result<(Reply, u64), Fault> {
+        let node = &*self.node;
+        let bytes = work.size_bytes();
+        let _memory = if bytes >= LARGE_BYTES { Some(self.admit(bytes)?) } else { None };
+        if node.is_refusing() {
             return Err(Fault::ShuttingDown);
         }
-        // Read after the request arrived: a lease that holds at this time covers it.
-        let now = clock::now();
-        let table = self.node.shared.table();
-        let shard = self.shard(&table).ok_or(Fault::NoLeader)?;
-        if patience.is_zero()
-            && !ranges::is_range(&work)
-            && let Some(reply) = read(shard, &work, by, now)
-        {
-            return Ok(Some(reply));
-        }
-        let timeout = self.node.config.timeouts.request + patience;
-        let request = Request {
-            shard: shard.id,
-            session: SessionId { node: self.node.id, client: self.calls.fetch_add(1, Relaxed) },
-            db: 0,
-            resp: 3,
-            timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
-            stale_ok: by == By::Here,
-            user: None,
-            work: Work::Coordinate(work),
+        // The clock is read after the request arrived, so a lease that holds at this time covers it.
+        let cx =
+            Context { gateway: &node.gateway, table: &node.shared.table(), now: clock::now(), wall: clock::wall() };
+        let Delivery { answer, index, .. } = match gateway::etcd::route(self.shard, work, freshness, cx)? {
+            Route::Done(reply, index) => return Ok((reply, index)),
+            Route::Send(way, request) => node.call(request, way).await,
+            Route::Long(read) => {
+                let (mailbox, mut wakes) = (Arc::new(Mailbox::default()), Wakes::default());
+                node.read_long(Waiter::only(mailbox.clone(), self.shard), read, &mut wakes);
+                wakes.finish(&node.peers);
+                mailbox.answer().await
+            }
         };
-        let task = Task::new(request, now, Waiter::Client { mailbox: mailbox.clone(), slot: 0, part: 0 });
-        let Some(task) = ranges::take(&self.node, task) else { return Ok(None) };
-        let mut wakes = Wakes::default();
-        if shard.local.is_some() && (by == By::Here || shard.leader() == Some(self.node.id)) {
-            self.node.submit_local(shard.worker, vec![task], &mut wakes);
-        } else {
-            self.node.submit_elsewhere([task], &mut wakes);
-        }
-        wakes.finish(&self.node.peers);
-        Ok(None)
+        answer.map(|reply| (reply, index))
+    }
+
+    /// Counts a large request against the memory budget. It has arrived whole, so waiting would free nothing.
+    fn admit(&self, bytes: usize) -> Result<Reservation, Fault> {
+        let memory = &self.node.memory;
+        if memory.must_refuse(0) { Err(Fault::Overloaded) } else { Ok(memory.budget.reserve(bytes * WRITE_COPIES)) }
     }
 
     /// The replica of this node, if there is one that may be read.
@@ -224,26 +196,39 @@ pub fn decode<T: Message + Default>(reply: Reply) -> Result<T, Status> {
     }
 }
 
-fn read(shard: &ShardHandle, work: &Coordinate, by: By, now: Mono) -> Option<Reply> {
-    // What changes something need not wait for the replica's lock.
-    if !work.is_read() || shard.fenced() || (by == By::Leader && !shard.lease_valid(now)) {
-        return None;
-    }
-    let view = shard.local.as_ref()?.replica.read();
-    // The worker meets the same failure of the engine, and fences the replica.
-    state::coordination::read(&view, work).ok().flatten()
-}
-
 impl Call {
     /// A request that came with these headers.
     ///
     /// # Errors
-    /// When they name no keyspace that there is.
-    pub fn new(port: &Arc<Port>, headers: &HeaderMap) -> Result<Call, Status> {
+    /// When they name a keyspace that this port does not serve, or an invalid consistency level or token.
+    pub fn new(port: &Arc<Port>, client: &Arc<Client>, headers: &HeaderMap) -> Result<Call, Status> {
         let needs_leader = headers.get("hasleader").is_some_and(|v| v.as_bytes() == b"true");
         let (keyspace, token) = addressed(headers)?;
         let token = token.map(|token| unexpired(token.as_bytes(), port.node.config.timeouts.token));
-        Ok(Call { api: port.keyspace(keyspace)?, needs_leader, token })
+        let api = port.keyspace_for(client, keyspace)?;
+        let choice =
+            Choice::read(headers, client, &port.node.shared.table(), api.shard, &port.node.gateway.facts.token_key)?;
+        Ok(Call { api, needs_leader, token, client: client.clone(), choice })
+    }
+
+    /// A copy for `report`, if the client has asked how it is served.
+    pub fn reporter(&self) -> Option<Call> {
+        self.choice.as_ref().map(|_| self.clone())
+    }
+
+    /// Adds to a response what served the call.
+    pub fn report(&self, headers: &mut HeaderMap) {
+        let node = &self.api.node;
+        self.choice.iter().for_each(|choice| {
+            choice.report(&self.client, &node.shared.table(), &node.gateway.facts.token_key, headers)
+        });
+    }
+
+    /// The level of a range: that of the metadata, else eventual for a serializable one, else the namespace's.
+    pub fn level(&self, is_serializable: bool) -> Consistency {
+        let chosen =
+            self.choice.as_ref().and_then(|choice| choice.level).or(is_serializable.then_some(Consistency::Eventual));
+        chosen.unwrap_or_else(|| gateway::etcd::default_level(&self.api.node.shared.table(), self.api.shard))
     }
 
     /// The same client as a stranger to another keyspace.
@@ -251,7 +236,7 @@ impl Call {
     /// # Errors
     /// When there is none of this name.
     pub fn in_keyspace(&self, name: &str) -> Result<Call, Status> {
-        Ok(Call { api: self.api.port.keyspace(name)?, needs_leader: self.needs_leader, token: None })
+        Ok(Call { api: self.api.port.keyspace_for(&self.client, Some(name))?, token: None, ..self.clone() })
     }
 
     /// A request as the client's own.
@@ -281,22 +266,34 @@ impl Call {
         if state::coordination::is_for_onlookers(work) { Ok(()) } else { Err(of(Error::PermissionDenied)) }
     }
 
-    /// Asks the keyspace on behalf of the client.
-    pub async fn ask_by<T: Message + Default>(&self, work: Coordinate, by: By) -> Result<T, Status> {
-        if self.api.shard == ShardId::SYSTEM {
+    /// Asks the keyspace on behalf of the client, as a part of its session.
+    async fn ask_at<T: Message + Default>(&self, work: Coordinate, level: Consistency) -> Result<T, Status> {
+        let Api { node, shard, .. } = &*self.api;
+        if *shard == ShardId::SYSTEM {
             Box::pin(self.look_on(&work)).await?;
         }
-        self.api.ask(self.on_behalf(work), by).await
+        let ticket = self.client.session.lock().begin(&node.shared.table(), *shard, level);
+        // A serializable read keeps etcd's errors.
+        let is_etcds = self.choice.is_none() && level == Consistency::Eventual;
+        let status = |fault| self.api.status(&if is_etcds { fault } else { read_fault(ticket.freshness, fault) });
+        let (reply, index) = self.api.answer(self.on_behalf(work), ticket.freshness).await.map_err(status)?;
+        let served = self.client.session.lock().end(&node.shared.table(), ticket, index);
+        let served = served.map_err(|future| Status::out_of_range(format!("Polder: {future}")))?;
+        self.choice.iter().for_each(|choice| *choice.served.lock() = Some(served));
+        decode(reply)
     }
 
     /// Asks the keyspace, through the leader.
     pub async fn ask<T: Message + Default>(&self, work: Coordinate) -> Result<T, Status> {
-        self.ask_by(work, By::Leader).await
+        self.ask_at(work, Consistency::Linearizable).await
     }
 
-    /// Asks this node's replica. It may not know yet who was allowed what: before it refuses, the leader is asked.
-    pub async fn ask_here<T: Message + Default>(&self, work: Coordinate) -> Result<T, Status> {
-        match self.ask_by(work.clone(), By::Here).await {
+    /// Reads at a level. A follower may not know of a permission yet, so the leader has the last word on a refusal.
+    pub async fn read<T: Message + Default>(&self, work: Coordinate, level: Consistency) -> Result<T, Status> {
+        if level == Consistency::Linearizable {
+            return self.ask(work).await;
+        }
+        match self.ask_at(work.clone(), level).await {
             Err(status) if is_refusal(&status) => self.ask(work).await,
             answer => answer,
         }
@@ -307,7 +304,7 @@ impl Call {
     /// # Errors
     /// Why it has not, or that this cannot be found out.
     pub async fn check(&self, right: Right) -> Result<i64, Status> {
-        let answer: AuthStatusResponse = self.ask_here(Coordinate::Auth(Auth::Check(right))).await?;
+        let answer: AuthStatusResponse = self.read(Coordinate::Auth(Auth::Check(right)), Consistency::Eventual).await?;
         Ok(answer.header.map_or(0, |h| h.revision))
     }
 }

@@ -25,9 +25,16 @@ const ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the head of an HTTP/1 request may take.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves until `stop` is set. Clients beyond `connections_max` wait to be accepted.
-pub async fn serve(listener: Listener, service: Service, connections_max: usize, stop: watch::Receiver<bool>) {
-    let accepting = listener.serve(connections_max, |stream| connection(stream, service.clone(), stop.clone()));
+/// Serves until `stop` is set or the task is dropped. Clients beyond `connections_max` wait to be accepted.
+pub async fn serve(
+    listener: Listener,
+    service: Service,
+    keyspace: Option<String>,
+    connections_max: usize,
+    stop: watch::Receiver<bool>,
+) {
+    let accepting =
+        listener.serve(connections_max, |stream| connection(stream, service.connect(keyspace.clone()), stop.clone()));
     until(stop.clone(), accepting).await;
 }
 

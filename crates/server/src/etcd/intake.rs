@@ -7,6 +7,7 @@ use axum::BoxError;
 use bytes::{Buf as _, Bytes, BytesMut};
 use etcd::Error;
 use hyper::body::Body;
+use node::{MemoryBudget, Reservation};
 use std::future::{Future as _, poll_fn};
 use std::mem::take;
 use std::ops::Range;
@@ -33,11 +34,14 @@ pub const PATIENCE: Duration = Duration::from_secs(20);
 pub struct Room {
     free_bytes: AtomicUsize,
     patience: Duration,
+    /// The node's budget for requests and replies.
+    pub memory: Arc<MemoryBudget>,
 }
 
-impl Default for Room {
-    fn default() -> Room {
-        Room { free_bytes: AtomicUsize::new(ROOM_BYTES), patience: PATIENCE }
+impl Room {
+    /// For a port whose requests also count against `memory`.
+    pub fn new(memory: Arc<MemoryBudget>) -> Room {
+        Room { free_bytes: AtomicUsize::new(ROOM_BYTES.min(memory.limit())), patience: PATIENCE, memory }
     }
 }
 
@@ -48,6 +52,7 @@ pub struct Intake<B> {
     rest: Bytes,
     room: Arc<Room>,
     taken_bytes: usize,
+    reservation: Option<Reservation>,
     deadline: Option<Pin<Box<Sleep>>>,
 }
 
@@ -60,11 +65,11 @@ impl<B> Drop for Intake<B> {
 impl<B> Intake<B> {
     /// That of a call with this body.
     pub fn new(body: B, room: Arc<Room>) -> Intake<B> {
-        Intake { body, rest: Bytes::new(), room, taken_bytes: 0, deadline: None }
+        Intake { body, rest: Bytes::new(), room, taken_bytes: 0, reservation: None, deadline: None }
     }
 
     fn leave_room(&mut self) {
-        self.deadline = None;
+        (self.deadline, self.reservation) = (None, None);
         if self.taken_bytes > 0 {
             self.room.free_bytes.fetch_add(take(&mut self.taken_bytes), Relaxed);
         }
@@ -77,6 +82,7 @@ impl<B> Intake<B> {
             return Poll::Ready(of(Error::TooManyRequests));
         }
         self.taken_bytes += more;
+        self.reservation.get_or_insert_with(|| self.room.memory.reserve(0)).resize(self.taken_bytes);
         let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(self.room.patience)));
         deadline.as_mut().poll(cx).map(|()| of(Error::Timeout))
     }
@@ -187,7 +193,7 @@ mod tests {
     const WHOLE: &[u8] = b"\0\0\0\0\x0a1234567890";
 
     fn room(bytes: usize, patience: Duration) -> Arc<Room> {
-        Arc::new(Room { free_bytes: AtomicUsize::new(bytes), patience })
+        Arc::new(Room { free_bytes: AtomicUsize::new(bytes), patience, memory: Arc::default() })
     }
 
     /// A call whose client sends these pieces, and then nothing without ending it.
@@ -235,7 +241,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_message_is_refused_for_its_length_before_it_comes() {
-        let refused = silent_after(&[b"\0\0\x30\0\x08"], &Arc::default()).message().await.unwrap_err();
+        let refused =
+            silent_after(&[b"\0\0\x30\0\x08"], &Arc::new(Room::new(Arc::default()))).message().await.unwrap_err();
         let as_etcd = (Code::ResourceExhausted, "grpc: received message larger than max (3145736 vs. 2097152)");
         assert_eq!((refused.code(), refused.message()), as_etcd);
     }

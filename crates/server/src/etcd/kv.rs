@@ -2,11 +2,13 @@
 
 use super::call::Call;
 use super::rpc::{Answers, Requests, from_task};
+use cluster::Consistency;
 use command::Coordinate;
 use etcd::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };
+use gateway::consistency::check_level;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tonic::Status;
@@ -14,14 +16,18 @@ use tonic::Status;
 /// Bytes of one part of a range that is answered in parts, about.
 pub const PART_BYTES: u32 = 1 << 20;
 
-pub async fn read(call: &Call, request: RangeRequest, page_bytes: u32) -> Result<RangeResponse, Status> {
-    let here = request.serializable;
-    let work = Coordinate::Range { request, page_bytes };
-    if here { call.ask_here(work).await } else { call.ask(work).await }
+pub async fn read(
+    call: &Call,
+    request: RangeRequest,
+    page_bytes: u32,
+    level: Consistency,
+) -> Result<RangeResponse, Status> {
+    call.read(Coordinate::Range { request, page_bytes }, level).await
 }
 
 pub async fn range(call: Call, request: RangeRequest) -> Result<RangeResponse, Status> {
-    read(&call, request, 0).await
+    let level = call.level(request.serializable);
+    read(&call, request, 0, level).await
 }
 
 /// A range in parts, all at the revision of the first. No more than two parts are in memory.
@@ -32,8 +38,15 @@ pub async fn range_stream(
     let mut request = requests.next().await.unwrap_or_else(|| Ok(RangeRequest::default()))?;
     let (send, answers) = mpsc::channel(1);
     tokio::spawn(async move {
+        let mut level = call.level(request.serializable);
         loop {
-            let part = read(&call, request.clone(), PART_BYTES).await;
+            let part = read(&call, request.clone(), PART_BYTES, level).await;
+            // The other parts need a replica that has the revision of the first.
+            if level != Consistency::Linearizable
+                && check_level(Consistency::Session, &call.api.node.shared.table().map).is_ok()
+            {
+                level = Consistency::Session;
+            }
             let next = part.as_ref().ok().and_then(|part| after(&request, part));
             let part = part.map(|part| RangeStreamResponse { range_response: Some(part) });
             if send.send(part).await.is_err() {

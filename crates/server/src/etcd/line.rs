@@ -6,6 +6,7 @@
 use super::call::Call;
 use super::{kv, watch};
 use bytes::Bytes;
+use cluster::Consistency;
 use command::Coordinate;
 use etcd::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use etcd::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -35,9 +36,9 @@ pub fn span(name: &[u8]) -> (Bytes, Bytes) {
     ([name, b"/"].concat().into(), [name, b"0"].concat().into())
 }
 
-/// Asks for keys.
+/// Reads keys linearizably, whatever the namespace's level: a lock rests on it.
 pub async fn range(call: &Call, request: RangeRequest) -> Result<(i64, Option<KeyValue>), Status> {
-    let answer = kv::range(call.clone(), request).await?;
+    let answer = kv::read(call, request, 0, Consistency::Linearizable).await?;
     Ok((answer.header.map_or(0, |h| h.revision), answer.kvs.into_iter().next()))
 }
 

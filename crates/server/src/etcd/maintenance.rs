@@ -1,9 +1,10 @@
 //! The state of this member.
 
 use super::VERSION;
-use super::call::{By, Call, decode};
+use super::call::{Call, decode};
 use super::kv;
 use super::status::{internal, not_here, of};
+use cluster::Consistency;
 use command::{Coordinate, Right};
 use etcd::Error;
 use etcd::etcdserverpb::alarm_request::AlarmAction;
@@ -19,7 +20,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// This node's view, with the numbers of its own replica.
 pub async fn status(call: Call, _: StatusRequest) -> Result<StatusResponse, Status> {
-    let size: StatusResponse = call.api.ask(Coordinate::Status, By::Here).await?;
+    let size: StatusResponse = call.api.ask(Coordinate::Status, Consistency::Eventual).await?;
     let table = call.api.node.shared.table();
     let shard = call.api.shard(&table).ok_or_else(|| of(Error::NoLeader))?;
     let leader = shard.leader();
@@ -97,7 +98,13 @@ async fn hash_parts(call: &Call, revision: i64) -> Result<HashKvResponse, Status
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..RangeRequest::default() };
     let mut next = Some(all);
     while let Some(request) = next {
-        let part = kv::read(call, request.clone(), kv::PART_BYTES).await?;
+        let part = kv::read(
+            call,
+            request.clone(),
+            kv::PART_BYTES,
+            if request.serializable { Consistency::Eventual } else { Consistency::Linearizable },
+        )
+        .await?;
         part.kvs.iter().for_each(|kv| hash.add(kv));
         next = kv::after(&request, &part);
         let present = part.header.as_ref().map_or(0, |header| header.revision);

@@ -3,13 +3,14 @@
 //! The admin port shows them for the default keyspace. `GET /metrics` on this port shows only these: its clients belong to one
 //! namespace, and the node's other metrics name the streams of all.
 
-use super::call::{Api, By};
+use super::call::Api;
 use super::http::About;
 use super::port::Port;
 use crate::clock;
 use crate::node::Node;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use cluster::Consistency;
 use cluster::DEFAULT_KEYSPACE;
 use command::Coordinate;
 use etcd::etcdserverpb::StatusResponse;
@@ -24,7 +25,7 @@ const SIZE_TIMEOUT: Duration = Duration::from_millis(250);
 /// `GET /metrics` on the etcd port.
 pub async fn metrics(About(api): About) -> Response {
     let mut metrics = Registry::default();
-    size(&api.ask(Coordinate::Status, By::Here).await.unwrap_or_default(), &mut metrics);
+    size(&api.ask(Coordinate::Status, Consistency::Eventual).await.unwrap_or_default(), &mut metrics);
     keyspace(&api, &mut metrics);
     node(&api.node, &mut metrics);
     api.port.meter.collect(&mut metrics);
@@ -36,7 +37,8 @@ impl Collector for Port {
     fn collect(self: Arc<Port>, metrics: &mut Registry) -> Collecting<'_> {
         Box::pin(async move {
             if let Ok(api) = self.keyspace(DEFAULT_KEYSPACE) {
-                if let Ok(Ok(status)) = tokio::time::timeout(SIZE_TIMEOUT, api.ask(Coordinate::Status, By::Here)).await
+                if let Ok(Ok(status)) =
+                    tokio::time::timeout(SIZE_TIMEOUT, api.ask(Coordinate::Status, Consistency::Eventual)).await
                 {
                     size(&status, metrics);
                 }
@@ -79,7 +81,11 @@ fn node(node: &Node, metrics: &mut Registry) {
     metrics.gauge("process_resident_memory_bytes", "Resident memory.", node.gateway.usage().resident);
     metrics.histogram("etcd_disk_wal_fsync_duration_seconds", "Fsyncs of the logs.", &node.sync_times);
     metrics.histogram("etcd_disk_backend_commit_duration_seconds", "Flushes to the engine.", &node.flush_times);
-    metrics.histogram("polder_long_range_duration_seconds", "Ranges read from a snapshot.", &node.long_ranges.times);
+    metrics.histogram(
+        "polder_long_range_duration_seconds",
+        "Long reads, which run from a snapshot.",
+        &node.long_reads.times,
+    );
     let peers = node.peers.outboxes();
     // etcd writes member IDs in hexadecimal.
     let member = |peer: u64| format!("{peer:x}");

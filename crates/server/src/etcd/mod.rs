@@ -19,6 +19,7 @@ mod call;
 mod cluster;
 mod codec;
 mod connections;
+mod consistency;
 mod election;
 mod header;
 mod http;
@@ -55,12 +56,26 @@ const VERSION: &str = "3.5.13";
 /// The same as etcd says it of a cluster.
 const CLUSTER_VERSION: &str = "3.5.0";
 
-/// Serves until `stop` says so, and then what is under way.
-pub async fn serve(node: Arc<Node>, listener: Listener, stop: Receiver<bool>) {
-    let connections_max = node.config.limits.max_etcd_clients;
-    let port = Arc::new(Port::new(node));
-    port.node.etcd_metrics.get_or_init(|| Arc::<Port>::downgrade(&port));
-    connections::serve(listener, service(&port), connections_max, stop).await;
+/// The etcd API of a node, which all its ports with that protocol share.
+#[derive(Clone)]
+pub struct Etcd {
+    service: Service,
+    connections_max: usize,
+}
+
+impl Etcd {
+    /// Builds the API.
+    pub fn new(node: Arc<Node>) -> Etcd {
+        let connections_max = node.config.limits.max_etcd_clients;
+        let port = Arc::new(Port::new(node));
+        port.node.etcd_metrics.get_or_init(|| Arc::<Port>::downgrade(&port));
+        Etcd { service: service(&port), connections_max }
+    }
+
+    /// Serves a port until `stop` is set, and then what is under way. A namespace's own port serves only its `keyspace`.
+    pub async fn serve(self, listener: Listener, keyspace: Option<String>, stop: Receiver<bool>) {
+        connections::serve(listener, self.service, keyspace, self.connections_max, stop).await;
+    }
 }
 
 fn service(port: &Arc<Port>) -> Service {

@@ -5,6 +5,7 @@
 
 use super::auth::Hashing;
 use super::call::Api;
+use super::consistency::Client;
 use super::intake::Room;
 use super::meter::Meter;
 use super::snapshot;
@@ -43,14 +44,27 @@ pub struct Port {
 impl Port {
     pub fn new(node: Arc<Node>) -> Port {
         Port {
+            room: Arc::new(Room::new(node.memory.budget.clone())),
             node,
             meter: Meter::default(),
-            room: Arc::default(),
             snapshots: Arc::new(Semaphore::new(snapshot::AT_ONCE_MAX)),
             hash_turn: Arc::new(Semaphore::new(1)),
             hashing: Hashing::default(),
             keyspaces: RwLock::default(),
         }
+    }
+
+    /// The keyspace that a client names, or else that of its port.
+    ///
+    /// # Errors
+    /// When there is none, or the port is another namespace's own.
+    pub fn keyspace_for(self: &Arc<Port>, client: &Client, named: Option<&str>) -> Result<Arc<Api>, Status> {
+        let Some(own) = &client.keyspace else { return self.keyspace(named.unwrap_or(DEFAULT_KEYSPACE)) };
+        let api = self.keyspace(own)?;
+        if named.is_some_and(|named| self.keyspace(named).ok().is_none_or(|other| other.shard != api.shard)) {
+            return Err(Status::failed_precondition(format!("Polder: this port serves only keyspace {own:?}")));
+        }
+        Ok(api)
     }
 
     /// The keyspace of a name.
@@ -76,11 +90,11 @@ impl Port {
     }
 }
 
-/// The keyspace that a request is for, and the token that it shows there: in `token` over gRPC, in `authorization` over HTTP.
+/// The keyspace that a request names, if any, and the token that it shows there: in `token` over gRPC, in `authorization` over HTTP.
 ///
 /// # Errors
 /// When it names two.
-pub fn addressed(headers: &HeaderMap) -> Result<(&str, Option<&str>), Status> {
+pub fn addressed(headers: &HeaderMap) -> Result<(Option<&str>, Option<&str>), Status> {
     // What is no text is neither a token nor a name.
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     let shown = text("token").or_else(|| text("authorization")).map(|t| t.strip_prefix("Bearer ").unwrap_or(t));
@@ -89,8 +103,8 @@ pub fn addressed(headers: &HeaderMap) -> Result<(&str, Option<&str>), Status> {
         (Some(named), Some((of_token, _))) if named != of_token => Err(Status::invalid_argument(format!(
             "Polder: the request is for keyspace {named:?}, and its token for {of_token:?}"
         ))),
-        (_, Some((keyspace, token))) => Ok((keyspace, Some(token))),
-        (named, None) => Ok((named.unwrap_or(DEFAULT_KEYSPACE), shown)),
+        (_, Some((keyspace, token))) => Ok((Some(keyspace), Some(token))),
+        (named, None) => Ok((named, shown)),
     }
 }
 
@@ -105,15 +119,15 @@ mod tests {
 
     #[test]
     fn a_request_is_for_one_keyspace() {
-        let check = |pairs: &[(&'static str, &str)], expected: Option<(&str, Option<&str>)>| {
+        let check = |pairs: &[(&'static str, &str)], expected: Option<(Option<&str>, Option<&str>)>| {
             let headers: HeaderMap =
                 pairs.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
             assert_eq!(addressed(&headers).ok(), expected);
         };
-        check(&[], Some(("default", None)));
-        check(&[("token", "OfAnEtcd.7")], Some(("default", Some("OfAnEtcd.7"))));
-        check(&[(KEYSPACE_HEADER, "shop"), ("authorization", "Bearer t")], Some(("shop", Some("t"))));
-        check(&[("token", &qualified("shop", "t"))], Some(("shop", Some("t"))));
+        check(&[], Some((None, None)));
+        check(&[("token", "OfAnEtcd.7")], Some((None, Some("OfAnEtcd.7"))));
+        check(&[(KEYSPACE_HEADER, "shop"), ("authorization", "Bearer t")], Some((Some("shop"), Some("t"))));
+        check(&[("token", &qualified("shop", "t"))], Some((Some("shop"), Some("t"))));
         check(&[(KEYSPACE_HEADER, "mill"), ("token", &qualified("shop", "t"))], None);
     }
 }

@@ -8,6 +8,7 @@
 
 use super::call::{Api, Call};
 use super::codec::{Encode, Frugal};
+use super::consistency::Client;
 use super::header::Headed;
 use super::intake::Intake;
 use super::json;
@@ -126,7 +127,7 @@ where
 /// An answer that is being made.
 type Answering = Pin<Box<dyn Future<Output = Result<Response<Outgoing>, Infallible>> + Send>>;
 /// A unary method as it is called over gRPC.
-type Unary = Box<dyn Fn(Request<Incoming>) -> Answering + Send + Sync>;
+type Unary = Box<dyn Fn(Request<Incoming>, &Arc<Client>) -> Answering + Send + Sync>;
 
 /// The methods served so far.
 pub struct Methods {
@@ -169,22 +170,26 @@ impl Methods {
             }
         };
         let (of_grpc, port) = (run.clone(), self.port.clone());
-        let grpc = move |http: Request<Incoming>| -> Answering {
-            let (run, call, room) = (of_grpc.clone(), Call::new(&port, http.headers()), port.room.clone());
-            Box::pin(async move { Ok(unary::serve(http, room, move |request| run(call, request)).await) })
+        let grpc = move |http: Request<Incoming>, client: &Arc<Client>| -> Answering {
+            let (run, call, room) = (of_grpc.clone(), Call::new(&port, client, http.headers()), port.room.clone());
+            let reporter = call.as_ref().ok().and_then(Call::reporter);
+            Box::pin(async move {
+                Ok(reported(unary::serve(http, room, move |request| run(call, request)).await, reporter))
+            })
         };
         self.unary.insert(name, Box::new(grpc));
         let port = self.port.clone();
         let json = move |http: Request| {
-            let (run, call) = (run.clone(), Call::new(&port, http.headers()));
+            let (run, call) = (run.clone(), Call::new(&port, &Client::of(http.extensions()), http.headers()));
             let intake = Intake::new(http.into_body(), port.room.clone());
             async move {
+                let reporter = call.as_ref().ok().and_then(Call::reporter);
                 let request = match intake.whole().await.and_then(|body| json::request::<Q>(&body)) {
                     Ok(request) => request,
                     Err(status) => return json::refusal(&status),
                 };
                 match run(call, request).await {
-                    Ok(answer) => json::answer(&answer),
+                    Ok(answer) => reported(json::answer(&answer), reporter),
                     Err(status) => json::refusal(&status),
                 }
             }
@@ -220,7 +225,8 @@ impl Methods {
         };
         let (of_grpc, port) = (run.clone(), self.port.clone());
         let grpc = move |http: Request| {
-            let (run, call, broken) = (of_grpc.clone(), Call::new(&port, http.headers()), Broken::default());
+            let (run, call, broken) =
+                (of_grpc.clone(), Call::new(&port, &Client::of(http.extensions()), http.headers()), Broken::default());
             let (head, body) = http.into_parts();
             let requests = requests(Intake::new(body, port.room.clone()), broken.clone());
             let mut begin = Some(move || run(call, requests, broken));
@@ -234,7 +240,7 @@ impl Methods {
         self.router = self.router.route(&format!("/{name}"), post(grpc));
         let port = self.port.clone();
         let json = move |http: Request| {
-            let (run, call) = (run.clone(), Call::new(&port, http.headers()));
+            let (run, call) = (run.clone(), Call::new(&port, &Client::of(http.extensions()), http.headers()));
             let intake = Intake::new(http.into_body(), port.room.clone());
             async move {
                 let requests: Requests<Q> = match intake.whole().await.and_then(|body| json::requests::<Q>(&body)) {
@@ -261,16 +267,35 @@ impl Methods {
     pub fn into_service(self, plain: Router) -> Service {
         let router = self.router.fallback(unknown);
         let guard = Guard::new(&self.port.node.config);
-        Service { guard, unary: Arc::new(self.unary), others: TowerToHyperService::new(router.merge(plain)) }
+        Service {
+            client: Arc::default(),
+            guard,
+            unary: Arc::new(self.unary),
+            others: TowerToHyperService::new(router.merge(plain)),
+        }
     }
 }
 
 /// Takes the requests of connections.
 #[derive(Clone)]
 pub struct Service {
+    client: Arc<Client>,
     guard: Guard,
     unary: Arc<HashMap<&'static str, Unary>>,
     others: TowerToHyperService<Router>,
+}
+
+impl Service {
+    /// The service of a new connection. On a namespace's own port it serves only that keyspace.
+    pub fn connect(&self, keyspace: Option<String>) -> Service {
+        Service { client: Arc::new(Client { keyspace, ..Client::default() }), ..self.clone() }
+    }
+}
+
+/// Says in a response what served the call, if the client has asked.
+fn reported<B>(mut response: Response<B>, reporter: Option<Call>) -> Response<B> {
+    reporter.iter().for_each(|call| call.report(response.headers_mut()));
+    response
 }
 
 impl hyper::service::Service<Request<Incoming>> for Service {
@@ -278,15 +303,16 @@ impl hyper::service::Service<Request<Incoming>> for Service {
     type Error = Infallible;
     type Future = Answering;
 
-    fn call(&self, http: Request<Incoming>) -> Answering {
+    fn call(&self, mut http: Request<Incoming>) -> Answering {
         if let Err(refusal) = self.guard.check(&http) {
             let response = json::refusal(&Status::permission_denied(refusal.to_string()));
             return Box::pin(std::future::ready(Ok(response.map(Outgoing::Other))));
         }
         let method = http.uri().path().strip_prefix('/').and_then(|name| self.unary.get(name));
         match method {
-            Some(method) if http.method() == Method::POST => method(http),
+            Some(method) if http.method() == Method::POST => method(http, &self.client),
             _ => {
+                http.extensions_mut().insert(self.client.clone());
                 let answer = self.others.call(http);
                 Box::pin(async move { answer.await.map(|response| response.map(Outgoing::Other)) })
             }

@@ -16,6 +16,7 @@ use axum::http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use axum::http::{Request, Response};
 use bytes::{BufMut as _, Bytes};
 use hyper::body::{Body, Frame, SizeHint};
+use node::{LARGE_BYTES, Reservation};
 use prost::Message;
 use std::future::Future;
 use std::mem::take;
@@ -86,9 +87,9 @@ where
 {
     let answer: Result<Bytes, Status> = async {
         refuse_compressed(http.headers())?;
-        let message = Intake::new(http.into_body(), room).only_message().await?;
+        let message = Intake::new(http.into_body(), room.clone()).only_message().await?;
         let request = Q::decode(message).map_err(|e| internal(&e))?;
-        encode(&run(request).await?)
+        encode(&run(request).await?, &room)
     }
     .await;
     match answer {
@@ -113,13 +114,28 @@ fn refuse_compressed(headers: &HeaderMap) -> Result<(), Status> {
 }
 
 /// A message with its head.
-fn encode(answer: &impl Message) -> Result<Bytes, Status> {
+fn encode(answer: &impl Message, room: &Room) -> Result<Bytes, Status> {
     let length = answer.encoded_len();
     let mut message = Vec::with_capacity(HEAD_BYTES + length);
     message.put_u8(0);
     message.put_u32(u32::try_from(length).map_err(|e| internal(&e))?);
     answer.encode(&mut message).map_err(|e| internal(&e))?;
-    Ok(message.into())
+    if length < LARGE_BYTES {
+        return Ok(message.into());
+    }
+    Ok(Bytes::from_owner(Counted { _memory: room.memory.reserve(length), message }))
+}
+
+/// A large message, which counts against the memory budget until the client has read it.
+struct Counted {
+    message: Vec<u8>,
+    _memory: Reservation,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.message
+    }
 }
 
 #[cfg(test)]
@@ -179,7 +195,11 @@ mod tests {
     }
 
     fn put(lease: i64) -> Bytes {
-        encode(&PutRequest { key: "key".into(), value: "value".into(), lease, ..Default::default() }).unwrap()
+        encode(
+            &PutRequest { key: "key".into(), value: "value".into(), lease, ..Default::default() },
+            &Room::new(Arc::default()),
+        )
+        .unwrap()
     }
 
     #[test]
@@ -204,7 +224,7 @@ mod tests {
         ];
         let manners = [(1, "identity"), (7, "identity"), (99, "identity"), (99, "gzip")];
         for (body, (piece_bytes, encoding)) in bodies.iter().flat_map(|body| manners.map(|manner| (*body, manner))) {
-            let ours = now(serve(call(encoding, body, piece_bytes), Arc::default(), echo));
+            let ours = now(serve(call(encoding, body, piece_bytes), Arc::new(Room::new(Arc::default())), echo));
             let codec = ProstCodec::<PutRequest, PutRequest>::default();
             let mut tonic = Grpc::new(codec);
             let theirs = now(tonic.unary(Echo, call(encoding, body, piece_bytes)));
@@ -216,7 +236,8 @@ mod tests {
     fn what_follows_a_message_is_not_looked_at() {
         let body = [&put(0)[..], b"nonsense"].concat();
         for piece_bytes in [1, 7, 99] {
-            let intake = Intake::new(call("identity", &body, piece_bytes).into_body(), Arc::default());
+            let intake =
+                Intake::new(call("identity", &body, piece_bytes).into_body(), Arc::new(Room::new(Arc::default())));
             let message = now(intake.only_message()).unwrap();
             assert_eq!(message, put(0)[HEAD_BYTES..]);
         }

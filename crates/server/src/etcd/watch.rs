@@ -1,12 +1,13 @@
 //! Watching: one tail of the keyspace's events for the whole node, which wakes the streams of clients.
 
-use super::call::{Api, By, Call};
+use super::call::{Api, Call};
 use super::codec::Encode;
 use super::header::Headed;
 use super::rpc::{Answers, Requests};
 use super::status::{is_refusal, no_keyspace, of, of_reason, reason};
 use crate::clock;
 use bytes::Bytes;
+use cluster::Consistency;
 use command::{Coordinate, Right};
 use etcd::Error;
 use etcd::etcdserverpb::watch_create_request::FilterType;
@@ -67,7 +68,7 @@ impl Watching {
 
 /// The revision that the local replica has reached.
 async fn present(api: &Api) -> Result<i64, Status> {
-    let status: StatusResponse = api.ask(Coordinate::Status, By::Here).await?;
+    let status: StatusResponse = api.ask(Coordinate::Status, Consistency::Eventual).await?;
     Ok(status.header.map_or(0, |h| h.revision))
 }
 
@@ -103,7 +104,7 @@ async fn follow(api: &Api) -> Result<(), Status> {
     }
     let after = hub.lock().revision();
     let news = Coordinate::Events { after, max_bytes: READ_BYTES, wait_ms: TAIL_WAIT_MS };
-    let news: WatchResponse = api.ask(news, By::Here).await?;
+    let news: WatchResponse = api.ask(news, Consistency::Eventual).await?;
     let mut woken = Vec::new();
     hub.lock().advance(&news, &mut woken);
     wake(&woken);
@@ -263,7 +264,7 @@ impl Session {
     async fn read(&self, after: i64) {
         let api = self.call.api.clone();
         let history = Coordinate::Events { after, max_bytes: READ_BYTES, wait_ms: 0 };
-        let news = tokio::spawn(async move { api.ask::<WatchResponse>(history, By::Here).await }).await;
+        let news = tokio::spawn(async move { api.ask::<WatchResponse>(history, Consistency::Eventual).await }).await;
         let news = news.ok().and_then(Result::ok);
         if let Some(news) = &news {
             self.hub.lock().caught_up(self.id, after, news);

@@ -17,8 +17,9 @@
 use super::health::{LinkHealth, PeerEvent};
 use super::wire::Wire;
 use cluster::{Changes, ForwardedReply, PeerMessage};
-use command::{Fault, Work};
+use command::Fault;
 use consensus::MessageKind;
+use node::{MemoryBudget, Reservation};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -105,6 +106,8 @@ struct Queue {
     wire: Option<Wire>,
     /// How often a link began or ended: the connection of an earlier one is not taken back.
     changes: u64,
+    /// What the lane of requests and replies holds.
+    memory: Option<Reservation>,
     waker: Option<Waker>,
     up: bool,
     closed: bool,
@@ -126,6 +129,14 @@ impl Queue {
         for (lane, share) in LANES {
             self.lanes[lane as usize].take(share, out);
         }
+        self.account();
+    }
+
+    /// Queued replies are not encoded yet, which takes about twice their size. Entries share their bytes with the log.
+    fn account(&mut self) {
+        if let Some(memory) = &mut self.memory {
+            memory.resize(2 * self.lanes[Lane::Requests as usize].bytes);
+        }
     }
 
     /// Whether the link's task has something to do: to write, or to end.
@@ -144,8 +155,9 @@ fn release(mut queue: MutexGuard<'_, Queue>) {
 }
 
 impl Outbox {
-    fn new(limit: usize) -> Outbox {
-        Outbox { queue: Mutex::default(), limit, dropped: AtomicU64::new(0), health: LinkHealth::default() }
+    fn new(limit: usize, memory: &Arc<MemoryBudget>) -> Outbox {
+        let queue = Mutex::new(Queue { memory: Some(memory.reserve(0)), ..Queue::default() });
+        Outbox { queue, limit, dropped: AtomicU64::new(0), health: LinkHealth::default() }
     }
 
     /// Queues messages, in order within each lane. Returns the numbers of forwarded requests for which there was no room.
@@ -169,6 +181,7 @@ impl Outbox {
                 self.dropped.fetch_add(messages.shed(self.limit), Relaxed);
             }
         }
+        queue.account();
         release(queue);
         refused
     }
@@ -215,6 +228,7 @@ impl Outbox {
         queue.up = up && !queue.closed;
         (queue.lanes, queue.wire) = Default::default();
         queue.changes += 1;
+        queue.account();
     }
 
     /// The peer is none any more: its link ends when it has what was sent before.
@@ -312,17 +326,8 @@ fn size(message: &PeerMessage) -> usize {
         PeerMessage::Raft { message, .. } | PeerMessage::SnapshotOffer { message, .. } => {
             message.entries.iter().map(|e| e.data.len() + MESSAGE_OVERHEAD).sum()
         }
-        PeerMessage::Forward { request, .. } => match &request.work {
-            Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
-                command.size_bytes()
-            }
-            Work::Transaction { commands, .. } => commands.iter().map(command::Command::size_bytes).sum(),
-            Work::Watch { keys, .. } => keys.iter().map(bytes::Bytes::len).sum(),
-            Work::Order(json) => json.len(),
-            Work::Unwatch => 0,
-            Work::Coordinate(request) => request.size_bytes(),
-        },
-        PeerMessage::ForwardReply { outcome: ForwardedReply::Done(reply), .. } => reply.size_bytes(),
+        PeerMessage::Forward { request, .. } => request.work.size_bytes(),
+        PeerMessage::ForwardReply { outcome: ForwardedReply::Done(reply, _), .. } => reply.size_bytes(),
         PeerMessage::SnapshotData { chunk, .. } => chunk.pairs.iter().map(|(k, v)| k.len() + v.len()).sum(),
         PeerMessage::Map { json: bytes } | PeerMessage::Users { encoded: bytes } => bytes.len(),
         PeerMessage::Publish(publication) => publication.channel.len() + publication.payload.len(),
@@ -337,14 +342,15 @@ fn size(message: &PeerMessage) -> usize {
 pub struct Peers {
     outboxes: RwLock<BTreeMap<NodeId, Arc<Outbox>>>,
     limit: usize,
+    memory: Arc<MemoryBudget>,
     changed: Notify,
 }
 
 impl Peers {
     /// Queues of which each lane holds at most `limit` bytes. There are no peers yet.
     #[must_use]
-    pub fn new(limit: usize) -> Peers {
-        Peers { limit, ..Peers::default() }
+    pub fn new(limit: usize, memory: Arc<MemoryBudget>) -> Peers {
+        Peers { limit, memory, ..Peers::default() }
     }
 
     /// From here on these are the peers.
@@ -358,7 +364,7 @@ impl Peers {
             stays
         });
         for id in ids {
-            outboxes.entry(*id).or_insert_with(|| Arc::new(Outbox::new(self.limit)));
+            outboxes.entry(*id).or_insert_with(|| Arc::new(Outbox::new(self.limit, &self.memory)));
         }
         drop(outboxes);
         self.changed.notify_one();

@@ -3,25 +3,18 @@
 use crate::clock;
 use crate::datadir::FIRST_MAP;
 use crate::inbox::Hurry;
-use crate::mailbox::{Answer, Mailbox, Waiter, Wakes};
+use crate::mailbox::{Answer, Waiter, Wakes};
 use crate::node::{End, Node};
-use bytes::Bytes;
-use cluster::{ClusterMap, Doubt, Order, PeerMessage, Refused, Request};
-use command::{Fault, Reply, SessionId, Work};
+use gateway::Way;
+
+use cluster::{ClusterMap, Control, Doubt, Order, PeerMessage, Refused};
+use command::{Fault, Reply};
 use node::hosting::{Adoption, Host, adopt, without};
 use node::{ConsensusInput, StateInput, Task, worker_of};
-use std::future::poll_fn;
+
 use std::sync::Arc;
-use std::time::Duration;
+
 use stdx::ShardId;
-
-/// The shard that holds the cluster map.
-const SYSTEM: ShardId = ShardId(0);
-
-/// How the leader of any release refuses an admin command before it has stored that map.
-const NO_MAP_YET: &str = "the cluster has no map yet";
-/// How often such a command is sent again.
-const FIRST_MAP_POLL: Duration = Duration::from_millis(20);
 
 /// What became of an order: carried out, or refused; a fault where nobody knows.
 pub type Ordered = Result<Result<(), Refused>, Fault>;
@@ -136,6 +129,8 @@ impl Node {
         }
         tracing::info!(version, "cluster map adopted");
         self.shared.replace(table);
+        self.gateway.adopt_map(&self.shared.table().map);
+        self.map_version.send_replace(version);
         // Slots may have gone to a shard that is led elsewhere.
         self.gateway.shed_channels(&self.shared.table(), clock::now());
         if level != before.map.level {
@@ -163,70 +158,34 @@ impl Node {
         }
     }
 
-    /// An order as a request to the leader of a shard.
-    #[must_use]
-    pub fn order_for(&self, shard: ShardId, order: Bytes) -> Request {
-        Request {
-            shard,
-            session: SessionId { node: self.id, client: 0 },
-            db: 0,
-            resp: 3,
-            timeout_ms: u32::try_from(self.config.timeouts.request.as_millis()).unwrap_or(u32::MAX),
-            stale_ok: false,
-            user: None,
-            work: Work::Order(order),
-        }
-    }
-
-    /// Brings an order to the leader of a shard. The answer goes to `mailbox`.
-    fn submit_order(&self, shard: ShardId, order: Bytes, mailbox: Arc<Mailbox>, wakes: &mut Wakes) {
-        let request = self.order_for(shard, order);
-        self.submit_elsewhere([Task::new(request, clock::now(), Waiter::Client { mailbox, slot: 0, part: 0 })], wakes);
-    }
-
-    /// Asks for a change of which nobody needs the outcome: it is asked for again if need be.
+    /// Sends an admin command without waiting for its outcome. The caller repeats it until the map shows it.
     pub fn suggest(&self, order: &Order, wakes: &mut Wakes) {
-        self.tell_leader(SYSTEM, order.to_json(), wakes);
+        self.tell_leader(ShardId::SYSTEM, order.clone().into(), wakes);
     }
 
-    /// Tells the leader of a shard something; nobody needs the answer.
-    pub fn tell_leader(&self, shard: ShardId, order: Bytes, wakes: &mut Wakes) {
-        self.submit_order(shard, order, Arc::default(), wakes);
+    /// Sends a control message to the leader of a shard, and drops the answer.
+    pub fn tell_leader(&self, shard: ShardId, control: Control, wakes: &mut Wakes) {
+        let task = Task::new(self.gateway.control(shard, control), clock::now(), Waiter::only(Arc::default(), shard));
+        self.submit_elsewhere([task], wakes);
     }
 
-    /// Asks for a change and waits for what becomes of it.
+    /// Sends an admin command and waits for its outcome.
     ///
     /// # Errors
     /// As for any write.
     pub async fn order(&self, order: &Order) -> Ordered {
-        // A leader of an earlier version could not say why it refuses this.
+        // A leader of an earlier release could not say why it refuses this.
         if let Err(refusal) = self.shared.table().map.permits(order) {
             return Ok(Err(refusal.into()));
         }
-        let began = clock::now();
-        loop {
-            let outcome = ordered(self.ask_leader(SYSTEM, order.to_json()).await);
-            // A new cluster is ready a moment before its leader has stored the first map. Nothing was done, so ask again.
-            let is_early = matches!(&outcome, Ok(Err(refused)) if refused.why.starts_with(NO_MAP_YET));
-            if !is_early || clock::now().since(began) >= self.config.timeouts.request {
-                return outcome;
-            }
-            tokio::time::sleep(FIRST_MAP_POLL).await;
-        }
+        ordered(self.ask_leader(ShardId::SYSTEM, order.clone().into()).await)
     }
 
-    /// Tells the leader of a shard something and waits for the answer.
+    /// Sends a control message to the leader of a shard and waits for the answer.
     ///
     /// # Errors
     /// As for any write.
-    pub async fn ask_leader(&self, shard: ShardId, order: Bytes) -> Answer {
-        let mailbox = Arc::new(Mailbox::default());
-        let mut wakes = Wakes::default();
-        self.submit_order(shard, order, mailbox.clone(), &mut wakes);
-        wakes.finish(&self.peers);
-        let mut deliveries = Vec::with_capacity(1);
-        // Nothing but the answer is put into this mailbox, and it comes by the deadline.
-        poll_fn(|cx| mailbox.poll(cx, &mut deliveries)).await;
-        deliveries.pop().map_or(Err(Fault::Deadline), |delivery| delivery.answer)
+    pub async fn ask_leader(&self, shard: ShardId, control: Control) -> Answer {
+        self.call(self.gateway.control(shard, control), Way::Dispatched).await.answer
     }
 }

@@ -4,25 +4,30 @@ mod damage;
 mod health;
 mod hosting;
 mod inbox;
-pub mod ranges;
+mod memory;
+mod reads;
+mod requests;
 mod users;
 mod version;
 
 pub use health::{Evidence, LogWatch, NodeState};
 pub use hosting::{Ordered, ordered};
 pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
+pub use memory::{Memory, cache_bytes, manage_memory};
+pub use reads::serve_long_reads;
 pub use users::learn_users;
 pub use version::keep_promises;
 
 use crate::clock;
 use crate::config::Config;
 use crate::link::Peers;
-use crate::mailbox::{Answer, Waiter, Wakes};
-use crate::node::ranges::LongRanges;
-use cluster::{Changes, Fitness, ForwardedReply, Order, Pause, PeerMessage, Publication, Request, Unblock};
-use command::{Command, Fault};
-use gateway::{Blocked, Gateway};
-use node::{ConsensusInput, DispatchOutput, Dispatcher, Liveness, LivenessOutput, Shared, StateInput, Task, worker_of};
+use crate::mailbox::{Waiter, Wakes};
+use cluster::{Changes, Fitness, Order, Pause, PeerMessage, Publication};
+use reads::LongReads;
+use requests::Forwards;
+
+use gateway::Gateway;
+use node::{ConsensusInput, Dispatcher, Liveness, LivenessOutput, Shared, StateInput, worker_of};
 use parking_lot::Mutex;
 use protocol::peer::Standing;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,12 +61,18 @@ pub struct Node {
     pub(crate) flush_times: Histogram,
     /// The etcd port's metrics, for the admin port's page.
     pub(crate) etcd_metrics: std::sync::OnceLock<std::sync::Weak<dyn telemetry::Collector>>,
-    /// Ranges of coordination keyspaces that are read beside the workers.
-    pub(crate) long_ranges: LongRanges,
+    /// The memory budget.
+    pub memory: Memory,
+    /// Reads that run from snapshots.
+    pub long_reads: LongReads,
+    /// The version of the cluster map in force, for tasks that follow it.
+    pub map_version: watch::Sender<u64>,
+    /// The namespaces whose own port cannot be listened on here, with the reason.
+    pub port_errors: Mutex<Vec<String>>,
     dispatcher: Mutex<Dispatcher<Waiter>>,
     liveness: Mutex<Liveness>,
     /// Requests of peers under way here, by node and connection there.
-    forwarded: Mutex<BTreeMap<(NodeId, u64), u32>>,
+    forwarded: Mutex<BTreeMap<(NodeId, u64), Forwards>>,
     /// Nodes whose clients keep copies of keys.
     listeners: Mutex<BTreeSet<NodeId>>,
     pub(crate) fenced: Mutex<BTreeMap<ShardId, String>>,
@@ -112,13 +123,16 @@ impl Node {
         peers: Peers,
         store: Store,
         standing: Standing,
-        first_request: u64,
+        memory: Memory,
     ) -> Node {
         // A node that was not heard for as long as an election takes is not waited for.
         let liveness = Liveness::new(shared.clone(), gateway.users.clone(), [], config.raft.election_timeout);
         let node = Node {
             id: config.node,
-            dispatcher: Mutex::new(Dispatcher::new(shared.clone(), config.timeouts.leader_wait, first_request)),
+            memory,
+            long_reads: LongReads::new(config.limits.memory.total_bytes),
+            map_version: watch::Sender::new(shared.table().map.version),
+            dispatcher: Mutex::new(Dispatcher::new(shared.clone(), config.timeouts.leader_wait, first_request())),
             liveness: Mutex::new(liveness),
             config,
             shared,
@@ -128,7 +142,7 @@ impl Node {
             sync_times: Histogram::default(),
             flush_times: Histogram::default(),
             etcd_metrics: Default::default(),
-            long_ranges: LongRanges::default(),
+            port_errors: Mutex::default(),
             forwarded: Mutex::default(),
             listeners: Mutex::default(),
             fenced: Mutex::default(),
@@ -178,7 +192,7 @@ impl Node {
         if known.peer != record.peer {
             for peer in self.others() {
                 let (id, request) =
-                    (self.dispatcher.lock().draw_id(), self.order_for(ShardId::SYSTEM, admit.to_json()));
+                    (self.dispatcher.lock().draw_id(), self.gateway.control(ShardId::SYSTEM, admit.clone().into()));
                 wakes.send(peer, PeerMessage::Forward { id, request });
             }
         }
@@ -204,46 +218,6 @@ impl Node {
         }
     }
 
-    /// Hands tasks to a worker, all with one send. Without room, all are refused.
-    pub fn submit_local(&self, worker: usize, tasks: Vec<Task<Waiter>>, wakes: &mut Wakes) {
-        let inbox = &self.workers[worker];
-        if inbox.tasks.admit(tasks.len()) {
-            inbox.state.send(StateInput::Tasks(tasks));
-        } else {
-            for task in tasks {
-                self.answer(task.to, Err(Fault::Overloaded), wakes);
-            }
-        }
-    }
-
-    /// Hands tasks for shards that are led elsewhere, or by nobody, to the dispatcher.
-    pub fn submit_elsewhere(&self, tasks: impl IntoIterator<Item = Task<Waiter>>, wakes: &mut Wakes) {
-        self.dispatch(wakes, |dispatcher, out| {
-            let now = clock::now();
-            for task in tasks {
-                dispatcher.submit(task, now, out);
-            }
-        });
-    }
-
-    /// A worker gave tasks back because it does not lead their shard. Those of peers go back to them.
-    pub fn bounced(&self, tasks: Vec<(Task<Waiter>, Option<NodeId>)>, wakes: &mut Wakes) {
-        let mut own = Vec::new();
-        for (task, leader) in tasks {
-            if matches!(task.to, Waiter::Peer { .. }) {
-                self.answer(task.to, Err(Fault::NotLeader { leader }), wakes);
-            } else {
-                own.push(task);
-            }
-        }
-        self.dispatch(wakes, |dispatcher, out| {
-            let now = clock::now();
-            for task in own {
-                dispatcher.bounced(task, now, out);
-            }
-        });
-    }
-
     /// Tells the subscribers on all other nodes.
     pub fn tell_peers(&self, publications: Vec<Publication>) {
         for publication in publications {
@@ -251,17 +225,15 @@ impl Node {
         }
     }
 
-    /// Clients of this node were told to wait, or to go on: so are those of all others.
-    pub fn tell_pause(&self) {
-        if let Some(pause) = self.gateway.pauses.latest(clock::now()) {
-            tracing::info!(?pause, "clients of all nodes are paused, or not any more");
-            self.peers.send_to_all(&PeerMessage::Pause(pause));
-        }
+    /// Tells all other nodes of a `CLIENT PAUSE` or `UNPAUSE` here.
+    pub fn tell_pause(&self, pause: Pause) {
+        tracing::info!(?pause, "clients of all nodes are paused or resumed");
+        self.peers.send_to_all(&PeerMessage::Pause(pause));
     }
 
     /// Another node says which clients wait.
     pub fn adopt_pause(&self, pause: Pause) {
-        if self.gateway.adopt_pause(pause, clock::now()) {
+        if self.gateway.adopt_pause(pause, &self.shared.table().map, clock::now()) {
             tracing::info!(?pause, "another node paused clients, or let them go on");
         }
     }
@@ -312,118 +284,14 @@ impl Node {
         self.dispatch(wakes, |dispatcher, out| dispatcher.leaders_changed(clock::now(), out));
     }
 
-    /// Time has passed, for requests that wait.
-    pub fn tick_dispatcher(&self, wakes: &mut Wakes) {
-        self.dispatch(wakes, |dispatcher, out| dispatcher.tick(clock::now(), out));
-    }
-
-    /// Peers answered.
-    pub fn replied(&self, replies: &mut Vec<(u64, ForwardedReply)>, wakes: &mut Wakes) {
-        if replies.is_empty() {
-            return;
-        }
-        self.dispatch(wakes, |dispatcher, out| {
-            let now = clock::now();
-            for (id, outcome) in replies.drain(..) {
-                dispatcher.replied(id, outcome, now, out);
-            }
-        });
-    }
-
-    /// Runs the dispatcher and carries out what it wants.
-    fn dispatch(&self, wakes: &mut Wakes, f: impl FnOnce(&mut Dispatcher<Waiter>, &mut Vec<DispatchOutput<Waiter>>)) {
-        let mut out = Vec::new();
-        let mut dispatcher = self.dispatcher.lock();
-        f(&mut dispatcher, &mut out);
-        let mut local: BTreeMap<usize, Vec<Task<Waiter>>> = BTreeMap::new();
-        let mut forwards: BTreeMap<NodeId, Vec<PeerMessage>> = BTreeMap::new();
-        for output in out {
-            match output {
-                DispatchOutput::Local { worker, task } => local.entry(worker).or_default().push(task),
-                DispatchOutput::Send(to, message) => forwards.entry(to).or_default().push(message),
-                DispatchOutput::Reply(to, answer) => self.answer(to, answer, wakes),
-            }
-        }
-        for (worker, tasks) in local {
-            self.submit_local(worker, tasks, wakes);
-        }
-        let mut refused = Vec::new();
-        for (to, mut messages) in forwards {
-            for id in self.peers.send_all(to, &mut messages) {
-                dispatcher.replied(id, ForwardedReply::Failed(Fault::Overloaded), clock::now(), &mut refused);
-            }
-        }
-        for output in refused {
-            if let DispatchOutput::Reply(to, answer) = output {
-                self.answer(to, answer, wakes);
-            }
-        }
-        // Held until here, so that no later request of a connection overtakes what another thread dispatched.
-        drop(dispatcher);
-    }
-
-    /// Gives an answer to whoever waits for it.
-    pub fn answer(&self, to: Waiter, answer: Answer, wakes: &mut Wakes) {
-        match to {
-            Waiter::Client { mailbox, slot, part } => wakes.deliver(mailbox, slot, part, answer),
-            Waiter::Peer { node, id, client } => {
-                self.forward_ended(node, client);
-                let outcome = match answer {
-                    Ok(reply) => ForwardedReply::Done(reply),
-                    Err(fault) => ForwardedReply::Failed(fault),
-                };
-                wakes.send(node, PeerMessage::ForwardReply { id, outcome });
-            }
-        }
-    }
-
-    /// A task for a peer's request. Reads behind it from the same connection must not overtake it.
-    pub fn forward_began(&self, from: NodeId, id: u64, request: Request) -> Task<Waiter> {
-        let client = request.session.client;
-        *self.forwarded.lock().entry((from, client)).or_default() += 1;
-        Task::new(request, clock::now(), Waiter::Peer { node: from, id, client })
-    }
-
-    /// A request waits here: a peer is told, so that it does not give up on it.
-    pub fn waits(&self, to: Waiter, again: Option<Command>, wakes: &mut Wakes) {
-        if let Waiter::Peer { node, id, .. } = to {
-            wakes.send(node, PeerMessage::ForwardReply { id, outcome: ForwardedReply::Waits(again) });
-        }
-    }
-
-    /// Ends the wait of a connection, wherever its request is.
-    pub fn unblock(&self, blocked: &Blocked, how: Unblock, wakes: &mut Wakes) {
-        let Blocked { session, number, .. } = *blocked;
-        blocked.end(how);
-        for shard in blocked.places(&self.shared.table()) {
-            self.tell_state(shard, StateInput::Unblock { shard, session, number, how });
-            self.dispatch(wakes, |dispatcher, out| dispatcher.unblock(shard, session, number, how, out));
-        }
-    }
-
     /// Nothing is to be taken for clients of a node that cannot be told.
     fn peer_lost(&self, id: NodeId) {
+        self.forwards_abandoned(id, 0..=u64::MAX);
         self.workers.iter().for_each(|w| w.state.send(StateInput::PeerLost(id)));
     }
 
     fn peer_found(&self, id: NodeId) {
         self.workers.iter().for_each(|w| w.state.send(StateInput::PeerFound(id)));
-    }
-
-    /// Whether a connection of a peer has requests under way here.
-    #[must_use]
-    pub fn forwards_under_way(&self, from: NodeId, client: u64) -> bool {
-        self.forwarded.lock().contains_key(&(from, client))
-    }
-
-    fn forward_ended(&self, from: NodeId, client: u64) {
-        let mut forwarded = self.forwarded.lock();
-        if let Some(count) = forwarded.get_mut(&(from, client)) {
-            *count -= 1;
-            if *count == 0 {
-                forwarded.remove(&(from, client));
-            }
-        }
     }
 
     /// Runs liveness and carries out what it found.
@@ -508,7 +376,7 @@ impl Node {
     pub fn link_up(&self, id: NodeId) {
         let mut wakes = Wakes::default();
         self.peer_found(id);
-        if let Some(pause) = self.gateway.pauses.latest(clock::now()) {
+        for pause in self.gateway.pauses(clock::now()) {
             self.peers.send(id, PeerMessage::Pause(pause));
         }
         // Before any request of a client that keeps copies.
@@ -624,4 +492,10 @@ impl Node {
             self.stop.notified().await;
         }
     }
+}
+
+/// The number of the first forwarded request. It differs between processes, so that a late reply to one is no reply to the next.
+fn first_request() -> u64 {
+    use std::hash::{BuildHasher, RandomState};
+    RandomState::new().hash_one(()) >> 1
 }

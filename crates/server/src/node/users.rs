@@ -6,13 +6,13 @@
 
 use super::Node;
 use crate::clock;
-use crate::mailbox::{Mailbox, Waiter, Wakes};
+
 use access::Users;
 use bytes::Bytes;
-use cluster::{Layout, Request};
-use command::{Command, Reply, SessionId, Work};
-use node::Task;
-use std::future::poll_fn;
+use cluster::Layout;
+use cluster::Work;
+use command::{Command, Reply};
+use gateway::Way;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,25 +74,8 @@ pub async fn learn_users(node: Arc<Node>) {
 async fn ask(node: &Node) -> Option<Users> {
     let system = node.shared.table().shards.values().find(|shard| shard.layout == Layout::System)?.id;
     let words = ["acl", "deluser", NOBODY].map(|word| Bytes::from_static(word.as_bytes()));
-    let request = Request {
-        shard: system,
-        session: SessionId { node: node.id, client: 0 },
-        db: 0,
-        resp: 3,
-        timeout_ms: node.gateway.request_timeout_ms,
-        stale_ok: false,
-        user: None,
-        work: Work::Single(Command::parse(words.into_iter().collect()).ok()?),
-    };
-    let mailbox = Arc::new(Mailbox::default());
-    let mut wakes = Wakes::default();
-    let to = Waiter::Client { mailbox: mailbox.clone(), slot: 0, part: 0 };
-    node.submit_elsewhere([Task::new(request, clock::now(), to)], &mut wakes);
-    wakes.finish(&node.peers);
-    let mut deliveries = Vec::with_capacity(1);
-    // Nothing but the answer is put into this mailbox, and it comes by the deadline.
-    poll_fn(|cx| mailbox.poll(cx, &mut deliveries)).await;
-    match deliveries.pop()?.answer.ok()? {
+    let request = node.gateway.own_request(system, Work::Single(Command::parse(words.into_iter().collect()).ok()?));
+    match node.call(request, Way::Dispatched).await.answer.ok()? {
         Reply::Array(parts) => match &parts[..] {
             [_, Reply::Bulk(encoded)] => Users::decode(encoded).ok(),
             _ => None,

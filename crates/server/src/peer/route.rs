@@ -4,10 +4,11 @@ use crate::clock;
 use crate::inbox::Hurry;
 use crate::mailbox::{Waiter, Wakes};
 use crate::node::Node;
-use crate::node::ranges;
+
+use cluster::Work;
 use cluster::{ForwardedReply, PeerMessage, Request};
-use command::{Fault, Reply, Work};
-use node::{ConsensusInput, RouteTable, StateInput, Task, worker_of};
+use command::{Fault, Reply};
+use node::{ConsensusInput, LARGE_BYTES, Read, RouteTable, StateInput, Task, worker_of};
 use std::sync::Arc;
 use stdx::{NodeId, ShardId};
 
@@ -62,7 +63,7 @@ impl Router {
             PeerMessage::Hibernate { shards } => self.hibernate(shards),
             PeerMessage::Forward { id, request } => self.forward(id, request),
             PeerMessage::Strange { id } => {
-                let outcome = ForwardedReply::Done(Reply::error(STRANGE));
+                let outcome = ForwardedReply::Done(Reply::error(STRANGE), 0);
                 self.wakes.send(self.from, PeerMessage::ForwardReply { id, outcome });
             }
             PeerMessage::ForwardReply { id, outcome } => self.replies.push((id, outcome)),
@@ -70,6 +71,7 @@ impl Router {
                 self.batch(shard).unblocks.push(StateInput::Unblock { shard, session, number, how });
             }
             PeerMessage::SessionClosed { session } => {
+                self.node.forwards_abandoned(self.from, session.client..=session.client);
                 for worker in &self.node.workers {
                     worker.state.send(StateInput::SessionClosed(session));
                 }
@@ -112,36 +114,53 @@ impl Router {
         }
     }
 
-    /// A read under a valid lease is answered here, unless the same connection's earlier requests are under way.
+    /// Answers a read from the local replica where it qualifies, unless earlier requests of its connection are under way.
     fn forward(&mut self, id: u64, request: Request) {
         if self.node.is_refusing() {
-            let outcome = ForwardedReply::Failed(Fault::ShuttingDown);
-            self.wakes.send(self.from, PeerMessage::ForwardReply { id, outcome });
-            return;
+            return self.reply(id, ForwardedReply::Failed(Fault::ShuttingDown));
         }
-        if let Work::Single(command) = &request.work
-            && command.spec.is_readonly()
-            && !self.node.forwards_under_way(self.from, request.session.client)
+        // The sender's own budget made it wait. Several senders together may still be too much.
+        if !matches!(request.work, Work::Control(_))
+            && request.work.size_bytes() >= LARGE_BYTES
+            && self.node.memory.must_refuse(0)
         {
-            if self.table_version != self.node.shared.version() {
-                self.table_version = self.node.shared.version();
-                self.table = self.node.shared.table();
+            return self.reply(id, ForwardedReply::Failed(Fault::Overloaded));
+        }
+        let is_unordered = request.is_replica_read();
+        let is_first = || is_unordered || !self.node.forwards_under_way(self.from, request.session.client);
+        if self.table_version != self.node.shared.version() {
+            self.table_version = self.node.shared.version();
+            self.table = self.node.shared.table();
+        }
+        let handle = self.table.shards.get(&request.shard);
+        let leader = handle.and_then(|handle| handle.leader());
+        let readable = handle.filter(|_| request.work.is_read() && is_first());
+        match readable.map_or(Read::Pass, |handle| {
+            node::read(handle, &request, &self.node.memory.budget, clock::now(), clock::wall())
+        }) {
+            Read::Done(reply, index) => {
+                let is_large = reply.size_bytes() >= LARGE_BYTES;
+                self.reply(id, ForwardedReply::Done(reply, index));
+                if is_large {
+                    // It counts against the budget from when it is queued, which has to be before the next read.
+                    self.wakes.finish(&self.node.peers);
+                }
             }
-            let (now, wall) = (clock::now(), clock::wall());
-            let reply = self.table.shards.get(&request.shard).and_then(|handle| {
-                gateway::read(handle, command, request.db, request.resp, request.stale_ok, now, wall)
-            });
-            if let Some(reply) = reply {
-                let outcome = ForwardedReply::Done(reply);
-                self.wakes.send(self.from, PeerMessage::ForwardReply { id, outcome });
-                return;
+            Read::Long(read) => {
+                self.node.read_long(self.node.forward_began(self.from, id, &request), read, &mut self.wakes)
+            }
+            Read::Pass if is_unordered && leader != Some(self.node.id) => {
+                self.reply(id, ForwardedReply::Failed(Fault::NotLeader { leader }))
+            }
+            Read::Pass => {
+                let to = self.node.forward_began(self.from, id, &request);
+                self.batch(request.shard).tasks.push(Task::new(request, clock::now(), to));
             }
         }
-        let shard = request.shard;
-        let task = self.node.forward_began(self.from, id, request);
-        if let Some(task) = ranges::take(&self.node, task) {
-            self.batch(shard).tasks.push(task);
-        }
+    }
+
+    fn reply(&mut self, id: u64, outcome: ForwardedReply) {
+        self.wakes.send(self.from, PeerMessage::ForwardReply { id, outcome });
     }
 
     fn liveness(&mut self, message: &PeerMessage) {

@@ -9,18 +9,21 @@
 //! (`Sweeper`).
 
 mod held;
+mod memory;
 mod output;
+mod requests;
 
 use crate::clock;
-use crate::mailbox::{Delivery, Mail, Mailbox, Waiter, Wakes};
+use crate::mailbox::{Delivery, Mail, Mailbox, Waiter};
 use crate::net::Stream;
 use crate::node::Node;
 use bytes::BytesMut;
-use cluster::{PeerMessage, Request, Unblock};
+use cluster::Unblock;
 use command::{Args, Fault, SessionId};
-use gateway::{Action, Call, Client, Context, Finish, Outcome, Pipeline, Port, Session, Way};
+use gateway::{Action, Call, Client, Context, Outcome, Pipeline, Port, Session};
 use held::Waiting;
-use node::{RouteTable, StateInput, Task};
+use memory::Admission;
+use node::{LARGE_BYTES, Reservation, RouteTable, Task};
 use protocol::resp::{Decoder, Version};
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -68,6 +71,8 @@ enum Event {
     /// CLIENT UNBLOCK for this wait.
     Unblock(u64, Unblock),
     Writable,
+    /// The request that is being received goes on, or has waited for memory in vain.
+    Admitted(bool),
     /// The node ends.
     Finish,
     /// The client may not be here any more.
@@ -97,12 +102,14 @@ struct Manner {
     mute: bool,
     /// The command, until its reply is there.
     call: Option<Call>,
+    /// The size of the request, while it is under way.
+    request_bytes: usize,
 }
 
 impl Manner {
     /// Of a reply that is there already and not muted.
     fn plain(version: Version) -> Manner {
-        Manner { version, mute: false, call: None }
+        Manner { version, mute: false, call: None, request_bytes: 0 }
     }
 }
 
@@ -127,6 +134,14 @@ pub struct Connection {
     last_command: &'static str,
     /// A command that waits for the end of a pause; those behind it wait in the input.
     waiting: Option<Waiting>,
+    /// A command that waits until no request is under way; those behind it wait in the input.
+    deferred: Option<Args>,
+    memory: Reservation,
+    admission: Admission,
+    /// The size of the requests that are under way.
+    in_flight_bytes: usize,
+    /// Whether the latest reply was large. The next one may well be, so reads are sent one at a time.
+    had_large_reply: bool,
     /// Whether something may be in the mailbox that the client has not asked for.
     addressed: bool,
     /// The wait as the registry knows it.
@@ -146,6 +161,11 @@ impl Connection {
     pub fn new(node: Arc<Node>, stream: Stream, client: Arc<Client>, mailbox: Arc<Mailbox>, port: Port) -> Connection {
         let session = Session::new(SessionId { node: node.id, client: client.id }, port);
         Connection {
+            memory: node.memory.budget.reserve(0),
+            deferred: None,
+            admission: Admission::Small,
+            in_flight_bytes: 0,
+            had_large_reply: false,
             table_version: node.shared.version(),
             table: node.shared.table(),
             local: node.workers.iter().map(|_| Vec::new()).collect(),
@@ -180,6 +200,7 @@ impl Connection {
         self.flush_tally();
         self.session.leave(&self.node.gateway);
         self.forget_watches();
+        self.abandon_reads();
         self.end_wait(None, Unblock::Gone);
         if end == End::Orderly && self.closing {
             // Boxed: a connection that is served needs no room for this.
@@ -205,7 +226,8 @@ impl Connection {
                 Event::Unblock(number, how) => self.end_wait(Some(number), how),
                 Event::Pushes => self.addressed = true,
                 Event::Resumed => self.resume(),
-                Event::Writable => {}
+                Event::Writable | Event::Admitted(true) => {}
+                Event::Admitted(false) => self.refuse_request(),
                 Event::Finish => {
                     self.finishing = true;
                     self.end_wait(None, Unblock::Forced);
@@ -225,7 +247,7 @@ impl Connection {
             // Writing may make room for commands that wait in the input, and those may add replies.
             loop {
                 self.encode_ready();
-                let ran = self.run_commands();
+                let ran = self.run_commands() | self.admit();
                 self.encode_pushes();
                 // Whoever reads a reply finds that the wait is over.
                 self.publish_wait();
@@ -241,8 +263,9 @@ impl Connection {
                     break;
                 }
             }
+            self.account();
             self.publish();
-            let unread = self.output.len() - self.written + self.pipeline.ready_bytes();
+            let unread = self.unread_bytes();
             if unread > self.node.gateway.settings.output_limit() {
                 tracing::info!(
                     client = self.client.id,
@@ -275,6 +298,9 @@ impl Connection {
         if self.poll_waiting(cx) {
             return Poll::Ready(Ok(Event::Resumed));
         }
+        if let Poll::Ready(goes_on) = self.admission.poll(cx) {
+            return Poll::Ready(Ok(Event::Admitted(goes_on)));
+        }
         if self.grace.as_mut().is_some_and(|grace| grace.as_mut().poll(cx).is_ready()) {
             return Poll::Ready(Ok(Event::GraceOver));
         }
@@ -296,7 +322,8 @@ impl Connection {
                 Poll::Pending => Poll::Pending,
                 Poll::Ready(Err(e)) => Poll::Ready(Err(e)),
                 Poll::Ready(Ok(())) => {
-                    let wanted = self.decoder.bytes_wanted(&self.input).min(RESERVE_BYTES_MAX);
+                    let reserved_max = if self.admission.is_promised() { usize::MAX } else { RESERVE_BYTES_MAX };
+                    let wanted = self.decoder.bytes_wanted(&self.input).min(reserved_max);
                     if wanted > buf.filled().len() {
                         self.input.reserve(wanted);
                     }
@@ -307,26 +334,35 @@ impl Connection {
         })
     }
 
-    /// Whether another command may be taken up.
+    /// Whether another command may be taken from the input.
     fn may_take(&self) -> bool {
+        self.deferred.is_none() && self.has_room()
+    }
+
+    /// Whether another command may run.
+    fn has_room(&self) -> bool {
         !self.closing
             && self.waiting.is_none()
             && (self.pipeline.is_empty() || !self.session.is_unsettled())
             && self.pipeline.blocked().is_none()
             && self.pipeline.len() < self.node.config.limits.connection_queue
-            && self.pipeline.reads() < READS_UNDER_WAY_MAX
+            && self.pipeline.reads() < if self.had_large_reply { 1 } else { READS_UNDER_WAY_MAX }
+            && !self.pipeline.has_long_read()
+            && (self.in_flight_bytes < LARGE_BYTES || !self.memory.budget().is_exhausted())
             && self.may_encode()
             && self.pipeline.ready_bytes() < OUTPUT_PAUSE_BYTES
             && !self.pipeline.is_stranded(&self.table, self.node.id)
     }
 
     fn may_encode(&self) -> bool {
-        self.output.len() - self.written < OUTPUT_PAUSE_BYTES
+        let unwritten = self.output.len() - self.written;
+        unwritten < OUTPUT_KEEP_BYTES || (unwritten < OUTPUT_PAUSE_BYTES && !self.memory.budget().is_exhausted())
     }
 
     /// A closing connection is read no more; one at its limits is read later.
     fn may_read(&self) -> bool {
-        (self.waits() && !self.closing && self.input.len() < INPUT_AHEAD_BYTES) || self.may_take()
+        (self.waits() && !self.closing && self.input.len() < INPUT_AHEAD_BYTES)
+            || (self.may_take() && !self.admission.is_waiting())
     }
 
     /// Whether a command waits: for what it did not find, or for the end of a pause.
@@ -336,12 +372,17 @@ impl Connection {
 
     /// Takes up commands from the input; whether there was any.
     fn run_commands(&mut self) -> bool {
-        if self.input.is_empty() || !self.may_take() {
+        let resumes = self.deferred.is_some() && self.session.is_quiet() && self.has_room();
+        if !resumes && (self.input.is_empty() || !self.may_take()) {
             return false;
         }
+        let received = self.input.len();
         let (now, wall) = self.look_around();
         self.decoder.limit_words(self.node.gateway.settings.bulk_limit());
-        let mut any = false;
+        let mut any = resumes;
+        if let Some(args) = self.deferred.take() {
+            self.command(args, now, wall);
+        }
         while self.may_take() {
             self.decoder.distrust(self.session.is_stranger(&self.node.gateway));
             match self.decoder.decode(&mut self.input) {
@@ -359,6 +400,10 @@ impl Connection {
                     }
                 }
             }
+        }
+        if received - self.input.len() > READ_BYTES {
+            // The rest shares its allocation with a large request, and would keep that in memory.
+            self.input = BytesMut::from(&self.input[..]);
         }
         self.lap(wall);
         self.submit();
@@ -401,77 +446,22 @@ impl Connection {
         let node = self.node.clone();
         let table = self.table.clone();
         let cx = Context { gateway: &node.gateway, table: &table, now, wall };
+
         let Outcome { action, call, clock, turns, mute, close } = self.session.command(args, cx);
         self.closing |= close;
         if clock {
             self.lap(wall);
         }
-        let manner = Manner { version: self.version(), mute, call };
+        let manner = Manner { version: self.version(), mute, call, request_bytes: 0 };
         match action {
             Action::Reply(reply) => return self.reply(reply, turns, manner),
             Action::Hold(held) => return self.hold(held, now),
+            Action::Defer(args) => return self.deferred = Some(args),
+            Action::Long(read) => self.read_long(read, manner),
             Action::Dispatch(request, finish) => self.dispatch(request, finish, manner, now),
             Action::Fan(requests, finish) => self.fan(requests, finish, manner, now),
         }
         self.pipeline.with_turns(turns);
-    }
-
-    fn dispatch(&mut self, request: Request, finish: Finish, manner: Manner, now: Mono) {
-        let shard = request.shard;
-        let way = self.pipeline.way(&request, &self.table, self.node.id);
-        self.session.sent(shard);
-        let slot = self.pipeline.asked(shard, finish, way, request.work.is_read(), manner);
-        let task = self.task(request, slot, 0, now);
-        self.pipeline.may_block(slot, &task);
-        self.send(task, way);
-    }
-
-    fn send(&mut self, task: Task<Waiter>, way: Way) {
-        match way {
-            Way::Local(worker) => self.local[worker].push(task),
-            Way::Dispatched => self.elsewhere.push(task),
-        }
-    }
-
-    fn fan(&mut self, requests: Vec<Request>, finish: Finish, manner: Manner, now: Mono) {
-        let way = |r: &Request| (r.shard, self.pipeline.way(r, &self.table, self.node.id));
-        let parts: Vec<_> = requests.iter().map(way).collect();
-        parts.iter().for_each(|(shard, _)| self.session.sent(*shard));
-        let slot = self.pipeline.fanned(parts.clone(), finish, manner);
-        for ((part, request), (_, way)) in (0..).zip(requests).zip(parts) {
-            let task = self.task(request, slot, part, now);
-            self.send(task, way);
-        }
-    }
-
-    fn task(&self, request: Request, slot: u64, part: u32, now: Mono) -> Task<Waiter> {
-        Task::new(request, now, Waiter::Client { mailbox: self.mailbox.clone(), slot, part })
-    }
-
-    /// Hands the batch's requests over.
-    fn submit(&mut self) {
-        let mut wakes = Wakes::default();
-        for worker in 0..self.local.len() {
-            if !self.local[worker].is_empty() {
-                let tasks = std::mem::take(&mut self.local[worker]);
-                self.node.submit_local(worker, tasks, &mut wakes);
-            }
-        }
-        if !self.elsewhere.is_empty() {
-            self.node.submit_elsewhere(self.elsewhere.drain(..), &mut wakes);
-        }
-        wakes.finish(&self.node.peers);
-    }
-
-    fn take_answers(&mut self) {
-        let (now, wall) = (clock::now(), clock::wall());
-        for Delivery { slot, part, answer } in self.deliveries.drain(..) {
-            if let Some(done) = self.pipeline.deliver(slot, part, answer, &mut self.session)
-                && let Some(call) = done.manner.call.take()
-            {
-                self.session.finished(call, done.reply, done.refused, now, wall, &self.node.gateway);
-            }
-        }
     }
 
     /// Tells the registry and the counters what this round did.
@@ -514,29 +504,6 @@ impl Connection {
         if blocked != self.blocked {
             self.blocked = blocked;
             self.client.set_blocked(blocked);
-        }
-    }
-
-    /// Ends the wait of the connection, if it is in one, or in this one.
-    fn end_wait(&mut self, number: Option<u64>, how: Unblock) {
-        if let Some(blocked) = self.pipeline.blocked().filter(|b| number.is_none_or(|n| n == b.number)) {
-            let mut wakes = Wakes::default();
-            self.node.unblock(blocked, how, &mut wakes);
-            wakes.finish(&self.node.peers);
-        }
-    }
-
-    fn forget_watches(&self) {
-        let session = SessionId { node: self.node.id, client: self.client.id };
-        let table = self.node.shared.table();
-        for shard in self.session.watched_shards(&table) {
-            let leader = table.shards.get(&shard).and_then(|h| h.leader());
-            match leader {
-                Some(leader) if leader != self.node.id => {
-                    self.node.peers.send(leader, PeerMessage::SessionClosed { session })
-                }
-                _ => self.node.tell_state(shard, StateInput::SessionClosed(session)),
-            }
         }
     }
 }

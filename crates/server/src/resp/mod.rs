@@ -45,7 +45,10 @@ async fn accept(node: Arc<Node>, stream: Stream, port: Port) {
     let mailbox = Arc::new(Mailbox::default());
     let closer = Box::new(MailboxCloser(mailbox.clone()));
     match node.gateway.clients.connect(from.to_string(), here, clock::now(), closer) {
-        Ok(client) => Connection::new(node, stream, client, mailbox, port).serve().await,
+        Ok(client) => {
+            client.set_namespace(port.namespace());
+            Connection::new(node, stream, client, mailbox, port).serve().await;
+        }
         Err(reply) => {
             stats.rejected_connections.fetch_add(1, Relaxed);
             refuse(stream, reply).await;

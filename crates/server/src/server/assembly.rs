@@ -15,7 +15,9 @@ use crate::link::Peers;
 use crate::mailbox::Waiter;
 use crate::net::until;
 use crate::node::keep_promises;
-use crate::node::{HEADROOM_MIN_BYTES, Node, Step, WorkerInbox, learn_users};
+use crate::node::{
+    HEADROOM_MIN_BYTES, Memory, Node, Step, WorkerInbox, cache_bytes, learn_users, manage_memory, serve_long_reads,
+};
 use crate::peer;
 use crate::redundancy;
 use crate::resp;
@@ -138,10 +140,13 @@ pub(super) fn new_node(
     let shared = Arc::new(Shared::new(config.node, table));
     let users = load_users(store)?;
     let knows_users = users.is_some();
-    let gateway = Arc::new(gateway(&config, users.unwrap_or_default()));
+    let memory = Memory::new(config.limits.memory);
+    let mut gateway = gateway(&config, users.unwrap_or_default(), &standing);
+    gateway.memory = memory.budget.clone();
+    let gateway = Arc::new(gateway);
     gateway.users.doubt(gateway.started);
-    let peers = Peers::new(config.limits.peer_queue_bytes);
-    let node = Arc::new(Node::new(config, shared, gateway, inboxes, peers, store.clone(), standing, entropy() >> 1));
+    let peers = Peers::new(config.limits.peer_queue_bytes, memory.budget.clone());
+    let node = Arc::new(Node::new(config, shared, gateway, inboxes, peers, store.clone(), standing, memory));
     node.knows_users.send_replace(knows_users);
     Ok(node)
 }
@@ -277,14 +282,16 @@ fn open_store(config: &Config, data: &DataDir) -> Result<Store, StartError> {
     create_private_dir(&path).map_err(|error| StartError::Directory { path: path.clone(), error })?;
     let engine = FjallEngine::open(&path, &options)?;
     let options = StoreOptions {
-        cache_bytes: memory.cache_bytes as u64,
+        cache_bytes: cache_bytes(&memory, 0) as u64,
         flush_bytes: memory.active_table_bytes as u64,
         hash_seed: entropy(),
     };
     Ok(Store::open(Arc::new(engine), options)?)
 }
 
-fn gateway(config: &Config, users: Users) -> Gateway {
+fn gateway(config: &Config, users: Users, standing: &Standing) -> Gateway {
+    // The numbers of the initial members' data directories are random, and known to all nodes and to no client.
+    let identity = standing.founders.values().flat_map(|directory| directory.to_le_bytes());
     let facts = Facts {
         version: admin::VERSION,
         os: platform::os_release().unwrap_or_default(),
@@ -294,6 +301,7 @@ fn gateway(config: &Config, users: Users) -> Gateway {
         cluster_port: config.listen.redis_cluster.port(),
         config_file: String::new(),
         memory_total: platform::memory_limit().unwrap_or(0),
+        token_key: config.cluster.bytes().chain(identity).collect(),
         secret: Some(fill_secret),
     };
     let limits = &config.limits;
@@ -384,6 +392,7 @@ fn start_worker(
         check: CheckConfig { interval: node.config.check_every, ..CheckConfig::default() },
         split: SplitConfig::default(),
         level: node.shared.table().map.level,
+        memory: node.memory.budget.clone(),
     };
     let side = StateSide::new(node.id, config, boot.states, rng);
     let state = StateThread { node: node.clone(), worker, side, queue: queues.state, aides };
@@ -427,7 +436,14 @@ fn start_tasks(
     for (listener, port) in [(listeners.redis, Port::Plain), (listeners.redis_cluster, Port::Cluster)] {
         runtime.spawn(until(clients_stopped.clone(), resp::listen(node.clone(), listener, port)));
     }
-    runtime.spawn(etcd::serve(node.clone(), listeners.etcd, clients_stopped));
+    let etcd = etcd::Etcd::new(node.clone());
+    runtime.spawn(until(
+        clients_stopped.clone(),
+        super::namespace_ports::serve(node.clone(), etcd.clone(), clients_stopped.clone()),
+    ));
+    runtime.spawn(etcd.serve(listeners.etcd, None, clients_stopped));
+    runtime.spawn(serve_long_reads(node.clone()));
+    runtime.spawn(manage_memory(node.clone()));
     runtime.spawn(resp::sweep(node.clone()));
     runtime.spawn(admin::serve(node.clone(), listeners.http));
     runtime.spawn(keep_time(node.clone()));

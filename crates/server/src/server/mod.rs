@@ -2,6 +2,7 @@
 
 mod assembly;
 mod listeners;
+mod namespace_ports;
 mod signals;
 mod stateless;
 

@@ -72,6 +72,7 @@ impl<D: Disk> FlushThread<D> {
         match self.store.flush() {
             Ok(report) if report.replicas > 0 => {
                 self.node.flush_times.add(begun.elapsed());
+                self.node.long_reads.note_flush(report.bytes);
                 tracing::debug!(keys = report.keys, bytes = report.bytes, took = ?begun.elapsed(), "flushed");
                 for worker in &self.node.workers {
                     worker.state.send(StateInput::Flushed);

@@ -98,10 +98,18 @@ impl Effects {
     /// Returns whether something was proposed.
     fn carry_out(&mut self, out: &mut Vec<StateOutput<Waiter>>, node: &Node, worker: usize, aides: &Aides) -> bool {
         let mut proposed = false;
+        if out.is_empty() {
+            return proposed;
+        }
+        let table = node.shared.table();
         for output in out.drain(..) {
             match output {
-                StateOutput::Reply(to, answer) => node.answer(to, answer, &mut self.wakes),
-                StateOutput::Waits(to, again) => node.waits(to, again, &mut self.wakes),
+                StateOutput::Reply(to, answer) => {
+                    let index = table.reply_index(to.shard());
+                    node.answer(to, answer, index, &mut self.wakes);
+                }
+                StateOutput::Read(to, read) => node.read_long(to, read, &mut self.wakes),
+                StateOutput::Waits(to, again) => node.waits(&to, again, &mut self.wakes),
                 StateOutput::Bounce(task, leader) => self.bounced.push((task, leader)),
                 StateOutput::Consensus(input) => {
                     proposed |= matches!(input, ConsensusInput::Propose { .. });

@@ -6,7 +6,8 @@
 
 use super::Broken;
 use bytes::Bytes;
-use command::{Reply, Work};
+use cluster::Work;
+use command::Reply;
 use node::{StateEvent, StateInput, StateOutput, Task};
 use std::time::Duration;
 use stdx::{Mono, ShardId};
@@ -91,8 +92,16 @@ mod tests {
         let command = Command::parse(line.split(' ').map(|word| Bytes::from(word.to_owned())).collect()).unwrap();
         let (session, work) =
             (SessionId { node: NodeId(1), client: 1 }, Work::Blocking { command, number: 1, waited_ms: 0 });
-        let request =
-            Request { shard: ShardId(1), session, db: 0, resp: 2, timeout_ms: 1, stale_ok: false, user: None, work };
+        let request = Request {
+            shard: ShardId(1),
+            session,
+            db: 0,
+            resp: 2,
+            timeout_ms: 1,
+            freshness: cluster::Freshness::Latest,
+            principal: cluster::Principal::Client,
+            work,
+        };
         Task::new(request, Mono(0), client)
     }
 

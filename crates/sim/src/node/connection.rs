@@ -1,11 +1,12 @@
-//! One client's connection, served as crates/server/src/client/connection.rs serves it, with words in place of bytes.
+//! One client's connection, served as crates/server/src/resp/connection.rs serves it, with words in place of bytes.
 
 use super::Waiter;
 use bytes::Bytes;
-use cluster::{Layout, Request, Unblock};
-use command::{Args, Coordinate, Reply, SessionId, Work};
+use cluster::{Freshness, Layout, Request, Unblock};
+use command::{Args, Coordinate, Reply, SessionId};
+use gateway::etcd::{self, Route};
 use gateway::pubsub::PushLimits;
-use gateway::{Action, Answer, Blocked, Closer, Context, Finish, Gateway, Outcome, Pipeline, Port, Session, Way};
+use gateway::{Action, Answer, Blocked, Closer, Context, Gateway, Outcome, Pipeline, Port, Session, Way};
 use node::{RouteTable, ShardHandle, Task};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,9 +29,6 @@ impl Closer for NoCloser {
     fn push(&self, _message: &Arc<Reply>, _limits: PushLimits, _now: Mono) {}
 }
 
-/// A request to a coordination keyspace is given up after so long, in milliseconds.
-const COORDINATION_TIMEOUT_MS: u32 = 5_000;
-
 /// A task and how it travels.
 pub type Sent = (Way, Task<Waiter>);
 
@@ -44,6 +42,8 @@ pub struct Connection {
     pipeline: Pipeline<bool>,
     /// Commands that were read and not taken up.
     input: VecDeque<Args>,
+    /// A command that waits until no request is under way.
+    deferred: Option<Args>,
     /// Where everything was when the latest command was taken up.
     table: Arc<RouteTable>,
 }
@@ -62,7 +62,7 @@ impl Connection {
         let client = gateway.clients.connect(there, here, now, Box::new(NoCloser)).ok()?;
         let id = SessionId { node, client: client.id };
         let (session, pipeline) = (Session::new(id, port), Pipeline::default());
-        Some(Connection { number, node, id, session, pipeline, input: VecDeque::new(), table })
+        Some(Connection { number, node, id, session, pipeline, input: VecDeque::new(), deferred: None, table })
     }
 
     /// Who this is for the shards.
@@ -82,7 +82,8 @@ impl Connection {
 
     /// Whether commands can be taken up.
     pub fn has_more(&self) -> bool {
-        !self.input.is_empty() && self.blocked().is_none()
+        let has_next = if self.deferred.is_some() { self.session.is_quiet() } else { !self.input.is_empty() };
+        has_next && self.blocked().is_none()
     }
 
     /// Reads commands.
@@ -92,71 +93,77 @@ impl Connection {
 
     /// Takes up what was read, up to a command that waits.
     pub fn run(&mut self, gateway: &Gateway, table: &Arc<RouteTable>, now: Mono, wall: WallMs, out: &mut Vec<Sent>) {
+        self.follow(table);
+        while self.has_more()
+            && !self.pipeline.is_stranded(table, self.node)
+            && let Some(args) = self.deferred.take().or_else(|| self.input.pop_front())
+        {
+            self.command(args, Context { gateway, table, now, wall }, out);
+        }
+    }
+
+    fn follow(&mut self, table: &Arc<RouteTable>) {
         if !Arc::ptr_eq(&self.table, table) {
             self.pipeline.sees(&self.table, table);
             self.table = table.clone();
         }
-        while self.blocked().is_none()
-            && !self.pipeline.is_stranded(table, self.node)
-            && let Some(args) = self.input.pop_front()
-        {
-            self.command(args, gateway, table, now, wall, out);
-        }
     }
 
-    /// Runs one command through the session.
-    fn command(
-        &mut self,
-        args: Args,
-        gateway: &Gateway,
-        table: &Arc<RouteTable>,
-        now: Mono,
-        wall: WallMs,
-        out: &mut Vec<Sent>,
-    ) {
-        // In the server clients of a coordination keyspace have a port of their own.
+    /// Runs one command through the gateway.
+    fn command(&mut self, args: Args, cx: Context<'_>, out: &mut Vec<Sent>) {
+        // In the server, clients of a coordination keyspace have a port of their own.
         if let Some(work) = workload::coordination::request(&args)
-            && let Some(shard) = keyspace(table)
+            && let Some(shard) = keyspace(cx.table)
         {
-            out.push(self.dispatch(coordinate(shard, self.id, work), Finish::Plain, false, table, now));
-            return;
+            return self.call(shard.id, work, cx, out);
         }
-        let Outcome { action, turns, mute, .. } = self.session.command(args, Context { gateway, table, now, wall });
+        let Outcome { action, turns, mute, .. } = self.session.command(args, cx);
         debug_assert!(turns.is_empty(), "simulated clients neither subscribe nor publish");
-        self.session.lap(now, wall, gateway);
-        self.session.tally.flush(&gateway.stats, false);
+        self.session.lap(cx.now, cx.wall, cx.gateway);
+        self.session.tally.flush(&cx.gateway.stats, false);
         match action {
             Action::Reply(reply) => self.pipeline.ready(reply, turns, mute),
-            Action::Dispatch(request, finish) => out.push(self.dispatch(request, finish, mute, table, now)),
+            Action::Long(read) => self.pipeline.ready(read.run(&|| true).unwrap_or_else(Reply::from), turns, mute),
+            Action::Defer(args) => self.deferred = Some(args),
             Action::Hold(_) => unreachable!("simulated clients pause nobody"),
+            Action::Dispatch(request, finish) => {
+                let (way, slot) = self.pipeline.ask(&request, finish, mute, &mut self.session, cx.table);
+                let task = self.task(request, slot, 0, cx.now);
+                self.pipeline.may_block(slot, &task);
+                out.push((way, task));
+            }
             Action::Fan(requests, finish) => {
-                let parts: Vec<_> =
-                    requests.iter().map(|r| (r.shard, self.pipeline.way(r, table, self.node))).collect();
-                parts.iter().for_each(|(shard, _)| self.session.sent(*shard));
-                let slot = self.pipeline.fanned(parts.clone(), finish, mute);
-                for ((part, request), (_, way)) in (0..).zip(requests).zip(parts) {
-                    out.push((way, self.task(request, slot, part, now)));
+                let (ways, slot) = self.pipeline.fan(&requests, finish, mute, &mut self.session, cx.table);
+                for ((part, request), way) in (0..).zip(requests).zip(ways) {
+                    out.push((way, self.task(request, slot, part, cx.now)));
                 }
             }
         }
     }
 
-    fn dispatch(&mut self, request: Request, finish: Finish, mute: bool, table: &RouteTable, now: Mono) -> Sent {
-        let way = self.pipeline.way(&request, table, self.node);
-        self.session.sent(request.shard);
-        let slot = self.pipeline.asked(request.shard, finish, way, request.work.is_read(), mute);
-        let task = self.task(request, slot, 0, now);
-        self.pipeline.may_block(slot, &task);
-        (way, task)
+    /// An etcd call. The pipeline only keeps its reply in order.
+    fn call(&mut self, shard: ShardId, work: Coordinate, cx: Context<'_>, out: &mut Vec<Sent>) {
+        let answer = match etcd::route(shard, work, Freshness::Latest, cx) {
+            Ok(Route::Send(way, request)) => {
+                let slot = self.pipeline.read_long(false);
+                return out.push((way, self.task(request, slot, 0, cx.now)));
+            }
+            Ok(Route::Done(reply, _)) => Ok(reply),
+            Ok(Route::Long(read)) => read.run(&|| true),
+            Err(fault) => Err(fault),
+        };
+        self.pipeline.ready(answer.unwrap_or_else(Reply::from), Vec::new(), false);
     }
 
     fn task(&self, request: Request, slot: u64, part: u32, now: Mono) -> Task<Waiter> {
-        Task::new(request, now, Waiter::Client { connection: self.number, slot, part })
+        let to = Waiter::Client { connection: self.number, slot, part, shard: request.shard };
+        Task::new(request, now, to)
     }
 
     /// An answer arrived.
-    pub fn deliver(&mut self, slot: u64, part: u32, answer: Answer) {
-        self.pipeline.deliver(slot, part, answer, &mut self.session);
+    pub fn deliver(&mut self, slot: u64, part: u32, answer: Answer, index: u64, table: &Arc<RouteTable>) {
+        self.follow(table);
+        self.pipeline.deliver((slot, part), answer, index, &mut self.session, table);
     }
 
     /// Replies that may leave.
@@ -174,18 +181,4 @@ impl Connection {
 /// The coordination keyspace that clients use: the one that the cluster was founded with.
 pub fn keyspace(table: &RouteTable) -> Option<&Arc<ShardHandle>> {
     table.shards.values().find(|shard| shard.layout == Layout::Coordination)
-}
-
-/// A request to a coordination keyspace.
-pub fn coordinate(shard: &ShardHandle, session: SessionId, work: Coordinate) -> Request {
-    Request {
-        shard: shard.id,
-        session,
-        db: 0,
-        resp: 3,
-        timeout_ms: COORDINATION_TIMEOUT_MS,
-        stale_ok: false,
-        user: None,
-        work: Work::Coordinate(work),
-    }
 }

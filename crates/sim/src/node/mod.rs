@@ -17,12 +17,13 @@ pub use start::{Start, record, records};
 pub use watching::Wake;
 
 use crate::invariants::{Broken, Seen};
+
 use cluster::{ClusterMap, Fitness, ForwardedReply, NodeRecord, Order, PeerMessage, Request};
-use command::{Fault, Reply, Work};
+use command::{Fault, Reply};
 use connection::Connection;
 use gateway::Gateway;
 use node::{
-    ConsensusInput, DispatchOutput, Dispatcher, Liveness, LivenessOutput, RouteTable, Shared, StateInput, Task,
+    ConsensusInput, DispatchOutput, Dispatcher, Liveness, LivenessOutput, Read, RouteTable, Shared, StateInput, Task,
     worker_of,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,9 +53,9 @@ const GARBAGE_KEYS: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiter {
     /// A connection, at this place of its pipeline, for a part of the request.
-    Client { connection: u64, slot: u64, part: u32 },
+    Client { connection: u64, slot: u64, part: u32, shard: ShardId },
     /// A forwarded request, on behalf of a connection there.
-    Peer { node: NodeId, id: u64, client: u64 },
+    Peer { node: NodeId, id: u64, client: u64, shard: ShardId },
     /// Whoever gave an order, by the number of that.
     Operator(u64),
     /// The watchers of this node.
@@ -191,23 +192,27 @@ impl SimNode {
         }
     }
 
-    /// A read under a valid lease is answered here, unless the same connection's earlier requests are under way.
+    /// A read is answered here if the replica qualifies, unless the same connection's earlier requests are under way.
     fn forward(&mut self, from: NodeId, id: u64, request: Request, now: Mono, wall: WallMs, out: &mut Vec<NodeEffect>) {
-        let client = request.session.client;
-        if let Work::Single(command) = &request.work
-            && command.spec.is_readonly()
-            && !self.forwarded.contains_key(&(from, client))
-            && let Some(handle) = self.shared.table().shards.get(&request.shard)
-            && let Some(reply) = gateway::read(handle, command, request.db, request.resp, request.stale_ok, now, wall)
-        {
-            let outcome = ForwardedReply::Done(reply);
-            out.push(NodeEffect::send(from, PeerMessage::ForwardReply { id, outcome }));
-            return;
-        }
+        let (client, shard, table) = (request.session.client, request.shard, self.table());
+        let is_first = request.is_replica_read() || !self.forwarded.contains_key(&(from, client));
+        let handle = table.shards.get(&shard);
+        let leader = handle.and_then(|handle| handle.leader());
+        let read = handle
+            .filter(|_| is_first)
+            .map_or(Read::Pass, |handle| node::read(handle, &request, &self.gateway.memory, now, wall));
         *self.forwarded.entry((from, client)).or_default() += 1;
-        let worker = self.worker_of(request.shard);
-        let task = Task::new(request, now, Waiter::Peer { node: from, id, client });
-        self.state_input(worker, StateInput::Tasks(vec![task]), out);
+        let to = Waiter::Peer { node: from, id, client, shard };
+        match read {
+            Read::Done(reply, index) => self.answer_at(to, Ok(reply), index, out),
+            Read::Long(read) => self.answer_at(to, read.run(&|| true), read.index, out),
+            Read::Pass if request.is_replica_read() && leader != Some(self.id) => {
+                self.answer(to, Err(Fault::NotLeader { leader }), out)
+            }
+            Read::Pass => {
+                self.state_input(self.worker_of(shard), StateInput::Tasks(vec![Task::new(request, now, to)]), out)
+            }
+        }
     }
 
     /// A link stands or broke.
@@ -342,11 +347,21 @@ impl SimNode {
         ]
     }
 
+    /// Gives an answer of a local worker.
     fn answer(&mut self, to: Waiter, outcome: Result<Reply, Fault>, out: &mut Vec<NodeEffect>) {
+        let index = match to {
+            Waiter::Client { shard, .. } | Waiter::Peer { shard, .. } => self.table().reply_index(shard),
+            Waiter::Operator(_) | Waiter::Watching(_) => 0,
+        };
+        self.answer_at(to, outcome, index, out);
+    }
+
+    /// Gives an answer that is no newer than the log index `index`.
+    fn answer_at(&mut self, to: Waiter, outcome: Result<Reply, Fault>, index: u64, out: &mut Vec<NodeEffect>) {
         match to {
-            Waiter::Client { connection, slot, part } => {
+            Waiter::Client { connection, slot, part, .. } => {
                 let Some(opened) = self.connections.get_mut(&connection) else { return };
-                opened.deliver(slot, part, outcome);
+                opened.deliver(slot, part, outcome, index, &self.shared.table());
                 let replies = opened.ready();
                 if !replies.is_empty() {
                     out.push(NodeEffect::Replies(connection, replies));
@@ -355,7 +370,7 @@ impl SimNode {
                     out.push(NodeEffect::GoOn(connection));
                 }
             }
-            Waiter::Peer { node, id, client } => {
+            Waiter::Peer { node, id, client, .. } => {
                 if let Some(count) = self.forwarded.get_mut(&(node, client)) {
                     *count -= 1;
                     if *count == 0 {
@@ -363,7 +378,7 @@ impl SimNode {
                     }
                 }
                 let outcome = match outcome {
-                    Ok(reply) => ForwardedReply::Done(reply),
+                    Ok(reply) => ForwardedReply::Done(reply, index),
                     Err(fault) => ForwardedReply::Failed(fault),
                 };
                 out.push(NodeEffect::send(node, PeerMessage::ForwardReply { id, outcome }));
@@ -384,7 +399,7 @@ impl SimNode {
             match effect {
                 DispatchOutput::Local { worker, task } => self.state_input(worker, StateInput::Tasks(vec![task]), out),
                 DispatchOutput::Send(to, message) => out.push(NodeEffect::send(to, message)),
-                DispatchOutput::Reply(to, outcome) => self.answer(to, outcome, out),
+                DispatchOutput::Reply(to, outcome, index) => self.answer_at(to, outcome, index, out),
             }
         }
     }

@@ -259,6 +259,7 @@ fn state_config(shape: &Shape, level: Level) -> StateConfig {
             merge: shape.merge_cold,
             ..Rules::default()
         },
+        memory: Arc::default(),
         check: CheckConfig { interval: if shape.check { CHECK.interval } else { Duration::ZERO }, ..CHECK },
         split: SplitConfig {
             part_bytes: shape.chunk_bytes as usize,

@@ -1,17 +1,20 @@
 //! Watchers of the coordination keyspace, served by a `Hub` as crates/server/src/etcd/watch.rs serves them: one tail of events for the
 //! node, and reads of the history for streams that are behind. Where the server awaits something, the world wakes this a moment later.
 
-use super::connection::{coordinate, keyspace};
+use super::connection::keyspace;
 use super::{NodeEffect, SimNode, Waiter};
-use command::{Coordinate, Fault, Reply, SessionId};
+use cluster::Freshness;
+use command::{Coordinate, Fault, Reply};
 use etcd::etcdserverpb::watch_request::RequestUnion;
 use etcd::etcdserverpb::{ResponseHeader, StatusResponse, WatchProgressRequest, WatchRequest, WatchResponse};
+use gateway::etcd::{self as route, Route};
+use gateway::{Context, Way};
 use node::watch::{Hub, Next, StreamId};
 use node::{StateInput, Task};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use stdx::Mono;
+use stdx::{Mono, WallMs};
 use workload::coordination::Listen;
 
 /// Bytes of events that are read at once: few, so that catching up takes many reads, between which the tail goes on.
@@ -19,8 +22,6 @@ const READ_BYTES: u32 = 4_000;
 /// As in the server.
 const TAIL_WAIT_MS: u32 = 5_000;
 const RETRY: Duration = Duration::from_millis(100);
-/// Each read is a session of its own; their numbers begin here, above those of connections.
-const FIRST_CALL: u64 = 1 << 63;
 
 /// What the keyspace is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,9 +59,8 @@ pub struct Watching {
     /// What connections have asked for whose streams are not open yet.
     opening: BTreeMap<u64, Vec<RequestUnion>>,
     sessions: BTreeMap<u64, Session>,
-    /// Turns and reads so far.
+    /// Turns so far.
     turns: u64,
-    calls: u64,
 }
 
 /// The stream of a connection.
@@ -161,7 +161,9 @@ impl SimNode {
 
     /// The revision of the keyspace's replica here, if there is one that can be read.
     pub fn keyspace_revision(&self) -> Option<i64> {
-        let status: StatusResponse = decode(Ok(self.read(&Coordinate::Status)?)).ok()?;
+        let table = self.table();
+        let view = keyspace(&table).filter(|shard| !shard.fenced())?.local.as_ref()?.replica.read();
+        let status: StatusResponse = decode(Ok(state::coordination::read(&view, &Coordinate::Status).ok()??)).ok()?;
         Some(revision(status.header))
     }
 
@@ -221,38 +223,29 @@ impl SimNode {
         }
     }
 
-    /// Asks the replica here, or the leader where there is none (crates/server/src/etcd/call.rs, `By::Here`).
+    /// Asks the replica here, or the leader where there is none.
     fn ask(&mut self, ask: Ask, now: Mono, out: &mut Vec<NodeEffect>) {
         let events = |after, wait_ms| Coordinate::Events { after, max_bytes: READ_BYTES, wait_ms };
-        let (work, wait_ms) = match ask {
-            Ask::Admit(_) | Ask::Skip => (Coordinate::Status, 0),
-            Ask::Tail => (events(self.watching.hub.as_ref().map_or(0, Hub::revision), TAIL_WAIT_MS), TAIL_WAIT_MS),
-            Ask::History { after, .. } => (events(after, 0), 0),
+        let work = match ask {
+            Ask::Admit(_) | Ask::Skip => Coordinate::Status,
+            Ask::Tail => events(self.watching.hub.as_ref().map_or(0, Hub::revision), TAIL_WAIT_MS),
+            Ask::History { after, .. } => events(after, 0),
         };
-        let to = Waiter::Watching(ask);
-        if wait_ms == 0
-            && let Some(reply) = self.read(&work)
-        {
-            return self.answer(to, Ok(reply), out);
-        }
-        let table = self.table();
+        let (to, table) = (Waiter::Watching(ask), self.table());
         let Some(shard) = keyspace(&table) else { return self.answer(to, Err(Fault::NoLeader), out) };
-        self.watching.calls += 1;
-        let mut request =
-            coordinate(shard, SessionId { node: self.id, client: FIRST_CALL + self.watching.calls }, work);
-        (request.timeout_ms, request.stale_ok) = (request.timeout_ms + wait_ms, true);
-        let task = Task::new(request, now, to);
-        if shard.local.is_some() {
-            self.state_input(shard.worker, StateInput::Tasks(vec![task]), out);
-        } else {
-            self.dispatch(out, |d, o| d.submit(task, now, o));
+        // These reads do not look at the wall clock.
+        let cx = Context { gateway: &self.gateway, table: &table, now, wall: WallMs(0) };
+        match route::route(shard.id, work, Freshness::Any, cx) {
+            Err(fault) => self.answer(to, Err(fault), out),
+            Ok(Route::Done(reply, _)) => self.answer(to, Ok(reply), out),
+            Ok(Route::Long(read)) => self.answer(to, read.run(&|| true), out),
+            Ok(Route::Send(Way::Local(worker), request)) => {
+                self.state_input(worker, StateInput::Tasks(vec![Task::new(request, now, to)]), out)
+            }
+            Ok(Route::Send(Way::Dispatched, request)) => {
+                self.dispatch(out, |d, o| d.submit(Task::new(request, now, to), now, o))
+            }
         }
-    }
-
-    fn read(&self, work: &Coordinate) -> Option<Reply> {
-        let table = self.table();
-        let view = keyspace(&table).filter(|shard| !shard.fenced())?.local.as_ref()?.replica.read();
-        state::coordination::read(&view, work).ok().flatten()
     }
 }
 

@@ -143,6 +143,7 @@ impl SimNode {
         for effect in effects.drain(..) {
             match effect {
                 StateOutput::Reply(to, outcome) => self.answer(to, outcome, out),
+                StateOutput::Read(to, read) => self.answer_at(to, read.run(&|| true), read.index, out),
                 StateOutput::Waits(to, again) => {
                     if let Waiter::Peer { node, id, .. } = to {
                         let outcome = ForwardedReply::Waits(again);

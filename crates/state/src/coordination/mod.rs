@@ -11,7 +11,6 @@
 //! Invariants: a request that is refused has left nothing; nothing is held in memory for a key that exists; nothing is answered to
 //! someone who may not know it. Not here: which member answers, and the streams of watchers.
 
-mod attended;
 mod auth;
 mod compaction;
 mod events;
@@ -28,7 +27,6 @@ mod tend;
 mod txn;
 mod write;
 
-pub use attended::read_while;
 pub use auth::is_for_onlookers;
 pub use hash::KeyHash;
 pub use system::Document;

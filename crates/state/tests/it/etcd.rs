@@ -538,20 +538,3 @@ fn the_keys_of_a_lease_are_told_if_an_answer_holds_them() {
     // Not compared by a macro that would print the answer.
     assert!(attach(1_000..1_100) == command::Reply::error(etcd::Error::RequestTooLarge.text()));
 }
-
-#[test]
-fn a_read_that_is_given_up_ends_and_says_nothing() {
-    use state::coordination::{read, read_while};
-    let mut shard = shards(1).remove(0);
-    for n in 0..1_000 {
-        shard.coordinate(&Coordinate::Put(PutRequest { key: b(&format!("k{n}")), ..Default::default() }));
-    }
-    shard.settle();
-    for revision in [0, 900] {
-        let request = RangeRequest { key: b("k"), range_end: b("l"), limit: 1, revision, ..Default::default() };
-        let (work, records) = (Coordinate::Range { request, page_bytes: 0 }, std::cell::Cell::new(0));
-        let hundred = |_| records.replace(records.get() + 1) < 100;
-        assert_eq!((read_while(&shard.base, &work, &hundred).unwrap(), records.get()), (None, 101));
-        assert_eq!(read_while(&shard.base, &work, &|_| true).unwrap(), read(&shard.base, &work).unwrap());
-    }
-}

@@ -1,7 +1,7 @@
 //! Commands about the connection itself.
 
 use crate::table::Spec;
-use crate::table::flag::Flag::{Admin, AllowBusy, Fast, Loading, NoAuth, NoScript, Stale};
+use crate::table::flag::Flag::{Admin, AllowBusy, Fast, Loading, NoAuth, NoMulti, NoScript, Stale};
 use crate::table::group::Group::Connection;
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
@@ -62,6 +62,18 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .flags(&[NoScript, Loading, Stale, Fast, NoAuth, AllowBusy]),
     Spec::new("ping", Connection, -1, "1.0.0").doc("O(1)", "Answers PONG, or the message.")
         .syntax("[message]").flags(&[Fast]).tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
+    Spec::new("polder", Connection, -2, "7.2.0").doc("Depends on the subcommand.", "Commands that only Polder has.")
+        .acl(&[]),
+    Spec::new("polder|consistency", Connection, -2, "7.2.0").doc("O(1)", "Shows or sets the consistency level of this connection's reads, or of its next command.")
+        .syntax("[<LINEARIZABLE | SESSION | BOUNDED milliseconds | EVENTUAL | DEFAULT> [ONCE]]").flags(&[NoScript, NoMulti, Loading, Stale, Fast]),
+    Spec::new("polder|help", Connection, 2, "7.2.0").doc("O(1)", "Lists the subcommands.")
+        .flags(&[Loading, Stale]),
+    Spec::new("polder|lastread", Connection, 2, "7.2.0").doc("O(1)", "The consistency level and log index that served this connection's last read.")
+        .flags(&[NoScript, NoMulti, Loading, Stale, Fast]),
+    Spec::new("polder|namespace", Connection, 2, "7.2.0").doc("O(1)", "The name of this connection's namespace.")
+        .flags(&[NoScript, Loading, Stale, Fast]),
+    Spec::new("polder|token", Connection, -2, "7.2.0").doc("O(N), N shards that the session has used.", "Returns this session's consistency token, or continues the session of another one.")
+        .syntax("[token]").flags(&[NoScript, NoMulti, Loading, Stale]),
     Spec::new("quit", Connection, -1, "1.0.0").doc("O(1)", "Closes the connection after a last reply.")
         .flags(&[NoScript, Loading, Stale, Fast, NoAuth, AllowBusy]).deprecated("7.2.0", "closing the connection"),
     Spec::new("reset", Connection, 1, "6.2.0").doc("O(1)", "Returns the connection to the state in which it was opened.")

@@ -9,12 +9,12 @@ mod shard;
 mod system;
 mod transfer;
 
-pub use loads::SURVEY;
 pub use loan::{Loan, Returned};
-pub use shard::{CHECK, CheckConfig, MIDDLE, SplitConfig};
+pub use shard::{CheckConfig, SplitConfig};
 pub use transfer::{Copied, CopyTask, TransferConfig};
 
 use crate::io::{ConsensusInput, StateEvent, StateInput, StateOutput, Task};
+use crate::memory::MemoryBudget;
 use crate::shared::ShardHandle;
 use cluster::placement::Rules;
 use cluster::{Feature, Layout, Level, NamespaceId, NodeRecord, PeerMessage};
@@ -57,6 +57,8 @@ pub struct StateConfig {
     pub split: SplitConfig,
     /// The level of the cluster, until another one is told.
     pub level: Level,
+    /// The memory for replies.
+    pub memory: Arc<MemoryBudget>,
 }
 
 /// Spans that are begun while one of them may wait for checksums: each holds a snapshot from when its entry is committed.
@@ -205,6 +207,9 @@ impl<R: Clone> StateSide<R> {
             out.push(StateOutput::Reply(task.to, Ok(reply)));
             return;
         }
+        if shard.handle.layout == Layout::System && shard.leads() && self.system.is_early(&task.request.work) {
+            return out.push(StateOutput::Bounce(task, None));
+        }
         self.touched.insert(id);
         if let Err(error) = shard.task(task, now, wall, &mut self.rng, out) {
             self.failed |= fence(shard, &error, now, out);
@@ -276,6 +281,9 @@ impl<R: Clone> StateSide<R> {
 
     fn tick_shard(&mut self, shard: &mut Shard<R>, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
         let id = shard.handle.id;
+        if shard.is_settling() {
+            self.touched.insert(id);
+        }
         shard.expire(now, out);
         if self.transfers.is_installing(id) {
             return;
@@ -435,7 +443,7 @@ fn new_shard<R: Clone>(
 ) -> Box<Shard<R>> {
     let budget = config.budgets.get(&handle.namespace).cloned();
     let split = Split::new(config.split, config.placement, handle.held());
-    Box::new(Shard::new(node, handle, replica, config.scripts, config.coordination, budget, split))
+    Box::new(Shard::new(node, handle, replica, config, budget, split))
 }
 
 /// Takes a transfer one step further.

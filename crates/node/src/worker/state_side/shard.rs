@@ -4,6 +4,7 @@ mod answer;
 mod apply;
 mod check;
 mod coordination;
+mod long_read;
 mod propose;
 mod queue;
 mod reign;
@@ -13,24 +14,29 @@ mod told;
 mod turn;
 mod waits;
 
-pub use check::{CHECK, CheckConfig};
-pub use split::{MIDDLE, Split, SplitConfig};
+pub use check::CheckConfig;
+pub use split::{Split, SplitConfig};
 pub use told::Told;
 
+use super::StateConfig;
 use super::pending::{Pending, Waiter};
 use super::room::Room;
 use crate::io::{ConsensusInput, StateOutput, Task};
+use crate::memory::Reservation;
+use crate::read::Attempt;
 use crate::shared::{Local, ShardHandle};
 use bytes::Bytes;
-use check::{Check, Word};
-use cluster::Layout;
-use command::{Coordinate, Fault, Reply, SessionId, Work};
+use check::Check;
+use cluster::Work;
+use cluster::{Control, Layout};
+use command::{Coordinate, Fault, Reply, SessionId};
 use coordination::Tail;
+use long_read::HeldRead;
 use queue::Queue;
 use state::coordination::Limits;
 use state::{
-    Budget, Env, Evaluated, Leading, Overlay, ProposalBuilder, ScriptLimits, Scripts, Transaction, WatchOutcome,
-    Watches, evaluate_read,
+    Budget, Env, Evaluated, Leading, Overlay, ProposalBuilder, Scripts, Transaction, WatchOutcome, Watches,
+    evaluate_read,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -99,6 +105,10 @@ pub struct Shard<R> {
     next_sequence: u64,
     pub pending: Pending<R>,
     waiting: Queue<R>,
+    /// A long read that waits for its snapshot. Nothing is evaluated meanwhile.
+    held_read: Option<HeldRead<R>>,
+    /// The large replies that were made since the last tick, until the shell has taken them over.
+    replies: Reservation,
     /// Blocking commands that found nothing.
     room: Room<R>,
     /// Requests that wait for events of a coordination keyspace.
@@ -140,8 +150,7 @@ impl<R: Clone> Shard<R> {
         node: NodeId,
         handle: Arc<ShardHandle>,
         replica: Arc<Replica>,
-        scripts: ScriptLimits,
-        coordination: Limits,
+        config: &StateConfig,
         budget: Option<Budget>,
         split: Split,
     ) -> Shard<R> {
@@ -158,7 +167,7 @@ impl<R: Clone> Shard<R> {
             leader: None,
             overlay: Overlay::with_hash_seed(hash_seed).sharing(accesses),
             watches: Watches::new(),
-            scripts: Scripts::new(scripts),
+            scripts: Scripts::new(config.scripts),
             is_lent: false,
             budget,
             builder: None,
@@ -168,7 +177,9 @@ impl<R: Clone> Shard<R> {
             waiting: Queue::default(),
             room: Room::default(),
             tails: Vec::new(),
-            coordination,
+            coordination: config.coordination,
+            held_read: None,
+            replies: config.memory.reserve(0),
             tended_at: Mono(0),
             written: 0,
             draining: false,
@@ -200,7 +211,7 @@ impl<R: Clone> Shard<R> {
 
     /// Whether time alone may let it go on.
     pub fn is_settling(&self) -> bool {
-        self.overdue || self.reign.is_some_and(|r| r.settling.is_some())
+        self.overdue || self.held_read.is_some() || self.reign.is_some_and(|r| r.settling.is_some())
     }
 
     /// How far this replica has come, when that changed since it was last asked.
@@ -218,6 +229,7 @@ impl<R: Clone> Shard<R> {
         self.reign.is_some_and(|r| r.begun && r.settling.is_none())
             && !self.fenced
             && !self.split.pauses()
+            && self.held_read.is_none()
             && self.overlay.bytes() < OVERLAY_BYTES_MAX
             && !self.replica.must_wait()
     }
@@ -226,7 +238,12 @@ impl<R: Clone> Shard<R> {
     pub fn unanswered(&self) -> usize {
         let held: usize = self.barriers.values().map(Vec::len).sum();
         let building = self.builder.as_ref().map_or(0, |(_, waiters)| waiters.len());
-        self.pending.len() + self.waiting.len() + held + self.barrier_wanted.len() + building
+        self.pending.len()
+            + self.waiting.len()
+            + held
+            + self.barrier_wanted.len()
+            + building
+            + usize::from(self.held_read.is_some())
     }
 
     /// A task arrived.
@@ -285,6 +302,7 @@ impl<R: Clone> Shard<R> {
         {
             reign.settling = None;
         }
+        self.release_read(now, wall, rng, out)?;
         while (self.evaluates() && !self.wants_turn()) || (self.reign.is_none() && !self.pending.has_unplaced()) {
             let Some(task) = self.waiting.pop_front() else { break };
             if self.evaluates() {
@@ -313,21 +331,28 @@ impl<R: Clone> Shard<R> {
             return Ok(());
         }
         if now >= task.deadline {
-            out.push(StateOutput::Reply(task.to, Err(Fault::Deadline)));
+            out.push(StateOutput::Reply(task.to, Err(self.lateness(now))));
             return Ok(());
         }
         let Some(task) = self.keep(task, out) else { return Ok(()) };
-        if let Work::Order(order) = &task.request.work
-            && let Some(word) = Word::decode(order)
-        {
-            self.hear(&word, task, now, wall, rng, out);
+        if let Work::Control(Control::Check(step)) = &task.request.work {
+            self.hear(&step.clone(), task, now, wall, rng, out);
             return Ok(());
         }
-        match self.outcome(&task, now, wall, rng, out) {
+        let brief = match self.probe(&task, wall) {
+            Attempt::TooLong => return self.hold_read(task, now, wall, rng, out),
+            Attempt::Done(reply, ..) => Some(reply),
+            Attempt::Pass => None,
+        };
+        match self.outcome(&task, brief, now, wall, rng, out) {
             // The engine failed, so this replica will be fenced, which gives back whoever waits.
             Err(error) => {
                 self.waiting.push_front(task);
                 Err(error)
+            }
+            Ok((_, outcome)) if !self.admits_reply(&task, &outcome) => {
+                self.drop_empty_builder();
+                self.hold_read(task, now, wall, rng, out)
             }
             Ok((order, Outcome::Read(reply))) => {
                 self.reply_as_leader(order, task, reply, now, out);
@@ -342,10 +367,11 @@ impl<R: Clone> Shard<R> {
         }
     }
 
-    /// What a task leads to, and which evaluation that was.
+    /// What a task leads to, and which evaluation that was. `brief` is the reply of applied state, if that was read already.
     fn outcome(
         &mut self,
         task: &Task<R>,
+        brief: Option<Reply>,
         now: Mono,
         wall: WallMs,
         rng: &mut Rng,
@@ -357,7 +383,12 @@ impl<R: Clone> Shard<R> {
         }
         self.evaluations += 1;
         let order = self.evaluations;
-        self.handle.uses().note(order, || task.request.work.scope());
+        if brief.is_none() {
+            self.handle.uses().note(order, || task.request.work.scope());
+        }
+        if task.request.work == Work::Control(Control::Ping) {
+            return Ok((order, Outcome::Read(Reply::OK)));
+        }
         if let Some(reply) = self.hear_of_split(task, now, wall, rng, out)? {
             return Ok((order, Outcome::Read(reply)));
         }
@@ -368,17 +399,20 @@ impl<R: Clone> Shard<R> {
             && self.builder.is_none()
             && let Some(Local { directory, .. }) = &self.handle.local
         {
-            let reply = evaluate_read(command, &self.replica.read(), directory, env, rng)?;
+            let reply = if brief.is_some() {
+                brief
+            } else {
+                evaluate_read(command, &self.replica.read(), directory, env, rng)?
+            };
             if let Some(reply) = reply {
                 return Ok((order, Outcome::Read(reply)));
             }
-        }
-        if let Work::Coordinate(request) = &task.request.work
+        } else if let Work::Coordinate(request) = &task.request.work
             && request.is_read()
         {
             // Requests of this kind come in no order, so one that reads need not see what is under way.
             let base: &dyn View = if self.is_lent { &self.replica.piecemeal() } else { &self.replica.read() };
-            let reply = state::coordination::read(base, request)?;
+            let reply = if brief.is_some() { brief } else { state::coordination::read(base, request)? };
             if let Some(reply) = reply {
                 return Ok((order, Outcome::Read(reply)));
             }
@@ -408,7 +442,7 @@ impl<R: Clone> Shard<R> {
         if let Work::Watch { continues: true, .. } = &task.request.work {
             self.watches.resume(session);
         }
-        self.scripts.act_for(task.request.user.as_ref());
+        self.scripts.act_for(task.request.principal.script_user());
         let (limits, is_system) = (self.limits(), self.handle.layout == Layout::System);
         let known = if is_system { self.handle.map() } else { None };
         self.build(rng, |builder, on| {
@@ -420,10 +454,12 @@ impl<R: Clone> Shard<R> {
                 Work::Transaction { commands, .. } => builder.execute(on, env, Transaction { commands }),
                 Work::Watch { keys, .. } => builder.watch(on, env, session, keys),
                 Work::Coordinate(request) => builder.coordinate(on, env, &limits, request),
-                Work::Order(order) if is_system => builder.amend_map(on, env, |stored| {
+                Work::Control(Control::Admin(order)) if is_system => builder.amend_map(on, env, |stored| {
                     cluster::carry_out(stored, known.as_deref(), order, WallMs(env.now_ms))
                 }),
-                Work::Order(_) => builder.amend_map(on, env, |_| Err("ERR orders are for the system shard".to_owned())),
+                Work::Control(_) => {
+                    builder.amend_map(on, env, |_| Err("ERR admin commands are for the system shard".to_owned()))
+                }
                 Work::Unwatch => {
                     on.watches.unwatch(session);
                     Ok(Evaluated { reply: Reply::OK, effects: false, observed: None, unproven: false, wait: None })
@@ -501,7 +537,11 @@ impl<R: Clone> Shard<R> {
     pub fn expire(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
         self.pending.expire(now, |to, outcome| out.push(StateOutput::Reply(to, outcome)));
         self.overdue = self.builder.iter().flat_map(|(_, waiters)| waiters).any(|w| now >= w.task.deadline);
-        let mut late = self.waiting.take(|task| now >= task.deadline);
+        self.replies.resize(0);
+        self.tend_held_read(now, out);
+        let queued = self.waiting.take(|task| now >= task.deadline);
+        out.extend(queued.into_iter().map(|task| StateOutput::Reply(task.to, Err(self.lateness(now)))));
+        let mut late = Vec::new();
         for held in self.barriers.values_mut() {
             let (gone, rest): (Vec<_>, Vec<_>) =
                 std::mem::take(held).into_iter().partition(|h| now >= h.waiter.task.deadline);
@@ -509,6 +549,11 @@ impl<R: Clone> Shard<R> {
             late.extend(gone.into_iter().map(|h| h.waiter.task));
         }
         out.extend(late.into_iter().map(|task| StateOutput::Reply(task.to, Err(Fault::Deadline))));
+    }
+
+    /// Why a task waited for its whole time before it was evaluated. Under a lease the cluster is well, and this shard has too much to do.
+    fn lateness(&self, now: Mono) -> Fault {
+        if self.handle.lease_valid(now) { Fault::Overloaded } else { Fault::Deadline }
     }
 
     /// A session ended.

@@ -1,14 +1,15 @@
 //! The system shard's records of the cluster: changed by its leader, read by every replica as they are applied.
 
 use super::StateConfig;
-use super::loads::{Loads, SURVEY};
+use super::loads::Loads;
 use super::presence::Presence;
 use super::shard::Shard;
 use crate::io::StateOutput;
 use access::Users;
+use cluster::Work;
 use cluster::placement::{Rules, Step, Survey, plan};
-use cluster::{ClusterMap, Feature, Level, NodeRecord, Order, bootstrap};
-use command::{Reply, Work};
+use cluster::{ClusterMap, Control, Feature, Level, NodeRecord, Order, bootstrap};
+use command::Reply;
 use state::coordination::Document;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -99,13 +100,24 @@ impl SystemShard {
         Ok(())
     }
 
-    /// This replica leads, and is told a load or asked what it plans by. The answer, if it is that.
+    /// Answers the control messages that the leader handles without its log.
     pub fn hear(&mut self, work: &Work, presence: &mut Presence, now: Mono) -> Option<Reply> {
-        if !matches!(work, Work::Order(order) if order == SURVEY) {
-            return self.loads.hear(work, now);
+        match work {
+            Work::Control(Control::Load(shard, load)) => {
+                self.loads.report(*shard, *load, now);
+                Some(Reply::OK)
+            }
+            Work::Control(Control::Survey) => {
+                let map = self.known.clone()?;
+                serde_json::to_vec(&self.survey(&map, presence, now)).ok().map(|json| Reply::Bulk(json.into()))
+            }
+            _ => None,
         }
-        let map = self.known.clone()?;
-        serde_json::to_vec(&self.survey(&map, presence, now)).ok().map(|json| Reply::Bulk(json.into()))
+    }
+
+    /// Whether the work is an admin command that has to wait, because a new cluster has not stored its first map yet.
+    pub fn is_early(&self, work: &Work) -> bool {
+        self.known.is_none() && matches!(work, Work::Control(Control::Admin(_)))
     }
 
     fn survey(&mut self, map: &ClusterMap, presence: &mut Presence, now: Mono) -> Survey {
@@ -229,7 +241,7 @@ mod tests {
             users_version: 0,
         };
         let measured = [216, 220, 225].map(|at| {
-            let answer = system.hear(&Work::Order(SURVEY.into()), &mut Presence::default(), second(at));
+            let answer = system.hear(&Work::Control(Control::Survey), &mut Presence::default(), second(at));
             let Some(Reply::Bulk(json)) = answer else { panic!("{answer:?}") };
             serde_json::from_slice::<Survey>(&json).unwrap().measured
         });

@@ -3,9 +3,10 @@
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
 use bytes::Bytes;
+use cluster::Work;
 use cluster::placement::Rules;
 use cluster::{Level, NodeRecord, Request, bootstrap};
-use command::{Command, SessionId, Work};
+use command::{Command, SessionId};
 use node::{
     CheckConfig, CoordinationLimits, Origin, RouteTable, SWEEP_INTERVAL, ScriptLimits, ShardHandle, SplitConfig,
     StateConfig, StateInput, StateOutput, StateSide, TransferConfig, boot,
@@ -43,8 +44,8 @@ pub fn request(line: &str) -> Request {
         db: 0,
         resp: 2,
         timeout_ms: 5000,
-        stale_ok: false,
-        user: None,
+        freshness: cluster::Freshness::Latest,
+        principal: cluster::Principal::Client,
         work: Work::Single(Command::parse(args).unwrap()),
     }
 }
@@ -101,6 +102,7 @@ pub fn founded_whole<R: Clone>(
         check,
         split: SplitConfig { part_bytes: 10_000, ..SplitConfig::default() },
         level: Level::LATEST,
+        memory: Arc::default(),
     };
     let side = StateSide::new(node, config, std::mem::take(&mut boot.workers[0].states), Rng::new(1));
     (side, boot.table, store)
@@ -122,4 +124,15 @@ pub fn tell<R: Clone>(side: &mut StateSide<R>, input: StateInput<R>) -> Vec<Stat
         }
     }
     all
+}
+
+/// A linearizable read of the local replica; `None` if it is passed on or runs from a snapshot.
+pub fn read_locally(handle: &ShardHandle, line: &str, now: Mono) -> Option<command::Reply> {
+    let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes()));
+    let work = Work::Single(Command::parse(words.collect()).unwrap());
+    let request = Request::new(handle.id, SessionId::default(), cluster::Principal::Client, work, 1_000);
+    match node::read(handle, &request, &node::MemoryBudget::default(), now, WALL) {
+        node::Read::Done(reply, _) => Some(reply),
+        node::Read::Long(_) | node::Read::Pass => None,
+    }
 }

@@ -17,7 +17,7 @@ use std::sync::{Arc, Weak};
 use telemetry::Registry;
 
 /// The collectors that do not wait.
-const COLLECTORS: &[fn(&Node, &mut Registry)] = &[clients, cluster, health::collect, groups::collect];
+const COLLECTORS: &[fn(&Node, &mut Registry)] = &[clients, memory, cluster, health::collect, groups::collect];
 
 pub(super) async fn page(State(node): State<Arc<Node>>) -> Response {
     let mut metrics = Registry::default();
@@ -36,11 +36,37 @@ fn clients(node: &Node, metrics: &mut Registry) {
     metrics.counter("polder_connections_total", "Redis connections accepted.", stats.connections.load(Relaxed));
     metrics.counter("polder_commands_total", "Redis commands processed.", commands);
     metrics.counters("polder_requests_total", "Client requests, by protocol.").set(&[("protocol", "redis")], commands);
-    metrics.counter("polder_local_reads_total", "Reads served under a lease.", stats.local_reads.load(Relaxed));
+    metrics.counter(
+        "polder_local_reads_total",
+        "Redis reads served from the local replica.",
+        stats.local_reads.load(Relaxed),
+    );
     metrics.counter("polder_errors_total", "Error replies.", stats.errors.load(Relaxed));
     metrics.counter("polder_received_bytes_total", "Bytes read from clients.", stats.bytes_in.load(Relaxed));
     metrics.counter("polder_sent_bytes_total", "Bytes written to clients.", stats.bytes_out.load(Relaxed));
     metrics.gauge("polder_requests_pending", "Requests in progress.", node.pending());
+}
+
+fn memory(node: &Node, metrics: &mut Registry) {
+    let (memory, budget) = (&node.memory, &node.memory.budget);
+    metrics.gauge(
+        "polder_memory_budget_bytes",
+        "The setting limits.memory.total.",
+        node.config.limits.memory.total_bytes,
+    );
+    metrics.gauge("polder_memory_requests_bytes", "Memory reserved for requests and replies.", budget.used());
+    metrics.gauge(
+        "polder_memory_requests_limit_bytes",
+        "The reservations at which large requests wait.",
+        budget.limit(),
+    );
+    metrics.gauge(
+        "polder_memory_cache_bytes",
+        "Memory that the value and range caches hold.",
+        node.store.cache_bytes_used(),
+    );
+    metrics.gauge("polder_memory_cache_limit_bytes", "The current capacity of those caches.", memory.cache_capacity());
+    metrics.gauge("polder_long_reads", "Long reads that run or wait for their turn.", node.long_reads.under_way());
 }
 
 fn cluster(node: &Node, metrics: &mut Registry) {

@@ -26,7 +26,7 @@ fn every_source_reads_informal_values_alike() {
     let listen = [config.listen.redis, config.listen.redis_cluster, config.listen.http].map(|a| a.to_string());
     assert_eq!(listen, ["127.0.0.1:6380", "127.0.0.1:7380", "127.0.0.1:9380"]);
     let memory = config.limits.memory;
-    assert_eq!((memory.cache_bytes, memory.block_cache_bytes), (512_000_000, 1_000_000_000));
+    assert_eq!((memory.cache_bytes, memory.block_cache_bytes), (Some(512_000_000), 1_000_000_000));
     assert_eq!((memory.active_table_bytes, config.limits.log.max_log_bytes), (64 << 20, 3 << 29));
     let timeouts = [config.timeouts.request, config.timeouts.drain, config.timeouts.token];
     assert_eq!(timeouts, [6, 90, 20 * 86_400].map(Duration::from_secs));
@@ -51,7 +51,7 @@ polder.toml:3: `limits.memory.block_cache`: "1mb" (1000000 bytes) is below the l
 2 configuration errors
 "#,
     );
-    assert_eq!(accept("limits.memory.cache = 1_073_741_824").limits.memory.cache_bytes, 1 << 30);
+    assert_eq!(accept("limits.memory.cache = 1_073_741_824").limits.memory.cache_bytes, Some(1 << 30));
     let warnings = accept("namespaces.default.maxmemory = \"2gb\"\nnamespaces.cluster.maxmemory = \"2GiB\"").warnings;
     assert!(matches!(&warnings[..], [one] if one.contains("\"2gb\" is 2000000000 bytes")), "{warnings:?}");
 }

@@ -1,6 +1,6 @@
 use super::*;
 use bytes::Bytes;
-use cluster::{Fitness, Request, SnapshotChunk, SnapshotId};
+use cluster::{Fitness, Request, SnapshotChunk, SnapshotId, Work};
 use command::Reply;
 use command::{Command, SessionId};
 use consensus::{Entry, EntryKind, Message};
@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 const TO: NodeId = NodeId(2);
 
 fn peers(limit: usize) -> Peers {
-    let peers = Peers::new(limit);
+    let peers = Peers::new(limit, Arc::default());
     peers.meet(&BTreeSet::from([TO]));
     peers
 }
@@ -22,6 +22,7 @@ fn sign() -> PeerMessage {
     PeerMessage::Liveness {
         sent_at: 1,
         echo: 0,
+        marks: Default::default(),
         leading: Vec::new(),
         full: true,
         map_version: 1,
@@ -46,15 +47,15 @@ fn request(id: u64, bytes: usize) -> PeerMessage {
         db: 0,
         resp: 2,
         timeout_ms: 1,
-        stale_ok: false,
-        user: None,
+        freshness: cluster::Freshness::Latest,
+        principal: cluster::Principal::Client,
         work: Work::Single(Command::parse(words.into_iter().collect()).unwrap()),
     };
     PeerMessage::Forward { id, request }
 }
 
 fn answer(id: u64, bytes: usize) -> PeerMessage {
-    PeerMessage::ForwardReply { id, outcome: ForwardedReply::Done(Reply::Bulk(vec![0; bytes].into())) }
+    PeerMessage::ForwardReply { id, outcome: ForwardedReply::Done(Reply::Bulk(vec![0; bytes].into()), 0) }
 }
 
 fn chunk(bytes: usize) -> PeerMessage {
@@ -74,7 +75,7 @@ fn check(limit: usize, mut messages: Vec<PeerMessage>) -> (String, Vec<u64>, u64
         PeerMessage::Liveness { .. } => 'l',
         PeerMessage::Raft { .. } => 'r',
         PeerMessage::Forward { .. } => 'f',
-        PeerMessage::ForwardReply { outcome: ForwardedReply::Done(_), .. } => 'a',
+        PeerMessage::ForwardReply { outcome: ForwardedReply::Done(..), .. } => 'a',
         PeerMessage::ForwardReply { .. } => 'u',
         PeerMessage::SnapshotData { .. } => 's',
         other => panic!("{other:?}"),
@@ -89,7 +90,7 @@ async fn a_sender_writes_until_the_connection_is_full_and_the_rest_follows_in_or
     let (_, writer) = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap().into_split();
     let (mut reader, _) = listener.accept().await.unwrap();
     writer.writable().await.unwrap();
-    let outbox = Outbox::new(usize::MAX);
+    let outbox = Outbox::new(usize::MAX, &Arc::default());
     outbox.set_up(true);
     outbox.lay_down(Wire::new(writer, PROTOCOL_VERSION, Link::Fast));
     let (mut cx, mut out) = (Context::from_waker(Waker::noop()), Vec::new());

@@ -23,8 +23,7 @@ impl Connection {
     /// Whether the command that waits is to be looked at again. Asked after the mailbox, through which the task is woken when
     /// something is said about pauses.
     pub(super) fn poll_waiting(&mut self, cx: &mut task::Context<'_>) -> bool {
-        let pauses = &self.node.gateway.pauses;
-        self.waiting.as_mut().is_some_and(|w| pauses.changed_since(&w.held) || w.timer.as_mut().poll(cx).is_ready())
+        self.waiting.as_mut().is_some_and(|w| w.held.is_outdated() || w.timer.as_mut().poll(cx).is_ready())
     }
 
     /// Takes up the command that waits, unless it still has to. A connection that ends takes up nothing.

@@ -37,7 +37,7 @@ impl Connection {
         // Others decide by it what this client may hear, and in which protocol.
         self.publish_profile();
         let before = self.mailbox.pushes();
-        let Told { replies, aloud, ended, users, listens, pauses, publications } =
+        let Told { replies, aloud, ended, users, listens, pause, publications } =
             self.session.take_turns(reply, turns, cx);
         if users {
             node.keep_users();
@@ -45,8 +45,8 @@ impl Connection {
         if listens {
             node.peers.send_to_all(&PeerMessage::Listen);
         }
-        if pauses {
-            node.tell_pause();
+        if let Some(pause) = pause {
+            node.tell_pause(pause);
         }
         node.tell_peers(publications);
         let earlier = if ended { self.mailbox.pushes() } else { before };
@@ -114,8 +114,8 @@ impl Connection {
             if self.output.capacity() > OUTPUT_KEEP_BYTES {
                 self.output = Vec::new();
             }
-        } else if self.written > OUTPUT_PAUSE_BYTES {
-            self.output.drain(..self.written);
+        } else if self.written > OUTPUT_PAUSE_BYTES.max(self.output.len() / 2) {
+            self.output = self.output.split_off(self.written);
             self.written = 0;
         }
         Ok(())

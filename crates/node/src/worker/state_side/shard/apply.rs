@@ -1,6 +1,6 @@
 //! What was decided becomes state here: entries of the log, memberships and snapshots.
 
-use super::check::Word;
+use super::check::step_of;
 use super::{Shard, Step};
 use crate::io::StateOutput;
 use crate::worker::entry::Payload;
@@ -29,13 +29,13 @@ impl<R: Clone> Shard<R> {
     /// # Errors
     /// When the engine fails or an entry does not decode: the replica must be fenced.
     pub fn commit(&mut self, mut entries: Vec<Entry>, out: &mut Vec<StateOutput<R>>) -> Step {
-        while let Some((at, word)) = entries.iter().enumerate().find_map(|(at, entry)| Some((at, Word::of(entry)?))) {
+        while let Some((at, message)) = entries.iter().enumerate().find_map(|(at, entry)| Some((at, step_of(entry)?))) {
             // Replicas are compared as they stand behind this very entry.
             let rest = entries.split_off(at + 1);
             let index = entries[at].index;
             self.apply(entries, out)?;
             if self.applied.index == index {
-                self.learn(index, word, out)?;
+                self.learn(index, message, out)?;
             }
             entries = rest;
         }
@@ -101,7 +101,7 @@ impl<R: Clone> Shard<R> {
                 {
                     self.overlay.retire(p.sequence);
                     self.proven(p.sequence, out);
-                    out.extend(self.split.applied(p.sequence).map(|(to, word)| StateOutput::Tell(to, word)));
+                    out.extend(self.split.applied(p.sequence).map(|(to, message)| StateOutput::Tell(to, message)));
                 }
             }
             let changes = self.announce((index, term), payload.as_ref(), begins, out);

@@ -8,20 +8,19 @@
 //! ```
 //!
 //! That is done from the level of the cluster on at which all nodes know it (`cluster::Feature::Comparing`): one that sums up
-//! in another way would be taken for damaged. An entry removes what it writes, so it changes nothing, and what a leader is
-//! told has the form of an order, which those refuse that do not know it.
+//! in another way would be taken for damaged. An entry removes what it writes, so it changes nothing.
 
 use super::{Shard, Step};
 use crate::io::{StateOutput, Task};
 use crate::worker::entry::Payload;
 use crate::worker::state_side::pending::Waiter;
 use bytes::Bytes;
+use cluster::{Check as CheckStep, Control};
 use command::Reply;
 use consensus::{Entry, EntryKind, Membership};
 use state::records::Kind;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use stdx::codec::{Put, Reader};
 use stdx::{Mono, NodeId, Rng, WallMs};
 use storage::{Batch, Checksum, EngineError, Op, Summed};
 
@@ -49,76 +48,25 @@ impl Default for CheckConfig {
 /// Bytes that are summed up with each tick: about a millisecond of the worker's time.
 const STEP_BYTES: u64 = 128 << 10;
 
-/// What a shard's leader is told, as an order, so that the replicas are compared at once.
-pub const CHECK: &[u8] = &[BEGIN];
-
 /// The record in which the log says something, and which is never there.
 const KEY: &[u8] = &[Kind::Check as u8, b'c', b'h', b'e', b'c', b'k'];
 
-// First bytes: persisted, and never used twice. Orders begin with a brace.
-const BEGIN: u8 = 1;
-const SPAN: u8 = 2;
-const SUM: u8 = 3;
-
-/// What is said, in the log or to a leader.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Word {
-    /// To a leader alone: all spans are to be compared, from now on.
-    Begin,
-    /// The span that ends with so many bytes behind the key `after` is compared.
-    Span { bytes: u64, after: Bytes },
-    /// What a node holds of the span that the entry at `index` began.
-    Sum { node: NodeId, index: u64, checksum: u64 },
+/// The effects of a log entry that carries a step: none.
+fn batch_of(step: &CheckStep) -> Batch {
+    let key = Bytes::from_static(KEY);
+    Batch { ops: vec![Op::Put(key.clone(), Control::Check(step.clone()).encode()), Op::Delete(key)] }
 }
 
-impl Word {
-    /// The word in what a leader is told; `None` for orders, and for words of later versions.
-    pub fn decode(bytes: &Bytes) -> Option<Word> {
-        let mut r = Reader::new(bytes.clone());
-        let word = match r.u8().ok()? {
-            BEGIN => Word::Begin,
-            SPAN => Word::Span { bytes: r.varint().ok()?, after: r.bytes().ok()? },
-            SUM => Word::Sum { node: NodeId(r.varint().ok()?), index: r.varint().ok()?, checksum: r.u64().ok()? },
-            _ => return None,
-        };
-        r.finish().ok().map(|()| word)
+/// The step that a log entry carries. Other entries are told apart by their last bytes, without being decoded.
+pub(super) fn step_of(entry: &Entry) -> Option<CheckStep> {
+    if entry.kind != EntryKind::Normal || !entry.data.ends_with(KEY) {
+        return None;
     }
-
-    fn encode(&self) -> Bytes {
-        let mut out = Vec::new();
-        match self {
-            Word::Begin => out.put_u8(BEGIN),
-            Word::Span { bytes, after } => {
-                out.put_u8(SPAN);
-                out.put_varint(*bytes);
-                out.put_bytes(after);
-            }
-            Word::Sum { node, index, checksum } => {
-                out.put_u8(SUM);
-                out.put_varint(node.0);
-                out.put_varint(*index);
-                out.put_u64(*checksum);
-            }
-        }
-        out.into()
-    }
-
-    /// The effects of an entry that says it: none.
-    fn batch(&self) -> Batch {
-        let key = Bytes::from_static(KEY);
-        Batch { ops: vec![Op::Put(key.clone(), self.encode()), Op::Delete(key)] }
-    }
-
-    /// What an entry says. The last bytes of all others tell them apart, at no cost.
-    pub fn of(entry: &Entry) -> Option<Word> {
-        if entry.kind != EntryKind::Normal || !entry.data.ends_with(KEY) {
-            return None;
-        }
-        let payload = Payload::decode(entry.data.clone()).ok()?;
-        match payload.batch.ops.as_slice() {
-            [Op::Put(key, word), Op::Delete(_)] if key == KEY => Word::decode(word),
-            _ => None,
-        }
+    let payload = Payload::decode(entry.data.clone()).ok()?;
+    let [Op::Put(key, step), Op::Delete(_)] = payload.batch.ops.as_slice() else { return None };
+    match Control::decode(step) {
+        Ok(Control::Check(step)) if key == KEY => Some(step),
+        _ => None,
     }
 }
 
@@ -158,7 +106,7 @@ impl<R: Clone> Shard<R> {
     /// This replica leads, and is told something.
     pub(super) fn hear(
         &mut self,
-        word: &Word,
+        step: &CheckStep,
         task: Task<R>,
         now: Mono,
         wall: WallMs,
@@ -167,24 +115,24 @@ impl<R: Clone> Shard<R> {
     ) {
         self.evaluations += 1;
         let order = self.evaluations;
-        if *word == Word::Begin {
+        if *step == CheckStep::Begin {
             self.check = Check { due_at: Some(now), ..Check::default() };
             self.reply_as_leader(order, task, Reply::OK, now, out);
         } else {
-            self.say(word, vec![Waiter { order, task, reply: Reply::OK, wrote: true }], wall, rng, out);
+            self.say(step, vec![Waiter { order, task, reply: Reply::OK, wrote: true }], wall, rng, out);
         }
     }
 
     /// Says something in the log, with an entry of its own.
     fn say(
         &mut self,
-        word: &Word,
+        step: &CheckStep,
         waiters: Vec<Waiter<R>>,
         wall: WallMs,
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) {
-        self.log_alone(word.batch(), waiters, wall, rng, out);
+        self.log_alone(batch_of(step), waiters, wall, rng, out);
     }
 
     /// Begins the next span if this replica leads and it is time. Returns whether it did.
@@ -210,8 +158,8 @@ impl<R: Clone> Shard<R> {
         if self.members().voters.len() < 2 {
             return false;
         }
-        let word = Word::Span { bytes: config.span_bytes, after: self.check.after.clone() };
-        self.say(&word, Vec::new(), wall, rng, out);
+        let step = CheckStep::Span { bytes: config.span_bytes, after: self.check.after.clone() };
+        self.say(&step, Vec::new(), wall, rng, out);
         true
     }
 
@@ -219,10 +167,10 @@ impl<R: Clone> Shard<R> {
     ///
     /// # Errors
     /// As `compare`.
-    pub(super) fn learn(&mut self, at: u64, word: Word, out: &mut Vec<StateOutput<R>>) -> Step {
-        match word {
-            Word::Begin => Ok(()),
-            Word::Span { bytes, after } => {
+    pub(super) fn learn(&mut self, at: u64, step: CheckStep, out: &mut Vec<StateOutput<R>>) -> Step {
+        match step {
+            CheckStep::Begin => Ok(()),
+            CheckStep::Span { bytes, after } => {
                 self.compare(true, out)?;
                 // What cannot be read costs a check, no replica: see `sum_up`.
                 let snapshot = self.replica.snapshot().ok();
@@ -236,7 +184,7 @@ impl<R: Clone> Shard<R> {
                 });
                 Ok(())
             }
-            Word::Sum { node, index, checksum } => {
+            CheckStep::Sum { node, index, checksum } => {
                 // What it holds itself it knows better than the log, which may tell of an earlier life.
                 if let Some(round) = &mut self.check.round
                     && round.index == index
@@ -281,8 +229,8 @@ impl<R: Clone> Shard<R> {
         let Some(Summed { checksum, last }) = step else { return Ok(true) };
         (round.making, round.until) = (None, now + config.patience);
         round.sums.insert(self.node, checksum);
-        let word = Word::Sum { node: self.node, index: round.index, checksum };
-        out.push(StateOutput::Tell(self.handle.id, word.encode()));
+        let step = CheckStep::Sum { node: self.node, index: round.index, checksum };
+        out.push(StateOutput::Tell(self.handle.id, Control::Check(step)));
         let pause = if last.is_some() { config.patience } else { config.interval };
         self.check.due_at = (!pause.is_zero()).then(|| now + pause);
         self.check.after = last.unwrap_or_default();
@@ -346,24 +294,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn golden_bytes() {
-        let span = Word::Span { bytes: 300, after: Bytes::from_static(b"k") };
-        let sum = Word::Sum { node: NodeId(2), index: 300, checksum: 7 };
-        let golden: [(Word, &[u8]); 3] = [
-            (Word::Begin, CHECK),
-            (span.clone(), &[2, 0xac, 2, 1, b'k']),
-            (sum, &[3, 2, 0xac, 2, 7, 0, 0, 0, 0, 0, 0, 0]),
-        ];
-        for (word, bytes) in golden {
-            assert_eq!(word.encode(), bytes);
-            assert_eq!(Word::decode(&word.encode()), Some(word));
-        }
-        assert_eq!(Word::decode(&Bytes::from_static(br#"{"order":"pause"}"#)), None);
-        let payload = Payload { proposer: NodeId(1), sequence: 1, stamp: WallMs(1), batch: span.batch() };
+    fn a_step_is_found_in_its_entry_and_in_no_other() {
+        let span = CheckStep::Span { bytes: 300, after: Bytes::from_static(b"k") };
+        let payload = Payload { proposer: NodeId(1), sequence: 1, stamp: WallMs(1), batch: batch_of(&span) };
         let mut entry = Entry { term: 1, index: 1, kind: EntryKind::Normal, data: payload.encode() };
-        assert_eq!(Word::of(&entry), Some(span));
+        assert_eq!(step_of(&entry), Some(span));
         entry.data = Payload { batch: Batch { ops: vec![Op::Delete(Bytes::from_static(KEY))] }, ..payload }.encode();
-        assert_eq!(Word::of(&entry), None);
+        assert_eq!(step_of(&entry), None);
     }
 
     #[test]

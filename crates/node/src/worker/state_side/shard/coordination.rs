@@ -5,8 +5,9 @@
 
 use super::{IN_FLIGHT_MAX, Shard, Step};
 use crate::io::{ConsensusInput, StateOutput, Task};
+use cluster::Work;
 use cluster::{Layout, Retention};
-use command::{Coordinate, Fault, Work};
+use command::{Coordinate, Fault};
 use state::coordination::{Limits, Watched, read, revision};
 use std::time::Duration;
 use stdx::{Mono, Rng, WallMs};

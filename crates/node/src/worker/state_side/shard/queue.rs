@@ -1,7 +1,7 @@
 //! Tasks that wait to be evaluated, in the order in which they will be.
 
 use crate::io::Task;
-use command::Work;
+use cluster::Work;
 use std::collections::VecDeque;
 
 /// First come, first served, but for walks of a coordination keyspace: those go last. Its requests come in no order, and a lease must

@@ -29,6 +29,7 @@ impl<R: Clone> Shard<R> {
     pub(super) fn reset(&mut self, more: Vec<Waiter<R>>, now: Mono) {
         self.epoch += 1;
         self.overlay.clear();
+        self.unhold_read();
         let mut back = self.builder.take().map(|(_, waiters)| waiters).unwrap_or_default();
         back.extend(more);
         let held: Vec<Held<R>> =
@@ -95,6 +96,7 @@ impl<R: Clone> Shard<R> {
 
     /// A barrier passed: this replica led after the replies were evaluated.
     pub fn barrier_passed(&mut self, token: u64, out: &mut Vec<StateOutput<R>>) {
+        self.barrier_ended(token, true);
         for Held { waiter, .. } in self.barriers.remove(&token).unwrap_or_default() {
             out.push(StateOutput::Reply(waiter.task.to, Ok(waiter.reply)));
         }
@@ -102,6 +104,7 @@ impl<R: Clone> Shard<R> {
 
     /// A barrier failed.
     pub fn barrier_failed(&mut self, token: u64, out: &mut Vec<StateOutput<R>>) {
+        self.barrier_ended(token, false);
         for held in self.barriers.remove(&token).unwrap_or_default() {
             if let Some(waiter) = self.without_barrier(held) {
                 out.push(StateOutput::Bounce(waiter.task, self.leader));

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   old shard's leader ── Part 1, 2, 3 … ──▶ new shard's leader ─▶ its log      records, and what changed of those that left
-//!          │             ◀──── Has ─────────
+//!          │             ◀──── Ack ─────────
 //!          │ evaluates nothing until all it proposed is applied, the last part is confirmed, and
 //!          ├─▶ its log: the slots are not its own any more ─────▶ its replicas: requests for them go elsewhere
 //!          └──────────── Open ─────────────▶ new shard's leader ─▶ its log: it holds the slots ─▶ Formed ─▶ cluster map
@@ -17,24 +17,23 @@
 
 mod merge;
 mod size;
-mod word;
 
-use merge::Merge;
+use merge::{Inheritance, Merge};
 use size::Rate;
-pub use word::MIDDLE;
 
 use super::{Reign, Shard, Step};
 use crate::io::{StateOutput, Task};
 use crate::shared::Extent;
 use bytes::Bytes;
+use cluster::Work;
 use cluster::placement::{MERGE_BYTES_MAX, Rules};
-use cluster::{Layout, Order};
-use command::{Fault, Reply, Scope, SlotRange, Work};
+use cluster::{Control, Handoff, Layout, Order};
+use command::{Fault, Reply, Scope, SlotRange};
 use state::split::{self, Copying, Given, Mark, Taken};
 use std::time::Duration;
+use stdx::codec::Reader;
 use stdx::{Mono, Rng, ShardId, WallMs};
 use storage::{Batch, EngineError};
-use word::Word;
 
 /// How shards are split and merged.
 #[derive(Clone, Copy, Debug)]
@@ -80,6 +79,19 @@ const PAUSES_APART: u32 = 20;
 /// So many attempts fail before the new shard is given up: the old one changes faster than it can follow.
 const TRIES_MAX: u32 = 8;
 
+const MALFORMED: Reply = Reply::error("ERR the records of a split or merge do not decode");
+
+fn encode_records(batch: &Batch) -> Bytes {
+    let mut out = Vec::with_capacity(batch.size() + batch.ops.len() * 8);
+    batch.encode(&mut out);
+    out.into()
+}
+
+fn decode_records(records: Bytes) -> Option<Batch> {
+    let mut r = Reader::new(records);
+    Batch::decode(&mut r).ok().filter(|_| r.finish().is_ok())
+}
+
 /// What a leader does about splits, and which slots its shard holds.
 #[derive(Debug)]
 pub struct Split {
@@ -96,7 +108,7 @@ pub struct Split {
     /// Copies begun in this reign.
     copies: u64,
     /// What another shard is told when the proposal of this sequence is applied.
-    owed: Option<(u64, ShardId, Word)>,
+    owed: Option<(u64, ShardId, Handoff)>,
     remind_at: Mono,
     measure_at: Mono,
 }
@@ -109,7 +121,7 @@ struct Giving {
     /// The latest part.
     mark: Mark,
     /// Until it is confirmed: the part, and when it is sent again.
-    sent: Option<(Bytes, Mono)>,
+    sent: Option<(Control, Mono)>,
     heard_at: Mono,
     /// How often requests had to wait in vain, and how often the copy was left behind.
     tries: u32,
@@ -176,8 +188,8 @@ impl Split {
     }
 
     /// An own proposal was applied: what is to be told now.
-    pub fn applied(&mut self, sequence: u64) -> Option<(ShardId, Bytes)> {
-        self.owed.take_if(|(owed, ..)| *owed == sequence).map(|(_, to, word)| (to, word.encode()))
+    pub fn applied(&mut self, sequence: u64) -> Option<(ShardId, Control)> {
+        self.owed.take_if(|(owed, ..)| *owed == sequence).map(|(_, to, message)| (to, message.into()))
     }
 
     /// An own proposal was refused. If it gave slots away, they stay for now.
@@ -241,10 +253,9 @@ impl<R: Clone> Shard<R> {
 
     /// What comes back for a copy is heard also while nothing is evaluated. Whether it was that.
     pub(super) fn hears_of_copy(&mut self, task: &Task<R>, now: Mono) -> bool {
-        let Work::Order(order) = &task.request.work else { return false };
-        match Word::decode(order) {
-            Some(Word::Has(mark)) if self.leads() => {
-                self.split.confirmed(mark, now);
+        match &task.request.work {
+            Work::Control(Control::Handoff(Handoff::Ack(mark))) if self.leads() => {
+                self.split.confirmed(*mark, now);
                 true
             }
             _ => false,
@@ -281,7 +292,7 @@ impl<R: Clone> Shard<R> {
         let begins_empty = || self.handle.extent().forming && self.split.held.is_none() && !self.handle.awaits_slots();
         if self.leads() && now >= self.split.remind_at && begins_empty() {
             self.split.remind_at = now + REMIND;
-            out.push(StateOutput::Tell(ShardId::SYSTEM, Order::Formed { shard: self.handle.id.0 }.to_json()));
+            out.push(StateOutput::Tell(ShardId::SYSTEM, Order::Formed { shard: self.handle.id.0 }.into()));
         }
     }
 
@@ -402,7 +413,12 @@ impl<R: Clone> Shard<R> {
         let is_paused = matches!(giving.pace, Pace::Paused { .. });
         let is_last = is_paused && giving.copying.is_through() && giving.copying.changed_bytes() == 0;
         giving.mark.part += 1;
-        let part = Word::Part { from: self.handle.id, mark: giving.mark, is_last, batch }.encode();
+        let part = Control::from(Handoff::Part {
+            from: self.handle.id,
+            mark: giving.mark,
+            is_last,
+            records: encode_records(&batch),
+        });
         out.push(StateOutput::Tell(giving.to, part.clone()));
         giving.sent = Some((part, now + RESEND));
         Ok(())
@@ -420,21 +436,24 @@ impl<R: Clone> Shard<R> {
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) -> Result<Option<Reply>, EngineError> {
-        let Work::Order(order) = &task.request.work else { return Ok(None) };
-        match Word::decode(order) {
-            None => return Ok(None),
-            Some(Word::Middle) => {
+        let Work::Control(Control::Handoff(handoff)) = &task.request.work else { return Ok(None) };
+        match handoff.clone() {
+            Handoff::Middle => {
                 let middle = self.middle()?.map(|slot| Reply::Integer(slot.into()));
                 return Ok(Some(middle.unwrap_or_else(|| Reply::error("ERR the shard holds a single slot"))));
             }
-            Some(Word::Ready { number }) => self.hear_ready(number, now, out)?,
-            Some(Word::Estate(estate)) => self.hear_estate(estate)?,
-            // Of what is on its way nobody knows yet what becomes of it: the word is said again.
-            Some(_) if !self.pending.is_empty() || !self.handle.awaits_slots() => {}
-            Some(Word::Part { from, mark, is_last, batch }) => {
+            Handoff::Ready { number } => self.hear_ready(number, now, out)?,
+            Handoff::Merge(payload) => {
+                let Some(records) = decode_records(payload.records) else { return Ok(Some(MALFORMED)) };
+                self.hear_merge_payload(Inheritance { number: payload.number, stamp_ms: payload.stamp_ms, records })?;
+            }
+            // Of what is on its way nobody knows yet what becomes of it: the message is said again.
+            _ if !self.pending.is_empty() || !self.handle.awaits_slots() => {}
+            Handoff::Part { from, mark, is_last, records } => {
+                let Some(batch) = decode_records(records) else { return Ok(Some(MALFORMED)) };
                 self.take(from, Taken { mark, is_last }, batch, wall, rng, out)?;
             }
-            Some(Word::Open { last, slots, stamp_ms }) => {
+            Handoff::Open { last, slots, stamp_ms } => {
                 let taken = split::taken(&self.replica.read())?;
                 // All that was given away is here, unless it was lost with a majority, and an operator has accepted that.
                 if taken != Some(Taken { mark: last, is_last: true }) && self.handle.extent().recovered.is_none() {
@@ -445,7 +464,7 @@ impl<R: Clone> Shard<R> {
                 let wall = wall.max(WallMs(stamp_ms));
                 self.log_alone(batch, Vec::new(), wall, rng, out);
             }
-            Some(Word::Has(_)) => {}
+            Handoff::Ack(_) => {}
         }
         Ok(Some(Reply::OK))
     }
@@ -464,7 +483,7 @@ impl<R: Clone> Shard<R> {
         let before = split::taken(&self.replica.read())?.map(|taken| taken.mark);
         let (batch, mark) = match before {
             Some(before) if before == mark => {
-                out.push(StateOutput::Tell(from, Word::Has(mark).encode()));
+                out.push(StateOutput::Tell(from, Handoff::Ack(mark).into()));
                 return Ok(());
             }
             Some(before) if before.is_of(mark) && before.part + 1 == mark.part => (split::take(part, taken), mark),
@@ -477,14 +496,14 @@ impl<R: Clone> Shard<R> {
             },
         };
         let sequence = self.log_alone(batch, Vec::new(), wall, rng, out);
-        self.split.owed = sequence.map(|sequence| (sequence, from, Word::Has(mark)));
+        self.split.owed = sequence.map(|sequence| (sequence, from, Handoff::Ack(mark)));
         Ok(())
     }
 
     /// Says what follows from this shard's state, to those whose part it is.
     fn remind(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) -> Step {
         let extent = self.handle.extent();
-        let mut order = |order: Order| out.push(StateOutput::Tell(ShardId::SYSTEM, order.to_json()));
+        let mut order = |order: Order| out.push(StateOutput::Tell(ShardId::SYSTEM, order.into()));
         if extent.forming && self.split.held.is_some() {
             order(Order::Formed { shard: self.handle.id.0 });
         }
@@ -500,7 +519,7 @@ impl<R: Clone> Shard<R> {
         if let Some(Given { to, last, slots }) = given {
             let stamp_ms = self.applied.stamp_ms;
             if extent.slots.end >= slots.start {
-                out.push(StateOutput::Tell(to, Word::Open { last, slots, stamp_ms }.encode()));
+                out.push(StateOutput::Tell(to, Handoff::Open { last, slots, stamp_ms }.into()));
             } else if self.evaluates() && self.pending.is_empty() {
                 self.log_alone(split::forget_given(), Vec::new(), wall, rng, out);
             }

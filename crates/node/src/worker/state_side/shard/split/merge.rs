@@ -4,19 +4,20 @@
 //!   leader of the shard that ends ◀── Ready ── the neighbour's leader, again and again
 //!          │ evaluates nothing until all it proposed is applied
 //!          ├─▶ its log: it holds no slot       (or: it declines, because it holds too much or waited too long)
-//!          └─────────────────────── Estate ──▶ evaluates nothing until all it proposed is applied
+//!          └─────────────────────── Merge ───▶ evaluates nothing until all it proposed is applied
 //!                                                └─▶ its log: the records, and that it holds their slots ─▶ EndMerge ─▶ cluster map
 //! ```
 //!
-//! Why nothing is lost, whoever fails when: an estate leaves only a leader that has applied the entry by which the shard retired, after which
+//! Why nothing is lost, whoever fails when: an payload leaves only a leader that has applied the entry by which the shard retired, after which
 //! its records never change, so every later leader can send the same. The neighbour takes it in one entry, and that entry closes the merge: no
-//! estate is taken twice. The shard's replicas go only when the map has heard of that. A shard that has declined never retires for that merge.
+//! payload is taken twice. The shard's replicas go only when the map has heard of that. A shard that has declined never retires for that merge.
 
 use super::RESEND;
-use super::word::{Estate, Word};
+use super::encode_records;
 use crate::io::StateOutput;
 use crate::shared::{Absorbed, Extent};
 use crate::worker::state_side::shard::{Shard, Step};
+use cluster::{Handoff, MergePayload};
 use cluster::{Merging, Order};
 use command::SlotRange;
 use state::merge;
@@ -29,7 +30,7 @@ pub struct Merge {
     halt: Option<Halt>,
     /// For which merge it has been waiting for the neighbour, and since when.
     waits: Option<(u32, Mono)>,
-    /// The estate is not sent again before.
+    /// The payload is not sent again before.
     resend_at: Mono,
     /// It was too large for a merge, whatever it seems to take on disk.
     pub is_too_large: bool,
@@ -40,8 +41,8 @@ pub struct Merge {
 enum Halt {
     /// The shard retires for the merge of this number when nothing of it is on its way.
     Retire(u32),
-    /// It takes an estate then.
-    Absorb(Estate),
+    /// It takes an payload then.
+    Absorb(Inheritance),
     /// The entry that does either is on its way.
     Logged,
     /// After a recovery it is taking the slots of the cluster map for its own.
@@ -53,10 +54,18 @@ impl Merge {
         self.halt.is_some()
     }
 
-    /// An own proposal was refused. The neighbour's next word begins it again.
+    /// An own proposal was refused. The neighbour's next message begins it again.
     pub fn refused(&mut self) {
         self.halt = None;
     }
+}
+
+/// A `MergePayload` with its records decoded.
+#[derive(Debug)]
+pub(super) struct Inheritance {
+    pub number: u32,
+    pub stamp_ms: u64,
+    pub records: Batch,
 }
 
 impl<R: Clone> Shard<R> {
@@ -72,16 +81,16 @@ impl<R: Clone> Shard<R> {
             && let Some(records) = merge::estate(&self.replica.read(), extent.slots, usize::MAX)?
         {
             self.split.merge.resend_at = now + RESEND;
-            let estate = Estate { number, stamp_ms: self.applied.stamp_ms, records };
-            out.push(StateOutput::Tell(ShardId(merging.into), Word::Estate(estate).encode()));
+            let payload = MergePayload { number, stamp_ms: self.applied.stamp_ms, records: encode_records(&records) };
+            out.push(StateOutput::Tell(ShardId(merging.into), Handoff::Merge(payload).into()));
         }
         Ok(())
     }
 
     /// The neighbour has retired.
-    pub(super) fn hear_estate(&mut self, estate: Estate) -> Step {
-        if self.open_absorbed(&self.handle.extent())?.is_some_and(|absorbed| absorbed.number == estate.number) {
-            self.split.merge.halt = Some(Halt::Absorb(estate));
+    pub(super) fn hear_merge_payload(&mut self, payload: Inheritance) -> Step {
+        if self.open_absorbed(&self.handle.extent())?.is_some_and(|absorbed| absorbed.number == payload.number) {
+            self.split.merge.halt = Some(Halt::Absorb(payload));
         }
         Ok(())
     }
@@ -142,10 +151,10 @@ impl<R: Clone> Shard<R> {
         let stands_still = self.pending.is_empty() && self.builder.is_none();
         let (batch, wall) = match self.split.merge.halt.take_if(|halt| stands_still && !matches!(halt, Halt::Logged)) {
             Some(Halt::Retire(number)) => (self.retirement(extent, number)?, wall),
-            Some(Halt::Absorb(estate)) => {
+            Some(Halt::Absorb(payload)) => {
                 // What expired there stays expired.
-                let wall = wall.max(WallMs(estate.stamp_ms));
-                (self.absorption(extent, estate)?, wall)
+                let wall = wall.max(WallMs(payload.stamp_ms));
+                (self.absorption(extent, payload)?, wall)
             }
             Some(Halt::Logged | Halt::Reconcile) | None => (self.impatience(extent, now)?, wall),
         };
@@ -168,9 +177,9 @@ impl<R: Clone> Shard<R> {
         Ok(Some(merge::retire()))
     }
 
-    /// The entry by which the shard takes an estate.
-    fn absorption(&mut self, extent: &Extent, estate: Estate) -> Result<Option<Batch>, EngineError> {
-        let Some(absorbed) = self.open_absorbed(extent)?.filter(|absorbed| absorbed.number == estate.number) else {
+    /// The entry by which the shard takes an payload.
+    fn absorption(&mut self, extent: &Extent, payload: Inheritance) -> Result<Option<Batch>, EngineError> {
+        let Some(absorbed) = self.open_absorbed(extent)?.filter(|absorbed| absorbed.number == payload.number) else {
             return Ok(None);
         };
         // Whoever said that it is ready may have been a leader of the past.
@@ -179,7 +188,7 @@ impl<R: Clone> Shard<R> {
         }
         self.split.merge.halt = Some(Halt::Logged);
         let held = SlotRange { end: absorbed.slots.end, ..extent.slots };
-        merge::absorb(&self.replica.read(), estate.number, held, estate.records).map(Some)
+        merge::absorb(&self.replica.read(), payload.number, held, payload.records).map(Some)
     }
 
     /// The entry by which the shard declines because its neighbour has not been ready for long.
@@ -199,7 +208,7 @@ impl<R: Clone> Shard<R> {
     /// Says what follows from this shard's state, to those whose part it is.
     pub(super) fn remind_of_merge(&self, extent: &Extent, out: &mut Vec<StateOutput<R>>) -> Step {
         let end = |shard: ShardId, number, merged| {
-            StateOutput::Tell(ShardId::SYSTEM, Order::EndMerge { shard: shard.0, number, merged }.to_json())
+            StateOutput::Tell(ShardId::SYSTEM, Order::EndMerge { shard: shard.0, number, merged }.into())
         };
         if let Some(Merging { number, .. }) = extent.merging
             && self.open_merging(extent)?.is_none()
@@ -210,7 +219,7 @@ impl<R: Clone> Shard<R> {
         if self.open_absorbed(extent)?.is_none() {
             out.push(end(shard, number, true));
         } else if self.evaluates() && merge::can_absorb(&self.replica.read())? {
-            out.push(StateOutput::Tell(shard, Word::Ready { number }.encode()));
+            out.push(StateOutput::Tell(shard, Handoff::Ready { number }.into()));
         }
         Ok(())
     }

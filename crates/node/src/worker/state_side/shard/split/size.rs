@@ -1,8 +1,8 @@
 //! How much a shard holds and is asked, and where its middle lies.
 
 use crate::io::StateOutput;
-use crate::worker::state_side::loads::report;
 use crate::worker::state_side::shard::{Shard, Step};
+use cluster::Control;
 use cluster::placement::{Load, Measured};
 use command::{Slot, SlotRange};
 use state::split;
@@ -72,7 +72,7 @@ impl<R: Clone> Shard<R> {
         let size = Measured { amount: size, half: if is_large { self.half_of_size(slots, size)? } else { None } };
         let load = Load { slots, size, rate };
         if !load.is_cold(&rules) {
-            out.push(StateOutput::Tell(ShardId::SYSTEM, report(self.handle.id, &load)));
+            out.push(StateOutput::Tell(ShardId::SYSTEM, Control::Load(self.handle.id, load)));
         }
         Ok(())
     }

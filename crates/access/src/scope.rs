@@ -1,0 +1,163 @@
+//! The ACL rules that only Polder has: which namespaces a user may use, and its default consistency level.
+//!
+//! | rule | meaning |
+//! |---|---|
+//! | `namespaces=a,b` | exactly these namespaces |
+//! | `allnamespaces` | every namespace |
+//! | `home=a` | the namespace of a login that names none, which it also grants |
+//! | `resetnamespaces` | removes the three above |
+//! | `consistency=LEVEL` | the default level of reads; `consistency=default` removes it |
+//!
+//! Without a namespace rule, the user `default` has every namespace and other users have `default` and `cluster`.
+
+use crate::rules::InvalidRule;
+use crate::user::User;
+use crate::users::DEFAULT_USER;
+use command::Consistency;
+use std::collections::BTreeSet;
+
+const NAME_BYTES_MAX: usize = 63;
+
+/// What the rules say. The default value is a user without any.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Scope {
+    grant: Grant,
+    home: Option<String>,
+    consistency: Option<Consistency>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+enum Grant {
+    #[default]
+    Unset,
+    All,
+    These(BTreeSet<String>),
+}
+
+fn namespace(name: &str) -> Result<String, InvalidRule> {
+    let is_name = (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'));
+    if is_name { Ok(name.to_owned()) } else { Err(InvalidRule::Namespace) }
+}
+
+/// Whether a word of `ACL SETUSER` is one of these rules, valid or not. Earlier releases cannot decode a user that has one.
+#[must_use]
+pub fn is_scope_rule(rule: &[u8]) -> bool {
+    Scope::default().apply(rule) != Ok(false)
+}
+
+impl Scope {
+    /// Applies a rule. Returns `false` if it is none of these.
+    pub(crate) fn apply(&mut self, rule: &[u8]) -> Result<bool, InvalidRule> {
+        let rule = String::from_utf8_lossy(rule);
+        let (word, value) = rule.split_once('=').map_or((&*rule, None), |(word, value)| (word, Some(value)));
+        match (word.to_ascii_lowercase().as_str(), value) {
+            ("allnamespaces", None) => self.grant = Grant::All,
+            ("resetnamespaces", None) => (self.grant, self.home) = (Grant::Unset, None),
+            ("namespaces" | "namespace", Some(names)) => {
+                self.grant =
+                    Grant::These(names.split(',').map(|name| namespace(name.trim())).collect::<Result<_, _>>()?);
+            }
+            ("home", Some(name)) => self.home = Some(namespace(name)?),
+            ("consistency", Some(level)) if level.eq_ignore_ascii_case("default") => self.consistency = None,
+            ("consistency", Some(level)) => self.consistency = Some(level.parse().map_err(InvalidRule::Consistency)?),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+}
+
+impl User {
+    /// Whether the user may use the namespace with this name.
+    #[must_use]
+    pub fn may_use(&self, namespace: &str) -> bool {
+        self.home() == Some(namespace)
+            || match &self.scope.grant {
+                Grant::All => true,
+                Grant::These(names) => names.contains(namespace),
+                Grant::Unset => {
+                    self.home().is_none() && (self.name == DEFAULT_USER || matches!(namespace, "default" | "cluster"))
+                }
+            }
+    }
+
+    /// Whether the user is a tenant: limited by rule to some namespaces, and so kept from whatever concerns the whole node or cluster.
+    #[must_use]
+    pub fn is_tenant(&self) -> bool {
+        match self.scope.grant {
+            Grant::All => false,
+            Grant::These(_) => true,
+            Grant::Unset => self.scope.home.is_some(),
+        }
+    }
+
+    /// The namespace of a login that names none.
+    #[must_use]
+    pub fn home(&self) -> Option<&str> {
+        self.scope.home.as_deref()
+    }
+
+    /// The default level of its reads.
+    #[must_use]
+    pub fn consistency(&self) -> Option<Consistency> {
+        self.scope.consistency
+    }
+
+    /// Its namespace and consistency rules.
+    #[must_use]
+    pub fn scope_rules(&self) -> Vec<String> {
+        let grant = match &self.scope.grant {
+            Grant::Unset => None,
+            Grant::All => Some("allnamespaces".to_owned()),
+            Grant::These(names) => {
+                Some(format!("namespaces={}", Vec::from_iter(names.iter().map(String::as_str)).join(",")))
+            }
+        };
+        let home = self.home().map(|name| format!("home={name}"));
+        [grant, home, self.consistency().map(|level| format!("consistency={level}"))].into_iter().flatten().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Users;
+    use bytes::Bytes;
+
+    fn user(name: &'static str, rules: &'static str) -> Result<User, String> {
+        let mut users = Users::default();
+        let rules: Vec<Bytes> = rules.split_whitespace().map(Bytes::from).collect();
+        users.set(&Bytes::from(name), &rules).map_err(|refused| refused.to_string())?;
+        Ok((**Users::decode(&users.encode()).unwrap().get(name.as_bytes()).unwrap()).clone())
+    }
+
+    #[test]
+    fn rules_grant_namespaces() {
+        for (name, rules, granted, is_tenant) in [
+            ("u", "", "default cluster", false),
+            ("default", "", "default cluster a b", false),
+            ("default", "namespaces=default", "default", true),
+            ("u", "NAMESPACES=a,b", "a b", true),
+            ("u", "home=a", "a", true),
+            ("u", "home=a namespaces=b", "a b", true),
+            ("u", "home=a allnamespaces", "default cluster a b", false),
+            ("u", "home=a namespaces=b resetnamespaces", "default cluster", false),
+            ("u", "home=a reset", "default cluster", false),
+        ] {
+            let user = user(name, rules).unwrap();
+            let found: Vec<_> =
+                ["default", "cluster", "a", "b"].into_iter().filter(|namespace| user.may_use(namespace)).collect();
+            assert_eq!((found.join(" ").as_str(), user.is_tenant()), (granted, is_tenant), "{name} {rules}");
+        }
+        assert_eq!(user("u", "consistency=bounded:2s").unwrap().consistency(), Some(Consistency::Bounded(2000)));
+    }
+
+    #[test]
+    fn bad_rules_name_the_cause() {
+        for rules in ["namespaces=", "namespaces=a,,b", "home=a/b", "home=App"] {
+            assert!(user("u", rules).unwrap_err().contains("name of a namespace"), "{rules}");
+        }
+        assert!(user("u", "consistency=strong").unwrap_err().contains("a consistency level is"));
+        assert!(!is_scope_rule(b">home=a") && !is_scope_rule(b"~namespaces=a") && is_scope_rule(b"home=/"));
+    }
+}

@@ -1,0 +1,49 @@
+//! Who a request is from, and which slots it is about.
+
+use crate::{Command, Slot, SlotRange, slot_of};
+use stdx::NodeId;
+
+/// Who asks: the node that holds the connection, and the connection's number there. The watches that a shard's leader
+/// keeps are filed under it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Default)]
+pub struct SessionId {
+    /// The node that accepted the connection.
+    pub node: NodeId,
+    /// The connection, unique on that node until it restarts.
+    pub client: u64,
+}
+
+/// What a request is about, for a shard that holds some of the slots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scope {
+    /// The keys of a slot.
+    Slot(Slot),
+    /// Everything in these slots, which the shard is taken to hold.
+    Slots(SlotRange),
+    /// Everything that the shard is taken to hold, whatever that is.
+    Everything,
+    /// Nothing that lies in a slot.
+    Nothing,
+}
+
+impl Command {
+    /// What it is about.
+    #[must_use]
+    pub fn scope(&self) -> Scope {
+        if let Some(key) = self.first_key() {
+            return Scope::Slot(slot_of(key));
+        }
+        let number = |at: usize| std::str::from_utf8(self.args.get(at)?).ok()?.parse().ok();
+        match self.spec.name {
+            "cluster|countkeysinslot" | "cluster|getkeysinslot" => {
+                number(2).map_or(Scope::Nothing, |n| Scope::Slot(Slot(n)))
+            }
+            "dbsize" | "flushall" | "flushdb" | "keys" | "randomkey" | "scan" => Scope::Everything,
+            // What every shard is to know.
+            "config|set" | "script|load" | "script|exists" | "script|flush" => Scope::Everything,
+            name if name.starts_with("function|") => Scope::Everything,
+            // Among them scripts that were given no keys: they may use none.
+            _ => Scope::Nothing,
+        }
+    }
+}

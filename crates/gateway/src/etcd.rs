@@ -1,0 +1,104 @@
+//! The way of an etcd request: read from the local replica, or sent to a worker or the dispatcher.
+//!
+//! etcd's users are checked where the request is evaluated, atomically with the data, so the auth token travels inside the work.
+
+use crate::consistency::{BadToken, FutureToken, LastRead, Position, Ticket};
+use crate::context::Context;
+use crate::pipeline::Way;
+use cluster::{Consistency, Freshness, NamespaceId, Principal, Request, Work};
+use command::{Coordinate, Fault, Reply, SessionId};
+use node::{Read, RouteTable, SnapshotRead};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use stdx::ShardId;
+
+/// Calls are numbered from here; below are Redis connections. Calls are in no order, so each is a session of its own to the shard.
+pub(crate) const FIRST_CALL: u64 = 1 << 63;
+
+/// What the shell does with a request.
+#[derive(Debug)]
+pub enum Route {
+    /// Answer with this reply, which is no newer than this log index.
+    Done(Reply, u64),
+    /// Run this read, and answer with its result.
+    Long(Box<SnapshotRead>),
+    /// Send the request this way.
+    Send(Way, Request),
+}
+
+/// Routes a request to the keyspace in `shard`.
+///
+/// # Errors
+/// When this node does not know the shard.
+pub fn route(shard: ShardId, work: Coordinate, freshness: Freshness, cx: Context<'_>) -> Result<Route, Fault> {
+    assert!(freshness == Freshness::Latest || work.is_read(), "only reads may be weaker than linearizable");
+    let Context { gateway, table, now, wall } = cx;
+    let handle = table.shards.get(&shard).ok_or(Fault::NoLeader)?;
+    let wait_ms = if let Coordinate::Events { wait_ms, .. } = work { wait_ms } else { 0 };
+    let session = SessionId { node: gateway.node, client: gateway.calls.fetch_add(1, Relaxed) };
+    let timeout_ms = gateway.request_timeout_ms.saturating_add(wait_ms);
+    let request =
+        Request { freshness, ..Request::new(shard, session, Principal::Client, Work::Coordinate(work), timeout_ms) };
+    // Any replica's worker can wait for events.
+    let is_tail = freshness == Freshness::Any && !request.is_replica_read();
+    Ok(match node::read(handle, &request, &gateway.memory, now, wall) {
+        Read::Done(reply, index) => Route::Done(reply, index),
+        Read::Long(read) => Route::Long(read),
+        Read::Pass if handle.local.is_some() && (is_tail || handle.leader() == Some(gateway.node)) => {
+            Route::Send(Way::Local(handle.worker), request)
+        }
+        Read::Pass => Route::Send(Way::Dispatched, request),
+    })
+}
+
+/// The session of one connection to the etcd port: its position in each keyspace that it has used.
+#[derive(Debug, Default)]
+pub struct Session(BTreeMap<ShardId, Position>);
+
+fn namespace(table: &RouteTable, shard: ShardId) -> NamespaceId {
+    table.map.namespace_of(shard).unwrap_or_default()
+}
+
+/// The level of a keyspace's reads that choose none.
+#[must_use]
+pub fn default_level(table: &RouteTable, shard: ShardId) -> Consistency {
+    table.map.namespaces.get(&namespace(table, shard)).and_then(|record| record.consistency).unwrap_or_default()
+}
+
+impl Session {
+    fn position(&mut self, table: &RouteTable, shard: ShardId) -> &mut Position {
+        let position = self.0.entry(shard).or_default();
+        position.follow(table.map.namespaces.get(&namespace(table, shard)).map_or(0, |record| record.generation));
+        position
+    }
+
+    /// The ticket of a request at `level`.
+    pub fn begin(&mut self, table: &RouteTable, shard: ShardId, level: Consistency) -> Ticket {
+        let position = self.position(table, shard);
+        let freshness = table.shards.get(&shard).map_or(Freshness::Latest, |handle| position.freshness(level, handle));
+        position.ticket(shard, freshness)
+    }
+
+    /// Records the reply to a request.
+    ///
+    /// # Errors
+    /// The reply is older than the session.
+    pub fn end(&mut self, table: &RouteTable, ticket: Ticket, index: u64) -> Result<LastRead, FutureToken> {
+        self.position(table, ticket.shard).observe(ticket, index).map(|()| ticket.served(index))
+    }
+
+    /// The session's consistency token for a keyspace.
+    pub fn token(&mut self, table: &RouteTable, shard: ShardId, key: &[u8]) -> String {
+        self.position(table, shard).token(namespace(table, shard), key)
+    }
+
+    /// Continues the session of a token as well.
+    ///
+    /// # Errors
+    /// It is not a token of this cluster and keyspace.
+    pub fn resume(&mut self, table: &RouteTable, shard: ShardId, token: &[u8], key: &[u8]) -> Result<(), BadToken> {
+        let other = Position::from_token(token, namespace(table, shard), key)?;
+        self.position(table, shard).merge(&other);
+        Ok(())
+    }
+}

@@ -1,0 +1,158 @@
+//! What this node keeps for the Redis clients of each namespace, and how a connection comes to be in one.
+//!
+//! Invariant: a connection is in one namespace at a time, and nothing that it can list, read or be sent is of another one. Only the
+//! node's statistics span namespaces, and tenants do not see those by command.
+
+use crate::auth::AccessLog;
+use crate::commands::error;
+use crate::consistency::Position;
+use crate::context::{Context, Gateway};
+use crate::observe::SlowLog;
+use crate::pause::Pauses;
+use crate::session::{Port, Session};
+use access::User;
+use cluster::{ClusterMap, Layout, NamespaceId, Pause};
+use command::Reply;
+use node::RouteTable;
+use parking_lot::RwLock;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use stdx::Mono;
+
+/// The reply to a connection whose namespace was deleted.
+pub(crate) const DELETED: Reply = Reply::error("NONAMESPACE the namespace of this connection was deleted");
+
+/// One namespace's state on this node.
+#[derive(Debug, Default)]
+pub(crate) struct NamespaceState {
+    pub name: String,
+    pub slow_log: SlowLog,
+    pub access_log: AccessLog,
+    pub pauses: Arc<Pauses>,
+}
+
+/// The state of each namespace that was used here.
+#[derive(Debug, Default)]
+pub(crate) struct Namespaces {
+    states: RwLock<BTreeMap<NamespaceId, Arc<NamespaceState>>>,
+    /// `CLIENT PAUSE` on either standard port holds both.
+    built_in_pauses: Arc<Pauses>,
+}
+
+impl Namespaces {
+    pub fn get(&self, id: NamespaceId) -> Option<Arc<NamespaceState>> {
+        self.states.read().get(&id).cloned()
+    }
+
+    /// The state of a namespace, which is created on first use.
+    fn open(&self, id: NamespaceId, map: &ClusterMap) -> Option<Arc<NamespaceState>> {
+        let record = map.namespaces.get(&id)?;
+        let create = || {
+            let pauses = if record.is_built_in() { self.built_in_pauses.clone() } else { Arc::new(Pauses::of(id)) };
+            Arc::new(NamespaceState { name: record.name.clone(), pauses, ..NamespaceState::default() })
+        };
+        self.get(id).or_else(|| Some(self.states.write().entry(id).or_insert_with(create).clone()))
+    }
+}
+
+impl Gateway {
+    /// Drops what is kept for deleted namespaces, and closes those of their connections that only listen: they would never be told.
+    pub fn adopt_map(&self, map: &ClusterMap) {
+        let mut states = self.namespaces.states.write();
+        let before = states.len();
+        states.retain(|id, _| map.namespaces.contains_key(id));
+        if states.len() < before {
+            let orphans =
+                self.clients.all().into_iter().filter(|client| !map.namespaces.contains_key(&client.namespace()));
+            orphans.filter(|client| client.is_subscribed() || client.is_monitoring()).for_each(|client| client.expel());
+        }
+    }
+
+    /// Takes over a `CLIENT PAUSE` from another node. Returns whether it is news.
+    pub fn adopt_pause(&self, pause: Pause, map: &ClusterMap, now: Mono) -> bool {
+        let pauses = match pause.namespace {
+            None => Some(self.namespaces.built_in_pauses.clone()),
+            Some(id) => self.namespaces.open(id, map).map(|state| state.pauses.clone()),
+        };
+        let is_news = pauses.is_some_and(|pauses| pauses.adopt(pause, now));
+        if is_news {
+            self.clients.resume();
+        }
+        is_news
+    }
+
+    /// The latest `CLIENT PAUSE` or `UNPAUSE` of each namespace, for a node that has just connected.
+    #[must_use]
+    pub fn pauses(&self, now: Mono) -> Vec<Pause> {
+        let states = self.namespaces.states.read();
+        let own =
+            states.values().filter_map(|state| state.pauses.latest(now)).filter(|pause| pause.namespace.is_some());
+        own.chain(self.namespaces.built_in_pauses.latest(now)).collect()
+    }
+}
+
+impl Session {
+    /// The namespace that a login leads to: the one that it names, else that of a namespace's own port, else the user's home, else the
+    /// port's default.
+    ///
+    /// # Errors
+    /// The reply to the login. It tells whether a namespace exists only to a user who is granted it.
+    pub(crate) fn destination(&self, user: &User, named: Option<&str>, map: &ClusterMap) -> Result<NamespaceId, Reply> {
+        let of_port =
+            map.namespaces.get_key_value(&self.port.namespace()).map(|(id, record)| (*id, record)).ok_or(DELETED)?;
+        let is_own_port = matches!(self.port, Port::Namespace(_));
+        let name = named.or(user.home().filter(|_| !is_own_port)).unwrap_or(&of_port.1.name);
+        let (shown, who) = (stdx::escape(name), stdx::escape(&user.name));
+        if !user.may_use(name) {
+            return Err(error(format!(
+                "NOPERM User {who} is not granted namespace '{shown}'; a login of NAMESPACE/{who} chooses another"
+            )));
+        }
+        let found = if name == of_port.1.name { Some(of_port) } else { map.namespace(name) };
+        let (id, record) = found.ok_or_else(|| error(format!("NONAMESPACE there is no namespace '{shown}'")))?;
+        if is_own_port && id != of_port.0 {
+            return Err(error(format!("NONAMESPACE this port serves only namespace '{}'", of_port.1.name)));
+        }
+        if !record.layout.is_redis() {
+            return Err(error(format!("NONAMESPACE namespace '{shown}' is not served by the Redis protocol")));
+        }
+        if !record.is_built_in() && !map.is_ready(id) {
+            return Err(error(format!("TRYAGAIN namespace '{shown}' is being created")));
+        }
+        Ok(id)
+    }
+
+    /// Moves the connection into a namespace. Whatever it had in another one ends: watches, subscriptions, tracking and monitoring.
+    pub(crate) fn enter(&mut self, namespace: NamespaceId, cx: Context<'_>) {
+        if namespace != self.namespace {
+            assert!(self.is_quiet(), "no reply of one namespace arrives in another");
+            self.hear_nothing(cx.gateway);
+            (self.watching, self.subscriber, self.tracking) = (None, None, None);
+            (self.profile.redirect, self.profile.broadcasts) = (None, false);
+            self.reads.position = Position::default();
+            self.namespace = namespace;
+            self.seen_map = None;
+        }
+        self.follow_map(cx.table);
+        if self.layout == Layout::Sharded {
+            self.profile.db = 0;
+        } else {
+            self.profile.readonly = false;
+        }
+        self.state = cx.gateway.namespaces.open(namespace, &cx.table.map).unwrap_or_default();
+        cx.gateway.clients.get(self.id.client).iter().for_each(|me| me.set_namespace(namespace));
+    }
+
+    /// Takes over what a changed cluster map says of the namespace.
+    pub(crate) fn follow_map(&mut self, table: &RouteTable) {
+        if self.seen_map.replace(table.map.version) == Some(table.map.version) {
+            return;
+        }
+        let record = table.map.namespaces.get(&self.namespace);
+        self.is_deleted = record.is_none();
+        if let Some(record) = record {
+            (self.layout, self.reads.of_namespace) = (record.layout, record.consistency);
+            self.reads.position.follow(record.generation);
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The part of the node's memory budget for requests and replies.
+//!
+//! Holders of memory keep a [`Reservation`] that follows their size. Reserving never fails: it is whoever is about to take on large work
+//! that asks [`MemoryBudget::is_exhausted`] first, and waits or refuses. The budget is therefore exceeded by at most one piece of work
+//! for each thread that admits some, and a request larger than the whole budget still runs, alone.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+
+/// Requests and replies of at least this size wait for memory. Smaller ones are always served.
+pub const LARGE_BYTES: usize = 64 * 1024;
+/// Reservations are rounded down to this size, so that ordinary traffic never writes to the shared counter.
+const GRANULE_BYTES: usize = 16 * 1024;
+/// Copies of a write that exist together on its leader: the request, the log entry, the frames to followers, and the applied table.
+pub const WRITE_COPIES: usize = 4;
+
+/// The bytes that requests and replies may hold together.
+#[derive(Debug)]
+pub struct MemoryBudget {
+    limit: usize,
+    used: AtomicUsize,
+    under_pressure: AtomicBool,
+}
+
+/// No limit.
+impl Default for MemoryBudget {
+    fn default() -> MemoryBudget {
+        MemoryBudget::new(usize::MAX)
+    }
+}
+
+impl MemoryBudget {
+    /// A budget of `limit` bytes.
+    #[must_use]
+    pub fn new(limit: usize) -> MemoryBudget {
+        MemoryBudget { limit, used: AtomicUsize::new(0), under_pressure: AtomicBool::new(false) }
+    }
+
+    /// The limit in bytes.
+    #[must_use]
+    pub fn limit(&self) -> usize {
+        self.limit
+    }
+
+    /// The bytes that are reserved.
+    #[must_use]
+    pub fn used(&self) -> usize {
+        self.used.load(Relaxed)
+    }
+
+    /// Reports whether the process as a whole is above its budget. While it is, large work runs one piece at a time.
+    pub fn set_pressure(&self, under_pressure: bool) {
+        self.under_pressure.store(under_pressure, Relaxed);
+    }
+
+    /// Whether new large work has to wait.
+    #[must_use]
+    pub fn is_exhausted(&self) -> bool {
+        self.is_exhausted_without(0)
+    }
+
+    /// The same for a caller that holds `own` bytes, and must not wait for itself.
+    #[must_use]
+    pub fn is_exhausted_without(&self, own: usize) -> bool {
+        let others = self.used().saturating_sub(own);
+        others >= self.limit || (others >= LARGE_BYTES && self.under_pressure.load(Relaxed))
+    }
+
+    /// Whether large work that is already under way has to be refused, too.
+    #[must_use]
+    pub fn is_overdrawn_without(&self, own: usize) -> bool {
+        self.used().saturating_sub(own) / 2 >= self.limit
+    }
+
+    /// Reserves `bytes` until the result is dropped.
+    #[must_use]
+    pub fn reserve(self: &Arc<Self>, bytes: usize) -> Reservation {
+        let mut reservation = Reservation { budget: self.clone(), bytes: 0 };
+        reservation.resize(bytes);
+        reservation
+    }
+}
+
+/// Memory that counts against a budget.
+#[derive(Debug)]
+pub struct Reservation {
+    budget: Arc<MemoryBudget>,
+    bytes: usize,
+}
+
+impl Reservation {
+    /// Its size.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The budget that it is part of.
+    #[must_use]
+    pub fn budget(&self) -> &MemoryBudget {
+        &self.budget
+    }
+
+    /// Sets its size.
+    pub fn resize(&mut self, bytes: usize) {
+        let bytes = bytes / GRANULE_BYTES * GRANULE_BYTES;
+        if bytes > self.bytes {
+            self.budget.used.fetch_add(bytes - self.bytes, Relaxed);
+        } else if bytes < self.bytes {
+            let before = self.budget.used.fetch_sub(self.bytes - bytes, Relaxed);
+            assert!(before >= self.bytes, "a budget counts every reservation");
+        }
+        self.bytes = bytes;
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn work_is_admitted_until_the_limit_and_memory_returns_on_drop() {
+        let budget = Arc::new(MemoryBudget::new(10 * MIB));
+        let small = budget.reserve(1000);
+        let mut large = budget.reserve(9 * MIB);
+        assert_eq!((small.bytes(), budget.used(), budget.is_exhausted()), (0, 9 * MIB, false));
+        large.resize(30 * MIB);
+        assert!(budget.is_exhausted() && budget.is_overdrawn_without(0));
+        assert!(!budget.is_exhausted_without(large.bytes()), "nobody waits for itself");
+        drop(large);
+        assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn under_pressure_large_work_runs_one_at_a_time() {
+        let budget = Arc::new(MemoryBudget::new(10 * MIB));
+        budget.set_pressure(true);
+        assert!(!budget.is_exhausted());
+        let _first = budget.reserve(MIB);
+        assert!(budget.is_exhausted());
+    }
+}

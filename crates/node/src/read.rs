@@ -1,0 +1,275 @@
+//! Reading a replica's applied state without visiting its worker. Every protocol's reads, and forwarded ones, come through here.
+//!
+//! ```text
+//!   read ─ fresh enough? ─ no ─▶ Pass: to another replica, or the leader's worker
+//!              └ under the replica's read lock, for a few milliseconds ─▶ Done
+//!                      └ too long, or a large reply without memory ─▶ Long: from a snapshot, on a thread of its own
+//! ```
+//!
+//! Invariant: nothing reads for long under the lock, because applying waits for it. The snapshot is taken before `read` returns, so a long
+//! read keeps its place among the commands of its connection.
+
+use crate::memory::{LARGE_BYTES, MemoryBudget};
+use crate::shared::{Local, ShardHandle};
+use bytes::Bytes;
+use cluster::{Freshness, NamespaceId, Request, Work};
+use command::{Command, Coordinate, Fault, Reply, Scope};
+use state::{Directory, Env};
+use std::cell::Cell;
+use std::fmt;
+use std::ops::ControlFlow;
+use stdx::{Mono, Rng, ShardId, WallMs};
+use storage::{EngineError, ReplicaSnapshot, View};
+
+/// What may be read under the lock: about 10,000 small records, which take some milliseconds.
+const BRIEF_BYTES: usize = 10_000 * RECORD_BYTES;
+/// What visiting a record costs besides its bytes.
+const RECORD_BYTES: usize = 512;
+/// A long read asks whether to go on each time that it has read this much.
+const PIECE_BYTES: usize = 1_000 * RECORD_BYTES;
+
+/// What became of a read.
+#[derive(Debug)]
+pub enum Read {
+    /// The reply, and a log index that it is no newer than.
+    Done(Reply, u64),
+    /// It has to run from this snapshot.
+    Long(Box<SnapshotRead>),
+    /// This replica cannot answer it.
+    Pass,
+}
+
+/// Tries to answer a request from the local replica.
+///
+/// `now` must have been read after the request arrived: a lease that holds then covers every write acknowledged before.
+#[must_use]
+pub fn read(handle: &ShardHandle, request: &Request, memory: &MemoryBudget, now: Mono, wall: WallMs) -> Read {
+    let Some(local) = handle.local.as_ref().filter(|_| is_read_only(&request.work)) else { return Read::Pass };
+    if !handle.is_fresh(request.freshness, now) {
+        return Read::Pass;
+    }
+    match attempt(handle, local, request, wall, now.0) {
+        Attempt::Done(reply, _, true) if memory.is_exhausted() && reply.size_bytes() >= LARGE_BYTES => {}
+        Attempt::Done(reply, applied, _) => return Read::Done(reply, handle.reply_index(request.freshness, applied)),
+        Attempt::TooLong => {}
+        Attempt::Pass => return Read::Pass,
+    }
+    // The worker meets the same failure of the engine, and quarantines the replica.
+    let snapshot = SnapshotRead::take(handle, request, wall, now.0).ok().flatten();
+    snapshot.map_or(Read::Pass, Read::Long)
+}
+
+/// Whether applied state alone may answer it.
+pub(crate) fn is_read_only(work: &Work) -> bool {
+    match work {
+        Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
+            command.spec.is_readonly()
+        }
+        Work::Coordinate(Coordinate::Events { wait_ms, .. }) => *wait_ms == 0,
+        Work::Coordinate(request) => request.is_read(),
+        _ => false,
+    }
+}
+
+/// The outcome of reading under the lock.
+pub(crate) enum Attempt {
+    /// The reply, the applied index, and whether enough was read for the reply to be large.
+    Done(Reply, u64, bool),
+    TooLong,
+    Pass,
+}
+
+/// Reads under the lock, without asking how fresh the replica is. Random replies follow from `seed`.
+pub(crate) fn attempt(handle: &ShardHandle, local: &Local, request: &Request, wall: WallMs, seed: u64) -> Attempt {
+    let view = local.replica.read();
+    // Asked under the lock: slots that were given away may be deleted in part.
+    if !holds(handle, &local.directory, &request.work) {
+        return Attempt::Pass;
+    }
+    handle.uses().note(seed, || request.work.scope());
+    let applied = view.applied();
+    let metered = Metered::new(&view, BRIEF_BYTES, &|| false);
+    let env = env(handle, request, wall, applied.stamp_ms);
+    match evaluate(&request.work, &metered, &local.directory, env, seed) {
+        _ if metered.is_stopped.get() => Attempt::TooLong,
+        Ok(Some(reply)) => Attempt::Done(reply, applied.index, metered.bytes.get() >= LARGE_BYTES),
+        Ok(None) | Err(_) => Attempt::Pass,
+    }
+}
+
+/// Whether the state that `directory` belongs to has all the slots that the work is about.
+fn holds(handle: &ShardHandle, directory: &Directory, work: &Work) -> bool {
+    let Some(held) = directory.held() else { return !handle.inherits() };
+    match work.scope() {
+        Scope::Slot(slot) => held.contains(slot),
+        Scope::Slots(slots) => held == slots,
+        // Its sender does not know that the shard was split.
+        Scope::Everything => false,
+        Scope::Nothing => true,
+    }
+}
+
+fn env(handle: &ShardHandle, request: &Request, wall: WallMs, stamp_ms: u64) -> Env {
+    let env = handle.env(request.db, request.resp, wall, stamp_ms);
+    // An expiry that the log does not prove may be undone by a replica with a slower clock. Only these levels may go back in time.
+    let may_go_back = matches!(request.freshness, Freshness::Any | Freshness::Age(_));
+    Env { proven_ms: if may_go_back { env.now_ms } else { env.proven_ms }, ..env }
+}
+
+fn evaluate(
+    work: &Work,
+    view: &dyn View,
+    directory: &Directory,
+    env: Env,
+    seed: u64,
+) -> Result<Option<Reply>, EngineError> {
+    match work {
+        Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
+            state::evaluate_read(command, view, directory, env, &mut Rng::new(seed))
+        }
+        Work::Coordinate(request) => state::coordination::read(view, request),
+        _ => Ok(None),
+    }
+}
+
+/// Evaluates a cheap read-only command on whatever the local replica has applied, for statistics.
+#[must_use]
+pub fn peek(handle: &ShardHandle, command: &Command, db: u16, wall: WallMs) -> Option<Reply> {
+    let local = handle.local.as_ref().filter(|_| !handle.awaits_slots())?;
+    let view = local.replica.read();
+    let env = handle.env(db, 2, wall, view.applied().stamp_ms);
+    state::evaluate_read(command, &view, &local.directory, env, &mut Rng::new(0)).ok().flatten()
+}
+
+/// A read with the snapshot that it runs on, at any time and on any thread. It keeps tables in memory, so it should run soon.
+pub struct SnapshotRead {
+    /// The shard that it reads.
+    pub shard: ShardId,
+    /// The namespace of that shard.
+    pub namespace: NamespaceId,
+    /// A log index that its reply is no newer than.
+    pub index: u64,
+    snapshot: ReplicaSnapshot,
+    directory: Directory,
+    work: Work,
+    env: Env,
+    seed: u64,
+}
+
+impl SnapshotRead {
+    /// `None` if the replica does not have the request's data. The caller has made sure that it is fresh enough.
+    pub(crate) fn take(
+        handle: &ShardHandle,
+        request: &Request,
+        wall: WallMs,
+        seed: u64,
+    ) -> Result<Option<Box<SnapshotRead>>, EngineError> {
+        let Some(local) = &handle.local else { return Ok(None) };
+        let (snapshot, directory) = (local.replica.snapshot()?, Directory::new());
+        if handle.layout.is_redis() {
+            directory.load(&snapshot)?;
+        }
+        if handle.fenced() || !holds(handle, &directory, &request.work) {
+            return Ok(None);
+        }
+        let env = env(handle, request, wall, snapshot.applied().stamp_ms);
+        // A snapshot cannot log an expiry, so it is read at the time that it proves.
+        let env = Env { now_ms: env.proven_ms, ..env };
+        let (namespace, index) = (handle.namespace, handle.reply_index(request.freshness, snapshot.applied().index));
+        Ok(Some(Box::new(SnapshotRead {
+            shard: handle.id,
+            namespace,
+            index,
+            snapshot,
+            directory,
+            work: request.work.clone(),
+            env,
+            seed,
+        })))
+    }
+
+    /// Reads, and asks `goes_on` between pieces.
+    ///
+    /// # Errors
+    /// `Overloaded` once `goes_on` says no, and `Fenced` when the engine cannot be read.
+    pub fn run(&self, goes_on: &dyn Fn() -> bool) -> Result<Reply, Fault> {
+        let metered = Metered::new(&self.snapshot, PIECE_BYTES, goes_on);
+        match evaluate(&self.work, &metered, &self.directory, self.env, self.seed) {
+            _ if metered.is_stopped.get() => Err(Fault::Overloaded),
+            Ok(reply) => reply.ok_or(Fault::Overloaded),
+            Err(_) => Err(Fault::Fenced),
+        }
+    }
+}
+
+impl fmt::Debug for SnapshotRead {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SnapshotRead").field("index", &self.index).field("work", &self.work).finish_non_exhaustive()
+    }
+}
+
+type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
+
+/// A view that counts what is read, and fails the read when a piece is used up and `goes_on` refuses another one.
+struct Metered<'a, V> {
+    view: &'a V,
+    piece_bytes: usize,
+    goes_on: &'a dyn Fn() -> bool,
+    /// Read in the current piece.
+    bytes: Cell<usize>,
+    is_stopped: Cell<bool>,
+}
+
+impl<'a, V: View> Metered<'a, V> {
+    fn new(view: &'a V, piece_bytes: usize, goes_on: &'a dyn Fn() -> bool) -> Metered<'a, V> {
+        Metered { view, piece_bytes, goes_on, bytes: Cell::new(0), is_stopped: Cell::new(false) }
+    }
+
+    /// Asked before a record is used, so that one large value at the end of a read does not stop it.
+    fn may_read(&self) -> bool {
+        if self.bytes.get() >= self.piece_bytes && !self.is_stopped.get() {
+            self.bytes.set(0);
+            self.is_stopped.set(!(self.goes_on)());
+        }
+        !self.is_stopped.get()
+    }
+
+    fn count(&self, bytes: usize) {
+        self.bytes.set(self.bytes.get() + RECORD_BYTES + bytes);
+    }
+
+    fn show(&self, key: &[u8], value: &Bytes, visit: Visit<'_>) -> ControlFlow<()> {
+        if !self.may_read() {
+            return ControlFlow::Break(());
+        }
+        self.count(key.len() + value.len());
+        visit(key, value)
+    }
+
+    fn outcome(&self) -> Result<(), EngineError> {
+        if self.is_stopped.get() { Err(EngineError::Io("the read was stopped".to_owned())) } else { Ok(()) }
+    }
+}
+
+impl<V: View> View for Metered<'_, V> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if !self.may_read() {
+            self.outcome()?;
+        }
+        let value = self.view.get(key);
+        if let Ok(found) = &value {
+            self.count(found.as_ref().map_or(0, Bytes::len));
+        }
+        value
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
+        self.view.scan(start, end, &mut |key, value| self.show(key, value, visit))?;
+        self.outcome()
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
+        self.view.scan_reverse(start, end, &mut |key, value| self.show(key, value, visit))?;
+        self.outcome()
+    }
+}

@@ -1,0 +1,197 @@
+//! The route table: which shard has each slot of each namespace, as one immutable value that is replaced with the cluster map.
+
+use crate::shared::{Absorbed, Extent, ShardHandle};
+use cluster::{ClusterMap, Feature, Freshness, Layout, Merging, NamespaceId, Request, Slot, SlotRange, Work};
+use command::{Command, Fault, Scope};
+use parking_lot::RwLock;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{
+    AtomicU64,
+    Ordering::{Acquire, Release},
+};
+use std::time::Duration;
+use stdx::{NodeId, ShardId};
+
+/// Where every key is, as one immutable value.
+#[derive(Debug)]
+pub struct RouteTable {
+    /// The map it was made from.
+    pub map: Arc<ClusterMap>,
+    /// All shards, those that are being formed among them.
+    pub shards: BTreeMap<ShardId, Arc<ShardHandle>>,
+
+    /// Those that serve a namespace, in slot order.
+    by_namespace: BTreeMap<NamespaceId, Vec<(SlotRange, Arc<ShardHandle>)>>,
+    /// Those that are about to take slots from others.
+    taking: Vec<Arc<ShardHandle>>,
+}
+
+impl RouteTable {
+    /// Builds the table; every shard of `map` must have its handle in `shards`, which is told what the map says of its slots.
+    #[must_use]
+    pub fn new(map: Arc<ClusterMap>, shards: BTreeMap<ShardId, Arc<ShardHandle>>) -> RouteTable {
+        let mut by_namespace: BTreeMap<NamespaceId, Vec<_>> = BTreeMap::new();
+        let mut taking = Vec::new();
+        let (mut children, mut absorbed) = (BTreeMap::new(), BTreeMap::new());
+        for (id, record) in &map.shards {
+            let (shard, slots) = (ShardId(*id), record.slots);
+            children.extend(record.parent().map(|parent| (parent, (shard, slots))));
+            absorbed.extend(record.merging.map(|Merging { into, number }| (into, Absorbed { shard, slots, number })));
+        }
+        for (id, handle) in &shards {
+            // The replica of one that the map does not have any more is about to go.
+            let Some(record) = map.shards.get(&id.0) else { continue };
+            let extent = Extent {
+                slots: record.slots,
+                forming: record.forming.is_some(),
+                child: children.get(&id.0).copied(),
+                may_split: map.level.allows(Feature::Splits),
+                merging: record.merging,
+                absorbs: absorbed.get(&id.0).copied(),
+                recovered: record.recovered,
+                retention: record.retention,
+            };
+            handle.describe(extent, record.split_off || record.grown, &map);
+            if extent.forming || extent.absorbs.is_some() {
+                taking.push(handle.clone());
+            }
+            if !extent.forming {
+                by_namespace.entry(record.namespace).or_default().push((record.slots, handle.clone()));
+            }
+        }
+        for shards in by_namespace.values_mut() {
+            shards.sort_by_key(|(slots, _)| slots.start);
+            assert!(shards.windows(2).all(|pair| pair[0].0.end < pair[1].0.start), "a slot has at most one shard");
+        }
+        RouteTable { map, shards, by_namespace, taking }
+    }
+
+    /// The shard of a slot; a namespace that is not sharded has one shard for all of them.
+    #[must_use]
+    pub fn shard(&self, namespace: NamespaceId, slot: Slot) -> Option<&Arc<ShardHandle>> {
+        let shards = self.by_namespace.get(&namespace)?;
+        let (slots, shard) = shards.get(shards.partition_point(|(slots, _)| slots.end < slot.0))?;
+        slots.contains(slot).then_some(shard)
+    }
+
+    /// The shard that has a slot, as far as is known here. That is one that takes it over as soon as its replica here holds the slot:
+    /// the map says so a moment later, on each node at another time, and nodes that differ would send a client to and fro.
+    #[must_use]
+    pub fn holder(&self, namespace: NamespaceId, slot: Slot) -> Option<&Arc<ShardHandle>> {
+        let holds = |shard: &&Arc<ShardHandle>| {
+            shard.namespace == namespace && shard.held().is_some_and(|held| held.contains(slot))
+        };
+        self.taking.iter().find(holds).or_else(|| self.shard(namespace, slot))
+    }
+
+    /// Shards that serve a namespace, in slot order.
+    pub fn shards_of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<ShardHandle>> {
+        self.by_namespace.get(&namespace).into_iter().flatten().map(|(_, shard)| shard)
+    }
+
+    /// All shards but those that are being formed, or are no more.
+    pub fn serving(&self) -> impl Iterator<Item = &Arc<ShardHandle>> {
+        self.by_namespace.values().flatten().map(|(_, shard)| shard)
+    }
+
+    /// The log index to report with a reply that the local worker of a shard has just given; 0 if the replica has gone since.
+    #[must_use]
+    pub fn reply_index(&self, shard: ShardId) -> u64 {
+        self.shards.get(&shard).map_or(0, |handle| handle.reply_index(Freshness::Latest, handle.applied()))
+    }
+
+    /// A command on all keys of a shard. Where shards are split it says which slots it is about, so that none is left out.
+    #[must_use]
+    pub fn on_all_keys(&self, shard: ShardId, command: Command) -> Work {
+        match self.map.shards.get(&shard.0) {
+            Some(record) if self.map.next_shard > 0 => Work::Everywhere { command, slots: record.slots },
+            _ => Work::Single(command),
+        }
+    }
+
+    /// Names the shard in a request that holds what it is about, should the one that it names have given that away.
+    ///
+    /// # Errors
+    /// When it is about all keys of a shard that was split since, or may have been: others would have to be asked, too.
+    pub fn follow_slots(&self, request: &mut Request) -> Result<(), Fault> {
+        if self.map.next_shard == 0 {
+            return Ok(());
+        }
+        let Some(record) = self.map.shards.get(&request.shard.0) else { return self.follow_retired(request) };
+        match request.work.scope() {
+            Scope::Slot(slot) if !record.slots.contains(slot) => {
+                // It was sent ahead of the map, and those behind it go the same way.
+                let is_left =
+                    |s: &ShardHandle| s.extent().merging.is_some_and(|merging| merging.into == request.shard.0);
+                let holder = self.shard(record.namespace, slot).filter(|holder| !is_left(holder));
+                request.shard = holder.map_or(request.shard, |holder| holder.id);
+                Ok(())
+            }
+            Scope::Slots(slots) if slots != record.slots => Err(Fault::NotLeader { leader: None }),
+            // Made before any shard was split: see `on_all_keys`.
+            Scope::Everything if self.map.has_layout(record, Layout::Sharded) => Err(Fault::NotLeader { leader: None }),
+            _ => Ok(()),
+        }
+    }
+
+    /// The same for a shard that the map does not have.
+    fn follow_retired(&self, request: &mut Request) -> Result<(), Fault> {
+        let Some(retired) = self.map.retired.get(&request.shard.0) else { return Ok(()) };
+        let slot = match (request.work.scope(), &request.work) {
+            (Scope::Slot(slot), _) => Some(slot),
+            (Scope::Nothing, Work::Transaction { .. } | Work::Unwatch) => Some(Slot(retired.first_slot)),
+            _ => None,
+        };
+        let heir = slot.and_then(|slot| self.shard(retired.namespace, slot));
+        request.shard = heir.ok_or(Fault::NotLeader { leader: None })?.id;
+        Ok(())
+    }
+}
+
+/// The current route table, replaced as a whole.
+#[derive(Debug)]
+pub struct Shared {
+    /// This node.
+    pub node: NodeId,
+    version: AtomicU64,
+    table: RwLock<Arc<RouteTable>>,
+    round_trips: RwLock<BTreeMap<NodeId, Duration>>,
+}
+
+impl Shared {
+    /// Starts with `table`.
+    #[must_use]
+    pub fn new(node: NodeId, table: RouteTable) -> Shared {
+        Shared { node, version: AtomicU64::new(1), table: RwLock::new(Arc::new(table)), round_trips: RwLock::default() }
+    }
+
+    /// A number that changes when the table does: a connection keeps its `Arc` until then.
+    #[must_use]
+    pub fn version(&self) -> u64 {
+        self.version.load(Acquire)
+    }
+
+    /// The current table.
+    #[must_use]
+    pub fn table(&self) -> Arc<RouteTable> {
+        self.table.read().clone()
+    }
+
+    /// Publishes the measured round trips to other nodes.
+    pub fn set_round_trips(&self, round_trips: BTreeMap<NodeId, Duration>) {
+        *self.round_trips.write() = round_trips;
+    }
+
+    /// Sorts nodes by their round trip from here. Those without a measurement come last.
+    pub fn sort_by_distance(&self, nodes: &mut [NodeId]) {
+        let round_trips = self.round_trips.read();
+        nodes.sort_by_key(|node| round_trips.get(node).copied().unwrap_or(Duration::MAX));
+    }
+
+    /// Replaces the table.
+    pub fn replace(&self, table: RouteTable) {
+        *self.table.write() = Arc::new(table);
+        self.version.fetch_add(1, Release);
+    }
+}

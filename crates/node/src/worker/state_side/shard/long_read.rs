@@ -1,0 +1,140 @@
+//! Long reads that reach the worker: behind their connection's writes, or while there is no lease. The worker does not run them. It takes
+//! a snapshot at their place in the order, and hands that out.
+//!
+//! Invariant: the snapshot holds everything evaluated before the read and nothing evaluated after it, and this replica is known to have
+//! led after the read arrived. Until both hold, the shard evaluates nothing, which takes one commit or one read barrier.
+
+use super::{Outcome, Shard, Step};
+use crate::io::{ConsensusInput, StateOutput, Task};
+use crate::memory::LARGE_BYTES;
+use crate::read::{Attempt, SnapshotRead, attempt, is_read_only};
+use cluster::Work;
+use command::{Fault, Flag};
+use stdx::{Mono, Rng, WallMs};
+
+/// A command that is constant-time for each key or field is still probed when it names more than this many.
+const FAST_WORDS_MAX: usize = 8;
+
+/// A read that waits for its snapshot.
+pub(super) struct HeldRead<R> {
+    task: Task<R>,
+    proof: Proof,
+}
+
+/// Whether this replica is known to have led after the read arrived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Proof {
+    Missing,
+    /// The read barrier with this token is under way.
+    Asked(u64),
+    Given,
+}
+
+impl<R: Clone> Shard<R> {
+    /// Reads applied state for a bounded time, if the task is a read that could take long.
+    pub(super) fn probe(&self, task: &Task<R>, wall: WallMs) -> Attempt {
+        let may_be_long = match &task.request.work {
+            Work::Single(command) | Work::Everywhere { command, .. } => {
+                !command.spec.flags.has(Flag::Fast) || command.args.len() > FAST_WORDS_MAX
+            }
+            work => matches!(work, Work::Coordinate(_)),
+        };
+        match &self.handle.local {
+            Some(local) if may_be_long && is_read_only(&task.request.work) => {
+                attempt(&self.handle, local, &task.request, wall, self.evaluations)
+            }
+            _ => Attempt::Pass,
+        }
+    }
+
+    /// Counts a large reply against the memory budget. Returns `false` if there is no memory for it and it can be made later instead.
+    pub(super) fn admits_reply(&mut self, task: &Task<R>, outcome: &Outcome) -> bool {
+        let (reply, is_repeatable) = match outcome {
+            Outcome::Read(reply) => (reply, true),
+            Outcome::Evaluated(evaluated) => (&evaluated.reply, !evaluated.effects && evaluated.wait.is_none()),
+        };
+        if reply.size_bytes() < LARGE_BYTES {
+            return true;
+        }
+        if is_repeatable && task.request.work.is_read() && self.replies.budget().is_exhausted() {
+            return false;
+        }
+        self.replies.resize(self.replies.bytes() + reply.memory_bytes());
+        true
+    }
+
+    /// Makes a read run from a snapshot. Scripts and transactions cannot, and are refused.
+    pub(super) fn hold_read(
+        &mut self,
+        task: Task<R>,
+        now: Mono,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Step {
+        let is_script = matches!(&task.request.work, Work::Single(_)) && task.request.work.may_take_long();
+        if is_script || !is_read_only(&task.request.work) {
+            out.push(StateOutput::Reply(task.to, Err(Fault::Overloaded)));
+            return Ok(());
+        }
+        assert!(self.held_read.is_none(), "nothing is evaluated while a read is held");
+        self.held_read = Some(HeldRead { task, proof: Proof::Missing });
+        self.ask_proof(now, out);
+        self.release_read(now, wall, rng, out)
+    }
+
+    fn ask_proof(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
+        let Some(held) = self.held_read.as_mut().filter(|held| held.proof == Proof::Missing) else { return };
+        if self.handle.lease_valid(now) {
+            held.proof = Proof::Given;
+        } else {
+            held.proof = Proof::Asked(self.next_token);
+            out.push(StateOutput::Consensus(ConsensusInput::Barrier { shard: self.handle.id, token: self.next_token }));
+            self.next_token += 1;
+        }
+    }
+
+    /// Takes the snapshot of the held read, if it is time.
+    pub(super) fn release_read(
+        &mut self,
+        now: Mono,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Step {
+        let is_applied = self.pending.is_empty() && self.builder.is_none();
+        let Some(held) = self.held_read.as_ref().filter(|held| is_applied && held.proof == Proof::Given) else {
+            return Ok(());
+        };
+        // On an error the read stays held, and is given back when the replica is quarantined.
+        let snapshot = SnapshotRead::take(&self.handle, &held.task.request, wall, rng.next_u64() ^ now.0)?;
+        if let Some(HeldRead { task, .. }) = self.held_read.take() {
+            out.push(match snapshot {
+                Some(read) => StateOutput::Read(task.to, read),
+                None => StateOutput::Reply(task.to, Err(Fault::NotLeader { leader: None })),
+            });
+        }
+        Ok(())
+    }
+
+    /// A read barrier has passed or failed. After a failure the next tick asks again.
+    pub(super) fn barrier_ended(&mut self, token: u64, passed: bool) {
+        if let Some(held) = self.held_read.as_mut().filter(|held| held.proof == Proof::Asked(token)) {
+            held.proof = if passed { Proof::Given } else { Proof::Missing };
+        }
+    }
+
+    pub(super) fn tend_held_read(&mut self, now: Mono, out: &mut Vec<StateOutput<R>>) {
+        self.ask_proof(now, out);
+        if let Some(HeldRead { task, .. }) = self.held_read.take_if(|held| now >= held.task.deadline) {
+            out.push(StateOutput::Reply(task.to, Err(self.lateness(now))));
+        }
+    }
+
+    /// Puts the held read back in front of the tasks that wait.
+    pub(super) fn unhold_read(&mut self) {
+        if let Some(HeldRead { task, .. }) = self.held_read.take() {
+            self.waiting.push_front(task);
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The node's one memory budget, `limits.memory.total`.
+//!
+//! | part | size |
+//! |---|---|
+//! | the process, tables and the engine's buffers | what they take |
+//! | block cache | fixed at start |
+//! | requests and replies (`node::MemoryBudget`) | up to a quarter; then large ones wait their turn |
+//! | value and range caches | what is left, up to half; they shrink as requests grow |
+//!
+//! Reservations are estimates, so the resident size of the process is watched as well. Above the budget, large work runs one piece at a
+//! time. A quarter beyond it, large work that is under way is refused.
+
+use super::Node;
+use crate::config;
+use node::MemoryBudget;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+/// The process without any data, and the engine's write buffers.
+const BASE_BYTES: usize = 96 << 20;
+/// The active table, one that is being flushed, and its copy in the engine.
+const TABLES: usize = 3;
+/// The caches keep this much however short memory is.
+const CACHE_BYTES_MIN: usize = 8 << 20;
+/// How often the first waiter looks for memory.
+const WAIT_POLL: Duration = Duration::from_millis(2);
+/// How often the process is measured while requests hold memory, and otherwise.
+const BUSY_INTERVAL: Duration = Duration::from_millis(20);
+const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// See the module.
+pub struct Memory {
+    /// The part for requests and replies.
+    pub budget: Arc<MemoryBudget>,
+    config: config::Memory,
+    /// Held by the first waiter. The lock is fair.
+    queue: tokio::sync::Mutex<()>,
+    is_critical: AtomicBool,
+    cache_bytes: AtomicUsize,
+}
+
+impl Memory {
+    /// Nothing is reserved yet.
+    pub fn new(config: config::Memory) -> Memory {
+        Memory {
+            budget: Arc::new(MemoryBudget::new(config.total_bytes / 4)),
+            config,
+            queue: tokio::sync::Mutex::default(),
+            is_critical: AtomicBool::new(false),
+            cache_bytes: AtomicUsize::new(cache_bytes(&config, 0)),
+        }
+    }
+
+    /// Whether large work may begin at once, for a caller that holds `own` bytes.
+    pub fn is_free(&self, own: usize) -> bool {
+        !self.budget.is_exhausted_without(own) && self.queue.try_lock().is_ok()
+    }
+
+    /// Waits, in order of arrival, until large work may begin. The caller reserves at once.
+    pub async fn turn(&self, own: usize) {
+        let _first = self.queue.lock().await;
+        // Also before the first look: the waiter before this one has yet to reserve.
+        loop {
+            tokio::time::sleep(WAIT_POLL).await;
+            if !self.budget.is_exhausted_without(own) {
+                return;
+            }
+        }
+    }
+
+    /// Whether large work that cannot wait has to be refused, for a caller that holds `own` bytes.
+    pub fn must_refuse(&self, own: usize) -> bool {
+        self.budget.is_overdrawn_without(own) || (self.is_critical() && self.budget.is_exhausted_without(own))
+    }
+
+    /// Whether the process is so far above its budget that it may be killed.
+    pub fn is_critical(&self) -> bool {
+        self.is_critical.load(Relaxed)
+    }
+
+    /// The capacity of the value and range caches.
+    pub fn cache_capacity(&self) -> usize {
+        self.cache_bytes.load(Relaxed)
+    }
+}
+
+/// The capacity of the caches while requests and replies hold `demand` bytes.
+pub fn cache_bytes(config: &config::Memory, demand: usize) -> usize {
+    let fixed = BASE_BYTES + TABLES * config.active_table_bytes + config.block_cache_bytes;
+    let free = config.total_bytes.saturating_sub(fixed).saturating_sub(demand);
+    config.cache_bytes.unwrap_or(free.min(config.total_bytes / 2).max(CACHE_BYTES_MIN))
+}
+
+/// Watches the process, and resizes the caches.
+pub async fn manage_memory(node: Arc<Node>) {
+    let (memory, total) = (&node.memory, node.memory.config.total_bytes);
+    let mut demand = 0;
+    loop {
+        let used = memory.budget.used();
+        let resident = usize::try_from(platform::process_usage().resident_bytes).unwrap_or(usize::MAX);
+        memory.budget.set_pressure(resident > total);
+        memory.is_critical.store(resident > total + total / 4, Relaxed);
+        // Demand rises at once and falls over some seconds, so that a burst of requests does not meet caches that have just grown back.
+        let wanted = if resident > total { total } else { 2 * used };
+        demand = wanted.max(demand - demand / 64);
+        let (capacity, before) = (cache_bytes(&memory.config, demand), memory.cache_capacity());
+        if capacity.abs_diff(before) > before / 8 {
+            memory.cache_bytes.store(capacity, Relaxed);
+            let store = node.store.clone();
+            // Evicting takes a while. It fails only when the runtime ends.
+            let _ = tokio::task::spawn_blocking(move || store.set_cache_bytes(capacity as u64)).await;
+        }
+        tokio::time::sleep(if used > 0 || resident > total / 2 { BUSY_INTERVAL } else { IDLE_INTERVAL }).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn caches_take_what_is_free_unless_they_are_set() {
+        let auto = config::Memory {
+            total_bytes: 1024 * MIB,
+            active_table_bytes: 16 * MIB,
+            cache_bytes: None,
+            block_cache_bytes: 64 * MIB,
+        };
+        assert_eq!([0, 500, 2000].map(|demand| cache_bytes(&auto, demand * MIB) / MIB), [512, 316, 8]);
+        assert_eq!(cache_bytes(&config::Memory { cache_bytes: Some(MIB), ..auto }, 0), MIB);
+    }
+}

@@ -1,0 +1,118 @@
+//! A connection's requests to shards: sending them, taking their answers, and what is left of them when it ends.
+
+use super::{Connection, Manner};
+use crate::mailbox::{Delivery, Waiter, Wakes};
+use cluster::{PeerMessage, Request, Unblock};
+use command::{Fault, SessionId};
+use gateway::{Finish, Way};
+use node::{SnapshotRead, StateInput, Task};
+use stdx::{Mono, ShardId};
+
+impl Connection {
+    pub(super) fn dispatch(&mut self, request: Request, finish: Finish, mut manner: Manner, now: Mono) {
+        manner.request_bytes = request.work.size_bytes();
+        self.in_flight_bytes += manner.request_bytes;
+        let (way, slot) = self.pipeline.ask(&request, finish, manner, &mut self.session, &self.table);
+        let task = self.task(request, slot, 0, now);
+        self.pipeline.may_block(slot, &task);
+        self.send(task, way);
+    }
+
+    pub(super) fn read_long(&mut self, read: Box<SnapshotRead>, manner: Manner) {
+        let (slot, mut wakes) = (self.pipeline.read_long(manner), Wakes::default());
+        self.node.read_long(self.waiter(read.shard, slot, 0), read, &mut wakes);
+        wakes.finish(&self.node.peers);
+    }
+
+    fn send(&mut self, task: Task<Waiter>, way: Way) {
+        match way {
+            Way::Local(worker) => self.local[worker].push(task),
+            Way::Dispatched => self.elsewhere.push(task),
+        }
+    }
+
+    pub(super) fn fan(&mut self, requests: Vec<Request>, finish: Finish, manner: Manner, now: Mono) {
+        let (ways, slot) = self.pipeline.fan(&requests, finish, manner, &mut self.session, &self.table);
+        for ((part, request), way) in (0..).zip(requests).zip(ways) {
+            let task = self.task(request, slot, part, now);
+            self.send(task, way);
+        }
+    }
+
+    fn task(&self, request: Request, slot: u64, part: u32, now: Mono) -> Task<Waiter> {
+        let to = self.waiter(request.shard, slot, part);
+        Task::new(request, now, to)
+    }
+
+    fn waiter(&self, shard: ShardId, slot: u64, part: u32) -> Waiter {
+        Waiter::Client { mailbox: self.mailbox.clone(), slot, part, shard }
+    }
+
+    /// Hands the batch's requests over.
+    pub(super) fn submit(&mut self) {
+        let mut wakes = Wakes::default();
+        for worker in 0..self.local.len() {
+            if !self.local[worker].is_empty() {
+                let tasks = std::mem::take(&mut self.local[worker]);
+                self.node.submit_local(worker, tasks, &mut wakes);
+            }
+        }
+        if !self.elsewhere.is_empty() {
+            self.node.submit_elsewhere(self.elsewhere.drain(..), &mut wakes);
+        }
+        wakes.finish(&self.node.peers);
+    }
+
+    pub(super) fn take_answers(&mut self) {
+        let (now, wall) = self.look_around();
+        let mut deliveries = std::mem::take(&mut self.deliveries);
+        for delivery in deliveries.drain(..) {
+            let is_refused = self.cannot_hold(&delivery);
+            let Delivery { slot, part, answer, index, memory } = delivery;
+            let answer = if is_refused { Err(Fault::Overloaded) } else { answer };
+            self.had_large_reply = memory.is_some();
+            if let Some(done) = self.pipeline.deliver((slot, part), answer, index, &mut self.session, &self.table) {
+                self.in_flight_bytes -= done.manner.request_bytes;
+                if let Some(call) = done.manner.call.take() {
+                    self.session.finished(call, done.reply, done.refused, now, wall, &self.node.gateway);
+                }
+            }
+            if memory.is_some() {
+                self.account();
+            }
+        }
+        self.deliveries = deliveries;
+    }
+
+    /// The connection has ended: its long reads are dropped, here and on other nodes.
+    pub(super) fn abandon_reads(&self) {
+        self.mailbox.close();
+        if self.pipeline.reads() > 0 && !self.session.is_quiet() {
+            let session = SessionId { node: self.node.id, client: self.client.id };
+            self.node.peers.send_to_all(&PeerMessage::SessionClosed { session });
+        }
+    }
+
+    /// Ends the wait of the connection, if it is in one, or in this one.
+    pub(super) fn end_wait(&mut self, number: Option<u64>, how: Unblock) {
+        if let Some(blocked) = self.pipeline.blocked().filter(|b| number.is_none_or(|n| n == b.number)) {
+            let mut wakes = Wakes::default();
+            self.node.unblock(blocked, how, &mut wakes);
+            wakes.finish(&self.node.peers);
+        }
+    }
+
+    pub(super) fn forget_watches(&self) {
+        let session = SessionId { node: self.node.id, client: self.client.id };
+        let table = self.node.shared.table();
+        for shard in self.session.watched_shards(&table) {
+            let leader = table.shards.get(&shard).and_then(|h| h.leader());
+            match leader {
+                Some(leader) if leader != self.node.id => {
+                    self.node.peers.send(leader, PeerMessage::SessionClosed { session })
+                }
+                _ => self.node.tell_state(shard, StateInput::SessionClosed(session)),
+            }
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The ports of namespaces, opened and closed as the cluster map changes. A port that is in use here is reported and tried again; the
+//! namespace stays reachable by login meanwhile.
+
+use crate::error::StartError;
+use crate::etcd::Etcd;
+use crate::net::BoundPort;
+use crate::node::Node;
+use crate::resp;
+use cluster::{ClusterMap, DEFAULT_KEYSPACE, Layout, NamespaceId};
+use gateway::Port;
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+/// How often a port that could not be opened is tried again.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// An accept loop, which ends when this is dropped. Its connections stay.
+struct Accepting(JoinHandle<()>);
+
+impl Drop for Accepting {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Keeps the ports in line with the map, until the task is dropped.
+pub(super) async fn serve(node: Arc<Node>, etcd: Etcd, stop: watch::Receiver<bool>) {
+    let mut open: BTreeMap<(NamespaceId, u16), Accepting> = BTreeMap::new();
+    let mut versions = node.map_version.subscribe();
+    loop {
+        let map = node.shared.table().map.clone();
+        let wanted: Vec<_> =
+            map.namespaces.keys().filter_map(|id| Some((*id, map.namespace_port(*id, node.id.0)?.1))).collect();
+        let unwanted: Vec<_> = open.keys().filter(|port| wanted.binary_search(port).is_err()).copied().collect();
+        for mut closed in unwanted.iter().filter_map(|port| open.remove(port)) {
+            closed.0.abort();
+            // Another namespace may take the same port at once.
+            let _ = (&mut closed.0).await;
+        }
+        let mut errors = Vec::new();
+        for (id, port) in wanted {
+            if let Entry::Vacant(entry) = open.entry((id, port)) {
+                match listen(&node, &etcd, &map, (id, port), &stop) {
+                    Ok(accepting) => drop(entry.insert(accepting)),
+                    Err(error) => errors.push(describe(&map, id, &error)),
+                }
+            }
+        }
+        let is_complete = errors.is_empty();
+        let before = std::mem::replace(&mut *node.port_errors.lock(), errors.clone());
+        errors.iter().filter(|error| !before.contains(error)).for_each(|error| tracing::warn!("{error}"));
+        tokio::select! {
+            _ = versions.changed() => {}
+            () = tokio::time::sleep(RETRY), if !is_complete => {}
+        }
+    }
+}
+
+fn listen(
+    node: &Arc<Node>,
+    etcd: &Etcd,
+    map: &ClusterMap,
+    (id, port): (NamespaceId, u16),
+    stop: &watch::Receiver<bool>,
+) -> Result<Accepting, StartError> {
+    let is_etcd = map.namespaces.get(&id).is_some_and(|namespace| namespace.layout == Layout::Coordination);
+    let standard = if is_etcd { node.config.listen.etcd } else { node.config.listen.redis };
+    let listener = BoundPort::new(SocketAddr::new(standard.ip(), port), "a namespace")?.listen()?;
+    Ok(Accepting(if is_etcd {
+        let keyspace = map
+            .shards_of(id)
+            .find_map(|(_, shard)| shard.keyspace.clone())
+            .unwrap_or_else(|| DEFAULT_KEYSPACE.to_owned());
+        tokio::spawn(etcd.clone().serve(listener, Some(keyspace), stop.clone()))
+    } else {
+        tokio::spawn(resp::listen(node.clone(), listener, Port::Namespace(id)))
+    }))
+}
+
+fn describe(map: &ClusterMap, id: NamespaceId, error: &StartError) -> String {
+    let name = map.namespaces.get(&id).map_or("", |namespace| &namespace.name);
+    let error = error.to_string();
+    let cause = error.lines().next().unwrap_or_default();
+    format!("namespace {name}: {cause}. Free the port, or run `polder namespace set {name} --port P`.")
+}
