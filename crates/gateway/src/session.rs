@@ -116,7 +116,7 @@ impl Session {
             id,
             port,
             namespace: port.namespace(),
-            layout: Layout::Colocated,
+            layout: if port == Port::Cluster { Layout::Sharded } else { Layout::Colocated },
             state: Arc::default(),
             seen_map: None,
             is_deleted: false,

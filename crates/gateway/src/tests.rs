@@ -45,6 +45,13 @@ impl Closer for Ear {
     }
 }
 
+/// The first map of a cluster of three nodes.
+pub(crate) fn map() -> Arc<::cluster::ClusterMap> {
+    let ports = |i: u16| [1000, 6378, 7378, 8000, 2378].map(|base| base + i);
+    let nodes = (1..=3).map(|i| (i.into(), NodeRecord::at("127.0.0.1", ports(i)))).collect();
+    Arc::new(bootstrap(nodes, SHARDS_DEFAULT))
+}
+
 struct World {
     gateway: Gateway,
     table: Arc<RouteTable>,
@@ -56,9 +63,7 @@ struct World {
 
 impl World {
     fn new() -> World {
-        let ports = |i: u16| [1000, 6378, 7378, 8000, 2378].map(|base| base + i);
-        let nodes = (1..=3).map(|i| (i.into(), NodeRecord::at("127.0.0.1", ports(i)))).collect();
-        let map = Arc::new(bootstrap(nodes, SHARDS_DEFAULT));
+        let map = map();
         let now = Mono(1_000_000_000);
         let shards: BTreeMap<_, _> = map
             .shards
@@ -233,7 +238,7 @@ fn run(script: &str) -> String {
 }
 
 fn check(name: &str) {
-    let path = format!("{}/src/gateway/tests/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/src/tests/{name}.txt", env!("CARGO_MANIFEST_DIR"));
     let script = std::fs::read_to_string(&path).expect("the script exists");
     let happened = run(&script);
     if std::env::var_os("POLDER_BLESS").is_some() {

@@ -301,7 +301,7 @@ mod tests {
     use crate::{Action, Context, Facts, Gateway, Outcome, Port, Session, Settings};
     use access::Users;
     use bytes::Bytes;
-    use cluster::ClusterMap;
+
     use command::{Reply, SessionId};
     use node::RouteTable;
     use std::collections::BTreeMap;
@@ -311,7 +311,7 @@ mod tests {
     fn world() -> (Gateway, Arc<RouteTable>) {
         let settings = Settings::new(12, 1 << 20, "127.0.0.1", 6379);
         let gateway = Gateway::new(NodeId(1), Facts::default(), settings, Users::default(), Mono(0), 5000, 1000);
-        (gateway, Arc::new(RouteTable::new(Arc::new(ClusterMap::default()), BTreeMap::new())))
+        (gateway, Arc::new(RouteTable::new(crate::tests::map(), BTreeMap::new())))
     }
 
     #[test]

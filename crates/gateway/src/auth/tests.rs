@@ -50,7 +50,7 @@ impl Connection {
     }
 
     fn say(&mut self, gateway: &Gateway, words: &[&str]) -> Reply {
-        let table = Arc::new(RouteTable::new(Arc::new(ClusterMap::default()), BTreeMap::new()));
+        let table = Arc::new(RouteTable::new(crate::tests::map(), BTreeMap::new()));
         let cx = Context { gateway, table: &table, now: START, wall: WallMs(0) };
         let args = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
         let Outcome { action, turns, .. } = self.session.command(args, cx);

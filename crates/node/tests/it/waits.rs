@@ -165,6 +165,11 @@ impl Bench {
                 }
                 StateOutput::Consensus(ConsensusInput::Rebuild(..)) => answered.push("rebuilt".to_owned()),
                 StateOutput::Consensus(_) => {}
+                StateOutput::Lend(loan) => {
+                    let now = self.now;
+                    let more = self.tell(StateInput::Returned(loan.run(|| (now, WALL))));
+                    answered.extend((!more.is_empty()).then_some(more));
+                }
                 StateOutput::Fenced(..) => answered.push("fenced".to_owned()),
                 StateOutput::Failed(_) => answered.push("ended".to_owned()),
                 other => panic!("{other:?}"),

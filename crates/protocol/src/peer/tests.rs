@@ -290,14 +290,17 @@ fn golden_bodies_of_version_3() {
     let PeerMessage::Liveness { marks, .. } = &mut heartbeat else { unreachable!("the third sample") };
     *marks = ReadMarks { applied: vec![(ShardId(1), 300)], wanted: vec![ShardId(2)] };
     let golden = [
-        (heartbeat, "G0"),
-        (answer(ForwardedReply::Done(Reply::OK, 300)), "G1"),
-        (answer(ForwardedReply::Failed(Fault::Stale)), "G2"),
-        (PeerMessage::Pause(Pause { namespace: Some(7), stamp: 300, everything: true, left_ms: 1_000 }), "G3"),
-        (read(Freshness::Ordered), "G4"),
-        (read(Freshness::Index(300)), "G5"),
-        (read(Freshness::Age(300)), "G6"),
-        (read(Freshness::Any), "G7"),
+        (heartbeat, "80808080802007020003c80104010c0d0101ac020101840780808010020201900303000101ac020102"),
+        (answer(ForwardedReply::Done(Reply::OK, 300)), "090101024f4bac02"),
+        (answer(ForwardedReply::Failed(Fault::Stale)), "09020c"),
+        (
+            PeerMessage::Pause(Pause { namespace: Some(7), stamp: 300, everything: true, left_ms: 1_000 }),
+            "07ac0201e807",
+        ),
+        (read(Freshness::Ordered), "0905024d0302dc0b0400010203474554016b"),
+        (read(Freshness::Index(300)), "0905024d0302dc0b02ac0200010203474554016b"),
+        (read(Freshness::Age(300)), "0905024d0302dc0b03ac0200010203474554016b"),
+        (read(Freshness::Any), "0905024d0302dc0b0100010203474554016b"),
     ];
     let bodies = golden.each_ref().map(|(message, _)| hex(&frame(message)[HEADER_BYTES..]));
     assert_eq!(bodies, golden.each_ref().map(|(_, body)| *body));

@@ -207,7 +207,7 @@ impl<R: Clone> StateSide<R> {
             out.push(StateOutput::Reply(task.to, Ok(reply)));
             return;
         }
-        if shard.handle.layout == Layout::System && shard.leads() && self.system.is_early(&task.request.work) {
+        if shard.handle.layout == Layout::System && self.system.is_early(&task.request.work) {
             return out.push(StateOutput::Bounce(task, None));
         }
         self.touched.insert(id);

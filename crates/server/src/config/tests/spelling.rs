@@ -45,9 +45,9 @@ fn doubtful_sizes_are_named() {
         "[limits.memory]\ncache = 512\nblock_cache = \"1mb\"",
         r#"
 polder.toml:2: `limits.memory.cache`: "512" has no unit
-    write a size with its unit (B, MB, MiB, GB, GiB, …) from "0B" to "1TiB"
+    write "auto" or a size with its unit (B, MB, MiB, GB, GiB, …) from "0B" to "1TiB"
 polder.toml:3: `limits.memory.block_cache`: "1mb" (1000000 bytes) is below the least that is allowed
-    write a size with its unit (B, MB, MiB, GB, GiB, …) from "1MiB" to "1TiB"
+    write "auto" or a size with its unit (B, MB, MiB, GB, GiB, …) from "1MiB" to "1TiB"
 2 configuration errors
 "#,
     );
