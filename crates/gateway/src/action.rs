@@ -1,87 +1,88 @@
-//! What is to be done about a command, and how answers of shards become the reply to the client.
+//! The action that a command leads to, and how the shards' answers are combined into one reply.
 
 use super::observe::Call;
-use super::pause::Held;
+use super::pause::PausedCommand;
 use bytes::Bytes;
 use cluster::{NamespaceId, Request};
 use command::{Args, Command, Fault, Reply};
 use node::SnapshotRead;
 
-/// What the shell does for one command.
+/// What the connection task does for one command.
 #[derive(Debug)]
 pub enum Action {
-    /// Answer at once (after the replies to earlier commands).
+    /// Send this reply, after the replies to earlier commands.
     Reply(Reply),
-    /// Carry out on one shard; the reply is `finish` of its answer.
+    /// Send the request to one shard. `Finish` turns its answer into the reply.
     Dispatch(Request, Finish),
-    /// Carry out on several shards; the reply is `finish` of all answers, in this order.
-    Fan(Vec<Request>, Finish),
-    /// A pause goes on: the same words are to be given again later, and none behind them before.
-    Hold(Held),
-    /// Requests under way must be answered first: the same words are to be given again once `Session::is_quiet`, and none before them.
-    Defer(Args),
+    /// Send requests to several shards. `Finish` combines their answers, in this order.
+    FanOut(Vec<Request>, Finish),
+    /// Clients are paused. Submit the command again later, and no other command before it.
+    Paused(PausedCommand),
+    /// Submit the command again once `ConnectionState::has_nothing_in_flight`, and no other command before it.
+    AwaitInFlight(Args),
     /// Run this read from its snapshot; its result is the reply.
     Long(Box<SnapshotRead>),
 }
 
-/// A command that is carried out when the replies to all commands before it are on their way: what it tells others, or is told
-/// from then on, comes after what they led to.
+/// A command that runs only after the replies to all earlier commands have been emitted. This orders its side effects,
+/// such as publishing or subscribing, after theirs.
 #[derive(Debug)]
-pub struct Turn {
-    /// Whose place in the array of EXEC its reply takes; `None`: it is the whole reply.
+pub struct DeferredCommand {
+    /// The position of its reply in the array of `EXEC`; `None` outside a transaction.
     pub(super) at: Option<usize>,
     pub(super) command: Command,
-    /// The namespace that it was authorised in. A later login may leave that before a `PUBLISH` has its turn.
+    /// The namespace that it was authorised in. A later login may change the namespace before a deferred `PUBLISH`
+    /// runs.
     pub(super) namespace: NamespaceId,
 }
 
-/// An action with what the connection does besides.
+/// The result of submitting one command: its action, and the connection's other duties.
 #[derive(Debug)]
 pub struct Outcome {
-    /// What to do.
+    /// What to do with the command.
     pub action: Action,
-    /// Commands to be carried out with `Session::take_turns` when the reply can leave, before it does.
-    pub turns: Vec<Turn>,
-    /// The command, to be given back with its reply (`Session::finished`); `None` when it was answered here.
+    /// Commands to pass to `ConnectionState::run_deferred` just before the reply is emitted.
+    pub deferred: Vec<DeferredCommand>,
+    /// The call to pass to `ConnectionState::finish_call` with the reply; `None` if the command was answered locally.
     pub call: Option<Call>,
-    /// The command may have taken long: `Session::lap` is to be told the time before the next one.
+    /// The command may have been slow: call `ConnectionState::end_batch` before the next command.
     pub clock: bool,
-    /// CLIENT REPLY: the reply is computed and thrown away.
+    /// `CLIENT REPLY`: the reply is computed and discarded.
     pub mute: bool,
     /// Close the connection once the reply has been written.
     pub close: bool,
 }
 
-/// How the answers of shards become one reply.
+/// How the shards' answers are combined into one reply.
 #[derive(Debug)]
 pub enum Finish {
-    /// The only answer, as it is.
+    /// The only answer, unchanged.
     Plain,
-    /// The answer of a transaction: an array with one element for every `None`; the gateway answered the others.
+    /// The reply to `EXEC`. The gateway answered each `Some`; the shard's array has one element for each `None`.
     Exec(Vec<Option<Reply>>),
-    /// A page of SCAN. `next` is the cursor at which the following shard begins, when there is one.
+    /// A page of `SCAN`.
     Scan {
-        /// Replaces a cursor of zero.
+        /// The first cursor of the next shard, if there is one. It replaces a cursor of zero.
         next: Option<u64>,
     },
     /// The sum of integers.
     Sum,
-    /// One array of all arrays.
+    /// The concatenation of arrays.
     Concat,
     /// The first answer that is not null.
     FirstValue,
-    /// Settings by name, some of which the only answer knows better.
+    /// This node's settings by name. The values in the only answer override them.
     Settings(Vec<(Reply, Reply)>),
-    /// An array of integers, each the least that any answer has in its place.
+    /// The element-wise minimum of integer arrays.
     Everywhere,
-    /// This reply when all succeeded.
+    /// This reply, if all requests succeeded.
     Succeeded(Reply),
     /// This reply, whatever the answers are.
     Always(Reply),
 }
 
 impl Finish {
-    /// The reply to the client. The first failure wins, except where the answers do not matter.
+    /// Builds the reply to the client. The first failure becomes the reply, except with `Always`.
     #[must_use]
     pub fn apply(self, mut answers: Vec<Result<Reply, Fault>>) -> Reply {
         if let Finish::Always(reply) = self {
@@ -97,21 +98,21 @@ impl Finish {
         }
         match self {
             Finish::Plain => replies.pop().unwrap_or(Reply::Null),
-            Finish::Exec(local) => weave(local, replies.pop().unwrap_or(Reply::NullArray)),
+            Finish::Exec(local) => interleave(local, replies.pop().unwrap_or(Reply::NullArray)),
             Finish::Scan { next } => scan_page(next, replies.pop().unwrap_or(Reply::Null)),
-            Finish::Settings(own) => Reply::Map(corrected(own, replies.pop())),
+            Finish::Settings(own) => Reply::Map(merge_settings(own, replies.pop())),
             Finish::Sum => Reply::Integer(replies.iter().map(|r| if let Reply::Integer(n) = r { *n } else { 0 }).sum()),
             Finish::Concat => Reply::Array(
                 replies.into_iter().flat_map(|r| if let Reply::Array(items) = r { items } else { vec![r] }).collect(),
             ),
             Finish::FirstValue => replies.into_iter().find(|r| *r != Reply::Null).unwrap_or(Reply::Null),
-            Finish::Everywhere => replies.into_iter().reduce(least).unwrap_or(Reply::Array(Vec::new())),
+            Finish::Everywhere => replies.into_iter().reduce(elementwise_min).unwrap_or(Reply::Array(Vec::new())),
             Finish::Succeeded(reply) | Finish::Always(reply) => reply,
         }
     }
 }
 
-fn corrected(mut own: Vec<(Reply, Reply)>, answer: Option<Reply>) -> Vec<(Reply, Reply)> {
+fn merge_settings(mut own: Vec<(Reply, Reply)>, answer: Option<Reply>) -> Vec<(Reply, Reply)> {
     let Some(Reply::Map(better)) = answer else { return own };
     for (name, value) in &mut own {
         if let Some((_, known)) = better.iter().find(|(other, _)| other == name) {
@@ -121,16 +122,18 @@ fn corrected(mut own: Vec<(Reply, Reply)>, answer: Option<Reply>) -> Vec<(Reply,
     own
 }
 
-fn least(a: Reply, b: Reply) -> Reply {
+fn elementwise_min(a: Reply, b: Reply) -> Reply {
     match (a, b) {
-        (Reply::Array(a), Reply::Array(b)) => Reply::Array(a.into_iter().zip(b).map(|(a, b)| least(a, b)).collect()),
+        (Reply::Array(a), Reply::Array(b)) => {
+            Reply::Array(a.into_iter().zip(b).map(|(a, b)| elementwise_min(a, b)).collect())
+        }
         (Reply::Integer(a), Reply::Integer(b)) => Reply::Integer(a.min(b)),
         (a, _) => a,
     }
 }
 
-/// Puts the gateway's own replies between those of the shard. An aborted transaction stays aborted.
-fn weave(local: Vec<Option<Reply>>, answer: Reply) -> Reply {
+/// Merges the gateway's replies with the shard's, in command order. The answer of an aborted transaction is unchanged.
+fn interleave(local: Vec<Option<Reply>>, answer: Reply) -> Reply {
     let Reply::Array(items) = answer else { return answer };
     if local.iter().all(Option::is_none) {
         return Reply::Array(items);
@@ -161,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_of_shards_become_one_reply() {
+    fn shard_answers_are_combined_into_one_reply() {
         let int = |n| Ok(Reply::Integer(n));
         let list = |n: i64| Reply::Array(vec![Reply::Integer(n)]);
         check(Finish::Plain, vec![int(1)], Reply::Integer(1));
@@ -193,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_goes_on_in_the_next_shard() {
+    fn a_scan_continues_in_the_next_shard() {
         let page = |cursor: &'static str| Reply::Array(vec![Reply::bulk(cursor.as_bytes()), Reply::Array(vec![])]);
         check(Finish::Scan { next: Some(7) }, vec![Ok(page("0"))], page("7"));
         check(Finish::Scan { next: Some(7) }, vec![Ok(page("9"))], page("9"));

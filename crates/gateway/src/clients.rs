@@ -1,4 +1,4 @@
-//! The connections of this node: who they are and what they do, for CLIENT LIST, INFO and KILL.
+//! The registry of this node's Redis connections, for `CLIENT LIST`, `CLIENT KILL` and `INFO`.
 
 use crate::pubsub::PushLimits;
 use access::{DEFAULT_USER, User};
@@ -13,23 +13,23 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering:
 use std::time::Duration;
 use stdx::Mono;
 
-/// Ends a connection from outside. The shell implements it: wake the task, close the socket.
-pub trait Closer: Send + Sync {
-    /// The client was killed: its connection is to be closed without further replies. May be said again.
+/// Controls a connection from another task. The server implements it by waking the connection's task.
+pub trait ConnectionHandle: Send + Sync {
+    /// Closes the connection without further replies. May be called repeatedly.
     fn close(&self);
-    /// The node ends: what was asked is answered, what comes after is refused, then the connection is closed.
-    fn finish(&self);
-    /// Something was said about pauses: a connection whose command waits for the end of one looks again.
+    /// The node is shutting down: answer pending commands, refuse new ones, then close.
+    fn drain(&self);
+    /// The pause state changed: check a paused command again.
     fn resume(&self);
-    /// This wait of the connection is to end, if it still waits.
+    /// Ends the blocking command with this number, if it is still blocked.
     fn unblock(&self, number: u64, how: Unblock);
-    /// The user is gone, or may no longer hear what it hears: what was asked is answered, and nothing more is taken up.
-    fn expel(&self);
-    /// The client is told this without having asked. Beyond `limits` of what it has not read, it is closed instead.
+    /// Answers pending commands, accepts no new ones, then closes. Used when access is revoked.
+    fn close_after_replies(&self);
+    /// Queues a push message. The connection is closed instead if its unread pushes exceed `limits`.
     fn push(&self, message: &Arc<Reply>, limits: PushLimits, now: Mono);
 }
 
-/// What the protocol state of a connection says about itself.
+/// The part of a connection's state that other connections can see.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Profile {
     /// CLIENT SETNAME.
@@ -50,15 +50,15 @@ pub struct Profile {
     pub no_evict: bool,
     /// CLIENT NO-TOUCH.
     pub no_touch: bool,
-    /// Who it is; `None` before its first command.
+    /// The connection's user; `None` before its first command.
     pub user: Option<Arc<User>>,
-    /// CLIENT TRACKING: who is told in its place, 0 for nobody; `None` while it is off.
+    /// CLIENT TRACKING: the client that invalidations are redirected to, or 0; `None` while tracking is off.
     pub redirect: Option<u64>,
     /// CLIENT TRACKING BCAST.
     pub broadcasts: bool,
 }
 
-/// What the shell saw last.
+/// The connection's last command and buffer sizes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Activity {
     at: Mono,
@@ -67,9 +67,9 @@ struct Activity {
     output: usize,
 }
 
-/// One connection.
+/// One connection's entry in the registry.
 pub struct Client {
-    /// Unique on this node until it restarts, rising.
+    /// Increases with each connection; unique on this node until it restarts.
     pub id: u64,
     /// Remote address.
     pub addr: String,
@@ -79,77 +79,74 @@ pub struct Client {
     pub since: Mono,
     namespace: AtomicU32,
     killed: AtomicBool,
-    /// It takes nothing more, though its last replies may be on their way still.
-    left: AtomicBool,
-    /// The wait it is in; 0 while it is in none.
+    /// The connection accepts no more pushes, though it may still be writing replies.
+    pushes_stopped: AtomicBool,
+    /// The number of its current blocking command; 0 if there is none.
     blocked: AtomicU64,
-    /// A command of it waits for the end of a pause.
-    held: AtomicBool,
+    /// One of its commands waits for the end of a `CLIENT PAUSE`.
+    paused: AtomicBool,
     /// How many channels, patterns and shard channels it subscribes to.
     subscriptions: [AtomicUsize; 3],
     /// MONITOR.
     monitoring: AtomicBool,
     profile: Mutex<Profile>,
     activity: Mutex<Activity>,
-    closer: Box<dyn Closer>,
+    handle: Box<dyn ConnectionHandle>,
 }
 
 impl Client {
-    /// The namespace that it is in.
+    /// The connection's namespace.
     #[must_use]
     pub fn namespace(&self) -> NamespaceId {
         self.namespace.load(Relaxed)
     }
 
-    /// Records the namespace that it is in.
+    /// Records the connection's namespace.
     pub fn set_namespace(&self, namespace: NamespaceId) {
         self.namespace.store(namespace, Relaxed);
     }
 
-    /// Whether CLIENT KILL chose it.
+    /// Whether the connection was killed, or closes after its pending replies.
     #[must_use]
     pub fn killed(&self) -> bool {
         self.killed.load(Relaxed)
     }
 
-    /// Whether the connection can be told anything.
-    pub(crate) fn listens(&self) -> bool {
-        !self.left.load(Relaxed)
+    pub(crate) fn accepts_pushes(&self) -> bool {
+        !self.pushes_stopped.load(Relaxed)
     }
 
-    /// The connection takes nothing more.
-    pub(super) fn leave(&self) {
-        self.left.store(true, Relaxed);
+    pub(super) fn stop_accepting_pushes(&self) {
+        self.pushes_stopped.store(true, Relaxed);
     }
 
-    /// Records what the connection did last and how many bytes it holds in each direction.
+    /// Records the connection's last command and the bytes in its input and output buffers.
     pub fn touch(&self, at: Mono, command: &'static str, input: usize, output: usize) {
         *self.activity.lock() = Activity { at, command, input, output };
     }
 
-    /// Records a change of the protocol state.
+    /// Makes a changed profile visible to other connections.
     pub fn publish(&self, profile: &Profile) {
         self.profile.lock().clone_from(profile);
     }
 
-    /// Records the wait the connection is in, if any.
+    /// Records the number of the connection's current blocking command, if any.
     pub fn set_blocked(&self, number: Option<u64>) {
         self.blocked.store(number.unwrap_or(0), Relaxed);
     }
 
     /// Records whether a command of the connection waits for the end of a pause.
-    pub fn set_held(&self, held: bool) {
-        self.held.store(held, Relaxed);
+    pub fn set_paused(&self, paused: bool) {
+        self.paused.store(paused, Relaxed);
     }
 
-    /// Which protocol it speaks.
+    /// The connection's RESP version.
     pub(crate) fn resp(&self) -> u8 {
         self.profile.lock().resp
     }
 
-    /// Tells it something without its having asked.
     pub(crate) fn push(&self, message: &Arc<Reply>, limits: PushLimits, now: Mono) {
-        self.closer.push(message, limits, now);
+        self.handle.push(message, limits, now);
     }
 
     /// How many channels, patterns and shard channels it subscribes to.
@@ -170,15 +167,15 @@ impl Client {
         self.monitoring.load(Relaxed)
     }
 
-    /// Who it is, once it has sent a command.
+    /// The connection's user, once it has sent a command.
     pub(super) fn user(&self) -> Option<Arc<User>> {
         self.profile.lock().user.clone()
     }
 
-    /// Ends it when it has been answered. It is not listed from here on.
-    pub(super) fn expel(&self) {
+    /// Closes the connection once its pending commands are answered. `CLIENT LIST` omits it at once.
+    pub(super) fn close_after_replies(&self) {
         if !self.killed.swap(true, Relaxed) {
-            self.closer.expel();
+            self.handle.close_after_replies();
         }
     }
 
@@ -187,20 +184,20 @@ impl Client {
     }
 
     fn is_blocked(&self) -> bool {
-        self.blocked.load(Relaxed) > 0 || self.held.load(Relaxed)
+        self.blocked.load(Relaxed) > 0 || self.paused.load(Relaxed)
     }
 
     fn kind(&self) -> ClientKind {
         if self.is_subscribed() { ClientKind::PubSub } else { ClientKind::Normal }
     }
 
-    /// Closes it. One that was expelled, too: it may never read what it is to be answered first.
+    /// Closes the connection at once, even after `close_after_replies`: the client may never read those replies.
     fn kill(&self) {
         self.killed.store(true, Relaxed);
-        self.closer.close();
+        self.handle.close();
     }
 
-    /// Seconds since the connection did anything.
+    /// Seconds since the connection was last active.
     #[must_use]
     pub fn idle(&self, now: Mono) -> u64 {
         now.since(self.activity.lock().at).as_secs()
@@ -267,35 +264,35 @@ impl std::fmt::Debug for Client {
     }
 }
 
-/// The kinds of connection that CLIENT LIST and KILL tell apart.
+/// The `TYPE` filter of `CLIENT LIST` and `CLIENT KILL`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientKind {
-    /// It subscribes to nothing.
+    /// Has no subscription.
     Normal,
-    /// It subscribes to something.
+    /// Has at least one subscription.
     PubSub,
-    /// A replica or a master: no client is one here.
+    /// A replica or a master. Matches no connection.
     Replication,
 }
 
-/// Which connections CLIENT KILL and LIST mean; all conditions must hold.
+/// Selects connections for `CLIENT LIST` and `CLIENT KILL`. All conditions must hold.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
-    /// Of this namespace. Always a condition.
+    /// The namespace, which is always a condition.
     pub namespace: NamespaceId,
-    /// These numbers.
+    /// Client IDs.
     pub ids: Option<Vec<u64>>,
-    /// This remote address.
+    /// Remote address.
     pub addr: Option<String>,
-    /// This local address.
+    /// Local address.
     pub laddr: Option<String>,
-    /// Connected for at least so many seconds.
+    /// `MAXAGE`: connected for at least this many seconds.
     pub max_age_s: Option<u64>,
-    /// Of this kind.
+    /// Client type.
     pub kind: Option<ClientKind>,
-    /// Of this user.
+    /// User name.
     pub user: Option<Bytes>,
-    /// Leave this connection out.
+    /// A client ID to leave out.
     pub except: Option<u64>,
 }
 
@@ -329,7 +326,7 @@ impl Clients {
         Clients { max: AtomicUsize::new(max), ..Clients::default() }
     }
 
-    /// Changes the limit; connections that exist stay.
+    /// Changes the limit. Existing connections stay open.
     pub fn set_max(&self, max: usize) {
         self.max.store(max, Relaxed);
     }
@@ -337,13 +334,13 @@ impl Clients {
     /// Registers a connection.
     ///
     /// # Errors
-    /// The reply to send before closing, when there are too many.
+    /// The reply to send before closing, if the limit is reached.
     pub fn connect(
         &self,
         addr: String,
         laddr: String,
         now: Mono,
-        closer: Box<dyn Closer>,
+        handle: Box<dyn ConnectionHandle>,
     ) -> Result<Arc<Client>, Reply> {
         let mut live = self.live.lock();
         if live.len() >= self.max.load(Relaxed) {
@@ -356,37 +353,37 @@ impl Clients {
             since: now,
             namespace: AtomicU32::new(DEFAULT_NAMESPACE),
             killed: AtomicBool::new(false),
-            left: AtomicBool::new(false),
+            pushes_stopped: AtomicBool::new(false),
             blocked: AtomicU64::new(0),
-            held: AtomicBool::new(false),
+            paused: AtomicBool::new(false),
             subscriptions: Default::default(),
             monitoring: AtomicBool::new(false),
             profile: Mutex::new(Profile { resp: 2, ..Profile::default() }),
             activity: Mutex::new(Activity { at: now, ..Activity::default() }),
-            closer,
+            handle,
         });
         live.insert(client.id, client.clone());
         Ok(client)
     }
 
-    /// Forgets a connection that ended.
+    /// Removes a closed connection.
     pub fn disconnect(&self, id: u64) {
         self.live.lock().remove(&id);
     }
 
-    /// The connection of this number.
+    /// Looks up a connection by client ID.
     #[must_use]
     pub fn get(&self, id: u64) -> Option<Arc<Client>> {
         self.live.lock().get(&id).cloned()
     }
 
-    /// The connection of this number, if it is in `namespace`.
+    /// Looks up a connection by client ID, within one namespace.
     #[must_use]
     pub fn get_in(&self, namespace: NamespaceId, id: u64) -> Option<Arc<Client>> {
         self.get(id).filter(|client| client.namespace() == namespace)
     }
 
-    /// How many connections a namespace has, and how many of them wait in a blocking command or for the end of a pause.
+    /// The number of connections in a namespace, and how many of them are blocked or paused.
     #[must_use]
     pub fn count_in(&self, namespace: NamespaceId) -> (usize, usize) {
         let live = self.live.lock();
@@ -394,7 +391,7 @@ impl Clients {
         (own().count(), own().filter(|client| client.is_blocked()).count())
     }
 
-    /// Bytes that connections hold in their buffers, as last seen.
+    /// Bytes in all connections' buffers, as last recorded.
     #[must_use]
     pub fn buffered_bytes(&self) -> usize {
         let held = |client: &Arc<Client>| {
@@ -404,19 +401,18 @@ impl Clients {
         self.live.lock().values().map(held).sum()
     }
 
-    /// How many there are.
+    /// The number of connections.
     #[must_use]
     pub fn len(&self) -> usize {
         self.live.lock().len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no connections.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// All of them.
     pub(super) fn all(&self) -> Vec<Arc<Client>> {
         self.live.lock().values().cloned().collect()
     }
@@ -427,8 +423,8 @@ impl Clients {
         self.live.lock().values().filter(|c| filter.matches(c, now)).cloned().collect()
     }
 
-    /// Kills the connections that `filter` selects, except `caller`, who is only told to close after its reply.
-    /// Returns how many were selected and whether the caller was among them.
+    /// Kills the connections that `filter` selects, except `caller`, which must close itself after its reply. Returns
+    /// how many were selected, and whether the caller is one of them.
     pub fn kill(&self, filter: &Filter, caller: u64, now: Mono) -> (usize, bool) {
         let chosen = self.select(filter, now);
         for client in chosen.iter().filter(|c| c.id != caller) {
@@ -437,23 +433,27 @@ impl Clients {
         (chosen.len(), chosen.iter().any(|c| c.id == caller))
     }
 
-    /// Ends the wait of a connection; whether it was in one.
+    /// Ends a connection's blocking command. Returns whether it was blocked.
     pub fn unblock(&self, namespace: NamespaceId, id: u64, how: Unblock) -> bool {
         self.get_in(namespace, id).is_some_and(|client| match client.blocked.swap(0, Relaxed) {
             0 => false,
             number => {
-                client.closer.unblock(number, how);
+                client.handle.unblock(number, how);
                 true
             }
         })
     }
 
-    /// Lets those look again whose command waits for the end of a pause.
+    /// Wakes the connections that have a paused command.
     pub(super) fn resume(&self) {
-        self.live.lock().values().filter(|client| client.held.load(Relaxed)).for_each(|client| client.closer.resume());
+        self.live
+            .lock()
+            .values()
+            .filter(|client| client.paused.load(Relaxed))
+            .for_each(|client| client.handle.resume());
     }
 
-    /// Kills connections that were idle for `idle`, if given, and those that left output unread for `stall`.
+    /// Kills connections that were idle for longer than `idle`, or left output unread for longer than `stall`.
     pub fn sweep(&self, now: Mono, idle: Option<Duration>, stall: Duration) {
         for client in self.live.lock().values() {
             let a = *client.activity.lock();
@@ -465,14 +465,14 @@ impl Clients {
         }
     }
 
-    /// Lets every connection come to its end, for a drain.
-    pub fn finish_all(&self) {
+    /// Tells every connection to drain, at the start of a shutdown.
+    pub fn drain_all(&self) {
         for client in self.live.lock().values() {
-            client.closer.finish();
+            client.handle.drain();
         }
     }
 
-    /// Closes every connection that is left, for the end of a drain.
+    /// Kills the remaining connections, at the end of a shutdown.
     pub fn close_all(&self) {
         for client in self.live.lock().values() {
             client.kill();

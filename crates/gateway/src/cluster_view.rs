@@ -1,23 +1,24 @@
-//! The cluster as clients of the Redis Cluster protocol see it.
+//! The cluster topology as Redis Cluster clients see it.
 //!
-//! A node of Polder leads any number of shards, so one "master" here may own several disjoint ranges of slots, which the
-//! protocol allows. A shard without a known leader is shown with the node that prefers to lead it: a request sent there
-//! waits for the election or is redirected.
+//! A node leads any number of shards, so one "master" may own several disjoint slot ranges, which the protocol allows.
+//! A shard without a known leader is listed under its preferred leader: a request sent there waits for the election or
+//! is redirected.
 
 use super::context::Context;
-use crate::session::Port;
+use crate::connection::Port;
 use ::cluster::{ClusterMap, NamespaceId, SLOT_COUNT, SlotRange};
 use command::Reply;
 use node::ShardHandle;
 use std::fmt::Write as _;
 use stdx::{NodeId, Rng};
 
-/// The number a port of the cluster bus is above the client port; shown because the format has a field for it.
+/// Redis's offset from the client port to the cluster bus port. There is no such port, but the format has a field for
+/// it.
 const BUS_OFFSET: u32 = 10_000;
-/// Bytes of the name of a node.
+/// The length of a Redis Cluster node ID.
 const NAME_BYTES: usize = 20;
 
-/// The name of a node in the protocol: 40 hexadecimal digits, always the same for the same number.
+/// A node's Redis Cluster ID: 40 hexadecimal digits, derived from its number.
 #[must_use]
 pub(super) fn node_name(node: NodeId) -> String {
     let mut rng = Rng::new(node.0);
@@ -30,7 +31,7 @@ pub(super) fn node_name(node: NodeId) -> String {
     name
 }
 
-/// One range of slots with those who serve it.
+/// A slot range and the nodes that serve it.
 struct Range<'a> {
     slots: SlotRange,
     master: NodeId,
@@ -50,15 +51,15 @@ fn ranges<'a>(namespace: NamespaceId, cx: Context<'a>) -> Vec<Range<'a>> {
             Some(Range { slots: record.slots, master, replicas, handle: handle.as_ref() })
         })
         .collect();
-    // Clients take a node for either a master or a replica: one that leads anything is a master.
+    // Clients treat a node as either a master or a replica, so a node that leads any shard is only listed as a master.
     let masters: Vec<NodeId> = out.iter().map(|r| r.master).collect();
     out.iter_mut().for_each(|r| r.replicas.retain(|n| !masters.contains(n)));
     out.sort_by_key(|r| r.slots.start);
     out
 }
 
-/// Where a client that came by `port` reaches a node: at the namespace's own port, or else at the node's Redis Cluster port. An address
-/// that cannot be split is shown as it is, with port 0.
+/// The address of `node` for a client of `port`: the namespace's own port, or else the node's Redis Cluster port. An
+/// address that cannot be split is returned whole, with port 0.
 pub(super) fn endpoint(map: &ClusterMap, port: Port, node: NodeId) -> Option<(&str, u16)> {
     let address = map.nodes.get(&node.0)?.redis_cluster.as_str();
     let own = if let Port::Namespace(namespace) = port { map.namespace_port(namespace, node.0) } else { None };
@@ -66,7 +67,7 @@ pub(super) fn endpoint(map: &ClusterMap, port: Port, node: NodeId) -> Option<(&s
     Some(own.or_else(split).unwrap_or((address, 0)))
 }
 
-/// The same with an IPv6 address out of its brackets.
+/// Like `endpoint`, without the brackets of an IPv6 address.
 fn bare_endpoint(map: &ClusterMap, port: Port, node: NodeId) -> Option<(&str, u16)> {
     endpoint(map, port, node).map(|(host, port)| (host.trim_start_matches('[').trim_end_matches(']'), port))
 }

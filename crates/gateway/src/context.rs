@@ -1,11 +1,11 @@
-//! What every session of a node shares, and what one call is told.
+//! The state that all connections of a node share, and the context of one command.
 
 use super::clients::Clients;
 use super::namespaces::Namespaces;
 use super::observe::{LatencyEvents, Monitors, Stats};
 use super::settings::Settings;
 use crate::pubsub::Hub;
-use crate::tracking::{Tracker, Voice};
+use crate::tracking::{PushContext, Tracker};
 use access::Users;
 use cluster::{Layout, Publication, slot_of};
 use node::KnownUsers;
@@ -17,14 +17,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use stdx::{Mono, NodeId, WallMs};
 
-/// What is known about the process; does not change.
+/// Constant information about the process.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct ProcessInfo {
     /// Polder's version.
     pub version: &'static str,
     /// The operating system, as `uname` names it.
     pub os: String,
-    /// Process number.
+    /// Process ID.
     pub pid: u32,
     /// 40 hexadecimal digits that differ between runs.
     pub run_id: String,
@@ -38,16 +38,16 @@ pub struct Facts {
     pub memory_total: u64,
     /// Signs consistency tokens. The same on every node of a cluster, and on no other.
     pub token_key: Vec<u8>,
-    /// Fills a buffer with random bytes that nobody can guess, for ACL GENPASS; false when it cannot.
+    /// Fills a buffer with cryptographically secure random bytes, for `ACL GENPASS`. Returns false on failure.
     pub secret: Option<fn(&mut [u8]) -> bool>,
 }
 
-/// What the shell measures now and then.
+/// The resource usage of the process, which the server samples periodically.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
     /// Resident bytes of the process.
     pub resident: u64,
-    /// The most it ever was.
+    /// The peak of `resident`.
     pub resident_peak: u64,
     /// Processor time in user space, in microseconds.
     pub cpu_user_us: u64,
@@ -55,50 +55,50 @@ pub struct Usage {
     pub cpu_system_us: u64,
 }
 
-/// What all sessions of this node share.
+/// The state that all connections of this node share.
 #[derive(Debug)]
 pub struct Gateway {
     /// This node.
     pub node: NodeId,
-    /// About the process.
-    pub facts: Facts,
-    /// The connections.
+    /// Constant information about the process.
+    pub process: ProcessInfo,
+    /// The registry of Redis connections.
     pub clients: Clients,
-    /// CONFIG.
+    /// The `CONFIG` parameters.
     pub settings: Settings,
-    /// Who may do what.
+    /// The Redis users and their ACLs.
     pub users: Arc<KnownUsers>,
-    /// The memory for requests and replies. Unlimited until the shell sets it.
+    /// The memory budget for requests and replies. Unlimited until the server sets it.
     pub memory: Arc<MemoryBudget>,
-    /// INFO.
+    /// The counters of `INFO`.
     pub stats: Stats,
-    /// Who hears what is published.
+    /// Pub/sub subscriptions.
     pub hub: Hub,
-    /// Who keeps copies of keys.
+    /// Client-side cache tracking.
     pub tracker: Tracker,
     pub(crate) namespaces: Namespaces,
     /// The number of the next etcd call.
     pub(crate) calls: AtomicU64,
-    /// LATENCY.
+    /// The samples of `LATENCY`.
     pub latency: LatencyEvents,
-    /// MONITOR.
+    /// The connections in `MONITOR` mode.
     pub monitors: Monitors,
     /// When the process started.
     pub started: Mono,
-    /// Milliseconds a request may take.
+    /// The timeout of a request.
     pub request_timeout_ms: u32,
-    /// Milliseconds for which a request may wait for a leader to be elected.
+    /// How long a request may wait for a leader to be elected.
     pub leader_wait_ms: u32,
     usage: Mutex<Usage>,
     suspects: Mutex<BTreeSet<NodeId>>,
 }
 
 impl Gateway {
-    /// A gateway with no connections. `users` are those that were in force when the process ended.
+    /// A gateway without connections. `users` is the list that the previous process saved.
     #[must_use]
     pub fn new(
         node: NodeId,
-        facts: Facts,
+        process: ProcessInfo,
         settings: Settings,
         users: Users,
         started: Mono,
@@ -108,7 +108,7 @@ impl Gateway {
         let clients = Clients::new(settings.max_clients());
         Gateway {
             node,
-            facts,
+            process,
             clients,
             settings,
             users: Arc::new(KnownUsers::new(users)),
@@ -128,40 +128,40 @@ impl Gateway {
         }
     }
 
-    /// Tells the subscribers on this node what was published, here or elsewhere; how many those are.
+    /// Delivers a message from any node to this node's subscribers. Returns the number of receivers.
     pub fn publish(&self, what: &Publication, now: Mono) -> usize {
         self.hub.publish(what, self.settings.push_limits(), now)
     }
 
-    /// What telling clients takes.
+    /// The context that the tracker needs to send invalidations.
     #[must_use]
-    pub fn voice(&self, now: Mono) -> Voice<'_> {
-        Voice { node: self.node, clients: &self.clients, limits: self.settings.push_limits(), now }
+    pub fn push_context(&self, now: Mono) -> PushContext<'_> {
+        PushContext { node: self.node, clients: &self.clients, limits: self.settings.push_limits(), now }
     }
 
-    /// Ends subscriptions to shard channels whose slots are led elsewhere, as `table` knows.
-    pub fn shed_channels(&self, table: &RouteTable, now: Mono) {
+    /// Ends the subscriptions to shard channels whose slots another node leads.
+    pub fn unsubscribe_moved_channels(&self, table: &RouteTable, now: Mono) {
         for (namespace, record) in &table.map.namespaces {
             if record.layout == Layout::Sharded {
                 let leader = |name: &[u8]| table.holder(*namespace, slot_of(name)).and_then(|shard| shard.leader());
-                let elsewhere = |name: &[u8]| leader(name).is_some_and(|leader| leader != self.node);
-                self.hub.shed(*namespace, elsewhere, self.settings.push_limits(), now);
+                let has_moved = |name: &[u8]| leader(name).is_some_and(|leader| leader != self.node);
+                self.hub.unsubscribe_moved(*namespace, has_moved, self.settings.push_limits(), now);
             }
         }
     }
 
-    /// Publishes a measurement.
+    /// Stores a usage sample.
     pub fn set_usage(&self, usage: Usage) {
         *self.usage.lock() = usage;
     }
 
-    /// The latest measurement.
+    /// The latest usage sample.
     #[must_use]
     pub fn usage(&self) -> Usage {
         *self.usage.lock()
     }
 
-    /// Publishes which nodes are believed dead.
+    /// Stores the set of nodes that are suspected to be down.
     pub fn set_suspects(&self, suspects: BTreeSet<NodeId>) {
         *self.suspects.lock() = suspects;
     }
@@ -173,12 +173,12 @@ impl Gateway {
     }
 }
 
-/// What a session is told with each command.
+/// The context in which a command runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
-    /// What the node's sessions share.
+    /// The state that all connections share.
     pub gateway: &'a Gateway,
-    /// Where everything is.
+    /// The cluster map and the shards' leaders.
     pub table: &'a Arc<RouteTable>,
     /// The monotonic clock, read after the command arrived.
     pub now: Mono,

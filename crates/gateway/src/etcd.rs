@@ -1,10 +1,11 @@
-//! The way of an etcd request: read from the local replica, or sent to a worker or the dispatcher.
+//! Routes an etcd request: it is read from the local replica, or sent to a worker or the dispatcher.
 //!
-//! etcd's users are checked where the request is evaluated, atomically with the data, so the auth token travels inside the work.
+//! etcd's users are checked where the request is evaluated, atomically with the data, so the auth token travels inside
+//! the work.
 
 use crate::consistency::{BadToken, FutureToken, LastRead, Position, Ticket};
 use crate::context::Context;
-use crate::pipeline::Way;
+use crate::pipeline::RequestPath;
 use cluster::{Consistency, Freshness, NamespaceId, Principal, Request, Work};
 use command::{Coordinate, Fault, Reply, SessionId};
 use node::{Read, RouteTable, SnapshotRead};
@@ -12,18 +13,18 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use stdx::ShardId;
 
-/// Calls are numbered from here; below are Redis connections. Calls are in no order, so each is a session of its own to the shard.
+/// The first client ID of etcd calls; lower IDs are Redis connections. Calls are unordered, so each gets its own ID.
 pub(crate) const FIRST_CALL: u64 = 1 << 63;
 
-/// What the shell does with a request.
+/// What the server does with a request.
 #[derive(Debug)]
 pub enum Route {
     /// Answer with this reply, which is no newer than this log index.
     Done(Reply, u64),
     /// Run this read, and answer with its result.
     Long(Box<SnapshotRead>),
-    /// Send the request this way.
-    Send(Way, Request),
+    /// Send the request along this path.
+    Send(RequestPath, Request),
 }
 
 /// Routes a request to the keyspace in `shard`.
@@ -45,9 +46,9 @@ pub fn route(shard: ShardId, work: Coordinate, freshness: Freshness, cx: Context
         Read::Done(reply, index) => Route::Done(reply, index),
         Read::Long(read) => Route::Long(read),
         Read::Pass if handle.local.is_some() && (is_tail || handle.leader() == Some(gateway.node)) => {
-            Route::Send(Way::Local(handle.worker), request)
+            Route::Send(RequestPath::Local(handle.worker), request)
         }
-        Read::Pass => Route::Send(Way::Dispatched, request),
+        Read::Pass => Route::Send(RequestPath::Dispatched, request),
     })
 }
 
@@ -92,10 +93,10 @@ impl Session {
         self.position(table, shard).token(namespace(table, shard), key)
     }
 
-    /// Continues the session of a token as well.
+    /// Merges the position of a consistency token into this session.
     ///
     /// # Errors
-    /// It is not a token of this cluster and keyspace.
+    /// The token is not of this cluster and keyspace.
     pub fn resume(&mut self, table: &RouteTable, shard: ShardId, token: &[u8], key: &[u8]) -> Result<(), BadToken> {
         let other = Position::from_token(token, namespace(table, shard), key)?;
         self.position(table, shard).merge(&other);

@@ -1,8 +1,8 @@
-//! INFO: the sections of Redis that mean something here, and one of Polder's own.
+//! `INFO`: the sections of Redis that apply to Polder, with some fields of its own.
 
 use super::cluster_view::endpoint;
+use super::connection::{ConnectionState, Port};
 use super::context::Context;
-use super::session::{Port, Session};
 use crate::pubsub::Kind;
 use bytes::Bytes;
 use cluster::Layout;
@@ -11,7 +11,7 @@ use state::Budget;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// The sections, in the order of Redis; the flag says whether INFO without words shows them.
+/// The sections in Redis's order, and whether `INFO` without arguments includes each.
 const SECTIONS: [(&str, bool); 12] = [
     ("server", true),
     ("clients", true),
@@ -27,8 +27,8 @@ const SECTIONS: [(&str, bool); 12] = [
     ("keyspace", true),
 ];
 
-/// The text of INFO with these words. Tenants do not get the statistics by command and by error, which span namespaces.
-pub(super) fn render(words: &[Bytes], me: &Session, cx: Context<'_>) -> String {
+/// The text of `INFO`. Tenants do not get the statistics by command and by error, which span namespaces.
+pub(super) fn render(words: &[Bytes], me: &ConnectionState, cx: Context<'_>) -> String {
     let wanted = |name: &str, default: bool| {
         if words.is_empty() {
             return default;
@@ -53,7 +53,7 @@ pub(super) fn render(words: &[Bytes], me: &Session, cx: Context<'_>) -> String {
     out
 }
 
-fn section(name: &str, me: &Session, cx: Context<'_>, out: &mut String) {
+fn section(name: &str, me: &ConnectionState, cx: Context<'_>, out: &mut String) {
     match name {
         "server" => server(me, cx, out),
         "clients" => clients(me, cx, out),
@@ -80,13 +80,13 @@ fn title(name: &str, fields: &[Field<'_>], out: &mut String) {
     }
 }
 
-fn server(me: &Session, cx: Context<'_>, out: &mut String) {
-    let facts = &cx.gateway.facts;
+fn server(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
+    let process = &cx.gateway.process;
     let up = cx.now.since(cx.gateway.started).as_secs();
     let mode = if me.layout == Layout::Sharded { "cluster" } else { "standalone" };
     let tcp = match me.port {
-        Port::Plain => facts.port,
-        Port::Cluster => facts.cluster_port,
+        Port::Plain => process.port,
+        Port::Cluster => process.cluster_port,
         Port::Namespace(_) => endpoint(&cx.table.map, me.port, cx.gateway.node).map_or(0, |(_, port)| port),
     };
     title(
@@ -94,27 +94,27 @@ fn server(me: &Session, cx: Context<'_>, out: &mut String) {
         &[
             ("redis_version", &super::commands::REDIS_VERSION),
             ("redis_mode", &mode),
-            ("polder_version", &facts.version),
+            ("polder_version", &process.version),
             ("polder_node", &cx.gateway.node.0),
-            ("polder_namespace", &me.state.name),
+            ("polder_namespace", &me.namespace_state.name),
             ("polder_map_version", &cx.table.map.version),
             ("polder_users_version", &cx.gateway.users.version()),
-            ("os", &facts.os),
+            ("os", &process.os),
             ("arch_bits", &usize::BITS),
-            ("process_id", &facts.pid),
-            ("run_id", &facts.run_id),
+            ("process_id", &process.pid),
+            ("run_id", &process.run_id),
             ("tcp_port", &tcp),
             ("server_time_usec", &(cx.wall.0 * 1000)),
             ("uptime_in_seconds", &up),
             ("uptime_in_days", &(up / 86_400)),
             ("hz", &cx.gateway.settings.value("hz")),
-            ("config_file", &facts.config_file),
+            ("config_file", &process.config_file),
         ],
         out,
     );
 }
 
-fn clients(me: &Session, cx: Context<'_>, out: &mut String) {
+fn clients(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
     let (connected, blocked) = cx.gateway.clients.count_in(me.namespace);
     let max = cx.gateway.settings.max_clients();
     title(
@@ -130,14 +130,15 @@ fn clients(me: &Session, cx: Context<'_>, out: &mut String) {
     );
 }
 
-/// What the namespace behind a port may hold, and what its replicas here do, as applied.
-fn budgets(me: &Session, cx: Context<'_>) -> Vec<Budget> {
+/// The memory limit and usage of each local replica of the connection's namespace.
+fn budgets(me: &ConnectionState, cx: Context<'_>) -> Vec<Budget> {
     let local = cx.table.shards_of(me.namespace).filter_map(|s| s.local.as_ref());
     local.filter_map(|local| Budget::read(&local.replica.read()).ok()).collect()
 }
 
-/// `used_memory` is what `maxmemory` limits: the size of the data where there is a limit, else what the process takes.
-fn memory(me: &Session, cx: Context<'_>, out: &mut String) {
+/// `used_memory` is the figure that `maxmemory` limits: the data size if there is a limit, else the resident size of
+/// the process.
+fn memory(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
     let usage = cx.gateway.usage();
     let budgets = budgets(me, cx);
     let limit = budgets.first().map_or(0, |b| b.limit);
@@ -152,7 +153,7 @@ fn memory(me: &Session, cx: Context<'_>, out: &mut String) {
             ("used_memory_rss_human", &human(usage.resident)),
             ("used_memory_peak", &usage.resident_peak),
             ("used_memory_peak_human", &human(usage.resident_peak)),
-            ("total_system_memory", &cx.gateway.facts.memory_total),
+            ("total_system_memory", &cx.gateway.process.memory_total),
             ("maxmemory", &limit),
             ("maxmemory_human", &human(limit)),
             ("maxmemory_policy", &policy),
@@ -172,7 +173,7 @@ fn human(bytes: u64) -> String {
     format!("{value:.2}T")
 }
 
-/// Every acknowledged write is on disk, so the last save was just now and holds all.
+/// Every acknowledged write is on disk, so the last save time is the current time.
 fn persistence(cx: Context<'_>, out: &mut String) {
     title(
         "Persistence",
@@ -191,11 +192,11 @@ fn persistence(cx: Context<'_>, out: &mut String) {
     );
 }
 
-fn stats(me: &Session, cx: Context<'_>, out: &mut String) {
+fn stats(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
     let evicted: u64 = budgets(me, cx).iter().map(|b| b.evicted).sum();
     let s = &cx.gateway.stats;
     let get = |c: &AtomicU64| c.load(Relaxed);
-    let denied = |reason| me.state.access_log.denied(reason);
+    let denied = |reason| me.namespace_state.access_log.denied(reason);
 
     let tracked = cx.gateway.tracker.counts();
     let count = |kind| cx.gateway.hub.count(kind, me.namespace);
@@ -240,7 +241,7 @@ fn cpu(cx: Context<'_>, out: &mut String) {
     );
 }
 
-/// How long a command took is the time until its reply was there: with the way to the shard's leader and, for a write, the
+/// A command's duration runs until its reply is available. It includes the trip to the leader and, for a write, the
 /// fsync on a majority.
 fn command_stats(cx: Context<'_>, out: &mut String) {
     title("Commandstats", &[], out);
@@ -277,9 +278,9 @@ fn error_stats(cx: Context<'_>, out: &mut String) {
     }
 }
 
-/// Counts keys in the replicas held here, as applied: exact, though a moment old where another node leads. A shard
-/// without a replica here is left out. How many keys expire is not counted by the shards and shown as 0.
-fn keyspace(me: &Session, cx: Context<'_>, out: &mut String) {
+/// Counts the keys in the local replicas. The count is exact, but a follower may lag. Shards without a local replica
+/// are left out. Shards do not count expiring keys, so `expires` is 0.
+fn keyspace(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
     title("Keyspace", &[], out);
     let Ok(count) = Command::parse([Bytes::from_static(b"DBSIZE")].into_iter().collect()) else { return };
     let keys = |handle: &node::ShardHandle, db: u16| match node::peek(handle, &count, db, cx.wall) {

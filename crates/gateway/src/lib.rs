@@ -1,16 +1,16 @@
 //! The gateway: every request of every port passes here before it is read locally or sent to a shard.
 //!
 //! ```text
-//!   Redis command ─▶ Session::command ─┐ authenticate, choose the namespace,     ┌─ answered here
-//!   etcd request ──▶ etcd::route ──────┼─ authorise, choose the consistency ─────┼─ node::read, from the local replica
-//!   admin command ─▶ Gateway::control ─┘ level                                   └─ a Request for a worker or the dispatcher
+//!   Redis command ─▶ ConnectionState::command ─┐ authenticate, choose    ┌─ answered here
+//!   etcd request ──▶ etcd::route ──────────────┼─ the namespace and the ─┼─ node::read, from the local replica
+//!   admin command ─▶ Gateway::control ─────────┘ level, authorise        └─ a Request for a worker or the dispatcher
 //! ```
 //!
-//! Replies leave a Redis connection in the order of its commands, which [`Pipeline`] keeps. A read is served locally only while the
-//! connection has nothing under way to its shard, so that it sees the connection's pipelined writes.
+//! [`Pipeline`] keeps a Redis connection's replies in the order of its commands. A read is served locally only while
+//! the connection has no request in flight to its shard, so that it sees the connection's pipelined writes.
 //!
-//! Invariants: no clock, thread or I/O. A connection sees nothing of another namespace. A connection to a namespace of one shard is never
-//! redirected.
+//! Invariants: no clock, thread or I/O. A connection sees nothing of another namespace. A connection to a namespace of
+//! one shard is never redirected.
 //!
 //! Not here: sockets and codecs (`server`, `protocol`), evaluating commands (`state`), replication (`node`).
 
@@ -20,8 +20,10 @@ mod auth;
 mod clients;
 mod cluster_view;
 mod commands;
+mod connection;
 pub mod consistency;
 mod context;
+mod deferred;
 pub mod etcd;
 mod info;
 mod namespaces;
@@ -29,23 +31,21 @@ mod observe;
 mod pause;
 mod pipeline;
 pub mod pubsub;
-mod queue;
 mod route;
-mod session;
 mod settings;
 #[cfg(test)]
 mod tests;
 pub mod tracking;
-mod turns;
+mod transaction;
 
-pub use action::{Action, Finish, Outcome, Turn};
+pub use action::{Action, DeferredCommand, Finish, Outcome};
 
-pub use clients::{Client, ClientKind, Clients, Closer, Filter, Profile};
-pub use context::{Context, Facts, Gateway, Usage};
-pub use observe::{Call, LatencyEvents, Monitors, Stats, Tally};
-pub use pause::Held;
-pub use pipeline::{Answer, Blocked, Delivered, Pipeline, Way};
+pub use clients::{Client, ClientKind, Clients, ConnectionHandle, Filter, Profile};
+pub use context::{Context, Gateway, ProcessInfo, Usage};
+pub use observe::{Call, LatencyEvents, LocalStats, Monitors, Stats};
+pub use pause::PausedCommand;
+pub use pipeline::{Answer, Blocked, Delivered, Pipeline, RequestPath};
 
-pub use session::{Port, Session};
+pub use connection::{ConnectionState, Port};
+pub use deferred::DeferredEffects;
 pub use settings::{Changed, Settings};
-pub use turns::Told;

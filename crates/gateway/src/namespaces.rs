@@ -1,15 +1,15 @@
-//! What this node keeps for the Redis clients of each namespace, and how a connection comes to be in one.
+//! This node's state for each Redis namespace, and how a connection enters a namespace.
 //!
-//! Invariant: a connection is in one namespace at a time, and nothing that it can list, read or be sent is of another one. Only the
-//! node's statistics span namespaces, and tenants do not see those by command.
+//! Invariant: a connection is in one namespace at a time, and cannot list, read or receive anything of another. Only
+//! the node's statistics span namespaces, and tenants do not see those by command.
 
 use crate::auth::AccessLog;
 use crate::commands::error;
+use crate::connection::{ConnectionState, Port};
 use crate::consistency::Position;
 use crate::context::{Context, Gateway};
 use crate::observe::SlowLog;
 use crate::pause::Pauses;
-use crate::session::{Port, Session};
 use access::User;
 use cluster::{ClusterMap, Layout, NamespaceId, Pause};
 use command::Reply;
@@ -35,7 +35,7 @@ pub(crate) struct NamespaceState {
 #[derive(Debug, Default)]
 pub(crate) struct Namespaces {
     states: RwLock<BTreeMap<NamespaceId, Arc<NamespaceState>>>,
-    /// `CLIENT PAUSE` on either standard port holds both.
+    /// `CLIENT PAUSE` on either standard port pauses both.
     built_in_pauses: Arc<Pauses>,
 }
 
@@ -56,7 +56,8 @@ impl Namespaces {
 }
 
 impl Gateway {
-    /// Drops what is kept for deleted namespaces, and closes those of their connections that only listen: they would never be told.
+    /// Drops the state of deleted namespaces. Their subscribers and monitors are closed: they send no command that
+    /// could report the deletion.
     pub fn adopt_map(&self, map: &ClusterMap) {
         let mut states = self.namespaces.states.write();
         let before = states.len();
@@ -64,11 +65,13 @@ impl Gateway {
         if states.len() < before {
             let orphans =
                 self.clients.all().into_iter().filter(|client| !map.namespaces.contains_key(&client.namespace()));
-            orphans.filter(|client| client.is_subscribed() || client.is_monitoring()).for_each(|client| client.expel());
+            orphans
+                .filter(|client| client.is_subscribed() || client.is_monitoring())
+                .for_each(|client| client.close_after_replies());
         }
     }
 
-    /// Takes over a `CLIENT PAUSE` from another node. Returns whether it is news.
+    /// Applies a `CLIENT PAUSE` from another node. Returns whether it is newer than the known one.
     pub fn adopt_pause(&self, pause: Pause, map: &ClusterMap, now: Mono) -> bool {
         let pauses = match pause.namespace {
             None => Some(self.namespaces.built_in_pauses.clone()),
@@ -91,12 +94,12 @@ impl Gateway {
     }
 }
 
-impl Session {
-    /// The namespace that a login leads to: the one that it names, else that of a namespace's own port, else the user's home, else the
-    /// port's default.
+impl ConnectionState {
+    /// The namespace that a login leads to: the one that it names, else that of a namespace's own port, else the user's
+    /// home, else the port's default.
     ///
     /// # Errors
-    /// The reply to the login. It tells whether a namespace exists only to a user who is granted it.
+    /// The reply to the login. It reveals whether a namespace exists only to a user who is granted it.
     pub(crate) fn destination(&self, user: &User, named: Option<&str>, map: &ClusterMap) -> Result<NamespaceId, Reply> {
         let of_port =
             map.namespaces.get_key_value(&self.port.namespace()).map(|(id, record)| (*id, record)).ok_or(DELETED)?;
@@ -122,11 +125,12 @@ impl Session {
         Ok(id)
     }
 
-    /// Moves the connection into a namespace. Whatever it had in another one ends: watches, subscriptions, tracking and monitoring.
+    /// Moves the connection into a namespace. Its watches, subscriptions, tracking and monitoring in the previous one
+    /// end.
     pub(crate) fn enter(&mut self, namespace: NamespaceId, cx: Context<'_>) {
         if namespace != self.namespace {
-            assert!(self.is_quiet(), "no reply of one namespace arrives in another");
-            self.hear_nothing(cx.gateway);
+            assert!(self.has_nothing_in_flight(), "no reply of one namespace arrives in another");
+            self.stop_pushes(cx.gateway);
             (self.watching, self.subscriber, self.tracking) = (None, None, None);
             (self.profile.redirect, self.profile.broadcasts) = (None, false);
             self.reads.position = Position::default();
@@ -139,11 +143,11 @@ impl Session {
         } else {
             self.profile.readonly = false;
         }
-        self.state = cx.gateway.namespaces.open(namespace, &cx.table.map).unwrap_or_default();
+        self.namespace_state = cx.gateway.namespaces.open(namespace, &cx.table.map).unwrap_or_default();
         cx.gateway.clients.get(self.id.client).iter().for_each(|me| me.set_namespace(namespace));
     }
 
-    /// Takes over what a changed cluster map says of the namespace.
+    /// Refreshes the cached properties of the namespace if the cluster map has changed.
     pub(crate) fn follow_map(&mut self, table: &RouteTable) {
         if self.seen_map.replace(table.map.version) == Some(table.map.version) {
             return;

@@ -1,16 +1,15 @@
-//! CLIENT PAUSE: commands of clients wait before they are taken up, on every node.
+//! `CLIENT PAUSE`: delays client commands on every node.
 //!
 //! ```text
-//!   CLIENT PAUSE ─ in its turn ─▶ Pauses ─ cluster::Pause ─▶ the other nodes, and whoever is linked later
-//!                                   │
-//!   Session::command ─ in force? ───┴─▶ Action::Hold ─▶ the connection says the same again when the time is up, or when
-//!                                                       something else was said about pauses
+//!   CLIENT PAUSE ─ deferred ─▶ Pauses ─ cluster::Pause ─▶ other nodes, also those that connect later
+//!                                 │
+//!   ConnectionState::command ─────┴─▶ Action::Paused ─▶ submitted again when the pause expires or changes
 //! ```
 //!
-//! The latest that was said anywhere holds everywhere: a node that missed something learns it when it is linked again. The client
-//! that asked has its answer before other nodes have heard: what their clients write until then is written.
+//! The last writer wins across the cluster, and a node that missed an update gets it when its link is back. The client
+//! gets its reply before other nodes know of the pause, so their clients may still write for a moment.
 
-use super::commands::LOOK_AGAIN;
+use super::commands::RECHECK_INTERVAL;
 use cluster::{NamespaceId, Pause};
 use command::Args;
 use parking_lot::Mutex;
@@ -22,106 +21,104 @@ use std::sync::atomic::{
 use std::time::Duration;
 use stdx::{Mono, WallMs};
 
-/// What was said last.
+/// The result of the latest `CLIENT PAUSE` or `UNPAUSE`.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Said {
-    /// The wall clock's time when it was said, or later: rises with whatever is said.
+pub(super) struct PauseState {
+    /// Orders updates across nodes: the wall clock in milliseconds, but always above the previous stamp.
     stamp: u64,
-    /// Whether those wait, too, that change nothing.
+    /// Mode `ALL`: reads are paused too.
     pub(super) everything: bool,
     until: Mono,
 }
 
-/// See the module.
+/// The pause state of a namespace.
 #[derive(Debug, Default)]
 pub(crate) struct Pauses {
-    /// `None` for the built-in namespaces, which share theirs.
+    /// `None` for the built-in namespaces, which share one state.
     namespace: Option<NamespaceId>,
-    /// Until when the latest pause goes on: while there is none, a command costs a load.
+    /// A copy of `state.until`, so that a command costs one atomic load while there is no pause.
     until: AtomicU64,
-    said: Mutex<Said>,
+    state: Mutex<PauseState>,
 }
 
 /// A command that waits for the end of a pause.
 #[derive(Debug)]
-pub struct Held {
-    /// Its words.
+pub struct PausedCommand {
+    /// The command's arguments.
     pub words: Args,
-    /// When they are to be given again at the latest.
+    /// The latest time at which to submit it again.
     pub until: Mono,
     stamp: u64,
     pauses: Arc<Pauses>,
 }
 
-impl Held {
-    /// It is looked at again now and then: the script that it runs may have become known here.
-    pub(super) fn new(words: Args, pause: Said, pauses: Arc<Pauses>, now: Mono) -> Held {
-        Held { words, until: pause.until.min(now + LOOK_AGAIN), stamp: pause.stamp, pauses }
+impl PausedCommand {
+    /// The command is rechecked periodically: its script may have reached the local replica and declare no writes.
+    pub(super) fn new(words: Args, pause: PauseState, pauses: Arc<Pauses>, now: Mono) -> PausedCommand {
+        PausedCommand { words, until: pause.until.min(now + RECHECK_INTERVAL), stamp: pause.stamp, pauses }
     }
 
-    /// Whether the pause was changed or ended since the command was held.
+    /// Whether the pause was changed or ended since the command was paused.
     #[must_use]
     pub fn is_outdated(&self) -> bool {
-        self.pauses.said.lock().stamp != self.stamp
+        self.pauses.state.lock().stamp != self.stamp
     }
 }
 
 impl Pauses {
-    /// Those of one namespace.
     pub(crate) fn of(namespace: NamespaceId) -> Pauses {
         Pauses { namespace: Some(namespace), ..Pauses::default() }
     }
 
-    /// The pause that goes on.
-    pub(super) fn in_force(&self, now: Mono) -> Option<Said> {
+    pub(super) fn active(&self, now: Mono) -> Option<PauseState> {
         if self.until.load(Acquire) <= now.0 {
             return None;
         }
-        Some(*self.said.lock()).filter(|said| said.until > now)
+        Some(*self.state.lock()).filter(|state| state.until > now)
     }
 
-    /// CLIENT PAUSE. What an earlier one that goes on lets wait, and for how long, stays so.
+    /// `CLIENT PAUSE`. If a pause is active, the stricter mode and the later end apply.
     pub(super) fn begin(&self, everything: bool, length: Duration, now: Mono, wall: WallMs) {
-        let before = self.in_force(now);
-        self.say(wall, |said| {
-            said.everything = everything || before.is_some_and(|before| before.everything);
-            said.until = before.map_or(now, |before| before.until).max(now + length);
+        let before = self.active(now);
+        self.update(wall, |state| {
+            state.everything = everything || before.is_some_and(|before| before.everything);
+            state.until = before.map_or(now, |before| before.until).max(now + length);
         });
     }
 
     /// CLIENT UNPAUSE.
     pub(super) fn end(&self, wall: WallMs) {
-        self.say(wall, |said| (said.everything, said.until) = (false, Mono(0)));
+        self.update(wall, |state| (state.everything, state.until) = (false, Mono(0)));
     }
 
-    fn say(&self, wall: WallMs, change: impl FnOnce(&mut Said)) {
-        let mut said = self.said.lock();
-        said.stamp = wall.0.max(said.stamp + 1);
-        change(&mut said);
-        self.until.store(said.until.0, Release);
+    fn update(&self, wall: WallMs, change: impl FnOnce(&mut PauseState)) {
+        let mut state = self.state.lock();
+        state.stamp = wall.0.max(state.stamp + 1);
+        change(&mut state);
+        self.until.store(state.until.0, Release);
     }
 
-    /// Another node says this; whether it is news.
+    /// Applies an update from another node. Returns whether it is newer than the current state.
     pub(super) fn adopt(&self, pause: Pause, now: Mono) -> bool {
-        let mut said = self.said.lock();
-        if pause.stamp <= said.stamp {
+        let mut state = self.state.lock();
+        if pause.stamp <= state.stamp {
             return false;
         }
         let until = if pause.left_ms == 0 { Mono(0) } else { now + Duration::from_millis(pause.left_ms) };
-        *said = Said { stamp: pause.stamp, everything: pause.everything, until };
+        *state = PauseState { stamp: pause.stamp, everything: pause.everything, until };
         self.until.store(until.0, Release);
         true
     }
 
-    /// What another node is to know; `None` while nothing was ever said.
+    /// The state to send to other nodes; `None` if there has never been an update.
     #[must_use]
     pub fn latest(&self, now: Mono) -> Option<Pause> {
-        let said = *self.said.lock();
-        let left_ms = u64::try_from(said.until.since(now).as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
-        (said.stamp > 0).then_some(Pause {
+        let state = *self.state.lock();
+        let left_ms = u64::try_from(state.until.since(now).as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
+        (state.stamp > 0).then_some(Pause {
             namespace: self.namespace,
-            stamp: said.stamp,
-            everything: said.everything,
+            stamp: state.stamp,
+            everything: state.everything,
             left_ms,
         })
     }
@@ -137,14 +134,14 @@ mod tests {
         BEGIN + Duration::from_millis(ms)
     }
 
-    /// What holds at a time, as (whether everything waits, milliseconds left).
+    /// The active pause at a time, as (mode is `ALL`, milliseconds left).
     fn left(pauses: &Pauses, ms: u64) -> Option<(bool, u64)> {
-        let pause = pauses.in_force(after(ms))?;
+        let pause = pauses.active(after(ms))?;
         Some((pause.everything, pause.until.since(after(ms)).as_millis() as u64))
     }
 
     #[test]
-    fn the_longer_pause_and_the_wider_one_hold() {
+    fn overlapping_pauses_keep_the_later_end_and_the_stricter_mode() {
         let pauses = Pauses::default();
         assert_eq!((left(&pauses, 0), pauses.latest(BEGIN)), (None, None));
         pauses.begin(false, Duration::from_millis(300), BEGIN, WallMs(7));
@@ -154,7 +151,7 @@ mod tests {
             (left(&pauses, 0), left(&pauses, 299), left(&pauses, 300)),
             (Some((true, 300)), Some((true, 1)), None)
         );
-        // What is over leaves nothing to the next one.
+        // An expired pause does not affect the next one.
         pauses.begin(false, Duration::from_millis(10), after(300), WallMs(7));
         assert_eq!(left(&pauses, 300), Some((false, 10)));
         pauses.end(WallMs(7));
@@ -162,13 +159,13 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_that_was_said_anywhere_holds_everywhere() {
+    fn the_latest_update_wins_on_every_node() {
         let [here, there] = [Pauses::default(), Pauses::default()];
         here.begin(true, Duration::from_millis(300), BEGIN, WallMs(50));
         let pause = here.latest(BEGIN).expect("something was said");
         assert!(there.adopt(pause, after(5)));
         assert_eq!(left(&there, 5), Some((true, 300)));
-        // The other node's clock is behind, and what it says is later all the same.
+        // The other node's clock is behind, but its update still counts as later.
         there.end(WallMs(20));
         let end = there.latest(after(10)).expect("something was said");
         assert!(here.adopt(end, after(10)));

@@ -1,7 +1,9 @@
-//! Replies of one connection, in the order of its commands, whatever the order in which answers come.
+//! Keeps a connection's replies in command order, whatever the order in which the shards answer.
+//!
+//! Each command gets a sequence number, its *slot* in the pipeline, under which its answers are delivered.
 
-use super::action::{Finish, Turn};
-use super::session::Session;
+use super::action::{DeferredCommand, Finish};
+use super::connection::ConnectionState;
 use crate::consistency::{Ticket, read_fault};
 use crate::namespaces::DELETED;
 use cluster::Work;
@@ -15,36 +17,36 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use stdx::{NodeId, ShardId};
 
-/// Messages that may wait behind replies; more stay in the connection's mailbox, which is bounded by their size.
-const FOLLOWERS_MAX: usize = 1024;
+/// The most pushes that wait behind replies. Further ones stay in the connection's mailbox, which is bounded in bytes.
+const PUSHES_MAX: usize = 1024;
 
-/// What comes back for a request.
+/// The result of a request to a shard.
 pub type Answer = Result<Reply, Fault>;
 
-/// A command whose reply has not left.
+/// A command whose reply has not been emitted.
 #[derive(Debug)]
 struct Entry<M> {
-    manner: M,
+    options: M,
     state: State,
-    /// What is to be carried out when the reply leaves.
-    turns: Vec<Turn>,
-    /// Counted among the reads until its reply leaves.
+    /// Commands to run when the reply is emitted.
+    deferred: Vec<DeferredCommand>,
+    /// Counts towards `Pipeline::reads` until the reply is emitted.
     read: bool,
 }
 
 #[derive(Debug)]
 enum State {
     Ready(Reply),
-    /// One shard was asked.
-    Asked {
-        asked: Asked,
+    /// Waits for one shard.
+    Single {
+        sent: SentRequest,
         finish: Finish,
     },
-    /// A read runs from a snapshot.
+    /// Waits for a long read.
     Long,
-    /// Several were.
-    Fanned {
-        parts: Vec<Asked>,
+    /// Waits for several shards.
+    FannedOut {
+        parts: Vec<SentRequest>,
         answers: Vec<Option<Answer>>,
         missing: usize,
         finish: Finish,
@@ -53,66 +55,66 @@ enum State {
 
 /// One request to a shard.
 #[derive(Clone, Copy, Debug)]
-struct Asked {
+struct SentRequest {
     ticket: Ticket,
     is_read: bool,
-    /// It goes to whichever replica qualifies, in no order with other requests.
+    /// It goes to any replica that qualifies, and is not ordered with other requests.
     at_replica: bool,
 }
 
-/// The last answer to a command arrived.
+/// A command whose last answer has arrived.
 #[derive(Debug)]
 pub struct Delivered<'a, M> {
-    /// What the client will be told.
+    /// The reply to the client.
     pub reply: &'a Reply,
-    /// How.
-    pub manner: &'a mut M,
-    /// The cluster refused it before it ran.
+    /// The options that were queued with the command.
+    pub options: &'a mut M,
+    /// The cluster rejected the command before it ran.
     pub refused: bool,
 }
 
-/// The commands of one connection whose replies have not left. `M` is the shell's: the manner in which a reply leaves.
+/// The commands of one connection whose replies have not been emitted. `M` holds the caller's options for each reply.
 #[derive(Debug)]
 pub struct Pipeline<M> {
     first: u64,
     entries: VecDeque<Entry<M>>,
-    ways: SmallVec<[UnderWay; 2]>,
-    /// Shards were split or merged since the first of those under way was sent.
-    regrouped: bool,
+    paths: SmallVec<[InFlight; 2]>,
+    /// Shards were split or merged since the oldest request in flight was sent.
+    shards_changed: bool,
     reads: usize,
     /// Bytes of replies that wait for earlier ones.
     ready_bytes: usize,
     blocked: Option<Blocked>,
     /// Reads that run from a snapshot.
     long_reads: usize,
-    /// What the client is told behind replies: before the command of which number it leaves.
-    followers: VecDeque<(u64, Arc<Reply>)>,
+    /// Pushes that wait behind replies, each with the slot before whose reply it is emitted.
+    pushes: VecDeque<(u64, Arc<Reply>)>,
 }
 
-/// A command that may wait, under way: until it is answered its connection takes up no other.
+/// A blocking command in flight. Its connection runs no other command until it is answered.
 #[derive(Clone, Debug)]
 pub struct Blocked {
     slot: u64,
-    /// Whose it is.
+    /// The connection that sent it.
     pub session: SessionId,
     /// The shard that it was sent to.
     pub shard: ShardId,
-    /// Which of the session's waits it is.
+    /// Its sequence number among the connection's blocking commands.
     pub number: u64,
-    /// What it waits for.
+    /// The slots of its keys.
     scope: Scope,
     ended: Ended,
 }
 
 impl Blocked {
-    /// Ends the wait for whoever holds its task on this node. The local worker of the shard and the dispatcher are to be
-    /// told, for the case that it rests with one of them.
+    /// Marks the command as unblocked for whichever thread holds its task on this node. The caller must also notify the
+    /// shard's local worker and the dispatcher, where the task may be parked.
     pub fn end(&self, how: Unblock) {
         self.ended.set(how);
     }
 
-    /// Where it may wait: at the shard that it was sent to, or at the one that has its slot by now.
-    pub fn places(&self, table: &RouteTable) -> impl Iterator<Item = ShardId> + use<> {
+    /// The shards where it may be blocked: the one that it was sent to, and the current owner of its hash slot.
+    pub fn candidate_shards(&self, table: &RouteTable) -> impl Iterator<Item = ShardId> + use<> {
         let holder = match (table.map.namespace_of(self.shard), self.scope) {
             (Some(namespace), Scope::Slot(slot)) => table.shard(namespace, slot).map(|holder| holder.id),
             _ => None,
@@ -121,20 +123,20 @@ impl Blocked {
     }
 }
 
-/// How requests get to the leader of their shard.
+/// How a request reaches its shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Way {
-    /// Straight to the local worker of this number.
+pub enum RequestPath {
+    /// Directly to the local worker with this index.
     Local(usize),
     /// Through the dispatcher.
     Dispatched,
 }
 
-/// Requests of one shard that are not answered; all of them went the same way.
+/// The unanswered requests to one shard. All of them took the same path.
 #[derive(Debug)]
-struct UnderWay {
+struct InFlight {
     shard: ShardId,
-    way: Way,
+    path: RequestPath,
     count: usize,
 }
 
@@ -143,129 +145,132 @@ impl<M> Default for Pipeline<M> {
         Pipeline {
             first: 0,
             entries: VecDeque::new(),
-            ways: SmallVec::new(),
-            regrouped: false,
+            paths: SmallVec::new(),
+            shards_changed: false,
             reads: 0,
             ready_bytes: 0,
             blocked: None,
             long_reads: 0,
-            followers: VecDeque::new(),
+            pushes: VecDeque::new(),
         }
     }
 }
 
 impl<M> Pipeline<M> {
-    /// How many there are.
+    /// The number of commands whose replies have not been emitted.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether every reply has left.
+    /// Whether every reply has been emitted.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// How a request travels: as those before it that are under way to its shard, because it could overtake them otherwise;
-    /// else straight to the worker here if this node leads the shard. A worker that leads no more gives all of them back in
-    /// order.
-    fn way(&self, request: &Request, table: &RouteTable, node: NodeId) -> Way {
+    /// A request takes the same path as those in flight to its shard, so that it cannot overtake them. Otherwise it
+    /// goes directly to the local worker if this node leads the shard. A worker that loses leadership returns its
+    /// requests in order.
+    fn path(&self, request: &Request, table: &RouteTable, node: NodeId) -> RequestPath {
         let Some(handle) = table.shards.get(&request.shard).filter(|h| h.local.is_some()) else {
-            return Way::Dispatched;
+            return RequestPath::Dispatched;
         };
-        let here = if handle.leader() == Some(node) { Way::Local(handle.worker) } else { Way::Dispatched };
-        self.ways.iter().find(|w| w.shard == request.shard).map_or(here, |w| w.way)
+        let here =
+            if handle.leader() == Some(node) { RequestPath::Local(handle.worker) } else { RequestPath::Dispatched };
+        self.paths.iter().find(|w| w.shard == request.shard).map_or(here, |w| w.path)
     }
 
-    /// Notes that another table is in force for this connection.
-    pub fn sees(&mut self, old: &RouteTable, new: &RouteTable) {
+    /// Records that the connection has switched to a newer route table.
+    pub fn table_changed(&mut self, old: &RouteTable, new: &RouteTable) {
         let same =
             || old.map.next_shard == new.map.next_shard && old.serving().map(|s| s.id).eq(new.serving().map(|s| s.id));
-        self.regrouped |= !self.ways.is_empty() && !same();
+        self.shards_changed |= !self.paths.is_empty() && !same();
     }
 
-    /// Whether requests are under way that went otherwise than they would go now, because this node began or ceased
-    /// to lead their shard. A worker that leads no more gives back what it did not carry out, and what is sent before
-    /// those are answered could overtake them: straight to the worker if this node leads again, or through the
-    /// dispatcher, which does not know what is in the worker's hands. So could what is sent to a shard that took over slots.
+    /// Whether requests in flight took a path that is outdated, because this node gained or lost leadership of their
+    /// shard, or shards were split or merged. The connection must send nothing until they are answered.
+    ///
+    /// A worker that loses leadership returns the requests that it has not run. A later request could overtake them:
+    /// directly to the worker if this node leads again, through the dispatcher, which does not know what the worker
+    /// holds, or by going to a shard that has taken over the hash slot.
     #[must_use]
-    pub fn is_stranded(&self, table: &RouteTable, node: NodeId) -> bool {
-        if self.regrouped && !self.ways.is_empty() {
+    pub fn has_stale_path(&self, table: &RouteTable, node: NodeId) -> bool {
+        if self.shards_changed && !self.paths.is_empty() {
             return true;
         }
         let led_here = |shard: &ShardId| table.shards.get(shard).is_some_and(|handle| handle.leader() == Some(node));
-        self.ways.iter().any(|w| matches!(w.way, Way::Local(_)) != led_here(&w.shard))
+        self.paths.iter().any(|w| matches!(w.path, RequestPath::Local(_)) != led_here(&w.shard))
     }
 
-    /// Reads whose reply has not left: each may be large, so few may wait at once.
+    /// Reads whose reply has not been emitted. Each reply may be large, so the caller limits their number.
     #[must_use]
     pub fn reads(&self) -> usize {
         self.reads
     }
 
-    /// Bytes of replies that are here and have not left, roughly.
+    /// The approximate size of the replies that are complete but not emitted.
     #[must_use]
     pub fn ready_bytes(&self) -> usize {
         self.ready_bytes
     }
 
-    /// Takes a reply that has to wait for earlier ones.
-    pub fn ready(&mut self, reply: Reply, turns: Vec<Turn>, manner: M) {
+    /// Queues a complete reply behind earlier ones.
+    pub fn ready(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, options: M) {
         self.ready_bytes += reply.size_bytes();
-        self.entries.push_back(Entry { manner, state: State::Ready(reply), turns, read: false });
+        self.entries.push_back(Entry { options, state: State::Ready(reply), deferred, read: false });
     }
 
-    /// Lets the reply to the latest command lead to `turns` when it leaves.
-    pub fn with_turns(&mut self, turns: Vec<Turn>) {
+    /// Attaches deferred commands to the latest command. They run when its reply is emitted.
+    pub fn attach_deferred(&mut self, deferred: Vec<DeferredCommand>) {
         if let Some(latest) = self.entries.back_mut() {
-            latest.turns = turns;
+            latest.deferred = deferred;
         }
     }
 
-    /// Whether a reply can leave.
+    /// Whether the next reply is complete.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.entries.front().is_some_and(|entry| matches!(entry.state, State::Ready(_)))
     }
 
-    /// Takes a request to one shard. Returns how it travels, and the number under which its answer is to be delivered.
-    pub fn ask(
+    /// Registers a request to one shard. Returns its path and its slot.
+    pub fn send_one(
         &mut self,
         request: &Request,
         finish: Finish,
-        manner: M,
-        session: &mut Session,
+        options: M,
+        connection: &mut ConnectionState,
         table: &RouteTable,
-    ) -> (Way, u64) {
-        let (way, asked) = self.send(request, session, table);
-        self.reads += usize::from(asked.is_read);
-        (way, self.push(State::Asked { asked, finish }, manner, asked.is_read))
+    ) -> (RequestPath, u64) {
+        let (path, sent) = self.send(request, connection, table);
+        self.reads += usize::from(sent.is_read);
+        (path, self.push(State::Single { sent, finish }, options, sent.is_read))
     }
 
-    /// Takes a read that runs from a snapshot. Returns the number under which its answer is to be delivered.
-    pub fn read_long(&mut self, manner: M) -> u64 {
+    /// Registers a long read. Returns its slot.
+    pub fn read_long(&mut self, options: M) -> u64 {
         self.reads += 1;
         self.long_reads += 1;
-        self.push(State::Long, manner, true)
+        self.push(State::Long, options, true)
     }
 
-    /// Whether a read runs from a snapshot. Its reply may be of any size, so the connection should take up nothing behind it.
+    /// Whether a long read is in flight. Its reply may be of any size, so the connection should run no further command.
     #[must_use]
     pub fn has_long_read(&self) -> bool {
         self.long_reads > 0
     }
 
-    /// Whether the request of this number only reads, so that its answer may be replaced by a refusal.
+    /// Whether the request in `slot` only reads, so that its answer may be replaced by a refusal.
     #[must_use]
     pub fn is_read(&self, slot: u64) -> bool {
         let entry = slot.checked_sub(self.first).and_then(|at| self.entries.get(usize::try_from(at).ok()?));
         entry.is_some_and(|entry| {
-            matches!(entry.state, State::Long | State::Asked { asked: Asked { is_read: true, .. }, .. })
+            matches!(entry.state, State::Long | State::Single { sent: SentRequest { is_read: true, .. }, .. })
         })
     }
 
-    /// Notes that the request of this number may wait, if its task says so.
+    /// Records the request in `slot` as the blocking command, if its task is one.
     pub fn may_block<R>(&mut self, slot: u64, task: &Task<R>) {
         if let (Some(patience), Work::Blocking { number, .. }) = (&task.patience, &task.request.work) {
             let (session, shard, ended) = (task.request.session, task.request.shard, patience.ended.clone());
@@ -274,86 +279,93 @@ impl<M> Pipeline<M> {
         }
     }
 
-    /// The command that may wait and is not answered, if there is one.
+    /// The blocking command in flight, if any.
     #[must_use]
     pub fn blocked(&self) -> Option<&Blocked> {
         self.blocked.as_ref()
     }
 
-    /// Takes requests to several shards. Returns how each travels, and the number under which their answers are to be delivered, by part.
-    pub fn fan(
+    /// Registers requests to several shards. Returns the path of each, and their common slot.
+    pub fn fan_out(
         &mut self,
         requests: &[Request],
         finish: Finish,
-        manner: M,
-        session: &mut Session,
+        options: M,
+        connection: &mut ConnectionState,
         table: &RouteTable,
-    ) -> (Vec<Way>, u64) {
-        let (ways, parts): (Vec<Way>, Vec<Asked>) =
-            requests.iter().map(|request| self.send(request, session, table)).unzip();
+    ) -> (Vec<RequestPath>, u64) {
+        let (paths, parts): (Vec<RequestPath>, Vec<SentRequest>) =
+            requests.iter().map(|request| self.send(request, connection, table)).unzip();
         let (answers, missing) = (parts.iter().map(|_| None).collect(), parts.len());
         self.reads += 1;
-        (ways, self.push(State::Fanned { parts, answers, missing, finish }, manner, true))
+        (paths, self.push(State::FannedOut { parts, answers, missing, finish }, options, true))
     }
 
-    fn send(&mut self, request: &Request, session: &mut Session, table: &RouteTable) -> (Way, Asked) {
-        let way = self.way(request, table, request.session.node);
-        let at_replica = way == Way::Dispatched && request.is_replica_read();
+    fn send(
+        &mut self,
+        request: &Request,
+        connection: &mut ConnectionState,
+        table: &RouteTable,
+    ) -> (RequestPath, SentRequest) {
+        let path = self.path(request, table, request.session.node);
+        let at_replica = path == RequestPath::Dispatched && request.is_replica_read();
         if at_replica {
-            assert_eq!(session.under_way(request.shard), 0, "a read at a replica overtakes no request");
-            session.reads.at_replicas += 1;
+            assert_eq!(connection.in_flight(request.shard), 0, "a read at a replica overtakes no request");
+            connection.reads.at_replicas += 1;
         } else {
-            session.sent(request.shard);
-            self.sent(request.shard, way);
+            connection.sent(request.shard);
+            self.sent(request.shard, path);
         }
-        let ticket = session.reads.position.ticket(request.shard, request.freshness);
-        (way, Asked { ticket, is_read: request.work.is_read(), at_replica })
+        let ticket = connection.reads.position.ticket(request.shard, request.freshness);
+        (path, SentRequest { ticket, is_read: request.work.is_read(), at_replica })
     }
 
-    fn sent(&mut self, shard: ShardId, way: Way) {
-        self.regrouped &= !self.ways.is_empty();
-        match self.ways.iter_mut().find(|w| w.shard == shard) {
-            Some(under_way) => under_way.count += 1,
-            None => self.ways.push(UnderWay { shard, way, count: 1 }),
+    fn sent(&mut self, shard: ShardId, path: RequestPath) {
+        self.shards_changed &= !self.paths.is_empty();
+        match self.paths.iter_mut().find(|w| w.shard == shard) {
+            Some(in_flight) => in_flight.count += 1,
+            None => self.paths.push(InFlight { shard, path, count: 1 }),
         }
     }
 
-    fn push(&mut self, state: State, manner: M, read: bool) -> u64 {
-        self.entries.push_back(Entry { manner, state, turns: Vec::new(), read });
+    fn push(&mut self, state: State, options: M, read: bool) -> u64 {
+        self.entries.push_back(Entry { options, state, deferred: Vec::new(), read });
         self.first + self.entries.len() as u64 - 1
     }
 
-    /// Takes the answer to a part of the request of this number, with the log index that it is no newer than. `table` must be the latest
-    /// one. Returns the command's reply if that was the last part.
+    /// Records the answer to one part of the command in `slot`. The answer is no newer than log index `index`. `table`
+    /// must be the latest route table. Returns the command's reply if this was the last part.
     pub fn deliver(
         &mut self,
         (slot, part): (u64, u32),
         answer: Answer,
         index: u64,
-        session: &mut Session,
+        connection: &mut ConnectionState,
         table: &RouteTable,
     ) -> Option<Delivered<'_, M>> {
         let at = slot.checked_sub(self.first).and_then(|at| usize::try_from(at).ok())?;
         let entry = self.entries.get_mut(at)?;
         let mut refused = answer.as_ref().is_err_and(|fault| fault.retry() != Retry::Unknown);
-        session.follow_map(table);
+        connection.follow_map(table);
         let reply = match &mut entry.state {
             State::Ready(_) => return None,
             State::Long => {
                 self.long_reads -= 1;
                 answer.unwrap_or_else(Reply::from)
             }
-            State::Asked { asked, finish } => {
+            State::Single { sent, finish } => {
                 self.blocked.take_if(|blocked| blocked.slot == slot);
-                match (std::mem::replace(finish, Finish::Plain), settle(*asked, answer, index, &mut self.ways, session))
-                {
+                match (
+                    std::mem::replace(finish, Finish::Plain),
+                    complete(*sent, answer, index, &mut self.paths, connection),
+                ) {
                     (Finish::Plain, answer) => answer.unwrap_or_else(Reply::from),
                     (finish, answer) => finish.apply(vec![answer]),
                 }
             }
-            State::Fanned { parts, answers, missing, finish } => {
+            State::FannedOut { parts, answers, missing, finish } => {
                 let Some(cell @ None) = answers.get_mut(part as usize) else { return None };
-                *cell = Some(settle(parts[part as usize], answer, index, &mut self.ways, session));
+                *cell = Some(complete(parts[part as usize], answer, index, &mut self.paths, connection));
                 *missing -= 1;
                 if *missing > 0 {
                     return None;
@@ -365,35 +377,35 @@ impl<M> Pipeline<M> {
         };
         self.ready_bytes += reply.size_bytes();
         entry.state = State::Ready(reply);
-        let Entry { manner, state: State::Ready(reply), .. } = entry else { return None };
-        Some(Delivered { reply, manner, refused })
+        let Entry { options, state: State::Ready(reply), .. } = entry else { return None };
+        Some(Delivered { reply, options, refused })
     }
 
-    /// Lets a message leave behind the replies that are due; it is given back when none is, but perhaps one that waits for its
-    /// command to find something.
-    pub fn follow(&mut self, message: Arc<Reply>) -> Option<Arc<Reply>> {
+    /// Queues a push behind the pending replies, except that of a blocked command. Returns the push if there is nothing
+    /// to wait for.
+    pub fn queue_push(&mut self, message: Arc<Reply>) -> Option<Arc<Reply>> {
         let behind = self.first + self.entries.len() as u64 - u64::from(self.blocked.is_some());
         if behind == self.first {
             return Some(message);
         }
-        self.followers.push_back((behind, message));
+        self.pushes.push_back((behind, message));
         None
     }
 
-    /// Whether it takes another such message.
+    /// Whether there is space for another push.
     #[must_use]
-    pub fn may_follow(&self) -> bool {
-        self.followers.len() < FOLLOWERS_MAX
+    pub fn can_queue_push(&self) -> bool {
+        self.pushes.len() < PUSHES_MAX
     }
 
-    /// The next such message, when the replies before it have left.
-    pub fn next_follower(&mut self) -> Option<Arc<Reply>> {
-        let (behind, _) = self.followers.front()?;
-        if *behind <= self.first { self.followers.pop_front().map(|(_, message)| message) } else { None }
+    /// The next queued push, once the replies before it have been emitted.
+    pub fn next_push(&mut self) -> Option<Arc<Reply>> {
+        let (behind, _) = self.pushes.front()?;
+        if *behind <= self.first { self.pushes.pop_front().map(|(_, message)| message) } else { None }
     }
 
-    /// The next reply in order, if it is there, with what is to be carried out first.
-    pub fn pop(&mut self) -> Option<(Reply, Vec<Turn>, M)> {
+    /// Removes the next reply if it is complete, with the deferred commands to run before it is emitted.
+    pub fn pop(&mut self) -> Option<(Reply, Vec<DeferredCommand>, M)> {
         if !self.is_ready() {
             return None;
         }
@@ -403,44 +415,44 @@ impl<M> Pipeline<M> {
         match entry.state {
             State::Ready(reply) => {
                 self.ready_bytes -= reply.size_bytes();
-                Some((reply, entry.turns, entry.manner))
+                Some((reply, entry.deferred, entry.options))
             }
-            State::Asked { .. } | State::Long | State::Fanned { .. } => None,
+            State::Single { .. } | State::Long | State::FannedOut { .. } => None,
         }
     }
 }
 
-/// Ends a request, and moves the session's position to its answer.
-fn settle(
-    asked: Asked,
+/// Takes a request out of flight, and advances the session's position to its answer.
+fn complete(
+    sent: SentRequest,
     answer: Answer,
     index: u64,
-    ways: &mut SmallVec<[UnderWay; 2]>,
-    session: &mut Session,
+    paths: &mut SmallVec<[InFlight; 2]>,
+    connection: &mut ConnectionState,
 ) -> Answer {
-    let Ticket { shard, freshness, .. } = asked.ticket;
-    if asked.at_replica {
-        session.reads.at_replicas -= 1;
+    let Ticket { shard, freshness, .. } = sent.ticket;
+    if sent.at_replica {
+        connection.reads.at_replicas -= 1;
     } else {
-        session.answered(shard);
-        answered(ways, shard);
+        connection.answered(shard);
+        answered(paths, shard);
     }
     match answer {
-        // Changes of users are no part of a namespace's history.
+        // Changes to users are not part of a namespace's history.
         Ok(reply) if shard == ShardId::SYSTEM => Ok(reply),
         Ok(reply) => {
-            Ok(session.reads.observe(asked.ticket, index, asked.is_read).map_or_else(|refusal| refusal, |()| reply))
+            Ok(connection.reads.observe(sent.ticket, index, sent.is_read).map_or_else(|refusal| refusal, |()| reply))
         }
-        Err(_) if session.is_deleted => Ok(DELETED),
+        Err(_) if connection.is_deleted => Ok(DELETED),
         Err(fault) => Err(read_fault(freshness, fault)),
     }
 }
 
-fn answered(ways: &mut SmallVec<[UnderWay; 2]>, shard: ShardId) {
-    if let Some(at) = ways.iter().position(|w| w.shard == shard) {
-        ways[at].count -= 1;
-        if ways[at].count == 0 {
-            ways.swap_remove(at);
+fn answered(paths: &mut SmallVec<[InFlight; 2]>, shard: ShardId) {
+    if let Some(at) = paths.iter().position(|w| w.shard == shard) {
+        paths[at].count -= 1;
+        if paths[at].count == 0 {
+            paths.swap_remove(at);
         }
     }
 }
@@ -466,16 +478,16 @@ mod tests {
     }
 
     #[test]
-    fn replies_leave_in_the_order_of_commands() {
-        let (mut session, table) = (Session::new(SessionId::default(), Port::Plain), table());
+    fn replies_are_emitted_in_command_order() {
+        let (mut connection, table) = (ConnectionState::new(SessionId::default(), Port::Plain), table());
         let mut p = Pipeline::<()>::default();
-        let [a, b] = [(); 2].map(|()| p.ask(&request(1), Finish::Plain, (), &mut session, &table).1);
+        let [a, b] = [(); 2].map(|()| p.send_one(&request(1), Finish::Plain, (), &mut connection, &table).1);
         p.ready(Reply::OK, Vec::new(), ());
-        let (_, c) = p.fan(&[request(2), request(3)], Finish::Sum, (), &mut session, &table);
-        let counts: Vec<_> = p.ways.iter().map(|w| (w.shard.0, w.count)).collect();
+        let (_, c) = p.fan_out(&[request(2), request(3)], Finish::Sum, (), &mut connection, &table);
+        let counts: Vec<_> = p.paths.iter().map(|w| (w.shard.0, w.count)).collect();
         assert_eq!(counts, [(1, 2), (2, 1), (3, 1)]);
         let mut deliver = |p: &mut Pipeline<()>, slot, part, n| {
-            p.deliver((slot, part), Ok(Reply::Integer(n)), 0, &mut session, &table);
+            p.deliver((slot, part), Ok(Reply::Integer(n)), 0, &mut connection, &table);
         };
         deliver(&mut p, b, 0, 2);
         deliver(&mut p, c, 1, 30);
@@ -484,26 +496,26 @@ mod tests {
         let popped: Vec<_> = std::iter::from_fn(|| p.pop()).map(|(reply, ..)| reply).collect();
         assert_eq!(popped, [Reply::Integer(1), Reply::Integer(2), Reply::OK]);
         deliver(&mut p, c, 0, 4);
-        // An answer that comes twice, or to nobody, changes nothing.
+        // A duplicate answer, or one for an unknown slot, is ignored.
         deliver(&mut p, c, 0, 5);
         deliver(&mut p, 99, 0, 5);
         assert_eq!(p.pop().map(|(r, ..)| r), Some(Reply::Integer(34)));
-        assert!(p.is_empty() && p.ways.is_empty() && p.ready_bytes() == 0);
+        assert!(p.is_empty() && p.paths.is_empty() && p.ready_bytes() == 0);
     }
 
     #[test]
-    fn a_change_of_leader_strands_requests_that_took_the_other_route() {
+    fn a_leader_change_makes_the_other_path_stale() {
         let (shard, table) = (ShardId(1), table());
-        for (way, led_here) in [(Way::Local(0), true), (Way::Dispatched, false)] {
+        for (path, led_here) in [(RequestPath::Local(0), true), (RequestPath::Dispatched, false)] {
             let mut p = Pipeline::<()>::default();
-            p.sent(shard, way);
+            p.sent(shard, path);
             for leader in [None, Some(HERE), Some(NodeId(2))] {
                 table.shards[&shard].set_leader(leader, 1, Mono(0));
                 let strands = (leader == Some(HERE)) != led_here;
-                assert_eq!(p.is_stranded(&table, HERE), strands, "{way:?}, then {leader:?} leads");
+                assert_eq!(p.has_stale_path(&table, HERE), strands, "{path:?}, then {leader:?} leads");
             }
-            answered(&mut p.ways, shard);
-            assert!(!p.is_stranded(&table, HERE), "nothing is in flight");
+            answered(&mut p.paths, shard);
+            assert!(!p.has_stale_path(&table, HERE), "nothing is in flight");
         }
     }
 }

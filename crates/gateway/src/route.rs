@@ -1,8 +1,8 @@
-//! Which shard a command is for, and what a cluster client is told when that shard is led elsewhere.
+//! Finds the shard of a command, and redirects Redis Cluster clients to its leader.
 
 use super::action::{Action, Finish};
+use super::connection::ConnectionState;
 use super::context::Context;
-use super::session::Session;
 use cluster::{Layout, Slot, slot_of};
 use command::{Command, Consistency, Group, Reply};
 
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::{NodeId, ShardId};
 
-/// Where a command goes.
+/// The destination of a command.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Routed<'a> {
     pub(super) shard: &'a Arc<ShardHandle>,
@@ -29,12 +29,12 @@ fn not_served() -> Reply {
     Reply::error("CLUSTERDOWN Hash slot not served")
 }
 
-impl Session {
+impl ConnectionState {
     /// The shard of a command's keys.
     ///
     /// # Errors
-    /// The reply to send instead: on the cluster port, keys of different slots, or a slot that is led elsewhere or by
-    /// nobody.
+    /// The reply to send instead. In a sharded namespace: the keys are in different slots, or the slot has a remote
+    /// leader or none.
     pub(super) fn route<'a>(&self, command: &Command, cx: Context<'a>) -> Result<Routed<'a>, Reply> {
         if self.layout != Layout::Sharded {
             let shard = cx.table.shard(self.namespace, Slot(0)).ok_or_else(not_served)?;
@@ -43,7 +43,7 @@ impl Session {
         let mut keys = command.keys();
         let slot = match keys.next() {
             Some(key) => slot_of(key),
-            // No key to route by: the answer does not depend on data, any shard will do.
+            // Without keys the reply does not depend on data, so any shard will do.
             None => Slot(0),
         };
         if keys.any(|key| slot_of(key) != slot) {
@@ -59,27 +59,29 @@ impl Session {
         match shard.leader() {
             Some(leader) if leader == cx.gateway.node => {}
             Some(leader) => return Err(self.moved(slot, leader, cx)),
-            // An election takes a fraction of a second: the request is parked for a while, then refused at once.
-            None if self.waiting_is_over(shard, cx) => return Err(not_served()),
+            // An election takes a fraction of a second, so requests are parked at first. After that they are refused at
+            // once.
+            None if self.leader_wait_expired(shard, cx) => return Err(not_served()),
             None => {}
         }
         Ok(Routed { shard, slot: Some(slot) })
     }
 
-    /// The shard to ask for a slot. While requests of this connection are under way to the one that gave the slot away, and none to the
-    /// next one, others go there, too: they follow the slot behind those, and overtake none.
+    /// The shard to ask for a slot that may be moving. While this connection has requests in flight to the former owner
+    /// and none to the new one, later requests go to the former owner too. They follow the slot in order and overtake
+    /// nothing.
     fn holder<'a>(&self, slot: Slot, cx: Context<'a>) -> Option<&'a Arc<ShardHandle>> {
         let former = cx.table.shard(self.namespace, slot)?;
         let holder = cx.table.holder(self.namespace, slot)?;
-        // What is under way to a neighbour that takes all slots may be about its own ones, and earlier.
+        // During a merge, requests in flight to the new owner may be earlier ones for its own slots.
         let would_overtake = former.id != holder.id
-            && self.under_way(former.id) > 0
-            && (self.under_way(holder.id) == 0 || former.extent().merging.is_some());
+            && self.in_flight(former.id) > 0
+            && (self.in_flight(holder.id) == 0 || former.extent().merging.is_some());
         Some(if would_overtake { former } else { holder })
     }
 
-    /// Whether the shard channels that a command names may be used here: on the cluster port they share a slot that this node
-    /// leads.
+    /// Checks that a command's shard channels can be used here. In a sharded namespace they must share a slot that this
+    /// node leads.
     ///
     /// # Errors
     /// The reply to send instead.
@@ -102,29 +104,29 @@ impl Session {
         }
     }
 
-    /// The redirection of Redis Cluster to the node that leads a slot.
+    /// The `MOVED` redirect to a slot's leader.
     fn moved(&self, slot: Slot, leader: NodeId, cx: Context<'_>) -> Reply {
         let redirect = |(host, port)| Reply::Error(format!("MOVED {} {host}:{port}", slot.0).into());
         endpoint(&cx.table.map, self.port, leader).map_or_else(not_served, redirect)
     }
 
-    fn waiting_is_over(&self, shard: &ShardHandle, cx: Context<'_>) -> bool {
-        let patience = Duration::from_millis(u64::from(cx.gateway.leader_wait_ms));
-        cx.now.since(shard.leaderless_since()) > patience
+    fn leader_wait_expired(&self, shard: &ShardHandle, cx: Context<'_>) -> bool {
+        let timeout = Duration::from_millis(u64::from(cx.gateway.leader_wait_ms));
+        cx.now.since(shard.leaderless_since()) > timeout
     }
 
-    /// A command on all keys of the namespace. In a sharded one, as in Redis Cluster, a node answers for the shards it
-    /// leads.
-    pub(super) fn everywhere(&mut self, command: Command, cx: Context<'_>) -> Action {
+    /// Runs a command on all keys of the namespace. In a sharded namespace, as in Redis Cluster, a node covers the
+    /// shards that it leads.
+    pub(super) fn on_all_shards(&mut self, command: Command, cx: Context<'_>) -> Action {
         if self.layout == Layout::Colocated {
             return self.data(command, cx);
         }
-        // Scripts are the namespace's: every shard is to know them, whoever leads it.
+        // Scripts belong to the namespace, so they go to every shard, wherever it is led.
         let is_about_scripts = command.spec.group == Group::Scripting;
         let ours = |s: &&Arc<ShardHandle>| is_about_scripts || s.leader() == Some(cx.gateway.node);
         let mut led: Vec<_> = cx.table.shards_of(self.namespace).filter(ours).collect();
         if is_about_scripts && !command.spec.may_write() && command.spec.name.starts_with("function|") {
-            // They all know the same: one of them says what there is.
+            // All shards have the same functions, so one can answer. Prefer a local leader.
             led.sort_by_key(|s| s.leader() != Some(cx.gateway.node));
             led.truncate(1);
         }
@@ -144,11 +146,11 @@ impl Session {
         }
         let work = |shard: ShardId| cx.table.on_all_keys(shard, command.clone());
         let requests = led.iter().map(|s| self.request(s.id, work(s.id), cx)).collect();
-        Action::Fan(requests, finish)
+        Action::FanOut(requests, finish)
     }
 
-    /// Cursors are in slot order over the whole namespace, so the cursor says which shard goes on; where that shard is
-    /// not led here, the next one that is begins.
+    /// Cursors are ordered by slot across the namespace, so the cursor identifies the shard. If this node does not lead
+    /// that shard, the scan continues at the next one that it leads.
     fn scan(&mut self, mut command: Command, led: &[&Arc<ShardHandle>], cx: Context<'_>) -> Action {
         let cursor = std::str::from_utf8(&command.args[1]).ok().and_then(|c| c.parse::<u64>().ok());
         let Some(cursor) = cursor else { return Action::Reply(Reply::error("ERR invalid cursor")) };

@@ -1,9 +1,7 @@
-//! CONFIG: the parameters that exist here, with the checks and the error texts of Redis 7.2.
+//! The `CONFIG` parameters, with the checks and error texts of Redis 7.2.
 //!
-//! Few of them change what Polder does (`maxclients`, `timeout`, `proto-max-bulk-len`, `client-output-buffer-limit`, and what is
-//! recorded about slow commands).
-//! The others are known so that clients and test suites that set them find what they expect; fixed ones state a promise
-//! (`appendfsync always`) and cannot be changed.
+//! Only a few change Polder's behaviour; `table` lists them first. The others exist so that clients and test suites can
+//! read and set them. Fixed parameters state a guarantee (`appendfsync always`) and cannot be changed.
 
 mod kind;
 mod table;
@@ -27,7 +25,7 @@ struct Parameter {
     default: &'static str,
 }
 
-/// The parameters that the shards of a namespace keep.
+/// The parameters that are stored in the shards of a namespace.
 pub(super) const SHARED: [&str; 4] = ["maxmemory", "maxmemory-policy", "maxmemory-samples", "notify-keyspace-events"];
 
 /// The defaults of `slowlog-log-slower-than`, in microseconds, and of `slowlog-max-len` and `acllog-max-len`.
@@ -53,18 +51,18 @@ pub struct Settings {
     tracked_keys: AtomicU64,
 }
 
-/// What CONFIG SET changed that others must act on.
+/// The changes of a `CONFIG SET` that the caller must apply.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Changed {
     /// `maxclients`.
     pub max_clients: Option<usize>,
-    /// Parameters that are not kept here, with their values: see `SHARED`.
+    /// The `SHARED` parameters and their new values, for the shards.
     pub shared: Vec<(&'static str, String)>,
 }
 
 impl Settings {
-    /// Defaults, except what the configuration decides: the most connections, the bytes of unread replies after which a
-    /// client is closed, and the address listened on.
+    /// The defaults, with the connection limit, output buffer limit in bytes and listen address from the node's
+    /// configuration.
     #[must_use]
     pub fn new(max_clients: usize, output_limit: u64, bind: &str, port: u16) -> Settings {
         let mut values: BTreeMap<_, _> = PARAMETERS.iter().map(|p| (p.name, p.default.to_owned())).collect();
@@ -88,13 +86,13 @@ impl Settings {
         }
     }
 
-    /// Most connections at a time.
+    /// `maxclients`.
     #[must_use]
     pub fn max_clients(&self) -> usize {
         usize::try_from(self.max_clients.load(Relaxed)).unwrap_or(usize::MAX)
     }
 
-    /// After how long without a command a connection is closed; `None` for never.
+    /// `timeout`: how long a connection may be idle; `None` for no limit.
     #[must_use]
     pub fn idle_timeout(&self) -> Option<Duration> {
         match self.timeout_s.load(Relaxed) {
@@ -109,7 +107,7 @@ impl Settings {
         usize::try_from(self.output_limit.load(Relaxed)).unwrap_or(usize::MAX)
     }
 
-    /// What a subscriber may leave unread before it is closed.
+    /// The output buffer limits of subscribers.
     #[must_use]
     pub fn push_limits(&self) -> PushLimits {
         *self.push_limits.read()
@@ -121,7 +119,7 @@ impl Settings {
         usize::try_from(self.bulk_limit.load(Relaxed)).unwrap_or(usize::MAX)
     }
 
-    /// From how many microseconds on SLOWLOG keeps a command; `None` when it keeps none.
+    /// The threshold of `SLOWLOG`; `None` if it is off.
     #[must_use]
     pub fn slower_than_us(&self) -> Option<u64> {
         u64::try_from(self.slower_than_us.load(Relaxed)).ok()
@@ -139,25 +137,25 @@ impl Settings {
         usize::try_from(self.access_log_len.load(Relaxed)).unwrap_or(usize::MAX)
     }
 
-    /// From how many milliseconds on LATENCY notes an event; `None` when it notes none.
+    /// The threshold of `LATENCY`; `None` if it is off.
     #[must_use]
     pub fn latency_threshold_ms(&self) -> Option<u64> {
         Some(self.latency_threshold_ms.load(Relaxed)).filter(|ms| *ms > 0)
     }
 
-    /// Keys that are noted for clients that keep copies; 0 for no limit.
+    /// The most keys in the tracking table; 0 for no limit.
     #[must_use]
     pub fn tracked_keys(&self) -> usize {
         usize::try_from(self.tracked_keys.load(Relaxed)).unwrap_or(usize::MAX)
     }
 
-    /// Whether the times of each command are counted.
+    /// Whether per-command latency histograms are recorded.
     #[must_use]
     pub fn tracks_latency(&self) -> bool {
         self.tracks_latency.load(Relaxed)
     }
 
-    /// Which percentiles of those times INFO shows.
+    /// The latency percentiles that `INFO` shows.
     #[must_use]
     pub fn percentiles(&self) -> Vec<f64> {
         self.value("latency-tracking-info-percentiles").split(' ').filter_map(|p| p.parse().ok()).collect()
@@ -186,10 +184,10 @@ impl Settings {
         self.values.read().get(name).cloned().unwrap_or_default()
     }
 
-    /// CONFIG SET: all of the pairs or none.
+    /// `CONFIG SET`: applies all pairs or none.
     ///
     /// # Errors
-    /// The reply of Redis for the first pair that is wrong.
+    /// Redis's reply for the first invalid pair.
     pub fn set(&self, pairs: &[bytes::Bytes]) -> Result<Changed, Reply> {
         if pairs.is_empty() || !pairs.len().is_multiple_of(2) {
             return Err(Reply::error("ERR wrong number of arguments for 'config|set' command"));

@@ -1,9 +1,17 @@
-//! Scripts: a line `> words` is a command of the client, the lines after it are what becomes of it. `@` lines change
-//! the world: `@cluster` and `@plain` open a connection, `@as N` goes on with the connection that was opened as the N-th, `@close`
-//! ends the present one, `@lead SHARD NODE` tells who leads, `@done SHARD` answers one request under way, `@later MS` passes time,
-//! `@user NAME RULES` is ACL SETUSER on another node, and `@nouser NAME` ACL DELUSER.
-//! A line `N< ` is what a connection is told without having asked, `all< ` what other nodes are told. `POLDER_BLESS=1` writes what
-//! happened into the files.
+//! Script tests. `POLDER_BLESS=1` rewrites the scripts with the actual output.
+//!
+//! | line | meaning |
+//! |---|---|
+//! | `> words` | a client command; the following lines are its outcome |
+//! | `N< ` | a push to connection N |
+//! | `all< ` | a message to the other nodes |
+//! | `@plain`, `@cluster` | opens a connection to that port |
+//! | `@as N` | switches to the N-th connection |
+//! | `@close` | closes the current connection |
+//! | `@lead SHARD NODE` | sets a shard's leader |
+//! | `@done SHARD` | answers one request in flight |
+//! | `@later MS` | advances the clock |
+//! | `@user NAME RULES`, `@nouser NAME` | `ACL SETUSER` or `ACL DELUSER` on another node |
 
 use super::*;
 use crate::pubsub::PushLimits;
@@ -20,19 +28,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId, WallMs};
 
-type Told = Arc<Mutex<Vec<(usize, Arc<Reply>)>>>;
+type PushLog = Arc<Mutex<Vec<(usize, Arc<Reply>)>>>;
 
-/// Keeps what the connection opened as this one is told.
-struct Ear(usize, Told);
+/// Records the pushes to one connection, under its number in the script.
+struct Recorder(usize, PushLog);
 
-impl Closer for Ear {
-    fn finish(&self) {}
+impl ConnectionHandle for Recorder {
+    fn drain(&self) {}
 
     fn resume(&self) {
         self.1.lock().push((self.0, Arc::new(Reply::Simple("looks again".into()))));
     }
 
-    fn expel(&self) {
+    fn close_after_replies(&self) {
         self.1.lock().push((self.0, Arc::new(Reply::Simple("expelled".into()))));
     }
 
@@ -55,9 +63,9 @@ pub(crate) fn map() -> Arc<::cluster::ClusterMap> {
 struct World {
     gateway: Gateway,
     table: Arc<RouteTable>,
-    sessions: Vec<Session>,
+    states: Vec<ConnectionState>,
     at: usize,
-    told: Told,
+    pushes: PushLog,
     now: Mono,
 }
 
@@ -75,15 +83,15 @@ impl World {
                 (ShardId(*id), Arc::new(handle))
             })
             .collect();
-        let facts = Facts { version: "0.1.0", port: 6379, cluster_port: 7379, ..Facts::default() };
+        let process = ProcessInfo { version: "0.1.0", port: 6379, cluster_port: 7379, ..ProcessInfo::default() };
         let settings = Settings::new(12, 1 << 20, "127.0.0.1", 6379);
-        let gateway = Gateway::new(NodeId(1), facts, settings, Users::default(), now, 5000, 1000);
+        let gateway = Gateway::new(NodeId(1), process, settings, Users::default(), now, 5000, 1000);
         let mut world = World {
             gateway,
             table: Arc::new(RouteTable::new(map, shards)),
-            sessions: Vec::new(),
+            states: Vec::new(),
             at: 0,
-            told: Told::default(),
+            pushes: PushLog::default(),
             now,
         };
         world.open(Port::Plain);
@@ -91,14 +99,14 @@ impl World {
     }
 
     fn open(&mut self, port: Port) {
-        self.at = self.sessions.len();
-        let ear = Box::new(Ear(self.at + 1, self.told.clone()));
-        let connected = self.gateway.clients.connect("10.0.0.1:5".into(), "10.0.0.2:6379".into(), self.now, ear);
+        self.at = self.states.len();
+        let recorder = Box::new(Recorder(self.at + 1, self.pushes.clone()));
+        let connected = self.gateway.clients.connect("10.0.0.1:5".into(), "10.0.0.2:6379".into(), self.now, recorder);
         let client = connected.map_or(0, |client| client.id);
-        self.sessions.push(Session::new(SessionId { node: NodeId(1), client }, port));
+        self.states.push(ConnectionState::new(SessionId { node: NodeId(1), client }, port));
     }
 
-    fn turn(&mut self, line: &str) {
+    fn directive(&mut self, line: &str) {
         let words: Vec<&str> = line.split_whitespace().collect();
         let number = |i: usize| words[i].parse::<u64>().expect("a number in the script");
         match words[0] {
@@ -107,7 +115,7 @@ impl World {
             "@lead" => {
                 let leader = Some(NodeId(number(2))).filter(|n| n.0 != 0);
                 self.table.shards[&ShardId(number(1) as u32)].set_leader(leader, 1, self.now);
-                self.gateway.shed_channels(&self.table, self.now);
+                self.gateway.unsubscribe_moved_channels(&self.table, self.now);
             }
             "@as" => self.at = number(1) as usize - 1,
             "@user" | "@nouser" => {
@@ -121,8 +129,8 @@ impl World {
                 done.expect("the rules in the script are valid");
                 assert!(self.gateway.adopt_users(&Arc::new(users)));
             }
-            "@close" => self.sessions[self.at].leave(&self.gateway),
-            "@done" => self.sessions[self.at].answered(ShardId(number(1) as u32)),
+            "@close" => self.states[self.at].close_pushes(&self.gateway),
+            "@done" => self.states[self.at].answered(ShardId(number(1) as u32)),
             "@later" => self.now = self.now + Duration::from_millis(number(1)),
             other => panic!("unknown line {other}"),
         }
@@ -134,28 +142,28 @@ impl World {
             .map(|w| Bytes::copy_from_slice(if w == "\"\"" { b"" } else { w.as_bytes() }))
             .collect();
         let cx = Context { gateway: &self.gateway, table: &self.table, now: self.now, wall: WallMs(1_700_000_000_123) };
-        let session = &mut self.sessions[self.at];
-        let outcome = session.command(args, cx);
+        let state = &mut self.states[self.at];
+        let outcome = state.command(args, cx);
         let mut out = match outcome.action {
-            Action::Reply(reply) if !outcome.turns.is_empty() => {
-                let told = session.take_turns(reply, outcome.turns, cx);
-                let others = told.publications.iter().map(|p| format!("all< {p:?}\n"));
+            Action::Reply(reply) if !outcome.deferred.is_empty() => {
+                let pushes = state.run_deferred(reply, outcome.deferred, cx);
+                let others = pushes.publications.iter().map(|p| format!("all< {p:?}\n"));
                 let others: String = others.collect();
-                others + &told.replies.iter().map(show).collect::<Vec<_>>().join("\n")
+                others + &pushes.replies.iter().map(show).collect::<Vec<_>>().join("\n")
             }
             Action::Reply(reply) => show(&reply),
             Action::Dispatch(request, finish) => {
-                session.sent(request.shard);
+                state.sent(request.shard);
                 format!("-> {} finish {finish:?}", request_line(&request))
             }
-            Action::Defer(_) => "deferred".to_owned(),
+            Action::AwaitInFlight(_) => "deferred".to_owned(),
             Action::Long(_) => unreachable!("there are no replicas here"),
-            Action::Hold(held) => {
-                let client = self.gateway.clients.get(session.id.client);
-                client.expect("it is connected").set_held(true);
+            Action::Paused(held) => {
+                let client = self.gateway.clients.get(state.id.client);
+                client.expect("it is connected").set_paused(true);
                 format!("waits for {} ms", held.until.since(self.now).as_millis())
             }
-            Action::Fan(requests, finish) => {
+            Action::FanOut(requests, finish) => {
                 let lines: Vec<_> = requests.iter().map(request_line).collect();
                 format!("-> {} finish {finish:?}", lines.join(", "))
             }
@@ -169,10 +177,10 @@ impl World {
         out
     }
 
-    /// What connections were told since.
-    fn told(&mut self) -> String {
-        let told = std::mem::take(&mut *self.told.lock());
-        told.iter().map(|(to, message)| format!("{to}< {}\n", show(message))).collect()
+    /// The pushes since the last call.
+    fn pushes(&mut self) -> String {
+        let pushes = std::mem::take(&mut *self.pushes.lock());
+        pushes.iter().map(|(to, message)| format!("{to}< {}\n", show(message))).collect()
     }
 }
 
@@ -226,10 +234,10 @@ fn run(script: &str) -> String {
         let line = line.trim_end();
         if let Some(command) = line.strip_prefix("> ") {
             let answer = world.say(command);
-            let _ = write!(out, "{line}\n{answer}\n{}", world.told());
+            let _ = write!(out, "{line}\n{answer}\n{}", world.pushes());
         } else if line.starts_with('@') {
-            world.turn(line);
-            let _ = write!(out, "{line}\n{}", world.told());
+            world.directive(line);
+            let _ = write!(out, "{line}\n{}", world.pushes());
         } else if line.starts_with('#') || line.is_empty() {
             let _ = writeln!(out, "{line}");
         }
@@ -274,7 +282,7 @@ fn transactions() {
 }
 
 #[test]
-fn a_transaction_of_empty_words_has_a_limit() {
+fn empty_arguments_count_towards_the_transaction_limit() {
     let mut world = World::new();
     world.say("MULTI");
     let empty = format!("DEL{}", " \"\"".repeat(1_000_000));
@@ -300,7 +308,7 @@ fn server() {
 }
 
 #[test]
-fn every_served_command_has_somebody_who_answers_it() {
+fn every_served_command_has_a_handler() {
     for spec in command::specs().iter().filter(|s| s.served) {
         for port in [Port::Plain, Port::Cluster] {
             let mut world = World::new();
@@ -317,6 +325,6 @@ fn every_served_command_has_somebody_who_answers_it() {
 
 #[test]
 fn layouts_agree() {
-    assert_eq!(Session::new(SessionId::default(), Port::Plain).layout, Layout::Colocated);
-    assert_eq!(Session::new(SessionId::default(), Port::Cluster).layout, Layout::Sharded);
+    assert_eq!(ConnectionState::new(SessionId::default(), Port::Plain).layout, Layout::Colocated);
+    assert_eq!(ConnectionState::new(SessionId::default(), Port::Cluster).layout, Layout::Sharded);
 }

@@ -7,7 +7,7 @@ use crate::link::Peers;
 use cluster::{PeerMessage, Unblock};
 use command::Reply;
 pub use gateway::Answer;
-use gateway::Closer;
+use gateway::ConnectionHandle;
 use gateway::pubsub::{PushLimits, Pushes};
 use node::Reservation;
 use parking_lot::Mutex;
@@ -79,8 +79,8 @@ pub struct Delivery {
 pub struct Mailbox {
     inner: Mutex<Inner>,
     closed: AtomicBool,
-    finishing: AtomicBool,
-    expelled: AtomicBool,
+    draining: AtomicBool,
+    close_after_replies: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -148,14 +148,14 @@ impl Mailbox {
 
     /// Whether the connection is to come to its end. Asked after `poll`, which registers for news of it.
     #[must_use]
-    pub fn is_finishing(&self) -> bool {
-        self.finishing.load(Relaxed)
+    pub fn is_draining(&self) -> bool {
+        self.draining.load(Relaxed)
     }
 
-    /// Whether nothing more is to be taken up. Asked as `is_finishing`.
+    /// Whether nothing more is to be taken up. Asked as `is_draining`.
     #[must_use]
-    pub fn is_expelled(&self) -> bool {
-        self.expelled.load(Relaxed)
+    pub fn closes_after_replies(&self) -> bool {
+        self.close_after_replies.load(Relaxed)
     }
 
     /// The next thing to tell the client that it has not asked for.
@@ -210,15 +210,15 @@ impl Mailbox {
 
 /// The mailbox as the registry of clients holds it.
 #[derive(Debug)]
-pub struct MailboxCloser(pub Arc<Mailbox>);
+pub struct MailboxHandle(pub Arc<Mailbox>);
 
-impl Closer for MailboxCloser {
+impl ConnectionHandle for MailboxHandle {
     fn close(&self) {
         self.0.close();
     }
 
-    fn finish(&self) {
-        self.0.finishing.store(true, Relaxed);
+    fn drain(&self) {
+        self.0.draining.store(true, Relaxed);
         self.0.wake();
     }
 
@@ -226,8 +226,8 @@ impl Closer for MailboxCloser {
         self.0.wake();
     }
 
-    fn expel(&self) {
-        self.0.expelled.store(true, Relaxed);
+    fn close_after_replies(&self) {
+        self.0.close_after_replies.store(true, Relaxed);
         self.0.wake();
     }
 
@@ -313,12 +313,12 @@ mod tests {
         assert_eq!(mailbox.poll(&mut cx, &mut out), Poll::Pending);
         let limits = PushLimits::DEFAULT;
         wakes.deliver(mailbox.clone(), Delivery { slot: 3, part: 0, answer: Ok(Reply::OK), index: 0, memory: None });
-        MailboxCloser(mailbox.clone()).push(&Arc::new(Reply::OK), limits, Mono(1));
+        MailboxHandle(mailbox.clone()).push(&Arc::new(Reply::OK), limits, Mono(1));
         assert_eq!(mailbox.next_push_behind_answers(), None, "the answer was given before");
         assert_eq!(mailbox.poll(&mut cx, &mut out), Poll::Ready(Mail::Answers));
         assert_eq!(mailbox.poll(&mut cx, &mut out), Poll::Ready(Mail::Pushes));
         assert_eq!(mailbox.next_push_behind_answers(), Some(Arc::new(Reply::OK)));
-        MailboxCloser(mailbox.clone()).close();
+        MailboxHandle(mailbox.clone()).close();
         assert_eq!(mailbox.poll(&mut cx, &mut out), Poll::Ready(Mail::Closed));
     }
 }

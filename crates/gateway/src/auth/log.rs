@@ -1,18 +1,18 @@
-//! ACL LOG: what was denied on this node.
+//! `ACL LOG`: the commands and logins that this node denied.
 
 use command::Reply;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use stdx::WallMs;
 
-/// Events that are alike are one entry while no more than this lies between them.
-const ALIKE_MS: u64 = 60_000;
-/// Latest entries among which one that is alike is looked for.
-const LOOKED_AT: usize = 10;
-/// What is kept of a key, a channel or a name, in bytes.
+/// Similar events at most this far apart share an entry.
+const GROUPING_WINDOW_MS: u64 = 60_000;
+/// How many of the newest entries are searched for a similar one.
+const GROUPING_ENTRIES_MAX: usize = 10;
+/// Keys, channels and user names are truncated to this length.
 const OBJECT_BYTES_MAX: usize = 1024;
 
-/// One kind of event.
+/// A group of similar denials.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Entry {
     reason: &'static str,
@@ -27,7 +27,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// An event.
+    /// An entry for a single denial.
     pub fn new(
         reason: &'static str,
         context: &'static str,
@@ -41,8 +41,8 @@ impl Entry {
         Entry { reason, context, object, user, client, count: 1, id: 0, created: at, updated: at }
     }
 
-    fn is_alike(&self, other: &Entry) -> bool {
-        self.updated.0.abs_diff(other.updated.0) <= ALIKE_MS
+    fn is_similar(&self, other: &Entry) -> bool {
+        self.updated.0.abs_diff(other.updated.0) <= GROUPING_WINDOW_MS
             && (self.reason, self.context) == (other.reason, other.context)
             && (&self.object, &self.user) == (&other.object, &other.user)
     }
@@ -68,23 +68,23 @@ impl Entry {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The latest first.
+    /// Newest first.
     entries: VecDeque<Entry>,
     next_id: i64,
-    /// How often each reason was one since the process started.
+    /// Denials by reason since the process started.
     denied: BTreeMap<&'static str, u64>,
 }
 
-/// See the module.
+/// The ACL log of one namespace.
 #[derive(Debug, Default)]
 pub struct AccessLog(Mutex<Inner>);
 
 impl AccessLog {
-    /// Notes an event and forgets the oldest beyond `limit`.
+    /// Records a denial, and drops the oldest entries beyond `limit`.
     pub fn add(&self, mut entry: Entry, limit: usize) {
         let mut inner = self.0.lock();
         *inner.denied.entry(entry.reason).or_default() += 1;
-        match inner.entries.iter().take(LOOKED_AT).position(|known| known.is_alike(&entry)) {
+        match inner.entries.iter().take(GROUPING_ENTRIES_MAX).position(|known| known.is_similar(&entry)) {
             Some(at) => {
                 if let Some(known) = inner.entries.remove(at) {
                     entry = Entry { count: known.count + 1, id: known.id, created: known.created, ..entry };
@@ -99,19 +99,19 @@ impl AccessLog {
         inner.entries.truncate(limit);
     }
 
-    /// How often something was denied for `reason`: `auth`, `command`, `key` or `channel`.
+    /// The number of denials for `reason`: `auth`, `command`, `key` or `channel`.
     #[must_use]
     pub fn denied(&self, reason: &str) -> u64 {
         self.0.lock().denied.get(reason).copied().unwrap_or(0)
     }
 
-    /// The latest `count`.
+    /// The reply to `ACL LOG`: the newest `count` entries.
     #[must_use]
     pub fn latest(&self, count: usize, now: WallMs) -> Reply {
         Reply::Array(self.0.lock().entries.iter().take(count).map(|entry| entry.reply(now)).collect())
     }
 
-    /// Forgets all.
+    /// Removes all entries. The counters by reason are kept.
     pub fn reset(&self) {
         self.0.lock().entries.clear();
     }

@@ -1,9 +1,9 @@
-//! Who a connection is.
+//! Authenticating a connection, and checking its commands against its user's ACL.
 
 use super::log::Entry;
+use crate::connection::ConnectionState;
 use crate::context::{Context, Gateway};
 use crate::namespaces::DELETED;
-use crate::session::Session;
 use crate::settings::SHARED;
 use access::{DEFAULT_USER, Denied, User};
 use cluster::Principal;
@@ -15,10 +15,10 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub struct Login {
     user: Arc<User>,
-    /// The version of the users that `user` is from.
+    /// The version of the user list that `user` was read from.
     seen: u64,
-    /// Whether the client has proven it, or did not have to when it came.
-    proven: bool,
+    /// Whether the client has authenticated, or needed no password when it was first looked up.
+    authenticated: bool,
     /// Whether the user is granted the namespace that the connection is in.
     granted: bool,
 }
@@ -26,14 +26,14 @@ pub struct Login {
 const NO_AUTH: Reply = Reply::error("NOAUTH Authentication required.");
 
 impl Login {
-    /// Whether the client is somebody: it may do what the user may.
+    /// Whether the client may act as the user.
     fn is_valid(&self) -> bool {
-        self.proven || self.user.is_open()
+        self.authenticated || self.user.is_open()
     }
 }
 
-impl Session {
-    /// Whether the client may run a command. Unrestricted users cost one atomic load.
+impl ConnectionState {
+    /// Checks that the client may run a command. Unrestricted users cost one atomic load.
     ///
     /// # Errors
     /// The reply to send instead.
@@ -58,21 +58,23 @@ impl Session {
         })
     }
 
-    /// Looks the connection's user up again. The connection is closed if the user was deleted, or has lost the namespace. One that has
-    /// not logged in is the default user's, in the namespace that this user would be given.
+    /// Looks up the connection's user again. The connection is closed if the user was deleted or has lost the
+    /// namespace. A client that has not logged in gets the default user, in the namespace that a login as that user
+    /// leads to.
     fn renew_login(&mut self, needs_login: bool, cx: Context<'_>) -> Result<(), Reply> {
         let users = cx.gateway.users.get();
         let before = self.login.take();
         let name = before.as_ref().map_or(DEFAULT_USER, |login| &login.user.name);
         let was_granted = before.as_ref().is_some_and(|login| login.granted);
         let is_same = |user: &&Arc<User>| before.as_ref().is_none_or(|login| login.user.created == user.created);
-        let Some(user) = users.get(name).filter(is_same).filter(|user| !was_granted || user.may_use(&self.state.name))
+        let Some(user) =
+            users.get(name).filter(is_same).filter(|user| !was_granted || user.may_use(&self.namespace_state.name))
         else {
             self.close = true;
             return Err(NO_AUTH);
         };
-        let proven = before.as_ref().map_or_else(|| user.is_open(), |login| login.proven);
-        let mut login = Login { user: user.clone(), seen: users.version(), proven, granted: was_granted };
+        let authenticated = before.as_ref().map_or_else(|| user.is_open(), |login| login.authenticated);
+        let mut login = Login { user: user.clone(), seen: users.version(), authenticated, granted: was_granted };
         let mut outcome = Ok(());
         if !was_granted {
             let destination = if login.is_valid() { self.destination(user, None, &cx.table.map) } else { Err(NO_AUTH) };
@@ -100,10 +102,10 @@ impl Session {
         self.login.as_ref()?.user.consistency()
     }
 
-    /// Whether the user's rules allow a command; what they deny is logged.
+    /// Checks a command against the user's ACL, and records a denial in the ACL log.
     ///
     /// # Errors
-    /// What is denied.
+    /// The part of the command that is denied.
     pub(crate) fn permit(&self, command: &Command, in_multi: bool, cx: Context<'_>) -> Result<(), Denied> {
         let Some(login) = &self.login else { return Err(Denied::Command) };
         let checked = if login.user.is_tenant() && spans_namespaces(command) {
@@ -118,18 +120,18 @@ impl Session {
                 Denied::Sort(_) => ("key", command.args[1].as_ref()),
                 Denied::Channel(at) => ("channel", command.args[*at].as_ref()),
             };
-            self.note(reason, in_multi, object, &login.user.name, cx);
+            self.log_denial(reason, in_multi, object, &login.user.name, cx);
         })
     }
 
-    fn note(&self, reason: &'static str, in_multi: bool, object: &[u8], user: &[u8], cx: Context<'_>) {
+    fn log_denial(&self, reason: &'static str, in_multi: bool, object: &[u8], user: &[u8], cx: Context<'_>) {
         let context = if in_multi { "multi" } else { "toplevel" };
         let client = cx.gateway.clients.get(self.id.client).map_or_else(String::new, |client| client.line(cx.now));
         let entry = Entry::new(reason, context, object, user, client, cx.wall);
-        self.state.access_log.add(entry, cx.gateway.settings.access_log_len());
+        self.namespace_state.access_log.add(entry, cx.gateway.settings.access_log_len());
     }
 
-    /// Logs in as `USER` or `NAMESPACE/USER`. A user whose own name holds a slash comes first.
+    /// Logs in as `USER` or `NAMESPACE/USER`. A user whose own name contains a slash takes precedence.
     ///
     /// # Errors
     /// The reply to send instead.
@@ -140,27 +142,27 @@ impl Session {
             None => (None, name),
         };
         let Some(user) = users.get(user).filter(|user| user.admits(password)) else {
-            self.note("auth", self.queue.is_some(), b"AUTH", name, cx);
+            self.log_denial("auth", self.queue.is_some(), b"AUTH", name, cx);
             return Err(Reply::error("WRONGPASS invalid username-password pair or user is disabled."));
         };
         let destination = self.destination(user, namespace.as_deref(), &cx.table.map)?;
         self.enter(destination, cx);
-        self.log_in(Login { user: user.clone(), seen: users.version(), proven: true, granted: true });
+        self.log_in(Login { user: user.clone(), seen: users.version(), authenticated: true, granted: true });
         Ok(())
     }
 
-    /// Whether the client is somebody.
+    /// Whether the client has logged in, or needs no password.
     pub(crate) fn is_authenticated(&self) -> bool {
         self.login.as_ref().is_some_and(Login::is_valid)
     }
 
-    /// Whether the client has yet to say who it is before it may do anything else.
+    /// Whether the client must log in before it may run other commands. Also valid before its first command.
     #[must_use]
-    pub fn is_stranger(&self, gateway: &Gateway) -> bool {
+    pub fn is_unauthenticated(&self, gateway: &Gateway) -> bool {
         self.login.as_ref().map_or_else(|| !gateway.users.are_open(), |login| !login.is_valid())
     }
 
-    /// Who the client is.
+    /// The name of the client's user.
     pub(crate) fn user(&self) -> &[u8] {
         self.login.as_ref().map_or(DEFAULT_USER, |login| &login.user.name)
     }
@@ -182,7 +184,7 @@ impl Session {
     }
 }
 
-/// Whether a command shows or changes what all namespaces share: users, and the node's settings and statistics.
+/// Whether a command reads or changes state that all namespaces share: users, and the node's settings and statistics.
 fn spans_namespaces(command: &Command) -> bool {
     match command.spec.name {
         "acl|setuser" | "acl|deluser" | "acl|list" | "acl|users" | "acl|getuser" | "acl|dryrun" => true,

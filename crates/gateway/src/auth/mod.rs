@@ -1,10 +1,12 @@
-//! Who a connection is, what it may do, and what was denied.
+//! Authentication, ACL checks and the ACL log.
+//!
+//! A changed user list reaches the gateway in three ways:
 //!
 //! ```text
 //!   system shard ─ applied ─▶ StateOutput::UsersChanged ─┐
-//!   other nodes ── Liveness ─▶ a higher version ─────────┼─▶ Gateway::adopt_users ─▶ KnownUsers ─▶ Session::admit
+//!   other nodes ── Liveness ─▶ a higher version ─────────┼─▶ Gateway::adopt_users ─▶ KnownUsers ─▶ ConnectionState::admit
 //!   ACL SETUSER ── its reply, before the client has it ──┘            │
-//!                                                    connections that may no longer be there are ended
+//!                                                        revoked connections are closed
 //! ```
 
 mod log;

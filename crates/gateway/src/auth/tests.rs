@@ -1,5 +1,5 @@
 use crate::pubsub::PushLimits;
-use crate::{Action, Closer, Context, Facts, Gateway, Outcome, Port, Session, Settings};
+use crate::{Action, ConnectionHandle, ConnectionState, Context, Gateway, Outcome, Port, ProcessInfo, Settings};
 use access::Users;
 use bytes::Bytes;
 use cluster::{ClusterMap, Unblock};
@@ -11,20 +11,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, WallMs};
 
-/// Notes how a connection is ended.
+/// Records how a connection is closed.
 #[derive(Default, Clone)]
 struct Ends(Arc<Mutex<Vec<&'static str>>>);
 
-impl Closer for Ends {
+impl ConnectionHandle for Ends {
     fn close(&self) {
         self.0.lock().push("closed");
     }
 
-    fn expel(&self) {
+    fn close_after_replies(&self) {
         self.0.lock().push("expelled");
     }
 
-    fn finish(&self) {}
+    fn drain(&self) {}
     fn resume(&self) {}
     fn unblock(&self, _number: u64, _how: Unblock) {}
     fn push(&self, _message: &Arc<Reply>, _limits: PushLimits, _now: Mono) {}
@@ -34,11 +34,11 @@ const START: Mono = Mono(1_000_000_000);
 
 fn gateway() -> Gateway {
     let settings = Settings::new(100, 1 << 20, "127.0.0.1", 6379);
-    Gateway::new(NodeId(1), Facts::default(), settings, Users::default(), START, 5000, 1000)
+    Gateway::new(NodeId(1), ProcessInfo::default(), settings, Users::default(), START, 5000, 1000)
 }
 
 struct Connection {
-    session: Session,
+    state: ConnectionState,
     ends: Ends,
 }
 
@@ -46,18 +46,18 @@ impl Connection {
     fn open(gateway: &Gateway, after_ms: u64) -> Connection {
         let (ends, at) = (Ends::default(), START + Duration::from_millis(after_ms));
         let client = gateway.clients.connect(String::new(), String::new(), at, Box::new(ends.clone())).unwrap();
-        Connection { session: Session::new(SessionId { node: NodeId(1), client: client.id }, Port::Plain), ends }
+        Connection { state: ConnectionState::new(SessionId { node: NodeId(1), client: client.id }, Port::Plain), ends }
     }
 
     fn say(&mut self, gateway: &Gateway, words: &[&str]) -> Reply {
         let table = Arc::new(RouteTable::new(crate::tests::map(), BTreeMap::new()));
         let cx = Context { gateway, table: &table, now: START, wall: WallMs(0) };
         let args = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let Outcome { action, turns, .. } = self.session.command(args, cx);
+        let Outcome { action, deferred, .. } = self.state.command(args, cx);
         let Action::Reply(reply) = action else { panic!("{words:?} is answered here") };
-        let client = gateway.clients.get(self.session.id.client).unwrap();
-        self.session.changed_profile().into_iter().for_each(|profile| client.publish(profile));
-        self.session.take_turns(reply, turns, cx).replies.remove(0)
+        let client = gateway.clients.get(self.state.id.client).unwrap();
+        self.state.changed_profile().into_iter().for_each(|profile| client.publish(profile));
+        self.state.run_deferred(reply, deferred, cx).replies.remove(0)
     }
 
     fn ends(&self) -> Vec<&'static str> {
@@ -65,7 +65,7 @@ impl Connection {
     }
 }
 
-/// ACL SETUSER on another node.
+/// Simulates `ACL SETUSER` on another node.
 fn change(gateway: &Gateway, user: &'static str, rules: &[&'static str]) {
     let mut users = (*gateway.users.get()).clone();
     let rules: Vec<_> = rules.iter().map(|rule| Bytes::from_static(rule.as_bytes())).collect();
@@ -74,7 +74,7 @@ fn change(gateway: &Gateway, user: &'static str, rules: &[&'static str]) {
 }
 
 #[test]
-fn who_came_without_a_password_that_the_cluster_has_is_let_go() {
+fn clients_admitted_by_a_stale_user_list_are_closed() {
     let gateway = gateway();
     let mut early = Connection::open(&gateway, 0);
     gateway.users.doubt(START + Duration::from_millis(1));
@@ -83,7 +83,7 @@ fn who_came_without_a_password_that_the_cluster_has_is_let_go() {
     for connection in [&mut early, &mut late] {
         assert_eq!(connection.say(&gateway, &["PING"]), Reply::Simple("PONG".into()));
     }
-    // That others change is no reason.
+    // A change to another user closes nothing.
     change(&gateway, "bob", &["on", ">pw"]);
     assert_eq!((early.ends(), late.ends(), silent.ends()), (vec![], vec![], vec![]));
     change(&gateway, "default", &[">pw"]);
@@ -91,7 +91,7 @@ fn who_came_without_a_password_that_the_cluster_has_is_let_go() {
 }
 
 #[test]
-fn who_came_by_the_clusters_users_stays() {
+fn clients_admitted_by_a_current_user_list_survive_a_password_change() {
     let gateway = gateway();
     gateway.users.doubt(START);
     let mut connection = Connection::open(&gateway, 1);
@@ -103,7 +103,7 @@ fn who_came_by_the_clusters_users_stays() {
 }
 
 #[test]
-fn a_subscriber_stays_as_long_as_it_may_hear_its_channels() {
+fn a_subscriber_is_closed_only_when_it_loses_a_subscribed_channel() {
     let gateway = gateway();
     change(&gateway, "bob", &["on", ">pw", "+@all", "&news", "&more"]);
     change(&gateway, "eve", &["on", ">pw", "+@all", "&more"]);
@@ -118,7 +118,7 @@ fn a_subscriber_stays_as_long_as_it_may_hear_its_channels() {
 }
 
 #[test]
-fn an_expelled_client_that_does_not_read_is_closed() {
+fn a_revoked_client_that_does_not_read_is_killed() {
     let gateway = gateway();
     let mut connection = Connection::open(&gateway, 0);
     change(&gateway, "bob", &["on", ">pw"]);
@@ -126,7 +126,7 @@ fn an_expelled_client_that_does_not_read_is_closed() {
     let mut users = (*gateway.users.get()).clone();
     users.delete(&[Bytes::from_static(b"bob")]).unwrap();
     gateway.adopt_users(&Arc::new(users));
-    gateway.clients.get(connection.session.id.client).unwrap().touch(START, "get", 0, 1);
+    gateway.clients.get(connection.state.id.client).unwrap().touch(START, "get", 0, 1);
     gateway.clients.sweep(START + Duration::from_secs(61), None, Duration::from_secs(60));
     assert_eq!(connection.ends(), ["expelled", "closed"]);
 }

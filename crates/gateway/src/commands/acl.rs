@@ -1,19 +1,19 @@
-//! ACL and its subcommands. What changes users is carried out by the system shard.
+//! `ACL` and its subcommands. Changes to users run on the system shard.
 
 use super::{NOT_AN_INTEGER, error, integer, text, word, wrong_arguments};
 use crate::action::{Action, Finish};
 use crate::auth::AccessLog;
+use crate::connection::ConnectionState;
 use crate::context::Context;
-use crate::session::Session;
 use access::{Digest, Selector, User};
 use bytes::Bytes;
 use cluster::Work;
 use cluster::{Feature, Layout};
 use command::{Category, Command, Reply, specs};
 
-/// Entries of ACL LOG that are shown when it is not said how many.
+/// The default count of `ACL LOG`.
 const DEFAULT_COUNT: usize = 10;
-/// The longest password that ACL GENPASS makes, and the usual one, in bits.
+/// The maximum and default length of an `ACL GENPASS` password.
 const PASSWORD_BITS_MAX: i64 = 4096;
 const PASSWORD_BITS: i64 = 256;
 
@@ -22,7 +22,7 @@ const NO_FILE: Reply = Reply::error(
      is durable and in force on every node",
 );
 
-impl Session {
+impl ConnectionState {
     pub(super) fn acl(&mut self, command: &Command, cx: Context<'_>) -> Reply {
         let args = &command.args[2..];
         let users = cx.gateway.users.get();
@@ -36,7 +36,7 @@ impl Session {
             "acl|getuser" => users.get(&args[0]).map_or(Reply::Null, |user| details(user)),
             "acl|cat" => categories(command),
             "acl|genpass" => password(command, cx),
-            "acl|log" => log(command, &self.state.access_log, cx),
+            "acl|log" => log(command, &self.namespace_state.access_log, cx),
             "acl|dryrun" => match users.get(&args[0]) {
                 Some(user) => dry_run(user, &args[1..]),
                 None => error(format!("ERR User '{}' not found", word(&args[0]))),
@@ -46,7 +46,7 @@ impl Session {
         }
     }
 
-    /// CONFIG SET requirepass: the default user gets another password, or needs none.
+    /// `CONFIG SET requirepass`: sets or removes the default user's password.
     pub(super) fn require_password(&mut self, password: &Bytes, cx: Context<'_>) -> Action {
         let rule =
             if password.is_empty() { Bytes::from_static(b"nopass") } else { [b">", password.as_ref()].concat().into() };
@@ -57,7 +57,7 @@ impl Session {
         }
     }
 
-    /// ACL SETUSER and ACL DELUSER. Passwords do not leave this node: their hashes do.
+    /// `ACL SETUSER` and `ACL DELUSER`. Passwords are hashed before they leave this node.
     pub(crate) fn change_users(&mut self, mut command: Command, cx: Context<'_>) -> Action {
         if command.spec.name == "acl|setuser" {
             let needed = Feature::ReadConsistency;
@@ -66,19 +66,19 @@ impl Session {
                     format!("need cluster version {}; `polder cluster upgrade` says how to get there", needed as u32);
                 return Action::Reply(error(format!("ERR rules for namespaces and consistency {why}")));
             }
-            command.args[3..].iter_mut().for_each(hide_password);
+            command.args[3..].iter_mut().for_each(hash_password);
         }
         let system = cx.table.shards.values().find(|shard| shard.layout == Layout::System);
         let Some(shard) = system.map(|shard| shard.id) else {
             return Action::Reply(Reply::error("CLUSTERDOWN there is no system shard"));
         };
-        // What comes behind it finds the change in force.
-        self.in_turn(None, command.clone());
+        // The deferred step installs the new user list, so that later commands see the change.
+        self.defer(None, command.clone());
         Action::Dispatch(self.request(shard, Work::Single(command), cx), Finish::Plain)
     }
 }
 
-/// The password in CONFIG SET requirepass.
+/// The password, if the command is `CONFIG SET requirepass`.
 pub(crate) fn required_password(command: &Command) -> Option<&Bytes> {
     match &command.args[..] {
         [_, _, name, password] if command.spec.name == "config|set" && name.eq_ignore_ascii_case(b"requirepass") => {
@@ -88,7 +88,7 @@ pub(crate) fn required_password(command: &Command) -> Option<&Bytes> {
     }
 }
 
-fn hide_password(rule: &mut Bytes) {
+fn hash_password(rule: &mut Bytes) {
     let sign = match rule.first() {
         Some(b'>') => '#',
         Some(b'<') => '!',
@@ -105,7 +105,7 @@ fn details(user: &User) -> Reply {
     fields.extend(permissions(user.root()));
     let selectors = user.selectors().iter().map(|selector| Reply::Map(permissions(selector)));
     fields.push((text("selectors"), Reply::Array(selectors.collect())));
-    // Only where there are any, so that other users look as they do in Redis.
+    // Only for users with scope rules, so that other users look as they do in Redis.
     let scope = user.scope_rules();
     fields.extend((!scope.is_empty()).then(|| (text("polder"), text(scope.join(" ")))));
     Reply::Map(fields)
@@ -146,7 +146,7 @@ fn password(command: &Command, cx: Context<'_>) -> Reply {
     }
     let digits = (bits as usize).div_ceil(4);
     let mut bytes = vec![0; digits.div_ceil(2)];
-    if !cx.gateway.facts.secret.is_some_and(|fill| fill(&mut bytes)) {
+    if !cx.gateway.process.secret.is_some_and(|fill| fill(&mut bytes)) {
         return Reply::error("ERR this machine gives no random numbers that nobody can guess");
     }
     let mut hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();

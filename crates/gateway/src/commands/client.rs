@@ -3,15 +3,15 @@
 use super::connection::is_printable;
 use super::{NOT_AN_INTEGER, SYNTAX_ERROR, error, integer, text, word};
 use crate::clients::{Client, ClientKind, Filter};
+use crate::connection::{ConnectionState, ReplyMode};
 use crate::context::Context;
-use crate::session::{ReplyMode, Session};
 use access::Users;
 use bytes::Bytes;
 use cluster::{NamespaceId, Unblock};
 use command::{Command, Reply};
 use std::sync::Arc;
 
-impl Session {
+impl ConnectionState {
     pub(super) fn client(&mut self, command: &Command, cx: Context<'_>) -> Reply {
         let args = &command.args[1..];
         match command.spec.name {
@@ -22,7 +22,7 @@ impl Session {
             "client|setinfo" => self.set_info(&args[1], &args[2]),
             "client|info" => self.own_line(command, cx),
             "client|list" => {
-                self.show_own(command, cx);
+                self.publish_activity(command, cx);
                 list(&args[1..], self.namespace, cx)
             }
             "client|kill" => self.kill(&args[1..], cx),
@@ -55,8 +55,8 @@ impl Session {
         Reply::OK
     }
 
-    /// Shows in the registry what this connection is doing at the moment.
-    fn show_own(&mut self, command: &Command, cx: Context<'_>) -> Option<Arc<Client>> {
+    /// Updates this connection's registry entry, so that the reply shows the current command.
+    fn publish_activity(&mut self, command: &Command, cx: Context<'_>) -> Option<Arc<Client>> {
         let client = cx.gateway.clients.get(self.id.client)?;
         if let Some(profile) = self.changed_profile() {
             client.publish(profile);
@@ -66,7 +66,7 @@ impl Session {
     }
 
     fn own_line(&mut self, command: &Command, cx: Context<'_>) -> Reply {
-        let Some(client) = self.show_own(command, cx) else { return Reply::Null };
+        let Some(client) = self.publish_activity(command, cx) else { return Reply::Null };
         Reply::Verbatim(*b"txt", (client.line(cx.now) + "\n").into())
     }
 
@@ -89,7 +89,7 @@ impl Session {
             self.reply_mode = ReplyMode::Off;
             self.mute = true;
         } else if mode.eq_ignore_ascii_case(b"skip") {
-            // Under OFF nothing is said anyway, and SKIP must not end that.
+            // `SKIP` must not end `OFF`.
             if self.reply_mode != ReplyMode::Off {
                 self.reply_mode = ReplyMode::SkipNext;
             }
@@ -102,7 +102,7 @@ impl Session {
 
     fn kill(&mut self, args: &[Bytes], cx: Context<'_>) -> Reply {
         let caller = self.id.client;
-        // The old form names one connection by its address and answers OK; it may be the caller's own.
+        // The old form selects one connection by address, possibly the caller's own, and replies OK.
         if let [addr] = args {
             let filter = Filter { namespace: self.namespace, addr: Some(word(addr)), ..Filter::default() };
             return match cx.gateway.clients.kill(&filter, caller, cx.now) {
@@ -137,7 +137,7 @@ fn unblock(args: &[Bytes], namespace: NamespaceId, cx: Context<'_>) -> Reply {
     Reply::Integer(u64::try_from(id).is_ok_and(|id| cx.gateway.clients.unblock(namespace, id, how)).into())
 }
 
-/// Bytes of a request as clients send it: an array of strings, each with its length in front.
+/// The size of a request in RESP: an array of bulk strings.
 fn request_bytes(words: &[Bytes]) -> usize {
     let head = |n: usize| "*\r\n".len() + n.checked_ilog10().map_or(1, |more| more as usize + 1);
     head(words.len()) + words.iter().map(|word| head(word.len()) + word.len() + "\r\n".len()).sum::<usize>()

@@ -3,18 +3,18 @@
 use super::{NOT_AN_INTEGER, error, integer, word};
 use crate::action::Action;
 use crate::cluster_view as view;
+use crate::connection::ConnectionState;
 use crate::context::Context;
-use crate::session::Session;
 use ::cluster::{SLOT_COUNT, Slot, slot_of};
 use command::Consistency;
 use command::{Command, Reply};
 use stdx::NodeId;
 
-impl Session {
+impl ConnectionState {
     pub(super) fn cluster(&mut self, command: &Command, cx: Context<'_>) -> Action {
         Action::Reply(match command.spec.name {
             "cluster|info" => view::info(self.namespace, cx),
-            // A node leads several shards of ours; what Redis calls one is a master with its replicas.
+            // A Redis shard is a master with its replicas. Every node is a master, so the two IDs are the same.
             "cluster|myid" | "cluster|myshardid" => Reply::Bulk(view::node_name(cx.gateway.node).into()),
             "cluster|slots" => view::slots(self.namespace, self.port, cx),
             "cluster|shards" => view::shards(self.namespace, self.port, cx),
@@ -27,7 +27,8 @@ impl Session {
         })
     }
 
-    /// Answered by the slot's shard when it is led here, else by the local replica; a node without one knows no keys.
+    /// Reads the slot's local replica: linearizably if this node leads the shard. A node without a replica reports no
+    /// keys.
     fn keys_of_slot(&mut self, command: &Command, cx: Context<'_>) -> Action {
         let slot = match integer(&command.args[2]) {
             Some(slot) if (0..i64::from(SLOT_COUNT)).contains(&slot) => Slot(slot as u16),

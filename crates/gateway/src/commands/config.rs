@@ -1,17 +1,18 @@
-//! CONFIG GET and CONFIG SET.
+//! `CONFIG GET` and `CONFIG SET`.
 //!
-//! Most parameters are this node's own. A few belong to the namespace (`settings::SHARED`): leaders act on them, wherever they are, so the
-//! shards keep them. They are in force on all of them when the client has its OK, and every node gives the same answer.
+//! Most parameters belong to this node. A few (`settings::SHARED`) belong to the namespace and are stored in its
+//! shards, because leaders on any node act on them. All shards have applied such a parameter before the client gets OK,
+//! and every node reports the same value.
 
 use crate::action::{Action, Finish};
+use crate::connection::ConnectionState;
 use crate::context::Context;
-use crate::session::Session;
 use crate::settings::SHARED;
 use bytes::Bytes;
 use cluster::Work;
 use command::{Args, Command, Reply};
 
-impl Session {
+impl ConnectionState {
     pub(super) fn config_get(&mut self, command: &Command, cx: Context<'_>) -> Action {
         let own = cx.gateway.settings.get(command.args[2..].iter().map(|a| a.as_ref()));
         let Reply::Map(own) = own else { return Action::Reply(own) };
@@ -34,7 +35,7 @@ impl Session {
         if let Some(max) = changed.max_clients {
             cx.gateway.clients.set_max(max);
         }
-        cx.gateway.tracker.limit(cx.gateway.settings.tracked_keys(), cx.gateway.voice(cx.now));
+        cx.gateway.tracker.limit(cx.gateway.settings.tracked_keys(), cx.gateway.push_context(cx.now));
         if changed.shared.is_empty() {
             return Action::Reply(Reply::OK);
         }
@@ -45,7 +46,7 @@ impl Session {
         match Command::parse(words) {
             Ok(command) => {
                 let request = |shard| self.request(shard, cx.table.on_all_keys(shard, command.clone()), cx);
-                Action::Fan(shards.into_iter().map(request).collect(), Finish::Succeeded(Reply::OK))
+                Action::FanOut(shards.into_iter().map(request).collect(), Finish::Succeeded(Reply::OK))
             }
             Err(reply) => Action::Reply(reply),
         }

@@ -3,17 +3,17 @@
 use super::{NOT_AN_INTEGER, error, integer, text, word};
 use crate::action::Action;
 use crate::clients::Profile;
+use crate::connection::{ConnectionState, ReplyMode};
 use crate::context::Context;
-use crate::session::{ReplyMode, Session};
 use access::DEFAULT_USER;
 use bytes::Bytes;
 use cluster::Layout;
 use command::{Command, Reply};
 
-/// Databases of the co-located namespace.
+/// The number of databases in a co-located namespace.
 const DATABASES: i64 = state::DATABASES as i64;
 
-/// The release of Redis whose behaviour is served, for clients that ask.
+/// The Redis version that is reported to clients.
 pub(crate) const REDIS_VERSION: &str = "7.2.4";
 
 const HELLO_WITHOUT_AUTH: Reply = Reply::error(
@@ -24,16 +24,16 @@ const HELLO_WITHOUT_AUTH: Reply = Reply::error(
 const BAD_NAME: Reply = Reply::error("ERR Client names cannot contain spaces, newlines or special characters.");
 const LONG_NAME: Reply = Reply::error("ERR Client names cannot be longer than 1024 bytes.");
 
-/// Longest name of a client or its library, in bytes: every entry of ACL LOG repeats them.
+/// The longest client or library name. It is bounded because every `ACL LOG` entry repeats these names.
 const NAME_BYTES_MAX: usize = 1024;
 
-impl Session {
+impl ConnectionState {
     pub(super) fn connection(&mut self, command: &Command, cx: Context<'_>) -> Reply {
         let args = &command.args;
         match command.spec.name {
             "ping" => match args.get(1) {
                 _ if args.len() > 2 => Reply::error("ERR wrong number of arguments for 'ping' command"),
-                message if self.hears_only() => {
+                message if self.in_subscriber_mode() => {
                     Reply::Array(vec![text("pong"), Reply::Bulk(message.cloned().unwrap_or_default())])
                 }
                 Some(message) => Reply::Bulk(message.clone()),
@@ -61,10 +61,10 @@ impl Session {
         }
     }
 
-    /// The database that SELECT chooses by `index`.
+    /// Parses the argument of `SELECT`.
     ///
     /// # Errors
-    /// What SELECT answers instead.
+    /// The error reply of `SELECT`.
     pub(crate) fn database(&self, index: &[u8]) -> Result<u16, Reply> {
         match integer(index).ok_or(NOT_AN_INTEGER)? {
             db if self.layout == Layout::Sharded && db != 0 => {
@@ -116,7 +116,7 @@ impl Session {
         if self.tracking.is_some()
             && let Some(client) = cx.gateway.clients.get(self.id.client)
         {
-            // What it is told of its copies is in the protocol that it speaks.
+            // Invalidations must use the new protocol version at once.
             client.publish(&self.profile);
         }
         let mode = if self.layout == Layout::Sharded { "cluster" } else { "standalone" };
@@ -128,16 +128,16 @@ impl Session {
             (text("mode"), text(mode)),
             (text("role"), text("master")),
             (text("modules"), Reply::Array(Vec::new())),
-            (text("polder_version"), text(cx.gateway.facts.version)),
+            (text("polder_version"), text(cx.gateway.process.version)),
         ])
     }
 
-    /// RESET: everything as when the connection was opened, but for what the client's library says of itself.
+    /// `RESET`: restores the state of a new connection, except for the library name and version.
     pub(super) fn reset(&mut self, command: &Command, cx: Context<'_>) -> Action {
-        // Subscriptions end where the reply stands.
-        self.in_turn(None, command.clone());
+        // Subscriptions end at the reply's position in the output.
+        self.defer(None, command.clone());
         self.queue = None;
-        // It is answered where nothing was before; after SKIP it is skipped all the same.
+        // `RESET` is answered under `CLIENT REPLY OFF`, but not after `SKIP`.
         self.mute &= self.reply_mode != ReplyMode::Off;
         self.reply_mode = ReplyMode::On;
         self.login = None;
@@ -146,10 +146,10 @@ impl Session {
         self.profile = Profile { resp: 2, lib_name, lib_version, ..Profile::default() };
         self.tracking = None;
         self.profile_changed = true;
-        self.forget_watches(Reply::Simple("RESET".into()), cx)
+        self.unwatch_all(Reply::Simple("RESET".into()), cx)
     }
 
-    /// AUTH: with one word the password of the default user.
+    /// `AUTH`. A single argument is the default user's password.
     fn auth(&mut self, args: &[Bytes], cx: Context<'_>) -> Result<(), Reply> {
         match args {
             [_] if cx.gateway.users.get().get(DEFAULT_USER).is_some_and(|user| user.needs_no_password()) => {
@@ -177,10 +177,10 @@ impl Session {
     }
 }
 
-/// The name of a client.
+/// Validates a client name.
 ///
 /// # Errors
-/// The reply to one that cannot stand in a line of CLIENT LIST.
+/// The reply to a name that would break a line of `CLIENT LIST`.
 fn client_name(name: &[u8]) -> Result<String, Reply> {
     match name {
         _ if is_printable(name) => Ok(String::from_utf8_lossy(name).into_owned()),
@@ -189,7 +189,7 @@ fn client_name(name: &[u8]) -> Result<String, Reply> {
     }
 }
 
-/// Whether a name can stand in a line of CLIENT LIST: it has no blanks, and is not too long.
+/// Whether a name is safe in a line of `CLIENT LIST`: printable ASCII without spaces, and not too long.
 pub(super) fn is_printable(name: &[u8]) -> bool {
     name.len() <= NAME_BYTES_MAX && name.iter().all(|b| (b'!'..=b'~').contains(b))
 }

@@ -1,13 +1,12 @@
 //! LATENCY and its subcommands.
 
 use super::{error, text, word};
+use crate::connection::ConnectionState;
 use crate::context::Context;
-use crate::session::Session;
 use bytes::Bytes;
 use command::{COMMAND_COUNT, Command, Reply, Spec, lookup, specs};
 
-impl Session {
-    /// Carries out a subcommand.
+impl ConnectionState {
     pub(super) fn latency(&mut self, command: &Command, cx: Context<'_>) -> Reply {
         let (args, events, now_s) = (&command.args[2..], &cx.gateway.latency, cx.wall.0 / 1000);
         let number = |n: u64| Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX));
@@ -33,18 +32,18 @@ impl Session {
             }
             "latency|reset" => Reply::Integer(events.reset(args) as i64),
             _ => {
-                self.tally.flush(&cx.gateway.stats, cx.gateway.settings.tracks_latency());
+                self.local_stats.flush(&cx.gateway.stats, cx.gateway.settings.tracks_latency());
                 histogram(args, cx)
             }
         }
     }
 }
 
-/// Of the commands named, of all subcommands of a container that is named, or of every command.
+/// `LATENCY HISTOGRAM` for the named commands and their subcommands, or for all commands.
 fn histogram(names: &[Bytes], cx: Context<'_>) -> Reply {
     let chosen: Vec<&'static Spec> = match names {
         [] => specs().iter().collect(),
-        // What is said of a command takes hundreds of times the bytes of its name.
+        // Bounds the reply: a histogram is hundreds of times larger than the name that asks for it.
         names if names.len() > COMMAND_COUNT => {
             return Reply::error("ERR more commands are asked for than there are");
         }

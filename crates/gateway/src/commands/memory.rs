@@ -1,10 +1,9 @@
-//! MEMORY, as far as it is about the node and not about a key.
+//! The `MEMORY` subcommands that describe the node rather than a key.
 
 use super::text;
 use crate::context::Context;
 use command::{Command, Reply};
 
-/// Carries out a subcommand.
 pub(super) fn memory(command: &Command, cx: Context<'_>) -> Reply {
     match command.spec.name {
         "memory|purge" => Reply::OK,
@@ -14,8 +13,7 @@ pub(super) fn memory(command: &Command, cx: Context<'_>) -> Reply {
     }
 }
 
-/// What the process takes. Keys are on disk, with the hot ones in a cache: what each takes in memory is not known, and is left
-/// out rather than invented.
+/// The memory use of the process. Keys are on disk behind a cache, so Redis's per-key figures are unknown and left out.
 fn stats(cx: Context<'_>) -> Reply {
     let usage = cx.gateway.usage();
     let bytes = |n: u64| Reply::Integer(i64::try_from(n).unwrap_or(i64::MAX));
@@ -29,9 +27,9 @@ fn stats(cx: Context<'_>) -> Reply {
 }
 
 fn doctor(cx: Context<'_>) -> String {
-    /// Percent of the machine's memory that the process may take without remark.
+    /// The share of the machine's memory from which the doctor warns.
     const RESIDENT_PERCENT_MAX: u64 = 75;
-    let (usage, total) = (cx.gateway.usage(), cx.gateway.facts.memory_total);
+    let (usage, total) = (cx.gateway.usage(), cx.gateway.process.memory_total);
     if total > 0 && usage.resident / total.div_ceil(100).max(1) >= RESIDENT_PERCENT_MAX {
         return format!(
             "This node takes {} of the machine's {} bytes. Give it a smaller cache (limits.memory.cache) or a larger machine.\n",

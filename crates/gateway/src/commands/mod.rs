@@ -16,17 +16,17 @@ mod tracking;
 
 pub(super) use acl::required_password;
 pub(super) use connection::REDIS_VERSION;
-pub(super) use pause::{LOOK_AGAIN, pause};
+pub(super) use pause::{RECHECK_INTERVAL, pause};
 pub(super) use tracking::Tracking;
 
 use super::action::Action;
+use super::connection::ConnectionState;
 use super::context::Context;
-use super::session::Session;
 use ::cluster::Layout;
 use command::{Command, Reply, introspect};
 
-impl Session {
-    /// Carries out a command of the gateway.
+impl ConnectionState {
+    /// Runs a command that the gateway serves.
     pub(super) fn local(&mut self, command: &Command, cx: Context<'_>) -> Action {
         if let Some(reply) = introspect::reply(command) {
             return Action::Reply(reply);
@@ -52,8 +52,8 @@ impl Session {
             "memory" => Action::Reply(memory::memory(command, cx)),
             "pubsub" => Action::Reply(self.pubsub(command, cx)),
             "save" | "bgsave" | "bgrewriteaof" | "lastsave" => Action::Reply(saving::saving(command, cx)),
-            "slowlog" => Action::Reply(slowlog::slowlog(command, &self.state.slow_log)),
-            // A script is over before anything else is evaluated on its shard, at its limits at the latest.
+            "slowlog" => Action::Reply(slowlog::slowlog(command, &self.namespace_state.slow_log)),
+            // A shard evaluates nothing else until a script ends or hits its limits, so there is never one to kill.
             _ if name == "script|kill" || name == "function|kill" => {
                 Action::Reply(Reply::error("NOTBUSY No scripts in execution right now."))
             }
@@ -68,7 +68,7 @@ impl Session {
         match name {
             "readonly" => self.profile.readonly = true,
             "readwrite" => self.profile.readonly = false,
-            // Slots change hands atomically here, so a redirection with ASK never happens.
+            // Slots move atomically, so clients never get an ASK redirect.
             _ => {}
         }
         self.profile_changed = true;
@@ -76,7 +76,7 @@ impl Session {
     }
 }
 
-/// A word as an integer, as Redis reads it: decimal, no blanks, no plus sign, no leading zeros.
+/// Parses an integer as Redis does: decimal, without spaces, plus sign or leading zeros.
 fn integer(word: &[u8]) -> Option<i64> {
     let digits = word.strip_prefix(b"-").unwrap_or(word);
     let canonical = match digits {
@@ -90,12 +90,12 @@ fn integer(word: &[u8]) -> Option<i64> {
     std::str::from_utf8(word).ok()?.parse().ok()
 }
 
-/// An error with a client's words in it, which must not break the line.
+/// An error reply that may quote client input. Line breaks are replaced, since they would break the protocol.
 pub(crate) fn error(line: String) -> Reply {
     Reply::Error(line.replace(['\r', '\n'], " ").into())
 }
 
-/// A subcommand got more words than it takes.
+/// The error for a subcommand with the wrong number of arguments.
 pub(crate) fn wrong_arguments(command: &Command) -> Reply {
     let container = command.spec.name.split('|').next().unwrap_or_default();
     let own = command.args.get(1).map_or_else(String::new, |own| word(own));
@@ -109,7 +109,7 @@ pub(crate) fn text(s: impl Into<String>) -> Reply {
     Reply::Bulk(s.into().into())
 }
 
-/// An argument as text, to be matched against keywords or repeated in an error.
+/// An argument as escaped text, for matching keywords or quoting in an error.
 fn word(w: &[u8]) -> String {
     stdx::escape(w).to_string()
 }

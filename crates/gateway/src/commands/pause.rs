@@ -1,14 +1,14 @@
-//! CLIENT PAUSE and CLIENT UNPAUSE, and which commands wait while a pause goes on.
+//! `CLIENT PAUSE` and `CLIENT UNPAUSE`, and which commands a pause delays.
 
 use super::{integer, wrong_arguments};
+use crate::connection::{ConnectionState, ServedBy, served_by};
 use crate::context::Context;
-use crate::pause::{Pauses, Said};
-use crate::session::{By, Session, served_by};
+use crate::pause::{PauseState, Pauses};
 use command::{Command, Flag, Group, Reply};
 use std::time::Duration;
 
-/// How often a command that waits is looked at again, whatever is said.
-pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// How often a paused command is checked again, even if the pause has not changed.
+pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// CLIENT PAUSE, CLIENT UNPAUSE.
 pub(crate) fn pause(command: &Command, pauses: &Pauses, cx: Context<'_>) -> Reply {
@@ -34,9 +34,9 @@ pub(crate) fn pause(command: &Command, pauses: &Pauses, cx: Context<'_>) -> Repl
     }
 }
 
-impl Session {
-    /// Whether a command waits for the end of `pause`. Whoever is to end it is not kept from doing so.
-    pub(crate) fn waits_for(&self, pause: Said, command: &Command, cx: Context<'_>) -> bool {
+impl ConnectionState {
+    /// Whether `pause` delays a command. Logins and `CLIENT` are exempt, so that a client can end the pause.
+    pub(crate) fn is_paused_by(&self, pause: PauseState, command: &Command, cx: Context<'_>) -> bool {
         let spec = command.spec;
         if pause.everything {
             return !spec.flags.has(Flag::NoAuth) && !spec.name.starts_with("client|");
@@ -47,14 +47,14 @@ impl Session {
         }
     }
 
-    /// Whether a command may change data, or is heard by others. Of a script that says nothing of itself, or is not known here,
-    /// both are to be expected.
+    /// Whether a command may write or publish. A script is assumed to, unless the local replica shows that it declares
+    /// no writes.
     fn changes(&self, command: &Command, cx: Context<'_>) -> bool {
         let spec = command.spec;
         if spec.is_write() || !spec.flags.has(Flag::MayReplicate) {
             return spec.is_write();
         }
-        if matches!(served_by(spec), By::System) {
+        if matches!(served_by(spec), ServedBy::System) {
             return false;
         }
         let local = cx.table.shards_of(self.namespace).find_map(|shard| shard.local.as_ref());

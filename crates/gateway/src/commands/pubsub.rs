@@ -1,12 +1,12 @@
-//! PUBSUB and its subcommands: about the subscribers of this node, as in Redis Cluster.
+//! `PUBSUB` and its subcommands. As in Redis Cluster, they cover only this node's subscribers.
 
 use super::error;
+use crate::connection::ConnectionState;
 use crate::context::Context;
 use crate::pubsub::Kind;
-use crate::session::Session;
 use command::{Command, Reply, glob};
 
-impl Session {
+impl ConnectionState {
     pub(super) fn pubsub(&mut self, command: &Command, cx: Context<'_>) -> Reply {
         let (hub, words) = (&cx.gateway.hub, &command.args[2..]);
         let channels = |kind| match words {

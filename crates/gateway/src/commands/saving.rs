@@ -1,5 +1,5 @@
-//! SAVE and its relatives, for tools that ask for a backup to be on disk and wait until it is. Every write that was acknowledged is
-//! on the disks of a majority, so there is nothing left to do, and the last save was just now.
+//! `SAVE` and related commands, for tools that request a save and wait for it. Every acknowledged write is already on a
+//! majority of disks, so these do nothing, and the last save time is always the current time.
 
 use super::SYNTAX_ERROR;
 use crate::context::Context;

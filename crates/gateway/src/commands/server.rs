@@ -1,33 +1,33 @@
 //! INFO, ROLE, TIME, WAIT, DEBUG.
 
 use super::{NOT_AN_INTEGER, REDIS_VERSION, SYNTAX_ERROR, error, integer, text};
+use crate::connection::ConnectionState;
 use crate::context::Context;
 use crate::info;
-use crate::session::Session;
 use command::{Command, Reply};
 
-impl Session {
+impl ConnectionState {
     pub(super) fn server(&mut self, command: &Command, cx: Context<'_>) -> Reply {
         let args = &command.args;
         match command.spec.name {
             "config|resetstat" => {
-                self.tally.flush(&cx.gateway.stats, false);
+                self.local_stats.flush(&cx.gateway.stats, false);
                 cx.gateway.stats.reset();
                 Reply::OK
             }
-            // A file that is written by others than its owner surprises at the next start.
-            "config|rewrite" if cx.gateway.facts.config_file.is_empty() => {
+            // Rewriting the operator's file would cause surprises at the next start.
+            "config|rewrite" if cx.gateway.process.config_file.is_empty() => {
                 Reply::error("ERR The server is running without a config file")
             }
             "config|rewrite" => Reply::error("ERR Polder does not write its configuration file; edit it and restart"),
             // To clients every node is a master: replication happens below the protocol.
             "role" => Reply::Array(vec![text("master"), Reply::Integer(0), Reply::Array(Vec::new())]),
             "info" => {
-                self.tally.flush(&cx.gateway.stats, cx.gateway.settings.tracks_latency());
+                self.local_stats.flush(&cx.gateway.stats, cx.gateway.settings.tracks_latency());
                 Reply::Verbatim(*b"txt", info::render(&args[1..], self, cx).into())
             }
-            // Clients look for the words that Redis begins its last line with.
-            "lolwut" => text(format!("Polder {}, as Redis ver. {REDIS_VERSION}\n", cx.gateway.facts.version)),
+            // Clients look for "Redis ver.", with which Redis begins the last line.
+            "lolwut" => text(format!("Polder {}, as Redis ver. {REDIS_VERSION}\n", cx.gateway.process.version)),
             "replicaof" | "slaveof" => replica_of(&args[1], &args[2]),
             "time" => {
                 let ms = cx.wall.0;
@@ -40,8 +40,8 @@ impl Session {
         }
     }
 
-    /// WAIT. Every write of this connection that was acknowledged is on a majority of its shard's replicas already, so
-    /// there is nothing to wait for: the answer is how many followers that guarantees, however many were asked for.
+    /// `WAIT` never waits: every acknowledged write is already on a majority of its shard's replicas. The reply is the
+    /// number of followers that this guarantees, whatever number was requested.
     fn wait(&self, command: &Command, cx: Context<'_>) -> Reply {
         let (Some(_), Some(timeout)) = (integer(&command.args[1]), integer(&command.args[2])) else {
             return NOT_AN_INTEGER;
@@ -59,7 +59,7 @@ impl Session {
     }
 }
 
-/// Every node is a master to clients, and stays one.
+/// To clients every node is a master, so only `NO ONE` succeeds.
 fn replica_of(host: &[u8], port: &[u8]) -> Reply {
     if host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one") {
         return Reply::OK;
@@ -67,7 +67,7 @@ fn replica_of(host: &[u8], port: &[u8]) -> Reply {
     Reply::error("ERR Polder replicates by itself: a node follows no other server")
 }
 
-/// The few of DEBUG that test suites call between their steps and that mean nothing here.
+/// Accepts and ignores the `DEBUG` subcommands that test suites call between steps.
 fn debug(command: &Command) -> Reply {
     let sub = &command.args[1];
     let known: &[&[u8]] =
@@ -79,7 +79,7 @@ fn debug(command: &Command) -> Reply {
             SYNTAX_ERROR
         };
     }
-    // Clients' own tests see with it how they take errors that a test cannot bring about.
+    // Client libraries use `DEBUG ERROR` to test errors that they cannot otherwise provoke.
     if let [line] = &command.args[2..]
         && sub.eq_ignore_ascii_case(b"error")
     {

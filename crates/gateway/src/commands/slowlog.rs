@@ -4,10 +4,9 @@ use super::{integer, text};
 use crate::observe::SlowLog;
 use command::{Command, Reply};
 
-/// Entries that GET shows when it is not told how many.
+/// The default count of `SLOWLOG GET`.
 const DEFAULT_COUNT: usize = 10;
 
-/// Carries out a subcommand.
 pub(super) fn slowlog(command: &Command, log: &SlowLog) -> Reply {
     match command.spec.name {
         "slowlog|len" => Reply::Integer(log.count() as i64),

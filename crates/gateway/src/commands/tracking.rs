@@ -1,28 +1,28 @@
-//! CLIENT TRACKING and what belongs to it, with the checks and the error texts of Redis.
+//! `CLIENT TRACKING` and related subcommands, with the checks and error texts of Redis.
 
 use super::{NOT_AN_INTEGER, SYNTAX_ERROR, error, integer, text, word};
+use crate::connection::ConnectionState;
 use crate::context::Context;
-use crate::session::Session;
-use crate::tracking::{Noting, Wishes};
+use crate::tracking::{TrackingMode, TrackingOptions};
 use bytes::Bytes;
 use cluster::NamespaceId;
 use command::{Command, Group, Reply};
 use std::collections::BTreeSet;
 
-/// Prefixes of which one connection may want to hear.
+/// The most `BCAST` prefixes per connection.
 const PREFIXES_MAX: usize = 1_024;
 
-/// The client's part of tracking.
+/// A connection's tracking state.
 #[derive(Debug)]
 pub(crate) struct Tracking {
-    wishes: Wishes,
-    /// For how many more commands CLIENT CACHING holds, itself included.
-    chosen: u8,
+    options: TrackingOptions,
+    /// The number of commands that `CLIENT CACHING` still applies to, counting itself.
+    caching_left: u8,
 }
 
-/// What stands behind `CLIENT TRACKING ON`.
+/// The arguments of `CLIENT TRACKING ON`, before validation.
 #[derive(Default)]
-struct Options {
+struct TrackingArgs {
     redirect: u64,
     broadcast: bool,
     opt_in: bool,
@@ -31,9 +31,9 @@ struct Options {
     prefixes: Vec<Bytes>,
 }
 
-impl Options {
-    fn parse(words: &[Bytes], namespace: NamespaceId, cx: Context<'_>) -> Result<Options, Reply> {
-        let mut o = Options::default();
+impl TrackingArgs {
+    fn parse(words: &[Bytes], namespace: NamespaceId, cx: Context<'_>) -> Result<TrackingArgs, Reply> {
+        let mut o = TrackingArgs::default();
         let mut rest = words;
         while let Some((option, more)) = rest.split_first() {
             rest = more;
@@ -61,8 +61,8 @@ impl Options {
         Ok(o)
     }
 
-    /// What the client wishes from here on, given what it wished before.
-    fn wishes(self, before: Option<&Wishes>) -> Result<Wishes, Reply> {
+    /// Checks the arguments against each other and the current options, and returns the new options.
+    fn validate(self, before: Option<&TrackingOptions>) -> Result<TrackingOptions, Reply> {
         let refuse = |line| Err(Reply::error(line));
         if !self.broadcast && !self.prefixes.is_empty() {
             return refuse("ERR PREFIX option requires BCAST mode to be enabled");
@@ -76,14 +76,17 @@ impl Options {
         if self.broadcast && (self.opt_in || self.opt_out) {
             return refuse("ERR OPTIN and OPTOUT are not compatible with BCAST");
         }
-        let noting = match (self.opt_in, self.opt_out) {
+        let mode = match (self.opt_in, self.opt_out) {
             (true, true) => return refuse("ERR You can't specify both OPTIN mode and OPTOUT mode"),
-            (true, false) => Noting::OptIn,
-            (false, true) => Noting::OptOut,
-            (false, false) => Noting::Always,
+            (true, false) => TrackingMode::OptIn,
+            (false, true) => TrackingMode::OptOut,
+            (false, false) => TrackingMode::Always,
         };
         if before.is_some_and(|b| {
-            matches!((b.noting, noting), (Noting::OptIn, Noting::OptOut) | (Noting::OptOut, Noting::OptIn))
+            matches!(
+                (b.mode, mode),
+                (TrackingMode::OptIn, TrackingMode::OptOut) | (TrackingMode::OptOut, TrackingMode::OptIn)
+            )
         }) {
             return refuse(
                 "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then re-enabling \
@@ -92,11 +95,11 @@ impl Options {
         }
         let held = before.and_then(|before| before.prefixes.clone()).unwrap_or_default();
         let prefixes = if self.broadcast { Some(with_prefixes(held, self.prefixes)?) } else { None };
-        Ok(Wishes { prefixes, noting, no_loop: self.no_loop, redirect: self.redirect })
+        Ok(TrackingOptions { prefixes, mode, no_loop: self.no_loop, redirect: self.redirect })
     }
 }
 
-/// Adds prefixes, of which none may begin with another: a key would be told twice.
+/// Adds prefixes. Overlapping ones are refused, because a key would be invalidated twice.
 fn with_prefixes(mut held: BTreeSet<Bytes>, more: Vec<Bytes>) -> Result<BTreeSet<Bytes>, Reply> {
     let overlap = |a: &Bytes, b: &Bytes| a.starts_with(b) || b.starts_with(a);
     let refuse = |a: &Bytes, which: &str, b: &Bytes| {
@@ -124,26 +127,27 @@ fn with_prefixes(mut held: BTreeSet<Bytes>, more: Vec<Bytes>) -> Result<BTreeSet
     Ok(held)
 }
 
-impl Session {
-    /// CLIENT TRACKING, when the replies before it are on their way.
+impl ConnectionState {
+    /// `CLIENT TRACKING`, which runs as a deferred command.
     pub(crate) fn track(&mut self, command: &Command, cx: Context<'_>) -> Reply {
         self.try_track(command, cx).err().unwrap_or(Reply::OK)
     }
 
     fn try_track(&mut self, command: &Command, cx: Context<'_>) -> Result<(), Reply> {
-        let options = Options::parse(&command.args[3..], self.namespace, cx)?;
+        let args = TrackingArgs::parse(&command.args[3..], self.namespace, cx)?;
         match word(&command.args[2]).to_ascii_lowercase().as_str() {
             "on" => {
-                let wishes = options.wishes(self.tracking.as_ref().map(|tracking| &tracking.wishes))?;
+                let options = args.validate(self.tracking.as_ref().map(|tracking| &tracking.options))?;
                 let client = cx.gateway.clients.get(self.id.client);
                 let client = client.ok_or(Reply::error("ERR the connection is being closed"))?;
-                // Whoever tells it something has to know which protocol it speaks.
+                // The tracker needs the client's protocol version to send it invalidations.
                 client.publish(&self.profile);
-                cx.gateway.tracker.start(&client, self.namespace, wishes.clone());
-                // Only after it stands in the table: whoever finds nobody there lets the shards be silent again.
+                cx.gateway.tracker.start(&client, self.namespace, options.clone());
+                // Only after the client is registered: a thread that finds the tracker idle turns change recording off
+                // again.
                 cx.table.shards.values().for_each(|shard| shard.set_heard(true));
-                (self.profile.redirect, self.profile.broadcasts) = (Some(wishes.redirect), wishes.prefixes.is_some());
-                self.tracking = Some(Tracking { wishes, chosen: 0 });
+                (self.profile.redirect, self.profile.broadcasts) = (Some(options.redirect), options.prefixes.is_some());
+                self.tracking = Some(Tracking { options, caching_left: 0 });
             }
             "off" => {
                 cx.gateway.tracker.stop(self.id.client);
@@ -156,17 +160,17 @@ impl Session {
         Ok(())
     }
 
-    /// CLIENT CACHING: whether the next command's reads are noted.
+    /// `CLIENT CACHING`: chooses whether the next command's reads are tracked.
     pub(super) fn caching(&mut self, choice: &[u8]) -> Reply {
-        let Some(Tracking { wishes, chosen }) = &mut self.tracking else {
+        let Some(Tracking { options, caching_left }) = &mut self.tracking else {
             return Reply::error(
                 "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode \
                  enabled",
             );
         };
-        match (word(choice).to_ascii_lowercase().as_str(), wishes.noting) {
-            ("yes", Noting::OptIn) | ("no", Noting::OptOut) => {
-                *chosen = 2;
+        match (word(choice).to_ascii_lowercase().as_str(), options.mode) {
+            ("yes", TrackingMode::OptIn) | ("no", TrackingMode::OptOut) => {
+                *caching_left = 2;
                 Reply::OK
             }
             ("yes", _) => Reply::error("ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode."),
@@ -175,35 +179,35 @@ impl Session {
         }
     }
 
-    /// A command was taken up, or a whole transaction.
-    pub(crate) fn forget_choice(&mut self) {
+    /// Counts a command against `CLIENT CACHING`. A whole transaction counts as one.
+    pub(crate) fn expire_caching(&mut self) {
         if let Some(tracking) = self.tracking.as_mut().filter(|_| self.queue.is_none()) {
-            tracking.chosen = tracking.chosen.saturating_sub(1);
+            tracking.caching_left = tracking.caching_left.saturating_sub(1);
         }
     }
 
     /// CLIENT GETREDIR.
     pub(super) fn redirect(&self) -> Reply {
-        Reply::Integer(self.tracking.as_ref().map_or(-1, |t| i64::try_from(t.wishes.redirect).unwrap_or(i64::MAX)))
+        Reply::Integer(self.tracking.as_ref().map_or(-1, |t| i64::try_from(t.options.redirect).unwrap_or(i64::MAX)))
     }
 
     /// CLIENT TRACKINGINFO.
     pub(super) fn tracking_info(&self, cx: Context<'_>) -> Reply {
         let mut flags = vec![if self.tracking.is_some() { "on" } else { "off" }];
         let mut prefixes = Vec::new();
-        if let Some(Tracking { wishes, chosen }) = &self.tracking {
+        if let Some(Tracking { options, caching_left }) = &self.tracking {
             let is_broken = cx.gateway.tracker.is_broken(self.id.client);
             let facts = [
-                (wishes.prefixes.is_some(), "bcast"),
-                (wishes.noting == Noting::OptIn, "optin"),
-                (wishes.noting == Noting::OptIn && *chosen > 0, "caching-yes"),
-                (wishes.noting == Noting::OptOut, "optout"),
-                (wishes.noting == Noting::OptOut && *chosen > 0, "caching-no"),
-                (wishes.no_loop, "noloop"),
+                (options.prefixes.is_some(), "bcast"),
+                (options.mode == TrackingMode::OptIn, "optin"),
+                (options.mode == TrackingMode::OptIn && *caching_left > 0, "caching-yes"),
+                (options.mode == TrackingMode::OptOut, "optout"),
+                (options.mode == TrackingMode::OptOut && *caching_left > 0, "caching-no"),
+                (options.no_loop, "noloop"),
                 (is_broken, "broken_redirect"),
             ];
             flags.extend(facts.into_iter().filter(|(is_so, _)| *is_so).map(|(_, flag)| flag));
-            prefixes.extend(wishes.prefixes.iter().flatten().cloned().map(Reply::Bulk));
+            prefixes.extend(options.prefixes.iter().flatten().cloned().map(Reply::Bulk));
         }
         Reply::Map(vec![
             (text("flags"), Reply::Set(flags.into_iter().map(text).collect())),
@@ -212,19 +216,19 @@ impl Session {
         ])
     }
 
-    /// Notes the keys whose values the client may keep from the answer to a command. It is done before they are read: whatever
-    /// changes them later finds the note. Of a script the keys that it names are noted.
-    pub(crate) fn note_reads(&self, command: &Command, cx: Context<'_>) {
-        let Some(Tracking { wishes, chosen }) = &self.tracking else { return };
-        let wanted = match wishes.noting {
-            Noting::Always => true,
-            Noting::OptIn => *chosen > 0,
-            Noting::OptOut => *chosen == 0,
+    /// Tracks the keys that a command reads; for a script, its declared keys. This happens before the read, so that any
+    /// later change finds them in the table.
+    pub(crate) fn track_reads(&self, command: &Command, cx: Context<'_>) {
+        let Some(Tracking { options, caching_left }) = &self.tracking else { return };
+        let wanted = match options.mode {
+            TrackingMode::Always => true,
+            TrackingMode::OptIn => *caching_left > 0,
+            TrackingMode::OptOut => *caching_left == 0,
         };
         let reads = command.spec.is_readonly() || command.spec.group == Group::Scripting;
-        if wanted && reads && wishes.prefixes.is_none() {
+        if wanted && reads && options.prefixes.is_none() {
             let max = cx.gateway.settings.tracked_keys();
-            cx.gateway.tracker.note(self.id.client, command.keys(), max, cx.gateway.voice(cx.now));
+            cx.gateway.tracker.track_keys(self.id.client, command.keys(), max, cx.gateway.push_context(cx.now));
         }
     }
 }

@@ -10,14 +10,14 @@ use node::ShardHandle;
 use smallvec::SmallVec;
 use stdx::ShardId;
 
-/// See the module.
+/// The highest log index that a session has seen of each shard.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Position {
     pub(super) generation: u64,
     pub(super) incomplete: bool,
     /// Sorted by shard.
     pub(super) floors: SmallVec<[(ShardId, u64); 1]>,
-    /// Rises whenever the position learns of history that requests under way may not reflect.
+    /// Increases whenever the position learns of history that requests in flight may not reflect.
     epoch: u64,
 }
 
@@ -58,7 +58,7 @@ impl Ticket {
 pub struct FutureToken;
 
 impl Position {
-    /// Takes over the namespace's current generation.
+    /// Adopts the namespace's current generation.
     pub fn follow(&mut self, generation: u64) {
         if generation != self.generation {
             self.incomplete |= !self.floors.is_empty();
@@ -111,7 +111,7 @@ impl Position {
         if is_behind { Err(FutureToken) } else { Ok(()) }
     }
 
-    /// Continues another session of the same namespace as well.
+    /// Merges the position of another session in the same namespace.
     pub fn merge(&mut self, other: &Position) {
         if !other.incomplete && other.floors.is_empty() {
             return;

@@ -2,13 +2,13 @@
 
 use super::{FutureToken, LastRead, Position, Ticket, check_level};
 use crate::commands::{error, text, wrong_arguments};
+use crate::connection::ConnectionState;
 use crate::context::Context;
-use crate::session::Session;
 use bytes::Bytes;
 use cluster::Consistency;
 use command::{Command, Group, Reply};
 
-/// How a connection reads.
+/// The consistency settings and session position of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     pub position: Position,
@@ -17,25 +17,25 @@ pub(crate) struct Reads {
     of_connection: Option<Consistency>,
     /// Set by `ONCE`, for the next command.
     next: Option<Consistency>,
-    /// The same while that command runs.
+    /// The level that `ONCE` set for the current command.
     current: Option<Consistency>,
     last: Option<LastRead>,
-    /// Reads under way to other nodes' replicas. They are in no order with any other request.
+    /// Reads in flight to other nodes' replicas. They are not ordered with any other request.
     pub at_replicas: u32,
 }
 
 impl Reads {
-    /// A command is taken up.
+    /// Makes a pending `ONCE` level apply to the command that starts.
     pub fn begin_command(&mut self) {
         self.current = self.next.take();
     }
 
-    /// The command is put back, to be taken up again.
+    /// Undoes `begin_command` for a command that will be submitted again.
     pub fn undo_command(&mut self) {
         self.next = self.current.take();
     }
 
-    /// `RESET`: the level is the default again. The session goes on.
+    /// `RESET`: restores the default level. The session's position is kept.
     pub fn reset(&mut self) {
         (self.of_connection, self.next, self.last) = (None, None, None);
     }
@@ -50,8 +50,8 @@ impl Reads {
     }
 }
 
-impl Session {
-    /// The level that was chosen for the current command, by whoever is closest to it.
+impl ConnectionState {
+    /// The level chosen for the current command: by `ONCE`, else by the connection, the user or the namespace.
     pub(crate) fn chosen_level(&self) -> Option<Consistency> {
         let reads = &self.reads;
         reads.current.or(reads.of_connection).or_else(|| self.user_consistency()).or(reads.of_namespace)
@@ -61,7 +61,8 @@ impl Session {
     pub(crate) fn level(&self, command: &Command) -> Consistency {
         let readonly = self.profile.readonly.then_some(Consistency::Eventual);
         let Some(level) = self.chosen_level().or(readonly) else { return Consistency::Linearizable };
-        // Invalidations and WATCH are ordered by the leader, so reads that they guard must not be older. Scripts and waits run there.
+        // The leader orders invalidations and WATCH, so the reads that they guard must not be older. Scripts and
+        // blocking commands run on the leader.
         let needs_leader = self.tracking.is_some()
             || self.watching.is_some()
             || command.spec.group == Group::Scripting
@@ -71,9 +72,9 @@ impl Session {
 
     /// `POLDER` and its subcommands.
     pub(crate) fn polder(&mut self, command: &Command, cx: Context<'_>) -> Reply {
-        let key = &cx.gateway.facts.token_key;
+        let key = &cx.gateway.process.token_key;
         match (command.spec.name, &command.args[2..]) {
-            ("polder|namespace", _) => text(self.state.name.clone()),
+            ("polder|namespace", _) => text(self.namespace_state.name.clone()),
             ("polder|consistency", []) => text(self.chosen_level().unwrap_or_default().to_string()),
             ("polder|consistency", words) => self.choose_level(words, cx).err().unwrap_or(Reply::OK),
             ("polder|lastread", _) => self.reads.last.map_or(Reply::Null, last_read),

@@ -16,16 +16,17 @@ use stdx::codec::{DecodeError, Put, Reader};
 
 const PREFIX: &str = "pt1.";
 const SIGNATURE_BYTES: usize = 12;
-/// Keeps a token short enough for a cookie. One of a session that has used more shards names none, and costs a leader read for each.
+/// Keeps a token short enough for a cookie. With more shards the token lists none, which costs one leader read per
+/// shard.
 const SHARDS_MAX: usize = 128;
 
 /// Why a consistency token is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BadToken {
-    /// Cut short, edited, or of another cluster.
+    /// Truncated, edited, or from another cluster.
     #[error("this is not a consistency token that this cluster has issued")]
     Invalid,
-    /// Valid elsewhere.
+    /// Issued by this cluster for a different namespace.
     #[error("the consistency token belongs to another namespace")]
     OtherNamespace,
 }

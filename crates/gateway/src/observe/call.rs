@@ -1,53 +1,53 @@
-//! One command from when it is taken up until its reply is there.
+//! Statistics and timing of one command, from its start until its reply is available.
 
 use super::latency::Sample;
 use super::redact::redacted;
 use super::slow_log::{SlowCall, trimmed};
+use crate::connection::ConnectionState;
 use crate::context::Context;
-use crate::session::Session;
 use crate::{Gateway, Settings};
 use cluster::Work;
 use command::{Args, Command, Flag, Reply, Spec};
 use stdx::{Mono, WallMs};
 
-/// A fast command takes less than this by itself, in microseconds: its words are kept for the slow log only when that asks for
-/// less, or when it leaves this node's hands.
+/// An upper estimate of a fast command's run time. Its arguments are kept for the slow log only if the threshold is
+/// lower, or if the command is not answered at once.
 const FAST_US: u64 = 1_000;
 
-/// See the module.
+/// A command in progress.
 #[derive(Debug)]
 pub struct Call {
     spec: &'static Spec,
     since: Mono,
-    /// Its words, while the slow log may want them.
+    /// The arguments, if the slow log may need them.
     words: Option<Args>,
     /// The commands of an EXEC, in order.
     inner: Vec<&'static Spec>,
-    /// It may wait for others: how long that takes says nothing about the node.
-    waits: bool,
+    /// A blocking command. Its duration says nothing about the node, and is recorded as 0.
+    may_block: bool,
 }
 
 impl Call {
     fn new(spec: &'static Spec, since: Mono) -> Call {
-        Call { spec, since, words: None, inner: Vec::new(), waits: false }
+        Call { spec, since, words: None, inner: Vec::new(), may_block: false }
     }
 
-    /// The commands that an EXEC runs.
-    pub(crate) fn runs(&mut self, inner: Vec<&'static Spec>) {
+    /// Records the commands that an `EXEC` runs.
+    pub(crate) fn set_inner(&mut self, inner: Vec<&'static Spec>) {
         self.inner = inner;
     }
 }
 
-/// Commands answered here since the clock was read last.
+/// The commands answered locally since the clock was last read.
 #[derive(Debug, Default)]
-pub struct Lap {
+pub struct TimingBatch {
     since: Mono,
     count: u64,
     specs: smallvec::SmallVec<[(&'static Spec, u64); 4]>,
     words: Vec<(&'static Spec, Args)>,
 }
 
-impl Lap {
+impl TimingBatch {
     fn add(&mut self, call: Call) {
         if self.count == 0 {
             self.since = self.since.max(call.since);
@@ -63,35 +63,35 @@ impl Lap {
     }
 }
 
-fn keeps_words(spec: &Spec, settings: &Settings) -> bool {
+fn keeps_args(spec: &Spec, settings: &Settings) -> bool {
     let wanted = settings.slower_than_us().is_some_and(|us| us < FAST_US || !spec.flags.has(Flag::Fast));
     wanted && !spec.flags.has(Flag::SkipSlowlog)
 }
 
-impl Session {
-    /// A command was understood.
-    pub(crate) fn taken_up(&mut self, command: &Command, cx: Context<'_>) {
+impl ConnectionState {
+    /// Starts the call of a parsed command.
+    pub(crate) fn begin_call(&mut self, command: &Command, cx: Context<'_>) {
         let mut call = Call::new(command.spec, cx.now);
-        call.waits = command.may_wait();
-        if keeps_words(command.spec, &cx.gateway.settings) {
+        call.may_block = command.may_wait();
+        if keeps_args(command.spec, &cx.gateway.settings) {
             call.words = Some(command.args.clone());
         }
-        self.tally.taken_up(command.spec);
-        // What stands in a transaction is shown when that is carried out.
+        self.local_stats.begin_call(command.spec);
+        // Monitors see a transaction's commands when `EXEC` runs them.
         if self.queue.is_none() && command.spec.name != "exec" {
-            self.show(command, cx);
+            self.feed_monitors(command, cx);
         }
         self.call = Some(call);
     }
 
-    /// A command's name was understood, and no more.
-    pub(crate) fn turned_away(&mut self, spec: Option<&'static Spec>, cx: Context<'_>) {
+    /// Starts the call of a command that is rejected before it runs. `spec` is `None` for an unknown command.
+    pub(crate) fn reject_call(&mut self, spec: Option<&'static Spec>, cx: Context<'_>) {
         self.refused = true;
         self.call = spec.map(|spec| Call::new(spec, cx.now));
     }
 
-    /// A command goes to a shard, which may be far away: the slow log wants its words even if it is fast.
-    pub(crate) fn leaves(&mut self, work: &Work, cx: Context<'_>) {
+    /// Keeps the arguments of a command that is not answered at once: even a fast one may be slow to come back.
+    pub(crate) fn keep_args_for_slow_log(&mut self, work: &Work, cx: Context<'_>) {
         if let Work::Single(command) | Work::Blocking { command, .. } = work
             && let Some(call) = &mut self.call
             && call.words.is_none()
@@ -102,8 +102,8 @@ impl Session {
         }
     }
 
-    /// The command was answered at once; whether its time is worth reading the clock.
-    pub(crate) fn answered_here(&mut self, reply: &Reply, cx: Context<'_>) -> bool {
+    /// Counts a command that was answered at once. Returns whether it may have been slow enough to read the clock for.
+    pub(crate) fn record_local_reply(&mut self, reply: &Reply, cx: Context<'_>) -> bool {
         let refused = std::mem::take(&mut self.refused);
         let Some(call) = self.call.take() else {
             cx.gateway.stats.reply(reply);
@@ -115,66 +115,75 @@ impl Session {
         }
         let settings = &cx.gateway.settings;
         let matters = !call.spec.flags.has(Flag::Fast) || settings.slower_than_us().is_some_and(|us| us < FAST_US);
-        self.lap.add(call);
+        self.batch.add(call);
         matters
     }
 
-    /// Whether commands were answered here since the clock was read last.
+    /// Whether commands were answered locally since the clock was last read.
     #[must_use]
-    pub fn in_lap(&self) -> bool {
-        self.lap.count > 0
+    pub fn has_untimed_calls(&self) -> bool {
+        self.batch.count > 0
     }
 
-    /// The clock was read after commands were answered: they share what passed since it was read before.
-    pub fn lap(&mut self, now: Mono, wall: WallMs, gateway: &Gateway) {
-        if self.lap.count == 0 {
+    /// Divides the time since the last clock reading equally among the commands that were answered in it.
+    pub fn end_batch(&mut self, now: Mono, wall: WallMs, gateway: &Gateway) {
+        if self.batch.count == 0 {
             return;
         }
-        let share = u64::try_from(now.since(self.lap.since).as_nanos()).unwrap_or(u64::MAX) / self.lap.count;
-        for (spec, n) in std::mem::take(&mut self.lap.specs) {
-            self.took(spec, share, n, wall, gateway);
+        let share = u64::try_from(now.since(self.batch.since).as_nanos()).unwrap_or(u64::MAX) / self.batch.count;
+        for (spec, n) in std::mem::take(&mut self.batch.specs) {
+            self.record_duration(spec, share, n, wall, gateway);
         }
         if is_slow(share, gateway) {
-            for (spec, words) in std::mem::take(&mut self.lap.words) {
-                self.slow(spec, words, share, wall, gateway);
+            for (spec, words) in std::mem::take(&mut self.batch.words) {
+                self.log_slow(spec, words, share, wall, gateway);
             }
         }
-        self.lap.words.clear();
-        (self.lap.count, self.lap.since) = (0, now);
+        self.batch.words.clear();
+        (self.batch.count, self.batch.since) = (0, now);
     }
 
-    /// The reply of a command that was sent to shards is there. `refused`: by the cluster, before it ran.
-    pub fn finished(&mut self, call: Call, reply: &Reply, refused: bool, now: Mono, wall: WallMs, gateway: &Gateway) {
+    /// Records the reply of a command that was sent to shards. `refused` means that the cluster rejected it before it
+    /// ran.
+    pub fn finish_call(
+        &mut self,
+        call: Call,
+        reply: &Reply,
+        refused: bool,
+        now: Mono,
+        wall: WallMs,
+        gateway: &Gateway,
+    ) {
         self.count(&call, reply, refused, gateway);
         if refused {
             return;
         }
-        let took = if call.waits { 0 } else { u64::try_from(now.since(call.since).as_nanos()).unwrap_or(u64::MAX) };
-        self.took(call.spec, took, 1, wall, gateway);
+        let took = if call.may_block { 0 } else { u64::try_from(now.since(call.since).as_nanos()).unwrap_or(u64::MAX) };
+        self.record_duration(call.spec, took, 1, wall, gateway);
         if let Some(words) = call.words
             && is_slow(took, gateway)
         {
-            self.slow(call.spec, words, took, wall, gateway);
+            self.log_slow(call.spec, words, took, wall, gateway);
         }
     }
 
     fn count(&mut self, call: &Call, reply: &Reply, refused: bool, gateway: &Gateway) {
         gateway.stats.reply(reply);
         if refused {
-            self.tally.rejected(call.spec);
+            self.local_stats.rejected(call.spec);
             return;
         }
-        self.tally.called(call.spec, reply.is_error());
+        self.local_stats.called(call.spec, reply.is_error());
         if let Reply::Array(items) = reply {
             for (spec, item) in call.inner.iter().zip(items) {
                 gateway.stats.reply(item);
-                self.tally.called(spec, item.is_error());
+                self.local_stats.called(spec, item.is_error());
             }
         }
     }
 
-    fn took(&mut self, spec: &'static Spec, nanos: u64, n: u64, wall: WallMs, gateway: &Gateway) {
-        self.tally.took(spec, nanos, n);
+    fn record_duration(&mut self, spec: &'static Spec, nanos: u64, n: u64, wall: WallMs, gateway: &Gateway) {
+        self.local_stats.record_duration(spec, nanos, n);
         let took_ms = nanos / 1_000_000;
         if gateway.settings.latency_threshold_ms().is_some_and(|ms| took_ms >= ms) {
             let event = if spec.flags.has(Flag::Fast) { "fast-command" } else { "command" };
@@ -182,7 +191,7 @@ impl Session {
         }
     }
 
-    fn slow(&self, spec: &'static Spec, words: Args, nanos: u64, wall: WallMs, gateway: &Gateway) {
+    fn log_slow(&self, spec: &'static Spec, words: Args, nanos: u64, wall: WallMs, gateway: &Gateway) {
         let call = SlowCall {
             id: 0,
             at_s: wall.0 / 1000,
@@ -191,7 +200,7 @@ impl Session {
             addr: gateway.clients.get(self.id.client).map_or_else(String::new, |client| client.addr.clone()),
             name: self.profile.name.clone(),
         };
-        self.state.slow_log.add(call, gateway.settings.slow_log_len());
+        self.namespace_state.slow_log.add(call, gateway.settings.slow_log_len());
     }
 }
 

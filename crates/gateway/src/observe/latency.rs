@@ -1,21 +1,21 @@
-//! LATENCY: moments at which something took at least `latency-monitor-threshold` milliseconds.
+//! `LATENCY`: samples of events that took at least `latency-monitor-threshold` milliseconds.
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
 
-/// Samples of one event that are kept, as in Redis.
+/// Samples kept per event, as in Redis.
 const SAMPLES_MAX: usize = 160;
 /// Columns and rows of a graph, in characters.
 const GRAPH_COLUMNS: usize = 80;
 const GRAPH_ROWS: u64 = 4;
 
-/// What happened once, or several times in one second: then it is the longest.
+/// The longest occurrence of an event within one second.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sample {
     /// Seconds since 1970.
     pub at_s: u64,
-    /// Milliseconds it took.
+    /// The duration.
     pub took_ms: u64,
 }
 
@@ -23,7 +23,7 @@ pub struct Sample {
 #[derive(Clone, Debug, Default)]
 pub struct Series {
     samples: VecDeque<Sample>,
-    /// The longest since the last reset, in milliseconds.
+    /// The longest duration since the last reset.
     pub longest_ms: u64,
 }
 
@@ -87,7 +87,7 @@ pub struct LatencyEvents {
 }
 
 impl LatencyEvents {
-    /// Notes that `event` took so long.
+    /// Records a sample of `event`.
     pub fn add(&self, event: &'static str, sample: Sample) {
         self.events.lock().entry(event).or_default().add(sample);
     }
@@ -97,18 +97,18 @@ impl LatencyEvents {
         self.events.lock().iter().map(|(name, series)| (*name, series.clone())).collect()
     }
 
-    /// The samples of an event, the oldest first.
+    /// The samples of an event, oldest first.
     pub fn history(&self, event: &[u8]) -> Vec<Sample> {
         let events = self.events.lock();
         events.iter().find(|(name, _)| is(name, event)).map_or(Vec::new(), |(_, s)| s.samples.iter().copied().collect())
     }
 
-    /// A drawing of an event's samples; `None` without any.
+    /// `LATENCY GRAPH`; `None` if the event has no samples.
     pub fn graph(&self, event: &[u8], now_s: u64) -> Option<String> {
         self.events.lock().iter().find(|(name, _)| is(name, event)).map(|(name, series)| series.graph(name, now_s))
     }
 
-    /// Forgets the events of these names, or all when there are none; how many there were.
+    /// Removes the named events, or all events if `names` is empty. Returns how many were removed.
     pub fn reset(&self, names: &[bytes::Bytes]) -> usize {
         let mut events = self.events.lock();
         let before = events.len();
@@ -116,7 +116,7 @@ impl LatencyEvents {
         before - events.len()
     }
 
-    /// What the samples say, in words. `threshold_ms`: from when on something is noted, if at all.
+    /// `LATENCY DOCTOR`. `threshold_ms` is `None` while monitoring is off.
     pub fn report(&self, threshold_ms: Option<u64>) -> String {
         let Some(threshold_ms) = threshold_ms else {
             return "Latency is not monitored on this node. CONFIG SET latency-monitor-threshold <milliseconds> turns it on.\n"
@@ -152,7 +152,7 @@ mod tests {
     use super::{LatencyEvents, SAMPLES_MAX, Sample};
 
     #[test]
-    fn one_sample_a_second_the_longest() {
+    fn each_second_keeps_its_longest_sample() {
         let events = LatencyEvents::default();
         for (at_s, took_ms) in [(1, 5), (1, 9), (1, 7), (2, 3)] {
             events.add("command", Sample { at_s, took_ms });

@@ -1,14 +1,12 @@
-//! What clients asked and how it went: counters, times, slow commands.
+//! Command statistics, latency samples, the slow log and `MONITOR`.
 //!
 //! ```text
-//!   Session::command ─▶ Call ─ answered here ─▶ Tally: the lap ─ Session::lap(now) ─────┐
-//!                         │                                                             ├─▶ Tally ─ flush ─▶ Stats
-//!                         └─ sent to shards ─▶ … the last answer ─ Session::finished ───┘       │
-//!                                                                            thresholds ────────┴─▶ SlowLog, LatencyEvents
+//!   Call ─┬─ answered locally ─▶ TimingBatch ─ end_batch ─┬─▶ LocalStats ─ flush ─▶ Stats
+//!         └─ sent to shards ──▶ last answer ─ finish_call ┴─ over a threshold ─▶ SlowLog, LatencyEvents
 //! ```
 //!
-//! The clock is read once for a batch of commands, not once for each: commands that take constant or logarithmic time share
-//! what passed since it was read last, and after any other command it is read again.
+//! The clock is read once per batch of commands. Commands that take constant or logarithmic time share the time since
+//! the last reading equally; any other command ends the batch.
 
 mod call;
 mod latency;
@@ -18,8 +16,8 @@ mod slow_log;
 mod stats;
 
 pub use call::Call;
-pub(super) use call::Lap;
+pub(super) use call::TimingBatch;
 pub use latency::LatencyEvents;
 pub use monitors::Monitors;
 pub use slow_log::SlowLog;
-pub use stats::{Stats, Tally};
+pub use stats::{LocalStats, Stats};

@@ -1,16 +1,16 @@
-//! MONITOR: connections that are told of every command of this node's clients.
+//! `MONITOR`: streams the commands of this node's clients to monitoring connections in the same namespace.
 
 use super::redact::redacted;
 use crate::clients::Client;
+use crate::connection::ConnectionState;
 use crate::context::Context;
-use crate::session::Session;
 use command::{Command, Flag, Reply};
 use parking_lot::RwLock;
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Those who monitor. While there are none, a command costs a look at their number.
+/// The monitoring connections. While there are none, a command costs one atomic load.
 #[derive(Debug, Default)]
 pub struct Monitors {
     count: AtomicUsize,
@@ -18,7 +18,6 @@ pub struct Monitors {
 }
 
 impl Monitors {
-    /// A connection monitors from here on.
     pub(crate) fn add(&self, client: Arc<Client>) {
         let mut clients = self.clients.write();
         if clients.iter().all(|c| c.id != client.id) {
@@ -28,7 +27,6 @@ impl Monitors {
         self.count.store(clients.len(), Relaxed);
     }
 
-    /// A connection monitors no more.
     pub(crate) fn remove(&self, id: u64) {
         if self.count.load(Relaxed) > 0 {
             let mut clients = self.clients.write();
@@ -43,10 +41,10 @@ impl Monitors {
     }
 }
 
-impl Session {
-    /// Tells those who monitor of a command. They are not told what operators do, nor of the RESET that ends their monitoring. Scripts are
-    /// told of as one command.
-    pub(crate) fn show(&self, command: &Command, cx: Context<'_>) {
+impl ConnectionState {
+    /// Sends a command to the monitors. Commands flagged `Admin` are omitted, and a monitor does not see its own
+    /// `RESET`. A script appears as one command.
+    pub(crate) fn feed_monitors(&self, command: &Command, cx: Context<'_>) {
         let monitors = &cx.gateway.monitors;
         if monitors.count.load(Relaxed) == 0 || command.spec.flags.has(Flag::Admin) {
             return;
@@ -68,7 +66,7 @@ impl Session {
     }
 }
 
-/// A word in quotes, with escapes for what is not printable.
+/// Appends an argument in quotes, escaping unprintable bytes.
 fn quote(word: &[u8], line: &mut String) {
     *line += " \"";
     for byte in word {

@@ -1,4 +1,4 @@
-//! What of a command may be shown to others.
+//! Removes secrets from commands before `MONITOR` or `SLOWLOG` shows them.
 
 use bytes::Bytes;
 use command::{Args, Spec};
@@ -7,13 +7,13 @@ const REDACTED: Bytes = Bytes::from_static(b"(redacted)");
 /// Settings whose values are secret.
 const SECRET_SETTINGS: [&str; 4] = ["masterauth", "masteruser", "requirepass", "tls-key-file-pass"];
 
-/// The words of a command without passwords and secret settings.
+/// The arguments of a command, with passwords and secret settings replaced.
 pub fn redacted(spec: &Spec, mut words: Args) -> Args {
     let is = |word: &Bytes, what: &str| word.eq_ignore_ascii_case(what.as_bytes());
     match spec.name {
         "auth" => words[1..].fill(REDACTED),
         "hello" => {
-            // A client's name may be that word, too. Whoever forgets the version is refused, but has said the password.
+            // A client name may be "auth" too. A `HELLO` without a version is refused, but still contains the password.
             let mut at = 1;
             while at < words.len() {
                 if is(&words[at], "auth") {

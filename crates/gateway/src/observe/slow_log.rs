@@ -1,23 +1,23 @@
-//! SLOWLOG: the commands of this node's clients that took longest to answer.
+//! `SLOWLOG`: the latest commands of this node's clients that exceeded the threshold.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 
-/// Words of a command that are kept, and bytes of a word, as in Redis.
+/// The most arguments per entry and bytes per argument, as in Redis.
 const WORDS_MAX: usize = 32;
 const WORD_BYTES_MAX: usize = 128;
 
 /// A command that was slow.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SlowCall {
-    /// Rises by one; starts at 0.
+    /// Sequence number, starting at 0.
     pub id: u64,
     /// When it was answered, in seconds since 1970.
     pub at_s: u64,
-    /// How long that took, in microseconds.
+    /// The duration.
     pub took_us: u64,
-    /// Its words, without what is secret or too long.
+    /// The arguments, redacted and truncated.
     pub words: Vec<Bytes>,
     /// The client's address.
     pub addr: String,
@@ -34,12 +34,12 @@ pub struct SlowLog {
 #[derive(Debug, Default)]
 struct Inner {
     next: u64,
-    /// The newest first.
+    /// Newest first.
     calls: VecDeque<SlowCall>,
 }
 
 impl SlowLog {
-    /// Adds a call, whose number is given here; at most `most` are kept.
+    /// Assigns the call its ID and adds it. At most `most` entries are kept.
     pub fn add(&self, call: SlowCall, most: usize) {
         let mut inner = self.inner.lock();
         let id = inner.next;
@@ -53,18 +53,18 @@ impl SlowLog {
         self.inner.lock().calls.iter().take(count).cloned().collect()
     }
 
-    /// How many are kept.
+    /// The number of entries.
     pub fn count(&self) -> usize {
         self.inner.lock().calls.len()
     }
 
-    /// Forgets all; numbers go on.
+    /// Removes all entries. IDs keep increasing.
     pub fn reset(&self) {
         self.inner.lock().calls.clear();
     }
 }
 
-/// Words as they are kept: copies, so that nothing larger stays in memory for them.
+/// Truncates arguments for an entry. They are copied, so that the entry does not keep a larger buffer alive.
 pub fn trimmed(words: &[Bytes]) -> Vec<Bytes> {
     let shown = if words.len() > WORDS_MAX { WORDS_MAX - 1 } else { words.len() };
     let word = |word: &Bytes| match word.len().checked_sub(WORD_BYTES_MAX) {
@@ -84,7 +84,7 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
-    fn long_commands_are_cut() {
+    fn long_commands_are_truncated() {
         let cut = |words: &[&str]| {
             let words: Vec<_> = words.iter().map(|w| Bytes::copy_from_slice(w.as_bytes())).collect();
             trimmed(&words).iter().map(|w| String::from_utf8_lossy(w).into_owned()).collect::<Vec<_>>()
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_stay() {
+    fn only_the_newest_entries_are_kept() {
         let log = SlowLog::default();
         for took_us in 0..5 {
             let call = SlowCall { id: 0, at_s: 1, took_us, words: vec![], addr: String::new(), name: String::new() };

@@ -7,24 +7,24 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use telemetry::Histogram;
 
-/// Different error codes counted at most; further ones are counted together.
+/// The most error codes that are counted separately.
 const ERROR_CODES_MAX: usize = 128;
-/// Bytes of an error among which its code ends, as in Redis. One that has none there is counted as `NO_CODE`.
+/// An error code must end within this many bytes, as in Redis. Otherwise the error is counted as `NO_CODE`.
 const CODE_BYTES_MAX: usize = 31;
 const NO_CODE: &str = "ERR";
 /// The code under which errors beyond `ERROR_CODES_MAX` are counted.
 const OTHER_ERRORS: &str = "OTHER";
 
-/// Calls of one command.
+/// The counters of one command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Calls {
-    /// How often it was run.
+    /// Calls that ran.
     pub calls: u64,
-    /// How often it was refused before it ran (arity, routing).
+    /// Calls that were rejected before they ran (arity, routing).
     pub rejected: u64,
-    /// How often it answered an error.
+    /// Calls that ran and returned an error.
     pub failed: u64,
-    /// How long those that ran took to be answered, together, in nanoseconds.
+    /// The total duration of the calls that ran.
     pub nanos: u64,
 }
 
@@ -52,7 +52,7 @@ pub struct Stats {
     pub bytes_out: AtomicU64,
     /// Commands processed.
     pub commands: AtomicU64,
-    /// Reads answered from the local replica under a lease.
+    /// Reads served from the local replica.
     pub local_reads: AtomicU64,
     /// Error replies sent.
     pub errors: AtomicU64,
@@ -98,7 +98,7 @@ impl Stats {
         }
     }
 
-    /// Calls of commands that were called, by name.
+    /// The counters of every command that was called, by name.
     #[must_use]
     pub fn by_command(&self) -> Vec<(&'static str, Calls)> {
         let read = |row: &Row| Calls {
@@ -111,7 +111,7 @@ impl Stats {
         all.filter(|(_, calls)| *calls != Calls::default()).collect()
     }
 
-    /// How long calls of a command took; `None` when none was counted.
+    /// The latency histogram of a command; `None` if it is empty.
     pub(crate) fn times(&self, spec: &Spec) -> Option<&Histogram> {
         self.by_command[spec.id.index()].times.get().filter(|times| times.count() > 0)
     }
@@ -147,30 +147,30 @@ impl Stats {
     }
 }
 
-/// What one connection counted since it last told the node: most batches hold one or two different commands.
+/// One connection's counters since its last flush to [`Stats`]. Most batches contain one or two distinct commands.
 #[derive(Debug, Default)]
-pub struct Tally {
+pub struct LocalStats {
     seen: smallvec::SmallVec<[(&'static Spec, Calls); 4]>,
-    /// Calls that took the same time, in nanoseconds: a batch is measured together.
+    /// (command, nanoseconds per call, calls). Calls of one batch share a duration.
     times: smallvec::SmallVec<[(&'static Spec, u64, u64); 4]>,
     local_reads: u64,
     last: Option<&'static str>,
 }
 
-impl Tally {
-    /// Notes a command that was understood.
-    pub(super) fn taken_up(&mut self, spec: &'static Spec) {
+impl LocalStats {
+    /// Records the name of the latest command.
+    pub(super) fn begin_call(&mut self, spec: &'static Spec) {
         self.last = Some(spec.name);
     }
 
-    /// Counts a call, and whether it answered an error.
+    /// Counts a call, and whether it returned an error.
     pub(super) fn called(&mut self, spec: &'static Spec, failed: bool) {
         let calls = self.entry(spec);
         calls.calls += 1;
         calls.failed += u64::from(failed);
     }
 
-    /// A call that was counted already answered an error.
+    /// Marks an already counted call as failed.
     pub(crate) fn failed(&mut self, spec: &'static Spec) {
         self.entry(spec).failed += 1;
     }
@@ -180,8 +180,8 @@ impl Tally {
         self.entry(spec).rejected += 1;
     }
 
-    /// Adds how long `n` calls took, each.
-    pub(super) fn took(&mut self, spec: &'static Spec, nanos: u64, n: u64) {
+    /// Records `n` calls that took `nanos` each.
+    pub(super) fn record_duration(&mut self, spec: &'static Spec, nanos: u64, n: u64) {
         self.entry(spec).nanos += nanos * n;
         match self.times.last_mut() {
             Some((last, same, count)) if *last == spec && *same == nanos => *count += n,
@@ -194,7 +194,7 @@ impl Tally {
         self.local_reads += 1;
     }
 
-    /// The command taken up last.
+    /// The name of the latest command.
     #[must_use]
     pub fn last(&self) -> Option<&'static str> {
         self.last
@@ -208,7 +208,7 @@ impl Tally {
         &mut self.seen[at].1
     }
 
-    /// Adds everything to the node's counters. `tracks`: how long calls took is counted by command.
+    /// Moves the counts into the node's counters. Durations go into the per-command histograms only if `tracks` is set.
     pub fn flush(&mut self, stats: &Stats, tracks: bool) {
         if self.seen.is_empty() {
             return;
@@ -244,9 +244,9 @@ impl Tally {
 mod tests {
     use super::Stats;
 
-    /// Scripts make errors of any text.
+    /// Scripts can return errors with any text.
     #[test]
-    fn an_error_without_a_code_takes_no_room() {
+    fn an_error_without_a_code_is_counted_as_err() {
         let stats = Stats::default();
         let long = "x".repeat(1 << 20);
         let longer = format!("{long} y");

@@ -1,4 +1,4 @@
-//! Who on this node hears what.
+//! This node's subscriptions, indexed by channel and pattern.
 
 use super::{Kind, PushLimits, Subscriber};
 use bytes::Bytes;
@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use stdx::Mono;
 
-/// Subscriptions that one connection may hold, about 150 bytes each.
+/// The most subscriptions per connection. Each takes about 150 bytes.
 pub const SUBSCRIPTIONS_MAX: usize = 100_000;
 
-/// Bytes of all patterns that one connection may hold: the name of every message is compared with each of them.
+/// The total size of one connection's patterns. Every published channel name is matched against all of them.
 const PATTERN_BYTES_MAX: usize = 1024 * 1024;
 
-/// Bytes of a word up to which it is copied out of the buffer it arrived in.
-const OWN_BYTES_MAX: usize = 32 * 1024;
+/// Shorter arguments are copied out of the input buffer.
+const COPY_BYTES_MAX: usize = 32 * 1024;
 
 type Subscribers = BTreeMap<u64, Arc<Subscriber>>;
 
@@ -44,10 +44,10 @@ pub struct Hub {
 }
 
 impl Hub {
-    /// `subscriber` hears `name` from here on. False when it may hear no more.
+    /// Adds a subscription. Returns false if the connection has reached its limits.
     #[must_use]
     pub fn subscribe(&self, subscriber: &Arc<Subscriber>, kind: Kind, name: &Bytes) -> bool {
-        let name = own(name);
+        let name = detach(name);
         let mut topics = self.topics.write();
         let more_patterns = kind == Kind::Pattern && subscriber.pattern_bytes() + name.len() > PATTERN_BYTES_MAX;
         if more_patterns || subscriber.client.subscriptions().iter().sum::<usize>() >= SUBSCRIPTIONS_MAX {
@@ -60,7 +60,7 @@ impl Hub {
         true
     }
 
-    /// `subscriber` hears `name` no more.
+    /// Removes a subscription.
     pub fn unsubscribe(&self, subscriber: &Subscriber, kind: Kind, name: &Bytes) {
         let mut topics = self.topics.write();
         if subscriber.remove(kind, name) {
@@ -68,47 +68,54 @@ impl Hub {
         }
     }
 
-    /// `subscriber` hears nothing more.
-    pub fn leave(&self, subscriber: &Subscriber) {
+    /// Removes all subscriptions of a connection.
+    pub fn unsubscribe_all(&self, subscriber: &Subscriber) {
         for kind in Kind::ALL {
             subscriber.names(kind).iter().for_each(|name| self.unsubscribe(subscriber, kind, name));
         }
     }
 
-    /// Tells all who hear it, and says how many those are: one that hears it in several ways counts each.
+    /// Delivers a message and returns the number of receivers. A client counts once for each matching subscription.
     pub fn publish(&self, what: &Publication, limits: PushLimits, now: Mono) -> usize {
         let topics = self.topics.read();
         if topics.is_empty() {
             return 0;
         }
         let (kind, word) = if what.sharded { (Kind::Shard, "smessage") } else { (Kind::Channel, "message") };
-        let mut told = 0;
+        let mut receivers = 0;
         let mut owned = None;
-        let mut tell = |subscribers: &Subscribers, word: &'static str, pattern: Option<&Bytes>| {
-            let (channel, payload) = owned.get_or_insert_with(|| (own(&what.channel), own(&what.payload)));
+        let mut deliver = |subscribers: &Subscribers, word: &'static str, pattern: Option<&Bytes>| {
+            let (channel, payload) = owned.get_or_insert_with(|| (detach(&what.channel), detach(&what.payload)));
             let mut message = vec![Reply::Bulk(Bytes::from_static(word.as_bytes()))];
             message.extend(pattern.cloned().map(Reply::Bulk));
             message.extend([Reply::Bulk(channel.clone()), Reply::Bulk(payload.clone())]);
             let message = Arc::new(Reply::Push(message));
             subscribers.values().for_each(|s| s.client.push(&message, limits, now));
-            told += subscribers.len();
+            receivers += subscribers.len();
         };
         let topic = Topic { kind, namespace: what.namespace, name: what.channel.clone() };
         if let Some(subscribers) = topics.get(&topic) {
-            tell(subscribers, word, None);
+            deliver(subscribers, word, None);
         }
         if !what.sharded {
             let patterns = of_kind(&topics, Kind::Pattern, what.namespace);
             for (pattern, subscribers) in patterns.filter(|(pattern, _)| glob::matches(pattern, &what.channel)) {
-                tell(subscribers, "pmessage", Some(pattern));
+                deliver(subscribers, "pmessage", Some(pattern));
             }
         }
-        told
+        receivers
     }
 
-    /// Ends subscriptions to shard channels that are `elsewhere` by now, and tells those who held them.
-    pub fn shed(&self, namespace: NamespaceId, elsewhere: impl Fn(&[u8]) -> bool, limits: PushLimits, now: Mono) {
-        let gone: Vec<Bytes> = self.names(Kind::Shard, namespace).into_iter().filter(|name| elsewhere(name)).collect();
+    /// Ends the subscriptions to shard channels that have moved to another node, and sends their subscribers
+    /// `sunsubscribe`.
+    pub fn unsubscribe_moved(
+        &self,
+        namespace: NamespaceId,
+        has_moved: impl Fn(&[u8]) -> bool,
+        limits: PushLimits,
+        now: Mono,
+    ) {
+        let gone: Vec<Bytes> = self.names(Kind::Shard, namespace).into_iter().filter(|name| has_moved(name)).collect();
         if gone.is_empty() {
             return;
         }
@@ -123,28 +130,27 @@ impl Hub {
         }
     }
 
-    /// Clients that hear something which they may not. `may` is asked for each subscription: by client, by name, and whether that is a
-    /// pattern.
+    /// The clients that hold a subscription which `may(client ID, name, is pattern)` rejects.
     #[must_use]
-    pub fn overhearing(&self, may: impl Fn(u64, &[u8], bool) -> bool) -> BTreeSet<u64> {
+    pub fn forbidden_subscribers(&self, may: impl Fn(u64, &[u8], bool) -> bool) -> BTreeSet<u64> {
         let topics = self.topics.read();
         let held = topics.iter().flat_map(|(topic, subscribers)| subscribers.keys().map(move |id| (*id, topic)));
         held.filter(|(id, topic)| !may(*id, &topic.name, topic.kind == Kind::Pattern)).map(|(id, _)| id).collect()
     }
 
-    /// Names with subscribers on this node.
+    /// The channels or patterns that have subscribers on this node.
     #[must_use]
     pub fn names(&self, kind: Kind, namespace: NamespaceId) -> Vec<Bytes> {
         of_kind(&self.topics.read(), kind, namespace).map(|(name, _)| name.clone()).collect()
     }
 
-    /// How many names of a kind have subscribers on this node.
+    /// The number of channels or patterns that have subscribers on this node.
     #[must_use]
     pub fn count(&self, kind: Kind, namespace: NamespaceId) -> usize {
         of_kind(&self.topics.read(), kind, namespace).count()
     }
 
-    /// How many subscribers a name has on this node.
+    /// The number of subscribers to a channel or pattern on this node.
     #[must_use]
     pub fn subscribers(&self, kind: Kind, namespace: NamespaceId, name: &Bytes) -> usize {
         let topic = Topic { kind, namespace, name: name.clone() };
@@ -152,16 +158,16 @@ impl Hub {
     }
 }
 
-/// What a connection is told about a subscription that began or ended.
+/// The message that confirms a subscribe or unsubscribe.
 #[must_use]
 pub fn confirmation(word: &'static str, name: Option<&Bytes>, count: usize) -> Reply {
     let name = name.map_or(Reply::Null, |name| Reply::Bulk(name.clone()));
     Reply::Push(vec![Reply::Bulk(Bytes::from_static(word.as_bytes())), name, Reply::Integer(count as i64)])
 }
 
-/// The bytes without those they arrived with: a small message that waits long must not keep a large buffer.
-fn own(bytes: &Bytes) -> Bytes {
-    if bytes.len() < OWN_BYTES_MAX { Bytes::copy_from_slice(bytes) } else { bytes.clone() }
+/// Copies short bytes, so that a small queued message does not keep a large input buffer alive.
+fn detach(bytes: &Bytes) -> Bytes {
+    if bytes.len() < COPY_BYTES_MAX { Bytes::copy_from_slice(bytes) } else { bytes.clone() }
 }
 
 fn of_kind(

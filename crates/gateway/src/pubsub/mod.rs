@@ -1,17 +1,17 @@
-//! Publish and subscribe: who on this node hears what is published, and what waits to be written to them.
+//! Pub/sub: this node's subscriptions, and the queues of messages for its subscribers.
 //!
 //! ```text
 //!  PUBLISH here ──┬─▶ Hub::publish ─▶ subscriber's Pushes ─▶ connection ─▶ client
 //!                 └─▶ every peer ───▶ its Hub ─▶ …
 //! ```
 //!
-//! A message is sent to every node, which knows its own subscribers; nodes do not know each other's. It is delivered at most once, in the
-//! order of its publisher's connection, and is no data: it is never in a log, and nobody acknowledges it.
+//! A message is sent to every node, because each node knows only its own subscribers. It is delivered at most once, in
+//! the order of its publisher's connection. It is never logged or acknowledged.
 //!
-//! Invariants: a publisher never waits for a subscriber; what waits for one is bounded, and it is closed beyond that; no message of
-//! a channel comes before its subscription is confirmed or after its end is.
+//! Invariants: a publisher never waits for a subscriber. A subscriber's queue is bounded, and overflowing it closes the
+//! connection. No message of a channel arrives before the subscribe confirmation or after the unsubscribe confirmation.
 //!
-//! Not here: the commands (`gateway`), how a message is encoded and written (`server`).
+//! Not here: the commands (`deferred`), encoding and writing messages (`server`).
 
 mod hub;
 mod pushes;

@@ -1,4 +1,4 @@
-//! What one connection is told without having asked, and has not taken up: bounded, and its end when the bound is reached.
+//! A connection's bounded queue of push messages. Overflowing it closes the connection.
 
 use command::Reply;
 use std::collections::VecDeque;
@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::Mono;
 
-/// Bytes that a message takes in a queue besides its own, roughly.
+/// The approximate overhead of a queued message.
 const OVERHEAD_BYTES: usize = 64;
 
 /// The class `pubsub` of `client-output-buffer-limit`. Zero bytes mean no limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PushLimits {
-    /// Bytes beyond which a client is closed at once.
+    /// A client with more unread bytes is closed at once.
     pub hard: usize,
-    /// Bytes beyond which it is closed after a while.
+    /// A client with more unread bytes is closed after `soft_for`.
     pub soft: usize,
-    /// How long it may stay beyond `soft`.
+    /// How long a client may exceed `soft`.
     pub soft_for: Duration,
 }
 
@@ -25,7 +25,7 @@ impl PushLimits {
     pub const DEFAULT: PushLimits = PushLimits { hard: 32 << 20, soft: 8 << 20, soft_for: Duration::from_secs(60) };
 }
 
-/// Messages for one connection, oldest first. Those of many connections are shared.
+/// The messages for one connection, oldest first. A message is shared by all of its receivers.
 #[derive(Debug, Default)]
 pub struct Pushes {
     queue: VecDeque<Arc<Reply>>,
@@ -35,8 +35,8 @@ pub struct Pushes {
 }
 
 impl Pushes {
-    /// Queues a message. False when that exceeds the limits: then nothing is kept, now or later, and the connection is to be
-    /// closed.
+    /// Queues a message. Returns false if that exceeds the limits: the queue then drops all messages, including later
+    /// ones, and the caller must close the connection.
     pub fn push(&mut self, message: &Arc<Reply>, limits: PushLimits, now: Mono) -> bool {
         if self.overrun {
             return false;
@@ -53,30 +53,30 @@ impl Pushes {
         true
     }
 
-    /// Takes the oldest.
+    /// Removes the oldest message.
     pub fn pop(&mut self) -> Option<Arc<Reply>> {
         let message = self.queue.pop_front()?;
         self.bytes -= size(&message);
         if self.queue.is_empty() {
-            // Room for a burst is given back.
+            // Frees the capacity that a burst allocated.
             *self = Pushes::default();
         }
         Some(message)
     }
 
-    /// How many wait.
+    /// The number of queued messages.
     #[must_use]
     pub fn len(&self) -> usize {
         self.queue.len()
     }
 
-    /// Whether none waits.
+    /// Whether the queue is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// Bytes of those that wait, roughly.
+    /// The approximate size of the queued messages.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -97,8 +97,8 @@ mod tests {
 
     const LIMITS: PushLimits = PushLimits { hard: 3000, soft: 1000, soft_for: Duration::from_secs(2) };
 
-    /// Pushes a message of about 1,100 bytes at each of these seconds, taking one before where the number is negative;
-    /// which of them were kept.
+    /// Pushes a message of about 1,100 bytes at each of these seconds, popping one first where the number is negative.
+    /// Returns which pushes were accepted.
     fn check(seconds: &[i64]) -> Vec<bool> {
         let message = Arc::new(Reply::Bulk(vec![0; 1020].into()));
         let mut pushes = Pushes::default();
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_leave_in_order() {
+    fn messages_are_popped_in_order() {
         let mut pushes = Pushes::default();
         for n in 0..3 {
             assert!(pushes.push(&Arc::new(Reply::Integer(n)), PushLimits::DEFAULT, Mono(1)));

@@ -1,4 +1,4 @@
-//! One connection that subscribes: what it hears.
+//! The subscriptions of one connection.
 
 use crate::Client;
 use bytes::Bytes;
@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// What a subscription is to.
+/// The kind of a subscription.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
     /// A channel.
     Channel,
-    /// Every channel whose name matches.
+    /// Every channel whose name matches a glob pattern.
     Pattern,
-    /// A channel that lives where its slot does.
+    /// A shard channel, which is served by the leader of its hash slot.
     Shard,
 }
 
@@ -29,7 +29,7 @@ impl Kind {
 pub struct Subscriber {
     /// The connection.
     pub client: Arc<Client>,
-    /// The namespace whose channels it hears.
+    /// The namespace of its channels.
     pub namespace: NamespaceId,
     held: Mutex<[BTreeSet<Bytes>; 3]>,
     pattern_bytes: AtomicUsize,
@@ -42,31 +42,31 @@ impl Subscriber {
         Subscriber { client, namespace, held: Mutex::default(), pattern_bytes: AtomicUsize::new(0) }
     }
 
-    /// The count that replies name: channels and patterns together, or shard channels.
+    /// The count in a confirmation: channels and patterns together, or shard channels.
     #[must_use]
     pub fn count(&self, kind: Kind) -> usize {
         let [channels, patterns, shards] = self.client.subscriptions();
         if kind == Kind::Shard { shards } else { channels + patterns }
     }
 
-    /// Whether it hears anything.
+    /// Whether it has any subscription.
     #[must_use]
     pub fn is_subscribed(&self) -> bool {
         self.client.subscriptions() != [0; 3]
     }
 
-    /// Bytes of all patterns that it hears.
+    /// The total size of its patterns.
     pub(super) fn pattern_bytes(&self) -> usize {
         self.pattern_bytes.load(Relaxed)
     }
 
-    /// What it hears of a kind.
+    /// Its channels or patterns of one kind.
     #[must_use]
     pub fn names(&self, kind: Kind) -> Vec<Bytes> {
         self.held.lock()[kind as usize].iter().cloned().collect()
     }
 
-    /// Notes a subscription; false if it is there.
+    /// Returns false if the subscription already exists.
     pub(super) fn add(&self, kind: Kind, name: &Bytes) -> bool {
         let mut held = self.held.lock();
         let added = held[kind as usize].insert(name.clone());
@@ -77,7 +77,7 @@ impl Subscriber {
         added
     }
 
-    /// Forgets a subscription; false if it is not there.
+    /// Returns false if there is no such subscription.
     pub(super) fn remove(&self, kind: Kind, name: &Bytes) -> bool {
         let mut held = self.held.lock();
         let removed = held[kind as usize].remove(name);

@@ -1,7 +1,7 @@
-//! A node with very many subscribers. Costs are counted: connections that are touched, and copies of a message.
+//! A node with very many subscribers. The test counts costs: connections touched, and copies of a message.
 
 use super::{Hub, Kind, PushLimits, Pushes, Subscriber};
-use crate::{Clients, Closer};
+use crate::{Clients, ConnectionHandle};
 use bytes::Bytes;
 use cluster::{NamespaceId, Publication, Unblock};
 use command::Reply;
@@ -18,22 +18,22 @@ const NOW: Mono = Mono(1);
 
 const PAYLOAD_BYTES: usize = 1_000;
 
-/// Room for two messages.
+/// Enough for two messages.
 const LIMITS: PushLimits = PushLimits { hard: 3 * PAYLOAD_BYTES, ..PushLimits::DEFAULT };
 
-/// What a shell keeps for a connection.
+/// A stand-in for the server's connection.
 #[derive(Default)]
 struct Connection {
     unread: Mutex<Pushes>,
     closed: AtomicBool,
 }
 
-impl Closer for Arc<Connection> {
+impl ConnectionHandle for Arc<Connection> {
     fn close(&self) {}
-    fn finish(&self) {}
+    fn drain(&self) {}
     fn resume(&self) {}
     fn unblock(&self, _number: u64, _how: Unblock) {}
-    fn expel(&self) {}
+    fn close_after_replies(&self) {}
 
     fn push(&self, message: &Arc<Reply>, limits: PushLimits, now: Mono) {
         self.closed.store(!self.unread.lock().push(message, limits, now), Relaxed);
@@ -68,7 +68,7 @@ fn a_hundred_thousand_subscribers_share_a_message_and_leave_nothing_behind() {
     assert_eq!((publish(&hub, "first"), publish(&hub, "nobody"), unread()), (1, 0, 1), "the others are left alone");
     connections[0].unread.lock().pop().unwrap();
 
-    // Only the first one goes on reading.
+    // Only the first subscriber keeps reading.
     for _ in 0..3 {
         publish(&hub, "all");
         connections[0].unread.lock().pop().unwrap();
@@ -76,7 +76,7 @@ fn a_hundred_thousand_subscribers_share_a_message_and_leave_nothing_behind() {
     let open = connections.iter().filter(|c| !c.closed.load(Relaxed)).count();
     assert_eq!((open, unread()), (1, 0), "nothing is kept for those that are closed");
 
-    subscribers.iter().for_each(|subscriber| hub.leave(subscriber));
+    subscribers.iter().for_each(|subscriber| hub.unsubscribe_all(subscriber));
     assert_eq!(Kind::ALL.map(|kind| hub.count(kind, NAMESPACE)), [0; 3]);
     assert!(subscribers.iter().all(|subscriber| Arc::strong_count(subscriber) == 1), "the hub holds on to none");
 }

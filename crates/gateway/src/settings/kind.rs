@@ -1,4 +1,4 @@
-//! Kinds of parameter: what a value may be, and how it is written back.
+//! Parameter types: validating and normalising values.
 
 use state::Notified;
 
@@ -7,7 +7,7 @@ use state::Notified;
 pub(super) enum Kind {
     /// Cannot be set while the server runs.
     Immutable,
-    /// Only this value, because nothing else would be true.
+    /// Accepts only its current value, because Polder has no other behaviour.
     Fixed,
     /// An integer within bounds.
     Integer(i64, i64),
@@ -19,7 +19,7 @@ pub(super) enum Kind {
     Choice(&'static [&'static str]),
     /// Anything.
     Text,
-    /// Letters of kinds of keyspace events.
+    /// The class letters of keyspace notifications.
     Events,
     /// Numbers from 0 to 100.
     Percentiles,
@@ -28,7 +28,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// The value to keep for what a client sent, or why not.
+    /// Returns the normalised value, or the reason why it is invalid.
     pub(super) fn check(&self, value: &str, current: &str) -> Result<String, String> {
         match self {
             Kind::Immutable => Err("can't set immutable config".into()),
@@ -97,7 +97,7 @@ pub(super) fn memory(text: &str) -> Option<i64> {
 
 const CLASSES: [&str; 3] = ["normal", "slave", "pubsub"];
 
-/// The default value: replicas do not exist here, normal clients are closed at `hard` bytes.
+/// The default `client-output-buffer-limit`, with `hard` bytes for normal clients. The replica class has no effect.
 pub(super) fn buffer_limits(hard: u64) -> String {
     format!("normal {hard} 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60")
 }

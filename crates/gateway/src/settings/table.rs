@@ -1,4 +1,4 @@
-//! The parameters of Redis that are known here.
+//! The Redis parameters that Polder knows.
 
 use super::Parameter;
 use super::kind::Kind::{
@@ -19,7 +19,7 @@ const INT: i64 = i32::MAX as i64;
 #[rustfmt::skip] // One parameter a line reads as a table.
 pub(super) const PARAMETERS: &[Parameter] = &[
     // These take effect.
-    // Each may take two kilobytes.
+    // An ACL log entry may take two kilobytes.
     p("acllog-max-len", Integer(0, 65_536), "128"),
     p("client-output-buffer-limit", BufferLimits, ""),
     p("maxclients", Integer(1, INT), ""),
@@ -28,16 +28,16 @@ pub(super) const PARAMETERS: &[Parameter] = &[
     p("latency-tracking-info-percentiles", Percentiles, "50 99 99.9"),
     p("proto-max-bulk-len", Memory(1024 * 1024, LONG), "67108864"),
     p("slowlog-log-slower-than", Integer(-1, LONG), "10000"),
-    // Each may take four kilobytes.
+    // A slow log entry may take four kilobytes.
     p("slowlog-max-len", Integer(0, 65_536), "128"),
     p("timeout", Integer(0, INT), "0"),
     p("tracking-table-max-keys", Integer(0, LONG), "1000000"),
-    // The shards of the namespace keep these: see `commands/config.rs`.
+    // These are stored in the namespace's shards: see `commands/config.rs`.
     p("notify-keyspace-events", Events, ""),
     p("maxmemory", Memory(0, LONG), "0"),
     p("maxmemory-policy", Choice(&["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl", "allkeys-lru", "allkeys-lfu", "allkeys-random", "noeviction"]), "noeviction"),
     p("maxmemory-samples", Integer(1, 64), "5"),
-    // These state what is so.
+    // These describe the server. Setting them changes nothing.
     p("acl-pubsub-default", Fixed, "resetchannels"),
     p("appendfsync", Fixed, "always"),
     p("appendonly", Fixed, "yes"),
@@ -57,7 +57,7 @@ pub(super) const PARAMETERS: &[Parameter] = &[
     p("maxmemory-clients", Fixed, "0"),
     p("tls-port", Immutable, "0"),
     p("unixsocket", Immutable, ""),
-    // These are accepted; nothing here depends on them.
+    // These are accepted and have no effect.
     p("active-expire-effort", Integer(1, 10), "1"),
     p("activedefrag", Bool, "no"),
     p("activerehashing", Bool, "yes"),

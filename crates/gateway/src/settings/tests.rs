@@ -6,7 +6,7 @@ fn settings() -> Settings {
     Settings::new(100, 1 << 20, "127.0.0.1", 6379)
 }
 
-/// The lines of a story: `GET patterns` and `SET pairs` with what they answer.
+/// Runs `GET|patterns` or `SET|pairs` and checks the reply.
 fn check(settings: &Settings, words: &str, expected: &str) {
     let words: Vec<Bytes> = words.split('|').map(|w| Bytes::copy_from_slice(w.as_bytes())).collect();
     let answer = match words[0].as_ref() {
@@ -33,7 +33,7 @@ fn check(settings: &Settings, words: &str, expected: &str) {
 }
 
 #[test]
-fn what_is_set_is_read_back() {
+fn set_values_are_read_back() {
     let s = settings();
     check(&s, "GET|maxclients", "maxclients=100");
     check(&s, "SET|maxclients|7|timeout|3", "OK");
@@ -49,7 +49,7 @@ fn what_is_set_is_read_back() {
 }
 
 #[test]
-fn what_is_wrong_changes_nothing() {
+fn an_invalid_set_changes_nothing() {
     let s = settings();
     let failed =
         |name: &str, why: &str| format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}");

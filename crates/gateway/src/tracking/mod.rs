@@ -1,21 +1,24 @@
-//! Copies that clients keep: CLIENT TRACKING. A client that read a key is told when it changes, whoever changes it and wherever.
+//! Client-side caching (`CLIENT TRACKING`). A client that read a key gets an invalidation when any client on any node
+//! changes it.
 //!
 //! ```text
-//!  client reads ─▶ Tracker::note ─▶ the shard's leader, here or elsewhere ─▶ reply
-//!  entry applied at that leader ─▶ StateOutput::Changed ─┬─▶ Tracker here ────────────────┬─▶ invalidate, behind replies that are due
-//!                                                        └─▶ nodes that listen ─▶ Tracker ┘
+//!  client reads ─▶ Tracker::track_keys ─▶ the shard's leader, local or remote ─▶ reply
+//!  the leader applies an entry ─▶ StateOutput::Changed ─┬─▶ local Tracker ─────────────┬─▶ invalidation
+//!                                                       └─▶ tracking peers ─▶ Tracker ─┘
 //! ```
 //!
-//! Each node keeps the table of its own clients. A leader knows which nodes listen, not to what, and tells them the keys of every entry.
+//! Each node keeps the table of its own clients. A leader knows which nodes have tracking clients, but not their keys,
+//! so it sends those nodes the keys of every entry.
 //!
-//! Invariants: a key is noted before it is read, so a change that the reply does not show finds the note; what is told because of it comes
-//! behind that reply. Whenever keys may have changed without this node's hearing of it, all clients are told to forget everything.
+//! Invariants: a key is tracked before it is read, so any change that the reply does not show causes an invalidation,
+//! and that invalidation follows the reply. Whenever this node may have missed a change, all clients are told to flush
+//! their caches.
 //!
-//! Not here: how a connection puts what it is told behind its replies (`gateway::Pipeline`), the commands (`gateway`).
+//! Not here: ordering invalidations behind replies ([`crate::Pipeline`]), the commands (`commands::tracking`).
 
+mod options;
 mod table;
 mod tracker;
-mod wishes;
 
-pub use tracker::{Counts, Tracker, Voice};
-pub use wishes::{Noting, Wishes};
+pub use options::{TrackingMode, TrackingOptions};
+pub use tracker::{Counts, PushContext, Tracker};

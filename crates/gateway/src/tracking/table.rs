@@ -1,4 +1,4 @@
-//! Which connections read which keys, and which want to hear of all keys with a prefix.
+//! The tracking table: the readers of each key, and the subscribers to each `BCAST` prefix.
 
 use bytes::Bytes;
 use cluster::NamespaceId;
@@ -7,18 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 type Key = (NamespaceId, Bytes);
-/// Connections by their numbers.
+/// Client IDs.
 pub(super) type Readers = SmallVec<[u64; 2]>;
 
 #[derive(Debug, Default)]
 pub(super) struct Table {
     keys: BTreeMap<Key, Readers>,
-    /// Readers of all keys together.
+    /// The number of (key, reader) pairs.
     pub(super) items: usize,
-    /// The key that was given up last: the next one follows it.
-    hand: Option<Key>,
+    /// The key that was evicted last. Eviction continues with the next one.
+    evict_cursor: Option<Key>,
     prefixes: BTreeMap<Key, BTreeSet<u64>>,
-    /// How long the prefixes are, and how many have each length.
+    /// The number of prefixes of each length.
     lengths: BTreeMap<usize, usize>,
 }
 
@@ -31,7 +31,7 @@ impl Table {
         self.prefixes.len()
     }
 
-    pub(super) fn note(&mut self, reader: u64, namespace: NamespaceId, key: &[u8]) {
+    pub(super) fn insert(&mut self, reader: u64, namespace: NamespaceId, key: &[u8]) {
         let readers = self.keys.entry((namespace, Bytes::copy_from_slice(key))).or_default();
         if !readers.contains(&reader) {
             readers.push(reader);
@@ -39,25 +39,28 @@ impl Table {
         }
     }
 
-    /// Forgets a key and gives who read it.
+    /// Removes a key and returns its readers.
     pub(super) fn take(&mut self, namespace: NamespaceId, key: &Bytes) -> Readers {
         let readers = self.keys.remove(&(namespace, key.clone())).unwrap_or_default();
         self.items -= readers.len();
         readers
     }
 
-    /// Gives one key up, each in its turn, to make room.
-    pub(super) fn give_up_one(&mut self) -> Option<(Bytes, Readers)> {
-        let behind = self.hand.take().and_then(|hand| self.keys.range((Excluded(hand), Unbounded)).next());
+    /// Evicts one key, round-robin.
+    pub(super) fn evict_one(&mut self) -> Option<(Bytes, Readers)> {
+        let behind = self
+            .evict_cursor
+            .take()
+            .and_then(|evict_cursor| self.keys.range((Excluded(evict_cursor), Unbounded)).next());
         let (namespace, key) = behind.or_else(|| self.keys.first_key_value())?.0.clone();
         let readers = self.take(namespace, &key);
-        self.hand = Some((namespace, key.clone()));
+        self.evict_cursor = Some((namespace, key.clone()));
         Some((key, readers))
     }
 
-    /// Forgets all keys.
+    /// Removes all keys. Prefixes stay.
     pub(super) fn clear(&mut self) {
-        (self.keys, self.items, self.hand) = (BTreeMap::new(), 0, None);
+        (self.keys, self.items, self.evict_cursor) = (BTreeMap::new(), 0, None);
     }
 
     pub(super) fn add_prefix(&mut self, listener: u64, namespace: NamespaceId, prefix: &Bytes) {
@@ -84,7 +87,7 @@ impl Table {
         }
     }
 
-    /// The prefixes that a key begins with, and who wants to hear of them.
+    /// The registered prefixes of a key, each with its subscribers.
     pub(super) fn prefixes_of(
         &self,
         namespace: NamespaceId,

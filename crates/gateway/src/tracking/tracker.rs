@@ -1,7 +1,7 @@
-//! The clients of this node that keep copies, and telling them.
+//! This node's tracking clients, and sending them invalidations.
 
+use super::options::TrackingOptions;
 use super::table::Table;
-use super::wishes::Wishes;
 use crate::pubsub::PushLimits;
 use crate::{Client, Clients};
 use bytes::Bytes;
@@ -12,33 +12,33 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use stdx::{Mono, NodeId};
 
-/// What telling a client takes.
+/// The context for sending invalidations.
 #[derive(Clone, Copy, Debug)]
-pub struct Voice<'a> {
+pub struct PushContext<'a> {
     /// This node.
     pub node: NodeId,
     /// Its connections.
     pub clients: &'a Clients,
-    /// What one may leave unread.
+    /// The limits on a client's unread pushes.
     pub limits: PushLimits,
     /// The monotonic clock.
     pub now: Mono,
 }
 
-/// How much is tracked.
+/// The size of the tracking table, for `INFO`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Counts {
     /// Connections with tracking on.
     pub clients: usize,
-    /// Keys that some of them read.
+    /// Tracked keys.
     pub keys: usize,
-    /// The same, counted once for each of them.
+    /// Pairs of a key and a client that read it.
     pub items: usize,
-    /// Prefixes that some want to hear of.
+    /// `BCAST` prefixes.
     pub prefixes: usize,
 }
 
-/// See the module.
+/// This node's tracking clients and the keys that they have read.
 #[derive(Debug, Default)]
 pub struct Tracker(Mutex<Inner>);
 
@@ -52,26 +52,26 @@ struct Inner {
 struct Tracked {
     client: Arc<Client>,
     namespace: NamespaceId,
-    wishes: Wishes,
-    /// The connection that was to be told in its place is gone.
+    options: TrackingOptions,
+    /// The redirect target is gone.
     is_broken: bool,
 }
 
 impl Tracker {
-    /// A client keeps copies from here on, or wishes something else than before.
-    pub fn start(&self, client: &Arc<Client>, namespace: NamespaceId, wishes: Wishes) {
+    /// Turns tracking on for a client, or replaces its options.
+    pub fn start(&self, client: &Arc<Client>, namespace: NamespaceId, options: TrackingOptions) {
         let mut inner = self.0.lock();
-        for prefix in wishes.prefixes.iter().flatten() {
+        for prefix in options.prefixes.iter().flatten() {
             inner.table.add_prefix(client.id, namespace, prefix);
         }
-        inner.clients.insert(client.id, Tracked { client: client.clone(), namespace, wishes, is_broken: false });
+        inner.clients.insert(client.id, Tracked { client: client.clone(), namespace, options, is_broken: false });
     }
 
-    /// A client keeps no copies any more. The notes of what it read go with the keys.
+    /// Turns tracking off for a client. Its entries stay in the table until their keys change or the last client stops.
     pub fn stop(&self, id: u64) {
         let mut inner = self.0.lock();
         let Some(gone) = inner.clients.remove(&id) else { return };
-        for prefix in gone.wishes.prefixes.iter().flatten() {
+        for prefix in gone.options.prefixes.iter().flatten() {
             inner.table.remove_prefix(id, gone.namespace, prefix);
         }
         if inner.clients.is_empty() {
@@ -79,52 +79,52 @@ impl Tracker {
         }
     }
 
-    /// Notes that a client reads keys, before it does. Beyond `max` keys others are given up; 0 is no limit.
-    pub fn note<'k>(&self, id: u64, keys: impl Iterator<Item = &'k Bytes>, max: usize, voice: Voice<'_>) {
+    /// Tracks keys that a client is about to read, then evicts keys beyond `max` (0 for no limit).
+    pub fn track_keys<'k>(&self, id: u64, keys: impl Iterator<Item = &'k Bytes>, max: usize, push_cx: PushContext<'_>) {
         let inner = &mut *self.0.lock();
         let Some(namespace) = inner.clients.get(&id).map(|tracked| tracked.namespace) else { return };
-        keys.for_each(|key| inner.table.note(id, namespace, key));
-        inner.limit(max, voice);
+        keys.for_each(|key| inner.table.insert(id, namespace, key));
+        inner.limit(max, push_cx);
     }
 
-    /// Gives up keys beyond `max`, if that is not 0: whoever read them is told as if they had changed.
-    pub fn limit(&self, max: usize, voice: Voice<'_>) {
-        self.0.lock().limit(max, voice);
+    /// Evicts keys beyond `max` (0 for no limit). Their readers get an invalidation.
+    pub fn limit(&self, max: usize, push_cx: PushContext<'_>) {
+        self.0.lock().limit(max, push_cx);
     }
 
-    /// Keys were changed.
-    pub fn changed(&self, changes: &Changes, voice: Voice<'_>) {
+    /// Sends the invalidations for changed keys.
+    pub fn changed(&self, changes: &Changes, push_cx: PushContext<'_>) {
         let inner = &mut *self.0.lock();
         match &changes.keys {
             Some(keys) if !inner.clients.is_empty() => {
-                keys.iter().for_each(|(key, by)| inner.changed(changes.namespace, key, *by, voice));
-                inner.broadcast(changes.namespace, keys, voice);
+                keys.iter().for_each(|(key, by)| inner.changed(changes.namespace, key, *by, push_cx));
+                inner.broadcast(changes.namespace, keys, push_cx);
             }
             Some(_) => {}
-            None => inner.forget_namespace(changes.namespace, voice),
+            None => inner.invalidate_namespace(changes.namespace, push_cx),
         }
     }
 
-    /// Nobody can say what was changed: every client is told to forget everything.
-    pub fn forget(&self, voice: Voice<'_>) {
-        self.0.lock().forget(voice);
+    /// Tells every client to flush its cache, for when changes may have been missed.
+    pub fn invalidate_all(&self, push_cx: PushContext<'_>) {
+        self.0.lock().invalidate_all(push_cx);
     }
 
-    /// Does something if no client keeps copies; none begins to meanwhile.
-    pub fn while_idle(&self, then: impl FnOnce()) {
+    /// Runs `then` if no client is tracking. No client can start tracking while it runs.
+    pub fn if_idle(&self, then: impl FnOnce()) {
         let inner = self.0.lock();
         if inner.clients.is_empty() {
             then();
         }
     }
 
-    /// Whether the connection that was to be told in a client's place was found gone.
+    /// Whether a client's redirect target was found to be gone.
     #[must_use]
     pub fn is_broken(&self, id: u64) -> bool {
         self.0.lock().clients.get(&id).is_some_and(|tracked| tracked.is_broken)
     }
 
-    /// How much is tracked.
+    /// The size of the tracking table.
     #[must_use]
     pub fn counts(&self) -> Counts {
         let Inner { clients, table } = &*self.0.lock();
@@ -133,88 +133,90 @@ impl Tracker {
 }
 
 impl Inner {
-    fn limit(&mut self, max: usize, voice: Voice<'_>) {
+    fn limit(&mut self, max: usize, push_cx: PushContext<'_>) {
         while max > 0 && self.table.keys() > max {
-            let Some((key, readers)) = self.table.give_up_one() else { return };
-            self.tell_readers(&key, &readers, SessionId::default(), voice);
+            let Some((key, readers)) = self.table.evict_one() else { return };
+            self.invalidate_readers(&key, &readers, SessionId::default(), push_cx);
         }
     }
 
-    fn changed(&mut self, namespace: NamespaceId, key: &Bytes, by: SessionId, voice: Voice<'_>) {
+    fn changed(&mut self, namespace: NamespaceId, key: &Bytes, by: SessionId, push_cx: PushContext<'_>) {
         let readers = self.table.take(namespace, key);
-        // Who changed it and is not told of that is told of the next change by somebody else.
-        let is_own = |id: &&u64| self.clients.get(id).is_some_and(|tracked| !tracked.hears(by, voice.node));
+        // A `NOLOOP` client gets no invalidation for its own write, so it stays tracked for the next one.
+        let is_own = |id: &&u64| self.clients.get(id).is_some_and(|tracked| !tracked.wants_change_by(by, push_cx.node));
         if let Some(own) = readers.iter().find(is_own) {
-            self.table.note(*own, namespace, key);
+            self.table.insert(*own, namespace, key);
         }
-        self.tell_readers(key, &readers, by, voice);
+        self.invalidate_readers(key, &readers, by, push_cx);
     }
 
-    fn tell_readers(&mut self, key: &Bytes, readers: &[u64], by: SessionId, voice: Voice<'_>) {
+    fn invalidate_readers(&mut self, key: &Bytes, readers: &[u64], by: SessionId, push_cx: PushContext<'_>) {
         for id in readers {
-            // One that stopped, or broadcasts since, is told of nothing that it read before.
-            if let Some(tracked) = self.clients.get_mut(id).filter(|tracked| tracked.wishes.prefixes.is_none())
-                && tracked.hears(by, voice.node)
+            // Skip clients that have stopped tracking or switched to `BCAST` since the read.
+            if let Some(tracked) = self.clients.get_mut(id).filter(|tracked| tracked.options.prefixes.is_none())
+                && tracked.wants_change_by(by, push_cx.node)
             {
-                tracked.tell(Reply::Array(vec![Reply::Bulk(key.clone())]), voice);
+                tracked.invalidate(Reply::Array(vec![Reply::Bulk(key.clone())]), push_cx);
             }
         }
     }
 
-    /// Everybody hears once of all keys of each prefix.
-    fn broadcast(&mut self, namespace: NamespaceId, keys: &[(Bytes, SessionId)], voice: Voice<'_>) {
-        let mut told: BTreeMap<(Bytes, u64), BTreeSet<Bytes>> = BTreeMap::new();
+    /// Sends each `BCAST` client one message per prefix, with all of its changed keys.
+    fn broadcast(&mut self, namespace: NamespaceId, keys: &[(Bytes, SessionId)], push_cx: PushContext<'_>) {
+        let mut batches: BTreeMap<(Bytes, u64), BTreeSet<Bytes>> = BTreeMap::new();
         for (key, by) in keys {
             for (prefix, listeners) in self.table.prefixes_of(namespace, key) {
-                let hears = |id: &&u64| self.clients.get(id).is_some_and(|tracked| tracked.hears(*by, voice.node));
-                for id in listeners.iter().filter(hears) {
-                    told.entry((prefix.clone(), *id)).or_default().insert(key.clone());
+                let wants_change_by =
+                    |id: &&u64| self.clients.get(id).is_some_and(|tracked| tracked.wants_change_by(*by, push_cx.node));
+                for id in listeners.iter().filter(wants_change_by) {
+                    batches.entry((prefix.clone(), *id)).or_default().insert(key.clone());
                 }
             }
         }
-        for ((_, id), keys) in told {
+        for ((_, id), keys) in batches {
             if let Some(tracked) = self.clients.get_mut(&id) {
-                tracked.tell(Reply::Array(keys.into_iter().map(Reply::Bulk).collect()), voice);
+                tracked.invalidate(Reply::Array(keys.into_iter().map(Reply::Bulk).collect()), push_cx);
             }
         }
     }
 
-    /// The notes of the namespace's keys stay while other namespaces have notes, too. They only cause a needless invalidation.
-    fn forget_namespace(&mut self, namespace: NamespaceId, voice: Voice<'_>) {
+    /// The namespace's keys stay in the table if other namespaces are tracking too. They only cause a needless
+    /// invalidation.
+    fn invalidate_namespace(&mut self, namespace: NamespaceId, push_cx: PushContext<'_>) {
         if self.clients.values().all(|tracked| tracked.namespace == namespace) {
             self.table.clear();
         }
         self.clients
             .values_mut()
             .filter(|tracked| tracked.namespace == namespace)
-            .for_each(|tracked| tracked.tell(Reply::Null, voice));
+            .for_each(|tracked| tracked.invalidate(Reply::Null, push_cx));
     }
 
-    fn forget(&mut self, voice: Voice<'_>) {
+    fn invalidate_all(&mut self, push_cx: PushContext<'_>) {
         self.table.clear();
-        self.clients.values_mut().for_each(|tracked| tracked.tell(Reply::Null, voice));
+        self.clients.values_mut().for_each(|tracked| tracked.invalidate(Reply::Null, push_cx));
     }
 }
 
 impl Tracked {
-    /// Whether it is told of what a session changes.
-    fn hears(&self, by: SessionId, node: NodeId) -> bool {
-        !self.wishes.no_loop || by != SessionId { node, client: self.client.id }
+    /// False for the client's own writes under `NOLOOP`.
+    fn wants_change_by(&self, by: SessionId, node: NodeId) -> bool {
+        !self.options.no_loop || by != SessionId { node, client: self.client.id }
     }
 
-    fn tell(&mut self, what: Reply, voice: Voice<'_>) {
-        let redirect = self.wishes.redirect;
+    fn invalidate(&mut self, what: Reply, push_cx: PushContext<'_>) {
+        let redirect = self.options.redirect;
         let target = if redirect == 0 {
             Some(self.client.clone())
         } else {
-            voice.clients.get_in(self.namespace, redirect).filter(|c| c.listens())
+            push_cx.clients.get_in(self.namespace, redirect).filter(|c| c.accepts_pushes())
         };
         let (target, message) = match target {
             Some(target) if target.resp() >= 3 => (target, vec![word("invalidate"), what]),
             Some(target) if redirect != 0 && target.subscriptions() != [0; 3] => {
                 (target, vec![word("message"), word("__redis__:invalidate"), what])
             }
-            // Without RESP3 a connection can be told nothing that it has not asked for.
+            // RESP2 has no pushes outside subscriptions.
             Some(_) => return,
             None => {
                 self.is_broken = true;
@@ -225,7 +227,7 @@ impl Tracked {
                 (self.client.clone(), vec![word("tracking-redir-broken"), gone])
             }
         };
-        target.push(&Arc::new(Reply::Push(message)), voice.limits, voice.now);
+        target.push(&Arc::new(Reply::Push(message)), push_cx.limits, push_cx.now);
     }
 }
 

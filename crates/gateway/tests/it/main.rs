@@ -1,5 +1,5 @@
 //! Connections, driven through the gateway's public interface.
 #![allow(clippy::unwrap_used)]
 
+mod deferred;
 mod support;
-mod turns;

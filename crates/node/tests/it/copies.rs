@@ -11,8 +11,10 @@ use cluster::{Changes, Request, Unblock};
 use command::{Command, Reply, SessionId};
 use consensus::{Entry, EntryKind, Role};
 use gateway::pubsub::PushLimits;
-use gateway::tracking::Wishes;
-use gateway::{Answer, Closer, Facts, Finish, Gateway, Pipeline, Port, Profile, Session, Settings};
+use gateway::tracking::TrackingOptions;
+use gateway::{
+    Answer, ConnectionHandle, ConnectionState, Finish, Gateway, Pipeline, Port, ProcessInfo, Profile, Settings,
+};
 use node::{ConsensusInput, ShardHandle, StateEvent, StateInput, StateOutput, StateSide, Task};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -27,14 +29,14 @@ const KEYS: [&str; 4] = ["a", "b", "c", "d"];
 #[derive(Clone, Default)]
 struct Mailbox(Arc<Mutex<VecDeque<Arc<Reply>>>>);
 
-impl Closer for Mailbox {
+impl ConnectionHandle for Mailbox {
     fn close(&self) {}
 
-    fn finish(&self) {}
+    fn drain(&self) {}
 
     fn resume(&self) {}
 
-    fn expel(&self) {}
+    fn close_after_replies(&self) {}
 
     fn unblock(&self, _number: u64, _how: Unblock) {}
 
@@ -57,7 +59,7 @@ struct World {
     changes: VecDeque<Changes>,
     /// The client's connection.
     mailbox: Mailbox,
-    session: Session,
+    session: ConnectionState,
     pipeline: Pipeline<Bytes>,
     copies: BTreeMap<Bytes, Reply>,
     forgotten: usize,
@@ -68,11 +70,11 @@ impl World {
         let (side, handle, _) = founded();
         handle.set_lease(Mono(u64::MAX));
         let settings = Settings::new(10, 1 << 20, "", 1);
-        let gateway = Gateway::new(NODE, Facts::default(), settings, Users::default(), BEGIN, 1000, 1000);
+        let gateway = Gateway::new(NODE, ProcessInfo::default(), settings, Users::default(), BEGIN, 1000, 1000);
         let mailbox = Mailbox::default();
         let client = gateway.clients.connect(String::new(), String::new(), BEGIN, Box::new(mailbox.clone())).unwrap();
         client.publish(&Profile { resp: 3, ..Profile::default() });
-        let session = Session::new(SessionId { node: NODE, client: client.id }, Port::Plain);
+        let session = ConnectionState::new(SessionId { node: NODE, client: client.id }, Port::Plain);
         let mut world = World {
             side,
             last: handle.applied(),
@@ -147,17 +149,17 @@ impl World {
     /// The client begins to keep copies, while the leader has writes on their way.
     fn track(&mut self) {
         let client = self.gateway.clients.get(self.client).unwrap();
-        self.gateway.tracker.start(&client, self.handle.namespace, Wishes::default());
+        self.gateway.tracker.start(&client, self.handle.namespace, TrackingOptions::default());
         self.handle.set_heard(true);
     }
 
     fn read(&mut self, key: &str) {
         let name = Bytes::copy_from_slice(key.as_bytes());
-        self.gateway.tracker.note(self.client, [&name].into_iter(), 3, self.gateway.voice(BEGIN));
+        self.gateway.tracker.track_keys(self.client, [&name].into_iter(), 3, self.gateway.push_context(BEGIN));
         let work =
             Work::Single(Command::parse([Bytes::from_static(b"get"), name.clone()].into_iter().collect()).unwrap());
         let request = Request::new(SHARD, SessionId::default(), cluster::Principal::Client, work, 5000);
-        let (_, slot) = self.pipeline.ask(&request, Finish::Plain, name, &mut self.session, &self.table);
+        let (_, slot) = self.pipeline.send_one(&request, Finish::Plain, name, &mut self.session, &self.table);
         self.ask(&["get", key], slot);
     }
 
@@ -178,7 +180,7 @@ impl World {
         match what {
             0 if !self.open.is_empty() => self.commit(),
             1 => match self.changes.pop_front() {
-                Some(changes) => self.gateway.tracker.changed(&changes, self.gateway.voice(BEGIN)),
+                Some(changes) => self.gateway.tracker.changed(&changes, self.gateway.push_context(BEGIN)),
                 None => return false,
             },
             2 => match self.answers.pop_front() {
@@ -190,7 +192,7 @@ impl World {
             3 => match self.pipeline.pop() {
                 Some((value, _, key)) => {
                     self.copies.insert(key, value);
-                    while let Some(message) = self.pipeline.next_follower() {
+                    while let Some(message) = self.pipeline.next_push() {
                         self.hear(&message);
                     }
                 }
@@ -198,7 +200,7 @@ impl World {
             },
             4 => {
                 let Some(message) = self.mailbox.0.lock().pop_front() else { return false };
-                if let Some(message) = self.pipeline.follow(message) {
+                if let Some(message) = self.pipeline.queue_push(message) {
                     self.hear(&message);
                 }
             }

@@ -8,7 +8,7 @@ use cluster::Work;
 use cluster::{Control, Order, Principal, Request, Slot, SlotRange, slot_of};
 use command::{Command, Fault, Reply, SessionId};
 use consensus::{Entry, EntryKind, Role};
-use gateway::{Action, Context, Facts, Finish, Gateway, Pipeline, Port, Session, Settings};
+use gateway::{Action, ConnectionState, Context, Finish, Gateway, Pipeline, Port, ProcessInfo, Settings};
 use node::hosting::{Host, adopt};
 use node::{CheckConfig, ConsensusInput, RouteTable, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::collections::{BTreeMap, VecDeque};
@@ -349,20 +349,20 @@ fn a_shard_is_halved_by_what_it_holds() {
 /// A client of the cluster port. This node leads both shards.
 struct Client {
     gateway: Gateway,
-    session: Session,
+    session: ConnectionState,
 }
 
 impl Client {
     fn new() -> Client {
         let settings = Settings::new(12, 1 << 20, "127.0.0.1", 6379);
-        let gateway = Gateway::new(NodeId(1), Facts::default(), settings, Default::default(), BEGIN, 5000, 1000);
-        Client { gateway, session: Session::new(SessionId { node: NodeId(1), client: 1 }, Port::Cluster) }
+        let gateway = Gateway::new(NodeId(1), ProcessInfo::default(), settings, Default::default(), BEGIN, 5000, 1000);
+        Client { gateway, session: ConnectionState::new(SessionId { node: NodeId(1), client: 1 }, Port::Cluster) }
     }
 
     /// Leaves a request in flight to a shard.
     fn sends(&mut self, bench: &Bench, shard: ShardId) {
         let request = Request::new(shard, SessionId::default(), Principal::Client, Work::Unwatch, 1_000);
-        Pipeline::default().ask(&request, Finish::Plain, (), &mut self.session, &bench.table);
+        Pipeline::default().send_one(&request, Finish::Plain, (), &mut self.session, &bench.table);
     }
 
     /// The shards that are asked for a command.
@@ -372,7 +372,7 @@ impl Client {
         let cx = Context { gateway: &self.gateway, table: &table, now: bench.now, wall: WALL };
         match self.session.command(parse(line).args, cx).action {
             Action::Dispatch(request, _) => vec![request.shard],
-            Action::Fan(requests, _) => requests.iter().map(|request| request.shard).collect(),
+            Action::FanOut(requests, _) => requests.iter().map(|request| request.shard).collect(),
             other => panic!("{line}: {other:?}"),
         }
     }

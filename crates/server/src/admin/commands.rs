@@ -2,7 +2,7 @@
 
 use crate::clock;
 use crate::config::{check_name, check_record};
-use crate::node::{Node, Ordered, ordered};
+use crate::node::{AdminOutcome, Node, admin_outcome};
 use api::{Error, ErrorCode};
 
 use cluster::{Feature, Order, Refusal};
@@ -43,18 +43,18 @@ pub async fn await_registration(node: &Node, order: &Order) {
 }
 
 /// Sends a command to the leader. A split without a slot first gets the one that halves the shard.
-pub async fn submit(node: &Node, order: &mut Order) -> Ordered {
+pub async fn submit(node: &Node, order: &mut Order) -> AdminOutcome {
     if let Order::Split { shard, at: at @ None } = order {
         let map = node.shared.table().map.clone();
         // Otherwise the leader refuses the split, and says why.
         if map.level.allows(Feature::Splits) && map.shards.contains_key(shard) {
             match node.ask_leader(ShardId(*shard), cluster::Handoff::Middle.into()).await {
                 Ok(Reply::Integer(middle)) => *at = u16::try_from(middle).ok(),
-                answer => return ordered(answer),
+                answer => return admin_outcome(answer),
             }
         }
     }
-    node.order(order).await
+    node.run_admin_command(order).await
 }
 
 /// Checks the names that a command would put into the cluster map. The leader does not: it must go on admitting members whose

@@ -22,7 +22,7 @@ mod waiting;
 
 use crate::net::{Guard, Listener, Stream};
 
-use crate::bootstrap::Reason;
+use crate::bootstrap::WaitReason;
 use crate::node::Node;
 use axum::Router;
 use axum::extract::State;
@@ -61,7 +61,7 @@ pub async fn serve(node: Arc<Node>, listener: Listener) {
 }
 
 /// Serves while a node waits for others before it takes part.
-pub async fn serve_waiting(reason: Reason, guard: Guard, listener: Listener) {
+pub async fn serve_waiting(reason: WaitReason, guard: Guard, listener: Listener) {
     let app = waiting::routes(reason.clone());
     accept(v1::mount(app, guard, v1::Backend::Waiting(reason)), listener).await;
 }
@@ -95,7 +95,8 @@ fn reasons(node: &Node) -> Vec<String> {
     if node.draining() {
         reasons.push("the node is shutting down".to_owned());
     }
-    reasons.extend(node.fenced().into_iter().map(|(shard, why)| format!("the replica of {shard} is fenced: {why}")));
+    reasons
+        .extend(node.quarantined().into_iter().map(|(shard, why)| format!("the replica of {shard} is fenced: {why}")));
     reasons.extend(node.engine_damage().map(|why| format!("the engine is damaged and to be rebuilt: {why}")));
     let table = node.shared.table();
     if !table.map.nodes.contains_key(&node.id.0) {
@@ -139,7 +140,7 @@ mod tests {
         let (listener, address) = Listener::on_free_port();
         let mut client = tokio::net::TcpStream::connect(address).await.unwrap();
         let guard = Guard::new(&crate::config::load(&Default::default()).unwrap());
-        let serving = tokio::spawn(serve_waiting(Reason::default(), guard, listener));
+        let serving = tokio::spawn(serve_waiting(WaitReason::default(), guard, listener));
         client.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
         assert!(client.read(&mut [0; 1024]).await.unwrap() > 0);
         serving.abort();

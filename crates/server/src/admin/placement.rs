@@ -10,11 +10,11 @@ use std::time::Duration;
 use stdx::ShardId;
 
 /// A plan is wanted most when the system shard has no leader: then it is made without what that one knows.
-const SURVEY_LIMIT: Duration = Duration::from_millis(500);
+const LEADER_VIEW_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What the leader of the system shard plans by; `None` while it does not answer, or is of a version that does not tell.
-async fn leaders_survey(node: &Node) -> Option<Survey> {
-    match tokio::time::timeout(SURVEY_LIMIT, node.ask_leader(ShardId::SYSTEM, cluster::Control::Survey)).await {
+async fn leader_cluster_view(node: &Node) -> Option<Survey> {
+    match tokio::time::timeout(LEADER_VIEW_TIMEOUT, node.ask_leader(ShardId::SYSTEM, cluster::Control::Survey)).await {
         Ok(Ok(Reply::Bulk(json))) => serde_json::from_slice(&json).ok(),
         _ => None,
     }
@@ -22,7 +22,7 @@ async fn leaders_survey(node: &Node) -> Option<Survey> {
 
 /// What moves and why. Made here, from the same map and survey by the same rules as the leader of the system shard does.
 pub async fn current_plan(node: &Node) -> Plan {
-    let survey = &leaders_survey(node).await.unwrap_or_else(|| node.survey(clock::now()));
+    let survey = &leader_cluster_view(node).await.unwrap_or_else(|| node.cluster_view(clock::now()));
     let (map, rules, silent) = (&node.shared.table().map, &node.config.placement, &survey.silent);
     let wanted = |node: u64| map.shards.values().filter(|s| s.replicas.contains(&node)).count();
     // What a silent node said last may be long past.

@@ -20,7 +20,7 @@ pub fn force_leaders(node: &Node, shards: BTreeSet<u32>) {
     let table = node.shared.table();
     for shard in shards.into_iter().map(ShardId).filter(|shard| table.shards.contains_key(shard)) {
         tracing::warn!(%shard, "by an operator's order this shard goes on without its majority; writes may be lost");
-        node.tell_group(shard, ConsensusInput::DecideAlone(shard));
+        node.send_to_consensus(shard, ConsensusInput::DecideAlone(shard));
     }
 }
 

@@ -49,7 +49,7 @@ pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, Tok
 
 /// Commits the command that puts a token's digest into the cluster map.
 async fn register(node: &Node, token: &Token, order: Order) -> Result<JoinToken, TokenError> {
-    match node.order(&order).await.map_err(TokenError::Fault)? {
+    match node.run_admin_command(&order).await.map_err(TokenError::Fault)? {
         Ok(()) => {
             Ok(JoinToken { token: token.to_string(), node: token.node, address: node.config.advertise.peer.clone() })
         }

@@ -2,7 +2,7 @@
 
 use super::tokens::TokenError;
 use super::{check, commands, metrics, namespaces, placement, reasons, recovery, status, tokens, waiting};
-use crate::bootstrap::Reason;
+use crate::bootstrap::WaitReason;
 use crate::net::{Guard, GuardRefusal};
 use crate::node::Node;
 use api::{
@@ -30,7 +30,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 pub enum Backend {
     Running(Arc<Node>),
     /// The node is waiting for its peers.
-    Waiting(Reason),
+    Waiting(WaitReason),
 }
 
 /// Puts the guard in front of `others`, and adds the API, which applies the guard itself.

@@ -1,7 +1,7 @@
 //! The HTTP answers of a node that waits for its peers before it takes part.
 
 use super::{VERSION, lines};
-use crate::bootstrap::Reason;
+use crate::bootstrap::WaitReason;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
@@ -18,21 +18,21 @@ struct WaitingBody {
 }
 
 /// `/livez` answers 200; every other path outside the API answers 503 with what the node waits for.
-pub(super) fn routes(reason: Reason) -> Router {
+pub(super) fn routes(reason: WaitReason) -> Router {
     let livez = get(|| async { "alive\n" });
     Router::new().route("/livez", livez).route("/status", get(status)).fallback(unavailable).with_state(reason)
 }
 
-pub(super) fn reasons(reason: &Reason) -> Vec<String> {
+pub(super) fn reasons(reason: &WaitReason) -> Vec<String> {
     let reasons = reason.lock().clone();
     if reasons.is_empty() { vec!["the node is contacting its peers".to_owned()] } else { reasons }
 }
 
-async fn status(State(reason): State<Reason>) -> (StatusCode, Json<WaitingBody>) {
+async fn status(State(reason): State<WaitReason>) -> (StatusCode, Json<WaitingBody>) {
     let body = WaitingBody { version: VERSION, waiting: true, ready: false, unready: reasons(&reason) };
     (StatusCode::SERVICE_UNAVAILABLE, Json(body))
 }
 
-async fn unavailable(State(reason): State<Reason>) -> (StatusCode, String) {
+async fn unavailable(State(reason): State<WaitReason>) -> (StatusCode, String) {
     (StatusCode::SERVICE_UNAVAILABLE, lines(&reasons(&reason)))
 }

@@ -46,7 +46,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 /// How long each step of a question may take: resolving the name, connecting, and the answer.
-pub const ASK_LIMIT: Duration = Duration::from_secs(1);
+pub const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between two rounds of questions, which doubles up to the longest: nodes that start together find each other within a few.
 const ROUND_PAUSE: Duration = Duration::from_millis(20);
 const ROUND_PAUSE_MAX: Duration = Duration::from_millis(200);
@@ -56,16 +56,16 @@ const NO_MEMBER: &str = "no member of the cluster that this node is to join has 
 
 /// Others may doubt for a moment who a node is: the process before it has died, and they have not noticed. After so many election
 /// timeouts they are right.
-const DOUBT_TIMEOUTS: u32 = 5;
+const IDENTITY_GRACE_ELECTIONS: u32 = 5;
 
 /// For how long a node bears that another one does not believe it. One is enough, whoever else believes it: that one has spoken with another
-/// process of this node, and what was promised there is not known here (`confirm`).
-pub fn doubt_limit(config: &Config) -> Duration {
-    config.raft.election_timeout * DOUBT_TIMEOUTS
+/// process of this node, and what was promised there is not known here (`confirm_identity`).
+pub fn identity_grace(config: &Config) -> Duration {
+    config.raft.election_timeout * IDENTITY_GRACE_ELECTIONS
 }
 
 /// What a waiting node reports over HTTP: what it waits for, then one line for each address that failed.
-pub type Reason = Arc<Mutex<Vec<String>>>;
+pub type WaitReason = Arc<Mutex<Vec<String>>>;
 
 /// Decides for an empty data directory of this number, and for which level of the cluster it is. Answers peers on `listener`
 /// meanwhile.
@@ -76,24 +76,24 @@ pub async fn decide(
     config: &Config,
     directory: u64,
     listener: &Listener,
-    reason: &Reason,
+    reason: &WaitReason,
 ) -> Result<(Decision, Joined, Level), StartError> {
     let standing = Standing { directory, ..Standing::default() };
     // Whoever does not know this node admits it.
     let (applies, token) = (Some(config.advertise.clone()), config.join.token.clone());
-    let hello = Hello { applies, token, ..introduction(config, standing.clone()) };
-    settle(config, &standing, listener, reason, || consider(config, &hello)).await
+    let hello = Hello { applies, token, ..query_hello(config, standing.clone()) };
+    run_rounds(config, &standing, listener, reason, || empty_directory_round(config, &hello)).await
 }
 
 /// What a round of questions came to: an end of the wait, or for what the node waits.
 type Round<T, E = StartError> = Result<ControlFlow<T, Vec<String>>, E>;
 
 /// Goes from round to round until one ends the wait. Answers peers on `listener` meanwhile.
-async fn settle<T, E>(
+async fn run_rounds<T, E>(
     config: &Config,
     standing: &Standing,
     listener: &Listener,
-    reason: &Reason,
+    reason: &WaitReason,
     mut round: impl AsyncFnMut() -> Round<T, E>,
 ) -> Result<T, E> {
     let asking = async {
@@ -103,7 +103,7 @@ async fn settle<T, E>(
                 ControlFlow::Break(settled) => return Ok(settled),
                 ControlFlow::Continue(lines) => {
                     let message = lines.join("; ");
-                    if log.admits(&message, clock::now()) {
+                    if log.should_log(&message, clock::now()) {
                         tracing::warn!("{message}");
                     }
                     *reason.lock() = lines;
@@ -115,34 +115,34 @@ async fn settle<T, E>(
     };
     tokio::select! {
         settled = asking => settled,
-        never = answer(config, standing.clone(), listener) => match never {},
+        never = answer_handshakes(config, standing.clone(), listener) => match never {},
     }
 }
 
 /// A round for an empty data directory. Where all are empty, it is over when they were so twice.
-async fn consider(config: &Config, hello: &Hello) -> Round<(Decision, Joined, Level)> {
+async fn empty_directory_round(config: &Config, hello: &Hello) -> Round<(Decision, Joined, Level)> {
     let directory = hello.standing.directory;
     if !config.advertise.role.is_all() {
-        let members = roles::ask_versions(config, &hello.standing).await;
+        let members = roles::query_versions(config, &hello.standing).await;
         if let Some(why) = roles::obstacle(config, directory, &members) {
-            return members.waits(why);
+            return members.keep_waiting(why);
         }
     }
     let mut before = None;
     loop {
-        let heard = ask_all(config, &config.peers, &Hello { wall: clock::wall(), ..hello.clone() }).await;
-        let level = cluster_version(config.knows, &heard.hellos)?;
-        let (decision, joined) = match judge(config.node.0, config.peers.keys(), directory, &heard.standings()) {
-            Verdict::Decided(Decision::Join(founders)) => match heard.admission(config, &founders) {
+        let responses = query_all(config, &config.peers, &Hello { wall: clock::wall(), ..hello.clone() }).await;
+        let level = cluster_version(config.knows, &responses.hellos)?;
+        let (decision, joined) = match evaluate(config.node.0, config.peers.keys(), directory, &responses.statuses()) {
+            Verdict::Decided(Decision::Join(founders)) => match responses.admission(config, &founders) {
                 Ok(joined) => (Decision::Join(founders), joined),
                 Err(Refused { is_final: true, why }) => return Err(StartError::Refused(why)),
                 Err(Refused { why, .. }) => {
-                    return heard.waits(format!("the cluster has not let this node in yet: {why}"));
+                    return responses.keep_waiting(format!("the cluster has not let this node in yet: {why}"));
                 }
             },
             Verdict::Decided(decision) => (decision, Joined::default()),
             Verdict::AllEmpty(_) | Verdict::Waits(_) if config.join != Join::default() => {
-                return heard.waits(NO_MEMBER);
+                return responses.keep_waiting(NO_MEMBER);
             }
             Verdict::AllEmpty(directories) if before.as_ref() == Some(&directories) => {
                 (Decision::Found(directories), Joined::default())
@@ -154,8 +154,9 @@ async fn consider(config: &Config, hello: &Hello) -> Round<(Decision, Joined, Le
             Verdict::Waits(missing) => {
                 let missing: Vec<_> = missing.into_iter().map(|id| NodeId(id).to_string()).collect();
                 let missing = missing.join(", ");
-                return heard
-                    .waits(format!("waiting for {missing} to bootstrap the cluster, or to learn that it exists"));
+                return responses.keep_waiting(format!(
+                    "waiting for {missing} to bootstrap the cluster, or to learn that it exists"
+                ));
             }
         };
         return Ok(ControlFlow::Break((decision, joined, level)));
@@ -169,50 +170,55 @@ async fn consider(config: &Config, hello: &Hello) -> Round<(Decision, Joined, Le
 /// others were away, or have started again since and remember nobody. So no answer stands for another's: not that of one node, though it
 /// is a majority with this one, nor those of a majority of the others. All are asked, and one that knows better is enough.
 ///
-/// Nodes that do not answer have no say, or none could start while a machine is gone for good. That costs a start `ASK_LIMIT`, and nothing
+/// Nodes that do not answer have no say, or none could start while a machine is gone for good. That costs a start `QUERY_TIMEOUT`, and nothing
 /// where a machine says at once that no node runs there.
 ///
 /// # Errors
 /// `Refused` when the doubt lasts.
-pub async fn confirm(config: &Config, hello: &Hello, listener: &Listener, reason: &Reason) -> Result<(), StartError> {
+pub async fn confirm_identity(
+    config: &Config,
+    hello: &Hello,
+    listener: &Listener,
+    reason: &WaitReason,
+) -> Result<(), StartError> {
     let (hello, begun) = (Hello { asks_only: true, ..hello.clone() }, Instant::now());
     let round = async || {
-        let heard = ask_all(config, &config.peers, &hello).await;
-        match heard.refused() {
-            Some(Refused { why, .. }) if begun.elapsed() >= doubt_limit(config) => Err(StartError::Refused(why)),
-            Some(Refused { why, .. }) => heard.waits(why),
+        let responses = query_all(config, &config.peers, &hello).await;
+        match responses.refused() {
+            Some(Refused { why, .. }) if begun.elapsed() >= identity_grace(config) => Err(StartError::Refused(why)),
+            Some(Refused { why, .. }) => responses.keep_waiting(why),
             None => {
                 // Nodes that stay down are reported by their links.
-                let mistakes = heard.failures.iter().filter(|failure| !failure.is_node_down());
+                let mistakes = responses.failures.iter().filter(|failure| !failure.is_node_down());
                 mistakes.for_each(|failure| tracing::warn!("{failure}"));
                 Ok(ControlFlow::Break(()))
             }
         }
     };
-    settle(config, &hello.standing, listener, reason, round).await
+    run_rounds(config, &hello.standing, listener, reason, round).await
 }
 
 /// Waits until enough others are whole that this node may lose its state. A damaged engine is set aside only then, so that a fault that befalls all nodes alike leaves their data where it is.
-pub async fn others_whole(config: &Config, standing: Standing, listener: &Listener, reason: &Reason) {
+pub async fn wait_for_intact_peers(config: &Config, standing: Standing, listener: &Listener, reason: &WaitReason) {
     let round = async || -> Round<(), Infallible> {
         // Which nodes hold what is lost with the engine: all of the others are as good as those that matter.
-        let heard = ask_all(config, &config.peers, &introduction(config, standing.clone())).await;
-        if heard.whole().len() + 1 < config.peers.len() {
-            return heard.waits("the engine is damaged; it is rebuilt when enough other nodes are whole");
+        let responses = query_all(config, &config.peers, &query_hello(config, standing.clone())).await;
+        if responses.intact_nodes().len() + 1 < config.peers.len() {
+            return responses.keep_waiting("the engine is damaged; it is rebuilt when enough other nodes are whole");
         }
         Ok(ControlFlow::Break(()))
     };
-    let Ok(()) = settle(config, &standing, listener, reason, round).await;
+    let Ok(()) = run_rounds(config, &standing, listener, reason, round).await;
 }
 
 /// Whether enough others are whole at this moment; never in a cluster of one.
-pub async fn enough_are_whole(config: &Config, map: &ClusterMap, standing: &Standing) -> bool {
-    let heard = ask_all(config, &map.nodes, &introduction(config, standing.clone())).await;
-    can_spare(config.node.0, map, &heard.whole())
+pub async fn enough_peers_intact(config: &Config, map: &ClusterMap, standing: &Standing) -> bool {
+    let responses = query_all(config, &map.nodes, &query_hello(config, standing.clone())).await;
+    can_rebuild(config.node.0, map, &responses.intact_nodes())
 }
 
 /// Whether each replica of node `me` can be rebuilt from nodes that are whole: a majority without it, or all others.
-fn can_spare(me: u64, map: &ClusterMap, whole: &BTreeSet<u64>) -> bool {
+fn can_rebuild(me: u64, map: &ClusterMap, whole: &BTreeSet<u64>) -> bool {
     map.shards.values().filter(|s| s.replicas.contains(&me)).all(|shard| {
         let others = || shard.replicas.iter().filter(move |id| **id != me);
         let enough = (shard.replicas.len() / 2 + 1).min(others().count());
@@ -228,7 +234,7 @@ enum Verdict {
     Waits(Vec<u64>),
 }
 
-fn judge<'a>(me: u64, members: impl Iterator<Item = &'a u64>, directory: u64, answers: &Answers) -> Verdict {
+fn evaluate<'a>(me: u64, members: impl Iterator<Item = &'a u64>, directory: u64, answers: &Statuses) -> Verdict {
     let founded: Vec<&Standing> = answers.values().filter(|s| s.founded).collect();
     if let Some(other) = founded.iter().find(|s| s.founders.get(&me) != Some(&directory)) {
         return Verdict::Decided(Decision::Join(other.founders.clone()));
@@ -246,14 +252,14 @@ fn judge<'a>(me: u64, members: impl Iterator<Item = &'a u64>, directory: u64, an
 }
 
 /// How the others stand, by node.
-type Answers = BTreeMap<u64, Standing>;
+type Statuses = BTreeMap<u64, Standing>;
 
 /// Nodes as they are reached.
 type Nodes = BTreeMap<u64, NodeRecord>;
 
 /// What others answered.
 #[derive(Default)]
-struct Heard {
+struct Responses {
     hellos: BTreeMap<u64, Hello>,
     /// The cluster maps of those that count this node as a member.
     maps: Vec<ClusterMap>,
@@ -285,13 +291,13 @@ impl fmt::Display for Failure {
     }
 }
 
-impl Heard {
-    fn standings(&self) -> Answers {
+impl Responses {
+    fn statuses(&self) -> Statuses {
         self.hellos.iter().map(|(id, hello)| (*id, hello.standing.clone())).collect()
     }
 
     /// The nodes that are whole.
-    fn whole(&self) -> BTreeSet<u64> {
+    fn intact_nodes(&self) -> BTreeSet<u64> {
         self.hellos.iter().filter(|(_, theirs)| theirs.standing.whole).map(|(id, _)| *id).collect()
     }
 
@@ -322,19 +328,19 @@ impl Heard {
     }
 
     /// The outcome of a round after which the node goes on waiting.
-    fn waits<T, E>(&self, why: impl Into<String>) -> Round<T, E> {
+    fn keep_waiting<T, E>(&self, why: impl Into<String>) -> Round<T, E> {
         let failures = self.failures.iter().map(Failure::to_string);
         Ok(ControlFlow::Continue([why.into()].into_iter().chain(failures).collect()))
     }
 }
 
 /// Asks these nodes, and where a node that applies was told to, until all have answered or had their time.
-async fn ask_all(config: &Config, nodes: &Nodes, hello: &Hello) -> Heard {
-    ask_each(config, nodes, config.join.address.as_ref().filter(|_| hello.applies.is_some()), hello).await
+async fn query_all(config: &Config, nodes: &Nodes, hello: &Hello) -> Responses {
+    query_each(config, nodes, config.join.address.as_ref().filter(|_| hello.applies.is_some()), hello).await
 }
 
 /// Asks these nodes, except gateways, and whichever node listens at `join_address`.
-async fn ask_each(config: &Config, nodes: &Nodes, join_address: Option<&String>, hello: &Hello) -> Heard {
+async fn query_each(config: &Config, nodes: &Nodes, join_address: Option<&String>, hello: &Hello) -> Responses {
     let mut asking = JoinSet::new();
     let others = nodes.iter().filter(|(id, record)| **id != config.node.0 && !record.role.is_gateway());
     let known = others.map(|(id, record)| (Some(NodeId(*id)), record.peer.clone()));
@@ -342,33 +348,33 @@ async fn ask_each(config: &Config, nodes: &Nodes, join_address: Option<&String>,
     for (node, address) in known.chain(told) {
         let hello = hello.clone();
         asking.spawn(async move {
-            let asked = connect(&address, ASK_LIMIT, |stream| ask(stream, &hello, node)).await;
+            let asked = connect(&address, QUERY_TIMEOUT, |stream| query(stream, &hello, node)).await;
             asked.map_err(|error| Failure { node, address, error })
         });
     }
-    let mut heard = Heard::default();
+    let mut responses = Responses::default();
     while let Some(done) = asking.join_next().await {
         match done {
             Ok(Ok((hello, map))) => {
-                heard.maps.extend(map);
-                heard.hellos.insert(hello.node.0, hello);
+                responses.maps.extend(map);
+                responses.hellos.insert(hello.node.0, hello);
             }
-            Ok(Err(failure)) => heard.failures.push(failure),
+            Ok(Err(failure)) => responses.failures.push(failure),
             Err(_) => {}
         }
     }
     // The same failures give the same message, in whatever order they happened.
-    heard.failures.sort_by_key(|failure| failure.node);
-    heard
+    responses.failures.sort_by_key(|failure| failure.node);
+    responses
 }
 
-fn introduction(config: &Config, standing: Standing) -> Hello {
+fn query_hello(config: &Config, standing: Standing) -> Hello {
     // No life of a process begins with this: it only asks.
     Hello { standing, asks_only: true, knows: config.knows, ..Hello::new(config.cluster.clone(), config.node, 0) }
 }
 
 /// Another node's introduction, and its cluster map if it counts this node, which applies, as a member.
-async fn ask(
+async fn query(
     mut stream: TcpStream,
     hello: &Hello,
     expected: Option<NodeId>,
@@ -380,7 +386,7 @@ async fn ask(
         let map = if gives_map { read_map(&mut stream, &mut buffer).await } else { None };
         Ok((theirs, map))
     };
-    tokio::time::timeout(ASK_LIMIT, answer).await.unwrap_or(Err(LinkError::Silent))
+    tokio::time::timeout(QUERY_TIMEOUT, answer).await.unwrap_or(Err(LinkError::HandshakeTimeout))
 }
 
 /// The message behind an introduction; an older version ends the connection instead.
@@ -396,14 +402,14 @@ async fn read_map(stream: &mut TcpStream, buffer: &mut BytesMut) -> Option<Clust
 }
 
 /// Answers handshakes on the peer port while the node waits.
-async fn answer(config: &Config, standing: Standing, listener: &Listener) -> Infallible {
-    let hello = introduction(config, standing);
+async fn answer_handshakes(config: &Config, standing: Standing, listener: &Listener) -> Infallible {
+    let hello = query_hello(config, standing);
     let connection = |mut stream| {
         let hello = hello.clone();
         async move {
             let mut out = Vec::new();
-            let heard = read_hello(&mut stream, &mut BytesMut::new()).await;
-            if heard.is_ok() && hello.encode_into(&mut out).is_ok() {
+            let responses = read_hello(&mut stream, &mut BytesMut::new()).await;
+            if responses.is_ok() && hello.encode_into(&mut out).is_ok() {
                 // The other node asks again if this is lost.
                 let _ = crate::net::Stream::write_all(&mut stream, &out).await;
             }

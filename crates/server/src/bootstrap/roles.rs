@@ -1,7 +1,7 @@
 //! Joining with a role. A release without roles would ignore the role and give the node replicas, so the node first asks for the cluster
 //! version, and applies only once that allows roles.
 
-use super::{Heard, NO_MEMBER, Reason, Round, ask_all, ask_each, cluster_version, introduction, settle};
+use super::{NO_MEMBER, Responses, Round, WaitReason, cluster_version, query_all, query_each, query_hello, run_rounds};
 use crate::clock;
 use crate::config::Config;
 use crate::error::StartError;
@@ -18,43 +18,45 @@ pub async fn join_as_gateway(
     config: &Config,
     directory: u64,
     listener: &Listener,
-    reason: &Reason,
+    reason: &WaitReason,
 ) -> Result<(ClusterMap, Standing), StartError> {
     let standing = Standing { directory, ..Standing::default() };
-    settle(config, &standing, listener, reason, || apply(config, &standing)).await
+    run_rounds(config, &standing, listener, reason, || apply(config, &standing)).await
 }
 
 async fn apply(config: &Config, standing: &Standing) -> Round<(ClusterMap, Standing)> {
-    let members = ask_versions(config, standing).await;
+    let members = query_versions(config, standing).await;
     let level = cluster_version(config.knows, &members.hellos)?;
     let Some(member) = members.hellos.values().find(|theirs| theirs.standing.founded) else {
-        return members.waits(NO_MEMBER);
+        return members.keep_waiting(NO_MEMBER);
     };
     if let Some(why) = obstacle(config, standing.directory, &members) {
-        return members.waits(why);
+        return members.keep_waiting(why);
     }
     let (applies, token) = (Some(config.advertise.clone()), config.join.token.clone());
-    let hello = Hello { applies, token, wall: clock::wall(), ..introduction(config, standing.clone()) };
-    let heard = ask_all(config, &config.peers, &hello).await;
-    let listing = heard.maps.iter().filter(|map| map.is_gateway(config.node.0));
+    let hello = Hello { applies, token, wall: clock::wall(), ..query_hello(config, standing.clone()) };
+    let responses = query_all(config, &config.peers, &hello).await;
+    let listing = responses.maps.iter().filter(|map| map.is_gateway(config.node.0));
     if let Some(map) = listing.max_by_key(|map| map.version) {
         let founders = member.standing.founders.clone();
         return Ok(ControlFlow::Break((map.clone(), Standing { founded: true, founders, level, ..standing.clone() })));
     }
-    match heard.refused() {
+    match responses.refused() {
         Some(Refused { is_final: true, why }) => Err(StartError::Refused(why)),
-        Some(Refused { why, .. }) => heard.waits(format!("the cluster has not admitted this gateway yet: {why}")),
-        None => heard.waits("the cluster has not confirmed this gateway's admission yet"),
+        Some(Refused { why, .. }) => {
+            responses.keep_waiting(format!("the cluster has not admitted this gateway yet: {why}"))
+        }
+        None => responses.keep_waiting("the cluster has not confirmed this gateway's admission yet"),
     }
 }
 
 /// Asks the configured peers and the join address for their status, without applying.
-pub(super) async fn ask_versions(config: &Config, standing: &Standing) -> Heard {
-    ask_each(config, &config.peers, config.join.address.as_ref(), &introduction(config, standing.clone())).await
+pub(super) async fn query_versions(config: &Config, standing: &Standing) -> Responses {
+    query_each(config, &config.peers, config.join.address.as_ref(), &query_hello(config, standing.clone())).await
 }
 
 /// Why this node cannot apply with its role yet. An initial member need not apply, and the others may be waiting for its vote.
-pub(super) fn obstacle(config: &Config, directory: u64, members: &Heard) -> Option<String> {
+pub(super) fn obstacle(config: &Config, directory: u64, members: &Responses) -> Option<String> {
     let applies_to =
         |theirs: &&Hello| theirs.standing.founded && theirs.standing.founders.get(&config.node.0) != Some(&directory);
     // During a raise a member reports the target version, which it may not know itself.

@@ -8,7 +8,7 @@ fn standing(directory: u64, founders: &[(u64, u64)]) -> Standing {
 
 fn check(answers: &[(u64, Standing)], expected: &str) {
     let answers = answers.iter().cloned().collect();
-    let said = match judge(3, [1, 2, 3].iter(), 33, &answers) {
+    let said = match evaluate(3, [1, 2, 3].iter(), 33, &answers) {
         Verdict::Decided(decision) => format!("{decision:?}"),
         Verdict::AllEmpty(directories) => format!("all empty {directories:?}"),
         Verdict::Waits(missing) => format!("waits for {missing:?}"),
@@ -31,7 +31,7 @@ fn spares_its_state_only_where_it_can_be_rebuilt() {
     let record = NodeRecord::at("h", [1, 2, 3, 4, 5]);
     let can = |nodes: u64, whole: &[u64]| {
         let map = cluster::bootstrap((1..=nodes).map(|i| (i, record.clone())).collect(), cluster::SHARDS_DEFAULT);
-        can_spare(1, &map, &whole.iter().copied().collect())
+        can_rebuild(1, &map, &whole.iter().copied().collect())
     };
     assert!(!can(1, &[]) && !can(2, &[]) && can(2, &[2]));
     assert!(!can(3, &[2]) && can(3, &[2, 3]));
@@ -67,10 +67,10 @@ async fn a_copy_is_no_node_though_a_majority_with_it_knows_nothing() {
     let hello = Hello::new(config.cluster.clone(), config.node, 1);
     let (listener, _) = Listener::on_free_port();
     other(&mut config, 2, Duration::ZERO, None).await;
-    let believed = confirm(&config, &hello, &listener, &Reason::default()).await;
+    let believed = confirm_identity(&config, &hello, &listener, &WaitReason::default()).await;
     assert!(believed.is_ok(), "{believed:?}");
     other(&mut config, 3, Duration::from_millis(50), Some("a copy")).await;
-    let refused = confirm(&config, &hello, &listener, &Reason::default()).await;
+    let refused = confirm_identity(&config, &hello, &listener, &WaitReason::default()).await;
     assert!(matches!(&refused, Err(StartError::Refused(why)) if why == "a copy"), "{refused:?}");
 }
 

@@ -151,7 +151,7 @@ impl Api {
             Context { gateway: &node.gateway, table: &node.shared.table(), now: clock::now(), wall: clock::wall() };
         let Delivery { answer, index, .. } = match gateway::etcd::route(self.shard, work, freshness, cx)? {
             Route::Done(reply, index) => return Ok((reply, index)),
-            Route::Send(way, request) => node.call(request, way).await,
+            Route::Send(path, request) => node.call(request, path).await,
             Route::Long(read) => {
                 let (mailbox, mut wakes) = (Arc::new(Mailbox::default()), Wakes::default());
                 node.read_long(Waiter::only(mailbox.clone(), self.shard), read, &mut wakes);
@@ -207,7 +207,7 @@ impl Call {
         let token = token.map(|token| unexpired(token.as_bytes(), port.node.config.timeouts.token));
         let api = port.keyspace_for(client, keyspace)?;
         let choice =
-            Choice::read(headers, client, &port.node.shared.table(), api.shard, &port.node.gateway.facts.token_key)?;
+            Choice::read(headers, client, &port.node.shared.table(), api.shard, &port.node.gateway.process.token_key)?;
         Ok(Call { api, needs_leader, token, client: client.clone(), choice })
     }
 
@@ -220,7 +220,7 @@ impl Call {
     pub fn report(&self, headers: &mut HeaderMap) {
         let node = &self.api.node;
         self.choice.iter().for_each(|choice| {
-            choice.report(&self.client, &node.shared.table(), &node.gateway.facts.token_key, headers)
+            choice.report(&self.client, &node.shared.table(), &node.gateway.process.token_key, headers)
         });
     }
 

@@ -48,7 +48,7 @@ pub async fn member_remove(call: Call, request: MemberRemoveRequest) -> Result<M
     if !node.shared.table().map.nodes.contains_key(&request.id) {
         return Err(status::of(Error::MemberNotFound));
     }
-    match node.order(&Order::Forget { node: request.id }).await {
+    match node.run_admin_command(&Order::Forget { node: request.id }).await {
         Ok(Ok(())) => Ok(MemberRemoveResponse { header: None, members: members(&call) }),
         Ok(Err(refused)) => Err(Status::failed_precondition(format!("Polder: {}", refused.why))),
         Err(fault) => Err(status::of_fault(&fault)),

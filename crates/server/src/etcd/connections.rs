@@ -4,7 +4,7 @@ use super::authority;
 use super::intake::PATIENCE;
 use super::rpc::Service;
 use super::streams::Streams;
-use crate::net::{Listener, Stream, told, until};
+use crate::net::{Listener, Stream, until, wait_until_set};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use std::pin::pin;
@@ -44,7 +44,7 @@ async fn connection(stream: Stream, service: Service, mut stop: watch::Receiver<
     let mut stream = authority::Connection::new(stream);
     tokio::select! {
         greeted = tokio::time::timeout(PATIENCE, stream.greeted()) => if !matches!(greeted, Ok(Ok(()))) { return },
-        () = told(&mut stop) => return,
+        () = wait_until_set(&mut stop) => return,
     }
     let mut streams = Streams::default();
     let mut builder = Builder::new(streams.begun());
@@ -61,7 +61,7 @@ async fn connection(stream: Stream, service: Service, mut stop: watch::Receiver<
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {
         ended = streams.serve(connection.as_mut()) => ended,
-        () = told(&mut stop) => {
+        () = wait_until_set(&mut stop) => {
             // What was asked is answered; the client is told to ask elsewhere from now on.
             connection.as_mut().graceful_shutdown();
             streams.serve(connection.as_mut()).await

@@ -141,7 +141,7 @@ pub async fn move_leader(call: Call, request: MoveLeaderRequest) -> Result<MoveL
         return Err(of(Error::BadLeaderTransferee));
     }
     if target != node.id {
-        node.tell_group(id, ConsensusInput::Transfer(id, target));
+        node.send_to_consensus(id, ConsensusInput::Transfer(id, target));
         let moved = async {
             while call.api.shard(&node.shared.table()).and_then(|s| s.leader()) != Some(target) {
                 tokio::time::sleep(LOOK_INTERVAL).await;

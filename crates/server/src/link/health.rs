@@ -9,7 +9,7 @@
 //! |---|---|---|
 //! | another incarnation of the peer connects | at once | is replaced, if it leads to an earlier one |
 //! | the inbound connection gets neither data nor answers to its probes | [`dead_host_timeout`] | is replaced, if it leads to the same incarnation |
-//! | the outbound connection delivers nothing | `wire::WRITE_LIMIT` | is replaced |
+//! | the outbound connection delivers nothing | `wire::WRITE_TIMEOUT` | is replaced |
 
 use super::LinkError;
 use parking_lot::Mutex;
@@ -110,7 +110,7 @@ impl PeerEvents {
                 return why;
             }
         }
-        LinkError::Forgotten
+        LinkError::Removed
     }
 }
 

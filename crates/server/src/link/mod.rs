@@ -9,7 +9,7 @@ mod wire;
 
 pub use outbox::{Outbox, Peers};
 pub use retry_log::RetryLog;
-pub use wire::{WRITE_LIMIT, Wire};
+pub use wire::{WRITE_TIMEOUT, Wire};
 
 use crate::clock;
 use bytes::BytesMut;
@@ -23,7 +23,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// How long the other end may take to introduce itself.
-const HELLO_LIMIT: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a link ended before or after it stood.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +41,7 @@ pub enum LinkError {
     #[error(
         "the other end belongs to another cluster of the same name: correct the addresses, or give one of the two clusters a name of its own"
     )]
-    Foreign,
+    OtherCluster,
     /// A node is not believed, or not let in.
     #[error("refused: {0}")]
     Refused(String),
@@ -49,7 +49,7 @@ pub enum LinkError {
     #[error(
         "connected, but the handshake timed out: the other end is paused or overloaded, or is not a Polder peer port"
     )]
-    Silent,
+    HandshakeTimeout,
     /// It sent something other than an introduction.
     #[error("the other end does not speak Polder's peer protocol")]
     NotPolder,
@@ -61,10 +61,10 @@ pub enum LinkError {
     Closed,
     /// The other end waits for others before it takes part.
     #[error("the node does not take part yet")]
-    NotYet,
+    NotReady,
     /// The cluster has no such node any more.
     #[error("the node belongs to the cluster no more")]
-    Forgotten,
+    Removed,
     /// It would meet what it cannot read.
     #[error(
         "{node} runs a version that knows levels up to {knows}, and the cluster is at level {level}: start a later one there"
@@ -79,7 +79,7 @@ pub enum LinkError {
     },
     /// Nothing could be written for a long time.
     #[error("the link is stuck")]
-    Stuck,
+    WriteTimeout,
     /// The link leads to an earlier incarnation of the peer.
     #[error("the peer has restarted")]
     Restarted,
@@ -91,7 +91,7 @@ pub enum LinkError {
 impl LinkError {
     /// Whether this is how a node that is merely down appears, rather than a sign of a wrong address.
     pub fn is_node_down(&self) -> bool {
-        matches!(self, LinkError::Io(_) | LinkError::Silent | LinkError::NoHello)
+        matches!(self, LinkError::Io(_) | LinkError::HandshakeTimeout | LinkError::NoHello)
     }
 }
 
@@ -109,7 +109,7 @@ pub async fn handshake(
     let theirs = read_hello(stream, buffer).await?;
     let version = ours.agree(&theirs)?;
     if ours.standing.is_foreign_to(&theirs.standing) {
-        return Err(LinkError::Foreign);
+        return Err(LinkError::OtherCluster);
     }
     if expected.is_some_and(|node| node != theirs.node) {
         return Err(LinkError::OtherNode(theirs.node));
@@ -132,11 +132,11 @@ pub async fn read_hello(stream: &mut (impl AsyncRead + Unpin), buffer: &mut Byte
             }
         }
     };
-    tokio::time::timeout(HELLO_LIMIT, read).await.unwrap_or(Err(LinkError::Silent))
+    tokio::time::timeout(HELLO_TIMEOUT, read).await.unwrap_or(Err(LinkError::HandshakeTimeout))
 }
 
 /// Says so when the other end's wall clock or this one's is set wrong. The other end does the same, with the link in the other direction.
-pub fn warn_of_clock(theirs: &Hello) {
+pub fn warn_on_clock_skew(theirs: &Hello) {
     if let Some(skew) = Skew::between(clock::wall(), theirs.wall) {
         tracing::warn!(
             "the wall clock of {} is {skew} this node's: synchronise both machines; keys expire by the clock of whoever leads",

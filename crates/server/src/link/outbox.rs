@@ -38,22 +38,22 @@ const ROUND_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Lane {
-    Signs,
+    Control,
     Entries,
     Requests,
-    News,
-    Changes,
+    PubSub,
+    Invalidations,
     Chunks,
 }
 
 /// In the order in which a batch takes from them, with the bytes it takes: together large enough to spread the cost of a
 /// system call, small enough to stay in the cache and to keep no sign waiting.
 const LANES: [(Lane, usize); 6] = [
-    (Lane::Signs, 64 * 1024),
+    (Lane::Control, 64 * 1024),
     (Lane::Entries, 256 * 1024),
     (Lane::Requests, 128 * 1024),
-    (Lane::News, 128 * 1024),
-    (Lane::Changes, 128 * 1024),
+    (Lane::PubSub, 128 * 1024),
+    (Lane::Invalidations, 128 * 1024),
     (Lane::Chunks, 1),
 ];
 
@@ -64,11 +64,11 @@ impl Lane {
             | PeerMessage::MapWanted
             | PeerMessage::Map { .. }
             | PeerMessage::UsersWanted
-            | PeerMessage::Users { .. } => Lane::Signs,
+            | PeerMessage::Users { .. } => Lane::Control,
             // Appends keep their order; everything else of Raft may overtake them.
             PeerMessage::Raft { message, .. } => match message.kind {
                 MessageKind::Append | MessageKind::Snapshot => Lane::Entries,
-                _ => Lane::Signs,
+                _ => Lane::Control,
             },
             PeerMessage::Hibernate { .. }
             | PeerMessage::SnapshotOffer { .. }
@@ -83,8 +83,8 @@ impl Lane {
             | PeerMessage::Listen
             | PeerMessage::Deaf
             | PeerMessage::Unblock { .. } => Lane::Requests,
-            PeerMessage::Publish(_) => Lane::News,
-            PeerMessage::Changed(_) => Lane::Changes,
+            PeerMessage::Publish(_) => Lane::PubSub,
+            PeerMessage::Changed(_) => Lane::Invalidations,
             PeerMessage::SnapshotData { .. } => Lane::Chunks,
         }
     }
@@ -105,7 +105,7 @@ struct Queue {
     /// The connection, while nobody writes to it.
     wire: Option<Wire>,
     /// How often a link began or ended: the connection of an earlier one is not taken back.
-    changes: u64,
+    generation: u64,
     /// What the lane of requests and replies holds.
     memory: Option<Reservation>,
     waker: Option<Waker>,
@@ -140,14 +140,14 @@ impl Queue {
     }
 
     /// Whether the link's task has something to do: to write, or to end.
-    fn is_due(&self) -> bool {
+    fn has_work(&self) -> bool {
         self.wire.as_ref().is_some_and(|wire| self.closed || !wire.is_flushed() || !self.is_empty())
     }
 }
 
 /// Lets go of a queue, and wakes its link's task if that has something to do.
 fn release(mut queue: MutexGuard<'_, Queue>) {
-    let waker = if queue.is_due() { queue.waker.take() } else { None };
+    let waker = if queue.has_work() { queue.waker.take() } else { None };
     drop(queue);
     if let Some(waker) = waker {
         waker.wake();
@@ -173,12 +173,12 @@ impl Outbox {
             let messages = &mut queue.lanes[lane as usize];
             if lane == Lane::Requests {
                 refused.extend(messages.push_request(message, self.limit));
-            } else if lane == Lane::Changes {
+            } else if lane == Lane::Invalidations {
                 messages.push(message);
                 self.dropped.fetch_add(messages.merge_changes(self.limit), Relaxed);
             } else {
                 messages.push(message);
-                self.dropped.fetch_add(messages.shed(self.limit), Relaxed);
+                self.dropped.fetch_add(messages.drop_oldest(self.limit), Relaxed);
             }
         }
         queue.account();
@@ -190,20 +190,20 @@ impl Outbox {
     fn send_round(&self, messages: &mut Vec<PeerMessage>) {
         let is_small = messages.iter().map(size).sum::<usize>() <= ROUND_BYTES_MAX;
         let mut queue = self.queue.lock();
-        let is_free = is_small && !queue.is_due();
-        let (wire, changes) = (queue.wire.take_if(|_| is_free), queue.changes);
+        let is_free = is_small && !queue.has_work();
+        let (wire, generation) = (queue.wire.take_if(|_| is_free), queue.generation);
         drop(queue);
         let Some(mut wire) = wire else { return drop(self.send(messages.drain(..))) };
         wire.write(messages.drain(..));
         let mut queue = self.queue.lock();
-        if queue.changes == changes {
+        if queue.generation == generation {
             queue.wire = Some(wire);
         }
         release(queue);
     }
 
     /// The link's task has written all that it took.
-    pub fn lay_down(&self, wire: Wire) {
+    pub fn return_wire(&self, wire: Wire) {
         self.queue.lock().wire = Some(wire);
     }
 
@@ -211,7 +211,7 @@ impl Outbox {
     /// what was sent before.
     pub fn poll(&self, cx: &mut Context<'_>, out: &mut Vec<PeerMessage>) -> Poll<Option<Wire>> {
         let mut queue = self.queue.lock();
-        if queue.is_due() {
+        if queue.has_work() {
             queue.take(out);
             return Poll::Ready(queue.wire.take().filter(|wire| !out.is_empty() || !wire.is_flushed()));
         }
@@ -227,7 +227,7 @@ impl Outbox {
         let mut queue = self.queue.lock();
         queue.up = up && !queue.closed;
         (queue.lanes, queue.wire) = Default::default();
-        queue.changes += 1;
+        queue.generation += 1;
         queue.account();
     }
 
@@ -277,7 +277,7 @@ impl Messages {
     }
 
     /// Makes room by dropping the oldest. Returns how many.
-    fn shed(&mut self, limit: usize) -> u64 {
+    fn drop_oldest(&mut self, limit: usize) -> u64 {
         let mut dropped = 0;
         while self.bytes > limit
             && let Some(message) = self.queue.pop_front()
@@ -354,7 +354,7 @@ impl Peers {
     }
 
     /// From here on these are the peers.
-    pub fn meet(&self, ids: &BTreeSet<NodeId>) {
+    pub fn set_peers(&self, ids: &BTreeSet<NodeId>) {
         let mut outboxes = self.outboxes.write();
         outboxes.retain(|id, outbox| {
             let stays = ids.contains(id);

@@ -20,7 +20,7 @@ pub struct RetryLog {
 
 impl RetryLog {
     /// Records a failure, and returns whether to log it.
-    pub fn admits(&mut self, message: &str, now: Mono) -> bool {
+    pub fn should_log(&mut self, message: &str, now: Mono) -> bool {
         if now.since(*self.first_failure.get_or_insert(now)) < GRACE {
             return false;
         }
@@ -44,7 +44,7 @@ mod tests {
     fn check(message: impl Fn(u64) -> String, expected: &[u64]) {
         let mut log = RetryLog::default();
         let at = |second| Mono::default() + Duration::from_secs(second);
-        let logged: Vec<u64> = (0..150).filter(|second| log.admits(&message(*second), at(*second))).collect();
+        let logged: Vec<u64> = (0..150).filter(|second| log.should_log(&message(*second), at(*second))).collect();
         assert_eq!(logged, expected);
     }
 

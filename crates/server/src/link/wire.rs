@@ -15,13 +15,13 @@ use tokio::net::tcp::OwnedWriteHalf;
 
 /// A link on which a write makes no progress for so long is given up and made anew. Slow is not down: elections do not
 /// depend on this.
-pub const WRITE_LIMIT: Duration = Duration::from_secs(15);
+pub const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A link that takes fewer bytes a second is slow: about what a network of 1 Gbit/s carries, and less than LZ4 does.
 const FAST_BYTES_PER_SECOND: u64 = 128 * 1024 * 1024;
 /// A write that takes no longer did not wait for the link, but perhaps for a processor.
 const WRITE_PAUSE_MIN: Duration = Duration::from_millis(2);
 /// A smaller write fits into the buffers of any connection: that it did not wait says nothing of the link.
-const TELLING_BYTES: usize = 64 * 1024;
+const SAMPLE_BYTES_MIN: usize = 64 * 1024;
 /// Capacity that the encoding buffer keeps between batches.
 const BUFFER_KEEP_BYTES: usize = 512 * 1024;
 
@@ -64,7 +64,7 @@ impl Wire {
     pub async fn flush(&mut self) -> Result<(), LinkError> {
         // What the connection took at once did not wait for the link, however long the kernel kept this thread.
         let began = clock::now();
-        write_on(&mut self.writer, &self.buffer[self.taken..], WRITE_LIMIT).await?;
+        write_with_timeout(&mut self.writer, &self.buffer[self.taken..], WRITE_TIMEOUT).await?;
         if !self.is_flushed() {
             self.written(clock::now().since(began));
         }
@@ -72,7 +72,7 @@ impl Wire {
     }
 
     fn written(&mut self, waited: Duration) {
-        self.link = judge(self.link, self.buffer.len(), waited);
+        self.link = classify(self.link, self.buffer.len(), waited);
         self.taken = 0;
         self.buffer.clear();
         if self.buffer.capacity() > BUFFER_KEEP_BYTES {
@@ -82,24 +82,28 @@ impl Wire {
 }
 
 /// Writes everything, however long that takes, as long as some of it leaves within each `limit`.
-async fn write_on(writer: &mut (impl AsyncWrite + Unpin), mut rest: &[u8], limit: Duration) -> Result<(), LinkError> {
+async fn write_with_timeout(
+    writer: &mut (impl AsyncWrite + Unpin),
+    mut rest: &[u8],
+    limit: Duration,
+) -> Result<(), LinkError> {
     while !rest.is_empty() {
         match tokio::time::timeout(limit, writer.write(rest)).await {
             Ok(Ok(0)) => return Err(LinkError::Closed),
             Ok(Ok(written)) => rest = &rest[written..],
             Ok(Err(error)) => return Err(error.into()),
-            Err(_) => return Err(LinkError::Stuck),
+            Err(_) => return Err(LinkError::WriteTimeout),
         }
     }
     Ok(())
 }
 
 /// What the link is after a write of so many bytes, given what it was `before`.
-fn judge(before: Link, bytes: usize, took: Duration) -> Link {
+fn classify(before: Link, bytes: usize, took: Duration) -> Link {
     let fast = Duration::from_micros(bytes as u64 * 1_000_000 / FAST_BYTES_PER_SECOND);
     if took > WRITE_PAUSE_MIN.max(fast) {
         Link::Slow
-    } else if bytes >= TELLING_BYTES {
+    } else if bytes >= SAMPLE_BYTES_MIN {
         Link::Fast
     } else {
         before
@@ -136,7 +140,7 @@ mod tests {
             (Link::Slow, 4 * MIB, ms(30), Link::Fast),
             (Link::Fast, 4 * MIB, ms(40), Link::Slow),
         ] {
-            assert_eq!(judge(before, bytes, took), expected, "{bytes} bytes in {took:?} on a {before:?} link");
+            assert_eq!(classify(before, bytes, took), expected, "{bytes} bytes in {took:?} on a {before:?} link");
         }
     }
 
@@ -152,9 +156,9 @@ mod tests {
             }
         };
         let began = clock::now();
-        let (written, ()) = tokio::join!(write_on(&mut writer, &[7; PIECES + 1], LIMIT), slowly);
+        let (written, ()) = tokio::join!(write_with_timeout(&mut writer, &[7; PIECES + 1], LIMIT), slowly);
         assert!(written.is_ok() && clock::now().since(began) > LIMIT, "{written:?}");
-        let stuck = write_on(&mut writer, &[7], LIMIT).await;
-        assert!(matches!(stuck, Err(LinkError::Stuck)), "{stuck:?}");
+        let stuck = write_with_timeout(&mut writer, &[7], LIMIT).await;
+        assert!(matches!(stuck, Err(LinkError::WriteTimeout)), "{stuck:?}");
     }
 }

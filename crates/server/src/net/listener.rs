@@ -65,12 +65,12 @@ impl Listener {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let places = Arc::new(Semaphore::new(limit));
-        while let Ok(place) = places.clone().acquire_owned().await {
+        let permits = Arc::new(Semaphore::new(limit));
+        while let Ok(permit) = permits.clone().acquire_owned().await {
             let serving = connection(self.accept().await);
             tokio::spawn(async move {
                 serving.await;
-                drop(place);
+                drop(permit);
             });
         }
     }

@@ -17,7 +17,7 @@ pub use stream::Stream;
 use tokio::sync::watch;
 
 /// Completes when the watched flag is set, or its sender is gone.
-pub async fn told(flag: &mut watch::Receiver<bool>) {
+pub async fn wait_until_set(flag: &mut watch::Receiver<bool>) {
     // The guard that the watch returns must not live across the caller's other awaits.
     let _ = flag.wait_for(|set| *set).await.map(|_| ());
 }
@@ -26,6 +26,6 @@ pub async fn told(flag: &mut watch::Receiver<bool>) {
 pub async fn until(mut stop: watch::Receiver<bool>, work: impl Future<Output = ()>) {
     tokio::select! {
         () = work => {}
-        () = told(&mut stop) => {}
+        () = wait_until_set(&mut stop) => {}
     }
 }

@@ -6,26 +6,26 @@ use stdx::ShardId;
 
 impl Node {
     /// Records that a replica here cannot be used.
-    pub fn fence(&self, shard: ShardId, why: String) {
+    pub fn quarantine(&self, shard: ShardId, why: String) {
         tracing::error!(%shard, why, "replica fenced: it is rebuilt from its peers");
-        self.fenced.lock().insert(shard, why);
+        self.quarantined.lock().insert(shard, why);
     }
 
     /// A fenced replica was rebuilt from its peers.
-    pub fn restored(&self, shard: ShardId) {
+    pub fn rebuilt(&self, shard: ShardId) {
         tracing::info!(%shard, "replica rebuilt");
-        self.fenced.lock().remove(&shard);
+        self.quarantined.lock().remove(&shard);
         self.arriving.lock().remove(&shard);
     }
 
     /// Replicas that cannot be used, and why.
     #[must_use]
-    pub fn fenced(&self) -> BTreeMap<ShardId, String> {
-        self.fenced.lock().clone()
+    pub fn quarantined(&self) -> BTreeMap<ShardId, String> {
+        self.quarantined.lock().clone()
     }
 
     /// Replicas of a shard were compared, here or elsewhere.
-    pub fn compared(&self, shard: ShardId, difference: Option<String>) {
+    pub fn record_comparison(&self, shard: ShardId, difference: Option<String>) {
         if let Some(how) = difference {
             tracing::error!(%shard, how, "replicas were compared, and differ");
             self.differences.lock().insert(shard, how);

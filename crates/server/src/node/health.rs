@@ -14,14 +14,14 @@ use stdx::{Mono, NodeId};
 
 /// Looks from time to time at what the log threads do.
 #[derive(Debug, Default)]
-pub struct LogWatch {
+pub struct LogSampler {
     /// Syncs that had ended at the last look, and what they had taken together in microseconds, by worker.
     seen: Vec<(u64, u64)>,
 }
 
-impl LogWatch {
+impl LogSampler {
     /// What they did since the last look.
-    pub fn look(&mut self, workers: &[WorkerInbox], now: Mono) -> LogTimes {
+    pub fn sample(&mut self, workers: &[WorkerInbox], now: Mono) -> LogTimes {
         self.seen.resize(workers.len(), (0, 0));
         let mut times = LogTimes { room_bytes: u64::MAX, ..LogTimes::default() };
         for (worker, seen) in workers.iter().zip(&mut self.seen) {
@@ -33,7 +33,7 @@ impl LogWatch {
             if since != 0 {
                 times.syncing = times.syncing.max(now.since(Mono(since)));
             }
-            times.room_bytes = times.room_bytes.min(worker.room.load(Relaxed));
+            times.room_bytes = times.room_bytes.min(worker.log_free_bytes.load(Relaxed));
         }
         times
     }
@@ -100,7 +100,7 @@ pub struct Evidence {
 }
 
 impl Evidence {
-    fn said(state: NodeState, why: String) -> Evidence {
+    fn described(state: NodeState, why: String) -> Evidence {
         Evidence { state, why, value: None, bound: None, unit: "", by: Vec::new(), seconds: None }
     }
 
@@ -109,7 +109,7 @@ impl Evidence {
         // One decimal place is enough, in JSON too.
         let [value, bound] = [value, bound].map(|figure| (figure * 10.0).round() / 10.0);
         let why = format!("{what} {value} {unit} (bound {bound})");
-        Evidence { value: Some(value), bound: Some(bound), unit, ..Evidence::said(state, why) }
+        Evidence { value: Some(value), bound: Some(bound), unit, ..Evidence::described(state, why) }
     }
 
     fn by(self, by: &[NodeId], since: Duration) -> Evidence {
@@ -120,7 +120,7 @@ impl Evidence {
         let found = match (sign.trouble, sign.measured) {
             (Trouble::CutFrom(other), _) => {
                 let why = format!("{} and {other} do not reach each other, though others reach both", sign.node);
-                Evidence::said(NodeState::CutOff, why)
+                Evidence::described(NodeState::CutOff, why)
             }
             (trouble, measured) => {
                 let what = if trouble == Trouble::SlowDisk { "a sync of its log" } else { "a round trip to it" };
@@ -142,7 +142,7 @@ impl Node {
 
     /// What placement would go by, as far as it is known here: the loads of shards are not.
     #[must_use]
-    pub fn survey(&self, now: Mono) -> Survey {
+    pub fn cluster_view(&self, now: Mono) -> Survey {
         let mut survey = Survey::default();
         for &id in self.shared.table().map.nodes.keys() {
             let health = self.health(NodeId(id), now);
@@ -166,7 +166,7 @@ impl Node {
             let silence = Evidence::measured(state, "nothing is heard from it for", silent_s, dead_after_s, "s");
             found.push(silence.by(&[self.id], silent));
         } else {
-            found.extend(said_by_itself(&health).map(|said| said.by(&[id], now.since(health.fitness.1))));
+            found.extend(self_reported(&health).map(|said| said.by(&[id], now.since(health.fitness.1))));
         }
         let map = &self.shared.table().map;
         if map.draining.contains(&id.0) {
@@ -178,7 +178,7 @@ impl Node {
     }
 
     /// Logs whether a node can lead. Why others had better lead is for that node to say.
-    pub(super) fn note_fitness(&self, id: NodeId, fitness: Fitness) {
+    pub(super) fn log_fitness(&self, id: NodeId, fitness: Fitness) {
         if id == self.id && fitness == Fitness::Impaired {
             let why: Vec<String> = self.evidence(id, clock::now()).into_iter().map(|evidence| evidence.why).collect();
             tracing::warn!(why = why.join("; "), "others had better lead: leaderships are handed over");
@@ -189,12 +189,12 @@ impl Node {
 }
 
 /// What a node that is heard says of itself.
-fn said_by_itself(health: &Health) -> Option<Evidence> {
+fn self_reported(health: &Health) -> Option<Evidence> {
     let vitals = health.vitals.as_deref();
     match health.fitness.0 {
         // Whoever is impaired is so by what is measured.
         Fitness::Fit | Fitness::Impaired => None,
-        Fitness::Unfit => Some(Evidence::said(NodeState::Draining, "it shuts down".to_owned())),
+        Fitness::Unfit => Some(Evidence::described(NodeState::Draining, "it shuts down".to_owned())),
         Fitness::Full => {
             let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
             let room = vitals.map_or(0, |vitals| vitals.room_bytes);

@@ -5,7 +5,7 @@ use crate::datadir::FIRST_MAP;
 use crate::inbox::Hurry;
 use crate::mailbox::{Answer, Waiter, Wakes};
 use crate::node::{End, Node};
-use gateway::Way;
+use gateway::RequestPath;
 
 use cluster::{ClusterMap, Control, Doubt, Order, PeerMessage, Refused};
 use command::{Fault, Reply};
@@ -17,10 +17,10 @@ use std::sync::Arc;
 use stdx::ShardId;
 
 /// What became of an order: carried out, or refused; a fault where nobody knows.
-pub type Ordered = Result<Result<(), Refused>, Fault>;
+pub type AdminOutcome = Result<Result<(), Refused>, Fault>;
 
 /// Reads a leader's answer as that.
-pub fn ordered(answer: Answer) -> Ordered {
+pub fn admin_outcome(answer: Answer) -> AdminOutcome {
     match answer? {
         Reply::Error(line) => Ok(Err(Refused::of_line(&line))),
         _ => Ok(Ok(())),
@@ -49,14 +49,13 @@ impl Node {
             tracing::warn!(version = map.version, "a cluster map with other shards is not served by this version");
             return;
         }
-        let is_forgotten =
-            table.map.nodes.contains_key(&self.id.0) && !map.lists(self.id.0, self.config.advertise.role);
+        let is_removed = table.map.nodes.contains_key(&self.id.0) && !map.lists(self.id.0, self.config.advertise.role);
         // The level may have waited for this very node, which has to hear that it is forgotten, not that it is outdated.
-        if is_forgotten && map.level > self.config.knows {
-            self.end(End::Forgotten);
+        if is_removed && map.level > self.config.knows {
+            self.end(End::Removed);
             return;
         }
-        if !self.note_level(map.level) {
+        if !self.persist_version(map.level) {
             return;
         }
         if let Err(error) = crate::datadir::save_map(&self.store, map) {
@@ -64,8 +63,8 @@ impl Node {
             tracing::warn!(%error, "the cluster map could not be saved; it will be learned again");
             return;
         }
-        if is_forgotten {
-            self.end(End::Forgotten);
+        if is_removed {
+            self.end(End::Removed);
             return;
         }
         if map.nodes.get(&self.id.0).is_some_and(|record| record.joined > self.config.advertise.joined) {
@@ -82,14 +81,14 @@ impl Node {
             self.peers.send(gone, PeerMessage::Map { json: map.to_json() });
         }
         self.host(map.clone());
-        self.meet();
+        self.sync_peers();
     }
 
     /// Another node's map of this version lacks this node.
     pub fn not_a_member(&self, version: u64) {
         let map = &self.shared.table().map;
         if version > map.version && map.nodes.contains_key(&self.id.0) {
-            self.end(End::Forgotten);
+            self.end(End::Removed);
         }
     }
 
@@ -111,8 +110,8 @@ impl Node {
             if handle.fenced() {
                 self.arriving.lock().insert(handle.id);
             }
-            self.tell_state(handle.id, StateInput::Host(handle.clone()));
-            self.tell_group(handle.id, ConsensusInput::Host(boot));
+            self.send_to_state(handle.id, StateInput::Host(handle.clone()));
+            self.send_to_consensus(handle.id, ConsensusInput::Host(boot));
         }
         let mut by_worker: Vec<Vec<ConsensusInput>> = self.workers.iter().map(|_| Vec::new()).collect();
         for (shard, placement) in placed {
@@ -132,7 +131,7 @@ impl Node {
         self.gateway.adopt_map(&self.shared.table().map);
         self.map_version.send_replace(version);
         // Slots may have gone to a shard that is led elsewhere.
-        self.gateway.shed_channels(&self.shared.table(), clock::now());
+        self.gateway.unsubscribe_moved_channels(&self.shared.table(), clock::now());
         if level != before.map.level {
             tracing::info!(%level, "the cluster has risen to another level");
             self.workers.iter().for_each(|w| w.state.send(StateInput::Level(level)));
@@ -142,7 +141,7 @@ impl Node {
     /// A replica here belongs to its group no more, and its worker has let go of it.
     pub fn release(&self, shard: ShardId) {
         let _one_at_a_time = self.adopting.lock();
-        self.fenced.lock().remove(&shard);
+        self.quarantined.lock().remove(&shard);
         self.arriving.lock().remove(&shard);
         let table = without(&self.shared.table(), shard, clock::now());
         let map = table.map.clone();
@@ -159,12 +158,12 @@ impl Node {
     }
 
     /// Sends an admin command without waiting for its outcome. The caller repeats it until the map shows it.
-    pub fn suggest(&self, order: &Order, wakes: &mut Wakes) {
-        self.tell_leader(ShardId::SYSTEM, order.clone().into(), wakes);
+    pub fn send_admin_command(&self, order: &Order, wakes: &mut Wakes) {
+        self.send_to_leader(ShardId::SYSTEM, order.clone().into(), wakes);
     }
 
     /// Sends a control message to the leader of a shard, and drops the answer.
-    pub fn tell_leader(&self, shard: ShardId, control: Control, wakes: &mut Wakes) {
+    pub fn send_to_leader(&self, shard: ShardId, control: Control, wakes: &mut Wakes) {
         let task = Task::new(self.gateway.control(shard, control), clock::now(), Waiter::only(Arc::default(), shard));
         self.submit_elsewhere([task], wakes);
     }
@@ -173,12 +172,12 @@ impl Node {
     ///
     /// # Errors
     /// As for any write.
-    pub async fn order(&self, order: &Order) -> Ordered {
+    pub async fn run_admin_command(&self, order: &Order) -> AdminOutcome {
         // A leader of an earlier release could not say why it refuses this.
         if let Err(refusal) = self.shared.table().map.permits(order) {
             return Ok(Err(refusal.into()));
         }
-        ordered(self.ask_leader(ShardId::SYSTEM, order.clone().into()).await)
+        admin_outcome(self.ask_leader(ShardId::SYSTEM, order.clone().into()).await)
     }
 
     /// Sends a control message to the leader of a shard and waits for the answer.
@@ -186,6 +185,6 @@ impl Node {
     /// # Errors
     /// As for any write.
     pub async fn ask_leader(&self, shard: ShardId, control: Control) -> Answer {
-        self.call(self.gateway.control(shard, control), Way::Dispatched).await.answer
+        self.call(self.gateway.control(shard, control), RequestPath::Dispatched).await.answer
     }
 }

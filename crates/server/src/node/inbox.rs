@@ -44,7 +44,7 @@ pub struct WorkerInbox {
     /// See `syncs`.
     pub syncs_us: AtomicU64,
     /// Bytes of entries for which the log has room.
-    pub room: AtomicU64,
+    pub log_free_bytes: AtomicU64,
     /// Whether the log is to be synced also while there is nothing to write.
     pub probe: AtomicBool,
     /// Whether the disk of the log has no room.
@@ -67,7 +67,7 @@ impl WorkerInbox {
             writing_since: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
             syncs_us: AtomicU64::new(0),
-            room: AtomicU64::new(u64::MAX),
+            log_free_bytes: AtomicU64::new(u64::MAX),
             probe: AtomicBool::new(false),
             full: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
@@ -81,7 +81,7 @@ impl WorkerInbox {
     }
 
     /// Sends something to the consensus side and, where that sleeps, does its work. The caller holds no lock.
-    pub fn bring_consensus(&self, inputs: &mut Vec<ConsensusInput>, hurry: Hurry) {
+    pub fn send_and_step(&self, inputs: &mut Vec<ConsensusInput>, hurry: Hurry) {
         if self.consensus.hand_over(inputs, hurry)
             && let Some(stage) = self.consensus_stage.get().and_then(Weak::upgrade)
         {

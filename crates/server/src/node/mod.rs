@@ -10,13 +10,13 @@ mod requests;
 mod users;
 mod version;
 
-pub use health::{Evidence, LogWatch, NodeState};
-pub use hosting::{Ordered, ordered};
+pub use health::{Evidence, LogSampler, NodeState};
+pub use hosting::{AdminOutcome, admin_outcome};
 pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
 pub use memory::{Memory, cache_bytes, manage_memory};
 pub use reads::serve_long_reads;
 pub use users::learn_users;
-pub use version::keep_promises;
+pub use version::acknowledge_versions;
 
 use crate::clock;
 use crate::config::Config;
@@ -74,8 +74,8 @@ pub struct Node {
     /// Requests of peers under way here, by node and connection there.
     forwarded: Mutex<BTreeMap<(NodeId, u64), Forwards>>,
     /// Nodes whose clients keep copies of keys.
-    listeners: Mutex<BTreeSet<NodeId>>,
-    pub(crate) fenced: Mutex<BTreeMap<ShardId, String>>,
+    tracking_peers: Mutex<BTreeSet<NodeId>>,
+    pub(crate) quarantined: Mutex<BTreeMap<ShardId, String>>,
     /// How replicas differed when they were last compared, by shard.
     differences: Mutex<BTreeMap<ShardId, String>>,
     /// Replicas that are new here and wait for a snapshot.
@@ -94,9 +94,9 @@ pub struct Node {
     /// Whether this node has known the cluster's users: before that it accepts no client of the Redis ports.
     pub(crate) knows_users: watch::Sender<bool>,
     /// Held while users are saved.
-    keeping_users: Mutex<()>,
+    saving_users: Mutex<()>,
     /// Another node fell silent, or this one is cut off: it may miss what the cluster decides.
-    pub(crate) silence: tokio::sync::Notify,
+    pub(crate) peer_unreachable: tokio::sync::Notify,
 }
 
 /// Why a node ends without being told to.
@@ -107,7 +107,7 @@ pub enum End {
     /// Its engine is damaged: it begins again without.
     EngineDamaged,
     /// The cluster has no such node any more.
-    Forgotten,
+    Removed,
     /// Others do not believe that this process is the node that it says it is, for this reason.
     Refused(String),
 }
@@ -144,8 +144,8 @@ impl Node {
             etcd_metrics: Default::default(),
             port_errors: Mutex::default(),
             forwarded: Mutex::default(),
-            listeners: Mutex::default(),
-            fenced: Mutex::default(),
+            tracking_peers: Mutex::default(),
+            quarantined: Mutex::default(),
             differences: Mutex::default(),
             arriving: Mutex::default(),
             adopting: Mutex::default(),
@@ -158,21 +158,21 @@ impl Node {
             end: Mutex::default(),
             stop: tokio::sync::Notify::new(),
             knows_users: watch::Sender::new(false),
-            keeping_users: Mutex::default(),
-            silence: tokio::sync::Notify::new(),
+            saving_users: Mutex::default(),
+            peer_unreachable: tokio::sync::Notify::new(),
         };
-        node.meet();
+        node.sync_peers();
         node
     }
 
     /// Speaks with the other nodes of the cluster map from here on, and with nobody else.
-    pub fn meet(&self) {
+    pub fn sync_peers(&self) {
         let others = self.others();
         let gone = self.liveness.lock().meet(&others, clock::now());
         // What they said of their disks is not true of whoever takes their number.
-        gone.iter().for_each(|id| self.tell_fitness(*id, Fitness::Fit));
-        gone.iter().for_each(|id| self.set_listener(*id, false));
-        self.peers.meet(&others);
+        gone.iter().for_each(|id| self.broadcast_fitness(*id, Fitness::Fit));
+        gone.iter().for_each(|id| self.set_tracking_peer(*id, false));
+        self.peers.set_peers(&others);
     }
 
     /// The other nodes of the cluster.
@@ -187,7 +187,7 @@ impl Node {
         let record = &map.storable(&self.config.advertise);
         let Some(known) = map.nodes.get(&self.id.0).filter(|known| *known != record) else { return };
         let admit = Order::Admit { node: self.id.0, record: record.clone() };
-        self.suggest(&admit, wakes);
+        self.send_admin_command(&admit, wakes);
         // Others speak to where this node was, so it hears of no leader. But they hear it, and one of them leads.
         if known.peer != record.peer {
             for peer in self.others() {
@@ -205,28 +205,28 @@ impl Node {
     }
 
     /// Tells the state side of the worker that owns a shard, if this node has workers.
-    pub fn tell_state(&self, shard: ShardId, input: StateInput<Waiter>) {
+    pub fn send_to_state(&self, shard: ShardId, input: StateInput<Waiter>) {
         if let Some(worker) = self.worker(shard) {
             worker.state.send(input);
         }
     }
 
     /// Tells the consensus side of the worker that owns a shard, if this node has workers.
-    pub fn tell_group(&self, shard: ShardId, input: ConsensusInput) {
+    pub fn send_to_consensus(&self, shard: ShardId, input: ConsensusInput) {
         if let Some(worker) = self.worker(shard) {
             worker.consensus.send(input);
         }
     }
 
     /// Tells the subscribers on all other nodes.
-    pub fn tell_peers(&self, publications: Vec<Publication>) {
+    pub fn publish_to_peers(&self, publications: Vec<Publication>) {
         for publication in publications {
             self.peers.send_to_all(&PeerMessage::Publish(publication));
         }
     }
 
     /// Tells all other nodes of a `CLIENT PAUSE` or `UNPAUSE` here.
-    pub fn tell_pause(&self, pause: Pause) {
+    pub fn broadcast_pause(&self, pause: Pause) {
         tracing::info!(?pause, "clients of all nodes are paused or resumed");
         self.peers.send_to_all(&PeerMessage::Pause(pause));
     }
@@ -240,31 +240,31 @@ impl Node {
 
     /// Keys were changed on a shard that is led here. Other nodes hear of it behind the replies of this round.
     pub fn changed(&self, changes: &Changes, wakes: &mut Wakes) {
-        self.gateway.tracker.changed(changes, self.gateway.voice(clock::now()));
-        let listeners = self.listeners.lock();
-        for id in &*listeners {
+        self.gateway.tracker.changed(changes, self.gateway.push_context(clock::now()));
+        let tracking_peers = self.tracking_peers.lock();
+        for id in &*tracking_peers {
             wakes.send(*id, PeerMessage::Changed(changes.clone()));
         }
-        if listeners.is_empty() {
-            self.gateway.tracker.while_idle(|| self.set_heard(false));
+        if tracking_peers.is_empty() {
+            self.gateway.tracker.if_idle(|| self.set_heard(false));
         }
     }
 
     /// Another node says which keys changed. It is told when nobody here wants to know; a client that begins to says so behind that.
-    pub fn heard_of(&self, from: NodeId, changes: &Changes) {
-        self.gateway.tracker.changed(changes, self.gateway.voice(clock::now()));
-        self.gateway.tracker.while_idle(|| self.peers.send(from, PeerMessage::Deaf));
+    pub fn peer_keys_changed(&self, from: NodeId, changes: &Changes) {
+        self.gateway.tracker.changed(changes, self.gateway.push_context(clock::now()));
+        self.gateway.tracker.if_idle(|| self.peers.send(from, PeerMessage::Deaf));
     }
 
     /// Clients of another node keep copies, or none does any more.
-    pub fn set_listener(&self, id: NodeId, listens: bool) {
-        let mut listeners = self.listeners.lock();
-        if !listens {
-            listeners.remove(&id);
+    pub fn set_tracking_peer(&self, id: NodeId, is_tracking: bool) {
+        let mut tracking_peers = self.tracking_peers.lock();
+        if !is_tracking {
+            tracking_peers.remove(&id);
             return;
         }
-        listeners.insert(id);
-        drop(listeners);
+        tracking_peers.insert(id);
+        drop(tracking_peers);
         self.set_heard(true);
     }
 
@@ -273,14 +273,14 @@ impl Node {
     }
 
     /// This node may have missed that keys changed: what its clients keep is not to be trusted.
-    pub fn forget_copies(&self) {
-        self.gateway.tracker.forget(self.gateway.voice(clock::now()));
+    pub fn invalidate_client_caches(&self) {
+        self.gateway.tracker.invalidate_all(self.gateway.push_context(clock::now()));
     }
 
     /// Some shard's leader became known or was lost.
     pub fn leaders_changed(&self, wakes: &mut Wakes) {
-        self.forget_copies();
-        self.gateway.shed_channels(&self.shared.table(), clock::now());
+        self.invalidate_client_caches();
+        self.gateway.unsubscribe_moved_channels(&self.shared.table(), clock::now());
         self.dispatch(wakes, |dispatcher, out| dispatcher.leaders_changed(clock::now(), out));
     }
 
@@ -304,10 +304,10 @@ impl Node {
             match output {
                 LivenessOutput::Send(to, message) => wakes.send(to, message),
                 LivenessOutput::Silent(id) => {
-                    self.silence.notify_one();
+                    self.peer_unreachable.notify_one();
                     suspects = true;
                     leaders = true;
-                    self.tell_consensus(|| ConsensusInput::Silent(id));
+                    self.broadcast_to_consensus(|| ConsensusInput::Silent(id));
                     self.peer_lost(id);
                     // What was sent there will not be answered in time, if ever: its waiters are told now, and later
                     // requests wait for the election instead of for a node that is paused.
@@ -315,7 +315,7 @@ impl Node {
                 }
                 LivenessOutput::Heard(id) => {
                     suspects = true;
-                    self.tell_consensus(|| ConsensusInput::LinkUp(id));
+                    self.broadcast_to_consensus(|| ConsensusInput::LinkUp(id));
                     self.peer_found(id);
                     if self.peers.is_up(id) {
                         self.dispatch(wakes, |dispatcher, out| dispatcher.link_up(id, clock::now(), out));
@@ -324,8 +324,8 @@ impl Node {
                 LivenessOutput::NewMap(map) => self.adopt_map(&map),
                 LivenessOutput::NewUsers(users) => self.adopt_users(&users),
                 LivenessOutput::Fitness(id, fitness) => {
-                    self.note_fitness(id, fitness);
-                    self.tell_fitness(id, fitness);
+                    self.log_fitness(id, fitness);
+                    self.broadcast_fitness(id, fitness);
                 }
                 LivenessOutput::LeadersChanged => leaders = true,
             }
@@ -353,8 +353,8 @@ impl Node {
     }
 
     /// Tells every worker whether a node, possibly this one, can lead.
-    pub fn tell_fitness(&self, id: NodeId, fitness: Fitness) {
-        self.tell_consensus(|| ConsensusInput::Fitness(id, fitness));
+    pub fn broadcast_fitness(&self, id: NodeId, fitness: Fitness) {
+        self.broadcast_to_consensus(|| ConsensusInput::Fitness(id, fitness));
         self.workers.iter().for_each(|w| w.state.send(StateInput::Fitness(id, fitness)));
     }
 
@@ -394,16 +394,16 @@ impl Node {
         let mut wakes = Wakes::default();
         let now = clock::now();
         self.liveness(&mut wakes, |liveness, _| liveness.link_down(id, now));
-        self.tell_consensus(|| ConsensusInput::LinkDown(id));
+        self.broadcast_to_consensus(|| ConsensusInput::LinkDown(id));
         self.peer_lost(id);
-        self.forget_copies();
+        self.invalidate_client_caches();
         self.dispatch(&mut wakes, |dispatcher, out| dispatcher.link_down(id, now, out));
         wakes.finish(&self.peers);
         self.publish_suspects();
     }
 
     /// Tells the consensus side of every worker.
-    pub fn tell_consensus(&self, input: impl Fn() -> ConsensusInput) {
+    pub fn broadcast_to_consensus(&self, input: impl Fn() -> ConsensusInput) {
         for worker in &self.workers {
             worker.consensus.send(input());
         }
@@ -412,8 +412,9 @@ impl Node {
     /// How this node stands, for others.
     #[must_use]
     pub fn standing(&self) -> Standing {
-        let whole =
-            self.fenced.lock().is_empty() && self.arriving.lock().is_empty() && self.engine_damage.lock().is_none();
+        let whole = self.quarantined.lock().is_empty()
+            && self.arriving.lock().is_empty()
+            && self.engine_damage.lock().is_none();
         let level = self.shared.table().map.required().max(self.standing.level);
         Standing { whole, level, ..self.standing.clone() }
     }
@@ -438,7 +439,7 @@ impl Node {
     /// From here on requests of clients and peers are refused; those under way are finished.
     pub fn begin_refusing(&self) {
         self.refusing.store(true, Release);
-        self.gateway.clients.finish_all();
+        self.gateway.clients.drain_all();
     }
 
     /// Whether the threads are being ended.

@@ -5,7 +5,7 @@ use crate::clock;
 use crate::mailbox::{Answer, Delivery, Mailbox, Waiter, Wakes};
 use cluster::{ForwardedReply, PeerMessage, Request, Unblock};
 use command::{Command, Fault};
-use gateway::{Blocked, Way};
+use gateway::{Blocked, RequestPath};
 use node::{DispatchOutput, Dispatcher, LARGE_BYTES, StateInput, Task, WRITE_COPIES};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -22,13 +22,13 @@ pub(super) struct Forwards {
 
 impl Node {
     /// Sends one request, and waits for its answer, which comes by the request's deadline or with the end of a long read.
-    pub async fn call(&self, request: Request, way: Way) -> Delivery {
+    pub async fn call(&self, request: Request, path: RequestPath) -> Delivery {
         let (mailbox, mut wakes) = (Arc::new(Mailbox::default()), Wakes::default());
         let to = Waiter::only(mailbox.clone(), request.shard);
         let task = Task::new(request, clock::now(), to);
-        match way {
-            Way::Local(worker) => self.submit_local(worker, vec![task], &mut wakes),
-            Way::Dispatched => self.submit_elsewhere([task], &mut wakes),
+        match path {
+            RequestPath::Local(worker) => self.submit_local(worker, vec![task], &mut wakes),
+            RequestPath::Dispatched => self.submit_elsewhere([task], &mut wakes),
         }
         wakes.finish(&self.peers);
         mailbox.answer().await
@@ -198,8 +198,8 @@ impl Node {
     pub fn unblock(&self, blocked: &Blocked, how: Unblock, wakes: &mut Wakes) {
         let Blocked { session, number, .. } = *blocked;
         blocked.end(how);
-        for shard in blocked.places(&self.shared.table()) {
-            self.tell_state(shard, StateInput::Unblock { shard, session, number, how });
+        for shard in blocked.candidate_shards(&self.shared.table()) {
+            self.send_to_state(shard, StateInput::Unblock { shard, session, number, how });
             self.dispatch(wakes, |dispatcher, out| dispatcher.unblock(shard, session, number, how, out));
         }
     }

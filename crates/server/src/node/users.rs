@@ -12,28 +12,28 @@ use bytes::Bytes;
 use cluster::Layout;
 use cluster::Work;
 use command::{Command, Reply};
-use gateway::Way;
+use gateway::RequestPath;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Pause before the question is asked again: without a leader the answer takes as long as requests wait for one.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// No user has a name with blanks.
-const NOBODY: &str = " ";
+const IMPOSSIBLE_USER: &str = " ";
 
 impl Node {
     /// Puts newer users in force.
     pub fn adopt_users(&self, users: &Arc<Users>) {
         if self.gateway.adopt_users(users) {
-            self.keep_users();
+            self.save_users();
         }
     }
 
     /// Keeps the users that are in force for the next start: they are so again before the system shard is there. Whoever saves last
     /// saves the newest, whatever brought them here.
-    pub fn keep_users(&self) {
-        let _keeping = self.keeping_users.lock();
+    pub fn save_users(&self) {
+        let _keeping = self.saving_users.lock();
         let users = self.gateway.users.get();
         tracing::info!(version = users.version(), "users in force");
         if let Err(error) = crate::datadir::save_users(&self.store, &users) {
@@ -49,19 +49,19 @@ pub async fn learn_users(node: Arc<Node>) {
     }
     loop {
         let users = loop {
-            match ask(&node).await {
+            match fetch_users(&node).await {
                 Some(users) => break Arc::new(users),
-                None => tokio::time::sleep(ASK_AGAIN).await,
+                None => tokio::time::sleep(RETRY_INTERVAL).await,
             }
         };
         node.adopt_users(&users);
         node.gateway.users.trust();
         if !*node.knows_users.borrow() {
             // Also those of a new cluster, which nobody ever changed: the next start needs no answer to serve.
-            node.keep_users();
+            node.save_users();
             node.knows_users.send_replace(true);
         }
-        node.silence.notified().await;
+        node.peer_unreachable.notified().await;
         // What is silent for the whole timeout was heard last before it.
         node.gateway.users.doubt(clock::now() - node.config.raft.election_timeout);
     }
@@ -71,11 +71,11 @@ pub async fn learn_users(node: Arc<Node>) {
 ///
 /// The answer to a change holds all of them. So the removal of a user whom no cluster can have is a question that leaders of every version
 /// understand: nodes of several ones work together while a cluster is upgraded.
-async fn ask(node: &Node) -> Option<Users> {
+async fn fetch_users(node: &Node) -> Option<Users> {
     let system = node.shared.table().shards.values().find(|shard| shard.layout == Layout::System)?.id;
-    let words = ["acl", "deluser", NOBODY].map(|word| Bytes::from_static(word.as_bytes()));
+    let words = ["acl", "deluser", IMPOSSIBLE_USER].map(|word| Bytes::from_static(word.as_bytes()));
     let request = node.gateway.own_request(system, Work::Single(Command::parse(words.into_iter().collect()).ok()?));
-    match node.call(request, Way::Dispatched).await.answer.ok()? {
+    match node.call(request, RequestPath::Dispatched).await.answer.ok()? {
         Reply::Array(parts) => match &parts[..] {
             [_, Reply::Bulk(encoded)] => Users::decode(encoded).ok(),
             _ => None,

@@ -13,14 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a node looks whether the cluster waits for its promise.
-const PROMISE_INTERVAL: Duration = Duration::from_secs(1);
+const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Node {
     /// Whether a node knows what is written and said in this cluster.
     ///
     /// # Errors
     /// What is wrong, for the log.
-    pub fn keeps_up(&self, theirs: &Hello) -> Result<(), LinkError> {
+    pub fn check_peer_version(&self, theirs: &Hello) -> Result<(), LinkError> {
         // Whoever is let in has to know what the cluster is rising to, too.
         let applies = theirs.applies.is_some();
         let level = if applies { self.standing().level } else { self.shared.table().map.level };
@@ -32,7 +32,7 @@ impl Node {
     }
 
     /// Notes a level for good, before anything of it is used here. Returns whether that is done.
-    pub fn note_level(&self, level: Level) -> bool {
+    pub fn persist_version(&self, level: Level) -> bool {
         let knows = self.config.knows;
         if level > knows {
             self.fail(StartError::Outdated { level, knows }.to_string());
@@ -55,27 +55,27 @@ impl Node {
     }
 
     /// Promises to know a level from here on. Waits for the disk.
-    fn promise_level(&self, level: Level) {
+    fn acknowledge_version(&self, level: Level) {
         let is_noted = {
             let _one_at_a_time = self.adopting.lock();
-            self.note_level(level)
+            self.persist_version(level)
         };
         if is_noted {
             let mut wakes = Wakes::default();
-            self.suggest(&Order::Promise { node: self.id.0, level }, &mut wakes);
+            self.send_admin_command(&Order::Promise { node: self.id.0, level }, &mut wakes);
             wakes.finish(&self.peers);
         }
     }
 }
 
 /// Promises what the cluster waits for, again and again until the map says so.
-pub async fn keep_promises(node: Arc<Node>) {
+pub async fn acknowledge_versions(node: Arc<Node>) {
     loop {
-        tokio::time::sleep(PROMISE_INTERVAL).await;
+        tokio::time::sleep(ACKNOWLEDGE_INTERVAL).await;
         if let Some(level) = node.owed_level() {
             let node = node.clone();
             // One that fails is made again.
-            let _ = tokio::task::spawn_blocking(move || node.promise_level(level)).await;
+            let _ = tokio::task::spawn_blocking(move || node.acknowledge_version(level)).await;
         }
     }
 }

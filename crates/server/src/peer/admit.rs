@@ -1,7 +1,7 @@
 //! Whether whoever introduces itself on the peer port is spoken with: members that are who they say they are, and those whom the cluster
 //! lets in.
 
-use crate::bootstrap::ASK_LIMIT;
+use crate::bootstrap::QUERY_TIMEOUT;
 use crate::clock;
 use crate::mailbox::Wakes;
 use crate::node::Node;
@@ -55,7 +55,7 @@ async fn apply(node: &Node, theirs: &Hello, record: NodeRecord, known: Option<No
     // A dead gateway need not keep its addresses until the planner removes it. The applicant asks again.
     for dead in map.gateways_at(theirs.node.0, &record).filter(|id| !node.alive(NodeId(*id))) {
         let mut wakes = Wakes::default();
-        node.suggest(&Order::Forget { node: dead }, &mut wakes);
+        node.send_admin_command(&Order::Forget { node: dead }, &mut wakes);
         wakes.finish(&node.peers);
     }
     let (directory, token) = (theirs.standing.directory, theirs.token.clone());
@@ -72,7 +72,8 @@ async fn apply(node: &Node, theirs: &Hello, record: NodeRecord, known: Option<No
         return Verdict::doubted(false, why);
     }
     // It has to hear something before it gives up: the leader that this waits for may need its vote.
-    match tokio::time::timeout(ASK_LIMIT / 2, node.order(&order)).await.unwrap_or(Err(Fault::Deadline)) {
+    match tokio::time::timeout(QUERY_TIMEOUT / 2, node.run_admin_command(&order)).await.unwrap_or(Err(Fault::Deadline))
+    {
         Ok(Ok(())) => Verdict::MEMBER,
         Ok(Err(refused)) => Verdict { member: false, refused: Some(refused) },
         // Without a leader. It says where it is once there is one.

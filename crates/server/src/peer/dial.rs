@@ -1,10 +1,10 @@
 //! The connection this node makes to a peer: keeps it standing and writes what is in the peer's queue.
 
-use crate::bootstrap::doubt_limit;
+use crate::bootstrap::identity_grace;
 use crate::clock;
 use crate::link::Outbox;
 use crate::link::{LinkError, RetryLog, handshake};
-use crate::link::{WRITE_LIMIT, Wire};
+use crate::link::{WRITE_TIMEOUT, Wire};
 use crate::net::{ConnectError, connect};
 use crate::node::{End, Node};
 use bytes::BytesMut;
@@ -73,14 +73,14 @@ async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, 
                 if let DialError::Declined(LinkError::Refused(why)) = &error {
                     // One is enough, though others may accept this process.
                     let since = *refused_since.get_or_insert_with(clock::now);
-                    if clock::now().since(since) >= doubt_limit(&node.config) {
+                    if clock::now().since(since) >= identity_grace(&node.config) {
                         node.end(End::Refused(why.clone()));
                     }
                 } else {
                     refused_since = None;
                 }
                 let failure = format!("{address}: {error}");
-                if log.admits(&failure, clock::now()) {
+                if log.should_log(&failure, clock::now()) {
                     tracing::warn!(%peer, %address, %error, "no link");
                 }
                 outbox.health.set_failure(Some(failure));
@@ -129,22 +129,22 @@ enum DialError {
 
 async fn open(node: &Node, peer: NodeId, address: &str, hello: &Hello) -> Result<Connection, DialError> {
     let greet = |mut stream: TcpStream| async move {
-        platform::set_tcp_user_timeout(&stream, WRITE_LIMIT)?;
+        platform::set_tcp_user_timeout(&stream, WRITE_TIMEOUT)?;
         let ours = Hello { standing: node.standing(), wall: clock::wall(), ..hello.clone() };
         let (theirs, version) = handshake(&mut stream, &mut BytesMut::new(), &ours, Some(peer)).await?;
         Ok((stream, theirs, version))
     };
     let (stream, theirs, version) = connect(address, CONNECT_LIMIT, greet).await.map_err(DialError::Unreachable)?;
-    node.keeps_up(&theirs)?;
+    node.check_peer_version(&theirs)?;
     if theirs.asks_only {
-        return Err(LinkError::NotYet.into());
+        return Err(LinkError::NotReady.into());
     }
     if let Some(refused) = theirs.refused {
         return Err(LinkError::Refused(refused.why).into());
     }
     if !theirs.member && theirs.map_version > 0 {
         node.not_a_member(theirs.map_version);
-        return Err(LinkError::NotYet.into());
+        return Err(LinkError::NotReady.into());
     }
     Ok(Connection { stream, version, boot: theirs.boot })
 }
@@ -157,12 +157,12 @@ async fn carry(stream: TcpStream, version: u8, link: &mut Link, outbox: &Outbox)
     let mut messages = Vec::new();
     let mut ignored = [0; 64];
     loop {
-        outbox.lay_down(wire);
+        outbox.return_wire(wire);
         wire = tokio::select! {
             biased;
             taken = poll_fn(|cx| outbox.poll(cx, &mut messages)) => match taken {
                 Some(wire) => wire,
-                None => return LinkError::Forgotten,
+                None => return LinkError::Removed,
             },
             read = reader.read(&mut ignored) => return match read {
                 Ok(0) => LinkError::Closed,

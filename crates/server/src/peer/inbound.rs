@@ -4,7 +4,7 @@ use super::admit::{Verdict, judge};
 use super::route::Router;
 use crate::clock;
 use crate::link::health::{PeerEvent, dead_host_timeout, detect_dead_host, is_dead_host};
-use crate::link::{LinkError, read_hello, warn_of_clock};
+use crate::link::{LinkError, read_hello, warn_on_clock_skew};
 use crate::net::{Listener, Stream};
 use crate::node::Node;
 use bytes::BytesMut;
@@ -77,9 +77,9 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
     };
     let is_of_us = hello.agree(&theirs).is_ok();
     let is_foreign = node.standing().is_foreign_to(&theirs.standing);
-    let Verdict { member, refused } = match node.keeps_up(&theirs) {
+    let Verdict { member, refused } = match node.check_peer_version(&theirs) {
         _ if !is_of_us => Verdict::default(),
-        _ if is_foreign => Verdict::doubted(false, LinkError::Foreign),
+        _ if is_foreign => Verdict::doubted(false, LinkError::OtherCluster),
         Err(outdated) => Verdict::doubted(false, outdated),
         Ok(()) => judge(node, &theirs, latest.of(theirs.node)).await,
     };
@@ -106,7 +106,7 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
     if !member {
         return Err(LinkError::OtherNode(theirs.node));
     }
-    warn_of_clock(&theirs);
+    warn_on_clock_skew(&theirs);
     let boot = theirs.boot;
     let is_new_incarnation = latest.of(theirs.node).is_none_or(|(last, _)| last.boot != boot);
     let (is_replaced, earlier_stood) = latest.replace(theirs.node, theirs.life());
@@ -117,7 +117,7 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
         node.peers.notify(theirs.node, PeerEvent::Started { boot });
     }
     // What changed while there was no connection was not told here.
-    node.forget_copies();
+    node.invalidate_client_caches();
     let end = tokio::select! {
         end = receive(node, stream, theirs.node, buffer) => end,
         _ = is_replaced => return Ok(()),

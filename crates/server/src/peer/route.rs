@@ -80,9 +80,9 @@ impl Router {
                 self.node.gateway.publish(&publication, clock::now());
             }
             PeerMessage::Pause(pause) => self.node.adopt_pause(pause),
-            PeerMessage::Listen => self.node.set_listener(self.from, true),
-            PeerMessage::Deaf => self.node.set_listener(self.from, false),
-            PeerMessage::Changed(changes) => self.node.heard_of(self.from, &changes),
+            PeerMessage::Listen => self.node.set_tracking_peer(self.from, true),
+            PeerMessage::Deaf => self.node.set_tracking_peer(self.from, false),
+            PeerMessage::Changed(changes) => self.node.peer_keys_changed(self.from, &changes),
             PeerMessage::Liveness { .. }
             | PeerMessage::MapWanted
             | PeerMessage::Map { .. }
@@ -93,7 +93,7 @@ impl Router {
             | PeerMessage::SnapshotData { shard, .. }
             | PeerMessage::SnapshotGone { shard, .. }
             | PeerMessage::SnapshotDone { shard, .. } => {
-                self.node.tell_state(shard, StateInput::Snapshot(self.from, message));
+                self.node.send_to_state(shard, StateInput::Snapshot(self.from, message));
             }
         }
     }
@@ -184,7 +184,7 @@ impl Router {
         self.node.replied(&mut self.replies, &mut self.wakes);
         self.wakes.finish(&self.node.peers);
         for (batch, inbox) in self.workers.iter_mut().zip(&self.node.workers) {
-            inbox.bring_consensus(&mut batch.consensus, Hurry::Soon);
+            inbox.send_and_step(&mut batch.consensus, Hurry::Soon);
         }
     }
 }

@@ -8,9 +8,9 @@
 //! shrink. A client that does not read at all holds at most that much, and is closed when nothing moved for a while
 //! (`Sweeper`).
 
-mod held;
 mod memory;
 mod output;
+mod paused;
 mod requests;
 
 use crate::clock;
@@ -20,10 +20,10 @@ use crate::node::Node;
 use bytes::BytesMut;
 use cluster::Unblock;
 use command::{Args, Fault, SessionId};
-use gateway::{Action, Call, Client, Context, Outcome, Pipeline, Port, Session};
-use held::Waiting;
+use gateway::{Action, Call, Client, ConnectionState, Context, Outcome, Pipeline, Port};
 use memory::Admission;
 use node::{LARGE_BYTES, Reservation, RouteTable, Task};
+use paused::Paused;
 use protocol::resp::{Decoder, Version};
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -39,7 +39,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
 /// Bytes read at once. The buffer belongs to the thread, so that an idle connection holds none.
 const READ_BYTES: usize = 64 * 1024;
 /// Reads of one connection that may be under way to shards: their replies may be large, and wait here for their turn.
-const READS_UNDER_WAY_MAX: usize = 64;
+const READS_IN_FLIGHT_MAX: usize = 64;
 /// Encoded replies at which no further command is taken up and no further answer encoded until some were written. So many
 /// may wait for earlier ones, too, before no further command is taken up: what is answered here may be much longer than
 /// what was asked.
@@ -52,7 +52,7 @@ const OUTPUT_KEEP_BYTES: usize = 16 * 1024;
 const RESERVE_BYTES_MAX: usize = 1024 * 1024;
 
 /// How long a client of a node that ends hears its commands refused, before the connection is closed.
-const FINISH_GRACE: Duration = Duration::from_millis(200);
+const DRAIN_GRACE: Duration = Duration::from_millis(200);
 /// How long the end of the stream may take to reach the client.
 const LINGER: Duration = Duration::from_millis(200);
 
@@ -74,9 +74,9 @@ enum Event {
     /// The request that is being received goes on, or has waited for memory in vain.
     Admitted(bool),
     /// The node ends.
-    Finish,
+    Drain,
     /// The client may not be here any more.
-    Expelled,
+    CloseAfterReplies,
     /// The client had time to hear that the node ends.
     GraceOver,
     Closed,
@@ -95,7 +95,7 @@ enum End {
 
 /// What becomes of a reply.
 #[derive(Debug)]
-struct Manner {
+struct ReplyOptions {
     /// How it is encoded.
     version: Version,
     /// CLIENT REPLY: it is thrown away.
@@ -106,10 +106,10 @@ struct Manner {
     request_bytes: usize,
 }
 
-impl Manner {
+impl ReplyOptions {
     /// Of a reply that is there already and not muted.
-    fn plain(version: Version) -> Manner {
-        Manner { version, mute: false, call: None, request_bytes: 0 }
+    fn plain(version: Version) -> ReplyOptions {
+        ReplyOptions { version, mute: false, call: None, request_bytes: 0 }
     }
 }
 
@@ -118,7 +118,7 @@ pub struct Connection {
     node: Arc<Node>,
     stream: Stream,
     client: Arc<Client>,
-    session: Session,
+    state: ConnectionState,
     mailbox: Arc<Mailbox>,
     table: Arc<RouteTable>,
     table_version: u64,
@@ -126,16 +126,16 @@ pub struct Connection {
     input: BytesMut,
     output: Vec<u8>,
     written: usize,
-    pipeline: Pipeline<Manner>,
+    pipeline: Pipeline<ReplyOptions>,
     deliveries: Vec<Delivery>,
     /// Requests of this batch, by worker, and those for the dispatcher.
     local: Vec<Vec<Task<Waiter>>>,
-    elsewhere: Vec<Task<Waiter>>,
+    dispatched: Vec<Task<Waiter>>,
     last_command: &'static str,
     /// A command that waits for the end of a pause; those behind it wait in the input.
-    waiting: Option<Waiting>,
+    paused: Option<Paused>,
     /// A command that waits until no request is under way; those behind it wait in the input.
-    deferred: Option<Args>,
+    awaiting_in_flight: Option<Args>,
     memory: Reservation,
     admission: Admission,
     /// The size of the requests that are under way.
@@ -143,12 +143,12 @@ pub struct Connection {
     /// Whether the latest reply was large. The next one may well be, so reads are sent one at a time.
     had_large_reply: bool,
     /// Whether something may be in the mailbox that the client has not asked for.
-    addressed: bool,
+    has_pushes: bool,
     /// The wait as the registry knows it.
     blocked: Option<u64>,
     closing: bool,
     /// The node ends: commands are refused.
-    finishing: bool,
+    draining: bool,
     /// When a connection of a node that ends is closed.
     grace: Option<Pin<Box<tokio::time::Sleep>>>,
     received: u64,
@@ -159,10 +159,10 @@ impl Connection {
     /// A connection of `client`, with nothing read.
     #[must_use]
     pub fn new(node: Arc<Node>, stream: Stream, client: Arc<Client>, mailbox: Arc<Mailbox>, port: Port) -> Connection {
-        let session = Session::new(SessionId { node: node.id, client: client.id }, port);
+        let state = ConnectionState::new(SessionId { node: node.id, client: client.id }, port);
         Connection {
             memory: node.memory.budget.reserve(0),
-            deferred: None,
+            awaiting_in_flight: None,
             admission: Admission::Small,
             in_flight_bytes: 0,
             had_large_reply: false,
@@ -172,7 +172,7 @@ impl Connection {
             node,
             stream,
             client,
-            session,
+            state,
             mailbox,
             decoder: Decoder::new(),
             input: BytesMut::new(),
@@ -180,13 +180,13 @@ impl Connection {
             written: 0,
             pipeline: Pipeline::default(),
             deliveries: Vec::new(),
-            elsewhere: Vec::new(),
+            dispatched: Vec::new(),
             last_command: "",
-            waiting: None,
-            addressed: false,
+            paused: None,
+            has_pushes: false,
             blocked: None,
             closing: false,
-            finishing: false,
+            draining: false,
             grace: None,
             received: 0,
             sent: 0,
@@ -197,9 +197,9 @@ impl Connection {
     pub async fn serve(mut self) {
         let end = self.run().await;
         tracing::debug!(client = self.client.id, ?end, "connection closed");
-        self.flush_tally();
-        self.session.leave(&self.node.gateway);
-        self.forget_watches();
+        self.flush_stats();
+        self.state.close_pushes(&self.node.gateway);
+        self.unwatch_all();
         self.abandon_reads();
         self.end_wait(None, Unblock::Gone);
         if end == End::Orderly && self.closing {
@@ -218,26 +218,26 @@ impl Connection {
             match event {
                 Event::Closed => return End::Killed,
                 // Nobody is there any more who waits.
-                Event::Bytes(0) if self.waits() => return End::Orderly,
+                Event::Bytes(0) if self.is_blocked() => return End::Orderly,
                 // The client has said all, and may still listen: it hears what became of it.
                 Event::Bytes(0) => self.closing = true,
                 Event::Bytes(n) => self.received += n as u64,
                 Event::Answers => self.take_answers(),
                 Event::Unblock(number, how) => self.end_wait(Some(number), how),
-                Event::Pushes => self.addressed = true,
+                Event::Pushes => self.has_pushes = true,
                 Event::Resumed => self.resume(),
                 Event::Writable | Event::Admitted(true) => {}
                 Event::Admitted(false) => self.refuse_request(),
-                Event::Finish => {
-                    self.finishing = true;
+                Event::Drain => {
+                    self.draining = true;
                     self.end_wait(None, Unblock::Forced);
                     self.resume();
-                    self.grace = Some(Box::pin(tokio::time::sleep(FINISH_GRACE)));
+                    self.grace = Some(Box::pin(tokio::time::sleep(DRAIN_GRACE)));
                 }
-                Event::Expelled => {
+                Event::CloseAfterReplies => {
                     self.closing = true;
                     self.end_wait(None, Unblock::Forced);
-                    self.session.leave(&self.node.gateway);
+                    self.state.close_pushes(&self.node.gateway);
                 }
                 Event::GraceOver => {
                     self.grace = None;
@@ -258,7 +258,7 @@ impl Connection {
                     return End::Failed;
                 }
                 let has_room_again = had_no_room && self.may_encode();
-                let has_more = self.pipeline.is_ready() || (self.addressed && self.pipeline.may_follow());
+                let has_more = self.pipeline.is_ready() || (self.has_pushes && self.pipeline.can_queue_push());
                 if !ran && !has_room_again && (!self.output.is_empty() || !has_more) {
                     break;
                 }
@@ -289,13 +289,13 @@ impl Connection {
                 Mail::Closed => Event::Closed,
             }));
         }
-        if !self.finishing && self.mailbox.is_finishing() {
-            return Poll::Ready(Ok(Event::Finish));
+        if !self.draining && self.mailbox.is_draining() {
+            return Poll::Ready(Ok(Event::Drain));
         }
-        if !self.closing && self.mailbox.is_expelled() {
-            return Poll::Ready(Ok(Event::Expelled));
+        if !self.closing && self.mailbox.closes_after_replies() {
+            return Poll::Ready(Ok(Event::CloseAfterReplies));
         }
-        if self.poll_waiting(cx) {
+        if self.poll_paused(cx) {
             return Poll::Ready(Ok(Event::Resumed));
         }
         if let Poll::Ready(goes_on) = self.admission.poll(cx) {
@@ -336,22 +336,22 @@ impl Connection {
 
     /// Whether another command may be taken from the input.
     fn may_take(&self) -> bool {
-        self.deferred.is_none() && self.has_room()
+        self.awaiting_in_flight.is_none() && self.can_run()
     }
 
     /// Whether another command may run.
-    fn has_room(&self) -> bool {
+    fn can_run(&self) -> bool {
         !self.closing
-            && self.waiting.is_none()
-            && (self.pipeline.is_empty() || !self.session.is_unsettled())
+            && self.paused.is_none()
+            && (self.pipeline.is_empty() || !self.state.is_state_change_pending())
             && self.pipeline.blocked().is_none()
             && self.pipeline.len() < self.node.config.limits.connection_queue
-            && self.pipeline.reads() < if self.had_large_reply { 1 } else { READS_UNDER_WAY_MAX }
+            && self.pipeline.reads() < if self.had_large_reply { 1 } else { READS_IN_FLIGHT_MAX }
             && !self.pipeline.has_long_read()
             && (self.in_flight_bytes < LARGE_BYTES || !self.memory.budget().is_exhausted())
             && self.may_encode()
             && self.pipeline.ready_bytes() < OUTPUT_PAUSE_BYTES
-            && !self.pipeline.is_stranded(&self.table, self.node.id)
+            && !self.pipeline.has_stale_path(&self.table, self.node.id)
     }
 
     fn may_encode(&self) -> bool {
@@ -361,30 +361,30 @@ impl Connection {
 
     /// A closing connection is read no more; one at its limits is read later.
     fn may_read(&self) -> bool {
-        (self.waits() && !self.closing && self.input.len() < INPUT_AHEAD_BYTES)
+        (self.is_blocked() && !self.closing && self.input.len() < INPUT_AHEAD_BYTES)
             || (self.may_take() && !self.admission.is_waiting())
     }
 
     /// Whether a command waits: for what it did not find, or for the end of a pause.
-    fn waits(&self) -> bool {
-        self.pipeline.blocked().is_some() || self.waiting.is_some()
+    fn is_blocked(&self) -> bool {
+        self.pipeline.blocked().is_some() || self.paused.is_some()
     }
 
     /// Takes up commands from the input; whether there was any.
     fn run_commands(&mut self) -> bool {
-        let resumes = self.deferred.is_some() && self.session.is_quiet() && self.has_room();
+        let resumes = self.awaiting_in_flight.is_some() && self.state.has_nothing_in_flight() && self.can_run();
         if !resumes && (self.input.is_empty() || !self.may_take()) {
             return false;
         }
         let received = self.input.len();
-        let (now, wall) = self.look_around();
+        let (now, wall) = self.refresh();
         self.decoder.limit_words(self.node.gateway.settings.bulk_limit());
         let mut any = resumes;
-        if let Some(args) = self.deferred.take() {
+        if let Some(args) = self.awaiting_in_flight.take() {
             self.command(args, now, wall);
         }
         while self.may_take() {
-            self.decoder.distrust(self.session.is_stranger(&self.node.gateway));
+            self.decoder.distrust(self.state.is_unauthenticated(&self.node.gateway));
             match self.decoder.decode(&mut self.input) {
                 Ok(None) => break,
                 Ok(Some(args)) => {
@@ -396,7 +396,7 @@ impl Connection {
                     tracing::debug!(client = self.client.id, %error, "protocol error");
                     if let Some(reply) = error.reply() {
                         self.node.gateway.stats.reply(&reply);
-                        self.reply(reply, Vec::new(), Manner::plain(self.version()));
+                        self.reply(reply, Vec::new(), ReplyOptions::plain(self.version()));
                     }
                 }
             }
@@ -405,71 +405,71 @@ impl Connection {
             // The rest shares its allocation with a large request, and would keep that in memory.
             self.input = BytesMut::from(&self.input[..]);
         }
-        self.lap(wall);
+        self.end_batch(wall);
         self.submit();
         any
     }
 
     /// The time, and where everything is. The clock is read after the bytes arrived: a lease that holds at this time covers every
     /// read among them.
-    fn look_around(&mut self) -> (Mono, WallMs) {
+    fn refresh(&mut self) -> (Mono, WallMs) {
         if self.table_version != self.node.shared.version() {
             self.table_version = self.node.shared.version();
             let table = self.node.shared.table();
-            self.pipeline.sees(&self.table, &table);
+            self.pipeline.table_changed(&self.table, &table);
             self.table = table;
         }
         (clock::now(), clock::wall())
     }
 
     /// The commands answered since the clock was read last shared the time since then.
-    fn lap(&mut self, wall: WallMs) {
-        if self.session.in_lap() {
-            self.session.lap(clock::now(), wall, &self.node.gateway);
+    fn end_batch(&mut self, wall: WallMs) {
+        if self.state.has_untimed_calls() {
+            self.state.end_batch(clock::now(), wall, &self.node.gateway);
         }
     }
 
-    fn flush_tally(&mut self) {
+    fn flush_stats(&mut self) {
         let gateway = &self.node.gateway;
-        self.session.tally.flush(&gateway.stats, gateway.settings.tracks_latency());
+        self.state.local_stats.flush(&gateway.stats, gateway.settings.tracks_latency());
     }
 
     fn version(&self) -> Version {
-        if self.session.resp() >= 3 { Version::V3 } else { Version::V2 }
+        if self.state.resp() >= 3 { Version::V3 } else { Version::V2 }
     }
 
     fn command(&mut self, args: Args, now: Mono, wall: WallMs) {
-        if self.finishing {
-            self.reply(Fault::ShuttingDown.into(), Vec::new(), Manner::plain(self.version()));
+        if self.draining {
+            self.reply(Fault::ShuttingDown.into(), Vec::new(), ReplyOptions::plain(self.version()));
             return;
         }
         let node = self.node.clone();
         let table = self.table.clone();
         let cx = Context { gateway: &node.gateway, table: &table, now, wall };
 
-        let Outcome { action, call, clock, turns, mute, close } = self.session.command(args, cx);
+        let Outcome { action, call, clock, deferred, mute, close } = self.state.command(args, cx);
         self.closing |= close;
         if clock {
-            self.lap(wall);
+            self.end_batch(wall);
         }
-        let manner = Manner { version: self.version(), mute, call, request_bytes: 0 };
+        let options = ReplyOptions { version: self.version(), mute, call, request_bytes: 0 };
         match action {
-            Action::Reply(reply) => return self.reply(reply, turns, manner),
-            Action::Hold(held) => return self.hold(held, now),
-            Action::Defer(args) => return self.deferred = Some(args),
-            Action::Long(read) => self.read_long(read, manner),
-            Action::Dispatch(request, finish) => self.dispatch(request, finish, manner, now),
-            Action::Fan(requests, finish) => self.fan(requests, finish, manner, now),
+            Action::Reply(reply) => return self.reply(reply, deferred, options),
+            Action::Paused(command) => return self.pause(command, now),
+            Action::AwaitInFlight(args) => return self.awaiting_in_flight = Some(args),
+            Action::Long(read) => self.read_long(read, options),
+            Action::Dispatch(request, finish) => self.dispatch(request, finish, options, now),
+            Action::FanOut(requests, finish) => self.fan_out(requests, finish, options, now),
         }
-        self.pipeline.with_turns(turns);
+        self.pipeline.attach_deferred(deferred);
     }
 
     /// Tells the registry and the counters what this round did.
     fn publish(&mut self) {
-        if let Some(name) = self.session.tally.last() {
+        if let Some(name) = self.state.local_stats.last() {
             self.last_command = name;
         }
-        self.flush_tally();
+        self.flush_stats();
         let stats = &self.node.gateway.stats;
         if self.received > 0 {
             stats.bytes_in.fetch_add(std::mem::take(&mut self.received), Relaxed);
@@ -494,7 +494,7 @@ impl Connection {
     }
 
     fn publish_profile(&mut self) {
-        if let Some(profile) = self.session.changed_profile() {
+        if let Some(profile) = self.state.changed_profile() {
             self.client.publish(profile);
         }
     }

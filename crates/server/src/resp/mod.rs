@@ -3,14 +3,14 @@
 mod connection;
 
 use crate::clock;
-use crate::mailbox::{Mailbox, MailboxCloser};
+use crate::mailbox::{Mailbox, MailboxHandle};
 use crate::node::Node;
 use command::Reply;
 use connection::Connection;
 use gateway::Port;
 use protocol::resp::{Version, encode};
 
-use crate::net::{Listener, Stream, told};
+use crate::net::{Listener, Stream, wait_until_set};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -30,7 +30,7 @@ const PROTECTED: Reply = Reply::error(
 /// Accepts the connections of one port until the task is dropped.
 pub async fn listen(node: Arc<Node>, listener: Listener, port: Port) {
     // Until the users are known, nothing can be authorised: clients wait in the backlog.
-    told(&mut node.knows_users.subscribe()).await;
+    wait_until_set(&mut node.knows_users.subscribe()).await;
     listener.serve(Listener::UNLIMITED, |stream| accept(node.clone(), stream, port)).await;
 }
 
@@ -43,8 +43,8 @@ async fn accept(node: Arc<Node>, stream: Stream, port: Port) {
     }
     let here = stream.local_addr().map_or_else(|_| String::new(), |a| a.to_string());
     let mailbox = Arc::new(Mailbox::default());
-    let closer = Box::new(MailboxCloser(mailbox.clone()));
-    match node.gateway.clients.connect(from.to_string(), here, clock::now(), closer) {
+    let handle = Box::new(MailboxHandle(mailbox.clone()));
+    match node.gateway.clients.connect(from.to_string(), here, clock::now(), handle) {
         Ok(client) => {
             client.set_namespace(port.namespace());
             Connection::new(node, stream, client, mailbox, port).serve().await;

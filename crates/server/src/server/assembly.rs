@@ -3,7 +3,7 @@
 use super::listeners::{Entrance, Listeners};
 use super::{Server, Signals, Threads, keep_time, start_flusher, stateless, watch_engine};
 use crate::admin;
-use crate::bootstrap::{Reason, confirm, decide, others_whole};
+use crate::bootstrap::{WaitReason, confirm_identity, decide, wait_for_intact_peers};
 use crate::clock;
 use crate::config::Config;
 use crate::datadir::SharedDisk;
@@ -14,7 +14,7 @@ use crate::inbox::{Inbox, Outlet};
 use crate::link::Peers;
 use crate::mailbox::Waiter;
 use crate::net::until;
-use crate::node::keep_promises;
+use crate::node::acknowledge_versions;
 use crate::node::{
     HEADROOM_MIN_BYTES, Memory, Node, Step, WorkerInbox, cache_bytes, learn_users, manage_memory, serve_long_reads,
 };
@@ -31,7 +31,7 @@ use ::node::{
     boot,
 };
 use access::Users;
-use gateway::{Facts, Gateway, Port, Settings};
+use gateway::{Gateway, Port, ProcessInfo, Settings};
 use platform::fill_secret;
 use protocol::peer::{Hello, Standing};
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -78,7 +78,7 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     config.workers = data.workers;
     config.peers = data.members(&config.peers)?;
     let mut hello = Hello { knows: config.knows, ..Hello::new(config.cluster.clone(), config.node, entropy()) };
-    let reason = Reason::default();
+    let reason = WaitReason::default();
     if data.stage() == Stage::Empty {
         let directory = data.directory();
         let (decision, joined, level) =
@@ -87,7 +87,7 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
         data.decided(decision, &joined, level)?;
     } else {
         (hello.standing, hello.joined, hello.life) = (standing(&data), data.joined(), data.life());
-        entrance.wait(&reason, confirm(&config, &hello, &entrance.peer, &reason))??;
+        entrance.wait(&reason, confirm_identity(&config, &hello, &entrance.peer, &reason))??;
     }
     config.advertise.joined = data.joined();
     (hello.joined, hello.life) = (data.joined(), data.begin_life());
@@ -115,7 +115,7 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     let listeners = entrance.listen()?;
     let (inboxes, queues): (Vec<_>, Vec<_>) = (0..config.workers).map(|_| queues(config.limits.worker_queue)).unzip();
     let node = new_node(config, table, inboxes, &store, standing(&data))?;
-    rebuilt.into_iter().for_each(|(shard, why)| node.fence(shard, why));
+    rebuilt.into_iter().for_each(|(shard, why)| node.quarantine(shard, why));
     let mut preparers = Vec::new();
     let mut workers = Vec::new();
     let (to_aides, aides) = start_aides(&node)?;
@@ -242,8 +242,8 @@ fn open_state(
             }
             Err(StartError::Engine(EngineError::Damaged(why))) => {
                 tracing::error!(why, "the engine is damaged");
-                let reason = Reason::default();
-                entrance.wait(&reason, others_whole(config, standing(data), &entrance.peer, &reason))?;
+                let reason = WaitReason::default();
+                entrance.wait(&reason, wait_for_intact_peers(config, standing(data), &entrance.peer, &reason))?;
                 why
             }
             opened => return opened,
@@ -292,7 +292,7 @@ fn open_store(config: &Config, data: &DataDir) -> Result<Store, StartError> {
 fn gateway(config: &Config, users: Users, standing: &Standing) -> Gateway {
     // The numbers of the initial members' data directories are random, and known to all nodes and to no client.
     let identity = standing.founders.values().flat_map(|directory| directory.to_le_bytes());
-    let facts = Facts {
+    let process = ProcessInfo {
         version: admin::VERSION,
         os: platform::os_release().unwrap_or_default(),
         pid: std::process::id(),
@@ -306,11 +306,11 @@ fn gateway(config: &Config, users: Users, standing: &Standing) -> Gateway {
     };
     let limits = &config.limits;
     let bind = config.listen.redis.ip().to_string();
-    let settings = Settings::new(limits.max_clients, limits.client_output_buffer_bytes as u64, &bind, facts.port);
+    let settings = Settings::new(limits.max_clients, limits.client_output_buffer_bytes as u64, &bind, process.port);
     let ms = |d: Duration| u32::try_from(d.as_millis()).unwrap_or(u32::MAX);
     Gateway::new(
         config.node,
-        facts,
+        process,
         settings,
         users,
         clock::now(),
@@ -447,6 +447,6 @@ fn start_tasks(
     runtime.spawn(resp::sweep(node.clone()));
     runtime.spawn(admin::serve(node.clone(), listeners.http));
     runtime.spawn(keep_time(node.clone()));
-    runtime.spawn(keep_promises(node.clone()));
+    runtime.spawn(acknowledge_versions(node.clone()));
     runtime.spawn(redundancy::log_warnings(node.clone()));
 }

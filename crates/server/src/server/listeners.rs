@@ -3,7 +3,7 @@
 
 use super::Signals;
 use crate::admin;
-use crate::bootstrap::Reason;
+use crate::bootstrap::WaitReason;
 use crate::config::Config;
 use crate::error::StartError;
 use crate::net::{BoundPort, Listener};
@@ -45,7 +45,7 @@ impl<'a> Entrance<'a> {
     }
 
     /// Runs a wait, which puts into `reason` for what it waits.
-    pub fn wait<T>(&self, reason: &Reason, work: impl Future<Output = T>) -> Result<T, StartError> {
+    pub fn wait<T>(&self, reason: &WaitReason, work: impl Future<Output = T>) -> Result<T, StartError> {
         self.runtime.block_on(async {
             let serving = tokio::spawn(admin::serve_waiting(reason.clone(), self.guard.clone(), self.http.clone()));
             let done = self.signals.unless_stopped(work).await.ok_or(StartError::Stopped);

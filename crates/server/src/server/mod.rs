@@ -13,7 +13,7 @@ use crate::datadir::{DataDir, write_whole};
 use crate::error::StartError;
 use crate::logging;
 use crate::mailbox::Wakes;
-use crate::node::{End, LogWatch, Node};
+use crate::node::{End, LogSampler, Node};
 use crate::worker::FlushThread;
 use ::cluster::Fitness;
 use ::node::{ConsensusInput, StateInput};
@@ -69,11 +69,11 @@ pub fn run(config: Config) -> Result<(), StartError> {
                 }
                 return Err(StartError::Failed(why));
             }
-            Some(End::Forgotten) if config.is_gateway() => {
+            Some(End::Removed) if config.is_gateway() => {
                 tracing::warn!("this gateway was removed from the cluster; draining, to join again");
                 server.stop();
             }
-            Some(End::Forgotten) => {
+            Some(End::Removed) => {
                 server.stop();
                 return Err(StartError::Forgotten);
             }
@@ -106,7 +106,7 @@ async fn watch_engine(node: Arc<Node>, mark: PathBuf) {
 /// whether that is so.
 async fn mark_engine(node: &Node, mark: &Path) -> bool {
     let Some(why) = node.engine_damage() else { return false };
-    if !bootstrap::enough_are_whole(&node.config, &node.shared.table().map, &node.standing()).await {
+    if !bootstrap::enough_peers_intact(&node.config, &node.shared.table().map, &node.standing()).await {
         return false;
     }
     match write_whole(mark, why.as_bytes()) {
@@ -173,7 +173,7 @@ impl Server {
         self.node.begin_drain();
         self.stop_clients.send_replace(true);
         if self.node.shared.table().map.stateful_nodes().any(|id| id != self.node.id.0) {
-            self.node.tell_consensus(|| ConsensusInput::StepDown);
+            self.node.broadcast_to_consensus(|| ConsensusInput::StepDown);
             wait(deadline, || self.node.leading() == 0);
         }
         self.node.workers.iter().for_each(|w| w.state.send(StateInput::Drain));
@@ -221,7 +221,7 @@ async fn keep_time(node: Arc<Node>) {
     let mut heartbeat_at = clock::now();
     let mut usage_at = clock::now();
     let mut condition = Fitness::Fit;
-    let mut logs = LogWatch::default();
+    let mut logs = LogSampler::default();
     loop {
         tick.tick().await;
         let now = clock::now();
@@ -235,7 +235,7 @@ async fn keep_time(node: Arc<Node>) {
         }
         if now >= heartbeat_at {
             heartbeat_at = now + node.config.raft.heartbeat;
-            let times = logs.look(&node.workers, now);
+            let times = logs.sample(&node.workers, now);
             let mut probe = false;
             node.liveness(&mut wakes, |liveness, out| {
                 probe = liveness.observe(times);

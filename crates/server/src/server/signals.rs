@@ -39,7 +39,7 @@ impl Signals {
         tokio::select! {
             biased;
             done = wait => Some(done),
-            () = crate::net::told(&mut stop) => None,
+            () = crate::net::wait_until_set(&mut stop) => None,
         }
     }
 }

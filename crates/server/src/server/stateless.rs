@@ -4,7 +4,7 @@
 use super::assembly::{entropy, new_node, serve};
 use super::listeners::Entrance;
 use super::{Server, Signals};
-use crate::bootstrap::{Reason, join_as_gateway};
+use crate::bootstrap::{WaitReason, join_as_gateway};
 use crate::clock;
 use crate::config::Config;
 use crate::datadir::SharedDisk;
@@ -25,7 +25,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) fn start(mut config: Config, runtime: Runtime, signals: &Signals) -> Result<Server, StartError> {
     config.workers = 0;
     let entrance = Entrance::open(&runtime, &config, signals)?;
-    let reason = Reason::default();
+    let reason = WaitReason::default();
     let (map, standing) =
         entrance.wait(&reason, join_as_gateway(&config, entropy() | 1, &entrance.peer, &reason))??;
     let store = Store::open(Arc::new(MemEngine::new()), StoreOptions::default())?;
@@ -51,7 +51,7 @@ pub(super) async fn leave(node: &Node) {
             _ = node.ended() => {}
             // The answer can be lost with the link; the new map or a peer's handshake then confirms the removal.
             () = async {
-                if node.order(&remove).await.is_err() {
+                if node.run_admin_command(&remove).await.is_err() {
                     std::future::pending::<()>().await;
                 }
             } => {}

@@ -136,7 +136,7 @@ impl Effects {
             match output {
                 ConsensusOutput::Send(to, message) => self.wakes.send(to, message),
                 ConsensusOutput::Persist(ticket, set) => self.persist.push((ticket, set)),
-                ConsensusOutput::Order(order) => node.suggest(&order, &mut self.wakes),
+                ConsensusOutput::Order(order) => node.send_admin_command(&order, &mut self.wakes),
                 ConsensusOutput::Failed(why) => node.fail(why),
                 ConsensusOutput::State(event) => {
                     if let StateEvent::Role { shard, role, term, leader } = &event {

@@ -60,7 +60,7 @@ impl<D: Disk> LogThread<D> {
             while let Some(Batch { set, tickets, bytes }) = waiting.pop_front() {
                 self.persist(set, &mut waiting, &mut full)?;
                 let mut done: Vec<_> = tickets.into_iter().map(ConsensusInput::Persisted).collect();
-                self.inbox().bring_consensus(&mut done, Hurry::Now);
+                self.inbox().send_and_step(&mut done, Hurry::Now);
                 (rounds, written) = (rounds + 1, written + bytes);
                 marked = false;
             }
@@ -160,7 +160,7 @@ impl<D: Disk> LogThread<D> {
 
     fn watch_room(&mut self, full: &mut bool) {
         let headroom = self.writer.headroom();
-        self.inbox().room.store(headroom, Relaxed);
+        self.inbox().log_free_bytes.store(headroom, Relaxed);
         if headroom < HEADROOM_MIN_BYTES {
             self.set_full(full, true);
         } else if headroom >= 2 * HEADROOM_MIN_BYTES {

@@ -122,10 +122,10 @@ impl Effects {
                 }
                 StateOutput::Publish(publication) => {
                     node.gateway.publish(&publication, clock::now());
-                    node.tell_peers(vec![publication]);
+                    node.publish_to_peers(vec![publication]);
                 }
-                StateOutput::Tell(shard, order) => node.tell_leader(shard, order, &mut self.wakes),
-                StateOutput::Compared(shard, how) => node.compared(shard, how),
+                StateOutput::Tell(shard, order) => node.send_to_leader(shard, order, &mut self.wakes),
+                StateOutput::Compared(shard, how) => node.record_comparison(shard, how),
                 StateOutput::Send(to, message) => self.wakes.send(to, message),
                 // Should those threads have panicked, the process ends.
                 StateOutput::Copy(task) => drop(aides.copies.send((worker, task))),
@@ -136,9 +136,9 @@ impl Effects {
                 }
                 StateOutput::MapChanged(map) => node.adopt_map(&map),
                 StateOutput::UsersChanged(users) => node.adopt_users(&users),
-                StateOutput::Fenced(shard, why) => node.fence(shard, why),
+                StateOutput::Fenced(shard, why) => node.quarantine(shard, why),
                 StateOutput::Failed(why) => node.fail(why),
-                StateOutput::Restored(shard) => node.restored(shard),
+                StateOutput::Restored(shard) => node.rebuilt(shard),
                 StateOutput::Released(shard) => node.release(shard),
             }
         }
@@ -147,7 +147,7 @@ impl Effects {
         }
         self.wakes.finish(&node.peers);
         let hurry = if std::mem::take(&mut self.hurry) { Hurry::Soon } else { Hurry::Later };
-        node.workers[worker].bring_consensus(&mut self.consensus, hurry);
+        node.workers[worker].send_and_step(&mut self.consensus, hurry);
         proposed
     }
 }

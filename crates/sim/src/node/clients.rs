@@ -4,7 +4,7 @@ use super::connection::Connection;
 use super::{NodeEffect, SimNode};
 use bytes::Bytes;
 use cluster::{PeerMessage, Unblock};
-use gateway::{Blocked, Port, Way};
+use gateway::{Blocked, Port, RequestPath};
 use node::StateInput;
 use stdx::{Mono, WallMs};
 use workload::coordination::Listen;
@@ -41,10 +41,10 @@ impl SimNode {
             out.push(NodeEffect::Replies(connection, replies));
         }
         self.connections.insert(connection, opened);
-        for (way, task) in tasks {
-            match way {
-                Way::Local(worker) => self.state_input(worker, StateInput::Tasks(vec![task]), out),
-                Way::Dispatched => self.dispatch(out, |d, o| d.submit(task, now, o)),
+        for (path, task) in tasks {
+            match path {
+                RequestPath::Local(worker) => self.state_input(worker, StateInput::Tasks(vec![task]), out),
+                RequestPath::Dispatched => self.dispatch(out, |d, o| d.submit(task, now, o)),
             }
         }
     }
@@ -57,7 +57,7 @@ impl SimNode {
             let Blocked { session, number, .. } = *blocked;
             let how = Unblock::Gone;
             blocked.end(how);
-            for shard in blocked.places(&self.table()) {
+            for shard in blocked.candidate_shards(&self.table()) {
                 self.state_input(self.worker_of(shard), StateInput::Unblock { shard, session, number, how }, out);
                 self.dispatch(out, |d, o| d.unblock(shard, session, number, how, o));
             }

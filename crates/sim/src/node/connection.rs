@@ -6,23 +6,25 @@ use cluster::{Freshness, Layout, Request, Unblock};
 use command::{Args, Coordinate, Reply, SessionId};
 use gateway::etcd::{self, Route};
 use gateway::pubsub::PushLimits;
-use gateway::{Action, Answer, Blocked, Closer, Context, Gateway, Outcome, Pipeline, Port, Session, Way};
+use gateway::{
+    Action, Answer, Blocked, ConnectionHandle, ConnectionState, Context, Gateway, Outcome, Pipeline, Port, RequestPath,
+};
 use node::{RouteTable, ShardHandle, Task};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId, WallMs};
 
 /// Nobody kills simulated clients through CLIENT KILL: their connections end from their own side.
-struct NoCloser;
+struct NoHandle;
 
-impl Closer for NoCloser {
+impl ConnectionHandle for NoHandle {
     fn close(&self) {}
 
     fn resume(&self) {}
 
-    fn finish(&self) {}
+    fn drain(&self) {}
 
-    fn expel(&self) {}
+    fn close_after_replies(&self) {}
 
     fn unblock(&self, _number: u64, _how: Unblock) {}
 
@@ -30,20 +32,20 @@ impl Closer for NoCloser {
 }
 
 /// A task and how it travels.
-pub type Sent = (Way, Task<Waiter>);
+pub type Sent = (RequestPath, Task<Waiter>);
 
 /// A connection being served.
 pub struct Connection {
     number: u64,
     node: NodeId,
     id: SessionId,
-    session: Session,
+    state: ConnectionState,
     /// Whether CLIENT REPLY throws the reply away.
     pipeline: Pipeline<bool>,
     /// Commands that were read and not taken up.
     input: VecDeque<Args>,
     /// A command that waits until no request is under way.
-    deferred: Option<Args>,
+    awaiting_in_flight: Option<Args>,
     /// Where everything was when the latest command was taken up.
     table: Arc<RouteTable>,
 }
@@ -59,10 +61,10 @@ impl Connection {
         now: Mono,
     ) -> Option<Connection> {
         let (here, there) = (format!("sim{}:1", node.0), format!("client:{number}"));
-        let client = gateway.clients.connect(there, here, now, Box::new(NoCloser)).ok()?;
+        let client = gateway.clients.connect(there, here, now, Box::new(NoHandle)).ok()?;
         let id = SessionId { node, client: client.id };
-        let (session, pipeline) = (Session::new(id, port), Pipeline::default());
-        Some(Connection { number, node, id, session, pipeline, input: VecDeque::new(), deferred: None, table })
+        let (state, pipeline) = (ConnectionState::new(id, port), Pipeline::default());
+        Some(Connection { number, node, id, state, pipeline, input: VecDeque::new(), awaiting_in_flight: None, table })
     }
 
     /// Who this is for the shards.
@@ -72,7 +74,7 @@ impl Connection {
 
     /// Shards that may hold watches of this connection.
     pub fn watched(&self, table: &RouteTable) -> Vec<ShardId> {
-        self.session.watched_shards(table)
+        self.state.watched_shards(table)
     }
 
     /// The command that may wait and is not answered.
@@ -82,7 +84,8 @@ impl Connection {
 
     /// Whether commands can be taken up.
     pub fn has_more(&self) -> bool {
-        let has_next = if self.deferred.is_some() { self.session.is_quiet() } else { !self.input.is_empty() };
+        let has_next =
+            if self.awaiting_in_flight.is_some() { self.state.has_nothing_in_flight() } else { !self.input.is_empty() };
         has_next && self.blocked().is_none()
     }
 
@@ -95,8 +98,8 @@ impl Connection {
     pub fn run(&mut self, gateway: &Gateway, table: &Arc<RouteTable>, now: Mono, wall: WallMs, out: &mut Vec<Sent>) {
         self.follow(table);
         while self.has_more()
-            && !self.pipeline.is_stranded(table, self.node)
-            && let Some(args) = self.deferred.take().or_else(|| self.input.pop_front())
+            && !self.pipeline.has_stale_path(table, self.node)
+            && let Some(args) = self.awaiting_in_flight.take().or_else(|| self.input.pop_front())
         {
             self.command(args, Context { gateway, table, now, wall }, out);
         }
@@ -104,7 +107,7 @@ impl Connection {
 
     fn follow(&mut self, table: &Arc<RouteTable>) {
         if !Arc::ptr_eq(&self.table, table) {
-            self.pipeline.sees(&self.table, table);
+            self.pipeline.table_changed(&self.table, table);
             self.table = table.clone();
         }
     }
@@ -117,25 +120,25 @@ impl Connection {
         {
             return self.call(shard.id, work, cx, out);
         }
-        let Outcome { action, turns, mute, .. } = self.session.command(args, cx);
-        debug_assert!(turns.is_empty(), "simulated clients neither subscribe nor publish");
-        self.session.lap(cx.now, cx.wall, cx.gateway);
-        self.session.tally.flush(&cx.gateway.stats, false);
+        let Outcome { action, deferred, mute, .. } = self.state.command(args, cx);
+        debug_assert!(deferred.is_empty(), "simulated clients neither subscribe nor publish");
+        self.state.end_batch(cx.now, cx.wall, cx.gateway);
+        self.state.local_stats.flush(&cx.gateway.stats, false);
         match action {
-            Action::Reply(reply) => self.pipeline.ready(reply, turns, mute),
-            Action::Long(read) => self.pipeline.ready(read.run(&|| true).unwrap_or_else(Reply::from), turns, mute),
-            Action::Defer(args) => self.deferred = Some(args),
-            Action::Hold(_) => unreachable!("simulated clients pause nobody"),
+            Action::Reply(reply) => self.pipeline.ready(reply, deferred, mute),
+            Action::Long(read) => self.pipeline.ready(read.run(&|| true).unwrap_or_else(Reply::from), deferred, mute),
+            Action::AwaitInFlight(args) => self.awaiting_in_flight = Some(args),
+            Action::Paused(_) => unreachable!("simulated clients pause nobody"),
             Action::Dispatch(request, finish) => {
-                let (way, slot) = self.pipeline.ask(&request, finish, mute, &mut self.session, cx.table);
+                let (path, slot) = self.pipeline.send_one(&request, finish, mute, &mut self.state, cx.table);
                 let task = self.task(request, slot, 0, cx.now);
                 self.pipeline.may_block(slot, &task);
-                out.push((way, task));
+                out.push((path, task));
             }
-            Action::Fan(requests, finish) => {
-                let (ways, slot) = self.pipeline.fan(&requests, finish, mute, &mut self.session, cx.table);
-                for ((part, request), way) in (0..).zip(requests).zip(ways) {
-                    out.push((way, self.task(request, slot, part, cx.now)));
+            Action::FanOut(requests, finish) => {
+                let (paths, slot) = self.pipeline.fan_out(&requests, finish, mute, &mut self.state, cx.table);
+                for ((part, request), path) in (0..).zip(requests).zip(paths) {
+                    out.push((path, self.task(request, slot, part, cx.now)));
                 }
             }
         }
@@ -144,9 +147,9 @@ impl Connection {
     /// An etcd call. The pipeline only keeps its reply in order.
     fn call(&mut self, shard: ShardId, work: Coordinate, cx: Context<'_>, out: &mut Vec<Sent>) {
         let answer = match etcd::route(shard, work, Freshness::Latest, cx) {
-            Ok(Route::Send(way, request)) => {
+            Ok(Route::Send(path, request)) => {
                 let slot = self.pipeline.read_long(false);
-                return out.push((way, self.task(request, slot, 0, cx.now)));
+                return out.push((path, self.task(request, slot, 0, cx.now)));
             }
             Ok(Route::Done(reply, _)) => Ok(reply),
             Ok(Route::Long(read)) => read.run(&|| true),
@@ -163,7 +166,7 @@ impl Connection {
     /// An answer arrived.
     pub fn deliver(&mut self, slot: u64, part: u32, answer: Answer, index: u64, table: &Arc<RouteTable>) {
         self.follow(table);
-        self.pipeline.deliver((slot, part), answer, index, &mut self.session, table);
+        self.pipeline.deliver((slot, part), answer, index, &mut self.state, table);
     }
 
     /// Replies that may leave.

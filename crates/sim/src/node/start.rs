@@ -8,7 +8,7 @@ use crate::plan::Shape;
 use crate::upkeep::GATEWAY;
 use cluster::placement::Rules;
 use cluster::{ClusterMap, Fitness, Level, NodeRecord, PeerMessage, Role};
-use gateway::{Facts, Gateway, Settings};
+use gateway::{Gateway, ProcessInfo, Settings};
 use node::hosting::{Adoption, Host, adopt, without};
 use node::{
     Boot, CheckConfig, ConsensusConfig, ConsensusInput, ConsensusSide, Dispatcher, Liveness, Origin, Shared,
@@ -272,8 +272,8 @@ fn state_config(shape: &Shape, level: Level) -> StateConfig {
 }
 
 fn gateway(id: NodeId, now: Mono) -> Gateway {
-    let facts = Facts { version: "sim", ..Facts::default() };
+    let process = ProcessInfo { version: "sim", ..ProcessInfo::default() };
     let settings = Settings::new(CLIENTS_MAX, OUTPUT_BYTES_MAX, "sim", 0);
     let ms = |d: Duration| d.as_millis() as u32;
-    Gateway::new(id, facts, settings, Default::default(), now, ms(REQUEST_TIMEOUT), ms(LEADER_WAIT))
+    Gateway::new(id, process, settings, Default::default(), now, ms(REQUEST_TIMEOUT), ms(LEADER_WAIT))
 }

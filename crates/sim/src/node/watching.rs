@@ -8,7 +8,7 @@ use command::{Coordinate, Fault, Reply};
 use etcd::etcdserverpb::watch_request::RequestUnion;
 use etcd::etcdserverpb::{ResponseHeader, StatusResponse, WatchProgressRequest, WatchRequest, WatchResponse};
 use gateway::etcd::{self as route, Route};
-use gateway::{Context, Way};
+use gateway::{Context, RequestPath};
 use node::watch::{Hub, Next, StreamId};
 use node::{StateInput, Task};
 use prost::Message;
@@ -239,10 +239,10 @@ impl SimNode {
             Err(fault) => self.answer(to, Err(fault), out),
             Ok(Route::Done(reply, _)) => self.answer(to, Ok(reply), out),
             Ok(Route::Long(read)) => self.answer(to, read.run(&|| true), out),
-            Ok(Route::Send(Way::Local(worker), request)) => {
+            Ok(Route::Send(RequestPath::Local(worker), request)) => {
                 self.state_input(worker, StateInput::Tasks(vec![Task::new(request, now, to)]), out)
             }
-            Ok(Route::Send(Way::Dispatched, request)) => {
+            Ok(Route::Send(RequestPath::Dispatched, request)) => {
                 self.dispatch(out, |d, o| d.submit(Task::new(request, now, to), now, o))
             }
         }

@@ -74,7 +74,7 @@ fn cluster(node: &Node, metrics: &mut Registry) {
     metrics.gauge("polder_ready", "Whether the node can serve.", reasons(node).is_empty());
     metrics.gauge("polder_shards_led", "Shards that this node leads.", node.leading());
     metrics.counter("polder_peer_messages_dropped_total", "Messages to peers that were dropped.", node.peers.dropped());
-    metrics.gauge("polder_replicas_fenced", "Quarantined replicas on this node.", node.fenced().len());
+    metrics.gauge("polder_replicas_fenced", "Quarantined replicas on this node.", node.quarantined().len());
     metrics.gauge("polder_shards_differing", "Shards that failed a consistency check.", node.differences().len());
     let help = "Shards with fewer than 3 replicas although 3 nodes exist. Remedy: polder cluster replicas 3.";
     metrics.gauge("polder_shards_under_replicated", help, redundancy::under_replicated(&table.map).len());

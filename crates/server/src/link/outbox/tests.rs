@@ -13,11 +13,11 @@ const TO: NodeId = NodeId(2);
 
 fn peers(limit: usize) -> Peers {
     let peers = Peers::new(limit, Arc::default());
-    peers.meet(&BTreeSet::from([TO]));
+    peers.set_peers(&BTreeSet::from([TO]));
     peers
 }
 
-fn sign() -> PeerMessage {
+fn heartbeat() -> PeerMessage {
     let fitness = Fitness::Fit;
     PeerMessage::Liveness {
         sent_at: 1,
@@ -92,7 +92,7 @@ async fn a_sender_writes_until_the_connection_is_full_and_the_rest_follows_in_or
     writer.writable().await.unwrap();
     let outbox = Outbox::new(usize::MAX, &Arc::default());
     outbox.set_up(true);
-    outbox.lay_down(Wire::new(writer, PROTOCOL_VERSION, Link::Fast));
+    outbox.return_wire(Wire::new(writer, PROTOCOL_VERSION, Link::Fast));
     let (mut cx, mut out) = (Context::from_waker(Waker::noop()), Vec::new());
     let (mut expected, mut rounds) = (Vec::new(), 0);
     let mut send = || {
@@ -102,7 +102,7 @@ async fn a_sender_writes_until_the_connection_is_full_and_the_rest_follows_in_or
     };
     send();
     assert!(outbox.poll(&mut cx, &mut out).is_pending(), "there is nothing for the task");
-    while !outbox.queue.lock().is_due() {
+    while !outbox.queue.lock().has_work() {
         send();
     }
     send();
@@ -117,7 +117,7 @@ async fn a_sender_writes_until_the_connection_is_full_and_the_rest_follows_in_or
 #[test]
 fn without_a_link_nothing_is_kept() {
     let peers = peers(10_000);
-    peers.send(TO, sign());
+    peers.send(TO, heartbeat());
     let outbox = peers.outboxes()[&TO].clone();
     assert_eq!(outbox.dropped(), 1);
     outbox.set_up(true);
@@ -128,14 +128,14 @@ fn without_a_link_nothing_is_kept() {
 
 #[test]
 fn signs_go_before_what_was_sent_earlier() {
-    let messages = vec![chunk(1000), request(1, 10), append(10), chunk(1000), answer(2, 10), sign()];
+    let messages = vec![chunk(1000), request(1, 10), append(10), chunk(1000), answer(2, 10), heartbeat()];
     assert_eq!(check(1 << 20, messages), ("lrfas".to_owned(), vec![], 0), "one chunk in a batch");
 }
 
 #[test]
 fn clients_cannot_crowd_out_consensus() {
     let mut messages: Vec<_> = (0..100).map(|id| request(id, 1000)).collect();
-    messages.extend([append(1000), sign()]);
+    messages.extend([append(1000), heartbeat()]);
     let (batch, refused, dropped) = check(10_000, messages);
     assert_eq!(batch, "lrfffffffff");
     assert_eq!((refused, dropped), ((9..100).collect(), 0));
@@ -143,7 +143,7 @@ fn clients_cannot_crowd_out_consensus() {
 
 #[test]
 fn a_full_lane_of_entries_sheds_the_oldest() {
-    let (batch, _, dropped) = check(3_000, vec![append(900), append(900), append(900), append(900), sign()]);
+    let (batch, _, dropped) = check(3_000, vec![append(900), append(900), append(900), append(900), heartbeat()]);
     assert_eq!((batch.as_str(), dropped), ("lrr", 2));
 }
 

@@ -4,7 +4,7 @@
 //! socket is not read until the request has its turn. If that takes longer than `timeouts.busy`, the request is answered with `BUSY` and
 //! dropped as it arrives, and the connection goes on.
 
-use super::{Connection, Manner};
+use super::{Connection, ReplyOptions};
 use crate::mailbox::Delivery;
 use command::{Fault, Reply};
 use node::{LARGE_BYTES, WRITE_COPIES};
@@ -89,8 +89,8 @@ impl Connection {
         self.admission = Admission::Small;
         if self.decoder.abandon(&mut self.input) {
             let reply = Reply::from(Fault::Overloaded);
-            self.session.refuse_request(&self.node.gateway, &reply);
-            self.reply(reply, Vec::new(), Manner::plain(self.version()));
+            self.state.refuse_request(&self.node.gateway, &reply);
+            self.reply(reply, Vec::new(), ReplyOptions::plain(self.version()));
         }
     }
 
@@ -103,7 +103,7 @@ impl Connection {
         let promised = if self.admission.is_promised() { self.decoder.bytes_wanted(&self.input) } else { 0 };
         let copies = if matches!(self.admission, Admission::Admitted(_)) { WRITE_COPIES } else { 1 };
         let requests =
-            (self.input.len() + promised) * copies + self.in_flight_bytes * WRITE_COPIES + self.session.queued_bytes();
+            (self.input.len() + promised) * copies + self.in_flight_bytes * WRITE_COPIES + self.state.queued_bytes();
         requests + self.output.len() + self.pipeline.ready_bytes()
     }
 

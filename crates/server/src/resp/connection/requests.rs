@@ -1,41 +1,41 @@
 //! A connection's requests to shards: sending them, taking their answers, and what is left of them when it ends.
 
-use super::{Connection, Manner};
+use super::{Connection, ReplyOptions};
 use crate::mailbox::{Delivery, Waiter, Wakes};
 use cluster::{PeerMessage, Request, Unblock};
 use command::{Fault, SessionId};
-use gateway::{Finish, Way};
+use gateway::{Finish, RequestPath};
 use node::{SnapshotRead, StateInput, Task};
 use stdx::{Mono, ShardId};
 
 impl Connection {
-    pub(super) fn dispatch(&mut self, request: Request, finish: Finish, mut manner: Manner, now: Mono) {
-        manner.request_bytes = request.work.size_bytes();
-        self.in_flight_bytes += manner.request_bytes;
-        let (way, slot) = self.pipeline.ask(&request, finish, manner, &mut self.session, &self.table);
+    pub(super) fn dispatch(&mut self, request: Request, finish: Finish, mut options: ReplyOptions, now: Mono) {
+        options.request_bytes = request.work.size_bytes();
+        self.in_flight_bytes += options.request_bytes;
+        let (path, slot) = self.pipeline.send_one(&request, finish, options, &mut self.state, &self.table);
         let task = self.task(request, slot, 0, now);
         self.pipeline.may_block(slot, &task);
-        self.send(task, way);
+        self.send(task, path);
     }
 
-    pub(super) fn read_long(&mut self, read: Box<SnapshotRead>, manner: Manner) {
-        let (slot, mut wakes) = (self.pipeline.read_long(manner), Wakes::default());
+    pub(super) fn read_long(&mut self, read: Box<SnapshotRead>, options: ReplyOptions) {
+        let (slot, mut wakes) = (self.pipeline.read_long(options), Wakes::default());
         self.node.read_long(self.waiter(read.shard, slot, 0), read, &mut wakes);
         wakes.finish(&self.node.peers);
     }
 
-    fn send(&mut self, task: Task<Waiter>, way: Way) {
-        match way {
-            Way::Local(worker) => self.local[worker].push(task),
-            Way::Dispatched => self.elsewhere.push(task),
+    fn send(&mut self, task: Task<Waiter>, path: RequestPath) {
+        match path {
+            RequestPath::Local(worker) => self.local[worker].push(task),
+            RequestPath::Dispatched => self.dispatched.push(task),
         }
     }
 
-    pub(super) fn fan(&mut self, requests: Vec<Request>, finish: Finish, manner: Manner, now: Mono) {
-        let (ways, slot) = self.pipeline.fan(&requests, finish, manner, &mut self.session, &self.table);
-        for ((part, request), way) in (0..).zip(requests).zip(ways) {
+    pub(super) fn fan_out(&mut self, requests: Vec<Request>, finish: Finish, options: ReplyOptions, now: Mono) {
+        let (paths, slot) = self.pipeline.fan_out(&requests, finish, options, &mut self.state, &self.table);
+        for ((part, request), path) in (0..).zip(requests).zip(paths) {
             let task = self.task(request, slot, part, now);
-            self.send(task, way);
+            self.send(task, path);
         }
     }
 
@@ -57,24 +57,24 @@ impl Connection {
                 self.node.submit_local(worker, tasks, &mut wakes);
             }
         }
-        if !self.elsewhere.is_empty() {
-            self.node.submit_elsewhere(self.elsewhere.drain(..), &mut wakes);
+        if !self.dispatched.is_empty() {
+            self.node.submit_elsewhere(self.dispatched.drain(..), &mut wakes);
         }
         wakes.finish(&self.node.peers);
     }
 
     pub(super) fn take_answers(&mut self) {
-        let (now, wall) = self.look_around();
+        let (now, wall) = self.refresh();
         let mut deliveries = std::mem::take(&mut self.deliveries);
         for delivery in deliveries.drain(..) {
             let is_refused = self.cannot_hold(&delivery);
             let Delivery { slot, part, answer, index, memory } = delivery;
             let answer = if is_refused { Err(Fault::Overloaded) } else { answer };
             self.had_large_reply = memory.is_some();
-            if let Some(done) = self.pipeline.deliver((slot, part), answer, index, &mut self.session, &self.table) {
-                self.in_flight_bytes -= done.manner.request_bytes;
-                if let Some(call) = done.manner.call.take() {
-                    self.session.finished(call, done.reply, done.refused, now, wall, &self.node.gateway);
+            if let Some(done) = self.pipeline.deliver((slot, part), answer, index, &mut self.state, &self.table) {
+                self.in_flight_bytes -= done.options.request_bytes;
+                if let Some(call) = done.options.call.take() {
+                    self.state.finish_call(call, done.reply, done.refused, now, wall, &self.node.gateway);
                 }
             }
             if memory.is_some() {
@@ -87,7 +87,7 @@ impl Connection {
     /// The connection has ended: its long reads are dropped, here and on other nodes.
     pub(super) fn abandon_reads(&self) {
         self.mailbox.close();
-        if self.pipeline.reads() > 0 && !self.session.is_quiet() {
+        if self.pipeline.reads() > 0 && !self.state.has_nothing_in_flight() {
             let session = SessionId { node: self.node.id, client: self.client.id };
             self.node.peers.send_to_all(&PeerMessage::SessionClosed { session });
         }
@@ -102,16 +102,16 @@ impl Connection {
         }
     }
 
-    pub(super) fn forget_watches(&self) {
+    pub(super) fn unwatch_all(&self) {
         let session = SessionId { node: self.node.id, client: self.client.id };
         let table = self.node.shared.table();
-        for shard in self.session.watched_shards(&table) {
+        for shard in self.state.watched_shards(&table) {
             let leader = table.shards.get(&shard).and_then(|h| h.leader());
             match leader {
                 Some(leader) if leader != self.node.id => {
                     self.node.peers.send(leader, PeerMessage::SessionClosed { session })
                 }
-                _ => self.node.tell_state(shard, StateInput::SessionClosed(session)),
+                _ => self.node.send_to_state(shard, StateInput::SessionClosed(session)),
             }
         }
     }

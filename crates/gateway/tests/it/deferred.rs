@@ -1,4 +1,4 @@
-//! Commands whose turn comes later than they do: what happens in between, and what a connection is told from then on.
+//! Deferred commands: changes between their submission and their execution, and the pushes that follow.
 
 #![allow(clippy::unwrap_used)] // A test file is not recognised as one by the lint outside its test functions.
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cluster::{Changes, Unblock, bootstrap};
 use command::{Reply, SessionId};
 use gateway::pubsub::PushLimits;
-use gateway::{Closer, Context, Facts, Gateway, Outcome, Port, Session, Settings};
+use gateway::{ConnectionHandle, ConnectionState, Context, Gateway, Outcome, Port, ProcessInfo, Settings};
 use node::{RouteTable, ShardHandle};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -16,18 +16,18 @@ use stdx::{Mono, NodeId, ShardId};
 
 const NODE: NodeId = NodeId(1);
 
-/// What a connection is told, and "expelled" when it is.
+/// Records a connection's pushes, and "expelled" when it is told to close after its replies.
 #[derive(Clone, Default)]
-struct Ear(Arc<Mutex<Vec<String>>>);
+struct Recorder(Arc<Mutex<Vec<String>>>);
 
-impl Closer for Ear {
+impl ConnectionHandle for Recorder {
     fn close(&self) {}
 
-    fn finish(&self) {}
+    fn drain(&self) {}
 
     fn resume(&self) {}
 
-    fn expel(&self) {
+    fn close_after_replies(&self) {
         self.0.lock().push("expelled".into());
     }
 
@@ -53,15 +53,15 @@ struct World {
 }
 
 struct Connection {
-    session: Session,
+    state: ConnectionState,
     id: u64,
-    ear: Ear,
+    recorder: Recorder,
 }
 
 impl World {
     fn new() -> World {
         let settings = Settings::new(10, 1 << 20, "", 1);
-        let gateway = Gateway::new(NODE, Facts::default(), settings, Users::default(), BEGIN, 1000, 1000);
+        let gateway = Gateway::new(NODE, ProcessInfo::default(), settings, Users::default(), BEGIN, 1000, 1000);
         let map = Arc::new(bootstrap(records(), 1));
         let handle = |(id, shard): (&u32, &cluster::ShardRecord)| {
             let layout = map.namespaces.get(&shard.namespace).map_or(cluster::Layout::System, |n| n.layout);
@@ -76,30 +76,31 @@ impl World {
     }
 
     fn connect(&self) -> Connection {
-        let ear = Ear::default();
-        let client = self.gateway.clients.connect(String::new(), String::new(), BEGIN, Box::new(ear.clone())).unwrap();
+        let recorder = Recorder::default();
+        let client =
+            self.gateway.clients.connect(String::new(), String::new(), BEGIN, Box::new(recorder.clone())).unwrap();
         Connection {
-            session: Session::new(SessionId { node: NODE, client: client.id }, Port::Plain),
+            state: ConnectionState::new(SessionId { node: NODE, client: client.id }, Port::Plain),
             id: client.id,
-            ear,
+            recorder,
         }
     }
 
-    /// A command that waits for its turn.
+    /// Submits a command without running what it defers.
     fn ask(&self, who: &mut Connection, line: &str) -> Outcome {
         let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let outcome = who.session.command(words, self.cx());
-        if let Some(profile) = who.session.changed_profile() {
+        let outcome = who.state.command(words, self.cx());
+        if let Some(profile) = who.state.changed_profile() {
             self.gateway.clients.get(who.id).unwrap().publish(profile);
         }
         outcome
     }
 
-    /// Its turn has come.
+    /// Runs the deferred commands of an outcome.
     fn answer(&self, who: &mut Connection, outcome: Outcome) {
         let gateway::Action::Reply(reply) = outcome.action else { panic!("{:?}", outcome.action) };
-        if !outcome.turns.is_empty() {
-            let _ = who.session.take_turns(reply, outcome.turns, self.cx());
+        if !outcome.deferred.is_empty() {
+            let _ = who.state.run_deferred(reply, outcome.deferred, self.cx());
         }
     }
 
@@ -119,30 +120,30 @@ impl World {
     fn change(&self, by: &Connection) {
         let session = SessionId { node: NODE, client: by.id };
         let changes = Changes { namespace: 1, keys: Some(vec![(Bytes::from("k"), session)]) };
-        self.gateway.tracker.changed(&changes, self.gateway.voice(BEGIN));
+        self.gateway.tracker.changed(&changes, self.gateway.push_context(BEGIN));
     }
 
     /// `who` reads `k`.
     fn read(&self, who: &Connection) {
-        self.gateway.tracker.note(who.id, [Bytes::from("k")].iter(), 0, self.gateway.voice(BEGIN));
+        self.gateway.tracker.track_keys(who.id, [Bytes::from("k")].iter(), 0, self.gateway.push_context(BEGIN));
     }
 }
 
 #[test]
-fn a_message_that_leaves_does_not_settle_what_waits_behind_it() {
+fn running_a_publish_does_not_clear_a_later_pending_state_change() {
     let world = World::new();
     let mut c = world.connect();
     let publish = world.ask(&mut c, "PUBLISH channel message");
-    assert!(!c.session.is_unsettled());
+    assert!(!c.state.is_state_change_pending());
     let tracking = world.ask(&mut c, "CLIENT TRACKING ON");
     world.answer(&mut c, publish);
-    assert!(c.session.is_unsettled(), "what is read before tracking is on is not noted");
+    assert!(c.state.is_state_change_pending(), "what is read before tracking is on is not noted");
     world.answer(&mut c, tracking);
-    assert!(!c.session.is_unsettled());
+    assert!(!c.state.is_state_change_pending());
 }
 
 #[test]
-fn who_may_hear_no_more_when_the_subscription_begins_is_expelled() {
+fn losing_a_channel_before_a_deferred_subscribe_closes_the_connection() {
     let world = World::new();
     world.set_user("alice", &["on", "nopass", "+@all", "&*"]);
     for (rules, expelled) in [(["resetchannels", "&news"], true), (["resetchannels", "&other"], false)] {
@@ -150,15 +151,15 @@ fn who_may_hear_no_more_when_the_subscription_begins_is_expelled() {
         world.say(&mut c, "AUTH alice x");
         let subscribe = world.ask(&mut c, "SUBSCRIBE other");
         world.set_user("alice", &rules);
-        assert!(c.ear.0.lock().is_empty(), "it hears nothing yet");
+        assert!(c.recorder.0.lock().is_empty(), "it hears nothing yet");
         world.answer(&mut c, subscribe);
-        assert_eq!(!c.ear.0.lock().is_empty(), expelled, "{rules:?}");
+        assert_eq!(!c.recorder.0.lock().is_empty(), expelled, "{rules:?}");
         world.set_user("alice", &["allchannels"]);
     }
 }
 
 #[test]
-fn a_connection_that_was_reset_can_be_told_of_changes() {
+fn a_reset_connection_can_receive_redirected_invalidations() {
     let world = World::new();
     let (mut reader, mut listener, writer) = (world.connect(), world.connect(), world.connect());
     world.say(&mut listener, "RESET");
@@ -166,21 +167,21 @@ fn a_connection_that_was_reset_can_be_told_of_changes() {
     world.say(&mut reader, &format!("CLIENT TRACKING ON REDIRECT {}", listener.id));
     world.read(&reader);
     world.change(&writer);
-    assert_eq!(*listener.ear.0.lock(), ["message __redis__:invalidate k"]);
+    assert_eq!(*listener.recorder.0.lock(), ["message __redis__:invalidate k"]);
 }
 
 #[test]
-fn who_does_not_hear_of_its_own_change_hears_of_the_next() {
+fn a_noloop_client_stays_tracked_after_its_own_write() {
     let world = World::new();
     let (mut reader, writer) = (world.connect(), world.connect());
     world.say(&mut reader, "HELLO 3");
     world.say(&mut reader, "CLIENT TRACKING ON NOLOOP");
     world.read(&reader);
     world.change(&reader);
-    assert!(reader.ear.0.lock().is_empty());
+    assert!(reader.recorder.0.lock().is_empty());
     world.change(&writer);
     world.change(&writer);
-    assert_eq!(*reader.ear.0.lock(), ["invalidate k"], "once, until it reads again");
+    assert_eq!(*reader.recorder.0.lock(), ["invalidate k"], "once, until it reads again");
 }
 
 #[test]

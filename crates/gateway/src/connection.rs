@@ -1,15 +1,15 @@
-//! One connection: its protocol state, and what each of its commands leads to.
+//! The protocol state of one Redis connection, and the dispatch of its commands.
 
-use super::action::{Action, Finish, Outcome, Turn};
+use super::action::{Action, DeferredCommand, Finish, Outcome};
 use super::auth::Login;
 use super::clients::Profile;
 use super::commands::Tracking;
 use super::consistency::Reads;
 use super::context::{Context, Gateway};
 use super::namespaces::NamespaceState;
-use super::observe::{Call, Lap, Tally};
-use super::pause::Held;
-use super::queue::Queue;
+use super::observe::{Call, LocalStats, TimingBatch};
+use super::pause::PausedCommand;
+use super::transaction::Queue;
 use crate::pubsub::Subscriber;
 use cluster::Work;
 use cluster::{
@@ -21,7 +21,7 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 use stdx::ShardId;
 
-/// The port that a client came by. It chooses the namespace of a login that names none.
+/// The port that a client connected to. It chooses the namespace of a login that names none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Port {
     /// `listen.redis`.
@@ -49,7 +49,7 @@ impl Port {
 pub(super) enum ReplyMode {
     On,
     Off,
-    /// Said `SKIP`: nothing is said to the next command.
+    /// After `SKIP`: the next command gets no reply.
     SkipNext,
 }
 
@@ -58,66 +58,67 @@ pub(super) enum ReplyMode {
 pub(super) struct Watching {
     pub(super) shard: ShardId,
     pub(super) slot: Option<Slot>,
-    /// The shard's term when the first WATCH was sent: another leader knows nothing of it.
+    /// The shard's term at the first `WATCH`. A later leader does not know the watches.
     pub(super) term: u64,
 }
 
 /// The state of one connection.
 #[derive(Debug)]
-pub struct Session {
+pub struct ConnectionState {
     pub(super) id: SessionId,
     pub(super) port: Port,
     pub(super) namespace: NamespaceId,
     pub(super) layout: Layout,
-    pub(super) state: Arc<NamespaceState>,
+    pub(super) namespace_state: Arc<NamespaceState>,
     /// The version of the cluster map that `layout`, `is_deleted` and `reads` follow.
     pub(super) seen_map: Option<u64>,
     pub(super) is_deleted: bool,
     pub(super) reads: Reads,
     pub(super) profile: Profile,
     pub(super) profile_changed: bool,
-    /// Who the client is; `None` before its first command.
+    /// `None` before the first command.
     pub(super) login: Option<Login>,
     pub(super) reply_mode: ReplyMode,
     pub(super) queue: Option<Queue>,
     pub(super) watching: Option<Watching>,
-    /// The slots of each shard on which a watch was ever asked for: who has them is told when the connection ends.
-    pub(super) touched: SmallVec<[(NamespaceId, SlotRange); 2]>,
+    /// The slot ranges of every shard that was ever sent a `WATCH`. Their owners are notified when the connection
+    /// closes.
+    pub(super) watched_slots: SmallVec<[(NamespaceId, SlotRange); 2]>,
     pub(super) close: bool,
     pub(super) mute: bool,
-    /// What it subscribes to, once it has subscribed to anything.
+    /// `None` until the first subscription.
     pub(super) subscriber: Option<Arc<Subscriber>>,
     /// CLIENT TRACKING, while it is on.
     pub(super) tracking: Option<Tracking>,
-    /// Commands of the one that is being run that wait for their turn.
-    pub(super) turns: Vec<Turn>,
-    /// What the next commands mean depends on turns that are to be taken.
-    pub(super) unsettled: bool,
-    /// Bytes of what the gateway itself has answered to commands of the latest transaction.
-    pub(super) answered_bytes: usize,
-    /// Commands so far that may have waited.
-    waits: u64,
-    /// Requests under way.
-    outstanding: SmallVec<[(ShardId, u32); 2]>,
-    /// Calls counted since the last `Tally::flush`.
-    pub tally: Tally,
-    /// The command that is being carried out, until it is counted or given to whoever waits for its answer.
+    /// The commands that the current command has deferred.
+    pub(super) deferred: Vec<DeferredCommand>,
+    /// A deferred command that has not run yet may change the meaning of later commands.
+    pub(super) state_change_pending: bool,
+    /// The size of the gateway's own replies within the latest transaction.
+    pub(super) local_reply_bytes: usize,
+    /// The number of blocking commands so far.
+    blocking_count: u64,
+    /// The number of requests in flight to each shard.
+    in_flight_by_shard: SmallVec<[(ShardId, u32); 2]>,
+    /// Calls counted since the last `LocalStats::flush`.
+    pub local_stats: LocalStats,
+    /// The current command, until it is counted or handed out in an `Outcome`.
     pub(super) call: Option<Call>,
-    /// It was refused before it ran.
+    /// The current command was rejected before it ran.
     pub(super) refused: bool,
-    pub(super) lap: Lap,
+    pub(super) batch: TimingBatch,
 }
 
-impl Session {
+impl ConnectionState {
     /// A fresh connection: RESP2, database 0.
     #[must_use]
-    pub fn new(id: SessionId, port: Port) -> Session {
-        Session {
+    pub fn new(id: SessionId, port: Port) -> ConnectionState {
+        ConnectionState {
             id,
             port,
             namespace: port.namespace(),
             layout: if port == Port::Cluster { Layout::Sharded } else { Layout::Colocated },
-            state: Arc::default(),
+            namespace_state: Arc::default(),
             seen_map: None,
             is_deleted: false,
             reads: Reads::default(),
@@ -127,30 +128,30 @@ impl Session {
             reply_mode: ReplyMode::On,
             queue: None,
             watching: None,
-            touched: SmallVec::new(),
+            watched_slots: SmallVec::new(),
             close: false,
             mute: false,
             subscriber: None,
             tracking: None,
-            turns: Vec::new(),
-            unsettled: false,
-            answered_bytes: 0,
-            waits: 0,
-            outstanding: SmallVec::new(),
-            tally: Tally::default(),
+            deferred: Vec::new(),
+            state_change_pending: false,
+            local_reply_bytes: 0,
+            blocking_count: 0,
+            in_flight_by_shard: SmallVec::new(),
+            local_stats: LocalStats::default(),
             call: None,
             refused: false,
-            lap: Lap::default(),
+            batch: TimingBatch::default(),
         }
     }
 
-    /// RESP version in which the reply to the latest command is to be encoded.
+    /// The RESP version for the reply to the latest command.
     #[must_use]
     pub fn resp(&self) -> u8 {
         self.profile.resp
     }
 
-    /// What CLIENT LIST should say, if it changed since the last call.
+    /// The profile to publish to the registry, if it changed since the last call.
     pub fn changed_profile(&mut self) -> Option<&Profile> {
         if !std::mem::take(&mut self.profile_changed) {
             return None;
@@ -159,48 +160,48 @@ impl Session {
         Some(&self.profile)
     }
 
-    /// A request of this connection is under way to `shard`.
+    /// Counts a request to `shard` as in flight.
     pub(crate) fn sent(&mut self, shard: ShardId) {
-        match self.outstanding.iter_mut().find(|(s, _)| *s == shard) {
+        match self.in_flight_by_shard.iter_mut().find(|(s, _)| *s == shard) {
             Some((_, n)) => *n += 1,
-            None => self.outstanding.push((shard, 1)),
+            None => self.in_flight_by_shard.push((shard, 1)),
         }
     }
 
-    /// A request of this connection to `shard` was answered.
+    /// Counts a request to `shard` as answered.
     pub(crate) fn answered(&mut self, shard: ShardId) {
-        if let Some(at) = self.outstanding.iter().position(|(s, _)| *s == shard) {
-            self.outstanding[at].1 -= 1;
-            if self.outstanding[at].1 == 0 {
-                self.outstanding.swap_remove(at);
+        if let Some(at) = self.in_flight_by_shard.iter().position(|(s, _)| *s == shard) {
+            self.in_flight_by_shard[at].1 -= 1;
+            if self.in_flight_by_shard[at].1 == 0 {
+                self.in_flight_by_shard.swap_remove(at);
             }
         }
     }
 
-    /// Requests of this connection under way to `shard`.
+    /// The number of this connection's requests in flight to `shard`.
     #[must_use]
-    pub(crate) fn under_way(&self, shard: ShardId) -> u32 {
-        self.outstanding.iter().find(|(s, _)| *s == shard).map_or(0, |(_, n)| *n)
+    pub(crate) fn in_flight(&self, shard: ShardId) -> u32 {
+        self.in_flight_by_shard.iter().find(|(s, _)| *s == shard).map_or(0, |(_, n)| *n)
     }
 
-    /// Shards that may hold watches of this connection, to be told when it ends: those that were asked for one, and those that took
-    /// slots over from them.
+    /// The shards to notify when the connection closes: those that were sent a `WATCH`, and those that took over their
+    /// slots.
     #[must_use]
     pub fn watched_shards(&self, table: &RouteTable) -> Vec<ShardId> {
-        if self.touched.is_empty() {
+        if self.watched_slots.is_empty() {
             return Vec::new();
         }
         let is_touched = |shard: &ShardHandle| {
             let overlaps =
                 |watched: &SlotRange, slots: SlotRange| watched.start <= slots.end && slots.start <= watched.end;
-            self.touched
+            self.watched_slots
                 .iter()
                 .any(|(namespace, watched)| *namespace == shard.namespace && overlaps(watched, shard.extent().slots))
         };
         table.shards.values().filter(|shard| is_touched(shard)).map(|shard| shard.id).collect()
     }
 
-    /// What the words of one command lead to.
+    /// Parses, authorises and routes one command.
     pub fn command(&mut self, args: Args, cx: Context<'_>) -> Outcome {
         self.follow_map(cx.table);
         self.reads.begin_command();
@@ -216,62 +217,67 @@ impl Session {
         let action = match Command::checked(args) {
             Ok(command) => self.run(command, cx),
             Err(refused) => {
-                self.spoil();
-                self.turned_away(refused.spec, cx);
+                self.fail_transaction();
+                self.reject_call(refused.spec, cx);
                 Action::Reply(refused.reply)
             }
         };
         let clock = match &action {
-            Action::Reply(reply) => self.answered_here(reply, cx),
-            Action::Hold(_) | Action::Defer(_) => {
-                // As if it had not been said yet.
+            Action::Reply(reply) => self.record_local_reply(reply, cx),
+            Action::Paused(_) | Action::AwaitInFlight(_) => {
+                // The command will be submitted again, so undo its effects on the state.
                 self.reply_mode = reply_mode;
                 self.reads.undo_command();
-                return Outcome { action, call: None, clock: false, turns: Vec::new(), mute: false, close: false };
+                return Outcome { action, call: None, clock: false, deferred: Vec::new(), mute: false, close: false };
             }
             _ => false,
         };
-        self.forget_choice();
-        let (call, turns) = (self.call.take(), std::mem::take(&mut self.turns));
-        Outcome { action, call, clock, turns, mute: self.mute, close: self.close }
+        self.expire_caching();
+        let (call, deferred) = (self.call.take(), std::mem::take(&mut self.deferred));
+        Outcome { action, call, clock, deferred, mute: self.mute, close: self.close }
     }
 
-    /// Whether no further command may be taken up before the turns that earlier ones wait for were taken.
+    /// Whether the next command must wait until the pending deferred commands have run.
     #[must_use]
-    pub fn is_unsettled(&self) -> bool {
-        self.unsettled
+    pub fn is_state_change_pending(&self) -> bool {
+        self.state_change_pending
     }
 
     fn run(&mut self, command: Command, cx: Context<'_>) -> Action {
         let spec = command.spec;
         if self.must_wait(&command) {
-            return Action::Defer(command.args);
+            return Action::AwaitInFlight(command.args);
         }
         if let Err(reply) = self.admit(&command, cx).and_then(|()| self.check_mode(spec)) {
-            self.turned_away(Some(spec), cx);
-            self.spoil();
+            self.reject_call(Some(spec), cx);
+            self.fail_transaction();
             return Action::Reply(reply);
         }
-        if let Some(pause) = self.state.pauses.in_force(cx.now)
-            && self.waits_for(pause, &command, cx)
+        if let Some(pause) = self.namespace_state.pauses.active(cx.now)
+            && self.is_paused_by(pause, &command, cx)
         {
-            return Action::Hold(Held::new(command.args, pause, self.state.pauses.clone(), cx.now));
+            return Action::Paused(PausedCommand::new(
+                command.args,
+                pause,
+                self.namespace_state.pauses.clone(),
+                cx.now,
+            ));
         }
-        self.taken_up(&command, cx);
+        self.begin_call(&command, cx);
         if self.queue.is_some() && !runs_inside_multi(spec.name) {
             return self.enqueue(command, cx);
         }
         match served_by(spec) {
-            By::Shard => self.data(command, cx),
-            By::AllShards => self.everywhere(command, cx),
-            By::Transactions => self.transaction(command, cx),
-            By::Turn => self.in_turn(None, command),
-            By::System => self.change_users(command, cx),
-            By::Gateway => self.local(&command, cx),
+            ServedBy::Shard => self.data(command, cx),
+            ServedBy::AllShards => self.on_all_shards(command, cx),
+            ServedBy::Transactions => self.transaction(command, cx),
+            ServedBy::Deferred => self.defer(None, command),
+            ServedBy::System => self.change_users(command, cx),
+            ServedBy::Gateway => self.local(&command, cx),
         }
     }
 
-    /// A command on data.
+    /// Routes a command that reads or writes keys.
     pub(super) fn data(&mut self, command: Command, cx: Context<'_>) -> Action {
         let routed = match self.route(&command, cx) {
             Ok(routed) => routed,
@@ -280,7 +286,7 @@ impl Session {
                 return Action::Reply(reply);
             }
         };
-        self.note_reads(&command, cx);
+        self.track_reads(&command, cx);
         let level = self.level(&command);
         self.run_on(routed.shard, command, level, cx)
     }
@@ -293,16 +299,16 @@ impl Session {
         level: Consistency,
         cx: Context<'_>,
     ) -> Action {
-        let is_first = self.under_way(shard.id) == 0;
-        // Behind the connection's own requests a read goes their way, to the leader.
+        let is_first = self.in_flight(shard.id) == 0;
+        // A read behind the connection's own requests follows them to the leader.
         let freshness = match level {
             _ if is_first => self.reads.position.freshness(level, shard),
             Consistency::Session => Freshness::Ordered,
             _ => Freshness::Latest,
         };
         let work = if command.may_wait() {
-            self.waits += 1;
-            Work::Blocking { command, number: self.waits, waited_ms: 0 }
+            self.blocking_count += 1;
+            Work::Blocking { command, number: self.blocking_count, waited_ms: 0 }
         } else {
             Work::Single(command)
         };
@@ -311,21 +317,21 @@ impl Session {
         let (action, index) = match is_first.then(|| node::read(shard, &request, &cx.gateway.memory, cx.now, cx.wall)) {
             Some(Read::Done(reply, index)) => (Action::Reply(reply), index),
             Some(Read::Long(read)) => {
-                self.leaves(&request.work, cx);
+                self.keep_args_for_slow_log(&request.work, cx);
                 let index = read.index;
                 (Action::Long(read), index)
             }
             Some(Read::Pass) | None => {
-                self.leaves(&request.work, cx);
+                self.keep_args_for_slow_log(&request.work, cx);
                 return Action::Dispatch(request, Finish::Plain);
             }
         };
-        self.tally.local_read();
+        self.local_stats.local_read();
         let ticket = self.reads.position.ticket(shard.id, freshness);
         self.reads.observe(ticket, index, true).map_or_else(Action::Reply, |()| action)
     }
 
-    /// A request of this connection to the leader of a shard.
+    /// Builds a request from this connection to the leader of a shard.
     pub(super) fn request(&self, shard: ShardId, work: Work, cx: Context<'_>) -> Request {
         Request {
             shard,
@@ -339,23 +345,23 @@ impl Session {
         }
     }
 
-    /// Whether no request of this connection is under way.
+    /// Whether all of this connection's requests to shards have been answered.
     #[must_use]
-    pub fn is_quiet(&self) -> bool {
-        self.outstanding.is_empty() && self.reads.at_replicas == 0
+    pub fn has_nothing_in_flight(&self) -> bool {
+        self.in_flight_by_shard.is_empty() && self.reads.at_replicas == 0
     }
 
-    /// Whether a command has to wait until the connection is quiet.
+    /// Whether a command must wait until no request is in flight.
     fn must_wait(&self, command: &Command) -> bool {
-        // Reads at other replicas are in no order with anything, which only reads that promise no order can bear.
+        // Reads at other replicas are unordered, so only reads that promise no order may run alongside them.
         if self.reads.at_replicas > 0 {
             return self.queue.is_some()
                 || self.login.is_none()
                 || !matches!(self.level(command), Consistency::Eventual | Consistency::Bounded(_));
         }
-        // These may change the namespace, or report on the replies before them.
+        // These may change the namespace, or report on earlier replies.
         let spec = command.spec;
-        !self.outstanding.is_empty()
+        !self.in_flight_by_shard.is_empty()
             && (self.login.is_none()
                 || (spec.group == Group::Connection
                     && matches!(spec.name, "auth" | "hello" | "polder|token" | "polder|lastread")))
@@ -367,79 +373,79 @@ impl Session {
         self.queue.as_ref().map_or(0, Queue::bytes)
     }
 
-    /// A request was refused before it was read whole. An open transaction aborts.
+    /// Records a request that was refused before it was fully read. An open transaction will abort.
     pub fn refuse_request(&mut self, gateway: &Gateway, reply: &Reply) {
-        self.spoil();
+        self.fail_transaction();
         gateway.stats.reply(reply);
     }
 
-    /// Marks the transaction being queued, if any, as one that EXEC must abort.
-    pub(super) fn spoil(&mut self) {
+    /// Makes the open transaction, if any, abort at `EXEC`.
+    pub(super) fn fail_transaction(&mut self) {
         if let Some(queue) = &mut self.queue {
-            queue.spoil();
+            queue.fail_transaction();
         }
     }
 }
 
-/// Who answers a command.
-pub(super) enum By {
+/// The component that serves a command.
+pub(super) enum ServedBy {
     /// The shard of its keys.
     Shard,
     /// In a sharded namespace, every shard led here.
     AllShards,
-    /// MULTI and what belongs to it.
+    /// The connection's transaction state: `MULTI` and related commands.
     Transactions,
-    /// The gateway, when the replies before it are on their way.
-    Turn,
-    /// The system shard, on whose answer the commands behind it depend.
+    /// The gateway, as a deferred command.
+    Deferred,
+    /// The system shard. Later commands wait for its answer.
     System,
     /// The gateway.
     Gateway,
 }
 
-impl By {
-    /// Whether a shard does.
+impl ServedBy {
+    /// Whether a data shard serves the command.
     pub(super) fn is_data(&self) -> bool {
-        matches!(self, By::Shard | By::AllShards)
+        matches!(self, ServedBy::Shard | ServedBy::AllShards)
     }
 }
 
-pub(super) fn served_by(spec: &command::Spec) -> By {
+pub(super) fn served_by(spec: &command::Spec) -> ServedBy {
     if spec.name.ends_with("|help") {
-        return By::Gateway;
+        return ServedBy::Gateway;
     }
     if matches!(spec.name, "client|tracking" | "client|pause" | "client|unpause") {
-        return By::Turn;
+        return ServedBy::Deferred;
     }
     match spec.group {
-        Group::Connection | Group::Cluster => By::Gateway,
+        Group::Connection | Group::Cluster => ServedBy::Gateway,
         Group::Scripting => match spec.name {
-            "script|load" | "script|exists" | "script|flush" => By::AllShards,
-            "function|kill" => By::Gateway,
-            name if name.starts_with("function|") => By::AllShards,
-            _ if spec.has_keys() => By::Shard,
-            _ => By::Gateway,
+            "script|load" | "script|exists" | "script|flush" => ServedBy::AllShards,
+            "function|kill" => ServedBy::Gateway,
+            name if name.starts_with("function|") => ServedBy::AllShards,
+            _ if spec.has_keys() => ServedBy::Shard,
+            _ => ServedBy::Gateway,
         },
-        Group::Transactions => By::Transactions,
-        Group::PubSub if spec.container.is_none() => By::Turn,
-        Group::PubSub => By::Gateway,
+        Group::Transactions => ServedBy::Transactions,
+        Group::PubSub if spec.container.is_none() => ServedBy::Deferred,
+        Group::PubSub => ServedBy::Gateway,
         Group::Server => match spec.name {
-            "dbsize" | "flushall" | "flushdb" => By::AllShards,
-            "memory|usage" | "swapdb" => By::Shard,
-            "monitor" => By::Turn,
-            "acl|setuser" | "acl|deluser" => By::System,
-            _ => By::Gateway,
+            "dbsize" | "flushall" | "flushdb" => ServedBy::AllShards,
+            "memory|usage" | "swapdb" => ServedBy::Shard,
+            "monitor" => ServedBy::Deferred,
+            "acl|setuser" | "acl|deluser" => ServedBy::System,
+            _ => ServedBy::Gateway,
         },
         Group::Generic if spec.flags.has(Flag::TouchesArbitraryKeys) || !spec.has_keys() => match spec.name {
-            "wait" => By::Gateway,
-            "scan" | "keys" | "randomkey" => By::AllShards,
-            _ => By::Shard,
+            "wait" => ServedBy::Gateway,
+            "scan" | "keys" | "randomkey" => ServedBy::AllShards,
+            _ => ServedBy::Shard,
         },
-        _ => By::Shard,
+        _ => ServedBy::Shard,
     }
 }
 
-/// Commands that take effect at once between MULTI and EXEC.
+/// Commands that run at once after `MULTI` instead of being queued.
 fn runs_inside_multi(name: &str) -> bool {
     matches!(name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
 }

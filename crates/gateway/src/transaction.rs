@@ -1,13 +1,13 @@
-//! MULTI, EXEC, DISCARD, WATCH, UNWATCH.
+//! Transactions: `MULTI`, `EXEC`, `DISCARD`, `WATCH`, `UNWATCH`.
 //!
-//! The commands on data run on one shard as one step. Those that the gateway answers itself may stand between them, and their
-//! replies are put in their places. What changes something is carried out when the shard has answered, because only then it is known
-//! that nothing watched had changed (`turns`).
+//! The data commands run atomically on one shard. Commands that the gateway serves may be mixed in, and their replies
+//! are spliced into the result. Those with side effects are deferred until the shard has answered, because only then is
+//! it known that no watched key changed (`deferred`).
 
 use super::action::{Action, Finish};
 use super::commands::required_password;
+use super::connection::{ConnectionState, ServedBy, Watching, served_by};
 use super::context::Context;
-use super::session::{By, Session, Watching, served_by};
 use access::Denied;
 use bytes::Bytes;
 use cluster::Work;
@@ -16,9 +16,9 @@ use command::{Command, Fault, Flag, Reply};
 use node::{Local, ShardHandle};
 use state::Budget;
 
-/// Most commands of a transaction: each holds memory until EXEC, and EXEC holds the shard while it runs.
+/// The most commands per transaction: each holds memory until `EXEC`, and `EXEC` occupies the shard while it runs.
 const QUEUE_COMMANDS_MAX: usize = 65_536;
-/// Most bytes that the words of a transaction take: its effects must fit into one log entry.
+/// The total size of a transaction's arguments: its effects must fit into one log entry.
 const QUEUE_BYTES_MAX: usize = command::MAX_VALUE_BYTES;
 
 const CHANGES_USERS: Reply = Reply::error("ERR Polder does not serve changes of users in a transaction");
@@ -29,10 +29,10 @@ pub(super) struct Queue {
     commands: Vec<Command>,
     bytes: usize,
     /// A command was refused: EXEC will abort.
-    spoilt: bool,
-    /// The database in which the next command will run, when SELECT stands in the queue.
+    failed: bool,
+    /// The database of the next command, if a `SELECT` is queued.
     db: Option<u16>,
-    /// The database of the commands on data.
+    /// The database of the data commands.
     data_db: Option<u16>,
 }
 
@@ -49,18 +49,18 @@ impl Queue {
         &self.commands
     }
 
-    pub(super) fn spoil(&mut self) {
-        self.spoilt = true;
+    pub(super) fn fail_transaction(&mut self) {
+        self.failed = true;
     }
 
     fn push(&mut self, command: Command) -> Result<(), Reply> {
-        if self.spoilt {
+        if self.failed {
             return Ok(());
         }
-        // A word takes room even if it is empty.
+        // Even an empty argument takes memory.
         self.bytes += command.size_bytes() + command.args.len() * size_of::<Bytes>();
         if self.commands.len() == QUEUE_COMMANDS_MAX || self.bytes > QUEUE_BYTES_MAX {
-            self.spoilt = true;
+            self.failed = true;
             self.commands.clear();
             return Err(Reply::error("ERR transaction exceeds the limit of 65536 commands or 64 MiB"));
         }
@@ -68,9 +68,9 @@ impl Queue {
         Ok(())
     }
 
-    /// All commands on data must run in one database, because the shard runs them as one step. `chosen` is what the command
-    /// selects: nothing, if it is a SELECT that will be refused.
-    fn note_db(&mut self, command: &Command, selected: u16, chosen: Option<u16>) -> Result<(), Reply> {
+    /// Checks that all data commands use one database, because the shard runs them as one step. `chosen` is the
+    /// database that the command selects, if it is a valid `SELECT`.
+    fn check_db(&mut self, command: &Command, selected: u16, chosen: Option<u16>) -> Result<(), Reply> {
         self.db = chosen.or(self.db);
         if !served_by(command.spec).is_data() {
             return Ok(());
@@ -84,8 +84,8 @@ impl Queue {
     }
 }
 
-/// Refuses a command that needs room in a namespace that has none, so that the transaction is not begun for nothing.
-fn check_room(command: &Command, shard: &ShardHandle) -> Result<(), Reply> {
+/// Refuses to queue a `DenyOom` command while the namespace is at `maxmemory`, so that the transaction fails early.
+fn check_maxmemory(command: &Command, shard: &ShardHandle) -> Result<(), Reply> {
     let full = |local: &Local| Budget::read(&local.replica.read()).is_ok_and(|budget| budget.is_full());
     if command.spec.flags.has(Flag::DenyOom) && shard.local.as_ref().is_some_and(full) {
         return Err(Reply::error(state::OUT_OF_MEMORY));
@@ -93,7 +93,7 @@ fn check_room(command: &Command, shard: &ShardHandle) -> Result<(), Reply> {
     Ok(())
 }
 
-impl Session {
+impl ConnectionState {
     pub(super) fn transaction(&mut self, command: Command, cx: Context<'_>) -> Action {
         match command.spec.name {
             "multi" if self.queue.is_some() => Action::Reply(Reply::error("ERR MULTI calls can not be nested")),
@@ -112,14 +112,14 @@ impl Session {
         }
     }
 
-    /// Takes a command into the queue.
+    /// Queues a command for `EXEC`.
     pub(super) fn enqueue(&mut self, command: Command, cx: Context<'_>) -> Action {
         let refused = if command.spec.flags.has(Flag::NoMulti) {
             Err(Reply::error("ERR Command not allowed inside a transaction"))
         } else if self.queued_bytes() >= node::LARGE_BYTES
             && cx.gateway.memory.is_exhausted_without(self.queued_bytes())
         {
-            // It cannot wait: the memory may be held by other transactions that wait, too. What it has queued is freed.
+            // Waiting could deadlock with other transactions that hold the memory. Free the queued commands instead.
             self.queue.iter_mut().for_each(|queue| queue.commands = Vec::new());
             Err(Fault::Overloaded.into())
         } else {
@@ -128,7 +128,7 @@ impl Session {
         let db = self.profile.db;
         let chosen = if command.spec.name == "select" { self.database(&command.args[1]).ok() } else { None };
         let Some(queue) = &mut self.queue else { return Action::Reply(Reply::error("ERR EXEC without MULTI")) };
-        let taken = refused.and_then(|()| queue.note_db(&command, db, chosen)).and_then(|()| queue.push(command));
+        let taken = refused.and_then(|()| queue.check_db(&command, db, chosen)).and_then(|()| queue.push(command));
         self.profile_changed = true;
         Action::Reply(match taken {
             Ok(()) => {
@@ -137,7 +137,7 @@ impl Session {
                 Reply::Simple("QUEUED".into())
             }
             Err(reply) => {
-                self.spoil();
+                self.fail_transaction();
                 self.refused = true;
                 reply
             }
@@ -146,16 +146,16 @@ impl Session {
 
     fn check_queueable(&self, command: &Command, cx: Context<'_>) -> Result<(), Reply> {
         match served_by(command.spec) {
-            By::Shard => self.route(command, cx).and_then(|routed| check_room(command, routed.shard)),
-            By::Turn => self.route_channels(command, cx),
-            By::System => Err(CHANGES_USERS),
-            By::Gateway if required_password(command).is_some() => Err(CHANGES_USERS),
-            // Who runs the commands behind them, and how those are answered, is settled before their turn comes.
-            By::Gateway if matches!(command.spec.name, "auth" | "hello" | "client|reply") => {
+            ServedBy::Shard => self.route(command, cx).and_then(|routed| check_maxmemory(command, routed.shard)),
+            ServedBy::Deferred => self.route_channels(command, cx),
+            ServedBy::System => Err(CHANGES_USERS),
+            ServedBy::Gateway if required_password(command).is_some() => Err(CHANGES_USERS),
+            // The user and reply format of later commands are fixed before a deferred command runs.
+            ServedBy::Gateway if matches!(command.spec.name, "auth" | "hello" | "client|reply") => {
                 let name = command.spec.display_name();
                 Err(Reply::Error(format!("ERR Polder does not serve '{name}' in a transaction").into()))
             }
-            By::AllShards if self.layout == Layout::Sharded => Err(Reply::error(
+            ServedBy::AllShards if self.layout == Layout::Sharded => Err(Reply::error(
                 "ERR Polder does not serve commands on all keys in a transaction of a sharded namespace",
             )),
             _ => Ok(()),
@@ -165,46 +165,46 @@ impl Session {
     fn exec(&mut self, command: &Command, cx: Context<'_>) -> Action {
         let Some(queue) = self.queue.take() else { return Action::Reply(Reply::error("ERR EXEC without MULTI")) };
         self.profile_changed = true;
-        if !queue.spoilt {
-            queue.commands.iter().for_each(|command| self.show(command, cx));
+        if !queue.failed {
+            queue.commands.iter().for_each(|command| self.feed_monitors(command, cx));
         }
-        self.show(command, cx);
-        if queue.spoilt {
+        self.feed_monitors(command, cx);
+        if queue.failed {
             let reply = Reply::error("EXECABORT Transaction discarded because of previous errors.");
-            return self.forget_watches(reply, cx);
+            return self.unwatch_all(reply, cx);
         }
         let shard = match self.shard_of_transaction(&queue, cx) {
             Ok(shard) => shard,
-            Err(reply) => return self.forget_watches(reply, cx),
+            Err(reply) => return self.unwatch_all(reply, cx),
         };
         if let Some(w) = self.watching
             && cx.table.shards.get(&w.shard).is_some_and(|s| s.term() != w.term)
         {
-            // Leadership changed since the first WATCH: what was watched before is not known any more.
-            return self.forget_watches(Reply::NullArray, cx);
+            // The leader changed since the first `WATCH`, and the watches were lost with it.
+            return self.unwatch_all(Reply::NullArray, cx);
         }
         if let Some(call) = &mut self.call {
-            call.runs(queue.commands.iter().map(|c| c.spec).collect());
+            call.set_inner(queue.commands.iter().map(|c| c.spec).collect());
         }
         let watched = self.watching.take().is_some();
-        self.answered_bytes = 0;
+        self.local_reply_bytes = 0;
         let mut local = Vec::with_capacity(queue.commands.len());
         let mut commands = Vec::with_capacity(queue.commands.len());
         for command in queue.commands {
             if let Err(denied) = self.permit(&command, true, cx) {
-                local.push(Some(no_longer(denied)));
+                local.push(Some(permission_revoked(denied)));
                 continue;
             }
             let own = match served_by(command.spec) {
-                // UNWATCH: nothing is watched any more when EXEC has begun.
-                By::Transactions => Some(Reply::OK),
-                By::Gateway if self.needs_no_turn(&command) => Some(self.answer_here(&command, cx)),
-                By::Gateway | By::Turn => {
-                    self.in_turn(Some(local.len()), command);
+                // `UNWATCH` does nothing: `EXEC` clears the watches.
+                ServedBy::Transactions => Some(Reply::OK),
+                ServedBy::Gateway if self.can_answer_early(&command) => Some(self.answer_locally(&command, cx)),
+                ServedBy::Gateway | ServedBy::Deferred => {
+                    self.defer(Some(local.len()), command);
                     Some(Reply::Null)
                 }
                 _ => {
-                    self.note_reads(&command, cx);
+                    self.track_reads(&command, cx);
                     commands.push(command);
                     None
                 }
@@ -219,12 +219,12 @@ impl Session {
         Action::Dispatch(request, Finish::Exec(local))
     }
 
-    /// Whether a command of a transaction can be answered before the shard is asked. Then the commands behind EXEC need not wait for it.
-    fn needs_no_turn(&self, command: &Command) -> bool {
+    /// Whether a queued command can be answered before the shard is asked, so that commands after `EXEC` need not wait.
+    fn can_answer_early(&self, command: &Command) -> bool {
         match command.spec.name {
-            // It is about the reads behind it, which are noted as they are sent.
+            // It applies to the following reads, which are tracked as they are sent.
             "client|caching" => true,
-            // They change nothing, and say nothing of data. What stands before them in the transaction may change what they say.
+            // These have no side effects and read no data, but an earlier deferred command may change their reply.
             "ping"
             | "echo"
             | "time"
@@ -235,12 +235,12 @@ impl Session {
             | "client|info"
             | "client|getname"
             | "client|getredir"
-            | "client|trackinginfo" => !self.unsettled,
+            | "client|trackinginfo" => !self.state_change_pending,
             _ => false,
         }
     }
 
-    /// The one shard that all keys of a transaction and its watches live in; `None` when it touches no data.
+    /// The shard that holds all keys of a transaction and its watches; `None` if it touches no data.
     fn shard_of_transaction(&self, queue: &Queue, cx: Context<'_>) -> Result<Option<stdx::ShardId>, Reply> {
         let mut shard = self.watching.map(|w| w.shard);
         let mut slot: Option<Slot> = self.watching.and_then(|w| w.slot);
@@ -272,8 +272,8 @@ impl Session {
         let term = self.watching.map_or_else(|| handle.term(), |w| w.term);
         self.watching = Some(Watching { shard, slot, term });
         self.profile_changed = true;
-        if !self.touched.contains(&(self.namespace, slots)) {
-            self.touched.push((self.namespace, slots));
+        if !self.watched_slots.contains(&(self.namespace, slots)) {
+            self.watched_slots.push((self.namespace, slots));
         }
         let keys = command.args.into_iter().skip(1).collect();
         Action::Dispatch(self.request(shard, Work::Watch { keys, continues }, cx), Finish::Plain)
@@ -281,25 +281,25 @@ impl Session {
 
     fn unwatch(&mut self, cx: Context<'_>) -> Action {
         self.profile_changed = true;
-        self.forget_watches(Reply::OK, cx)
+        self.unwatch_all(Reply::OK, cx)
     }
 
-    /// Answers `reply`, after telling the shard to forget the watches if there are any. Should that fail, they are
-    /// gone with the leader that kept them, or make one later EXEC abort: never more than that.
-    pub(super) fn forget_watches(&mut self, reply: Reply, cx: Context<'_>) -> Action {
+    /// Tells the shard to drop the connection's watches, if any, then replies with `reply`. A failure is ignored: the
+    /// watches either vanish with their leader, or at worst abort one later `EXEC`.
+    pub(super) fn unwatch_all(&mut self, reply: Reply, cx: Context<'_>) -> Action {
         let Some(Watching { shard, slot, .. }) = self.watching.take() else { return Action::Reply(reply) };
         let unwatch = |shard| self.request(shard, Work::Unwatch, cx);
-        // A WATCH that met its slot on the way to another shard has followed it.
+        // A `WATCH` that arrived while its slot was moving has followed the slot to its new shard.
         let holder = slot.and_then(|slot| cx.table.holder(self.namespace, slot)).map(|holder| holder.id);
         match holder.filter(|holder| *holder != shard) {
             None => Action::Dispatch(unwatch(shard), Finish::Always(reply)),
-            Some(holder) => Action::Fan(vec![unwatch(shard), unwatch(holder)], Finish::Always(reply)),
+            Some(holder) => Action::FanOut(vec![unwatch(shard), unwatch(holder)], Finish::Always(reply)),
         }
     }
 }
 
-/// What EXEC answers for a command that was allowed when it was queued.
-fn no_longer(denied: Denied) -> Reply {
+/// The reply within `EXEC` to a command whose permission was revoked after it was queued.
+fn permission_revoked(denied: Denied) -> Reply {
     let reason = match denied {
         Denied::Command => "no permission to execute the command or subcommand",
         Denied::Key(_) | Denied::Sort(_) => "no permission to touch the specified keys",

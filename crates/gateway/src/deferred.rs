@@ -1,13 +1,13 @@
-//! Commands that are carried out in their turn: when the replies to all commands before them are on their way.
+//! Deferred commands, which run only after the replies to all earlier commands have been emitted.
 //!
-//! A client that is told of a message finds what its publisher had written before; a subscription that is confirmed hears
-//! whatever comes after the confirmation, and nothing that came before. In a transaction so is whatever the gateway itself changes:
-//! one that was aborted changes nothing of the connection, nor of others.
+//! This gives three guarantees. The receiver of a message can read what its publisher wrote before. A subscription gets
+//! every message after its confirmation, and none before. An aborted transaction has no side effects on its own
+//! connection or on others.
 
-use super::action::{Action, Turn};
+use super::action::{Action, DeferredCommand};
 use super::commands::pause;
+use super::connection::{ConnectionState, ServedBy, served_by};
 use super::context::{Context, Gateway};
-use super::session::{By, Session, served_by};
 use crate::pubsub::{Kind, Subscriber, confirmation};
 use access::Users;
 use bytes::Bytes;
@@ -16,94 +16,94 @@ use command::{Command, Reply, Spec};
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 
-/// The change is in force where it can be read.
+/// The change was committed, and applies on the nodes that can decode it.
 const UNREADABLE: Reply = Reply::error("ERR the users were changed by a later version that this node cannot read");
 
-/// Bytes that the gateway itself answers to the commands of one transaction, about: all replies are held at once, and
-/// some are many thousand times as long as what asks for them. What only repeats its words keeps within it.
-const ANSWERED_BYTES_MAX: usize = command::MAX_VALUE_BYTES;
-const ANSWERED_TOO_MUCH: Reply = Reply::error(
+/// The approximate limit on the gateway's own replies within one transaction. All of them are held at once, and some
+/// are thousands of times larger than their command. Replies that only echo their arguments stay within it.
+const LOCAL_REPLY_BYTES_MAX: usize = command::MAX_VALUE_BYTES;
+const LOCAL_REPLIES_TOO_LARGE: Reply = Reply::error(
     "ERR what this node answers to the transaction exceeds Polder's limit of 64 MiB; this command was not carried out",
 );
 
 type Replies = SmallVec<[Reply; 1]>;
 
-/// What commands led to that were carried out in their turn.
+/// The results of running deferred commands, for the connection task to act on.
 #[derive(Debug, Default)]
-pub struct Told {
-    /// To the client.
+pub struct DeferredEffects {
+    /// The replies to the client.
     pub replies: Replies,
-    /// The replies are sent whatever CLIENT REPLY says, as all is that tells of subscriptions.
-    pub aloud: bool,
-    /// Something is heard no more: what was heard of it comes before the replies.
-    pub ended: bool,
-    /// Newer users are in force from here on: the shell keeps them before the replies leave.
-    pub users: bool,
-    /// All other nodes are to tell this one which keys change.
-    pub listens: bool,
-    /// A pause that all other nodes are to know of.
+    /// Send the replies whatever `CLIENT REPLY` says, as for all subscription confirmations.
+    pub ignores_reply_mode: bool,
+    /// A subscription ended. Its queued messages must be written before the replies.
+    pub unsubscribed: bool,
+    /// A newer user list was installed. Save it before the replies are written.
+    pub users_changed: bool,
+    /// Ask all other nodes to report changed keys to this node.
+    pub starts_tracking: bool,
+    /// A pause to send to all other nodes.
     pub pause: Option<Pause>,
-    /// To the subscribers of all other nodes.
+    /// Messages to send to all other nodes.
     pub publications: Vec<Publication>,
 }
 
-impl Told {
-    fn concerns_others(&mut self, name: &str, session: &Session, cx: Context<'_>) {
-        self.listens |= name == "client|tracking";
+impl DeferredEffects {
+    fn record_broadcasts(&mut self, name: &str, state: &ConnectionState, cx: Context<'_>) {
+        self.starts_tracking |= name == "client|tracking";
         if matches!(name, "client|pause" | "client|unpause") {
-            self.pause = session.state.pauses.latest(cx.now);
+            self.pause = state.namespace_state.pauses.latest(cx.now);
         }
     }
 }
 
-impl Session {
-    /// Puts a command off until its turn.
-    pub(super) fn in_turn(&mut self, at: Option<usize>, command: Command) -> Action {
-        self.unsettled |= settles(&command);
-        self.turns.push(Turn { at, command, namespace: self.namespace });
+impl ConnectionState {
+    /// Defers a command, and returns a placeholder reply.
+    pub(super) fn defer(&mut self, at: Option<usize>, command: Command) -> Action {
+        self.state_change_pending |= changes_state(&command);
+        self.deferred.push(DeferredCommand { at, command, namespace: self.namespace });
         Action::Reply(Reply::Null)
     }
 
-    /// Carries out what waited for `reply` to leave, and says what is to leave in its place. A transaction that was aborted
-    /// carries out nothing.
+    /// Runs the commands that were deferred until `reply` is emitted, and returns the replies that replace it. The
+    /// commands of an aborted transaction do not run.
     #[must_use]
-    pub fn take_turns(&mut self, reply: Reply, turns: Vec<Turn>, cx: Context<'_>) -> Told {
-        // Nothing is taken up behind a command that settles something, so no second one waits.
-        self.unsettled &= !turns.iter().any(|turn| settles(&turn.command));
-        let mut told = Told::default();
+    pub fn run_deferred(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, cx: Context<'_>) -> DeferredEffects {
+        // No command starts while a state change is pending, so there is at most one.
+        self.state_change_pending &= !deferred.iter().any(|entry| changes_state(&entry.command));
+        let mut effects = DeferredEffects::default();
         let mut places: Vec<(usize, Replies)> = Vec::new();
         let aborted = !matches!(reply, Reply::Array(_));
-        for Turn { at, command, namespace } in turns {
+        for DeferredCommand { at, command, namespace } in deferred {
             match at {
                 None if command.spec.name == "reset" => {
-                    self.hear_nothing(cx.gateway);
-                    told.ended = true;
+                    self.stop_pushes(cx.gateway);
+                    effects.unsubscribed = true;
                 }
                 None if command.spec.name.starts_with("acl|") => {
-                    let (reply, users) = users_changed(reply, cx);
-                    (told.replies, told.users) = (smallvec![reply], users);
-                    return told;
+                    let (reply, users) = apply_user_change(reply, cx);
+                    (effects.replies, effects.users_changed) = (smallvec![reply], users);
+                    return effects;
                 }
                 None => {
-                    told.replies = self.turn(&command, namespace, false, &mut told.publications, cx);
-                    told.aloud = !matches!(command.spec.name, "publish" | "spublish")
+                    effects.replies = self.run_one(&command, namespace, false, &mut effects.publications, cx);
+                    effects.ignores_reply_mode = !matches!(command.spec.name, "publish" | "spublish")
                         && !command.spec.name.starts_with("client|");
-                    told.concerns_others(command.spec.name, self, cx);
-                    told.ended = command.spec.name.ends_with("unsubscribe");
-                    return told;
+                    effects.record_broadcasts(command.spec.name, self, cx);
+                    effects.unsubscribed = command.spec.name.ends_with("unsubscribe");
+                    return effects;
                 }
                 Some(_) if aborted => {}
                 Some(at) => {
-                    places.push((at, self.turn(&command, namespace, true, &mut told.publications, cx)));
-                    told.concerns_others(command.spec.name, self, cx);
+                    places.push((at, self.run_one(&command, namespace, true, &mut effects.publications, cx)));
+                    effects.record_broadcasts(command.spec.name, self, cx);
                 }
             }
         }
-        told.replies = smallvec![put(reply, places)];
-        told
+        effects.replies = smallvec![splice_replies(reply, places)];
+        effects
     }
 
-    fn turn(
+    fn run_one(
         &mut self,
         command: &Command,
         namespace: NamespaceId,
@@ -112,18 +112,18 @@ impl Session {
         cx: Context<'_>,
     ) -> Replies {
         let replies = match self.route_channels(command, cx) {
-            Ok(()) => self.carry_out(command, namespace, in_transaction, publications, cx),
+            Ok(()) => self.execute(command, namespace, in_transaction, publications, cx),
             Err(refused) => smallvec![refused],
         };
-        // The call was counted before it was known what it answers.
+        // The call was counted before its reply was known.
         replies.iter().for_each(|reply| cx.gateway.stats.reply(reply));
         if replies.iter().any(Reply::is_error) {
-            self.tally.failed(command.spec);
+            self.local_stats.failed(command.spec);
         }
         replies
     }
 
-    fn carry_out(
+    fn execute(
         &mut self,
         command: &Command,
         namespace: NamespaceId,
@@ -140,7 +140,7 @@ impl Session {
             }
             "ssubscribe" => self.subscribe("ssubscribe", Kind::Shard, names, cx),
             "client|tracking" => smallvec![self.track(command, cx)],
-            "client|pause" | "client|unpause" => smallvec![pause(command, &self.state.pauses, cx)],
+            "client|pause" | "client|unpause" => smallvec![pause(command, &self.namespace_state.pauses, cx)],
             "monitor" if in_transaction => {
                 smallvec![Reply::error("ERR MONITOR isn't allowed for DENY BLOCKING client")]
             }
@@ -151,11 +151,11 @@ impl Session {
             "unsubscribe" => self.unsubscribe("unsubscribe", Kind::Channel, names, cx),
             "punsubscribe" => self.unsubscribe("punsubscribe", Kind::Pattern, names, cx),
             "sunsubscribe" => self.unsubscribe("sunsubscribe", Kind::Shard, names, cx),
-            _ if matches!(served_by(command.spec), By::Gateway) => {
-                let reply = self.answer_here(command, cx);
+            _ if matches!(served_by(command.spec), ServedBy::Gateway) => {
+                let reply = self.answer_locally(command, cx);
                 if self.close {
-                    // It killed itself. What it asked before is answered.
-                    cx.gateway.clients.get(self.id.client).iter().for_each(|me| me.expel());
+                    // The client killed itself. Its earlier commands are still answered.
+                    cx.gateway.clients.get(self.id.client).iter().for_each(|me| me.close_after_replies());
                 }
                 smallvec![reply]
             }
@@ -163,26 +163,26 @@ impl Session {
                 let (channel, payload) = (names[0].clone(), names[1].clone());
                 let sharded = name == "spublish";
                 let publication = Publication { namespace, sharded, channel, payload };
-                let told = cx.gateway.publish(&publication, cx.now);
-                // A shard channel's subscribers are all where its slot is.
+                let receivers = cx.gateway.publish(&publication, cx.now);
+                // All subscribers of a shard channel are on the node that leads its slot.
                 if !(sharded && self.layout == Layout::Sharded) {
                     publications.push(publication);
                 }
-                smallvec![Reply::Integer(told as i64)]
+                smallvec![Reply::Integer(receivers as i64)]
             }
         }
     }
 
-    /// What the gateway itself answers to a command of a transaction.
-    pub(super) fn answer_here(&mut self, command: &Command, cx: Context<'_>) -> Reply {
-        if self.answered_bytes > ANSWERED_BYTES_MAX {
-            return ANSWERED_TOO_MUCH;
+    /// Runs a gateway command inside a transaction, within `LOCAL_REPLY_BYTES_MAX`.
+    pub(super) fn answer_locally(&mut self, command: &Command, cx: Context<'_>) -> Reply {
+        if self.local_reply_bytes > LOCAL_REPLY_BYTES_MAX {
+            return LOCAL_REPLIES_TOO_LARGE;
         }
         let reply = match self.local(command, cx) {
             Action::Reply(reply) => reply,
             _ => Reply::error("ERR Polder does not serve this command in a transaction"),
         };
-        self.answered_bytes += reply.size_bytes();
+        self.local_reply_bytes += reply.size_bytes();
         reply
     }
 
@@ -202,14 +202,16 @@ impl Session {
             }
         };
         let replies = names.iter().map(one).collect();
-        // The users may have changed since the command was admitted. Whoever changes them looks for subscriptions afterwards, so one
-        // of the two finds what may not be heard.
+        // The ACL may have changed since the command was admitted. An ACL change checks subscriptions after it is
+        // installed, and this checks the ACL after subscribing, so at least one of them sees a forbidden subscription.
         let users = cx.gateway.users.get();
         let user = users.get(self.user());
         if !names.iter().all(|name| {
-            user.is_some_and(|user| user.may_use(&self.state.name) && user.may_hear(name, kind == Kind::Pattern))
+            user.is_some_and(|user| {
+                user.may_use(&self.namespace_state.name) && user.may_hear(name, kind == Kind::Pattern)
+            })
         }) {
-            subscriber.client.expel();
+            subscriber.client.close_after_replies();
         }
         replies
     }
@@ -230,33 +232,33 @@ impl Session {
         names.iter().map(one).collect()
     }
 
-    /// The connection takes nothing more, from anybody.
-    pub fn leave(&self, gateway: &Gateway) {
-        gateway.clients.get(self.id.client).iter().for_each(|me| me.leave());
-        self.hear_nothing(gateway);
+    /// Ends all pushes to a closing connection, including invalidations that other clients redirect to it.
+    pub fn close_pushes(&self, gateway: &Gateway) {
+        gateway.clients.get(self.id.client).iter().for_each(|me| me.stop_accepting_pushes());
+        self.stop_pushes(gateway);
     }
 
-    /// Ends whatever others tell this connection because it asked for that.
-    pub(crate) fn hear_nothing(&self, gateway: &Gateway) {
+    /// Ends the connection's monitoring, tracking and subscriptions.
+    pub(crate) fn stop_pushes(&self, gateway: &Gateway) {
         gateway.monitors.remove(self.id.client);
         gateway.tracker.stop(self.id.client);
         if let Some(subscriber) = &self.subscriber {
-            gateway.hub.leave(subscriber);
+            gateway.hub.unsubscribe_all(subscriber);
         }
     }
 
-    /// Whether it speaks RESP2, where whatever arrives is a message once it subscribes to anything.
-    pub(super) fn hears_only(&self) -> bool {
+    /// Whether the connection is a RESP2 subscriber, which can use only a few commands.
+    pub(super) fn in_subscriber_mode(&self) -> bool {
         self.profile.resp == 2 && self.subscriber.as_ref().is_some_and(|s| s.is_subscribed())
     }
 
-    /// Whether a command may be sent in the mode that the connection is in.
+    /// Checks that a command is allowed in subscriber mode, if the connection is in it.
     ///
     /// # Errors
     /// The reply to send instead.
     pub(super) fn check_mode(&self, spec: &Spec) -> Result<(), Reply> {
         let about_channels = spec.name.ends_with("subscribe");
-        if !self.hears_only() || about_channels || matches!(spec.name, "ping" | "quit" | "reset") {
+        if !self.in_subscriber_mode() || about_channels || matches!(spec.name, "ping" | "quit" | "reset") {
             return Ok(());
         }
         let only = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
@@ -264,13 +266,14 @@ impl Session {
     }
 }
 
-/// Whether what comes behind a command depends on its turn. It does not on what is published.
-fn settles(command: &Command) -> bool {
+/// Whether later commands must wait for a deferred command to run. Only publishing changes no state.
+fn changes_state(command: &Command) -> bool {
     !matches!(command.spec.name, "publish" | "spublish")
 }
 
-/// The system shard's answer holds all users as they are after the change: what the client asks next finds them in force.
-fn users_changed(answer: Reply, cx: Context<'_>) -> (Reply, bool) {
+/// Installs the user list from the system shard's answer, so that the client's next command sees the change. Returns
+/// the client's reply, and whether the list was newer.
+fn apply_user_change(answer: Reply, cx: Context<'_>) -> (Reply, bool) {
     let Reply::Array(parts) = answer else { return (answer, false) };
     let Ok([reply, Reply::Bulk(encoded)]) = <[Reply; 2]>::try_from(parts) else { return (UNREADABLE, false) };
     match Users::decode(&encoded) {
@@ -279,8 +282,8 @@ fn users_changed(answer: Reply, cx: Context<'_>) -> (Reply, bool) {
     }
 }
 
-/// Puts replies in their places of an array.
-fn put(reply: Reply, places: Vec<(usize, Replies)>) -> Reply {
+/// Replaces the placeholders in the array of `EXEC` with the replies of deferred commands.
+fn splice_replies(reply: Reply, places: Vec<(usize, Replies)>) -> Reply {
     let Reply::Array(items) = reply else { return reply };
     if places.is_empty() {
         return Reply::Array(items);
@@ -298,10 +301,9 @@ fn put(reply: Reply, places: Vec<(usize, Replies)>) -> Reply {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Action, Context, Facts, Gateway, Outcome, Port, Session, Settings};
+    use crate::{Action, ConnectionState, Context, Gateway, Outcome, Port, ProcessInfo, Settings};
     use access::Users;
     use bytes::Bytes;
-
     use command::{Reply, SessionId};
     use node::RouteTable;
     use std::collections::BTreeMap;
@@ -310,12 +312,12 @@ mod tests {
 
     fn world() -> (Gateway, Arc<RouteTable>) {
         let settings = Settings::new(12, 1 << 20, "127.0.0.1", 6379);
-        let gateway = Gateway::new(NodeId(1), Facts::default(), settings, Users::default(), Mono(0), 5000, 1000);
+        let gateway = Gateway::new(NodeId(1), ProcessInfo::default(), settings, Users::default(), Mono(0), 5000, 1000);
         (gateway, Arc::new(RouteTable::new(crate::tests::map(), BTreeMap::new())))
     }
 
     #[test]
-    fn what_comes_behind_a_transaction_waits_only_if_that_changes_the_connection() {
+    fn later_commands_wait_only_for_a_transaction_that_changes_connection_state() {
         let (gateway, table) = world();
         let cx = Context { gateway: &gateway, table: &table, now: Mono(0), wall: WallMs(0) };
         for (lines, waits) in [
@@ -323,43 +325,47 @@ mod tests {
             (["CLIENT ID", "CLIENT GETNAME", "WAIT 0 0"], false),
             (["PING", "CLIENT SETNAME me", "CLIENT GETNAME"], true),
         ] {
-            let mut session = Session::new(SessionId::default(), Port::Plain);
-            let mut say = |line: &'static str| session.command(line.split(' ').map(Bytes::from).collect(), cx);
+            let mut state = ConnectionState::new(SessionId::default(), Port::Plain);
+            let mut say = |line: &'static str| state.command(line.split(' ').map(Bytes::from).collect(), cx);
             say("MULTI");
             lines.into_iter().for_each(|line| drop(say(line)));
-            let turns = say("EXEC").turns;
-            assert_eq!((session.is_unsettled(), turns.len()), (waits, if waits { 2 } else { 0 }), "{lines:?}");
+            let deferred = say("EXEC").deferred;
+            assert_eq!(
+                (state.is_state_change_pending(), deferred.len()),
+                (waits, if waits { 2 } else { 0 }),
+                "{lines:?}"
+            );
         }
     }
 
     #[test]
-    fn what_is_answered_to_a_transaction_is_bounded() {
+    fn local_replies_in_a_transaction_are_bounded() {
         let (gateway, table) = world();
         let cx = Context { gateway: &gateway, table: &table, now: Mono(0), wall: WallMs(0) };
-        let mut session = Session::new(SessionId::default(), Port::Plain);
-        let mut say = |line: &'static str| session.command(line.split(' ').map(Bytes::from).collect(), cx);
+        let mut state = ConnectionState::new(SessionId::default(), Port::Plain);
+        let mut say = |line: &'static str| state.command(line.split(' ').map(Bytes::from).collect(), cx);
         say("MULTI");
         (0..1000).for_each(|_| drop(say("COMMAND")));
-        let Outcome { action: Action::Reply(reply), turns, .. } = say("EXEC") else { panic!("no shard is asked") };
-        let told = session.take_turns(reply, turns, cx);
-        let [Reply::Array(replies)] = &told.replies[..] else { panic!("it was carried out") };
+        let Outcome { action: Action::Reply(reply), deferred, .. } = say("EXEC") else { panic!("no shard is asked") };
+        let effects = state.run_deferred(reply, deferred, cx);
+        let [Reply::Array(replies)] = &effects.replies[..] else { panic!("it was carried out") };
         assert_eq!((replies.len(), replies[0].is_error(), replies[999].is_error()), (1000, false, true));
         let bytes: usize = replies.iter().map(Reply::size_bytes).sum();
-        assert!(bytes < 2 * super::ANSWERED_BYTES_MAX, "{bytes}");
+        assert!(bytes < 2 * super::LOCAL_REPLY_BYTES_MAX, "{bytes}");
     }
 
     #[test]
-    fn what_fails_in_its_turn_is_counted_once_and_as_failed() {
+    fn a_failed_deferred_command_is_counted_once_as_failed() {
         let (gateway, table) = world();
         let cx = Context { gateway: &gateway, table: &table, now: Mono(0), wall: WallMs(0) };
-        let mut session = Session::new(SessionId::default(), Port::Plain);
-        let mut say = |line: &'static str| session.command(line.split(' ').map(Bytes::from).collect(), cx);
+        let mut state = ConnectionState::new(SessionId::default(), Port::Plain);
+        let mut say = |line: &'static str| state.command(line.split(' ').map(Bytes::from).collect(), cx);
         for line in ["MULTI", "SELECT 99", "CLIENT PAUSE x"] {
             say(line);
         }
-        let Outcome { action: Action::Reply(reply), turns, .. } = say("EXEC") else { panic!("no shard is asked") };
-        let _ = session.take_turns(reply, turns, cx);
-        session.tally.flush(&gateway.stats, false);
+        let Outcome { action: Action::Reply(reply), deferred, .. } = say("EXEC") else { panic!("no shard is asked") };
+        let _ = state.run_deferred(reply, deferred, cx);
+        state.local_stats.flush(&gateway.stats, false);
         let calls = gateway.stats.by_command();
         let counted = |name| calls.iter().find(|(n, _)| *n == name).map(|(_, calls)| (calls.calls, calls.failed));
         assert_eq!((counted("select"), counted("client|pause")), (Some((1, 1)), Some((1, 1))));
@@ -367,24 +373,24 @@ mod tests {
     }
 
     #[test]
-    fn only_a_transaction_that_happened_changes_the_connection() {
+    fn only_a_committed_transaction_changes_connection_state() {
         let (gateway, table) = world();
         let cx = Context { gateway: &gateway, table: &table, now: Mono(0), wall: WallMs(0) };
         let failed = Reply::error("CLUSTERDOWN nothing was written");
         for (answer, db, name) in
             [(Reply::NullArray, 0, ""), (failed, 0, ""), (Reply::Array(vec![Reply::Null, Reply::Null]), 3, "me")]
         {
-            let mut session = Session::new(SessionId::default(), Port::Plain);
-            let mut say = |line: &'static str| session.command(line.split(' ').map(Bytes::from).collect(), cx);
+            let mut state = ConnectionState::new(SessionId::default(), Port::Plain);
+            let mut say = |line: &'static str| state.command(line.split(' ').map(Bytes::from).collect(), cx);
             for line in ["MULTI", "SELECT 3", "CLIENT SETNAME me"] {
                 say(line);
             }
-            let turns = say("EXEC").turns;
-            assert!(session.is_unsettled(), "what comes next means something else in another database");
-            let told = session.take_turns(answer.clone(), turns, cx);
+            let deferred = say("EXEC").deferred;
+            assert!(state.is_state_change_pending(), "what comes next means something else in another database");
+            let effects = state.run_deferred(answer.clone(), deferred, cx);
             let done = if db == 0 { answer } else { Reply::Array(vec![Reply::OK, Reply::OK]) };
-            assert_eq!(told.replies[..], [done]);
-            assert_eq!((session.profile.db, session.profile.name.as_str()), (db, name));
+            assert_eq!(effects.replies[..], [done]);
+            assert_eq!((state.profile.db, state.profile.name.as_str()), (db, name));
         }
     }
 }
