@@ -2,7 +2,7 @@ use crate::pubsub::PushLimits;
 use crate::{Action, ConnectionHandle, ConnectionState, Context, Gateway, Outcome, Port, ProcessInfo, Settings};
 use access::Users;
 use bytes::Bytes;
-use cluster::{ClusterMap, Unblock};
+use cluster::Unblock;
 use command::{Reply, SessionId};
 use node::RouteTable;
 use parking_lot::Mutex;

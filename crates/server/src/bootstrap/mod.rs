@@ -1,21 +1,23 @@
-//! What a node has to know of the others before it takes part: whether the cluster exists, and whether they are whole.
+//! The checks that a node makes with its peers before it starts: whether the cluster exists, whether this process is
+//! the node that it claims to be, and whether the peers are intact.
 //!
-//! A node whose data directory is empty is either one of the founders of a new cluster, or one that lost its disk. The second must
-//! not vote as if it had promised nothing. So it asks: every introduction between nodes (`Hello`) says how the sender's data
-//! directory stands, under a number that was drawn when the directory was created.
+//! A node with an empty data directory is either an initial member of a new cluster or a member that lost its disk. The
+//! latter must not vote as if it had never voted. So the node asks its peers. Every handshake (`Hello`) carries the
+//! status of the sender's data directory, including a random ID that was drawn when the directory was created.
 //!
-//! | the others say | this node |
+//! | the peers report | this node |
 //! |---|---|
-//! | one belongs to a cluster founded with this very directory | founds it, too |
-//! | one belongs to a cluster founded with another directory of this node | joins: what it had is rebuilt |
-//! | one belongs to a cluster founded without this node | applies to it, and joins when it is admitted |
-//! | all are empty, twice in a row, with the same directories | founds the cluster with these directories |
-//! | anything else | waits, and says for whom |
+//! | a cluster that was bootstrapped with this directory | bootstraps too |
+//! | a cluster that was bootstrapped with another directory of this node | joins, and its replicas are rebuilt |
+//! | a cluster that was bootstrapped without this node | applies, and joins once admitted |
+//! | only empty directories, the same ones in two consecutive rounds | bootstraps with these directories |
+//! | anything else | waits, and reports for which nodes |
 //!
-//! One that is told how to join (`Join`) founds nothing. A node that has data asks, too, before it takes part with it: whether another
-//! process does so already, or has gone on from another copy (`cluster::believe`).
+//! The second round shows that no directory was replaced unnoticed: a node that bootstrapped with an earlier one
+//! reports that.
 //!
-//! Why twice: between the two rounds nobody's directory was replaced unnoticed, so whoever founded with an earlier one says so.
+//! A node that is configured to join (`Join`) never bootstraps. A node with data asks too: whether another process
+//! already runs as this node, or has continued from another copy of its directory (`cluster::believe`).
 
 mod roles;
 #[cfg(test)]
@@ -45,21 +47,21 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-/// How long each step of a question may take: resolving the name, connecting, and the answer.
+/// The timeout of each step of a query: resolving the name, connecting, and the answer.
 pub const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause between two rounds of questions, which doubles up to the longest: nodes that start together find each other within a few.
+/// The pause between rounds doubles up to the maximum, so that nodes that start together find each other quickly.
 const ROUND_PAUSE: Duration = Duration::from_millis(20);
 const ROUND_PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Why a node that was told to join is still waiting.
+/// Why a node that is configured to join is still waiting.
 const NO_MEMBER: &str = "no member of the cluster that this node is to join has answered yet";
 
-/// Others may doubt for a moment who a node is: the process before it has died, and they have not noticed. After so many election
-/// timeouts they are right.
+/// Peers may briefly reject a restarted node, until they notice that its previous process has died. After this many
+/// election timeouts the rejection is final.
 const IDENTITY_GRACE_ELECTIONS: u32 = 5;
 
-/// For how long a node bears that another one does not believe it. One is enough, whoever else believes it: that one has spoken with another
-/// process of this node, and what was promised there is not known here (`confirm_identity`).
+/// How long a node tolerates a peer that rejects its identity. One such peer is enough to stop it: that peer has talked
+/// to another process of this node, whose votes and acknowledgements are unknown here (`confirm_identity`).
 pub fn identity_grace(config: &Config) -> Duration {
     config.raft.election_timeout * IDENTITY_GRACE_ELECTIONS
 }
@@ -67,11 +69,12 @@ pub fn identity_grace(config: &Config) -> Duration {
 /// What a waiting node reports over HTTP: what it waits for, then one line for each address that failed.
 pub type WaitReason = Arc<Mutex<Vec<String>>>;
 
-/// Decides for an empty data directory of this number, and for which level of the cluster it is. Answers peers on `listener`
-/// meanwhile.
+/// Decides whether the empty data directory with ID `directory` bootstraps or joins, and at which cluster version.
+/// Answers handshakes on `listener` meanwhile.
 ///
 /// # Errors
-/// `Refused` when the cluster will not let this node in as it was started, `Outdated` when this version does not know its level.
+/// `Refused` if the cluster will not admit this node as configured, `Outdated` if this release does not know the
+/// cluster version.
 pub async fn decide(
     config: &Config,
     directory: u64,
@@ -79,16 +82,16 @@ pub async fn decide(
     reason: &WaitReason,
 ) -> Result<(Decision, Joined, Level), StartError> {
     let standing = Standing { directory, ..Standing::default() };
-    // Whoever does not know this node admits it.
+    // A cluster that does not know this node treats the query as an application to join.
     let (applies, token) = (Some(config.advertise.clone()), config.join.token.clone());
     let hello = Hello { applies, token, ..query_hello(config, standing.clone()) };
     run_rounds(config, &standing, listener, reason, || empty_directory_round(config, &hello)).await
 }
 
-/// What a round of questions came to: an end of the wait, or for what the node waits.
+/// The outcome of a round of queries: a result, or the reasons to keep waiting.
 type Round<T, E = StartError> = Result<ControlFlow<T, Vec<String>>, E>;
 
-/// Goes from round to round until one ends the wait. Answers peers on `listener` meanwhile.
+/// Repeats `round` until it has a result. Answers handshakes on `listener` meanwhile.
 async fn run_rounds<T, E>(
     config: &Config,
     standing: &Standing,
@@ -119,7 +122,7 @@ async fn run_rounds<T, E>(
     }
 }
 
-/// A round for an empty data directory. Where all are empty, it is over when they were so twice.
+/// One round for an empty data directory. If all directories are empty, it queries a second time to confirm them.
 async fn empty_directory_round(config: &Config, hello: &Hello) -> Round<(Decision, Joined, Level)> {
     let directory = hello.standing.directory;
     if !config.advertise.role.is_all() {
@@ -163,18 +166,18 @@ async fn empty_directory_round(config: &Config, hello: &Hello) -> Round<(Decisio
     }
 }
 
-/// Waits until nobody doubts that this process, which `hello` introduces, is the node that it says it is.
+/// Waits until no peer disputes that this process is the node named in `hello`.
 ///
-/// Its data directory may be an old copy, which lacks what later processes of the node promised. Only those who took a promise are sure to
-/// have spoken with them: the candidate that got a vote, the leader that counted an entry as confirmed. That may be a single node, because
-/// others were away, or have started again since and remember nobody. So no answer stands for another's: not that of one node, though it
-/// is a majority with this one, nor those of a majority of the others. All are asked, and one that knows better is enough.
+/// The data directory may be an old copy that lacks the votes and acknowledgements of later processes. Only the nodes
+/// that received those are sure to have talked to such a process: the candidate that got a vote, or the leader that
+/// counted an acknowledgement. That may be a single node, because the others were down or have restarted since. So no
+/// quorum of answers is sufficient: all peers are asked, and one objection is enough.
 ///
-/// Nodes that do not answer have no say, or none could start while a machine is gone for good. That costs a start `QUERY_TIMEOUT`, and nothing
-/// where a machine says at once that no node runs there.
+/// Peers that do not answer are ignored, or no node could start while a machine is gone for good. They delay the start
+/// by `QUERY_TIMEOUT`, or not at all if their machine refuses the connection.
 ///
 /// # Errors
-/// `Refused` when the doubt lasts.
+/// `Refused` if an objection outlasts `identity_grace`.
 pub async fn confirm_identity(
     config: &Config,
     hello: &Hello,
@@ -198,10 +201,11 @@ pub async fn confirm_identity(
     run_rounds(config, &hello.standing, listener, reason, round).await
 }
 
-/// Waits until enough others are whole that this node may lose its state. A damaged engine is set aside only then, so that a fault that befalls all nodes alike leaves their data where it is.
+/// Waits until all other configured nodes are intact. Only then is a damaged engine set aside, so that a fault that
+/// hits all nodes leaves their data in place.
 pub async fn wait_for_intact_peers(config: &Config, standing: Standing, listener: &Listener, reason: &WaitReason) {
     let round = async || -> Round<(), Infallible> {
-        // Which nodes hold what is lost with the engine: all of the others are as good as those that matter.
+        // The cluster map was lost with the engine, so it is unknown which peers matter. Require all of them.
         let responses = query_all(config, &config.peers, &query_hello(config, standing.clone())).await;
         if responses.intact_nodes().len() + 1 < config.peers.len() {
             return responses.keep_waiting("the engine is damaged; it is rebuilt when enough other nodes are whole");
@@ -211,13 +215,14 @@ pub async fn wait_for_intact_peers(config: &Config, standing: Standing, listener
     let Ok(()) = run_rounds(config, &standing, listener, reason, round).await;
 }
 
-/// Whether enough others are whole at this moment; never in a cluster of one.
+/// Whether enough peers are intact to rebuild this node's replicas; never in a cluster of one.
 pub async fn enough_peers_intact(config: &Config, map: &ClusterMap, standing: &Standing) -> bool {
     let responses = query_all(config, &map.nodes, &query_hello(config, standing.clone())).await;
     can_rebuild(config.node.0, map, &responses.intact_nodes())
 }
 
-/// Whether each replica of node `me` can be rebuilt from nodes that are whole: a majority without it, or all others.
+/// Whether each replica of node `me` can be rebuilt: its shard's intact replicas are a majority without it, or all of
+/// the others.
 fn can_rebuild(me: u64, map: &ClusterMap, whole: &BTreeSet<u64>) -> bool {
     map.shards.values().filter(|s| s.replicas.contains(&me)).all(|shard| {
         let others = || shard.replicas.iter().filter(move |id| **id != me);
@@ -228,7 +233,7 @@ fn can_rebuild(me: u64, map: &ClusterMap, whole: &BTreeSet<u64>) -> bool {
 
 enum Verdict {
     Decided(Decision),
-    /// Nobody has taken part in anything yet; the directories of all.
+    /// Every directory is empty. Holds their IDs.
     AllEmpty(Directories),
     /// Nodes that did not answer.
     Waits(Vec<u64>),
@@ -251,17 +256,17 @@ fn evaluate<'a>(me: u64, members: impl Iterator<Item = &'a u64>, directory: u64,
     Verdict::AllEmpty(directories)
 }
 
-/// How the others stand, by node.
+/// The data-directory status of each peer.
 type Statuses = BTreeMap<u64, Standing>;
 
-/// Nodes as they are reached.
+/// Nodes and their addresses.
 type Nodes = BTreeMap<u64, NodeRecord>;
 
-/// What others answered.
+/// The results of one round of queries.
 #[derive(Default)]
 struct Responses {
     hellos: BTreeMap<u64, Hello>,
-    /// The cluster maps of those that count this node as a member.
+    /// The cluster maps of the peers that count this node as a member.
     maps: Vec<ClusterMap>,
     /// The addresses that gave no usable answer.
     failures: Vec<Failure>,
@@ -296,18 +301,18 @@ impl Responses {
         self.hellos.iter().map(|(id, hello)| (*id, hello.standing.clone())).collect()
     }
 
-    /// The nodes that are whole.
+    /// The peers that report no damaged or missing replica.
     fn intact_nodes(&self) -> BTreeSet<u64> {
         self.hellos.iter().filter(|(_, theirs)| theirs.standing.whole).map(|(id, _)| *id).collect()
     }
 
-    /// The first refusal; one that is final comes before others.
+    /// The first refusal, preferring a final one.
     fn refused(&self) -> Option<Refused> {
         let refused = || self.hellos.values().filter_map(|hello| hello.refused.clone());
         refused().find(|refused| refused.is_final).or_else(|| refused().next())
     }
 
-    /// What this node begins with in the cluster of these founders, or why it is not let in.
+    /// The map with which this node joins the cluster of these initial members, or why it is not admitted.
     fn admission(&self, config: &Config, founders: &Directories) -> Result<Joined, Refused> {
         let me = config.node.0;
         if let Some(map) =
@@ -318,7 +323,7 @@ impl Responses {
         if let Some(refused) = self.refused() {
             return Err(refused);
         }
-        // An older version gives no map. This node then begins with that of the founders, as far as it can make it.
+        // An older release sends no map. This node then starts from the initial map, as far as it can reconstruct it.
         let is_member = self.maps.is_empty() && self.hellos.values().any(|theirs| theirs.member);
         if (is_member || founders.contains_key(&me)) && config.peers.keys().any(|id| founders.contains_key(id)) {
             let version = self.hellos.values().map(|theirs| theirs.map_version).max().unwrap_or(0);
@@ -334,12 +339,12 @@ impl Responses {
     }
 }
 
-/// Asks these nodes, and where a node that applies was told to, until all have answered or had their time.
+/// Queries `nodes`, and the join address if this node is applying, until each has answered or timed out.
 async fn query_all(config: &Config, nodes: &Nodes, hello: &Hello) -> Responses {
     query_each(config, nodes, config.join.address.as_ref().filter(|_| hello.applies.is_some()), hello).await
 }
 
-/// Asks these nodes, except gateways, and whichever node listens at `join_address`.
+/// Queries `nodes`, except gateways, and whichever node listens at `join_address`.
 async fn query_each(config: &Config, nodes: &Nodes, join_address: Option<&String>, hello: &Hello) -> Responses {
     let mut asking = JoinSet::new();
     let others = nodes.iter().filter(|(id, record)| **id != config.node.0 && !record.role.is_gateway());
@@ -369,11 +374,11 @@ async fn query_each(config: &Config, nodes: &Nodes, join_address: Option<&String
 }
 
 fn query_hello(config: &Config, standing: Standing) -> Hello {
-    // No life of a process begins with this: it only asks.
+    // A query has no incarnation number: it starts no link.
     Hello { standing, asks_only: true, knows: config.knows, ..Hello::new(config.cluster.clone(), config.node, 0) }
 }
 
-/// Another node's introduction, and its cluster map if it counts this node, which applies, as a member.
+/// Returns a peer's `Hello`, and its cluster map if this node is applying and the peer counts it as a member.
 async fn query(
     mut stream: TcpStream,
     hello: &Hello,
@@ -389,7 +394,7 @@ async fn query(
     tokio::time::timeout(QUERY_TIMEOUT, answer).await.unwrap_or(Err(LinkError::HandshakeTimeout))
 }
 
-/// The message behind an introduction; an older version ends the connection instead.
+/// Reads the map that follows a `Hello`. An older release closes the connection instead.
 async fn read_map(stream: &mut TcpStream, buffer: &mut BytesMut) -> Option<ClusterMap> {
     loop {
         match decode(buffer).ok()? {
@@ -419,11 +424,11 @@ async fn answer_handshakes(config: &Config, standing: Standing, listener: &Liste
     std::future::pending().await
 }
 
-/// The level for an empty data directory: that of the cluster, if one of those who answered belongs to it, or else what
-/// all of its founders know.
+/// The cluster version for an empty data directory: that of the existing cluster, if a member answered, or else the
+/// highest that all initial members know.
 ///
 /// # Errors
-/// When this node, which knows levels up to `knows`, cannot take part in that cluster.
+/// The cluster's version is above `knows`, the highest that this release supports.
 fn cluster_version(knows: Level, hellos: &BTreeMap<u64, Hello>) -> Result<Level, StartError> {
     let founded = hellos.values().filter(|theirs| theirs.standing.founded);
     match founded.map(|theirs| theirs.standing.level).max() {

@@ -17,7 +17,7 @@ fn check(answers: &[(u64, Standing)], expected: &str) {
 }
 
 #[test]
-fn founds_only_with_everybody_or_as_one_of_the_founders() {
+fn bootstraps_only_with_all_nodes_or_as_an_initial_member() {
     let founders = [(1, 11), (2, 22), (3, 33)];
     check(&[], "waits for [1, 2]");
     check(&[(1, standing(11, &[]))], "waits for [2]");
@@ -27,7 +27,7 @@ fn founds_only_with_everybody_or_as_one_of_the_founders() {
 }
 
 #[test]
-fn spares_its_state_only_where_it_can_be_rebuilt() {
+fn state_is_discarded_only_if_it_can_be_rebuilt() {
     let record = NodeRecord::at("h", [1, 2, 3, 4, 5]);
     let can = |nodes: u64, whole: &[u64]| {
         let map = cluster::bootstrap((1..=nodes).map(|i| (i, record.clone())).collect(), cluster::SHARDS_DEFAULT);
@@ -35,11 +35,11 @@ fn spares_its_state_only_where_it_can_be_rebuilt() {
     };
     assert!(!can(1, &[]) && !can(2, &[]) && can(2, &[2]));
     assert!(!can(3, &[2]) && can(3, &[2, 3]));
-    // Three replicas on five nodes: each of the others has one in common with node 1.
+    // With three replicas on five nodes, every other node shares a shard with node 1.
     assert!(!can(5, &[3, 4, 5]) && can(5, &[2, 3, 4, 5]));
 }
 
-/// A node that answers after a while, and may doubt who asks.
+/// Starts a peer that answers after a delay, and rejects the caller's identity if `doubt` is set.
 async fn other(config: &mut Config, id: u64, after: Duration, doubt: Option<&'static str>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let peer = listener.local_addr().unwrap().to_string();
@@ -58,9 +58,9 @@ async fn other(config: &mut Config, id: u64, after: Duration, doubt: Option<&'st
     });
 }
 
-/// The one that answers first may have been away when this node promised something to the other one.
+/// The peer that answers first may have been down when this node voted for the other one.
 #[tokio::test]
-async fn a_copy_is_no_node_though_a_majority_with_it_knows_nothing() {
+async fn one_objection_rejects_a_copied_directory_despite_a_majority() {
     let data_dir = ("data_dir".to_owned(), "none".to_owned());
     let mut config = load(&Sources { overrides: vec![data_dir], ..Sources::default() }).unwrap();
     config.raft.election_timeout = Duration::from_millis(20);
@@ -75,7 +75,7 @@ async fn a_copy_is_no_node_though_a_majority_with_it_knows_nothing() {
 }
 
 #[test]
-fn joins_where_the_cluster_was_founded_with_another_directory() {
+fn joins_a_cluster_that_was_bootstrapped_with_another_directory() {
     let founders = [(1, 11), (2, 22), (3, 32)];
     let join = "Join({1: 11, 2: 22, 3: 32})";
     check(&[(1, standing(11, &founders))], join);
@@ -85,7 +85,7 @@ fn joins_where_the_cluster_was_founded_with_another_directory() {
 }
 
 #[test]
-fn a_directory_is_for_what_the_whole_cluster_knows() {
+fn a_new_directory_gets_the_version_that_the_whole_cluster_supports() {
     let hello = |node: u64, knows: u32, founded: Option<u32>| {
         let mut hello = Hello { knows: Level(knows), ..Hello::new("c".into(), NodeId(node), 1) };
         (hello.standing.founded, hello.standing.level) = (founded.is_some(), Level(founded.unwrap_or(1)));

@@ -1,9 +1,9 @@
-//! Detecting that an outbound link leads nowhere, and remembering why there is none.
+//! Detects a dead outbound link, and records why a link could not be established.
 //!
-//! A host that vanishes sends no reset, and TCP retransmits for a quarter of an hour. A short user timeout on the outbound connection
-//! would end that, but Linux applies it to a closed receive window as well, so it would also cut off a peer that is only paused. The
-//! short timeout is therefore set on the inbound connection. This node sends nothing but keepalive probes there, which the peer's
-//! kernel answers however busy the process is.
+//! A host that vanishes sends no reset, and TCP retransmits for a quarter of an hour. A short user timeout on the
+//! outbound connection would end that, but Linux applies it to a closed receive window as well, so it would also cut
+//! off a peer that is only paused. The short timeout is therefore set on the inbound connection. This node sends
+//! nothing but keepalive probes there, which the peer's kernel answers however busy the process is.
 //!
 //! | evidence | after | the outbound link |
 //! |---|---|---|
@@ -24,8 +24,9 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Allows for two lost probes, and leaves time to connect again within five seconds.
 const DEAD_HOST_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
-/// How long a peer's host may be unreachable before its links are closed. By then liveness has suspected the peer for an election
-/// timeout, so the broken link starts no election that silence has not started already.
+/// How long a peer's host may be unreachable before its links are closed. By then the failure detector has suspected
+/// the peer for an election timeout, so the broken link starts no election that the missing heartbeats have not started
+/// already.
 pub fn dead_host_timeout(election_timeout: Duration) -> Duration {
     DEAD_HOST_TIMEOUT_MIN.max(election_timeout * 2)
 }

@@ -1,6 +1,6 @@
 //! The transport between two nodes: the handshake, the queue of outgoing messages, and the detection of dead links.
 //!
-//! Not here: who is dialled or admitted, and what a message means (`peer`).
+//! Not here: which nodes are dialled or admitted, and what a message means (`peer`).
 
 pub mod health;
 mod outbox;
@@ -22,19 +22,19 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// How long the other end may take to introduce itself.
+/// How long the other end may take to send its `Hello`.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a link ended before or after it stood.
+/// Why a link failed, during or after its handshake.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
-    /// The connection.
+    /// A socket error.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// What the other end sent.
+    /// The other end sent an invalid frame.
     #[error("{0}")]
     Frame(#[from] FrameError),
-    /// The other end is not who it should be.
+    /// A different node answered than the expected one.
     #[error("the node that answered is {0}")]
     OtherNode(stdx::NodeId),
     /// The other end belongs to another cluster that has the same name.
@@ -42,42 +42,42 @@ pub enum LinkError {
         "the other end belongs to another cluster of the same name: correct the addresses, or give one of the two clusters a name of its own"
     )]
     OtherCluster,
-    /// A node is not believed, or not let in.
+    /// One end rejects the other's identity, or does not admit it.
     #[error("refused: {0}")]
     Refused(String),
-    /// It did not introduce itself in time.
+    /// No `Hello` arrived in time.
     #[error(
         "connected, but the handshake timed out: the other end is paused or overloaded, or is not a Polder peer port"
     )]
     HandshakeTimeout,
-    /// It sent something other than an introduction.
+    /// The other end sent something other than a `Hello`.
     #[error("the other end does not speak Polder's peer protocol")]
     NotPolder,
-    /// It closed the connection instead of introducing itself.
+    /// The other end closed the connection without sending a `Hello`.
     #[error("closed without a handshake: the other end is stopping, or is not a Polder peer port")]
     NoHello,
     /// The other end closed the connection.
     #[error("closed by the other end")]
     Closed,
-    /// The other end waits for others before it takes part.
+    /// The other end is still waiting for its peers at startup.
     #[error("the node does not take part yet")]
     NotReady,
-    /// The cluster has no such node any more.
+    /// The node was removed from the cluster.
     #[error("the node belongs to the cluster no more")]
     Removed,
-    /// It would meet what it cannot read.
+    /// The node's release does not support the cluster version.
     #[error(
         "{node} runs a version that knows levels up to {knows}, and the cluster is at level {level}: start a later one there"
     )]
     Outdated {
         /// The node.
         node: stdx::NodeId,
-        /// The highest level that it knows.
+        /// The highest cluster version that it supports.
         knows: Level,
-        /// The cluster's.
+        /// The cluster version.
         level: Level,
     },
-    /// Nothing could be written for a long time.
+    /// A write made no progress for `WRITE_TIMEOUT`.
     #[error("the link is stuck")]
     WriteTimeout,
     /// The link leads to an earlier incarnation of the peer.
@@ -95,8 +95,8 @@ impl LinkError {
     }
 }
 
-/// Exchanges introductions on a new connection, and checks that the other end belongs to this cluster and is the `expected` node, if
-/// any. Returns its introduction and the protocol version to use. What follows the introduction stays in `buffer`.
+/// Exchanges `Hello`s on a new connection, and checks that the other end belongs to this cluster and is the `expected`
+/// node, if any. Returns its `Hello` and the protocol version to use. Any bytes after the `Hello` stay in `buffer`.
 pub async fn handshake(
     stream: &mut TcpStream,
     buffer: &mut BytesMut,
@@ -117,7 +117,7 @@ pub async fn handshake(
     Ok((theirs, version))
 }
 
-/// Reads the other end's introduction. What follows it stays in `buffer`.
+/// Reads the other end's `Hello`. Any bytes after it stay in `buffer`.
 pub async fn read_hello(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut) -> Result<Hello, LinkError> {
     let read = async {
         loop {
@@ -135,7 +135,7 @@ pub async fn read_hello(stream: &mut (impl AsyncRead + Unpin), buffer: &mut Byte
     tokio::time::timeout(HELLO_TIMEOUT, read).await.unwrap_or(Err(LinkError::HandshakeTimeout))
 }
 
-/// Says so when the other end's wall clock or this one's is set wrong. The other end does the same, with the link in the other direction.
+/// Logs a warning if the two wall clocks are far apart. The peer does the same for the link in the other direction.
 pub fn warn_on_clock_skew(theirs: &Hello) {
     if let Some(skew) = Skew::between(clock::wall(), theirs.wall) {
         tracing::warn!(

@@ -1,18 +1,18 @@
-//! Messages on their way to one peer, in lanes: what keeps the cluster together is never behind what clients want.
+//! The outgoing messages to one peer, in priority lanes, so that client traffic never delays heartbeats and votes.
 //!
-//! | lane | what | without room |
+//! | lane | contents | when it is full |
 //! |---|---|---|
-//! | signs | liveness, heartbeats, votes | the oldest go: the next ones say the same |
-//! | entries | Raft's appends and what belongs to snapshots | the oldest go: Raft sends them again |
-//! | requests | forwarded requests and their answers | a request is refused; an answer that is large becomes a fault |
-//! | news | messages of pub/sub | the oldest go: they are delivered at most once |
-//! | changes | keys that changed, for clients that keep copies | all of them give way to one that says that any key may have |
-//! | chunks | data of snapshots | the oldest go: the receiver asks again |
+//! | control | liveness, heartbeats, votes, maps, users | the oldest are dropped: later ones supersede them |
+//! | entries | Raft appends, snapshot control messages | the oldest are dropped: Raft sends them again |
+//! | requests | forwarded requests and their answers | a request is refused; a large answer becomes a fault |
+//! | pub/sub | published messages | the oldest are dropped: delivery is at most once |
+//! | invalidations | changed keys, for client tracking | all are replaced by one flush per namespace |
+//! | chunks | snapshot data | the oldest are dropped: the receiver asks again |
 //!
-//! Each lane holds at most the configured bytes. Every batch takes from all of them, so that none starves.
+//! Each lane holds at most the configured bytes. Every batch takes from all lanes, so that none starves.
 //!
-//! The link's task writes the batches. While it has nothing to write, the connection lies here, and a sender that has collected a round
-//! of messages writes them itself (`send_round`): waking the task would take longer than that.
+//! The link's task writes the batches. While it is idle, it leaves the connection in the outbox, and a sender with a
+//! round of messages writes them itself (`send_round`), which is faster than waking the task.
 
 use super::health::{LinkHealth, PeerEvent};
 use super::wire::Wire;
@@ -28,12 +28,12 @@ use std::task::{Context, Poll, Waker};
 use stdx::NodeId;
 use tokio::sync::Notify;
 
-/// Bytes a message takes besides its payload, roughly: for the bound only.
+/// The approximate size of a message without its payload. Used only for the lanes' bounds.
 const MESSAGE_OVERHEAD: usize = 64;
-/// An answer of at most so many bytes is always kept: their number is bounded by the requests that the peer may have
-/// under way, and what a client is owed is not to be lost.
+/// Answers up to this size are queued even if the lane is full, so that clients get their replies. The peer's limit on
+/// requests in flight bounds their number.
 const SMALL_ANSWER_BYTES: usize = 4 * 1024;
-/// A sender writes no more than so many bytes itself: it has other things to do.
+/// The most that a sender writes on its own thread.
 const ROUND_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,8 +46,8 @@ enum Lane {
     Chunks,
 }
 
-/// In the order in which a batch takes from them, with the bytes it takes: together large enough to spread the cost of a
-/// system call, small enough to stay in the cache and to keep no sign waiting.
+/// The lanes in the order in which a batch takes from them, with each one's share in bytes. A batch is large enough to
+/// amortise the system call, and small enough to stay in the CPU cache and not delay heartbeats.
 const LANES: [(Lane, usize); 6] = [
     (Lane::Control, 64 * 1024),
     (Lane::Entries, 256 * 1024),
@@ -65,7 +65,7 @@ impl Lane {
             | PeerMessage::Map { .. }
             | PeerMessage::UsersWanted
             | PeerMessage::Users { .. } => Lane::Control,
-            // Appends keep their order; everything else of Raft may overtake them.
+            // Appends keep their order. Other Raft messages may overtake them.
             PeerMessage::Raft { message, .. } => match message.kind {
                 MessageKind::Append | MessageKind::Snapshot => Lane::Entries,
                 _ => Lane::Control,
@@ -90,7 +90,7 @@ impl Lane {
     }
 }
 
-/// The queue of one peer. While no link stands nothing is kept: those who sent it learn that from the link's end.
+/// The queue of one peer. While the link is down, messages are dropped; senders learn of that from the link-down event.
 #[derive(Debug)]
 pub struct Outbox {
     queue: Mutex<Queue>,
@@ -102,11 +102,11 @@ pub struct Outbox {
 #[derive(Debug, Default)]
 struct Queue {
     lanes: [Messages; LANES.len()],
-    /// The connection, while nobody writes to it.
+    /// The connection, while no thread is writing to it.
     wire: Option<Wire>,
-    /// How often a link began or ended: the connection of an earlier one is not taken back.
+    /// Increases whenever the link goes up or down, so that a sender cannot return the connection of an earlier link.
     generation: u64,
-    /// What the lane of requests and replies holds.
+    /// The memory reserved for the requests lane.
     memory: Option<Reservation>,
     waker: Option<Waker>,
     up: bool,
@@ -132,20 +132,21 @@ impl Queue {
         self.account();
     }
 
-    /// Queued replies are not encoded yet, which takes about twice their size. Entries share their bytes with the log.
+    /// Updates the reservation. Queued replies have yet to be encoded, so they count twice. Entries share their bytes
+    /// with the log, and do not count.
     fn account(&mut self) {
         if let Some(memory) = &mut self.memory {
             memory.resize(2 * self.lanes[Lane::Requests as usize].bytes);
         }
     }
 
-    /// Whether the link's task has something to do: to write, or to end.
+    /// Whether the link's task has to write or to end.
     fn has_work(&self) -> bool {
         self.wire.as_ref().is_some_and(|wire| self.closed || !wire.is_flushed() || !self.is_empty())
     }
 }
 
-/// Lets go of a queue, and wakes its link's task if that has something to do.
+/// Unlocks a queue, and wakes the link's task if it has work.
 fn release(mut queue: MutexGuard<'_, Queue>) {
     let waker = if queue.has_work() { queue.waker.take() } else { None };
     drop(queue);
@@ -160,7 +161,7 @@ impl Outbox {
         Outbox { queue, limit, dropped: AtomicU64::new(0), health: LinkHealth::default() }
     }
 
-    /// Queues messages, in order within each lane. Returns the numbers of forwarded requests for which there was no room.
+    /// Queues messages, in order within each lane. Returns the IDs of the forwarded requests that did not fit.
     fn send(&self, messages: impl Iterator<Item = PeerMessage>) -> Vec<u64> {
         let mut queue = self.queue.lock();
         if !queue.up {
@@ -186,7 +187,7 @@ impl Outbox {
         refused
     }
 
-    /// Writes a round of messages on the caller's thread if it is small and nothing is ahead of it; else it is queued.
+    /// Writes a round of messages on the caller's thread if it is small and the link is idle. Otherwise queues it.
     fn send_round(&self, messages: &mut Vec<PeerMessage>) {
         let is_small = messages.iter().map(size).sum::<usize>() <= ROUND_BYTES_MAX;
         let mut queue = self.queue.lock();
@@ -202,13 +203,13 @@ impl Outbox {
         release(queue);
     }
 
-    /// The link's task has written all that it took.
+    /// Returns the connection after the link's task has written its batch.
     pub fn return_wire(&self, wire: Wire) {
         self.queue.lock().wire = Some(wire);
     }
 
-    /// Moves a batch into `out`, and gives the connection for it; without any, the task is woken later. Ready with nothing once the peer is none any more, and has
-    /// what was sent before.
+    /// Moves a batch into `out` and hands out the connection to write it, or registers the task's waker. Returns `None`
+    /// once the outbox is closed and everything has been written.
     pub fn poll(&self, cx: &mut Context<'_>, out: &mut Vec<PeerMessage>) -> Poll<Option<Wire>> {
         let mut queue = self.queue.lock();
         if queue.has_work() {
@@ -222,7 +223,7 @@ impl Outbox {
         Poll::Pending
     }
 
-    /// Opens or closes the queue; what is in it belongs to the link before.
+    /// Marks the link as up or down. Queued messages belong to the previous link, and are dropped.
     pub fn set_up(&self, up: bool) {
         let mut queue = self.queue.lock();
         queue.up = up && !queue.closed;
@@ -231,26 +232,26 @@ impl Outbox {
         queue.account();
     }
 
-    /// The peer is none any more: its link ends when it has what was sent before.
+    /// The node is no longer a peer. The link ends once the queued messages are written.
     fn close(&self) {
         let mut queue = self.queue.lock();
         (queue.up, queue.closed) = (false, true);
         release(queue);
     }
 
-    /// Whether the peer is none any more.
+    /// Whether the node is no longer a peer.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.queue.lock().closed
     }
 
-    /// Whether a link stands.
+    /// Whether the link is up.
     #[must_use]
     pub fn is_up(&self) -> bool {
         self.queue.lock().up
     }
 
-    /// Messages that were thrown away.
+    /// The number of dropped messages.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Relaxed)
@@ -263,7 +264,7 @@ impl Messages {
         self.queue.push_back(message);
     }
 
-    /// Takes messages of up to `share` bytes, the last one whole.
+    /// Takes messages until their size reaches `share`. The last one may exceed it.
     fn take(&mut self, share: usize, out: &mut Vec<PeerMessage>) {
         let mut bytes = 0;
         while bytes < share
@@ -276,7 +277,7 @@ impl Messages {
         }
     }
 
-    /// Makes room by dropping the oldest. Returns how many.
+    /// Drops the oldest messages until the rest fit. Returns how many were dropped.
     fn drop_oldest(&mut self, limit: usize) -> u64 {
         let mut dropped = 0;
         while self.bytes > limit
@@ -288,7 +289,8 @@ impl Messages {
         dropped
     }
 
-    /// Makes room by saying less exactly what changed. Returns how many messages that took the place of.
+    /// If the lane is full, replaces its messages by one "any key may have changed" per namespace. Returns how many
+    /// were replaced.
     fn merge_changes(&mut self, limit: usize) -> u64 {
         if self.bytes <= limit {
             return 0;
@@ -303,14 +305,15 @@ impl Messages {
         merged.queue.len() as u64
     }
 
-    /// Queues a request, or returns its number; an answer is always queued, if need be as a fault.
+    /// Queues a message of the requests lane. Returns the ID of a request that does not fit. An answer is always
+    /// queued, if necessary as a fault.
     fn push_request(&mut self, message: PeerMessage, limit: usize) -> Option<u64> {
         let size = size(&message);
         let fits = self.bytes + size <= limit;
         match message {
             PeerMessage::Forward { id, .. } if !fits => return Some(id),
             PeerMessage::ForwardReply { id, .. } if !fits && size > SMALL_ANSWER_BYTES => {
-                // What it answers may have been a write, and that has happened.
+                // The request may have been a write that took effect.
                 let outcome = ForwardedReply::Failed(Fault::OutcomeUnknown);
                 self.push(PeerMessage::ForwardReply { id, outcome });
             }
@@ -320,7 +323,7 @@ impl Messages {
     }
 }
 
-/// Bytes of a message, roughly.
+/// The approximate size of a message.
 fn size(message: &PeerMessage) -> usize {
     let payload = match message {
         PeerMessage::Raft { message, .. } | PeerMessage::SnapshotOffer { message, .. } => {
@@ -337,7 +340,7 @@ fn size(message: &PeerMessage) -> usize {
     payload + MESSAGE_OVERHEAD
 }
 
-/// The queues of all peers, which come and go with the nodes of the cluster.
+/// The outboxes of all peers. The set follows the cluster's membership.
 #[derive(Debug, Default)]
 pub struct Peers {
     outboxes: RwLock<BTreeMap<NodeId, Arc<Outbox>>>,
@@ -347,13 +350,13 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Queues of which each lane holds at most `limit` bytes. There are no peers yet.
+    /// Starts without peers. Each lane of an outbox holds at most `limit` bytes.
     #[must_use]
     pub fn new(limit: usize, memory: Arc<MemoryBudget>) -> Peers {
         Peers { limit, memory, ..Peers::default() }
     }
 
-    /// From here on these are the peers.
+    /// Creates outboxes for new peers, and closes those of nodes that are not in `ids`.
     pub fn set_peers(&self, ids: &BTreeSet<NodeId>) {
         let mut outboxes = self.outboxes.write();
         outboxes.retain(|id, outbox| {
@@ -370,24 +373,24 @@ impl Peers {
         self.changed.notify_one();
     }
 
-    /// Completes once the peers changed since the last time.
+    /// Completes once `set_peers` has run since the previous call.
     pub async fn changed(&self) {
         self.changed.notified().await;
     }
 
-    /// The queues there are.
+    /// A snapshot of the outboxes.
     #[must_use]
     pub fn outboxes(&self) -> BTreeMap<NodeId, Arc<Outbox>> {
         self.outboxes.read().clone()
     }
 
-    /// Sends one message that is no forwarded request; without a link it is dropped.
+    /// Sends one message, which must not be a forwarded request. It is dropped if the link is down.
     pub fn send(&self, to: NodeId, message: PeerMessage) {
         self.send_all(to, &mut vec![message]);
     }
 
-    /// Sends everything in `messages`, in order within each lane, and leaves it empty. Returns the numbers of forwarded
-    /// requests for which there was no room.
+    /// Sends all `messages`, in order within each lane, and leaves the vector empty. Returns the IDs of the forwarded
+    /// requests that did not fit.
     pub fn send_all(&self, to: NodeId, messages: &mut Vec<PeerMessage>) -> Vec<u64> {
         match self.outboxes.read().get(&to) {
             Some(outbox) if !messages.is_empty() => outbox.send(messages.drain(..)),
@@ -398,7 +401,7 @@ impl Peers {
         }
     }
 
-    /// The same for all that one round of work has for a peer, none of which is a forwarded request. The caller may be the one who writes it.
+    /// Like `send_all`, but may write on the caller's thread. `messages` must contain no forwarded request.
     pub fn send_round(&self, to: NodeId, messages: &mut Vec<PeerMessage>) {
         let outbox = self.outboxes.read().get(&to).filter(|_| !messages.is_empty()).cloned();
         match outbox {
@@ -407,14 +410,14 @@ impl Peers {
         }
     }
 
-    /// Sends a message to every peer to which a link stands.
+    /// Sends a message to every peer whose link is up.
     pub fn send_to_all(&self, message: &PeerMessage) {
         self.outboxes.read().values().filter(|outbox| outbox.is_up()).for_each(|outbox| {
             outbox.send(std::iter::once(message.clone()));
         });
     }
 
-    /// Messages that were thrown away, all peers together.
+    /// The number of dropped messages, over all peers.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.outboxes.read().values().map(|outbox| outbox.dropped()).sum()
@@ -433,7 +436,7 @@ impl Peers {
         self.outboxes.read().get(&id)?.health.failure()
     }
 
-    /// Whether a link to a peer stands.
+    /// Whether the link to a peer is up.
     #[must_use]
     pub fn is_up(&self, id: NodeId) -> bool {
         self.outboxes.read().get(&id).is_some_and(|outbox| outbox.is_up())

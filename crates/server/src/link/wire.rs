@@ -1,8 +1,8 @@
-//! The writing end of a link: messages become bytes, and bytes leave.
+//! The writing end of a link: encodes messages and writes them to the socket.
 //!
-//! Large messages are compressed only while the link is slow, which writes tell of those that follow. On a fast network the time of both
-//! processors is worth more than the bytes: entries of the log and snapshots would spend it once for each follower. On a slow one fewer
-//! bytes arrive sooner.
+//! Large messages are compressed only while the link is slow, as judged by earlier writes. On a fast network CPU time
+//! is worth more than bytes, since log entries and snapshots would be compressed once per follower. On a slow one,
+//! compressed messages arrive sooner.
 
 use super::LinkError;
 use crate::clock;
@@ -13,28 +13,27 @@ use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::tcp::OwnedWriteHalf;
 
-/// A link on which a write makes no progress for so long is given up and made anew. Slow is not down: elections do not
-/// depend on this.
+/// A link whose write makes no progress for this long is reconnected. Elections do not depend on this timeout.
 pub const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
-/// A link that takes fewer bytes a second is slow: about what a network of 1 Gbit/s carries, and less than LZ4 does.
+/// A link with less throughput is slow. This is about 1 Gbit/s, and below the speed of LZ4.
 const FAST_BYTES_PER_SECOND: u64 = 128 * 1024 * 1024;
-/// A write that takes no longer did not wait for the link, but perhaps for a processor.
+/// A shorter wait may have been for the CPU rather than for the link.
 const WRITE_PAUSE_MIN: Duration = Duration::from_millis(2);
-/// A smaller write fits into the buffers of any connection: that it did not wait says nothing of the link.
+/// A smaller write fits into any socket buffer, so finishing at once does not show that the link is fast.
 const SAMPLE_BYTES_MIN: usize = 64 * 1024;
 /// Capacity that the encoding buffer keeps between batches.
 const BUFFER_KEEP_BYTES: usize = 512 * 1024;
 
-/// A connection to a peer, and what it has not taken yet.
+/// A connection to a peer, with the bytes that have yet to be written.
 #[derive(Debug)]
 pub struct Wire {
     writer: OwnedWriteHalf,
-    /// The version in which the peer is spoken to.
+    /// The protocol version agreed with the peer.
     version: u8,
-    /// What was found out about the link.
+    /// Whether the link is fast or slow.
     pub link: Link,
     buffer: Vec<u8>,
-    /// Bytes of the buffer that have left.
+    /// The bytes of `buffer` that have been written.
     taken: usize,
 }
 
@@ -43,7 +42,8 @@ impl Wire {
         Wire { writer, version, link, buffer: Vec::new(), taken: 0 }
     }
 
-    /// Writes as much of the messages as the connection takes at once; it never waits. The rest is for `flush`, and so is an error.
+    /// Encodes messages and writes as much as the socket takes without waiting. `flush` writes the rest and reports any
+    /// error.
     pub fn write(&mut self, messages: impl Iterator<Item = PeerMessage>) {
         messages.for_each(|message| encode(&message, self.version, self.link, &mut self.buffer));
         self.taken += self.writer.try_write(&self.buffer[self.taken..]).unwrap_or(0);
@@ -52,17 +52,17 @@ impl Wire {
         }
     }
 
-    /// Whether everything has left.
+    /// Whether everything has been written.
     pub fn is_flushed(&self) -> bool {
         self.buffer.is_empty()
     }
 
-    /// Waits until everything has left.
+    /// Waits until everything has been written.
     ///
     /// # Errors
-    /// The connection is broken, or takes nothing.
+    /// The connection is broken, or makes no progress for `WRITE_TIMEOUT`.
     pub async fn flush(&mut self) -> Result<(), LinkError> {
-        // What the connection took at once did not wait for the link, however long the kernel kept this thread.
+        // Only this wait is timed. `write` never waits for the link, however long its system call takes.
         let began = clock::now();
         write_with_timeout(&mut self.writer, &self.buffer[self.taken..], WRITE_TIMEOUT).await?;
         if !self.is_flushed() {
@@ -81,7 +81,7 @@ impl Wire {
     }
 }
 
-/// Writes everything, however long that takes, as long as some of it leaves within each `limit`.
+/// Writes everything. Fails if no byte is written for `limit`; the total time is unbounded.
 async fn write_with_timeout(
     writer: &mut (impl AsyncWrite + Unpin),
     mut rest: &[u8],
@@ -98,7 +98,7 @@ async fn write_with_timeout(
     Ok(())
 }
 
-/// What the link is after a write of so many bytes, given what it was `before`.
+/// Classifies the link by one write. An inconclusive write keeps the class `before`.
 fn classify(before: Link, bytes: usize, took: Duration) -> Link {
     let fast = Duration::from_micros(bytes as u64 * 1_000_000 / FAST_BYTES_PER_SECOND);
     if took > WRITE_PAUSE_MIN.max(fast) {
@@ -110,8 +110,8 @@ fn classify(before: Link, bytes: usize, took: Duration) -> Link {
     }
 }
 
-/// Appends a message. A reply that no frame can hold becomes an error, so that its waiter is not left alone; other
-/// messages of that size cannot be made from requests within their limits.
+/// Appends an encoded message. A reply that is too large for a frame becomes an error, so that its waiter gets an
+/// answer. Request limits keep all other messages small enough.
 fn encode(message: &PeerMessage, version: u8, link: Link, buffer: &mut Vec<u8>) {
     let Err(error) = encode_for(buffer, message, version, link) else { return };
     if let PeerMessage::ForwardReply { id, .. } = message {
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_may_take_long_but_not_stand_still() {
+    async fn a_write_times_out_only_without_progress() {
         const LIMIT: Duration = Duration::from_secs(1);
         const PIECES: usize = 8;
         let (mut writer, mut reader) = tokio::io::duplex(1);

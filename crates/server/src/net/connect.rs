@@ -20,13 +20,13 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Why there is no connection. `E` is the error of one attempt.
 #[derive(Debug)]
 pub enum ConnectError<E = io::Error> {
-    /// The text is no `host:port`, or the host has no address.
+    /// The text is not `host:port`, or the host does not resolve.
     Resolve(io::Error),
     /// Every address failed.
     Attempts {
         /// The error of each address.
         errors: BTreeMap<SocketAddr, E>,
-        /// Whether the host is a name, so that the reader does not know its addresses.
+        /// Whether the host is a name, in which case the message lists its addresses.
         is_name: bool,
     },
 }

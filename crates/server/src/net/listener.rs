@@ -42,7 +42,7 @@ fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // A restart must not wait for the previous process's connections to leave TIME_WAIT.
     socket.set_reuseaddr(true)?;
-    // Accepted connections inherit keepalive, so a client that vanished does not hold its place for ever.
+    // Accepted connections inherit keepalive, so that a vanished client does not hold its permit for ever.
     socket.set_keepalive(true)?;
     rustix::net::sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE)?;
     socket.bind(address)?;

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// The bytes of one client, with its address.
+/// A client's byte stream and address.
 pub struct Stream {
     socket: TcpStream,
     remote: SocketAddr,

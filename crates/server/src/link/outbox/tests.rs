@@ -63,7 +63,8 @@ fn chunk(bytes: usize) -> PeerMessage {
     PeerMessage::SnapshotData { shard: ShardId(1), id: SnapshotId(1), after: None, chunk }
 }
 
-/// Sends to a peer whose link stands, and takes one batch: what it holds, one letter for each, and what was refused.
+/// Sends messages over a link that is up, and takes one batch. Returns a letter for each message in it, the refused
+/// IDs, and the number dropped.
 fn check(limit: usize, mut messages: Vec<PeerMessage>) -> (String, Vec<u64>, u64) {
     let peers = peers(limit);
     let outbox = peers.outboxes()[&TO].clone();
@@ -83,7 +84,7 @@ fn check(limit: usize, mut messages: Vec<PeerMessage>) -> (String, Vec<u64>, u64
     (out.iter().map(letter).collect(), refused, outbox.dropped())
 }
 
-/// The link's task does not run here: what arrives at first was written by the sender.
+/// The link's task does not run here, so the first bytes to arrive were written by the sender.
 #[tokio::test]
 async fn a_sender_writes_until_the_connection_is_full_and_the_rest_follows_in_order() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -115,7 +116,7 @@ async fn a_sender_writes_until_the_connection_is_full_and_the_rest_follows_in_or
 }
 
 #[test]
-fn without_a_link_nothing_is_kept() {
+fn messages_are_dropped_while_the_link_is_down() {
     let peers = peers(10_000);
     peers.send(TO, heartbeat());
     let outbox = peers.outboxes()[&TO].clone();
@@ -127,7 +128,7 @@ fn without_a_link_nothing_is_kept() {
 }
 
 #[test]
-fn signs_go_before_what_was_sent_earlier() {
+fn heartbeats_overtake_earlier_messages() {
     let messages = vec![chunk(1000), request(1, 10), append(10), chunk(1000), answer(2, 10), heartbeat()];
     assert_eq!(check(1 << 20, messages), ("lrfas".to_owned(), vec![], 0), "one chunk in a batch");
 }
@@ -142,13 +143,13 @@ fn clients_cannot_crowd_out_consensus() {
 }
 
 #[test]
-fn a_full_lane_of_entries_sheds_the_oldest() {
+fn a_full_entries_lane_drops_the_oldest() {
     let (batch, _, dropped) = check(3_000, vec![append(900), append(900), append(900), append(900), heartbeat()]);
     assert_eq!((batch.as_str(), dropped), ("lrr", 2));
 }
 
 #[test]
-fn changes_without_room_say_that_anything_may_have_changed() {
+fn a_full_invalidations_lane_collapses_into_a_flush() {
     let change = |key: &str| {
         let keys = Some(vec![(Bytes::copy_from_slice(key.as_bytes()), SessionId::default())]);
         PeerMessage::Changed(Changes { namespace: 1, keys })
