@@ -1,30 +1,30 @@
-//! What is known to be wrong with the data of this node.
+//! Known damage to this node's data: quarantined replicas, failed consistency checks, and engine corruption.
 
 use super::Node;
 use std::collections::BTreeMap;
 use stdx::ShardId;
 
 impl Node {
-    /// Records that a replica here cannot be used.
+    /// Records that a local replica is quarantined.
     pub fn quarantine(&self, shard: ShardId, why: String) {
         tracing::error!(%shard, why, "replica fenced: it is rebuilt from its peers");
         self.quarantined.lock().insert(shard, why);
     }
 
-    /// A fenced replica was rebuilt from its peers.
+    /// Records that a quarantined or new replica was rebuilt from its peers.
     pub fn rebuilt(&self, shard: ShardId) {
         tracing::info!(%shard, "replica rebuilt");
         self.quarantined.lock().remove(&shard);
         self.arriving.lock().remove(&shard);
     }
 
-    /// Replicas that cannot be used, and why.
+    /// The quarantined replicas, with the reason for each.
     #[must_use]
     pub fn quarantined(&self) -> BTreeMap<ShardId, String> {
         self.quarantined.lock().clone()
     }
 
-    /// Replicas of a shard were compared, here or elsewhere.
+    /// Records the result of a consistency check of a shard's replicas.
     pub fn record_comparison(&self, shard: ShardId, difference: Option<String>) {
         if let Some(how) = difference {
             tracing::error!(%shard, how, "replicas were compared, and differ");
@@ -34,13 +34,13 @@ impl Node {
         }
     }
 
-    /// How replicas differed that were not found equal since.
+    /// The shards whose last consistency check failed, with the difference.
     #[must_use]
     pub fn differences(&self) -> BTreeMap<ShardId, String> {
         self.differences.lock().clone()
     }
 
-    /// The engine found that its data is damaged.
+    /// Records that the engine has detected corruption. The first report is kept.
     pub fn engine_damaged(&self, why: String) {
         let mut damage = self.engine_damage.lock();
         if damage.is_none() {
@@ -49,7 +49,7 @@ impl Node {
         }
     }
 
-    /// What the engine found damaged, if anything.
+    /// The corruption that the engine has detected, if any.
     #[must_use]
     pub fn engine_damage(&self) -> Option<String> {
         self.engine_damage.lock().clone()

@@ -1,4 +1,4 @@
-//! How nodes are, and how that is known: what the logs here take, and the state of each node with its evidence.
+//! Node health: sampling the local logs' sync times, and each node's state with the evidence for it.
 
 use super::{HEADROOM_MIN_BYTES, STALL_LIMIT};
 use super::{Node, WorkerInbox};
@@ -12,15 +12,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use stdx::{Mono, NodeId};
 
-/// Looks from time to time at what the log threads do.
+/// Samples the counters of the log threads.
 #[derive(Debug, Default)]
 pub struct LogSampler {
-    /// Syncs that had ended at the last look, and what they had taken together in microseconds, by worker.
+    /// Each worker's sync count and total sync time in microseconds, at the previous sample.
     seen: Vec<(u64, u64)>,
 }
 
 impl LogSampler {
-    /// What they did since the last look.
+    /// The worst sync time and least free space of any worker since the previous sample.
     pub fn sample(&mut self, workers: &[WorkerInbox], now: Mono) -> LogTimes {
         self.seen.resize(workers.len(), (0, 0));
         let mut times = LogTimes { room_bytes: u64::MAX, ..LogTimes::default() };
@@ -42,30 +42,30 @@ impl LogSampler {
 /// The state of a node, from good to bad.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum NodeState {
-    /// Nothing is wrong with it.
+    /// Healthy.
     Alive,
-    /// It is to hold nothing, or it shuts down.
+    /// Its replicas are being moved away, or it is shutting down.
     Draining,
     /// Its disk or its network is slow.
     Slow,
-    /// It and another node do not reach each other, though a third one reaches both.
+    /// It and another node cannot reach each other, though a third node reaches both.
     CutOff,
     /// Its disk is full.
     Full,
-    /// It is not heard, for a short time or here only.
+    /// Unreachable, but only briefly or only from this node.
     Suspect,
-    /// Nobody has heard it for so long that its replicas are made anew elsewhere.
+    /// Unreachable from all nodes for so long that its replicas are rebuilt elsewhere.
     Dead,
 }
 
 impl NodeState {
-    /// The worst that follows from any evidence.
+    /// The worst state that any evidence implies.
     #[must_use]
     pub fn of(evidence: &[Evidence]) -> NodeState {
         evidence.iter().map(|evidence| evidence.state).max().unwrap_or(NodeState::Alive)
     }
 
-    /// As in `/status` and among the metrics.
+    /// The name in `/status` and in metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -83,19 +83,19 @@ impl NodeState {
 /// Why a node is in a state.
 #[derive(Clone, Debug)]
 pub struct Evidence {
-    /// The state that follows from it.
+    /// The state that it implies.
     pub state: NodeState,
-    /// What is seen, in words and figures.
+    /// A description for the operator.
     pub why: String,
-    /// What was measured; with `bound` and `unit`, where there are figures.
+    /// The measured value, if there is one.
     pub value: Option<f64>,
-    /// Where the state begins.
+    /// The threshold of the state.
     pub bound: Option<f64>,
-    /// The unit of both.
+    /// The unit of `value` and `bound`.
     pub unit: &'static str,
-    /// Nodes that say so; none where the cluster map does.
+    /// The nodes that report it; empty if it comes from the cluster map.
     pub by: Vec<u64>,
-    /// For how many seconds, if that is known.
+    /// How long it has lasted, if known.
     pub seconds: Option<u64>,
 }
 
@@ -104,7 +104,7 @@ impl Evidence {
         Evidence { state, why, value: None, bound: None, unit: "", by: Vec::new(), seconds: None }
     }
 
-    /// `what` takes the value behind it: "its log has room for".
+    /// `what` is the text before the value, such as "its log has room for".
     fn measured(state: NodeState, what: &str, value: f64, bound: f64, unit: &'static str) -> Evidence {
         // One decimal place is enough, in JSON too.
         let [value, bound] = [value, bound].map(|figure| (figure * 10.0).round() / 10.0);
@@ -134,13 +134,13 @@ impl Evidence {
 }
 
 impl Node {
-    /// What is known of a node.
+    /// The failure detector's view of a node.
     #[must_use]
     pub fn health(&self, id: NodeId, now: Mono) -> Health {
         self.liveness.lock().health(id, now)
     }
 
-    /// What placement would go by, as far as it is known here: the loads of shards are not.
+    /// This node's view of the cluster as input for placement. It lacks the shards' loads.
     #[must_use]
     pub fn cluster_view(&self, now: Mono) -> Survey {
         let mut survey = Survey::default();
@@ -152,14 +152,14 @@ impl Node {
         survey
     }
 
-    /// What is wrong with a node, and how that is known here.
+    /// The evidence that a node is unhealthy; empty if it is healthy.
     #[must_use]
     pub fn evidence(&self, id: NodeId, now: Mono) -> Vec<Evidence> {
         let health = self.health(id, now);
         let mut found = Vec::new();
         if let Some(silent) = health.silent {
             let dead_after = self.config.placement.repair_after;
-            // Somebody else may hear it.
+            // Another node may still reach it.
             let is_dead = silent >= dead_after && health.reached_by.is_empty();
             let state = if is_dead { NodeState::Dead } else { NodeState::Suspect };
             let [silent_s, dead_after_s] = [silent, dead_after].map(|time| time.as_secs_f64());
@@ -177,7 +177,7 @@ impl Node {
         found
     }
 
-    /// Logs whether a node can lead. Why others had better lead is for that node to say.
+    /// Logs a change in a node's leader eligibility. Only the impaired node itself logs the reasons.
     pub(super) fn log_fitness(&self, id: NodeId, fitness: Fitness) {
         if id == self.id && fitness == Fitness::Impaired {
             let why: Vec<String> = self.evidence(id, clock::now()).into_iter().map(|evidence| evidence.why).collect();
@@ -188,11 +188,11 @@ impl Node {
     }
 }
 
-/// What a node that is heard says of itself.
+/// The problem that a reachable node reports about itself.
 fn self_reported(health: &Health) -> Option<Evidence> {
     let vitals = health.vitals.as_deref();
     match health.fitness.0 {
-        // Whoever is impaired is so by what is measured.
+        // `Impaired` follows from measurements, which are evidence of their own.
         Fitness::Fit | Fitness::Impaired => None,
         Fitness::Unfit => Some(Evidence::described(NodeState::Draining, "it shuts down".to_owned())),
         Fitness::Full => {

@@ -1,4 +1,4 @@
-//! Taking over a newer cluster map while the node runs, and asking for changes of it.
+//! Adopting a newer cluster map at run time, and sending the admin commands that change it.
 
 use crate::clock;
 use crate::datadir::FIRST_MAP;
@@ -16,10 +16,10 @@ use std::sync::Arc;
 
 use stdx::ShardId;
 
-/// What became of an order: carried out, or refused; a fault where nobody knows.
+/// The outcome of an admin command: applied or refused, or a fault if no leader decided it.
 pub type AdminOutcome = Result<Result<(), Refused>, Fault>;
 
-/// Reads a leader's answer as that.
+/// Converts a leader's answer into an `AdminOutcome`.
 pub fn admin_outcome(answer: Answer) -> AdminOutcome {
     match answer? {
         Reply::Error(line) => Ok(Err(Refused::of_line(&line))),
@@ -28,12 +28,12 @@ pub fn admin_outcome(answer: Answer) -> AdminOutcome {
 }
 
 impl Node {
-    /// Takes over a newer map: from here on this node holds the replicas that the map places here.
+    /// Adopts a newer cluster map, and hosts the replicas that it places on this node.
     pub fn adopt_map(&self, map: &Arc<ClusterMap>) {
         let _one_at_a_time = self.adopting.lock();
         let table = self.shared.table();
         let same_shards = map.founded().eq(table.map.founded());
-        // The first map was made here: what this node serves is not the cluster's.
+        // This node built its first map from its own configuration, which does not match the cluster's.
         if !same_shards && (map.version == table.map.version || table.map.version == FIRST_MAP) {
             let (theirs, ours) = (map.founded().count(), table.map.founded().count());
             self.fail(format!(
@@ -50,7 +50,8 @@ impl Node {
             return;
         }
         let is_removed = table.map.nodes.contains_key(&self.id.0) && !map.lists(self.id.0, self.config.advertise.role);
-        // The level may have waited for this very node, which has to hear that it is forgotten, not that it is outdated.
+        // The cluster version may have risen because this node was removed. Report the removal rather than an outdated
+        // release.
         if is_removed && map.level > self.config.knows {
             self.end(End::Removed);
             return;
@@ -59,7 +60,7 @@ impl Node {
             return;
         }
         if let Err(error) = crate::datadir::save_map(&self.store, map) {
-            // A node that started with an older map would let go of what it is to hold by now.
+            // Do not use an unsaved map: after a restart with the older one, the node would delete its new replicas.
             tracing::warn!(%error, "the cluster map could not be saved; it will be learned again");
             return;
         }
@@ -76,7 +77,7 @@ impl Node {
         {
             tracing::warn!(%error, "the copy of the cluster map could not be saved; it is written with the next map");
         }
-        // Whoever is forgotten hears it from those who did so.
+        // Send removed nodes the map before their links close, so that they learn of their removal.
         for gone in self.others().into_iter().filter(|id| !map.nodes.contains_key(&id.0)) {
             self.peers.send(gone, PeerMessage::Map { json: map.to_json() });
         }
@@ -84,7 +85,7 @@ impl Node {
         self.sync_peers();
     }
 
-    /// Another node's map of this version lacks this node.
+    /// Stops this node if a peer's newer map, of `version`, no longer lists it.
     pub fn not_a_member(&self, version: u64) {
         let map = &self.shared.table().map;
         if version > map.version && map.nodes.contains_key(&self.id.0) {
@@ -92,7 +93,7 @@ impl Node {
         }
     }
 
-    /// Brings what is held here in line with a map that is saved.
+    /// Creates, updates and abandons local replicas to match a map, which must be saved already.
     fn host(&self, map: Arc<ClusterMap>) {
         let (version, level, before) = (map.version, map.level, self.shared.table());
         let host = Host { node: self.id, engine: self.config.advertise.engine, workers: self.workers.len() };
@@ -130,7 +131,7 @@ impl Node {
         self.shared.replace(table);
         self.gateway.adopt_map(&self.shared.table().map);
         self.map_version.send_replace(version);
-        // Slots may have gone to a shard that is led elsewhere.
+        // Slots may have moved to a shard that another node leads.
         self.gateway.unsubscribe_moved_channels(&self.shared.table(), clock::now());
         if level != before.map.level {
             tracing::info!(%level, "the cluster has risen to another level");
@@ -138,7 +139,7 @@ impl Node {
         }
     }
 
-    /// A replica here belongs to its group no more, and its worker has let go of it.
+    /// Deletes a local replica that has left its Raft group and that its worker has dropped.
     pub fn release(&self, shard: ShardId) {
         let _one_at_a_time = self.adopting.lock();
         self.quarantined.lock().remove(&shard);
@@ -148,11 +149,11 @@ impl Node {
         self.shared.replace(table);
         match self.store.remove_replica(shard) {
             Ok(()) => tracing::info!(%shard, "this node has given its replica up"),
-            // It is asked about again after the next start.
+            // The next start finds the replica and checks it again.
             Err(error) => tracing::warn!(%shard, %error, "a replica that is not needed could not be removed"),
         }
         if map.hosts(self.id, shard) {
-            // The map has placed it here again meanwhile.
+            // The map has meanwhile placed the shard here again.
             self.host(map);
         }
     }
@@ -171,9 +172,9 @@ impl Node {
     /// Sends an admin command and waits for its outcome.
     ///
     /// # Errors
-    /// As for any write.
+    /// The faults of any write.
     pub async fn run_admin_command(&self, order: &Order) -> AdminOutcome {
-        // A leader of an earlier release could not say why it refuses this.
+        // A leader of an earlier release could not explain this refusal.
         if let Err(refusal) = self.shared.table().map.permits(order) {
             return Ok(Err(refusal.into()));
         }
@@ -183,7 +184,7 @@ impl Node {
     /// Sends a control message to the leader of a shard and waits for the answer.
     ///
     /// # Errors
-    /// As for any write.
+    /// The faults of any write.
     pub async fn ask_leader(&self, shard: ShardId, control: Control) -> Answer {
         self.call(self.gateway.control(shard, control), RequestPath::Dispatched).await.answer
     }

@@ -1,4 +1,4 @@
-//! The queues of one worker, and what others see of it.
+//! A worker's input queues, and the status that it publishes to other threads.
 
 use crate::inbox::{Admission, Hurry, Inbox};
 use crate::mailbox::Waiter;
@@ -10,51 +10,51 @@ use std::time::Duration;
 /// Raft messages that may wait for one worker. Beyond it they are dropped, which Raft tolerates as loss.
 const RAFT_QUEUE_MAX: usize = 16_384;
 
-/// A write or sync of the log that takes longer means a disk that stalls: leaderships are better held by others. Longer than
-/// an ordinary disk ever takes, shorter than a request's time-out.
+/// A log write or sync that takes longer counts as a stalled disk, and the node hands over its leaderships. This is
+/// longer than a healthy disk ever takes, and shorter than a request's timeout.
 pub const STALL_LIMIT: Duration = Duration::from_secs(2);
 
-/// Room for entries below which proposals are refused, before the log itself has to refuse.
+/// Proposals are refused below this much free log space, before the log itself runs out.
 pub const HEADROOM_MIN_BYTES: u64 = 32 * 1024 * 1024;
 
-/// Something that a sender may step.
+/// A state machine that a sender may run on its own thread.
 pub trait Step: Send + Sync {
-    /// Handles what is due, unless somebody else does.
+    /// Handles the pending inputs, unless another thread is already doing so.
     fn step(&self);
 }
 
 /// The queues of one worker.
 pub struct WorkerInbox {
-    /// To its consensus side.
+    /// The inputs of its consensus side.
     pub consensus: Inbox<ConsensusInput>,
-    /// The consensus side itself, for those who may step it.
+    /// The consensus side, for senders that step it themselves.
     consensus_stage: OnceLock<Weak<dyn Step>>,
-    /// To its state thread.
+    /// The inputs of its state thread.
     pub state: Inbox<StateInput<Waiter>>,
     /// Tasks queued for the state thread.
     pub tasks: Admission,
     /// Raft messages queued for the consensus side.
     pub raft: Admission,
-    /// Tasks and proposals of the state thread whose answer is due.
+    /// The state thread's unanswered tasks and proposals.
     pub unanswered: AtomicUsize,
-    /// When the log writer began the write and sync that is going on, on the monotonic clock; 0 while none is.
+    /// The monotonic time at which the current log write and sync began; 0 if there is none.
     pub writing_since: AtomicU64,
-    /// Syncs of the log that ended, and the microseconds that they took together.
+    /// The number of completed log syncs.
     pub syncs: AtomicU64,
-    /// See `syncs`.
+    /// Their total duration.
     pub syncs_us: AtomicU64,
-    /// Bytes of entries for which the log has room.
+    /// The log's free space for entries.
     pub log_free_bytes: AtomicU64,
-    /// Whether the log is to be synced also while there is nothing to write.
+    /// Whether to sync the log even while idle, to measure the disk.
     pub probe: AtomicBool,
-    /// Whether the disk of the log has no room.
+    /// Whether the log's disk is full.
     pub full: AtomicBool,
-    /// Whether the disk of the log stalls.
+    /// Whether the log's disk is stalled.
     pub stalled: AtomicBool,
 }
 
 impl WorkerInbox {
-    /// The queues of a worker, whose threads receive from the other ends.
+    /// Wraps the sending ends of a worker's queues.
     #[must_use]
     pub fn new(consensus: Inbox<ConsensusInput>, state: Inbox<StateInput<Waiter>>, worker_queue: usize) -> WorkerInbox {
         WorkerInbox {
@@ -74,13 +74,14 @@ impl WorkerInbox {
         }
     }
 
-    /// Says where the consensus side is.
+    /// Registers the consensus side for `send_and_step`.
     pub fn set_consensus_stage(&self, stage: Weak<dyn Step>) {
-        // There is one for the life of the process.
+        // It is set once per process.
         let _ = self.consensus_stage.set(stage);
     }
 
-    /// Sends something to the consensus side and, where that sleeps, does its work. The caller holds no lock.
+    /// Sends inputs to the consensus side and, if its thread is asleep, runs it on the caller's thread. The caller must
+    /// hold no lock.
     pub fn send_and_step(&self, inputs: &mut Vec<ConsensusInput>, hurry: Hurry) {
         if self.consensus.hand_over(inputs, hurry)
             && let Some(stage) = self.consensus_stage.get().and_then(Weak::upgrade)

@@ -29,7 +29,7 @@ const WAIT_POLL: Duration = Duration::from_millis(2);
 const BUSY_INTERVAL: Duration = Duration::from_millis(20);
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// See the module.
+/// The node's memory budget, and the queue of large work that waits for it.
 pub struct Memory {
     /// The part for requests and replies.
     pub budget: Arc<MemoryBudget>,

@@ -1,4 +1,4 @@
-//! What all threads and tasks of the process share, and the paths between them.
+//! Shared node state and routing between threads.
 
 mod damage;
 mod health;
@@ -41,23 +41,23 @@ use storage::Store;
 use telemetry::Histogram;
 use tokio::sync::watch;
 
-/// The process.
+/// The state that all threads and tasks of the process share.
 pub struct Node {
-    /// This node.
+    /// This node's ID.
     pub id: NodeId,
-    /// As configured.
+    /// The configuration.
     pub config: Config,
-    /// Where every shard is led.
+    /// The route table: the cluster map and each shard's leader.
     pub shared: Arc<Shared>,
-    /// What connections share.
+    /// The state that client connections share.
     pub gateway: Arc<Gateway>,
     /// The workers' queues.
     pub workers: Vec<WorkerInbox>,
     /// Links to the other nodes.
     pub peers: Peers,
-    /// What each sync of a log took.
+    /// The durations of log syncs.
     pub(crate) sync_times: Histogram,
-    /// What it took each time to write applied state to the engine.
+    /// The durations of flushes of applied state to the engine.
     pub(crate) flush_times: Histogram,
     /// The etcd port's metrics, for the admin port's page.
     pub(crate) etcd_metrics: std::sync::OnceLock<std::sync::Weak<dyn telemetry::Collector>>,
@@ -65,25 +65,25 @@ pub struct Node {
     pub memory: Memory,
     /// Reads that run from snapshots.
     pub long_reads: LongReads,
-    /// The version of the cluster map in force, for tasks that follow it.
+    /// The version of the current cluster map, for tasks that follow it.
     pub map_version: watch::Sender<u64>,
     /// The namespaces whose own port cannot be listened on here, with the reason.
     pub port_errors: Mutex<Vec<String>>,
     dispatcher: Mutex<Dispatcher<Waiter>>,
     liveness: Mutex<Liveness>,
-    /// Requests of peers under way here, by node and connection there.
+    /// The forwarded requests in flight here, by peer and client ID.
     forwarded: Mutex<BTreeMap<(NodeId, u64), Forwards>>,
-    /// Nodes whose clients keep copies of keys.
+    /// The peers that have tracking clients, and need to know which keys change.
     tracking_peers: Mutex<BTreeSet<NodeId>>,
     pub(crate) quarantined: Mutex<BTreeMap<ShardId, String>>,
-    /// How replicas differed when they were last compared, by shard.
+    /// The differences that the last consistency check found, by shard.
     differences: Mutex<BTreeMap<ShardId, String>>,
-    /// Replicas that are new here and wait for a snapshot.
+    /// New local replicas that wait for a snapshot.
     pub(crate) arriving: Mutex<BTreeSet<ShardId>>,
-    /// Held while a cluster map is taken over.
+    /// Held while a cluster map is adopted.
     pub(crate) adopting: Mutex<()>,
     pub(crate) store: Store,
-    /// How this node's data directory stands, as far as that does not change.
+    /// The constant part of the data-directory status.
     standing: Standing,
     engine_damage: Mutex<Option<String>>,
     draining: AtomicBool,
@@ -91,29 +91,29 @@ pub struct Node {
     stopping: AtomicBool,
     end: Mutex<Option<End>>,
     stop: tokio::sync::Notify,
-    /// Whether this node has known the cluster's users: before that it accepts no client of the Redis ports.
+    /// Set once this node has a user list of the cluster. The Redis ports accept no client before that.
     pub(crate) knows_users: watch::Sender<bool>,
     /// Held while users are saved.
     saving_users: Mutex<()>,
-    /// Another node fell silent, or this one is cut off: it may miss what the cluster decides.
+    /// Notified when a peer becomes unreachable. This node may be the one that is cut off, and miss changes.
     pub(crate) peer_unreachable: tokio::sync::Notify,
 }
 
-/// Why a node ends without being told to.
+/// Why a node stops by itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum End {
-    /// It cannot go on, and nothing that is in memory may be trusted to be durable.
+    /// A fatal error. Nothing in memory may be assumed to be durable.
     Failed(String),
-    /// Its engine is damaged: it begins again without.
+    /// The engine is damaged. The node restarts with an empty one.
     EngineDamaged,
-    /// The cluster has no such node any more.
+    /// The node was removed from the cluster.
     Removed,
-    /// Others do not believe that this process is the node that it says it is, for this reason.
+    /// Peers reject this process's identity, for this reason.
     Refused(String),
 }
 
 impl Node {
-    /// Brings the parts together.
+    /// Assembles a node from its parts.
     #[must_use]
     pub fn new(
         config: Config,
@@ -125,7 +125,7 @@ impl Node {
         standing: Standing,
         memory: Memory,
     ) -> Node {
-        // A node that was not heard for as long as an election takes is not waited for.
+        // A peer is suspected after an election timeout without a heartbeat.
         let liveness = Liveness::new(shared.clone(), gateway.users.clone(), [], config.raft.election_timeout);
         let node = Node {
             id: config.node,
@@ -165,11 +165,11 @@ impl Node {
         node
     }
 
-    /// Speaks with the other nodes of the cluster map from here on, and with nobody else.
+    /// Makes the other nodes of the cluster map the peers of the links and the failure detector.
     pub fn sync_peers(&self) {
         let others = self.others();
         let gone = self.liveness.lock().meet(&others, clock::now());
-        // What they said of their disks is not true of whoever takes their number.
+        // A later node with the same ID must not inherit a removed node's status.
         gone.iter().for_each(|id| self.broadcast_fitness(*id, Fitness::Fit));
         gone.iter().for_each(|id| self.set_tracking_peer(*id, false));
         self.peers.set_peers(&others);
@@ -181,14 +181,15 @@ impl Node {
         self.shared.table().map.nodes.keys().map(|id| NodeId(*id)).filter(|id| *id != self.id).collect()
     }
 
-    /// Corrects how others reach this node, if the cluster knows it differently.
+    /// Updates this node's record in the cluster map, if its advertised addresses have changed.
     pub fn correct_addresses(&self, wakes: &mut Wakes) {
         let map = &self.shared.table().map;
         let record = &map.storable(&self.config.advertise);
         let Some(known) = map.nodes.get(&self.id.0).filter(|known| *known != record) else { return };
         let admit = Order::Admit { node: self.id.0, record: record.clone() };
         self.send_admin_command(&admit, wakes);
-        // Others speak to where this node was, so it hears of no leader. But they hear it, and one of them leads.
+        // Peers dial the old address, so this node learns of no leader. Its own messages still arrive, so ask all of
+        // them.
         if known.peer != record.peer {
             for peer in self.others() {
                 let (id, request) =
@@ -204,41 +205,41 @@ impl Node {
         self.workers.get(worker_of(shard, self.workers.len()))
     }
 
-    /// Tells the state side of the worker that owns a shard, if this node has workers.
+    /// Sends an input to the state side of a shard's worker, if this node has workers.
     pub fn send_to_state(&self, shard: ShardId, input: StateInput<Waiter>) {
         if let Some(worker) = self.worker(shard) {
             worker.state.send(input);
         }
     }
 
-    /// Tells the consensus side of the worker that owns a shard, if this node has workers.
+    /// Sends an input to the consensus side of a shard's worker, if this node has workers.
     pub fn send_to_consensus(&self, shard: ShardId, input: ConsensusInput) {
         if let Some(worker) = self.worker(shard) {
             worker.consensus.send(input);
         }
     }
 
-    /// Tells the subscribers on all other nodes.
+    /// Sends published messages to all other nodes.
     pub fn publish_to_peers(&self, publications: Vec<Publication>) {
         for publication in publications {
             self.peers.send_to_all(&PeerMessage::Publish(publication));
         }
     }
 
-    /// Tells all other nodes of a `CLIENT PAUSE` or `UNPAUSE` here.
+    /// Sends a local `CLIENT PAUSE` or `UNPAUSE` to all other nodes.
     pub fn broadcast_pause(&self, pause: Pause) {
         tracing::info!(?pause, "clients of all nodes are paused or resumed");
         self.peers.send_to_all(&PeerMessage::Pause(pause));
     }
 
-    /// Another node says which clients wait.
+    /// Applies a `CLIENT PAUSE` or `UNPAUSE` from another node.
     pub fn adopt_pause(&self, pause: Pause) {
         if self.gateway.adopt_pause(pause, &self.shared.table().map, clock::now()) {
             tracing::info!(?pause, "another node paused clients, or let them go on");
         }
     }
 
-    /// Keys were changed on a shard that is led here. Other nodes hear of it behind the replies of this round.
+    /// Invalidates keys that changed on a shard led here. Tracking peers get the keys after this round's replies.
     pub fn changed(&self, changes: &Changes, wakes: &mut Wakes) {
         self.gateway.tracker.changed(changes, self.gateway.push_context(clock::now()));
         let tracking_peers = self.tracking_peers.lock();
@@ -250,13 +251,14 @@ impl Node {
         }
     }
 
-    /// Another node says which keys changed. It is told when nobody here wants to know; a client that begins to says so behind that.
+    /// Invalidates keys that changed on a peer. If no local client is tracking, the peer is told to stop sending them;
+    /// the `Listen` of a client that starts later follows that message.
     pub fn peer_keys_changed(&self, from: NodeId, changes: &Changes) {
         self.gateway.tracker.changed(changes, self.gateway.push_context(clock::now()));
         self.gateway.tracker.if_idle(|| self.peers.send(from, PeerMessage::Deaf));
     }
 
-    /// Clients of another node keep copies, or none does any more.
+    /// Records whether a peer has tracking clients.
     pub fn set_tracking_peer(&self, id: NodeId, is_tracking: bool) {
         let mut tracking_peers = self.tracking_peers.lock();
         if !is_tracking {
@@ -272,19 +274,19 @@ impl Node {
         self.shared.table().shards.values().for_each(|shard| shard.set_heard(heard));
     }
 
-    /// This node may have missed that keys changed: what its clients keep is not to be trusted.
+    /// Tells all tracking clients to flush their caches, because this node may have missed changes.
     pub fn invalidate_client_caches(&self) {
         self.gateway.tracker.invalidate_all(self.gateway.push_context(clock::now()));
     }
 
-    /// Some shard's leader became known or was lost.
+    /// Reacts to a shard's leader becoming known or being lost.
     pub fn leaders_changed(&self, wakes: &mut Wakes) {
         self.invalidate_client_caches();
         self.gateway.unsubscribe_moved_channels(&self.shared.table(), clock::now());
         self.dispatch(wakes, |dispatcher, out| dispatcher.leaders_changed(clock::now(), out));
     }
 
-    /// Nothing is to be taken for clients of a node that cannot be told.
+    /// Abandons the requests of an unreachable peer, so that no blocking command consumes data that it cannot deliver.
     fn peer_lost(&self, id: NodeId) {
         self.forwards_abandoned(id, 0..=u64::MAX);
         self.workers.iter().for_each(|w| w.state.send(StateInput::PeerLost(id)));
@@ -294,7 +296,7 @@ impl Node {
         self.workers.iter().for_each(|w| w.state.send(StateInput::PeerFound(id)));
     }
 
-    /// Runs liveness and carries out what it found.
+    /// Runs `f` on the failure detector and carries out its outputs.
     pub fn liveness(&self, wakes: &mut Wakes, f: impl FnOnce(&mut Liveness, &mut Vec<LivenessOutput>)) {
         let mut out = Vec::new();
         f(&mut self.liveness.lock(), &mut out);
@@ -309,8 +311,8 @@ impl Node {
                     leaders = true;
                     self.broadcast_to_consensus(|| ConsensusInput::Silent(id));
                     self.peer_lost(id);
-                    // What was sent there will not be answered in time, if ever: its waiters are told now, and later
-                    // requests wait for the election instead of for a node that is paused.
+                    // Requests sent there will not be answered in time, if ever. Their waiters are notified at once,
+                    // and later requests wait for the election instead of for a paused node.
                     self.dispatch(wakes, |dispatcher, out| dispatcher.link_down(id, clock::now(), out));
                 }
                 LivenessOutput::Heard(id) => {
@@ -338,7 +340,7 @@ impl Node {
         }
     }
 
-    /// Whether this node can lead, as far as it knows by itself.
+    /// This node's leader eligibility, judged by its local state alone.
     #[must_use]
     pub fn condition(&self) -> Fitness {
         if self.workers.iter().any(|w| w.full.load(Relaxed)) {
@@ -358,7 +360,7 @@ impl Node {
         self.workers.iter().for_each(|w| w.state.send(StateInput::Fitness(id, fitness)));
     }
 
-    /// Whether a node is heard.
+    /// Whether the failure detector considers a node alive.
     #[must_use]
     pub fn alive(&self, id: NodeId) -> bool {
         self.liveness.lock().alive(id)
@@ -372,14 +374,14 @@ impl Node {
         self.gateway.set_suspects(suspects);
     }
 
-    /// A link to a peer came up: messages can be sent.
+    /// Handles an outbound link coming up.
     pub fn link_up(&self, id: NodeId) {
         let mut wakes = Wakes::default();
         self.peer_found(id);
         for pause in self.gateway.pauses(clock::now()) {
             self.peers.send(id, PeerMessage::Pause(pause));
         }
-        // Before any request of a client that keeps copies.
+        // This must precede any request of a tracking client.
         if self.gateway.tracker.counts().clients > 0 {
             self.peers.send(id, PeerMessage::Listen);
         }
@@ -389,7 +391,7 @@ impl Node {
         self.publish_suspects();
     }
 
-    /// A link from or to a peer broke: evidence that the process there died.
+    /// Handles a broken link from or to a peer, which suggests that its process has died.
     pub fn link_down(&self, id: NodeId) {
         let mut wakes = Wakes::default();
         let now = clock::now();
@@ -402,14 +404,14 @@ impl Node {
         self.publish_suspects();
     }
 
-    /// Tells the consensus side of every worker.
+    /// Sends an input to the consensus side of every worker.
     pub fn broadcast_to_consensus(&self, input: impl Fn() -> ConsensusInput) {
         for worker in &self.workers {
             worker.consensus.send(input());
         }
     }
 
-    /// How this node stands, for others.
+    /// The data-directory status that this node reports in handshakes.
     #[must_use]
     pub fn standing(&self) -> Standing {
         let whole = self.quarantined.lock().is_empty()
@@ -430,25 +432,25 @@ impl Node {
         self.draining.store(true, Release);
     }
 
-    /// Whether requests are refused because the node ends.
+    /// Whether new requests are refused because of a shutdown.
     #[must_use]
     pub fn is_refusing(&self) -> bool {
         self.refusing.load(Acquire)
     }
 
-    /// From here on requests of clients and peers are refused; those under way are finished.
+    /// Starts refusing new requests from clients and peers. Those in flight are completed.
     pub fn begin_refusing(&self) {
         self.refusing.store(true, Release);
         self.gateway.clients.drain_all();
     }
 
-    /// Whether the threads are being ended.
+    /// Whether the threads are being stopped.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.stopping.load(Acquire)
     }
 
-    /// Ends the work that would otherwise go on for ever.
+    /// Tells background work to stop.
     pub fn begin_stop(&self) {
         self.stopping.store(true, Release);
     }
@@ -460,31 +462,31 @@ impl Node {
         workers + self.dispatcher.lock().pending()
     }
 
-    /// Whether every connection of a client has ended and every request of a peer is answered.
+    /// Whether all client connections are closed and all forwarded requests are answered.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.gateway.clients.is_empty() && self.forwarded.lock().is_empty()
     }
 
-    /// Shards led here.
+    /// The number of shards that this node leads.
     #[must_use]
     pub fn leading(&self) -> usize {
         self.shared.table().shards.values().filter(|s| s.leader() == Some(self.id)).count()
     }
 
-    /// The process cannot go on: it stops, and its exit code says that it failed.
+    /// Stops the process with a failure exit code.
     pub fn fail(&self, why: String) {
         tracing::error!(why, "this node stops");
         self.end(End::Failed(why));
     }
 
-    /// The node ends; the first reason counts.
+    /// Stops the node. The first reason is kept.
     pub fn end(&self, why: End) {
         self.end.lock().get_or_insert(why);
         self.stop.notify_one();
     }
 
-    /// Completes when the node ends without being told to.
+    /// Completes when the node stops by itself.
     pub async fn ended(&self) -> End {
         loop {
             if let Some(why) = self.end.lock().clone() {
@@ -495,7 +497,8 @@ impl Node {
     }
 }
 
-/// The number of the first forwarded request. It differs between processes, so that a late reply to one is no reply to the next.
+/// The ID of the first forwarded request. It is random, so that a late reply to an earlier process matches no request
+/// of this one.
 fn first_request() -> u64 {
     use std::hash::{BuildHasher, RandomState};
     RandomState::new().hash_one(()) >> 1

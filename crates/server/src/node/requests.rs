@@ -1,4 +1,5 @@
-//! The way of a request through the node: to a worker or the dispatcher, and its answer back to a connection or a peer.
+//! The path of a request through the node: to a worker or the dispatcher, and its answer back to a connection or a
+//! peer.
 
 use super::Node;
 use crate::clock;
@@ -12,7 +13,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use stdx::NodeId;
 
-/// The requests that one connection of a peer has under way here.
+/// The requests that one connection of a peer has in flight here.
 #[derive(Debug, Default)]
 pub(super) struct Forwards {
     count: u32,
@@ -164,13 +165,13 @@ impl Node {
         }
     }
 
-    /// Whether a connection of a peer has requests under way here.
+    /// Whether a connection of a peer has requests in flight here.
     #[must_use]
     pub fn forwards_under_way(&self, from: NodeId, client: u64) -> bool {
         self.forwarded.lock().contains_key(&(from, client))
     }
 
-    /// Nobody waits for what these connections of a peer have under way.
+    /// Marks the requests of these connections of a peer as abandoned.
     pub fn forwards_abandoned(&self, from: NodeId, clients: RangeInclusive<u64>) {
         let keys = (from, *clients.start())..=(from, *clients.end());
         self.forwarded.lock().range_mut(keys).for_each(|(_, forwards)| forwards.is_abandoned = true);

@@ -1,8 +1,9 @@
-//! The cluster's users on this node: putting newer ones in force, keeping them for the next start, and learning them when this node
-//! cannot know whether it has missed a change.
+//! The cluster's user list on this node: installing a newer one, saving it for the next start, and fetching it when a
+//! change may have been missed.
 //!
-//! Changes come by themselves, from the system shard's log or from other nodes. But a node that starts, or that was cut off, cannot tell
-//! silence from nothing having changed. So it asks the system shard's leader, and doubts what it knows until it is answered.
+//! Changes normally arrive from the system shard's log or from other nodes. A node that has just started or was cut off
+//! cannot tell whether it missed one. So it asks the system shard's leader, and treats its list as possibly stale until
+//! it has the answer.
 
 use super::Node;
 use crate::clock;
@@ -16,22 +17,22 @@ use gateway::RequestPath;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause before the question is asked again: without a leader the answer takes as long as requests wait for one.
+/// The pause between attempts. Without a leader, each attempt also waits as long as any request does.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// No user has a name with blanks.
+/// A user name cannot contain a space.
 const IMPOSSIBLE_USER: &str = " ";
 
 impl Node {
-    /// Puts newer users in force.
+    /// Installs and saves a user list, if it is newer.
     pub fn adopt_users(&self, users: &Arc<Users>) {
         if self.gateway.adopt_users(users) {
             self.save_users();
         }
     }
 
-    /// Keeps the users that are in force for the next start: they are so again before the system shard is there. Whoever saves last
-    /// saves the newest, whatever brought them here.
+    /// Saves the current user list, so that the next start can enforce it before the system shard is available. The
+    /// list is read under the lock, so the last save always writes the newest one.
     pub fn save_users(&self) {
         let _keeping = self.saving_users.lock();
         let users = self.gateway.users.get();
@@ -42,7 +43,7 @@ impl Node {
     }
 }
 
-/// Asks whenever there is reason to, and sets `Node::knows_users` once this node has known the cluster's users.
+/// Fetches the user list at startup and after a peer was unreachable. Sets `Node::knows_users` after the first success.
 pub async fn learn_users(node: Arc<Node>) {
     if !*node.knows_users.borrow() {
         tracing::info!("clients of the Redis ports are served when this node knows the cluster's users");
@@ -57,20 +58,20 @@ pub async fn learn_users(node: Arc<Node>) {
         node.adopt_users(&users);
         node.gateway.users.trust();
         if !*node.knows_users.borrow() {
-            // Also those of a new cluster, which nobody ever changed: the next start needs no answer to serve.
+            // Save even the unchanged list of a new cluster, so that the next start can serve without a leader.
             node.save_users();
             node.knows_users.send_replace(true);
         }
         node.peer_unreachable.notified().await;
-        // What is silent for the whole timeout was heard last before it.
+        // The peer was last reachable an election timeout ago.
         node.gateway.users.doubt(clock::now() - node.config.raft.election_timeout);
     }
 }
 
-/// The cluster's users as they are; `None` without an answer that can be read.
+/// Fetches the current user list; `None` without a readable answer.
 ///
-/// The answer to a change holds all of them. So the removal of a user whom no cluster can have is a question that leaders of every version
-/// understand: nodes of several ones work together while a cluster is upgraded.
+/// The answer to any ACL change contains the whole list. Deleting a user that cannot exist is therefore a query that
+/// leaders of every release understand, which matters during a rolling upgrade.
 async fn fetch_users(node: &Node) -> Option<Users> {
     let system = node.shared.table().shards.values().find(|shard| shard.layout == Layout::System)?.id;
     let words = ["acl", "deluser", IMPOSSIBLE_USER].map(|word| Bytes::from_static(word.as_bytes()));

@@ -1,5 +1,5 @@
-//! Levels of the cluster (`cluster::Level`) as this node sees them: which it knows, which its data directory notes, and
-//! with whom it speaks.
+//! The cluster version (`cluster::Level`) on this node: checking peers against it, persisting it in the data directory,
+//! and acknowledging an upgrade.
 
 use crate::datadir::note_level;
 use crate::error::StartError;
@@ -12,16 +12,16 @@ use protocol::peer::Hello;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a node looks whether the cluster waits for its promise.
+/// How often a node checks whether an upgrade waits for its acknowledgement.
 const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Whether a node knows what is written and said in this cluster.
+    /// Checks that a peer's release supports the cluster version.
     ///
     /// # Errors
-    /// What is wrong, for the log.
+    /// `Outdated`, with the details for the log.
     pub fn check_peer_version(&self, theirs: &Hello) -> Result<(), LinkError> {
-        // Whoever is let in has to know what the cluster is rising to, too.
+        // A node that applies to join must also support the target of an upgrade in progress.
         let applies = theirs.applies.is_some();
         let level = if applies { self.standing().level } else { self.shared.table().map.level };
         if theirs.knows >= level {
@@ -31,7 +31,7 @@ impl Node {
         }
     }
 
-    /// Notes a level for good, before anything of it is used here. Returns whether that is done.
+    /// Persists a cluster version before any of its features is used here. Returns whether that succeeded.
     pub fn persist_version(&self, level: Level) -> bool {
         let knows = self.config.knows;
         if level > knows {
@@ -49,12 +49,12 @@ impl Node {
         noted.is_ok()
     }
 
-    /// The level that the cluster waits for this node to promise, if it can.
+    /// The version that the cluster waits for this node to acknowledge, if this release supports it.
     fn owed_level(&self) -> Option<Level> {
         self.shared.table().map.owed_level(self.id.0, self.config.knows)
     }
 
-    /// Promises to know a level from here on. Waits for the disk.
+    /// Persists a version, then acknowledges it to the cluster. Blocks on the disk.
     fn acknowledge_version(&self, level: Level) {
         let is_noted = {
             let _one_at_a_time = self.adopting.lock();
@@ -68,13 +68,13 @@ impl Node {
     }
 }
 
-/// Promises what the cluster waits for, again and again until the map says so.
+/// Acknowledges the target version of an upgrade, repeatedly until the cluster map records it.
 pub async fn acknowledge_versions(node: Arc<Node>) {
     loop {
         tokio::time::sleep(ACKNOWLEDGE_INTERVAL).await;
         if let Some(level) = node.owed_level() {
             let node = node.clone();
-            // One that fails is made again.
+            // A failed attempt is repeated in the next iteration.
             let _ = tokio::task::spawn_blocking(move || node.acknowledge_version(level)).await;
         }
     }

@@ -1,12 +1,11 @@
-//! One client's connection: bytes in, commands, replies in order, bytes out.
+//! The task of one Redis connection: reads and decodes commands, runs them, and writes the replies in order.
 //!
-//! The task is woken by readable bytes, by answers in its mailbox, or by room in the socket. Each time it does as much as it can:
-//! decode what arrived, run it through the session, hand all requests of the batch to their workers with one send
-//! each, and write all replies with one call.
+//! The task wakes when the socket is readable or writable, or its mailbox has something. It then does all that it can:
+//! it decodes the input, passes each command to the gateway, hands the batch's requests to each worker with one send,
+//! and writes all replies with one call.
 //!
-//! Flow control: a connection whose commands in progress or unread replies reach their limits is not read until they
-//! shrink. A client that does not read at all holds at most that much, and is closed when nothing moved for a while
-//! (`Sweeper`).
+//! Flow control: a connection is not read while its pending commands or unread replies are at their limits. That bounds
+//! the memory of a client that never reads, until `sweep` closes it.
 
 mod memory;
 mod output;
@@ -38,20 +37,20 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
 
 /// Bytes read at once. The buffer belongs to the thread, so that an idle connection holds none.
 const READ_BYTES: usize = 64 * 1024;
-/// Reads of one connection that may be under way to shards: their replies may be large, and wait here for their turn.
+/// The most reads that one connection may have in flight. Their replies may be large, and are buffered until earlier
+/// ones are written.
 const READS_IN_FLIGHT_MAX: usize = 64;
-/// Encoded replies at which no further command is taken up and no further answer encoded until some were written. So many
-/// may wait for earlier ones, too, before no further command is taken up: what is answered here may be much longer than
-/// what was asked.
+/// With this many unwritten bytes, no command is run and no reply is encoded. The same limit applies separately to
+/// replies that wait behind earlier ones, since a local reply may be much larger than its command.
 const OUTPUT_PAUSE_BYTES: usize = 256 * 1024;
-/// Bytes that a connection may send ahead while a command of it waits. It is read only to notice its end.
+/// The input that is buffered while a command is blocked or paused. The socket is read only to notice a disconnect.
 const INPUT_AHEAD_BYTES: usize = 64 * 1024;
 /// Capacity an empty output buffer may keep between bursts.
 const OUTPUT_KEEP_BYTES: usize = 16 * 1024;
-/// Room reserved at once for a word that is being received: what a client only claims takes no memory beyond this.
+/// The most buffer space reserved at once for an incoming argument, so that a claimed length alone takes little memory.
 const RESERVE_BYTES_MAX: usize = 1024 * 1024;
 
-/// How long a client of a node that ends hears its commands refused, before the connection is closed.
+/// How long commands are refused during a shutdown before the connection is closed.
 const DRAIN_GRACE: Duration = Duration::from_millis(200);
 /// How long the end of the stream may take to reach the client.
 const LINGER: Duration = Duration::from_millis(200);
@@ -64,20 +63,20 @@ thread_local! {
 enum Event {
     Bytes(usize),
     Answers,
-    /// There is something to tell the client that it has not asked for.
+    /// The mailbox has push messages.
     Pushes,
-    /// The command that waits for the end of a pause is to be looked at again.
+    /// The paused command is due to be checked again.
     Resumed,
-    /// CLIENT UNBLOCK for this wait.
+    /// `CLIENT UNBLOCK` for the blocking command with this number.
     Unblock(u64, Unblock),
     Writable,
-    /// The request that is being received goes on, or has waited for memory in vain.
+    /// A large incoming request may continue (true), or timed out waiting for memory (false).
     Admitted(bool),
-    /// The node ends.
+    /// The node is shutting down.
     Drain,
-    /// The client may not be here any more.
+    /// The client's access was revoked, or it killed itself.
     CloseAfterReplies,
-    /// The client had time to hear that the node ends.
+    /// `DRAIN_GRACE` has passed.
     GraceOver,
     Closed,
 }
@@ -85,7 +84,7 @@ enum Event {
 /// How a connection ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum End {
-    /// By the client, or a reply that says so was written.
+    /// The client closed it, or the final reply was written.
     Orderly,
     /// CLIENT KILL, a limit, or the end of the process.
     Killed,
@@ -93,21 +92,21 @@ enum End {
     Failed,
 }
 
-/// What becomes of a reply.
+/// How a reply is emitted and accounted for.
 #[derive(Debug)]
 struct ReplyOptions {
-    /// How it is encoded.
+    /// The RESP version to encode it in.
     version: Version,
-    /// CLIENT REPLY: it is thrown away.
+    /// `CLIENT REPLY`: the reply is discarded.
     mute: bool,
-    /// The command, until its reply is there.
+    /// The call, until its reply is available.
     call: Option<Call>,
-    /// The size of the request, while it is under way.
+    /// The size of the request while it is in flight.
     request_bytes: usize,
 }
 
 impl ReplyOptions {
-    /// Of a reply that is there already and not muted.
+    /// The options of a reply that is already complete and not muted.
     fn plain(version: Version) -> ReplyOptions {
         ReplyOptions { version, mute: false, call: None, request_bytes: 0 }
     }
@@ -128,35 +127,35 @@ pub struct Connection {
     written: usize,
     pipeline: Pipeline<ReplyOptions>,
     deliveries: Vec<Delivery>,
-    /// Requests of this batch, by worker, and those for the dispatcher.
+    /// This batch's requests for each local worker; `dispatched` holds those for the dispatcher.
     local: Vec<Vec<Task<Waiter>>>,
     dispatched: Vec<Task<Waiter>>,
     last_command: &'static str,
-    /// A command that waits for the end of a pause; those behind it wait in the input.
+    /// A command that waits for the end of a pause. Later commands stay in the input.
     paused: Option<Paused>,
-    /// A command that waits until no request is under way; those behind it wait in the input.
+    /// A command that waits until no request is in flight. Later commands stay in the input.
     awaiting_in_flight: Option<Args>,
     memory: Reservation,
     admission: Admission,
-    /// The size of the requests that are under way.
+    /// The size of the requests in flight.
     in_flight_bytes: usize,
     /// Whether the latest reply was large. The next one may well be, so reads are sent one at a time.
     had_large_reply: bool,
-    /// Whether something may be in the mailbox that the client has not asked for.
+    /// Whether the mailbox may hold push messages.
     has_pushes: bool,
-    /// The wait as the registry knows it.
+    /// The number of the blocking command, as last published to the registry.
     blocked: Option<u64>,
     closing: bool,
-    /// The node ends: commands are refused.
+    /// The node is shutting down, so commands are refused.
     draining: bool,
-    /// When a connection of a node that ends is closed.
+    /// The timer that closes a draining connection.
     grace: Option<Pin<Box<tokio::time::Sleep>>>,
     received: u64,
     sent: u64,
 }
 
 impl Connection {
-    /// A connection of `client`, with nothing read.
+    /// A connection that has read nothing yet.
     #[must_use]
     pub fn new(node: Arc<Node>, stream: Stream, client: Arc<Client>, mailbox: Arc<Mailbox>, port: Port) -> Connection {
         let state = ConnectionState::new(SessionId { node: node.id, client: client.id }, port);
@@ -203,7 +202,7 @@ impl Connection {
         self.abandon_reads();
         self.end_wait(None, Unblock::Gone);
         if end == End::Orderly && self.closing {
-            // Boxed: a connection that is served needs no room for this.
+            // Boxed, so that its buffer does not enlarge every connection's future.
             Box::pin(self.linger()).await;
         }
         self.node.gateway.clients.disconnect(self.client.id);
@@ -217,9 +216,9 @@ impl Connection {
             };
             match event {
                 Event::Closed => return End::Killed,
-                // Nobody is there any more who waits.
+                // The client of a blocked or paused command has gone.
                 Event::Bytes(0) if self.is_blocked() => return End::Orderly,
-                // The client has said all, and may still listen: it hears what became of it.
+                // The client may have closed only its sending half, so pending replies are still written.
                 Event::Bytes(0) => self.closing = true,
                 Event::Bytes(n) => self.received += n as u64,
                 Event::Answers => self.take_answers(),
@@ -244,15 +243,15 @@ impl Connection {
                     self.closing = true;
                 }
             }
-            // Writing may make room for commands that wait in the input, and those may add replies.
+            // Writing may unblock commands that wait in the input, and those may add replies.
             loop {
                 self.encode_ready();
                 let ran = self.run_commands() | self.admit();
                 self.encode_pushes();
-                // Whoever reads a reply finds that the wait is over.
+                // Before the write, so that a client that has its reply is no longer listed as blocked.
                 self.publish_wait();
-                // Commands may have stayed in the input for want of room, and nothing else wakes the task for them.
-                // They are taken up before more is read: behind the end of what the client says, none is.
+                // Commands may have stayed in the input because the output was full, and nothing else wakes the task
+                // for them. They must run before the next read, because no command runs after the end of the stream.
                 let had_no_room = !self.may_encode();
                 if self.write().is_err() {
                     return End::Failed;
@@ -359,18 +358,18 @@ impl Connection {
         unwritten < OUTPUT_KEEP_BYTES || (unwritten < OUTPUT_PAUSE_BYTES && !self.memory.budget().is_exhausted())
     }
 
-    /// A closing connection is read no more; one at its limits is read later.
+    /// A closing connection is never read again. One at its limits is read later.
     fn may_read(&self) -> bool {
         (self.is_blocked() && !self.closing && self.input.len() < INPUT_AHEAD_BYTES)
             || (self.may_take() && !self.admission.is_waiting())
     }
 
-    /// Whether a command waits: for what it did not find, or for the end of a pause.
+    /// Whether a command is blocked or paused.
     fn is_blocked(&self) -> bool {
         self.pipeline.blocked().is_some() || self.paused.is_some()
     }
 
-    /// Takes up commands from the input; whether there was any.
+    /// Runs commands from the input. Returns whether there were any.
     fn run_commands(&mut self) -> bool {
         let resumes = self.awaiting_in_flight.is_some() && self.state.has_nothing_in_flight() && self.can_run();
         if !resumes && (self.input.is_empty() || !self.may_take()) {
@@ -410,8 +409,8 @@ impl Connection {
         any
     }
 
-    /// The time, and where everything is. The clock is read after the bytes arrived: a lease that holds at this time covers every
-    /// read among them.
+    /// Refreshes the route table and reads the clocks. This happens after the input arrived, so a leader lease that is
+    /// valid at this time covers every read in it.
     fn refresh(&mut self) -> (Mono, WallMs) {
         if self.table_version != self.node.shared.version() {
             self.table_version = self.node.shared.version();
@@ -422,7 +421,7 @@ impl Connection {
         (clock::now(), clock::wall())
     }
 
-    /// The commands answered since the clock was read last shared the time since then.
+    /// Times the commands that were answered since the clock was last read.
     fn end_batch(&mut self, wall: WallMs) {
         if self.state.has_untimed_calls() {
             self.state.end_batch(clock::now(), wall, &self.node.gateway);
@@ -464,7 +463,7 @@ impl Connection {
         self.pipeline.attach_deferred(deferred);
     }
 
-    /// Tells the registry and the counters what this round did.
+    /// Publishes this round's activity to the registry and the node's counters.
     fn publish(&mut self) {
         if let Some(name) = self.state.local_stats.last() {
             self.last_command = name;
@@ -481,11 +480,11 @@ impl Connection {
         self.client.touch(clock::now(), self.last_command, self.input.len(), self.output.len() - self.written);
     }
 
-    /// Says that nothing more comes, and takes what the client had sent by then: closing a socket with unread bytes would
-    /// destroy replies on their way.
+    /// Shuts down the sending half and discards remaining input. Closing a socket with unread bytes sends a reset,
+    /// which could destroy replies in transit.
     async fn linger(&mut self) {
         let discard = async {
-            // What fails here has ended the connection, which is all that is wanted.
+            // An error means that the connection has already ended.
             let _ = self.stream.shutdown().await;
             let mut scratch = [0; 1024];
             while matches!(self.stream.read(&mut scratch).await, Ok(n) if n > 0) {}

@@ -1,4 +1,4 @@
-//! Clients of the Redis protocol: listening, one task for each connection, and closing those that only hold memory.
+//! The Redis ports: accepting connections, one task for each, and closing idle or stalled ones.
 
 mod connection;
 
@@ -16,12 +16,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
-/// How often idle and stuck connections are looked for.
+/// How often connections are checked for being idle or stalled.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// A client that left replies unread for so long is closed.
+/// A client that leaves replies unread for this long is closed.
 const WRITE_STALL_MAX: Duration = Duration::from_secs(60);
 
-/// The reply to a client of another machine while nobody has to say who they are.
+/// The reply to a remote client while the default user needs no password.
 const PROTECTED: Reply = Reply::error(
     "DENIED Polder is in protected mode: the default user has no password, so only clients on the same machine are served. \
      Set one there with ACL SETUSER default resetpass >password, or set protected_mode = false if the network is trusted",
@@ -59,7 +59,7 @@ async fn accept(node: Arc<Node>, stream: Stream, port: Port) {
 async fn refuse(mut stream: Stream, reply: Reply) {
     let mut out = Vec::new();
     encode(&reply, Version::V2, &mut out);
-    // The client is told if it listens; either way the connection ends here.
+    // The connection closes whether or not the write succeeds.
     let _ = stream.write_all(&out).await;
 }
 

@@ -1,4 +1,4 @@
-//! What leaves a connection: replies in the order of commands, and what the client is told without having asked.
+//! A connection's output: replies in command order, and push messages.
 
 use super::{Connection, OUTPUT_KEEP_BYTES, OUTPUT_PAUSE_BYTES, ReplyOptions};
 use crate::clock;
@@ -18,7 +18,7 @@ impl Connection {
         }
     }
 
-    /// Puts a reply behind those before it. What waited for this moment is carried out first.
+    /// Appends a reply to the output, after running its deferred commands.
     fn emit(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, options: ReplyOptions) {
         if !deferred.is_empty() {
             return self.run_deferred(reply, deferred, options);
@@ -28,13 +28,13 @@ impl Connection {
         }
     }
 
-    /// What others told this client before the turns were taken is written before the replies to them, and what they told it
-    /// since behind them; where it hears something no more, nothing of it is left to tell.
+    /// Runs deferred commands and writes their replies. Pushes that were queued earlier precede the replies, and later
+    /// ones follow them. If a subscription ended, all queued pushes precede the replies.
     fn run_deferred(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, options: ReplyOptions) {
         let node = self.node.clone();
         let table = self.table.clone();
         let cx = Context { gateway: &node.gateway, table: &table, now: clock::now(), wall: clock::wall() };
-        // Others decide by it what this client may hear, and in which protocol.
+        // Other tasks use the profile to decide which pushes this client may get, and in which protocol.
         self.publish_profile();
         let before = self.mailbox.pushes();
         let DeferredEffects {
@@ -79,10 +79,10 @@ impl Connection {
         }
     }
 
-    /// Encodes what the client is told without having asked, as far as there is room.
+    /// Encodes push messages from the mailbox while the output has space.
     pub(super) fn encode_pushes(&mut self) {
         while self.has_pushes && self.may_encode() && self.pipeline.can_queue_push() {
-            // The reply to a command that waited is not known to be due before it is taken.
+            // A blocked command's answer may still be in the mailbox, and pushes must not overtake it.
             let is_blocked = self.pipeline.blocked().is_some();
             let next = if is_blocked { self.mailbox.next_push_behind_answers() } else { self.mailbox.next_push() };
             match next {
@@ -92,7 +92,7 @@ impl Connection {
         }
     }
 
-    /// That a key changed is told behind the replies that are due: one of them may show what it was before.
+    /// Encodes a push. An invalidation waits behind the pending replies, because one of them may contain the old value.
     fn send_push(&mut self, message: Arc<Reply>) {
         let is_invalidation = matches!(&*message, Reply::Push(items) if matches!(items.first(), Some(Reply::Bulk(word)) if word == "invalidate"));
         let message = if is_invalidation { self.pipeline.queue_push(message) } else { Some(message) };
@@ -101,7 +101,7 @@ impl Connection {
         }
     }
 
-    /// Writes what the socket takes.
+    /// Writes as much output as the socket takes without waiting.
     pub(super) fn write(&mut self) -> io::Result<()> {
         while self.written < self.output.len() {
             match self.stream.try_write(&self.output[self.written..]) {

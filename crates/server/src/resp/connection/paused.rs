@@ -1,4 +1,4 @@
-//! A command that waits for the end of a pause (CLIENT PAUSE).
+//! A command that waits for the end of a `CLIENT PAUSE`.
 
 use super::Connection;
 use gateway::PausedCommand;
@@ -7,7 +7,7 @@ use std::task;
 use stdx::Mono;
 use tokio::time::Sleep;
 
-/// See the module.
+/// A paused command and the timer for its next check.
 pub(super) struct Paused {
     command: PausedCommand,
     timer: Pin<Box<Sleep>>,
@@ -20,13 +20,13 @@ impl Connection {
         self.client.set_paused(true);
     }
 
-    /// Whether the command that waits is to be looked at again. Asked after the mailbox, through which the task is woken when
-    /// something is said about pauses.
+    /// Whether the paused command is due to be checked again. Poll the mailbox first: a change of the pause wakes the
+    /// task through it.
     pub(super) fn poll_paused(&mut self, cx: &mut task::Context<'_>) -> bool {
         self.paused.as_mut().is_some_and(|w| w.command.is_outdated() || w.timer.as_mut().poll(cx).is_ready())
     }
 
-    /// Takes up the command that waits, unless it still has to. A connection that ends takes up nothing.
+    /// Submits the paused command again, which may pause it again. A closing connection drops it.
     pub(super) fn resume(&mut self) {
         let Some(Paused { command, .. }) = self.paused.take() else { return };
         self.client.set_paused(false);

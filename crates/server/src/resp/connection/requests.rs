@@ -1,4 +1,4 @@
-//! A connection's requests to shards: sending them, taking their answers, and what is left of them when it ends.
+//! A connection's requests to shards: sending them, receiving their answers, and cleaning up when it closes.
 
 use super::{Connection, ReplyOptions};
 use crate::mailbox::{Delivery, Waiter, Wakes};
@@ -48,7 +48,7 @@ impl Connection {
         Waiter::Client { mailbox: self.mailbox.clone(), slot, part, shard }
     }
 
-    /// Hands the batch's requests over.
+    /// Submits the batch's requests to the workers and the dispatcher.
     pub(super) fn submit(&mut self) {
         let mut wakes = Wakes::default();
         for worker in 0..self.local.len() {
@@ -84,7 +84,7 @@ impl Connection {
         self.deliveries = deliveries;
     }
 
-    /// The connection has ended: its long reads are dropped, here and on other nodes.
+    /// Cancels the long reads of a closed connection, here and on other nodes.
     pub(super) fn abandon_reads(&self) {
         self.mailbox.close();
         if self.pipeline.reads() > 0 && !self.state.has_nothing_in_flight() {
@@ -93,7 +93,7 @@ impl Connection {
         }
     }
 
-    /// Ends the wait of the connection, if it is in one, or in this one.
+    /// Ends the connection's blocking command, if it has one and `number` is `None` or matches.
     pub(super) fn end_wait(&mut self, number: Option<u64>, how: Unblock) {
         if let Some(blocked) = self.pipeline.blocked().filter(|b| number.is_none_or(|n| n == b.number)) {
             let mut wakes = Wakes::default();
