@@ -1,7 +1,7 @@
 //! The node: replicas, routing, proposals, reads and replies, as deterministic machines that a shell drives.
 //!
 //! ```text
-//!  gateway::Session ─▶ local read under a lease ───────────────────────────────▶ reply
+//!  gateway ─▶ local read under a lease ────────────────────────────────────────▶ reply
 //!        │ work
 //!        ▼
 //!  Dispatcher ─ led here ─▶ StateSide ─ propose ─▶ ConsensusSide ─ persist ─▶ log writer (the shell's)

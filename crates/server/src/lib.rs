@@ -1,7 +1,7 @@
 //! The only crate with I/O: it turns the world into inputs of the machines in `node` and carries out their effects.
 //!
 //! ```text
-//!   client ─▶ client::Connection ─▶ gateway::Session ─ read under a lease ─▶ reply
+//!   client ─▶ resp::Connection ───▶ gateway::ConnectionState ─ local read ─▶ reply
 //!                    │  ▲ mailbox            │ tasks
 //!                    ▼  │                    ▼
 //!   peers ◀──▶ peer:: links ◀──▶ worker:: threads: state, consensus, log          flush ─▶ engine

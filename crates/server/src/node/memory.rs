@@ -8,7 +8,7 @@
 //! | value and range caches | what is left, up to half; they shrink as requests grow |
 //!
 //! Reservations are estimates, so the resident size of the process is watched as well. Above the budget, large work runs one piece at a
-//! time. A quarter beyond it, large work that is under way is refused.
+//! time. A quarter beyond it, large work that is in progress is refused.
 
 use super::Node;
 use crate::config;
