@@ -211,6 +211,11 @@ impl Call {
         Ok(Call { api, needs_leader, token, client: client.clone(), choice })
     }
 
+    /// Whether the client came by a namespace's own port.
+    pub fn is_on_own_port(&self) -> bool {
+        self.client.keyspace.is_some()
+    }
+
     /// A copy for `report`, if the client has asked how it is served.
     pub fn reporter(&self) -> Option<Call> {
         self.choice.as_ref().map(|_| self.clone())

@@ -2,7 +2,7 @@
 
 use super::call::Call;
 use super::status::{self, not_here};
-use cluster::{DEFAULT_KEYSPACE, NodeRecord, Order};
+use cluster::{ClusterMap, DEFAULT_KEYSPACE, NodeRecord, Order};
 use etcd::Error;
 use etcd::etcdserverpb::*;
 use stdx::NodeId;
@@ -15,18 +15,28 @@ fn urls(address: &str) -> Vec<String> {
     if address.is_empty() { Vec::new() } else { vec![format!("http://{address}")] }
 }
 
-fn member(call: &Call, id: u64, record: &NodeRecord) -> Member {
+/// Clients that discover their endpoints must stay in their namespace, so a namespace's own port lists only its own ports.
+fn client_urls(call: &Call, map: &ClusterMap, id: u64, record: &NodeRecord) -> Vec<String> {
+    if !call.is_on_own_port() {
+        return urls(&record.etcd);
+    }
+    let own = map.namespace_of(call.api.shard).and_then(|namespace| map.namespace_port(namespace, id));
+    own.map_or_else(Vec::new, |(host, port)| urls(&format!("{host}:{port}")))
+}
+
+fn member(call: &Call, map: &ClusterMap, id: u64, record: &NodeRecord) -> Member {
     Member {
         id,
         name: format!("n{id}"),
         peer_ur_ls: urls(&record.peer),
-        client_ur_ls: urls(&record.etcd),
+        client_ur_ls: client_urls(call, map, id, record),
         is_learner: !call.api.votes(NodeId(id)),
     }
 }
 
 fn members(call: &Call) -> Vec<Member> {
-    call.api.node.shared.table().map.nodes.iter().map(|(id, record)| member(call, *id, record)).collect()
+    let map = call.api.node.shared.table().map.clone();
+    map.nodes.iter().map(|(id, record)| member(call, &map, *id, record)).collect()
 }
 
 /// The nodes. A member's number is the node's; one without a replica of the keyspace has no vote, which clients know of learners.
