@@ -51,7 +51,7 @@ pub use message::{
     Changes, Fitness, ForwardedReply, Pause, PeerMessage, Publication, ReadMarks, SnapshotChunk, SnapshotId, Unblock,
 };
 pub use namespace::{CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Layout, NamespaceId, NamespaceRecord, NamespaceSettings};
-pub use order::{NODES_MAX, Order, REPLICAS_MAX, Refusal, carry_out};
+pub use order::{NODES_MAX, Order, REPLICAS_MAX, Refusal, carry_out, carry_out_all};
 pub use refused::Refused;
 pub use request::{Freshness, Principal, Request, Work};
 pub use role::{Role, gateway_number};

@@ -255,6 +255,24 @@ pub fn carry_out(
     after.map(|map| map.map(|map| map.to_json())).map_err(|refused| refused.line())
 }
 
+/// As [`carry_out`], for several commands that are stored together. The map is decoded and encoded once.
+///
+/// # Errors
+/// The first refusal; then nothing changes.
+pub fn carry_out_all(
+    stored: Option<&[u8]>,
+    known: Option<&ClusterMap>,
+    orders: &[Order],
+    now: WallMs,
+) -> Result<Option<Bytes>, String> {
+    let mut map = latest(stored, known).map_err(|refused| refused.line())?;
+    let version = map.version;
+    for order in orders {
+        map = map.after_at(order, now).map_err(|refusal| Refused::from(refusal).line())?.unwrap_or(map);
+    }
+    Ok((map.version != version).then(|| map.to_json()))
+}
+
 /// The map that a change is made to: the stored one, unless a newer one is known.
 pub(crate) fn latest(stored: Option<&[u8]>, known: Option<&ClusterMap>) -> Result<ClusterMap, Refused> {
     let stored = stored.ok_or_else(|| Refused::for_now("the cluster has no map yet; try again"))?;

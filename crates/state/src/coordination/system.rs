@@ -160,18 +160,35 @@ fn split_json(json: &[u8]) -> Option<Keys> {
     Some(keys)
 }
 
+/// Copies the values without parsing them: this runs for every change of the map. The rows of a table are adjacent keys.
 fn join_json(keys: &Keys) -> Option<Bytes> {
-    let mut fields = Map::new();
-    for (key, json) in keys {
-        let (path, value) = (str::from_utf8(key).ok()?.strip_prefix(MAP_PREFIX)?, serde_json::from_slice(json).ok()?);
-        match path.split_once('/') {
-            Some((name, row)) => {
-                fields.entry(name).or_insert(Map::new().into()).as_object_mut()?.insert(row.into(), value)
+    let (mut json, mut table) = (b"{".to_vec(), None);
+    for (key, value) in keys {
+        let path = str::from_utf8(key).ok()?.strip_prefix(MAP_PREFIX)?;
+        let (parent, name) = path.split_once('/').map_or((None, path), |(table, row)| (Some(table), row));
+        if table != parent {
+            json.extend(table.map(|_| b'}'));
+            if let Some(parent) = parent {
+                push_field(&mut json, parent, b"{")?;
             }
-            None => fields.insert(path.into(), value),
-        };
+            table = parent;
+        }
+        push_field(&mut json, name, value)?;
     }
-    Some(Value::Object(fields).to_string().into())
+    json.extend(table.map(|_| b'}'));
+    json.push(b'}');
+    Some(json.into())
+}
+
+/// Appends a field to an open JSON object.
+fn push_field(json: &mut Vec<u8>, name: &str, value: &[u8]) -> Option<()> {
+    if json.last() != Some(&b'{') {
+        json.push(b',');
+    }
+    serde_json::to_writer(&mut *json, name).ok()?;
+    json.push(b':');
+    json.extend_from_slice(value);
+    Some(())
 }
 
 impl ProposalBuilder {
@@ -236,6 +253,8 @@ mod tests {
         ];
         assert_eq!(keys, expected.into_iter().map(|(key, value)| (key.into(), value.into())).collect());
         assert_eq!(Document::Map.join(&keys).unwrap(), json);
+        let tables = r#"{"a":{"1":2},"b":{"1":{},"2":[]}}"#;
+        assert_eq!(Document::Map.join(&Document::Map.split(&tables.into()).unwrap()).unwrap(), tables);
     }
 
     #[test]

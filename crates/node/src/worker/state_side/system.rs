@@ -8,10 +8,10 @@ use crate::io::StateOutput;
 use access::Users;
 use cluster::Work;
 use cluster::placement::{Rules, Step, Survey, plan};
-use cluster::{ClusterMap, Control, Feature, Level, NodeRecord, Order, bootstrap};
+use cluster::{ClusterMap, Control, Feature, Level, NodeRecord, Order, bootstrap, carry_out_all};
 use command::Reply;
 use state::coordination::Document;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, WallMs};
@@ -46,6 +46,9 @@ pub struct SystemShard {
     /// The version of the map that was looked at last.
     planned: u64,
     users_version: u64,
+    /// New, empty shards that have reported a leader, until the next tick stores them together. Each repeats its report until it sees
+    /// the map change, so decoding the map for every report would fall ever further behind once the map is large.
+    formed: BTreeSet<u32>,
 }
 
 impl SystemShard {
@@ -65,6 +68,7 @@ impl SystemShard {
             planned_at: Mono(0),
             planned: 0,
             users_version: 0,
+            formed: BTreeSet::new(),
         }
     }
 
@@ -105,6 +109,12 @@ impl SystemShard {
         match work {
             Work::Control(Control::Load(shard, load)) => {
                 self.loads.report(*shard, *load, now);
+                Some(Reply::OK)
+            }
+            Work::Control(Control::Admin(order)) => {
+                let Order::Formed { shard } = &**order else { return None };
+                self.known.as_ref()?.shards.get(shard).filter(|record| record.created)?;
+                self.formed.insert(*shard);
                 Some(Reply::OK)
             }
             Work::Control(Control::Survey) => {
@@ -179,6 +189,13 @@ impl SystemShard {
             first.level = self.level;
             return shard.amend_map(wall, rng, |stored| Ok(stored.is_none().then(|| first.to_json())));
         };
+        let is_forming = |shard: &u32| known.shards.get(shard).is_some_and(|record| record.forming.is_some());
+        let formed = std::mem::take(&mut self.formed).into_iter().filter(is_forming);
+        let orders: Vec<_> = formed.map(|shard| Order::Formed { shard }).collect();
+        if !orders.is_empty() {
+            let in_force = shard.handle.map();
+            return shard.amend_map(wall, rng, |stored| carry_out_all(stored, in_force.as_deref(), &orders, wall));
+        }
         if known.version == self.planned && now.since(self.planned_at) < PLAN_INTERVAL {
             return Ok(());
         }
@@ -239,6 +256,7 @@ mod tests {
             planned_at: second(215),
             planned: 1,
             users_version: 0,
+            formed: BTreeSet::new(),
         };
         let measured = [216, 220, 225].map(|at| {
             let answer = system.hear(&Work::Control(Control::Survey), &mut Presence::default(), second(at));
