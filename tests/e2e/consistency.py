@@ -126,6 +126,23 @@ def precedence(report, system):
         system.namespace("set lax --consistency eventual")
 
 
+def etcd_precedence(report, system):
+    """Metadata, then the request, then the namespace."""
+    token = etcd_write(system.nodes[0].etcd, "value", "lax-etcd")
+    key = {"key": encoded("k")}
+    for what, method, request, level, wanted in (
+        ("a range has the namespace's level", "range", key, None, "eventual"),
+        ("metadata comes before it", "range", key, "session", "session"),
+        ("and before serializable", "range", {**key, "serializable": True}, "linearizable", "linearizable"),
+        ("a transaction stays linearizable", "txn", {"success": [{"request_range": key}]}, "eventual", "linearizable"),
+        ("so does a lock's look at earlier waiters", "range", {**key, "max_create_revision": 9}, None, "linearizable"),
+        ("and an election's at its leader", "range", {**key, "sort_target": "CREATE"}, None, "linearizable"),
+    ):
+        metadata = {"keyspace": "lax-etcd", "consistency": level, "consistency_token": token}
+        headers, _ = etcd_call(system.nodes[GATEWAY].etcd, method, request, **metadata)
+        report.equal(f"etcd: {what}", headers["polder-consistency"], wanted)
+
+
 def tokens(report, system):
     """Read your writes on other nodes; every level on every node."""
     for name, write, read, ports in (
@@ -247,7 +264,7 @@ def body(report):
         port = own_ports()
         system.namespace(f"create lax-etcd --layout coordination --consistency eventual --port {port}")
         system.settle()
-        for case in (spellings, precedence, tokens, bad_tokens):
+        for case in (spellings, precedence, etcd_precedence, tokens, bad_tokens):
             report.run(case.__name__, case, report, system)
         report.run("follower", partition, report, system, port, (system.wait_leader() + 1) % len(STORAGE), "follower")
         report.run("leader", partition, report, system, port, system.wait_leader(), "leader")

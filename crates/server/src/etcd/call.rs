@@ -18,7 +18,7 @@ use gateway::etcd::Route;
 use cluster::{Consistency, DEFAULT_KEYSPACE, Freshness, ShardRecord};
 use command::{Auth, Coordinate, Fault, Reply, Right};
 use etcd::Error;
-use etcd::etcdserverpb::{AuthStatusResponse, ResponseHeader};
+use etcd::etcdserverpb::{AuthStatusResponse, RangeRequest, ResponseHeader, range_request::SortTarget};
 use node::{LARGE_BYTES, Reservation, RouteTable, ShardHandle, WRITE_COPIES};
 use prost::Message;
 
@@ -230,9 +230,14 @@ impl Call {
     }
 
     /// The level of a range: that of the metadata, else eventual for a serializable one, else the namespace's.
-    pub fn level(&self, is_serializable: bool) -> Consistency {
-        let chosen =
-            self.choice.as_ref().and_then(|choice| choice.level).or(is_serializable.then_some(Consistency::Eventual));
+    ///
+    /// Client libraries build locks and elections from ranges by creation revision. A stale one would miss the holder and grant the
+    /// lock twice, so the namespace's level does not apply to those.
+    pub fn level(&self, range: &RangeRequest) -> Consistency {
+        let is_by_creation = range.max_create_revision != 0 || range.sort_target == SortTarget::Create as i32;
+        let chosen = self.choice.as_ref().and_then(|choice| choice.level);
+        let chosen = chosen.or(range.serializable.then_some(Consistency::Eventual));
+        let chosen = chosen.or(is_by_creation.then_some(Consistency::Linearizable));
         chosen.unwrap_or_else(|| gateway::etcd::default_level(&self.api.node.shared.table(), self.api.shard))
     }
 

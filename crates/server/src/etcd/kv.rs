@@ -26,7 +26,7 @@ pub async fn read(
 }
 
 pub async fn range(call: Call, request: RangeRequest) -> Result<RangeResponse, Status> {
-    let level = call.level(request.serializable);
+    let level = call.level(&request);
     read(&call, request, 0, level).await
 }
 
@@ -38,7 +38,7 @@ pub async fn range_stream(
     let mut request = requests.next().await.unwrap_or_else(|| Ok(RangeRequest::default()))?;
     let (send, answers) = mpsc::channel(1);
     tokio::spawn(async move {
-        let mut level = call.level(request.serializable);
+        let mut level = call.level(&request);
         loop {
             let part = read(&call, request.clone(), PART_BYTES, level).await;
             // The other parts need a replica that has the revision of the first.
