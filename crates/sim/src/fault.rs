@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 use stdx::NodeId;
+use workload::Coverage;
 
-/// Every kind of fault. A batch in which one of them never fired is an error.
+/// Every kind of fault, and the cases that checkers depend on. A batch in which one of them never occurred is an error.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
     /// A message was lost by chance.
@@ -114,11 +115,27 @@ pub enum Kind {
     Reside,
     /// The cluster merged a cold shard by itself.
     ColdMerge,
+    /// A Redis namespace was created.
+    Namespace,
+    /// A Redis namespace was deleted.
+    NamespaceDeleted,
+    /// A value was read in a namespace whose name another one has had.
+    ReusedNameRead,
+    /// A follower that was behind served a session read.
+    StaleSessionRead,
+    /// The same, in a session that a token brought from another node.
+    StaleTokenRead,
+    /// A follower that was behind served a bounded read.
+    StaleBoundedRead,
+    /// A follower that was behind served an eventual read.
+    StaleEventualRead,
+    /// A follower that was behind served an etcd read.
+    StaleEtcdRead,
 }
 
 impl Kind {
     /// All of them, in the order of reports.
-    pub const ALL: [Kind; 53] = [
+    pub const ALL: [Kind; 61] = [
         Kind::Loss,
         Kind::Delay,
         Kind::Duplication,
@@ -172,6 +189,14 @@ impl Kind {
         Kind::Replicate,
         Kind::Reside,
         Kind::ColdMerge,
+        Kind::Namespace,
+        Kind::NamespaceDeleted,
+        Kind::ReusedNameRead,
+        Kind::StaleSessionRead,
+        Kind::StaleTokenRead,
+        Kind::StaleBoundedRead,
+        Kind::StaleEventualRead,
+        Kind::StaleEtcdRead,
     ];
 
     /// Its name in reports.
@@ -231,6 +256,14 @@ impl Kind {
             Kind::Replicate => "number of replicas changed",
             Kind::Reside => "regions changed",
             Kind::ColdMerge => "cold shard merged",
+            Kind::Namespace => "namespace created",
+            Kind::NamespaceDeleted => "namespace deleted",
+            Kind::ReusedNameRead => "read under a reused name",
+            Kind::StaleSessionRead => "stale session read",
+            Kind::StaleTokenRead => "stale read with a token",
+            Kind::StaleBoundedRead => "stale bounded read",
+            Kind::StaleEventualRead => "stale eventual read",
+            Kind::StaleEtcdRead => "stale etcd read",
         }
     }
 
@@ -274,6 +307,19 @@ impl Kind {
     #[must_use]
     pub fn destroys(self) -> bool {
         matches!(self, Kind::Rot | Kind::Misdirected | Kind::DiskLost | Kind::EngineDamage)
+    }
+}
+
+impl From<Coverage> for Kind {
+    fn from(case: Coverage) -> Kind {
+        match case {
+            Coverage::ReusedNameRead => Kind::ReusedNameRead,
+            Coverage::StaleSessionRead => Kind::StaleSessionRead,
+            Coverage::StaleTokenRead => Kind::StaleTokenRead,
+            Coverage::StaleBoundedRead => Kind::StaleBoundedRead,
+            Coverage::StaleEventualRead => Kind::StaleEventualRead,
+            Coverage::StaleEtcdRead => Kind::StaleEtcdRead,
+        }
     }
 }
 

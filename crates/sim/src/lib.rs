@@ -32,7 +32,7 @@ mod world;
 
 pub use batch::{SEEDS_FOR_ALL_KINDS, Summary};
 pub use fault::{Counts, Fault, Kind};
-pub use plan::{Load, Plan, Rates, Shape};
+pub use plan::{Load, LoadKind, Plan, Rates, Shape};
 pub use regressions::{Regression, parse_seed, regressions};
 pub use run::{Failure, Outcome, run, run_seed};
 pub use shrink::{RUNS_MAX, Shrunk, shrink};

@@ -7,6 +7,7 @@ use cluster::SHARDS_DEFAULT;
 use std::fmt;
 use std::time::Duration;
 use stdx::{NodeId, Rng};
+use workload::Protocol;
 
 /// Longest time a killed process stays down.
 const DOWN_MS_MAX: u64 = 5_000;
@@ -22,6 +23,16 @@ const CALM: Duration = Duration::from_secs(2);
 const PLACEMENT_ONE_IN: u64 = 5;
 /// Orders of each of these kinds, at most.
 const ORDERS_MAX: u64 = 4;
+/// Separates the random stream of weak reads from the rest of the plan.
+const WEAK_READS_STREAM: u64 = 0x7765_616b;
+/// One seed in this many has clients that read at weak levels. Of those, one in this many speaks etcd's protocol.
+const WEAK_READS_ONE_IN: u64 = 4;
+/// Separates the random stream of namespaces from the rest of the plan.
+const NAMESPACES_STREAM: u64 = 0x7465_6e61_6e74;
+/// One seed in this many creates and deletes Redis namespaces.
+const NAMESPACES_ONE_IN: u64 = 8;
+/// Longest time between two orders of a series, in milliseconds.
+const SERIES_PAUSE_MS_MAX: u64 = 2_500;
 
 /// One drawn experiment.
 #[derive(Clone, PartialEq, Debug)]
@@ -47,10 +58,23 @@ pub struct Plan {
 /// One workload of a plan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Load {
-    /// Decides which workload it is, and its details.
+    /// What its clients do.
+    pub kind: LoadKind,
+    /// Decides the details.
     pub seed: u64,
     /// How many clients run it, each with one request at a time.
     pub clients: u64,
+}
+
+/// Which workload a load is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LoadKind {
+    /// One of the linearizable workloads, chosen by the load's seed.
+    Linearizable,
+    /// Reads at every consistency level.
+    WeakReads(Protocol),
+    /// The same keys in several namespaces.
+    Namespaces,
 }
 
 /// The cluster and its limits.
@@ -125,7 +149,11 @@ impl Plan {
         let mut draw = rng.fork();
         let loads = draw.range(1, 4);
         let workloads = (0..loads)
-            .map(|_| Load { seed: draw.next_u64(), clients: draw.range(2, 10).div_ceil(loads) + 1 })
+            .map(|_| Load {
+                kind: LoadKind::Linearizable,
+                seed: draw.next_u64(),
+                clients: draw.range(2, 10).div_ceil(loads) + 1,
+            })
             .collect();
         let mut faults = schedule(&shape, faulty, &mut rng.fork());
         let patience = Duration::from_millis(PATIENCE_MS[rng.below(PATIENCE_MS.len() as u64) as usize]);
@@ -135,6 +163,8 @@ impl Plan {
         faults.extend(upkeep.troubles(seed, faulty));
         let mut plan = Plan { seed, shape, rates, faults, faulty, patience, workloads, upkeep };
         plan.draw_placement(&mut rng.fork());
+        plan.draw_weak_reads(&mut Rng::new(seed ^ WEAK_READS_STREAM));
+        plan.draw_namespaces(&mut Rng::new(seed ^ NAMESPACES_STREAM));
         plan.faults.sort_by_key(|fault| fault.at);
         plan
     }
@@ -163,6 +193,40 @@ impl Plan {
         }
     }
 
+    /// Clients that read at weak levels. Often their keys change shards meanwhile.
+    fn draw_weak_reads(&mut self, rng: &mut Rng) {
+        if !rng.one_in(WEAK_READS_ONE_IN) {
+            return;
+        }
+        let protocol = if rng.one_in(WEAK_READS_ONE_IN) { Protocol::Etcd } else { Protocol::Redis };
+        self.workloads.push(Load {
+            kind: LoadKind::WeakReads(protocol),
+            seed: rng.next_u64(),
+            clients: rng.range(3, 7),
+        });
+        if protocol == Protocol::Redis && !self.shape.merge_cold && rng.one_in(2) {
+            self.draw_series(&[Kind::Split, Kind::Merge], rng);
+        }
+    }
+
+    /// Redis namespaces that come and go, and their clients.
+    fn draw_namespaces(&mut self, rng: &mut Rng) {
+        if rng.one_in(NAMESPACES_ONE_IN) {
+            self.workloads.push(Load { kind: LoadKind::Namespaces, seed: rng.next_u64(), clients: rng.range(3, 6) });
+            self.draw_series(&[Kind::Namespace], rng);
+        }
+    }
+
+    /// Orders of these kinds throughout the faulty phase.
+    fn draw_series(&mut self, kinds: &[Kind], rng: &mut Rng) {
+        let mut at = CALM;
+        while at < self.faulty {
+            let (kind, node) = (kinds[rng.below(kinds.len() as u64) as usize], NodeId(1 + rng.below(self.shape.nodes)));
+            self.faults.push(Fault { at, kind, node, peer: node, lasts: Duration::ZERO, dice: rng.next_u64() });
+            at += Duration::from_millis(rng.range(1, SERIES_PAUSE_MS_MAX));
+        }
+    }
+
     /// Replicas of each shard when the cluster is founded.
     pub(crate) fn founding_factor(&self) -> usize {
         self.shape.nodes.min(REPLICAS) as usize
@@ -186,7 +250,9 @@ impl Plan {
         plan.upkeep = Upkeep::default();
         plan.faulty = lasts;
         plan.patience = Duration::from_millis(PATIENCE_MS[0]);
-        plan.workloads = (0..workloads).map(|i| Load { seed: seed.wrapping_add(i), clients: 4 }).collect();
+        plan.workloads = (0..workloads)
+            .map(|i| Load { kind: LoadKind::Linearizable, seed: seed.wrapping_add(i), clients: 4 })
+            .collect();
         plan
     }
 }

@@ -130,7 +130,7 @@ pub fn run(plan: &Plan) -> Outcome {
             continue;
         }
         match workload.check(&history) {
-            Ok(()) => {}
+            Ok(()) => workload.coverage(&history).into_iter().for_each(|case| outcome.counts.hit(case.into())),
             Err(violation) if violation.undecided => outcome.undecided += 1,
             Err(violation) => {
                 failure = Some(Failure::Workload(violation));

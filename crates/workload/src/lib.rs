@@ -14,11 +14,13 @@ mod append;
 mod bank;
 mod calls;
 mod commands;
+mod consistency;
 pub mod coordination;
 mod counter;
 mod expiry;
 mod fate;
 mod history;
+mod isolation;
 pub mod linearizability;
 mod lives;
 pub mod model;
@@ -35,11 +37,13 @@ mod testing;
 pub use append::Append;
 pub use bank::Bank;
 pub use commands::{Commands, FAR_MS};
+pub use consistency::{EtcdCall, Protocol, WeakReads};
 pub use coordination::Coordination;
 pub use counter::Counter;
 pub use expiry::Expiry;
 pub use fate::{Fate, fate, is_settled};
 pub use history::{ClientId, Namespace, Operation, Outcome, Request, Violation};
+pub use isolation::Isolation;
 pub use options::Options;
 pub use queue::Queue;
 pub use register::Register;
@@ -59,6 +63,24 @@ pub enum Step {
     Wait(Duration),
     /// Closes its connection and connects to any node.
     Reconnect,
+}
+
+/// A case that histories must contain now and then, or else a checker has nothing to find. A *stale* read is one that rightly misses an
+/// acknowledged write, which shows that the leader did not serve it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Coverage {
+    /// A stale read at the session level.
+    StaleSessionRead,
+    /// The same, in a session that a token brought from another node.
+    StaleTokenRead,
+    /// A stale read at a bounded level.
+    StaleBoundedRead,
+    /// A stale read at the eventual level.
+    StaleEventualRead,
+    /// A stale read through etcd's protocol.
+    StaleEtcdRead,
+    /// A read in a namespace whose name another one has had.
+    ReusedNameRead,
 }
 
 /// Something that many clients do at once, with a rule that its history must obey.
@@ -84,9 +106,14 @@ pub trait Workload: Send {
     /// A broken promise; or, where none was found, a history that is too entangled to be judged
     /// ([`Violation::undecided`]).
     fn check(&self, history: &[Operation]) -> Result<(), Violation>;
+
+    /// The cases in a valid history, one entry for each occurrence.
+    fn coverage(&self, _history: &[Operation]) -> Vec<Coverage> {
+        Vec::new()
+    }
 }
 
-/// The workloads that speak the Redis protocol, by name. [`Coordination`] does not.
+/// The workloads that any Redis client can run, by name. [`Coordination`], [`WeakReads`] and [`Isolation`] need more of their shell.
 #[must_use]
 pub fn names() -> &'static [&'static str] {
     &[

@@ -1,9 +1,11 @@
 //! One client's connection, served as crates/server/src/resp/connection.rs serves it, with words in place of bytes.
 
 use super::Waiter;
+use super::etcd_session::EtcdSession;
 use bytes::Bytes;
 use cluster::{Freshness, Layout, Request, Unblock};
 use command::{Args, Coordinate, Reply, SessionId};
+use gateway::consistency::Ticket;
 use gateway::etcd::{self, Route};
 use gateway::pubsub::PushLimits;
 use gateway::{
@@ -13,6 +15,7 @@ use node::{RouteTable, ShardHandle, Task};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId, WallMs};
+use workload::{EtcdCall, Isolation};
 
 /// Nobody kills simulated clients through CLIENT KILL: their connections end from their own side.
 struct NoHandle;
@@ -40,6 +43,7 @@ pub struct Connection {
     node: NodeId,
     id: SessionId,
     state: ConnectionState,
+    etcd: EtcdSession,
     /// Whether CLIENT REPLY throws the reply away.
     pipeline: Pipeline<bool>,
     /// Commands that were read and not taken up.
@@ -64,7 +68,17 @@ impl Connection {
         let client = gateway.clients.connect(there, here, now, Box::new(NoHandle)).ok()?;
         let id = SessionId { node, client: client.id };
         let (state, pipeline) = (ConnectionState::new(id, port), Pipeline::default());
-        Some(Connection { number, node, id, state, pipeline, input: VecDeque::new(), awaiting_in_flight: None, table })
+        Some(Connection {
+            number,
+            node,
+            id,
+            state,
+            etcd: EtcdSession::default(),
+            pipeline,
+            input: VecDeque::new(),
+            awaiting_in_flight: None,
+            table,
+        })
     }
 
     /// Who this is for the shards.
@@ -118,7 +132,18 @@ impl Connection {
         if let Some(work) = workload::coordination::request(&args)
             && let Some(shard) = keyspace(cx.table)
         {
-            return self.call(shard.id, work, cx, out);
+            return self.call(shard.id, work, None, cx, out);
+        }
+        if let Some(call) = EtcdCall::parse(&args)
+            && let Some(shard) = keyspace(cx.table)
+        {
+            return match self.etcd.begin(shard.id, &call, cx) {
+                Ok(ticket) => self.call(shard.id, call.work(), Some(ticket), cx, out),
+                Err(refusal) => self.pipeline.ready(refusal, Vec::new(), false),
+            };
+        }
+        if let Some(namespace) = Isolation::login(&args) {
+            return self.log_in(namespace, cx);
         }
         let Outcome { action, deferred, mute, .. } = self.state.command(args, cx);
         debug_assert!(deferred.is_empty(), "simulated clients neither subscribe nor publish");
@@ -144,18 +169,34 @@ impl Connection {
         }
     }
 
-    /// An etcd call. The pipeline only keeps its reply in order.
-    fn call(&mut self, shard: ShardId, work: Coordinate, cx: Context<'_>, out: &mut Vec<Sent>) {
-        let answer = match etcd::route(shard, work, Freshness::Latest, cx) {
+    /// Logs in to a namespace. The reply to a successful login is the number that its name has on this node's map.
+    fn log_in(&mut self, namespace: &str, cx: Context<'_>) {
+        let words = ["AUTH".to_owned(), format!("{namespace}/default"), "any".to_owned()];
+        let Action::Reply(reply) = self.state.command(words.into_iter().map(Bytes::from).collect(), cx).action else {
+            unreachable!("a login is the first command of its request, so nothing is under way")
+        };
+        let found = cx.table.map.namespace(namespace).filter(|_| !reply.is_error());
+        self.pipeline.ready(found.map_or(reply, |(id, _)| Reply::Integer(id.into())), Vec::new(), false);
+    }
+
+    /// An etcd call, which is part of the connection's session if it has a ticket. The pipeline only keeps its reply in order.
+    fn call(&mut self, shard: ShardId, work: Coordinate, ticket: Option<Ticket>, cx: Context<'_>, out: &mut Vec<Sent>) {
+        let freshness = ticket.map_or(Freshness::Latest, |ticket| ticket.freshness);
+        let (answer, index) = match etcd::route(shard, work, freshness, cx) {
             Ok(Route::Send(path, request)) => {
                 let slot = self.pipeline.read_long(false);
+                self.etcd.pending.extend(ticket.map(|ticket| (slot, ticket)));
                 return out.push((path, self.task(request, slot, 0, cx.now)));
             }
-            Ok(Route::Done(reply, _)) => Ok(reply),
-            Ok(Route::Long(read)) => read.run(&|| true),
-            Err(fault) => Err(fault),
+            Ok(Route::Done(reply, index)) => (Ok(reply), index),
+            Ok(Route::Long(read)) => (read.run(&|| true), read.index),
+            Err(fault) => (Err(fault), 0),
         };
-        self.pipeline.ready(answer.unwrap_or_else(Reply::from), Vec::new(), false);
+        let reply = match ticket {
+            Some(ticket) => self.etcd.end(ticket, answer, index, cx.table),
+            None => answer.unwrap_or_else(Reply::from),
+        };
+        self.pipeline.ready(reply, Vec::new(), false);
     }
 
     fn task(&self, request: Request, slot: u64, part: u32, now: Mono) -> Task<Waiter> {
@@ -166,6 +207,10 @@ impl Connection {
     /// An answer arrived.
     pub fn deliver(&mut self, slot: u64, part: u32, answer: Answer, index: u64, table: &Arc<RouteTable>) {
         self.follow(table);
+        let answer = match self.etcd.pending.remove(&slot) {
+            Some(ticket) => Ok(self.etcd.end(ticket, answer, index, table)),
+            None => answer,
+        };
         self.pipeline.deliver((slot, part), answer, index, &mut self.state, table);
     }
 

@@ -4,6 +4,7 @@
 mod clients;
 mod connection;
 mod disks;
+mod etcd_session;
 mod identity;
 mod orders;
 mod peers;

@@ -1,5 +1,6 @@
 //! Starting a process on what its disks hold, as crates/server/src/server/assembly.rs does.
 
+use super::etcd_session::TOKEN_KEY;
 use super::watching::Watching;
 use super::worker::Worker;
 use super::{Disks, NodeEffect, SimNode};
@@ -187,6 +188,7 @@ impl SimNode {
             out.push(NodeEffect::send(NodeId(*gone), PeerMessage::Map { json: map.to_json() }));
         }
         self.host(map.clone(), now, out);
+        self.gateway.adopt_map(&self.table().map);
         self.meet(now, out);
     }
 
@@ -272,7 +274,7 @@ fn state_config(shape: &Shape, level: Level) -> StateConfig {
 }
 
 fn gateway(id: NodeId, now: Mono) -> Gateway {
-    let process = ProcessInfo { version: "sim", ..ProcessInfo::default() };
+    let process = ProcessInfo { version: "sim", token_key: TOKEN_KEY.to_vec(), ..ProcessInfo::default() };
     let settings = Settings::new(CLIENTS_MAX, OUTPUT_BYTES_MAX, "sim", 0);
     let ms = |d: Duration| d.as_millis() as u32;
     Gateway::new(id, process, settings, Default::default(), now, ms(REQUEST_TIMEOUT), ms(LEADER_WAIT))

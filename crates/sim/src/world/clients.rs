@@ -2,7 +2,7 @@
 //! would: it follows MOVED, waits a little after a refusal, and connects elsewhere when a connection breaks.
 
 use super::{Event, World};
-use crate::plan::Plan;
+use crate::plan::{Load, LoadKind, Plan};
 use bytes::Bytes;
 use command::{Command, Reply};
 use gateway::Port;
@@ -83,7 +83,7 @@ impl Clients {
         let mut groups = Vec::new();
         let mut clients = BTreeMap::new();
         for (group, load) in plan.workloads.iter().enumerate() {
-            let workload = draw(load.seed, group, plan);
+            let workload = draw(*load, group, plan);
             groups.push(Group { workload, history: Vec::new(), concluding: VecDeque::new() });
             for client in 0..load.clients.min(CONCLUDER) {
                 clients.insert(group as u64 * GROUP_STRIDE + client, Client::new(group));
@@ -247,6 +247,7 @@ impl World {
         }
         let believed = match namespace {
             Namespace::Plain => None,
+            Namespace::Cluster if is_for_any_node(request) => None,
             Namespace::Cluster => slot_of(request).and_then(|slot| client.leaders.get(&slot)).copied(),
         };
         let home = client.home.get(&namespace).copied();
@@ -392,15 +393,21 @@ impl World {
 }
 
 /// The workload of a load.
-fn draw(seed: u64, group: usize, plan: &Plan) -> Box<dyn Workload> {
+fn draw(Load { kind, seed, .. }: Load, group: usize, plan: &Plan) -> Box<dyn Workload> {
     let mut rng = Rng::new(seed);
     let (name, drawn) = workload::draw(&mut rng);
     let options = Options { prefix: format!("{group}:"), clock_error: plan.clock_error(), ..drawn };
-    if seed.is_multiple_of(COORDINATION_ONE_IN) {
-        return Box::new(workload::Coordination::new(&options, rng.next_u64()));
+    match kind {
+        LoadKind::WeakReads(protocol) => {
+            Box::new(workload::WeakReads::new(&options, protocol, plan.shape.drift_ppm_max))
+        }
+        LoadKind::Namespaces => Box::new(workload::Isolation::new(&options)),
+        LoadKind::Linearizable if seed.is_multiple_of(COORDINATION_ONE_IN) => {
+            Box::new(workload::Coordination::new(&options, rng.next_u64()))
+        }
+        LoadKind::Linearizable => workload::by_name(name, &options, rng.next_u64())
+            .unwrap_or_else(|| panic!("the workload {name} was drawn and is not known by its name")),
     }
-    let made = workload::by_name(name, &options, rng.next_u64());
-    made.unwrap_or_else(|| panic!("the workload {name} was drawn and is not known by its name"))
 }
 
 /// A cluster client sends each command to the node that leads its slot.
@@ -431,9 +438,18 @@ fn refusal(reply: &Reply) -> Option<Refusal> {
             Some(Refusal::Moved(slot, NodeId(node)))
         }
         "UNKNOWNOUTCOME" => Some(Refusal::Unknown),
-        "UNBLOCKED" | "TRYAGAIN" | "CLUSTERDOWN" | "BUSY" | "OOM" | "LOADING" | "EXECABORT" => Some(Refusal::Refused),
+        "UNBLOCKED" | "TRYAGAIN" | "CLUSTERDOWN" | "BUSY" | "OOM" | "LOADING" | "STALE" | "EXECABORT" => {
+            Some(Refusal::Refused)
+        }
         _ => None,
     }
+}
+
+/// Whether a request only reads, and chooses a level or uses a token. A library sends it to its nearest node, whoever leads the slot.
+fn is_for_any_node(request: &Request) -> bool {
+    let is = |words: &Vec<Bytes>, name: &str| words.first().is_some_and(|word| word == name);
+    let commands = &request.commands;
+    commands.iter().any(|c| is(c, "POLDER")) && commands.iter().all(|c| is(c, "POLDER") || is(c, "GET"))
 }
 
 /// The slot of the first key of a request.

@@ -49,7 +49,13 @@ impl World {
             | Kind::Pause
             | Kind::StuckState
             | Kind::StuckConsensus => self.process_fault(number, fault),
-            Kind::Move | Kind::Split | Kind::Merge | Kind::Keyspace | Kind::Replicate | Kind::Reside => {
+            Kind::Move
+            | Kind::Split
+            | Kind::Merge
+            | Kind::Keyspace
+            | Kind::Namespace
+            | Kind::Replicate
+            | Kind::Reside => {
                 if let Some(order) = reshape::order(&self.map(), &self.plan, fault) {
                     self.with(fault.node, None, |node, now, _, out| node.suggest(&order, now, out));
                 }

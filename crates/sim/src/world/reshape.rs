@@ -4,12 +4,17 @@ use crate::atlas;
 use crate::fault::{Counts, Fault, Kind};
 use crate::plan::Plan;
 use crate::upkeep::Work;
-use cluster::{ClusterMap, Layout, NamespaceRecord, Order, Retention, ShardRecord, SlotRange};
+use cluster::{
+    ClusterMap, Consistency, Layout, NamespaceRecord, NamespaceSettings, Order, Retention, ShardRecord, SlotRange,
+};
 use std::collections::BTreeSet;
 use stdx::{NodeId, Rng};
+use workload::Isolation;
 
 /// One order about regions in so many lets a namespace be anywhere again.
 const ANYWHERE_ONE_IN: u64 = 4;
+/// Most shards of a new sharded namespace.
+const TENANT_SHARDS_MAX: u64 = 3;
 
 /// What a fault orders, if there is anything to order.
 pub fn order(map: &ClusterMap, plan: &Plan, fault: Fault) -> Option<Order> {
@@ -35,10 +40,24 @@ pub fn order(map: &ClusterMap, plan: &Plan, fault: Fault) -> Option<Order> {
                 Err(_) => Order::CreateKeyspace { name, retention: Retention::default() },
             })
         }
+        Kind::Namespace => Some(created_or_deleted(map, &mut Rng::new(dice))),
         Kind::Replicate => replicated(map, plan, &mut Rng::new(dice)),
         Kind::Reside => resident(map, plan, &mut Rng::new(dice)),
         _ => None,
     }
+}
+
+/// Deletes a tenant's namespace if it exists. Otherwise creates it, with either layout and any default level.
+fn created_or_deleted(map: &ClusterMap, rng: &mut Rng) -> Order {
+    let name = Isolation::TENANTS[rng.below(Isolation::TENANTS.len() as u64) as usize].to_owned();
+    if map.namespace(&name).is_some() {
+        return Order::DeleteNamespace { name };
+    }
+    let shards = rng.one_in(2).then(|| rng.range(1, TENANT_SHARDS_MAX + 1) as u16);
+    let layout = if shards.is_some() { Layout::Sharded } else { Layout::Colocated };
+    let levels = [Consistency::Linearizable, Consistency::Session, Consistency::Bounded(500), Consistency::Eventual];
+    let consistency = Some(levels[rng.below(levels.len() as u64) as usize]);
+    Order::CreateNamespace { name, layout, shards, settings: NamespaceSettings { consistency, ..Default::default() } }
 }
 
 fn any_namespace<'a>(map: &'a ClusterMap, rng: &mut Rng) -> Option<&'a NamespaceRecord> {
@@ -82,8 +101,13 @@ fn moved(map: &ClusterMap, shard: u32, record: &ShardRecord, dice: u64) -> Order
     Order::Place { shard, replicas, epoch: record.epoch }
 }
 
-/// Counts the namespaces that are to be placed otherwise by a newer map.
+/// Counts the Redis namespaces that a newer map adds or deletes, and the namespaces that it places otherwise.
 pub fn count_changes(before: &ClusterMap, after: &ClusterMap, counts: &mut Counts) {
+    let only_in = |one: &ClusterMap, other: &ClusterMap| {
+        one.namespaces.iter().filter(|(id, n)| n.layout.is_redis() && !other.namespaces.contains_key(id)).count() as u64
+    };
+    counts.add(Kind::Namespace, only_in(after, before));
+    counts.add(Kind::NamespaceDeleted, only_in(before, after));
     for (old, new) in before.namespaces.iter().filter_map(|(id, old)| Some((old, after.namespaces.get(id)?))) {
         counts.add(Kind::Replicate, u64::from(old.replication_factor != new.replication_factor));
         counts.add(Kind::Reside, u64::from(old.regions != new.regions));
@@ -99,7 +123,7 @@ pub fn count(map: &ClusterMap, plan: &Plan, counts: &mut Counts) -> u64 {
     counts.add(Kind::Split, present(|s| s.split_off && s.forming.is_none()) + split_and_merged);
     // Where the cluster merges by itself, nobody orders it.
     counts.add(if plan.shape.merge_cold { Kind::ColdMerge } else { Kind::Merge }, merged);
-    counts.add(Kind::Keyspace, present(|s| s.created && s.forming.is_none()));
+    counts.add(Kind::Keyspace, present(|s| s.created && s.keyspace.is_some() && s.forming.is_none()));
     // Each shard and each merge has drawn a number.
     u64::from(map.next_shard).saturating_sub(present(|_| true) + present(|s| s.merging.is_some()) + 2 * merged)
 }

@@ -6,6 +6,7 @@ mod server;
 pub(crate) use run::{Plan, drive};
 pub(crate) use server::Flaw;
 
+use crate::options::words;
 use crate::{ClientId, Namespace, Operation, Outcome, Request, Workload};
 use command::{Fault, Reply};
 use stdx::Mono;
@@ -36,17 +37,36 @@ pub(crate) fn history(given: &[Given<'_>]) -> Vec<Operation> {
     given.iter().map(operation).collect()
 }
 
+/// A pipeline that is sent at `ms` and takes one millisecond. Commands and replies are separated by `; `. Each connection has its own client
+/// and node.
+pub(crate) fn pipeline(connection: u64, ms: u64, commands: &str, replies: &str) -> Operation {
+    let commands: Vec<Vec<&str>> = commands.split("; ").map(|command| command.split(' ').collect()).collect();
+    let answers = commands.iter().zip(replies.split("; ")).map(|(command, answer)| reply(command[0], answer));
+    Operation {
+        client: ClientId(connection),
+        node: connection,
+        connection,
+        outcome: if replies == "?" { Outcome::Lost } else { Outcome::Answered(answers.collect()) },
+        request: Request { namespace: Namespace::Plain, commands: commands.iter().map(|c| words(c)).collect() },
+        invoked: Mono(ms * 1_000_000),
+        ended: Mono((ms + 1) * 1_000_000),
+    }
+}
+
 fn outcome(name: &str, answer: &str) -> Outcome {
+    if answer == "?" { Outcome::Lost } else { Outcome::Answered(vec![reply(name, answer)]) }
+}
+
+fn reply(name: &str, answer: &str) -> Reply {
     let reads_text = name.starts_with("GET") || name == "HGET";
-    let reply = match answer {
-        "?" => return Outcome::Lost,
+    match answer {
+        error if error.starts_with("ERR ") => Reply::Error(error.to_owned().into()),
         "-" => Fault::NoLeader.into(),
         "nil" => Reply::Null,
         "OK" => Reply::OK,
         number if !reads_text && number.parse::<i64>().is_ok() => Reply::Integer(number.parse().unwrap_or_default()),
         text => Reply::bulk(text.as_bytes()),
-    };
-    Outcome::Answered(vec![reply])
+    }
 }
 
 /// Seeds on which a perfect server must be accepted.
