@@ -121,15 +121,15 @@ pub enum Kind {
     NamespaceDeleted,
     /// A value was read in a namespace whose name another one has had.
     ReusedNameRead,
-    /// A follower that was behind served a session read.
+    /// A replica that was behind served a session read.
     StaleSessionRead,
     /// The same, in a session that a token brought from another node.
     StaleTokenRead,
-    /// A follower that was behind served a bounded read.
+    /// A replica that was behind served a bounded read.
     StaleBoundedRead,
-    /// A follower that was behind served an eventual read.
+    /// A replica that was behind served an eventual read.
     StaleEventualRead,
-    /// A follower that was behind served an etcd read.
+    /// A replica that was behind served an etcd read.
     StaleEtcdRead,
 }
 

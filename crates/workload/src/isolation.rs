@@ -10,7 +10,7 @@ use crate::options::{Pace, words};
 use crate::{ClientId, Coverage, Namespace, Operation, Options, Request, Step, Violation, Workload};
 use bytes::Bytes;
 use command::Reply;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use stdx::{Mono, Rng};
 
 const NAME: &str = "namespaces";
@@ -22,8 +22,10 @@ const BUILT_IN: [&str; 2] = ["default", "cluster"];
 const KEYS_MAX: u64 = 3;
 /// One request in this many goes to another namespace than the client's last one.
 const SWITCH_ONE_IN: u64 = 20;
-/// One client in this many logs in only when it has to, so its connections outlive their namespaces.
+/// One client in this many keeps its connection and its login, so that they outlive the namespace.
 const STAYS_ONE_IN: u64 = 3;
+/// Such a client reconnects this many times less often than the others, unless it is refused.
+const STAYS_LONGER: u64 = 6;
 
 /// See the module.
 #[derive(Debug)]
@@ -37,6 +39,8 @@ pub struct Isolation {
     wanted: BTreeMap<ClientId, &'static str>,
     /// The connection on which each client last logged in, while it still uses that one.
     logged_in: BTreeMap<ClientId, u64>,
+    /// Clients that stay and were refused. They try another node.
+    refused: BTreeSet<ClientId>,
 }
 
 impl Isolation {
@@ -54,6 +58,7 @@ impl Isolation {
             values: 0,
             wanted: BTreeMap::new(),
             logged_in: BTreeMap::new(),
+            refused: BTreeSet::new(),
         }
     }
 
@@ -67,7 +72,7 @@ impl Isolation {
     /// The namespace to log in to before the client's next command, if any.
     fn next_login(&mut self, client: ClientId, rng: &mut Rng) -> Option<&'static str> {
         let pick = |names: [&'static str; 2], rng: &mut Rng| names[rng.below(2) as usize];
-        if client.0 % STAYS_ONE_IN == STAYS_ONE_IN - 1 {
+        if stays(client) {
             return (!self.logged_in.contains_key(&client)).then(|| pick(Isolation::TENANTS, rng));
         }
         if rng.one_in(SWITCH_ONE_IN) {
@@ -78,14 +83,24 @@ impl Isolation {
     }
 }
 
+fn stays(client: ClientId) -> bool {
+    client.0 % STAYS_ONE_IN == STAYS_ONE_IN - 1
+}
+
 impl Workload for Isolation {
     fn name(&self) -> &'static str {
         NAME
     }
 
     fn next(&mut self, client: ClientId, _now: Mono, rng: &mut Rng) -> Step {
-        if let Some(step) = self.pace.idle(client, rng) {
-            return step;
+        if self.refused.remove(&client) {
+            self.logged_in.remove(&client);
+            return Step::Reconnect;
+        }
+        match self.pace.idle(client, rng) {
+            Some(Step::Reconnect) if stays(client) && !rng.one_in(STAYS_LONGER) => {}
+            Some(step) => return step,
+            None => {}
         }
         let login = self.next_login(client, rng).map(|name| words(&[LOGIN, name.as_bytes()]));
         let key = format!("{}{}", self.beginning, rng.below(self.keys));
@@ -95,11 +110,16 @@ impl Workload for Isolation {
         } else {
             words(&["GET", &key])
         };
-        Step::Send(Request { namespace: self.port, commands: login.into_iter().chain([command]).collect() })
+        // On the cluster port a client changes connections with each redirection.
+        let port = if stays(client) { Namespace::Plain } else { self.port };
+        Step::Send(Request { namespace: port, commands: login.into_iter().chain([command]).collect() })
     }
 
     fn ended(&mut self, operation: &Operation) {
         let Operation { client, connection, .. } = *operation;
+        if stays(client) && calls_of(0, operation).any(|call| call.answer == Answer::Refused) {
+            self.refused.insert(client);
+        }
         if calls_of(0, operation).any(|call| matches!(call.reply(), Some(Reply::Integer(_)))) {
             self.logged_in.insert(client, connection);
         } else if self.logged_in.get(&client) != Some(&connection) {
