@@ -16,6 +16,7 @@
 mod architecture;
 mod bench;
 mod lints;
+mod modules;
 mod mutants;
 mod package;
 mod setup;

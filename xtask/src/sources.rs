@@ -89,7 +89,8 @@ fn is_test_file(file: &Path) -> bool {
     file.components().any(|part| is_test(part.as_os_str()))
 }
 
-fn rust_files(folder: &Path) -> Outcome<Vec<PathBuf>> {
+/// The Rust files in a folder and below it.
+pub fn rust_files(folder: &Path) -> Outcome<Vec<PathBuf>> {
     let mut files = Vec::new();
     let entries = fs::read_dir(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
     for entry in entries {

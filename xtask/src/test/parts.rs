@@ -4,7 +4,7 @@ use super::runners;
 use crate::setup::Need::{self, *};
 use crate::setup::builds;
 use crate::shell::Outcome;
-use crate::{architecture, lints, mutants, sources};
+use crate::{architecture, lints, modules, mutants, sources};
 use Body::{Check, Nemesis as Faults, Python as Py, Simulator};
 
 /// When a part runs without being named.
@@ -54,8 +54,8 @@ const SUITES: &[Need] = &[ClientSuites, Etcd, EtcdClientSuite, Binary];
 #[rustfmt::skip]
 pub const PARTS: &[Part] = &[
     gate("format", Check(&[lints::format]), &[], "rustfmt"),
-    gate("architecture", Check(&[architecture::check, architecture::check_features, sources::check, mutants::check]), &[],
-        "edges between crates, no I/O in the core, mutants still apply"),
+    gate("architecture", Check(&[architecture::check, architecture::check_features, modules::check, sources::check, mutants::check]), &[],
+        "edges between crates and modules, no I/O in the core, mutants still apply"),
     gate("ruff", Check(&[lints::ruff, lints::ruff_format]), &[Ruff], "lints and format of Python files"),
     gate("clippy", Check(&[lints::clippy]), &[], "lints of all Rust targets"),
     gate("build", Check(&[builds::tests]), &[], "the one optimised build: the binary and all Rust tests"),
@@ -71,6 +71,7 @@ pub const PARTS: &[Part] = &[
     gate("gateways", Py("gateways"), &[Etcd, Binary], "gateways killed and added under load; storage and control nodes"),
     gate("namespaces", Py("namespaces"), &[PythonClients, Etcd, Binary], "tenants see nothing of each other; logins, ports, deletion"),
     gate("consistency", Py("consistency"), &[Etcd, Binary], "consistency levels and tokens, also on a node that is cut off"),
+    gate("memory", Py("memory"), &[Etcd, Binary], "large requests and replies on a small budget; long reads"),
     gate("bad-input", Py("bad_input"), &[Binary], "malformed, oversized and foreign input; misbehaving clients"),
     gate("admin-api", Py("admin_api"), &[Binary], "namespaces, JSON errors and --json"),
     gate("damage", Py("disks damage"), &[Binary], "a corrupt log, corrupt tables, an emptied data directory"),
@@ -90,7 +91,8 @@ pub const PARTS: &[Part] = &[
         "the same on clusters of three and five, with overlapping faults"),
     long("kills-long", Py("kills"), &[Binary], "twenty kills and ten pauses, with bounds on failover time"),
     long("pressure", Py("pressure"), &[Root, Binary], "a rolling restart, stalled and slow disks"),
-    long("disks", Py("disks"), &[Root, Binary], "full disks, a lagging replica, every kind of corruption"),
+    long("memory-limited", Py("memory limited"), &[Root, Etcd, Binary], "heavy loads on nodes limited to 1 GiB"),
+    long("disks",  Py("disks"), &[Root, Binary], "full disks, a lagging replica, every kind of corruption"),
     long("lost-files", Check(&[runners::lost_files]), &[TestBinaries], "every file lost or cut, after each kind of stop"),
     long("links", Py("links"), &[Namespaces, FaultTools, Binary], "peer links heal when an address drops all packets"),
     long("connections", Py("bad_input idle"), &[Binary], "10,000 idle connections"),
