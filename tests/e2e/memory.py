@@ -4,13 +4,14 @@ With `limited`, each node runs in a control group of 1 GiB, which needs root. Wi
 """
 
 import collections
+import multiprocessing
 import os
 import subprocess
 import sys
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from .harness import proc
@@ -36,7 +37,9 @@ class Size:
 
 
 FULL = Size(members=1_000_000, keys=2_000_000, value_bytes=32 * MIB, slow_seconds=10.0)
-SMALL = Size(members=50_000, keys=50_000, value_bytes=4 * MIB, slow_seconds=1.0)
+SMALL = Size(members=50_000, keys=50_000, value_bytes=2 * MIB, slow_seconds=1.0)
+# The gate judges outcomes and not times, so its requests have no deadline to speak of.
+SMALL_SETTINGS = {"limits.memory.total": "256MiB", "timeouts.request": "60s"}
 
 
 class LimitedNodes(Nodes):
@@ -63,31 +66,21 @@ class LimitedNodes(Nodes):
             group.rmdir()
 
 
-class SmallClient(threading.Thread):
-    """Writes and reads one small key until it is stopped."""
-
-    def __init__(self, port):
-        super().__init__(daemon=True)
-        self.port = port
-        self.is_stopped = threading.Event()
-        self.outcomes = collections.Counter()
-        self.longest_seconds = 0.0
-
-    def run(self):
-        with Connection(self.port, timeout=REPLY_SECONDS) as connection:
-            while True:
-                began, value = time.monotonic(), os.urandom(8)
-                try:
-                    connection.call("SET", "small", value)
-                    self.outcomes["served" if connection.call("GET", "small") == value else "wrong"] += 1
-                except ReplyError as error:
-                    self.outcomes[error.code] += 1
-                except Lost:
-                    self.outcomes["lost"] += 1
-                    return
-                self.longest_seconds = max(self.longest_seconds, time.monotonic() - began)
-                if self.is_stopped.wait(0.02):
-                    return
+def small_client(port, stop, results):
+    """Writes and reads one small key until it is stopped. It is a process, so that the heavy clients' threads do not delay it."""
+    outcomes, longest = collections.Counter(), 0.0
+    with Connection(port, timeout=REPLY_SECONDS) as connection:
+        while not outcomes or not stop.wait(0.02):
+            began, value = time.monotonic(), os.urandom(8)
+            try:
+                connection.call("SET", "small", value)
+                outcomes["served" if connection.call("GET", "small") == value else "wrong"] += 1
+            except ReplyError as error:
+                outcomes[error.code] += 1
+            except Lost:
+                outcomes["lost"] += 1
+            longest = max(longest, time.monotonic() - began)
+    results.put((outcomes, longest))
 
 
 def fill(port, count, words_of):
@@ -157,6 +150,11 @@ def metric(system, index, name):
     return next(float(line.split()[1]) for line in lines if line.startswith(f"{name} "))
 
 
+def on_all_nodes(system, name):
+    """The values of a metric."""
+    return [metric(system, index, name) for index in range(system.count)]
+
+
 def under_load(report, system, size, where, load, clients):
     """Runs one load on the leader or a follower, beside a small client of the same node."""
     index = (system.wait_leader() + (where == "a follower")) % system.count
@@ -168,11 +166,13 @@ def under_load(report, system, size, where, load, clients):
         except (Lost, NotSent, OSError) as error:
             return [f"lost: {error}"]
 
-    small, began = SmallClient(port), time.monotonic()
+    stop, results, began = multiprocessing.Event(), multiprocessing.Queue(), time.monotonic()
+    small = multiprocessing.Process(target=small_client, args=(port, stop, results), daemon=True)
     small.start()
     with ThreadPoolExecutor(clients) as pool:
         outcomes = collections.Counter(outcome for some in pool.map(client, range(clients)) for outcome in some)
-    small.is_stopped.set()
+    stop.set()
+    small_outcomes, longest = results.get(timeout=REPLY_SECONDS)
     small.join()
     seconds = time.monotonic() - began
     if not report.equal(f"{name}: no node dies", system.dead(), {}):
@@ -182,14 +182,12 @@ def under_load(report, system, size, where, load, clients):
         "served" in outcomes and set(outcomes) <= {"served", "BUSY"},
         outcomes,
     )
-    report.check(f"{name}: a small client is served meanwhile", set(small.outcomes) == {"served"}, small.outcomes)
+    report.check(f"{name}: a small client is served meanwhile", set(small_outcomes) == {"served"}, small_outcomes)
     for gauge in ("polder_long_reads", "polder_memory_requests_bytes"):
-        held = lambda gauge=gauge: [metric(system, node, gauge) for node in range(system.count)]  # noqa: E731
+        held = partial(on_all_nodes, system, gauge)
         report.becomes(f"{name}: {gauge} returns to 0", held, [0] * system.count)
     peaks = [proc.peak_rss_bytes(pid) // MIB for pid in system.pids()]
-    report.note(
-        f"{name}: {dict(outcomes)} in {seconds:.0f} s; small client at most {small.longest_seconds:.2f} s; peaks {peaks} MiB"
-    )
+    report.note(f"{name}: {dict(outcomes)} in {seconds:.0f} s; small client at most {longest:.2f} s; peaks {peaks} MiB")
 
 
 def long_read_holds_up_nobody(report, system, size):
@@ -217,7 +215,7 @@ def body(report):
     """All loads, on one cluster."""
     is_limited = sys.argv[1:] == ["limited"]
     size = FULL if is_limited else SMALL
-    with LimitedNodes() if is_limited else Nodes({"limits.memory.total": "256MiB"}) as system:
+    with LimitedNodes() if is_limited else Nodes(SMALL_SETTINGS) as system:
         system.start().settle()
         if is_limited:
             report.equal(

@@ -9,7 +9,8 @@
 //! | invalidations | changed keys, for client tracking | all are replaced by one flush per namespace |
 //! | chunks | snapshot data | the oldest are dropped: the receiver asks again |
 //!
-//! Each lane holds at most the configured bytes. Every batch takes from all lanes, so that none starves.
+//! Each lane holds at most the configured bytes. Every batch takes from all lanes, so that none starves. Messages keep
+//! their order within a lane, except that large answers let everything else go first.
 //!
 //! The link's task writes the batches. While it is idle, it leaves the connection in the outbox, and a sender with a
 //! round of messages writes them itself (`send_round`), which is faster than waking the task.
@@ -19,7 +20,7 @@ use super::wire::Wire;
 use cluster::{Changes, ForwardedReply, PeerMessage};
 use command::Fault;
 use consensus::MessageKind;
-use node::{MemoryBudget, Reservation};
+use node::{LARGE_BYTES, MemoryBudget, Reservation};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -117,6 +118,8 @@ struct Queue {
 struct Messages {
     queue: VecDeque<PeerMessage>,
     bytes: usize,
+    /// The number of large answers, which are the last in the queue.
+    large_answers: usize,
 }
 
 impl Queue {
@@ -260,8 +263,15 @@ impl Outbox {
 
 impl Messages {
     fn push(&mut self, message: PeerMessage) {
-        self.bytes += size(&message);
-        self.queue.push_back(message);
+        let size = size(&message);
+        self.bytes += size;
+        if size >= LARGE_BYTES && matches!(message, PeerMessage::ForwardReply { .. }) {
+            // It may be late, but not early: the peer must learn of an earlier request's refusal before it sees this one's result.
+            self.large_answers += 1;
+            self.queue.push_back(message);
+        } else {
+            self.queue.insert(self.queue.len() - self.large_answers, message);
+        }
     }
 
     /// Takes messages until their size reaches `share`. The last one may exceed it.
@@ -275,6 +285,7 @@ impl Messages {
             bytes += size;
             out.push(message);
         }
+        self.large_answers = self.large_answers.min(self.queue.len());
     }
 
     /// Drops the oldest messages until the rest fit. Returns how many were dropped.

@@ -134,6 +134,12 @@ fn heartbeats_overtake_earlier_messages() {
 }
 
 #[test]
+fn small_answers_and_requests_overtake_large_answers() {
+    let messages = vec![answer(1, 1 << 20), answer(2, 1 << 20), request(3, 10), answer(4, 10)];
+    assert_eq!(check(1 << 30, messages), ("faa".to_owned(), vec![], 0), "the batch ends with the first large answer");
+}
+
+#[test]
 fn clients_cannot_crowd_out_consensus() {
     let mut messages: Vec<_> = (0..100).map(|id| request(id, 1000)).collect();
     messages.extend([append(1000), heartbeat()]);
