@@ -92,7 +92,7 @@ pub const PARTS: &[Part] = &[
     long("kills-long", Py("kills"), &[Binary], "twenty kills and ten pauses, with bounds on failover time"),
     long("pressure", Py("pressure"), &[Root, Binary], "a rolling restart, stalled and slow disks"),
     long("memory-limited", Py("memory limited"), &[Root, Etcd, Binary], "heavy loads on nodes limited to 1 GiB"),
-    long("disks",  Py("disks"), &[Root, Binary], "full disks, a lagging replica, every kind of corruption"),
+    long("disks", Py("disks"), &[Root, Binary], "full disks, a lagging replica, every kind of corruption"),
     long("lost-files", Check(&[runners::lost_files]), &[TestBinaries], "every file lost or cut, after each kind of stop"),
     long("links", Py("links"), &[Namespaces, FaultTools, Binary], "peer links heal when an address drops all packets"),
     long("connections", Py("bad_input idle"), &[Binary], "10,000 idle connections"),

@@ -3,6 +3,7 @@
 //! | part | size |
 //! |---|---|
 //! | the process, tables and the engine's buffers | what they take |
+//! | large writes that wait for their flush | up to a quarter, at most 256 MiB |
 //! | block cache | fixed at start |
 //! | requests and replies (`node::MemoryBudget`) | up to a quarter; then large ones wait their turn |
 //! | value and range caches | what is left, up to half; they shrink as requests grow |
@@ -36,6 +37,8 @@ pub struct Memory {
     config: config::Memory,
     /// Held by the first waiter. The lock is fair.
     queue: tokio::sync::Mutex<()>,
+    /// The same for requests, which also wait for the engine, and must not hold up reads meanwhile.
+    request_queue: tokio::sync::Mutex<()>,
     is_critical: AtomicBool,
     cache_bytes: AtomicUsize,
 }
@@ -47,6 +50,7 @@ impl Memory {
             budget: Arc::new(MemoryBudget::new(config.total_bytes / 4)),
             config,
             queue: tokio::sync::Mutex::default(),
+            request_queue: tokio::sync::Mutex::default(),
             is_critical: AtomicBool::new(false),
             cache_bytes: AtomicUsize::new(cache_bytes(&config, 0)),
         }
@@ -85,6 +89,30 @@ impl Memory {
     }
 }
 
+impl Node {
+    /// Whether a large request may be received at once, on a connection that holds `own` bytes.
+    pub fn admits_request(&self, own: usize) -> bool {
+        !self.store.is_backlogged() && self.memory.request_queue.try_lock().is_ok() && self.memory.is_free(own)
+    }
+
+    /// Waits until a large request may be received. It is probably a write, so it waits for the engine here, where it is in
+    /// nobody's way, rather than in its shard's queue.
+    pub async fn request_turn(&self, own: usize) {
+        let _first = self.memory.request_queue.lock().await;
+        loop {
+            self.memory.turn(own).await;
+            if !self.store.is_backlogged() {
+                return;
+            }
+        }
+    }
+}
+
+/// The memory that large writes may take in tables.
+pub fn large_write_bytes(config: &config::Memory) -> usize {
+    (config.total_bytes / 4).min(256 << 20)
+}
+
 /// The capacity of the caches while requests and replies hold `demand` bytes.
 pub fn cache_bytes(config: &config::Memory, demand: usize) -> usize {
     let fixed = BASE_BYTES + TABLES * config.active_table_bytes + config.block_cache_bytes;
@@ -102,7 +130,8 @@ pub async fn manage_memory(node: Arc<Node>) {
         memory.budget.set_pressure(resident > total);
         memory.is_critical.store(resident > total + total / 4, Relaxed);
         // Demand rises at once and falls over some seconds, so that a burst of requests does not meet caches that have just grown back.
-        let wanted = if resident > total { total } else { 2 * used };
+        let backlog = if node.store.is_backlogged() { node.store.memory_bytes() as usize } else { 0 };
+        let wanted = if resident > total { total } else { 2 * (used + backlog) };
         demand = wanted.max(demand - demand / 64);
         let (capacity, before) = (cache_bytes(&memory.config, demand), memory.cache_capacity());
         if capacity.abs_diff(before) > before / 8 {

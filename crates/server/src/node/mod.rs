@@ -13,7 +13,7 @@ mod version;
 pub use health::{Evidence, LogSampler, NodeState};
 pub use hosting::{AdminOutcome, admin_outcome};
 pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
-pub use memory::{Memory, cache_bytes, manage_memory};
+pub use memory::{Memory, cache_bytes, large_write_bytes, manage_memory};
 pub use reads::serve_long_reads;
 pub use users::learn_users;
 pub use version::acknowledge_versions;

@@ -16,7 +16,8 @@ use crate::mailbox::Waiter;
 use crate::net::until;
 use crate::node::acknowledge_versions;
 use crate::node::{
-    HEADROOM_MIN_BYTES, Memory, Node, Step, WorkerInbox, cache_bytes, learn_users, manage_memory, serve_long_reads,
+    HEADROOM_MIN_BYTES, Memory, Node, Step, WorkerInbox, cache_bytes, large_write_bytes, learn_users, manage_memory,
+    serve_long_reads,
 };
 use crate::peer;
 use crate::redundancy;
@@ -286,7 +287,9 @@ fn open_store(config: &Config, data: &DataDir) -> Result<Store, StartError> {
         flush_bytes: memory.active_table_bytes as u64,
         hash_seed: entropy(),
     };
-    Ok(Store::open(Arc::new(engine), options)?)
+    let store = Store::open(Arc::new(engine), options)?;
+    store.allow_large_writes(large_write_bytes(&memory) as u64);
+    Ok(store)
 }
 
 fn gateway(config: &Config, users: Users, standing: &Standing) -> Gateway {

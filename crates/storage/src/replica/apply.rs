@@ -8,7 +8,6 @@ use crate::{Batch, EngineError, Op};
 use bytes::Bytes;
 use parking_lot::RwLockUpgradableReadGuard;
 use std::ops::ControlFlow;
-use std::sync::atomic::Ordering::Relaxed;
 
 /// A change made ready outside the lock.
 enum Ready<'b> {
@@ -54,7 +53,7 @@ impl Replica {
         self.insert_all(&mut state.active, ready, resolved);
         state.applied = applied;
         under_lock();
-        self.shared.active_bytes.fetch_add(state.active.memory().wrapping_sub(before), Relaxed);
+        self.shared.table_changed(before, state.active.memory());
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use crate::EngineError;
 use crate::engine::{Change, Purpose};
 use bytes::Bytes;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Changes that are brought into the processor's cache together.
 const FETCHED_TOGETHER: usize = 64;
@@ -46,6 +47,7 @@ impl Store {
     pub fn flush(&self) -> Result<FlushReport, EngineError> {
         let shared = &self.inner.shared;
         let _exclusive = shared.maintenance.lock();
+        let large_bytes = shared.large_bytes.load(Relaxed);
         let portions: Vec<Portion> = self.replicas().into_iter().filter_map(Portion::take).collect();
         if portions.is_empty() {
             return Ok(FlushReport::default());
@@ -62,6 +64,7 @@ impl Store {
             portion.update_cache();
             portion.release();
         }
+        shared.large_bytes.fetch_sub(large_bytes, Relaxed);
         Ok(report)
     }
 }

@@ -21,6 +21,8 @@ use stdx::ShardId;
 
 /// The part (1/n) of the cache budget that holds ranges.
 const RANGES_PART: u64 = 4;
+/// Batches that grow a table by this much at once are a large write.
+const LARGE_WRITE_BYTES: usize = 1 << 20;
 
 /// Settings of a `Store`.
 #[derive(Clone, Debug)]
@@ -74,6 +76,9 @@ pub(super) struct Shared {
     pub(super) garbage: Mutex<Garbage>,
     pub(super) active_bytes: AtomicUsize,
     frozen_bytes: AtomicUsize,
+    /// Bytes of large writes since the latest successful flush began.
+    pub(super) large_bytes: AtomicU64,
+    large_allowance: AtomicU64,
     owners: AtomicU64,
     /// The highest incarnation ever seen of each shard; none is used twice by one process.
     incarnations: Mutex<BTreeMap<ShardId, u32>>,
@@ -96,6 +101,8 @@ impl Store {
             garbage: Mutex::new(found.garbage),
             active_bytes: AtomicUsize::new(0),
             frozen_bytes: AtomicUsize::new(0),
+            large_bytes: AtomicU64::new(0),
+            large_allowance: AtomicU64::new(0),
             owners: AtomicU64::new(0),
             incarnations: Mutex::new(found.incarnations),
         });
@@ -246,6 +253,18 @@ impl Store {
         self.inner.shared.must_wait()
     }
 
+    /// Lets large writes take this much memory beyond the limits of `must_wait` and `must_refuse`, so that one large value does not
+    /// stop all writes until it is flushed. The caller should hold back further large writes while the store `is_backlogged`.
+    pub fn allow_large_writes(&self, bytes: u64) {
+        self.inner.shared.large_allowance.store(bytes, Relaxed);
+    }
+
+    /// Whether tables, large writes included, take twice the flush limit.
+    #[must_use]
+    pub fn is_backlogged(&self) -> bool {
+        self.memory_bytes() >= self.inner.shared.flush_bytes.saturating_mul(2)
+    }
+
     /// The engine below, for its own figures.
     #[must_use]
     pub fn engine(&self) -> &Arc<dyn Engine> {
@@ -270,7 +289,7 @@ impl Replica {
     /// more may be taken from there.
     #[must_use]
     pub fn must_refuse(&self) -> bool {
-        self.shared.table_bytes() >= self.shared.flush_bytes.saturating_mul(3)
+        self.shared.limited_bytes() >= self.shared.flush_bytes.saturating_mul(3)
     }
 }
 
@@ -279,8 +298,21 @@ impl Shared {
         (self.active_bytes.load(Relaxed) + self.frozen_bytes.load(Relaxed)) as u64
     }
 
+    /// Bytes of tables without the large writes that are allowed beyond the limits.
+    fn limited_bytes(&self) -> u64 {
+        self.table_bytes().saturating_sub(self.large_bytes.load(Relaxed).min(self.large_allowance.load(Relaxed)))
+    }
+
+    /// Records that an active table went from `before` to `after` bytes.
+    pub(super) fn table_changed(&self, before: usize, after: usize) {
+        if after >= before + LARGE_WRITE_BYTES {
+            self.large_bytes.fetch_add((after - before) as u64, Relaxed);
+        }
+        self.active_bytes.fetch_add(after.wrapping_sub(before), Relaxed);
+    }
+
     fn must_wait(&self) -> bool {
-        self.table_bytes() >= self.flush_bytes.saturating_mul(2)
+        self.limited_bytes() >= self.flush_bytes.saturating_mul(2)
     }
 
     pub(super) fn probe<'k>(&self, key: &'k [u8]) -> Probe<'k> {

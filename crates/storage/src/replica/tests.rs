@@ -72,3 +72,19 @@ fn drained(snapshot: &ReplicaSnapshot, max_bytes: usize) -> Pairs {
         }
     }
 }
+
+#[test]
+fn only_large_writes_may_exceed_the_table_limit() {
+    let options = StoreOptions { flush_bytes: 1 << 20, ..StoreOptions::default() };
+    let store = Store::open(Arc::new(crate::MemEngine::new()), options).unwrap();
+    store.allow_large_writes(6 << 20);
+    let replica = store.create_replica(stdx::ShardId(1), at(0)).unwrap();
+    let write = |index: u64, bytes| apply(&replica, index, vec![put(&index.to_string(), &"v".repeat(bytes))]);
+    write(1, 5 << 20);
+    assert!(store.is_backlogged() && !store.must_wait());
+    write(2, 5 << 20);
+    assert!(store.must_wait(), "the allowance is used up");
+    store.flush().unwrap();
+    (3..8).for_each(|index| write(index, 500_000));
+    assert!(store.must_wait(), "small writes get no allowance");
+}

@@ -60,13 +60,13 @@ impl Admission {
 impl Connection {
     /// Decides about the request that is being received. Returns whether it was refused.
     pub(super) fn admit(&mut self) -> bool {
-        let (memory, own) = (&self.node.memory, self.memory.bytes());
+        let own = self.memory.bytes();
         match self.admission {
             _ if self.decoder.bytes_held(&self.input) < LARGE_BYTES => self.admission = Admission::Small,
-            Admission::Small if memory.is_free(own) => self.admission = Admission::promised(),
+            Admission::Small if self.node.admits_request(own) => self.admission = Admission::promised(),
             Admission::Small => {
                 let node = self.node.clone();
-                let turn = async move { timeout(node.config.timeouts.busy, node.memory.turn(own)).await.is_ok() };
+                let turn = async move { timeout(node.config.timeouts.busy, node.request_turn(own)).await.is_ok() };
                 self.admission = Admission::Waiting(Box::pin(turn));
             }
             // A request of many words grows beyond what was promised.
