@@ -420,7 +420,9 @@ impl<R> Dispatcher<R> {
             out.push(DispatchOutput::Reply(parked.task.to, Err(fault), 0));
             return;
         }
-        if parked.task.request.shard != former.0 && self.is_accompanied(former, &parked.task) {
+        if parked.task.request.shard != former.0
+            && (self.is_accompanied(former, &parked.task) || self.is_preceded(former, &parked))
+        {
             // It keeps its place among them until it is known what became of them, and is looked at again.
             parked.task.request.shard = former.0;
             self.map_version = 0;
@@ -439,6 +441,15 @@ impl<R> Dispatcher<R> {
     fn is_accompanied(&self, those: Sequence, task: &Task<R>) -> bool {
         let matters = |f: &Forwarded<R>| sequence(&f.task) == those && !is_elsewhere(&f.task, task);
         self.places.contains_key(&those) && self.forwarded.values().any(matters)
+    }
+
+    /// Whether an earlier request of a sequence is parked and has yet to follow the current map. By the time that it does, a merge may keep
+    /// it at its shard, so a later one must not leave first.
+    fn is_preceded(&self, those: Sequence, later: &Parked<R>) -> bool {
+        let precedes =
+            |p: &Parked<R>| p.order < later.order && sequence(&p.task) == those && !is_elsewhere(&p.task, &later.task);
+        self.map_version != self.shared.table().map.version
+            && self.parked.get(&those.0).is_some_and(|queue| queue.iter().any(precedes))
     }
 
     /// The latest request under way of each sequence.

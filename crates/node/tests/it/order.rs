@@ -246,6 +246,22 @@ fn what_follows_its_slot_to_another_shard_leaves_no_successor_behind() {
 }
 
 #[test]
+fn requests_stay_together_when_a_split_is_merged_back_at_once() {
+    let mut bench = Bench::new();
+    bench.shared.table().shards[&OLD].set_leader(Some(NodeId(2)), 5, bench.now);
+    ["a", "{a}"].iter().for_each(|name| bench.submit_in_slot(name));
+    assert_eq!(bench.seen(), "a>2 {a}>2");
+    bench.replied("a", ForwardedReply::Failed(MOVED));
+    bench.split();
+    bench.replied("{a}", ForwardedReply::Failed(MOVED));
+    let table = bench.shared.table();
+    let merging = table.map.after(&Order::Merge { shard: NEW.0 }).unwrap().unwrap();
+    bench.shared.replace(RouteTable::new(Arc::new(merging), table.shards.clone()));
+    bench.wait(100);
+    assert_eq!(bench.seen(), "a>2 {a}>2");
+}
+
+#[test]
 fn what_waited_behind_others_for_too_long_is_not_sent() {
     let mut bench = Bench::new();
     bench.submit("a", 1);
