@@ -2,7 +2,7 @@
 
 use sim::{Fault, Kind, Load, LoadKind, Outcome, Plan, run};
 use std::time::Duration;
-use stdx::NodeId;
+use stdx::{NodeId, Rng};
 use workload::Protocol;
 
 /// Three nodes with one workload, where messages are often late.
@@ -32,6 +32,20 @@ fn followers_serve_redis_reads_at_every_weak_level() {
 fn followers_serve_etcd_reads() {
     let kinds = [Kind::StaleEtcdRead, Kind::StaleSessionRead, Kind::StaleBoundedRead];
     assert_covers(&run(&plan(LoadKind::WeakReads(Protocol::Etcd), 5)), &kinds);
+}
+
+/// Ordinary seeds seldom have a follower that is behind just as slots change shards.
+#[test]
+fn sessions_hold_while_shards_split_and_merge() {
+    let mut plan = plan(LoadKind::WeakReads(Protocol::Redis), 10);
+    let kinds = [Kind::Split, Kind::Merge, Kind::Merge, Kind::Split, Kind::Merge, Kind::SlowEngine, Kind::StuckState];
+    let mut rng = Rng::new(6);
+    for at in (2_000..10_000).step_by(200).map(Duration::from_millis) {
+        let (kind, node) = (kinds[rng.below(kinds.len() as u64) as usize], NodeId(1 + rng.below(3)));
+        let lasts = Duration::from_millis(rng.range(100, 700));
+        plan.faults.push(Fault { at, kind, node, peer: node, lasts, dice: rng.next_u64() });
+    }
+    assert_covers(&run(&plan), &[Kind::Split, Kind::Merge, Kind::StaleSessionRead]);
 }
 
 #[test]
