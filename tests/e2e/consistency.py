@@ -76,6 +76,7 @@ def spellings(report, system):
     """Levels as people type them."""
     node = system.nodes[0]
     etcd_write(node.etcd, "value")
+    system.wait_replicated()
     with Connection(node.redis) as connection:
         for typed, meant in {
             "EVENTUAL": "eventual",
@@ -152,9 +153,8 @@ def tokens(report, system):
         pairs = [(writer, reader) for writer in ports for reader in ports] * 3
         found = [read(reader, "session", write(writer, str(turn))) for turn, (writer, reader) in enumerate(pairs)]
         report.equal(f"{name}: a token carries a write to every node", found, [*map(str, range(len(pairs)))])
-        token = write(ports[0], "last")
-        for port in ports:
-            read(port, "session", token)
+        write(ports[0], "last")
+        system.wait_replicated()
         found = {(level, read(port, level)) for level in LEVELS for port in ports}
         report.equal(f"{name}: every node serves every level", found, {(level, "last") for level in LEVELS})
 
@@ -212,7 +212,7 @@ def partition(report, system, etcd_port, victim, role):
     old, new = f"before the {role}", f"without the {role}"
     redis_old, etcd_old = redis_write(rest.redis, old), etcd_write(rest.etcd, old)
     redis_write(rest.redis, old, "lax/default"), etcd_write(rest.etcd, old, "lax-etcd")
-    proc.wait_for("the replicas to agree", lambda: len({str(system.applied(index)) for index in STORAGE}) == 1)
+    system.wait_replicated()
     with system.cut_off(victim), ThreadPoolExecutor(16) as pool:
         redis_new, etcd_new = write_on_majority(system, victim, rest, new)
         # From here on, a read within a bound of one second has to return the new value.

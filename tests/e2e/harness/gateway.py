@@ -22,6 +22,10 @@ class WithGateway(Nodes):
             return []
         return ["--set", "role=gateway", "--set", f"join.address=127.0.0.1:{self.nodes[0].peer}"]
 
+    def wait_replicated(self):
+        """Waits until every replica has applied all acknowledged writes."""
+        proc.wait_for("the replicas to agree", lambda: len({str(self.applied(index)) for index in STORAGE}) == 1)
+
     def namespace(self, line):
         """Runs `polder namespace LINE`, which must succeed."""
         code, said = self.admin(0, "namespace", *line.split())
