@@ -106,6 +106,11 @@ impl World {
         if let Some((before, after)) = process.take_news() {
             self.adopted(id, &before, &after);
         }
+        for effect in &mut effects {
+            if let NodeEffect::Replies(connection, replies) = effect {
+                self.held_replies.entry(*connection).or_default().append(replies);
+            }
+        }
         let (seen, rest) = effects.into_iter().partition(|e| matches!(e, NodeEffect::Seen(_)));
         self.carry_out(id, life, seen);
         Some(rest)
@@ -132,7 +137,11 @@ impl World {
         match effect {
             NodeEffect::Send(to, message) => self.send(id, to, message),
             NodeEffect::Replies(connection, replies) => {
-                self.after(Duration::from_micros(100), Event::Replies(connection, replies));
+                let mut all = self.held_replies.remove(&connection).unwrap_or_default();
+                all.extend(replies);
+                if !all.is_empty() {
+                    self.after(Duration::from_micros(100), Event::Replies(connection, all));
+                }
             }
             NodeEffect::GoOn(connection) => {
                 let more = Event::Commands { node: id, connection, port: None, commands: Vec::new() };

@@ -126,6 +126,8 @@ pub struct World {
     counts: Counts,
     /// Buffers for what a node wants.
     spare: Vec<Vec<NodeEffect>>,
+    /// Replies of stuck steps, by connection. They leave when the step ends, or ahead of a later reply of their connection.
+    held_replies: BTreeMap<u64, Vec<Reply>>,
     /// Snapshots installed, replicas rebuilt.
     pub transfers: (u64, u64),
     /// What happened to whom, for the story.
@@ -168,6 +170,7 @@ impl World {
             broken: None,
             counts,
             spare: Vec::new(),
+            held_replies: BTreeMap::new(),
             transfers: (0, 0),
             notes: Vec::new(),
             settled: Duration::ZERO,
