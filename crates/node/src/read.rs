@@ -12,7 +12,7 @@
 use crate::memory::{LARGE_BYTES, MemoryBudget};
 use crate::shared::{Local, ShardHandle};
 use bytes::Bytes;
-use cluster::{Freshness, NamespaceId, Request, Work};
+use cluster::{Freshness, Layout, NamespaceId, Request, Work};
 use command::{Command, Coordinate, Fault, Reply, Scope};
 use state::{Directory, Env};
 use std::cell::Cell;
@@ -45,7 +45,7 @@ pub enum Read {
 #[must_use]
 pub fn read(handle: &ShardHandle, request: &Request, memory: &MemoryBudget, now: Mono, wall: WallMs) -> Read {
     let Some(local) = handle.local.as_ref().filter(|_| is_read_only(&request.work)) else { return Read::Pass };
-    if !handle.is_fresh(request.freshness, now) {
+    if !handle.is_fresh(request.freshness, now) || is_ahead_of_replica(handle, request) {
         return Read::Pass;
     }
     match attempt(handle, local, request, wall, now.0) {
@@ -57,6 +57,15 @@ pub fn read(handle: &ShardHandle, request: &Request, memory: &MemoryBudget, now:
     // The worker meets the same failure of the engine, and quarantines the replica.
     let snapshot = SnapshotRead::take(handle, request, wall, now.0).ok().flatten();
     snapshot.map_or(Read::Pass, Read::Long)
+}
+
+/// Whether a weak read is for a slot that a merge has brought to the shard, while neither this node's map nor its replica knows of that merge.
+/// The replica would report the key as missing. A leader under its lease cannot be so far behind.
+fn is_ahead_of_replica(handle: &ShardHandle, request: &Request) -> bool {
+    request.freshness != Freshness::Latest
+        && handle.layout == Layout::Sharded
+        && handle.held().is_none()
+        && matches!(request.work.scope(), Scope::Slot(slot) if !handle.extent().slots.contains(slot))
 }
 
 /// Whether applied state alone may answer it.
