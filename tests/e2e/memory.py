@@ -141,7 +141,7 @@ def read_and_leave(port, size, _):
         return ["served"]
 
 
-LOADS = ((read_set, 20), (write_values, 30), (read_slowly, 50), (read_and_leave, 50))
+LOADS = ((read_set, 20), (read_slowly, 50), (read_and_leave, 50), (write_values, 30))
 
 
 def metric(system, index, name):
@@ -212,21 +212,23 @@ def long_read_holds_up_nobody(report, system, size):
 
 
 def body(report):
-    """All loads, on one cluster."""
+    """All loads on one cluster, and long reads on another."""
     is_limited = sys.argv[1:] == ["limited"]
     size = FULL if is_limited else SMALL
-    with LimitedNodes() if is_limited else Nodes(SMALL_SETTINGS) as system:
+    new_cluster = LimitedNodes if is_limited else partial(Nodes, SMALL_SETTINGS)
+    with new_cluster() as system:
         system.start().settle()
         if is_limited:
-            report.equal(
-                "the budget follows the limit", metric(system, 0, "polder_memory_budget_bytes"), LIMIT_BYTES // 10 * 7
-            )
+            budget = metric(system, 0, "polder_memory_budget_bytes")
+            report.equal("the budget follows the limit", budget, LIMIT_BYTES // 10 * 7)
         port = system.nodes[system.wait_leader()].redis
         fill(port, size.members, lambda names: ["SADD", "set", *names])
         ask(port, "SET", "large", os.urandom(size.value_bytes), timeout=REPLY_SECONDS)
-        for where in ("the leader", "a follower"):
-            for load, clients in LOADS:
+        for load, clients in LOADS:
+            for where in ("the leader", "a follower"):
                 under_load(report, system, size, where, load, clients)
+    with new_cluster() as system:
+        system.start().settle()
         long_read_holds_up_nobody(report, system, size)
 
 

@@ -21,6 +21,7 @@ mod dispatch;
 
 pub mod hosting;
 pub mod io;
+mod known_long;
 mod liveness;
 mod memory;
 mod patience;

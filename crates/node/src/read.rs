@@ -9,6 +9,7 @@
 //! Invariant: nothing reads for long under the lock, because applying waits for it. The snapshot is taken before `read` returns, so a long
 //! read keeps its place among the commands of its connection.
 
+use crate::known_long::KnownLong;
 use crate::memory::{LARGE_BYTES, MemoryBudget};
 use crate::shared::{Local, ShardHandle};
 use bytes::Bytes;
@@ -18,11 +19,12 @@ use state::{Directory, Env};
 use std::cell::Cell;
 use std::fmt;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use stdx::{Mono, Rng, ShardId, WallMs};
 use storage::{EngineError, ReplicaSnapshot, View};
 
 /// What may be read under the lock: about 10,000 small records, which take some milliseconds.
-const BRIEF_BYTES: usize = 10_000 * RECORD_BYTES;
+pub(crate) const BRIEF_BYTES: usize = 10_000 * RECORD_BYTES;
 /// What visiting a record costs besides its bytes.
 const RECORD_BYTES: usize = 512;
 /// A long read asks whether to go on each time that it has read this much.
@@ -96,10 +98,17 @@ pub(crate) fn attempt(handle: &ShardHandle, local: &Local, request: &Request, wa
         return Attempt::Pass;
     }
     handle.uses().note(seed, || request.work.scope());
+    if handle.known_long.contains(&request.work) {
+        return Attempt::TooLong;
+    }
     let applied = view.applied();
     let metered = Metered::new(&view, BRIEF_BYTES, &|| false);
     let env = env(handle, request, wall, applied.stamp_ms);
-    match evaluate(&request.work, &metered, &local.directory, env, seed) {
+    let reply = evaluate(&request.work, &metered, &local.directory, env, seed);
+    if metered.is_long() {
+        handle.known_long.insert(&request.work);
+    }
+    match reply {
         _ if metered.is_stopped.get() => Attempt::TooLong,
         Ok(Some(reply)) => Attempt::Done(reply, applied.index, metered.bytes.get() >= LARGE_BYTES),
         Ok(None) | Err(_) => Attempt::Pass,
@@ -158,6 +167,7 @@ pub struct SnapshotRead {
     pub namespace: NamespaceId,
     /// A log index that its reply is no newer than.
     pub index: u64,
+    known_long: Arc<KnownLong>,
     snapshot: ReplicaSnapshot,
     directory: Directory,
     work: Work,
@@ -189,6 +199,7 @@ impl SnapshotRead {
             shard: handle.id,
             namespace,
             index,
+            known_long: handle.known_long.clone(),
             snapshot,
             directory,
             work: request.work.clone(),
@@ -203,7 +214,11 @@ impl SnapshotRead {
     /// `Overloaded` once `goes_on` says no, and `Fenced` when the engine cannot be read.
     pub fn run(&self, goes_on: &dyn Fn() -> bool) -> Result<Reply, Fault> {
         let metered = Metered::new(&self.snapshot, PIECE_BYTES, goes_on);
-        match evaluate(&self.work, &metered, &self.directory, self.env, self.seed) {
+        let reply = evaluate(&self.work, &metered, &self.directory, self.env, self.seed);
+        if !metered.is_long() && !metered.is_stopped.get() {
+            self.known_long.remove(&self.work);
+        }
+        match reply {
             _ if metered.is_stopped.get() => Err(Fault::Overloaded),
             Ok(reply) => reply.ok_or(Fault::Overloaded),
             Err(_) => Err(Fault::Fenced),
@@ -226,21 +241,34 @@ struct Metered<'a, V> {
     goes_on: &'a dyn Fn() -> bool,
     /// Read in the current piece.
     bytes: Cell<usize>,
+    /// Read in the pieces before.
+    earlier_bytes: Cell<usize>,
     is_stopped: Cell<bool>,
 }
 
 impl<'a, V: View> Metered<'a, V> {
     fn new(view: &'a V, piece_bytes: usize, goes_on: &'a dyn Fn() -> bool) -> Metered<'a, V> {
-        Metered { view, piece_bytes, goes_on, bytes: Cell::new(0), is_stopped: Cell::new(false) }
+        Metered {
+            view,
+            piece_bytes,
+            goes_on,
+            bytes: Cell::new(0),
+            earlier_bytes: Cell::new(0),
+            is_stopped: Cell::new(false),
+        }
     }
 
     /// Asked before a record is used, so that one large value at the end of a read does not stop it.
     fn may_read(&self) -> bool {
         if self.bytes.get() >= self.piece_bytes && !self.is_stopped.get() {
-            self.bytes.set(0);
+            self.earlier_bytes.set(self.earlier_bytes.get() + self.bytes.replace(0));
             self.is_stopped.set(!(self.goes_on)());
         }
         !self.is_stopped.get()
+    }
+
+    fn is_long(&self) -> bool {
+        self.earlier_bytes.get() + self.bytes.get() >= BRIEF_BYTES
     }
 
     fn count(&self, bytes: usize) {

@@ -1,6 +1,7 @@
 //! One shard as connections and workers share it: who leads it, and how fresh the local replica is.
 
 use crate::backlog::Streams;
+use crate::known_long::KnownLong;
 use crate::safe_time::SafeTime;
 use crate::uses::Uses;
 use cluster::recovery::LogEnd;
@@ -57,6 +58,7 @@ pub struct ShardHandle {
     inherits: AtomicBool,
     uses: Uses,
     safe_time: SafeTime,
+    pub(crate) known_long: Arc<KnownLong>,
     /// Until when the group must not hibernate while it is led here.
     awake_until: AtomicU64,
 }
@@ -187,6 +189,7 @@ impl ShardHandle {
             inherits: AtomicBool::new(false),
             uses: Uses::default(),
             safe_time: SafeTime::default(),
+            known_long: Arc::default(),
             awake_until: AtomicU64::new(0),
         }
     }

@@ -180,6 +180,20 @@ fn a_long_read_runs_from_a_snapshot_at_its_place_in_the_order() {
 }
 
 #[test]
+fn a_very_large_value_is_read_from_a_snapshot_until_it_is_small_again() {
+    let mut bench = Bench::new();
+    bench.ask_for("large", &format!("set k {}", "v".repeat(6 << 20)));
+    bench.commit();
+    assert!(read_locally(&bench.handle, "get k", BEGIN).is_some(), "its size is not known before it is read");
+    assert_eq!(read_locally(&bench.handle, "get k", BEGIN), None);
+    bench.ask("set k small");
+    bench.commit();
+    assert_eq!(bench.ask("get k"), "get k=snapshot");
+    assert_eq!(bench.long_reads[0].run(&|| true), Ok(Reply::bulk(b"small")));
+    assert_eq!(bench.ask("get k"), "get k=small");
+}
+
+#[test]
 fn without_a_lease_a_long_read_waits_for_a_barrier() {
     let mut bench = with_large_set();
     bench.handle.set_lease(Mono(0));

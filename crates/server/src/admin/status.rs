@@ -53,7 +53,7 @@ pub fn status(node: &Node) -> Status {
         ready: unready.is_empty(),
         unready,
         differences: node.differences().into_iter().map(|(shard, how)| format!("{shard}: {how}")).collect(),
-        warnings: redundancy::warning(map).into_iter().collect(),
+        warnings: redundancy::warning(map).into_iter().chain(node.port_errors.lock().clone()).collect(),
         nodes: nodes.collect(),
         shards: shards.collect(),
     }

@@ -1,4 +1,4 @@
-//! What a data directory says of its node besides logs and engine (crates/server/src/datadir.rs).
+//! What a data directory says of its node besides logs and engine (crates/server/src/datadir).
 
 use cluster::{ClusterMap, Level};
 use std::sync::Arc;

@@ -159,7 +159,7 @@ impl Start {
     }
 }
 
-/// The number of an engine, as crates/server/src/datadir.rs has it.
+/// The number of an engine, as crates/server/src/datadir has it.
 fn engine_number(store: &Store, rng: &mut Rng) -> Result<u64, EngineError> {
     if let Some(number) = store.get_local(ENGINE_RECORD)?.and_then(|bytes| bytes.as_ref().try_into().ok()) {
         return Ok(u64::from_be_bytes(number));
@@ -170,7 +170,7 @@ fn engine_number(store: &Store, rng: &mut Rng) -> Result<u64, EngineError> {
 }
 
 impl SimNode {
-    /// Takes over a newer cluster map, as crates/server/src/hosting.rs does.
+    /// Takes over a newer cluster map, as crates/server/src/node/hosting.rs does.
     pub(super) fn adopt(&mut self, map: &Arc<ClusterMap>, now: Mono, out: &mut Vec<NodeEffect>) {
         let before = self.table().map.clone();
         // One that cannot be kept will be learned again.

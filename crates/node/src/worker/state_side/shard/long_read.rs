@@ -7,7 +7,7 @@
 use super::{Outcome, Shard, Step};
 use crate::io::{ConsensusInput, StateOutput, Task};
 use crate::memory::LARGE_BYTES;
-use crate::read::{Attempt, SnapshotRead, attempt, is_read_only};
+use crate::read::{Attempt, BRIEF_BYTES, SnapshotRead, attempt, is_read_only};
 use cluster::Work;
 use command::{Fault, Flag};
 use stdx::{Mono, Rng, WallMs};
@@ -35,7 +35,9 @@ impl<R: Clone> Shard<R> {
     pub(super) fn probe(&self, task: &Task<R>, wall: WallMs) -> Attempt {
         let may_be_long = match &task.request.work {
             Work::Single(command) | Work::Everywhere { command, .. } => {
-                !command.spec.flags.has(Flag::Fast) || command.args.len() > FAST_WORDS_MAX
+                !command.spec.flags.has(Flag::Fast)
+                    || command.args.len() > FAST_WORDS_MAX
+                    || self.handle.known_long.contains(&task.request.work)
             }
             work => matches!(work, Work::Coordinate(_)),
         };
@@ -53,8 +55,12 @@ impl<R: Clone> Shard<R> {
             Outcome::Read(reply) => (reply, true),
             Outcome::Evaluated(evaluated) => (&evaluated.reply, !evaluated.effects && evaluated.wait.is_none()),
         };
-        if reply.size_bytes() < LARGE_BYTES {
+        let bytes = reply.size_bytes();
+        if bytes < LARGE_BYTES {
             return true;
+        }
+        if bytes >= BRIEF_BYTES {
+            self.handle.known_long.insert(&task.request.work);
         }
         if is_repeatable && task.request.work.is_read() && self.replies.budget().is_exhausted() {
             return false;
