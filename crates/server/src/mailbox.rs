@@ -298,10 +298,7 @@ mod tests {
         let mailbox = Arc::new(Mailbox::default());
         let mut wakes = Wakes::default();
         for slot in 0..3 {
-            wakes.deliver(
-                mailbox.clone(),
-                Delivery { slot: slot, part: 0, answer: Ok(Reply::OK), index: 0, memory: None },
-            );
+            wakes.deliver(mailbox.clone(), Delivery { slot, part: 0, answer: Ok(Reply::OK), index: 0, memory: None });
         }
         assert_eq!(wakes.mailboxes.len(), 1);
         wakes.finish(&Peers::default());

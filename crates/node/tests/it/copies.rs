@@ -185,7 +185,7 @@ impl World {
             },
             2 => match self.answers.pop_front() {
                 Some((slot, answer)) => {
-                    drop(self.pipeline.deliver((slot, 0), answer, 0, &mut self.session, &self.table))
+                    self.pipeline.deliver((slot, 0), answer, 0, &mut self.session, &self.table);
                 }
                 None => return false,
             },

@@ -26,7 +26,7 @@ struct Bench {
     /// What was proposed and is not committed.
     open: Vec<Entry>,
     barriers: usize,
-    long_reads: Vec<Box<node::SnapshotRead>>,
+    long_reads: Vec<node::SnapshotRead>,
     now: Mono,
 }
 
@@ -98,7 +98,7 @@ impl Bench {
                 }
                 StateOutput::Read(to, read) => {
                     answered.push(format!("{to}=snapshot"));
-                    self.long_reads.push(read);
+                    self.long_reads.push(*read);
                 }
                 StateOutput::Consensus(ConsensusInput::Barrier { .. }) => self.barriers += 1,
                 StateOutput::Consensus(ConsensusInput::Applied { .. }) => {}
