@@ -91,7 +91,7 @@ def run(report):
     """The part."""
     if cluster.against_redis():
         return report.skip("etcd-large", "there is nothing of it in Redis")
-    with cluster.DevCluster().start() as system:
+    with cluster.DevCluster(environment={"POLDER_LIMITS_MEMORY_TOTAL": f"{MEMORY_MIB * 7 // 10}MiB"}).start() as system:
         system.settle()
         endpoints = [f"http://127.0.0.1:{node.etcd}" for node in system.nodes]
         leader = lambda: endpoints[leader_of(endpoints[0]) - 1]
