@@ -156,7 +156,12 @@ impl World {
                 state.sent(request.shard);
                 format!("-> {} finish {finish:?}", request_line(&request))
             }
-            Action::AwaitInFlight(_) => "deferred".to_owned(),
+            Action::AwaitInFlight(_) => {
+                for shard in self.table.shards.keys() {
+                    (0..state.in_flight(*shard)).for_each(|_| state.answered(*shard));
+                }
+                return format!("(after those in flight) {}", self.say(line));
+            }
             Action::Long(_) => unreachable!("there are no replicas here"),
             Action::Paused(held) => {
                 let client = self.gateway.clients.get(state.id.client);

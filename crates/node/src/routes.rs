@@ -62,7 +62,11 @@ impl RouteTable {
         }
         for shards in by_namespace.values_mut() {
             shards.sort_by_key(|(slots, _)| slots.start);
-            assert!(shards.windows(2).all(|pair| pair[0].0.end < pair[1].0.start), "a slot has at most one shard");
+            // Below cluster version 10, all etcd keyspaces are shards of one namespace.
+            let is_apart = |pair: &[(SlotRange, Arc<ShardHandle>)]| {
+                !pair[0].1.layout.is_redis() || pair[0].0.end < pair[1].0.start
+            };
+            assert!(shards.windows(2).all(is_apart), "a slot has at most one shard");
         }
         RouteTable { map, shards, by_namespace, taking }
     }

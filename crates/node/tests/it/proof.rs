@@ -182,6 +182,7 @@ fn a_long_read_runs_from_a_snapshot_at_its_place_in_the_order() {
 #[test]
 fn a_very_large_value_is_read_from_a_snapshot_until_it_is_small_again() {
     let mut bench = Bench::new();
+    bench.store.allow_large_writes(16 << 20);
     bench.ask_for("large", &format!("set k {}", "v".repeat(6 << 20)));
     bench.commit();
     assert!(read_locally(&bench.handle, "get k", BEGIN).is_some(), "its size is not known before it is read");

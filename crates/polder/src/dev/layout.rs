@@ -224,14 +224,15 @@ impl Layout {
     }
 
     fn config_of(&self, node: &NodePlan, cores: usize) -> String {
-        // The nodes share this machine, so each takes its part of the cores.
+        // The nodes share this machine, so each takes its part of the cores and of the memory.
+        let memory_mib = ((server::config::default_memory_budget() / self.nodes.len()) >> 20).max(256);
         let workers = (cores / (2 * self.nodes.len())).max(1);
         let io_threads = (cores / self.nodes.len()).max(2);
         let kind =
             if node.is_gateway() { "role = \"gateway\"".to_owned() } else { format!("data_dir = {:?}", node.data()) };
         let mut text = format!(
             "# Written by `polder dev` at every start; changes are lost.\nnode = {}\ncluster = {:?}\n{kind}\n\
-             workers = {workers}\nio_threads = {io_threads}\n\n[log]\nformat = \"human\"\n\n[namespaces.cluster]\nshards = {}\n\n[listen]\n",
+             workers = {workers}\nio_threads = {io_threads}\n\n[limits.memory]\ntotal = \"{memory_mib}MiB\"\n\n[log]\nformat = \"human\"\n\n[namespaces.cluster]\nshards = {}\n\n[listen]\n",
             node.id,
             self.cluster(),
             self.marker.shards,

@@ -41,7 +41,7 @@ fn setting_line(Setting { key, kind, .. }: &Setting, typed: &Typed<'_>, config: 
             "join.token".into()
         }
         _ if derived.is_some() => format!("{origin}, from {}", kind.to_toml(parsed)),
-        (Kind::Size { .. }, Value::Number(bytes @ 1..)) => format!("{origin}, {bytes} bytes"),
+        (Kind::Size { .. } | Kind::SizeOrAuto { .. }, Value::Number(bytes @ 1..)) => format!("{origin}, {bytes} bytes"),
         _ => origin.to_string(),
     };
     (line, comment)

@@ -47,6 +47,7 @@ pub use quantity::{QuantityError, parse_duration, parse_size};
 pub(crate) use record::{check_name, check_record};
 pub use reference::{annotated_default, markdown, plain_default};
 pub use source::Sources;
+pub use typed::default_memory_budget;
 
 use cluster::placement::Rules;
 use cluster::{Level, NamespaceId, NodeRecord, Token};

@@ -245,8 +245,9 @@ impl<'a> Typed<'a> {
     }
 }
 
-/// A container is the node's alone, so most of its limit is taken. A machine is shared with other programs and its page cache.
-fn default_memory_budget() -> usize {
+/// The bytes of `limits.memory.total = "auto"`. A container is the node's alone, so most of its limit is taken. A machine is shared with other programs and its page cache.
+#[must_use]
+pub fn default_memory_budget() -> usize {
     let bytes = match (platform::memory_limit(), platform::memory_total()) {
         (Some(limit), Some(machine)) if limit >= machine => machine / 2,
         (Some(limit), _) => limit / 10 * 7,

@@ -9,7 +9,7 @@
 //! | value and range caches | what is left, up to half; they shrink as requests grow |
 //!
 //! Reservations are estimates, so the resident size of the process is watched as well. Above the budget, large work runs one piece at a
-//! time. A quarter beyond it, large work that is in progress is refused.
+//! time. An eighth beyond it, large work that is in progress is refused.
 
 use super::Node;
 use crate::config;
@@ -128,7 +128,7 @@ pub async fn manage_memory(node: Arc<Node>) {
         let used = memory.budget.used();
         let resident = usize::try_from(platform::process_usage().resident_bytes).unwrap_or(usize::MAX);
         memory.budget.set_pressure(resident > total);
-        memory.is_critical.store(resident > total + total / 4, Relaxed);
+        memory.is_critical.store(resident > total + total / 8, Relaxed);
         // Demand rises at once and falls over some seconds, so that a burst of requests does not meet caches that have just grown back.
         let backlog = if node.store.is_backlogged() { node.store.memory_bytes() as usize } else { 0 };
         let wanted = if resident > total { total } else { 2 * (used + backlog) };

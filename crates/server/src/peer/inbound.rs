@@ -10,13 +10,12 @@ use crate::node::Node;
 use bytes::BytesMut;
 use cluster::{Life, PeerMessage};
 use parking_lot::Mutex;
-use protocol::peer::{Hello, bytes_wanted, decode, encode_into};
+use protocol::peer::{FrameError, Hello, bytes_wanted, decode, encode_into};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
 use tokio::sync::oneshot;
 
 /// At most one line in so long about links that were refused.
@@ -138,7 +137,7 @@ async fn receive(node: &Arc<Node>, mut stream: Stream, from: NodeId, mut buffer:
     let mut scratch = vec![0; READ_BYTES];
     loop {
         loop {
-            match decode(&mut buffer) {
+            match next_message(&mut buffer) {
                 Ok(Some(message)) => router.take(message),
                 Ok(None) => break,
                 Err(error) => {
@@ -150,10 +149,7 @@ async fn receive(node: &Arc<Node>, mut stream: Stream, from: NodeId, mut buffer:
         router.finish();
         match stream.read(&mut scratch).await {
             Ok(0) => return LinkError::Closed,
-            Ok(n) => {
-                buffer.reserve(bytes_wanted(&buffer).clamp(n, RESERVE_BYTES_MAX));
-                buffer.extend_from_slice(&scratch[..n]);
-            }
+            Ok(n) => append(&mut buffer, &scratch[..n]),
             Err(error) => return error.into(),
         }
     }
@@ -183,5 +179,51 @@ impl Refusals {
             *last = Some(now);
         }
         may
+    }
+}
+
+/// Adds received bytes. Once a large frame has begun to arrive, it gets an allocation of its exact size.
+fn append(buffer: &mut BytesMut, received: &[u8]) {
+    let wanted = bytes_wanted(buffer).max(received.len());
+    if buffer.len() < RESERVE_BYTES_MAX {
+        buffer.reserve(wanted.min(RESERVE_BYTES_MAX));
+    } else if buffer.capacity() - buffer.len() < wanted {
+        let mut whole = BytesMut::with_capacity(buffer.len() + wanted + READ_BYTES);
+        whole.extend_from_slice(buffer);
+        *buffer = whole;
+    }
+    buffer.extend_from_slice(received);
+}
+
+/// Decodes a message. Messages share the buffer's allocation, and log entries live long, so what follows a large frame moves to a new one.
+fn next_message(buffer: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError> {
+    let before = buffer.len();
+    let message = decode(buffer);
+    if before - buffer.len() >= RESERVE_BYTES_MAX / 4 {
+        *buffer = BytesMut::from(&buffer[..]);
+    }
+    message
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+
+    #[test]
+    fn a_small_message_does_not_keep_a_large_one_in_memory() {
+        let mut stream = Vec::new();
+        for bytes in [9 << 20, 100] {
+            protocol::peer::encode_into(&mut stream, &PeerMessage::Map { json: Bytes::from(vec![1; bytes]) }).unwrap();
+        }
+        let (mut buffer, mut payloads) = (BytesMut::new(), Vec::new());
+        for received in stream.chunks(READ_BYTES) {
+            append(&mut buffer, received);
+            while let Some(PeerMessage::Map { json }) = next_message(&mut buffer).unwrap() {
+                payloads.push(json);
+            }
+        }
+        assert_eq!(payloads.iter().map(Bytes::len).collect::<Vec<_>>(), [9 << 20, 100]);
+        assert!(payloads[0].is_unique());
     }
 }
