@@ -46,14 +46,13 @@ pub enum Feature {
     /// Session, bounded and eventual reads. An earlier release could not decode them when they are forwarded.
     ReadConsistency = 11,
     /// Node roles and the gateway join token. An earlier release would give replicas to any node.
-        Roles = 12,
+    Roles = 12,
     /// Forwarded writes that carry an id, and their stored replies. An earlier release would run a resent write again.
     ExactlyOnce = 13,
     /// Requests about the clients and settings of other nodes. An earlier release could not decode them.
     OneServer = 14,
     /// Long keys and members, and strings stored in chunks. An earlier release could not read their records.
     LargeValues = 15,
-
 }
 
 impl Feature {
@@ -76,11 +75,10 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::SystemKeyspace, "the cluster map can be read and watched as a keyspace"),
     (Feature::Namespaces, "namespaces can be created and granted to users"),
     (Feature::ReadConsistency, "reads can choose their consistency level"),
-        (Feature::Roles, "nodes can have the roles gateway, storage and control"),
+    (Feature::Roles, "nodes can have the roles gateway, storage and control"),
     (Feature::ExactlyOnce, "forwarded writes survive a failover and run exactly once"),
     (Feature::OneServer, "client lists, subscriber counts and settings span all nodes"),
     (Feature::LargeValues, "keys and members can be long, and large strings are changed in place"),
-
 ];
 
 impl Level {

@@ -1,7 +1,9 @@
-//! Prerequisites of tests and benchmarks: system [`packages`] are checked for, [`downloads`] go into `.cache`, and
-//! [`builds`] into cargo's target folder. A prerequisite that cannot be had is an error that says how to get it.
+//! Prerequisites of tests and benchmarks: system [`packages`] are checked for, [`downloads`] and `conda` packages
+//! go into `.cache`, and [`builds`] into cargo's target folder. A prerequisite that cannot be had is an error that says
+//! how to get it.
 
 pub mod builds;
+mod conda;
 pub mod downloads;
 mod packages;
 
@@ -23,6 +25,12 @@ pub enum Need {
     FaultTools,
     /// redis-server, redis-cli and redis-benchmark.
     Redis,
+    /// Redis 7.2, from conda-forge.
+    Redis72,
+    /// Redis 8.8, from conda-forge.
+    Redis88,
+    /// Valkey 9.1, from conda-forge.
+    Valkey91,
     /// etcd and etcdctl.
     Etcd,
     /// The same in version 3.5; Debian 12 has 3.4.
@@ -91,6 +99,9 @@ fn provide(need: Need) -> Outcome {
         Need::FaultTools | Need::Redis | Need::Etcd | Need::Tcl | Need::UnicodeData | Need::Python => Ok(()),
         Need::Root => require(is_root(), "it needs root"),
         Need::Namespaces => network_namespace(),
+        Need::Redis72 => conda::REDIS_7_2.install(),
+        Need::Redis88 => conda::REDIS_8_8.install(),
+        Need::Valkey91 => conda::VALKEY_9_1.install(),
         Need::LaterEtcd => downloads::later_etcd(),
         Need::Ruff => downloads::RUFF.create(),
         Need::PythonClients => downloads::CLIENTS.create(),
@@ -160,6 +171,7 @@ pub fn variables() -> Vec<(&'static str, PathBuf)> {
         ("E2E_RUST_CLIENT", target().join("debug/rust-client")),
         ("E2E_LOAD", builds::release("load")),
         ("E2E_REDIS_SOURCE", cache().join("redis-source").join(downloads::REDIS_TREE)),
+        ("E2E_CONDA", conda::environments()),
         ("E2E_SUITES", cache().join("suites")),
         ("E2E_SUITES_RUST", cache().join("suites-rust")),
         ("E2E_BULLMQ", cache().join("bullmq")),

@@ -1,0 +1,50 @@
+//! Programs from conda-forge, for versions that Debian 12 lacks. Each gets an environment of its own under
+//! `.cache/conda`, which the end-to-end tests find through `E2E_CONDA`.
+
+use super::cache;
+use crate::shell::{Outcome, command, execute, is_installed};
+use std::fs;
+use std::path::PathBuf;
+use std::process::Stdio;
+
+pub const REDIS_7_2: Package = Package { folder: "redis-7.2", spec: "redis-server==7.2.11" };
+pub const REDIS_8_8: Package = Package { folder: "redis-8.8", spec: "redis-server==8.8.0" };
+pub const VALKEY_9_1: Package = Package { folder: "valkey-9.1", spec: "valkey-server==9.1.0" };
+
+/// A conda-forge package at a pinned version.
+pub struct Package {
+    /// The name of its environment; its programs are in `FOLDER/bin`.
+    folder: &'static str,
+    /// `NAME==VERSION`.
+    spec: &'static str,
+}
+
+/// The folder that holds the environments.
+pub fn environments() -> PathBuf {
+    cache().join("conda")
+}
+
+impl Package {
+    /// Installs the package with micromamba, unless this version is already there.
+    pub fn install(&self) -> Outcome {
+        let folder = environments().join(self.folder);
+        let stamp = folder.join("installed");
+        if fs::read_to_string(&stamp).is_ok_and(|have| have == self.spec) {
+            return Ok(());
+        }
+        if !is_installed("micromamba") {
+            return Err(format!(
+                "{} comes from conda-forge, and micromamba is not in PATH; install micromamba and run this again",
+                self.spec
+            ));
+        }
+        let failed = |e: std::io::Error| format!("{}: {e}", folder.display());
+        if folder.exists() {
+            fs::remove_dir_all(&folder).map_err(failed)?;
+        }
+        println!("   installing {} from conda-forge", self.spec);
+        let options = ["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"];
+        execute(command("micromamba", options).arg(&folder).arg(self.spec).stdout(Stdio::null()))?;
+        fs::write(&stamp, self.spec).map_err(failed)
+    }
+}
