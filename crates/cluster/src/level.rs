@@ -53,6 +53,8 @@ pub enum Feature {
     OneServer = 14,
     /// Long keys and members, and strings stored in chunks. An earlier release could not read their records.
     LargeValues = 15,
+    /// DELEX, DELIFEQ, DIGEST, MSETEX, XACKDEL and XDELEX. An earlier release could not decode them when they are forwarded.
+    ConditionalCommands = 16,
 }
 
 impl Feature {
@@ -79,6 +81,7 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::ExactlyOnce, "forwarded writes survive a failover and run exactly once"),
     (Feature::OneServer, "client lists, subscriber counts and settings span all nodes"),
     (Feature::LargeValues, "keys and members can be long, and large strings are changed in place"),
+    (Feature::ConditionalCommands, "DELEX, DELIFEQ, DIGEST, MSETEX, XACKDEL and XDELEX are served"),
 ];
 
 impl Level {

@@ -142,12 +142,12 @@ fn key_spec(spec: &KeySpec) -> Reply {
                 (text("limit"), Reply::Integer(limit.into())),
             ],
         ),
-        Find::Counted => rule(
+        Find::Counted { step } => rule(
             "keynum",
             vec![
                 (text("keynumidx"), Reply::Integer(0)),
                 (text("firstkey"), Reply::Integer(1)),
-                (text("keystep"), Reply::Integer(1)),
+                (text("keystep"), Reply::Integer(step.into())),
             ],
         ),
         Find::Unknown => rule("unknown", Vec::new()),

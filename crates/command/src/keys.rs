@@ -98,12 +98,17 @@ fn given_again<'a>(spec: &KeySpec, begin: usize, args: &'a [Bytes]) -> impl Iter
     (begin..args.len().saturating_sub(1)).filter(is_option).map(|i| i + 1)
 }
 
-/// What SET and BITFIELD do to their key depends on the other words.
+/// What SET, DELEX and BITFIELD do to their key depends on the other words.
 fn exact_flags(spec: &Spec, flags: &'static [KeyFlag], words: &[Bytes]) -> &'static [KeyFlag] {
     let is_get = |word: &Bytes| word.eq_ignore_ascii_case(b"get");
+    let compares =
+        |word: &Bytes| ["ifeq", "ifne", "ifdeq", "ifdne"].iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
     match spec.name {
-        "set" if !words.iter().skip(3).any(is_get) => &[KeyFlag::Ow, KeyFlag::Update],
-        "set" => &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Update],
+        "set" if words.iter().skip(3).any(is_get) => &[KeyFlag::Rw, KeyFlag::Access, KeyFlag::Update],
+        "set" if words.iter().skip(3).any(compares) => &[KeyFlag::Rw, KeyFlag::Update],
+        "set" => &[KeyFlag::Ow, KeyFlag::Update],
+        "delex" if words.len() == 2 => &[KeyFlag::Rm, KeyFlag::Delete],
+        "delex" => &[KeyFlag::Rw, KeyFlag::Delete],
         // GET, a type and an offset, and again.
         "bitfield" if words[2..].chunks(3).all(|part| part.len() == 3 && is_get(&part[0])) => {
             &[KeyFlag::Ro, KeyFlag::Access]
@@ -164,10 +169,11 @@ fn find(spec: &KeySpec, begin: usize, args: &[Bytes]) -> Result<(usize, usize, u
             };
             Ok((begin, last, step.unsigned_abs().max(1) as usize))
         }
-        Find::Counted => {
+        Find::Counted { step } => {
+            let step = step.unsigned_abs().max(1) as usize;
             let count = args.get(begin).and_then(|a| decimal(a)).ok_or(InvalidKeys)?;
-            let last = begin.checked_add(count).filter(|last| *last > begin).ok_or(InvalidKeys)?;
-            Ok((begin + 1, last, 1))
+            let last = count.checked_sub(1).and_then(|more| more.checked_mul(step)?.checked_add(begin + 1));
+            Ok((begin + 1, last.ok_or(InvalidKeys)?, step))
         }
     }
 }

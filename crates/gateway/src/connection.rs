@@ -248,7 +248,8 @@ impl ConnectionState {
         if self.must_wait(&command) {
             return Action::AwaitInFlight(command.args);
         }
-        if let Err(reply) = self.admit(&command, cx).and_then(|()| self.check_mode(spec)) {
+        let admitted = self.admit(&command, cx).and_then(|()| self.check_mode(spec));
+        if let Err(reply) = admitted.and_then(|()| crate::versions::check(spec, cx.table.map.level)) {
             self.reject_call(Some(spec), cx);
             self.fail_transaction();
             return Action::Reply(reply);

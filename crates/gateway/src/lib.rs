@@ -37,6 +37,7 @@ mod settings;
 mod tests;
 pub mod tracking;
 mod transaction;
+mod versions;
 
 pub use action::{Action, DeferredCommand, Finish, Outcome};
 

@@ -79,8 +79,11 @@ pub enum Find {
         /// The fraction; 0 and 1 mean all.
         limit: i32,
     },
-    /// The first word says how many of the words behind it are keys.
-    Counted,
+    /// The first word says how many keys follow it.
+    Counted {
+        /// The distance between keys.
+        step: i32,
+    },
     /// Nobody knows without evaluating the command.
     Unknown,
 }
@@ -123,7 +126,12 @@ pub(super) const fn span(index: i32, last: i32, step: i32, flags: &'static [KeyF
 
 /// As many keys as word `index` says, behind it.
 pub(super) const fn counted(index: i32, flags: &'static [KeyFlag]) -> KeySpec {
-    KeySpec { begin: Begin::Index(index), find: Find::Counted, flags }
+    KeySpec { begin: Begin::Index(index), find: Find::Counted { step: 1 }, flags }
+}
+
+/// As many pairs of key and value as word `index` says, behind it.
+pub(super) const fn counted_pairs(index: i32, flags: &'static [KeyFlag]) -> KeySpec {
+    KeySpec { begin: Begin::Index(index), find: Find::Counted { step: 2 }, flags }
 }
 
 /// The words after `word`, as in [`Begin::Keyword`] and [`Find::Range`].

@@ -102,6 +102,8 @@ pub struct Spec {
     pub deprecated: Option<(&'static str, &'static str)>,
     /// Whether it is for the system and not for applications.
     pub system: bool,
+    /// Whether earlier releases lack it, so that it may not be forwarded until the cluster is upgraded.
+    pub needs_upgrade: bool,
     /// The command it is a subcommand of.
     pub container: Option<CommandId>,
     /// How many subcommands follow it in the table.
@@ -128,6 +130,7 @@ impl Spec {
             tips: &[],
             deprecated: None,
             system: false,
+            needs_upgrade: false,
             container: None,
             children: 0,
         }
@@ -174,6 +177,11 @@ impl Spec {
 
     const fn deprecated(mut self, since: &'static str, instead: &'static str) -> Spec {
         self.deprecated = Some((since, instead));
+        self
+    }
+
+    const fn after_upgrade(mut self) -> Spec {
+        self.needs_upgrade = true;
         self
     }
 

@@ -2,7 +2,7 @@
 
 use super::id::{self, Id};
 use super::stream::Stream;
-use super::trim::{Options, Trim};
+use super::trim::{Options, Trim, undo_if_refused};
 use crate::ctx::Ctx;
 use crate::parse::is;
 use crate::reply::{Outcome, fail, wrong_arity};
@@ -71,6 +71,10 @@ impl<'w> Append<'w> {
 
 pub(super) fn xadd(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let append = Append::parse(cmd)?;
+    undo_if_refused(ctx, append.trim, |ctx| add(ctx, cmd, &append))
+}
+
+fn add(ctx: &mut Ctx<'_>, cmd: &Command, append: &Append<'_>) -> Outcome {
     let mut stream = match Stream::open(ctx, &cmd.args[1])? {
         Some(stream) => stream,
         None if append.only_existing => return Ok(Reply::Null),
@@ -89,7 +93,8 @@ pub(super) fn xadd(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         return fail(SMALLER_ID);
     }
     stream.append(ctx, id, append.words)?;
-    let trimmed = append.trim.map_or(Ok(0), |trim| trim.run(ctx, &mut stream))?;
+    let bytes = append.words.iter().map(|word| word.len() + 1).sum();
+    let trimmed = append.trim.map_or(Ok(0), |trim| trim.run(ctx, &mut stream, Some(bytes)))?;
     stream.commit(ctx)?;
     stream.notify(ctx, "xadd")?;
     if trimmed > 0 {

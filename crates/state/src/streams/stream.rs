@@ -47,7 +47,7 @@ impl Meta {
 
     /// Whether an entry that XDEL removed lies at `from` or after it.
     pub(super) fn has_holes_from(&self, from: Id) -> bool {
-        self.count > 0 && self.max_deleted != Id::MIN && self.first <= self.max_deleted && from <= self.max_deleted
+        self.count > 0 && self.max_deleted != Id::MIN && from <= self.max_deleted
     }
 
     /// How many entries were ever added up to an ID, where that can be said: for the last one, the first one if nothing
@@ -58,6 +58,9 @@ impl Meta {
         }
         if id == self.last || (self.count == 0 && id < self.last) {
             return Some(self.added);
+        }
+        if id != Id::MIN && id < self.max_deleted {
+            return None;
         }
         if id > self.last || (self.max_deleted != Id::MIN && self.max_deleted >= self.first) {
             return None;
@@ -226,6 +229,14 @@ impl Stream {
             self.meta.first = self.first_from(ctx, self.meta.first)?.unwrap_or_default();
         }
         Ok(deleted)
+    }
+
+    /// Trims entries behind the first one. Unlike after XDEL, the groups' counters stay valid: all have read them.
+    pub(super) fn drop_read(&mut self, ctx: &mut Ctx<'_>, ids: &[Id]) -> Outcome<()> {
+        let max_deleted = self.meta.max_deleted;
+        self.delete(ctx, ids)?;
+        self.meta.max_deleted = max_deleted;
+        Ok(())
     }
 
     /// Deletes `count` entries at the front; `first` is the one that becomes the first. `ids` are those of the entries

@@ -1,5 +1,6 @@
 //! XTRIM, and the options by which XADD trims.
 
+use super::groups::{References, check_effects, forget_up_to, is_referenced};
 use super::id::Id;
 use super::stream::Stream;
 use crate::ctx::Ctx;
@@ -14,6 +15,15 @@ const APPROXIMATE_LIMIT: u64 = 10_000;
 
 /// A `~` removes entries by as many as a node of Redis' tree has, so that most XADD that trim so have nothing to remove.
 pub(super) const NODE_ENTRIES: u64 = 100;
+
+/// A node of Redis also ends before it reaches this size, so a `~` keeps fewer large entries than small ones.
+const NODE_BYTES: usize = 4096;
+
+/// What an entry adds to a node besides its words, about.
+const ENTRY_BYTES: usize = 8;
+
+/// IDs that `ACKED` reads at once.
+const STEP: usize = 256;
 
 /// Up to this many entries are deleted one by one; more are left to background deletion as a span.
 const DELETED_AT_ONCE_MAX: u64 = 128;
@@ -34,6 +44,7 @@ pub(super) struct Trim {
     limit: u64,
     /// Whether only whole nodes go.
     approximate: bool,
+    references: References,
 }
 
 /// Reads the options of trimming one by one.
@@ -42,12 +53,17 @@ pub(super) struct Options {
     strategy: Option<Strategy>,
     approximate: bool,
     limit: Option<u64>,
+    references: Option<References>,
 }
 
 impl Options {
     /// Takes an option from the front of `words`, and gives the words after it; `None` when it is none of them.
     pub(super) fn take<'w>(&mut self, words: &'w [Bytes]) -> Outcome<Option<&'w [Bytes]>> {
         let [option, rest @ ..] = words else { return Ok(None) };
+        if let Some(references) = References::named(option).filter(|_| self.references.is_none()) {
+            self.references = Some(references);
+            return Ok(Some(rest));
+        }
         if rest.is_empty() {
             return Ok(None);
         }
@@ -98,7 +114,10 @@ impl Options {
             None if self.approximate => APPROXIMATE_LIMIT,
             None => u64::MAX,
         };
-        Ok(self.strategy.map(|strategy| Trim { strategy, limit, approximate: self.approximate }))
+        let references = self.references.unwrap_or_default();
+        // As in Redis, the other choices look at each entry, and so trim exactly.
+        let approximate = self.approximate && references == References::Keep;
+        Ok(self.strategy.map(|strategy| Trim { strategy, limit, approximate, references }))
     }
 }
 
@@ -113,7 +132,7 @@ pub(super) fn xtrim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     }
     let trim = options.finish(true)?;
     let Some(mut stream) = Stream::open(ctx, &cmd.args[1])? else { return Ok(Reply::Integer(0)) };
-    let removed = trim.map_or(Ok(0), |trim| trim.run(ctx, &mut stream))?;
+    let removed = undo_if_refused(ctx, trim, |ctx| trim.map_or(Ok(0), |trim| trim.run(ctx, &mut stream, None)))?;
     stream.commit(ctx)?;
     if removed > 0 {
         stream.notify(ctx, "xtrim")?;
@@ -121,27 +140,94 @@ pub(super) fn xtrim(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     Ok(Reply::Integer(removed as i64))
 }
 
+/// Runs a command that trims. With `DELREF` or `ACKED` it may exceed the limit of effects after its first change.
+pub(super) fn undo_if_refused<T>(
+    ctx: &mut Ctx<'_>,
+    trim: Option<Trim>,
+    run: impl FnOnce(&mut Ctx<'_>) -> Outcome<T>,
+) -> Outcome<T> {
+    if trim.is_none_or(|trim| trim.references == References::Keep) {
+        return run(ctx);
+    }
+    ctx.txn()?.save();
+    let outcome = run(ctx);
+    let txn = ctx.txn()?;
+    if outcome.is_ok() {
+        txn.keep()
+    } else {
+        txn.undo()
+    }
+    outcome
+}
+
 impl Trim {
-    /// Removes entries from the front of the stream, and gives how many they were.
-    pub(super) fn run(&self, ctx: &mut Ctx<'_>, stream: &mut Stream) -> Outcome<u64> {
-        let count = stream.meta.count;
+    /// Removes old entries, and returns how many. `appended` is the size of the entry that XADD has just added.
+    pub(super) fn run(&self, ctx: &mut Ctx<'_>, stream: &mut Stream, appended: Option<usize>) -> Outcome<u64> {
+        if self.references == References::Respect {
+            return self.remove_unreferenced(ctx, stream);
+        }
         let too_many = match self.strategy {
-            Strategy::MaxLen(length) => count.saturating_sub(length).min(self.limit),
+            Strategy::MaxLen(length) => stream.meta.count.saturating_sub(length).min(self.limit),
             Strategy::MinId(min) => from_front(ctx, stream, |id, seen| id < min && seen < self.limit)?.0,
         };
-        let removed = self.whole(stream, too_many);
+        let by_count = self.whole(stream, too_many);
+        self.remove_front(ctx, stream, by_count)?;
+        let by_size = full_nodes(ctx, stream, too_many - by_count, appended)?;
+        self.remove_front(ctx, stream, by_size)?;
+        Ok(by_count + by_size)
+    }
+
+    fn remove_front(&self, ctx: &mut Ctx<'_>, stream: &mut Stream, removed: u64) -> Outcome<()> {
         if removed == 0 {
-            return Ok(0);
+            return Ok(());
         }
-        if removed > DELETED_AT_ONCE_MAX && count - removed < removed {
+        let kept = stream.meta.count - removed;
+        let (first, ids) = if removed > DELETED_AT_ONCE_MAX && kept < removed {
             // The end is nearer than the front.
-            let first = from_end(ctx, stream, count - removed)?;
-            stream.drop_front(ctx, removed, first, None)?;
+            (from_end(ctx, stream, kept)?, Vec::new())
         } else {
             let (_, first, ids) = from_front(ctx, stream, |_, seen| seen < removed)?;
-            stream.drop_front(ctx, removed, first, (removed <= DELETED_AT_ONCE_MAX).then_some(&ids[..]))?;
+            (first, ids)
+        };
+        if self.references == References::Delete {
+            forget_up_to(ctx, stream, first.and_then(Id::prev).unwrap_or(Id::MAX))?;
         }
-        Ok(removed)
+        stream.drop_front(ctx, removed, first, (removed <= DELETED_AT_ONCE_MAX).then_some(&ids[..]))
+    }
+
+    /// Removes the oldest entries that no group refers to, passing over the others.
+    fn remove_unreferenced(&self, ctx: &mut Ctx<'_>, stream: &mut Stream) -> Outcome<u64> {
+        let groups = stream.groups(ctx)?;
+        let delivered = groups.iter().map(|(_, group)| group.last).min().unwrap_or(Id::MAX);
+        let (wanted, last) = match self.strategy {
+            Strategy::MaxLen(length) => (stream.meta.count.saturating_sub(length).min(self.limit), delivered),
+            Strategy::MinId(min) => (self.limit, delivered.min(min.prev().unwrap_or(Id::MIN))),
+        };
+        let (mut leading, mut scattered, mut has_gap) = (0, Vec::new(), false);
+        let mut next = Some(Id::MIN);
+        while let Some(from) = next {
+            let step = (wanted - leading - scattered.len() as u64).min(STEP as u64) as usize;
+            if step == 0 {
+                break;
+            }
+            let mut ids = Vec::new();
+            stream.each(ctx, (from, last), false, |id, _| {
+                ids.push(id);
+                if ids.len() < step { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+            next = ids.last().filter(|_| ids.len() == step).and_then(|id| id.next());
+            for id in ids {
+                match is_referenced(ctx, stream, groups.iter().map(|(_, group)| group), id)? {
+                    true => has_gap = true,
+                    false if has_gap => scattered.push(id),
+                    false => leading += 1,
+                }
+            }
+            check_effects(scattered.len() as u64, b"")?;
+        }
+        self.remove_front(ctx, stream, leading)?;
+        stream.drop_read(ctx, &scattered)?;
+        Ok(leading + scattered.len() as u64)
     }
 
     /// How many of the entries that are too many go. Nodes begin at every hundredth entry ever added, and the last one ends with the
@@ -154,6 +240,26 @@ impl Trim {
         let begun = if self.approximate { gone.saturating_add(too_many) % NODE_ENTRIES } else { 0 };
         too_many.saturating_sub(begun)
     }
+}
+
+/// How many of the first `spare` entries fill nodes by their size.
+fn full_nodes(ctx: &Ctx<'_>, stream: &Stream, spare: u64, appended: Option<usize>) -> Outcome<u64> {
+    // Reading them for each XADD would slow down streams of small entries. It suffices when entries like the new one
+    // would fill a node, and each time their number has doubled.
+    let may_fill = |bytes: usize| (spare as usize + 1).saturating_mul(bytes + ENTRY_BYTES) >= NODE_BYTES;
+    if spare == 0 || !(spare.is_power_of_two() || appended.is_none_or(may_fill)) {
+        return Ok(0);
+    }
+    let (mut seen, mut full, mut bytes) = (0, 0, 0);
+    stream.each(ctx, (Id::MIN, Id::MAX), false, |_, entry| {
+        let size = entry.len() + ENTRY_BYTES;
+        if bytes + size >= NODE_BYTES {
+            (full, bytes) = (seen, 0);
+        }
+        (seen, bytes) = (seen + 1, bytes + size);
+        if seen <= spare { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    Ok(full)
 }
 
 /// The `count`th entry from the end.

@@ -1,5 +1,6 @@
 //! Strings: values kept whole in their META record.
 
+mod condition;
 mod counter;
 mod lcs;
 mod many;
@@ -23,8 +24,12 @@ pub(crate) const ROWS: &[Row] = &[
     writes("getset", set::getset),
     writes("getdel", set::getdel),
     writes("getex", set::getex),
+    writes("delex", condition::delex),
+    writes("delifeq", condition::delifeq),
+    reads("digest", condition::digest),
     reads("mget", many::mget),
     writes("mset", many::mset),
+    writes("msetex", set::msetex),
     writes("msetnx", many::msetnx),
     writes("append", range::append),
     writes("setrange", range::setrange),

@@ -1,9 +1,10 @@
 //! SET and its relatives: writing a whole string, with the conditions and expiries of their options.
 
+use super::condition::Comparison;
 use super::open_string;
 use crate::ctx::{Ctx, string_head, string_of};
 use crate::notifications::Event;
-use crate::parse::{int_arg, is};
+use crate::parse::{int_arg, is, ranged};
 use crate::reply::{Outcome, SYNTAX, fail, invalid_expire};
 use bytes::Bytes;
 use command::{Command, Reply};
@@ -30,11 +31,12 @@ impl Unit {
     }
 }
 
-/// The options of SET and GETEX.
+/// The options of SET, MSETEX and GETEX.
 #[derive(Clone, Copy, Default, Debug)]
 struct Options<'a> {
     if_absent: bool,
     if_present: bool,
+    if_value: Option<(Comparison, &'a Bytes)>,
     get: bool,
     keep_ttl: bool,
     persist: bool,
@@ -42,15 +44,15 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// Reads the words after the key (and value). `set` allows NX, XX, GET and KEEPTTL; otherwise PERSIST is allowed.
+    /// Reads the words after the key (and value). `set` allows conditions, GET and KEEPTTL; otherwise PERSIST is allowed.
     fn parse(words: &'a [Bytes], set: bool) -> Outcome<Options<'a>> {
         let mut o = Options::default();
         let mut rest = words.iter();
         while let Some(word) = rest.next() {
             let lasting = o.keep_ttl || o.persist;
-            if set && is(word, "nx") && !o.if_present {
+            if set && is(word, "nx") && !o.if_present && o.if_value.is_none() {
                 o.if_absent = true;
-            } else if set && is(word, "xx") && !o.if_absent {
+            } else if set && is(word, "xx") && !o.if_absent && o.if_value.is_none() {
                 o.if_present = true;
             } else if set && is(word, "get") {
                 o.get = true;
@@ -64,6 +66,13 @@ impl<'a> Options<'a> {
                 && let Some(value) = rest.next()
             {
                 o.expire = Some((unit, value));
+            } else if let Some(comparison) = Comparison::named(word)
+                && set
+                && !(o.if_absent || o.if_present)
+                && o.if_value.is_none_or(|(earlier, _)| earlier == comparison)
+                && let Some(operand) = rest.next()
+            {
+                o.if_value = Some((comparison, operand));
             } else {
                 return fail(SYNTAX);
             }
@@ -97,6 +106,11 @@ fn write(ctx: &mut Ctx<'_>, key: &[u8], value: &[u8], o: Options<'_>, at: Option
     if (o.if_absent && old.is_some()) || (o.if_present && old.is_none()) {
         return Ok(before);
     }
+    if let Some((comparison, operand)) = o.if_value
+        && !comparison.holds(string_of(old.clone())?.as_deref(), operand)?
+    {
+        return Ok(before);
+    }
     let is_past = at.is_some_and(|at| at <= ctx.env.now_ms);
     match &old {
         _ if !is_past => {
@@ -120,6 +134,28 @@ pub(super) fn set(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let o = Options::parse(&cmd.args[3..], true)?;
     let at = o.expire.map(|(unit, word)| expire_ms(ctx, "set", unit, word)).transpose()?;
     write(ctx, &cmd.args[1], &cmd.args[2], o, at)
+}
+
+pub(super) fn msetex(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
+    let count = ranged(&cmd.args[1], 1, i32::MAX.into(), "ERR invalid numkeys value")? as usize;
+    let Some((pairs, options)) = cmd.args[2..].split_at_checked(2 * count) else {
+        return fail("ERR wrong number of key-value pairs");
+    };
+    let o = Options::parse(options, true)?;
+    if o.get || o.if_value.is_some() {
+        return fail(SYNTAX);
+    }
+    let at = o.expire.map(|(unit, word)| expire_ms(ctx, "msetex", unit, word)).transpose()?;
+    for key in pairs.iter().step_by(2).filter(|_| o.if_absent || o.if_present) {
+        let name = ctx.name(key)?;
+        if ctx.open(&name)?.is_some() != o.if_present {
+            return Ok(Reply::Integer(0));
+        }
+    }
+    for pair in pairs.chunks_exact(2) {
+        write(ctx, &pair[0], &pair[1], Options { keep_ttl: o.keep_ttl, ..Options::default() }, at)?;
+    }
+    Ok(Reply::Integer(1))
 }
 
 pub(super) fn setex(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

@@ -10,8 +10,11 @@ use crate::table::keyspec::{after, at};
 pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("xack", Stream, -4, "5.0.0").doc("O(N), N entries.", "Takes entries off a group's list of pending ones.")
         .syntax("key group id [id ...]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Update])]),
+    Spec::new("xackdel", Stream, -6, "8.2.0").doc("O(N*M), N entries and M groups.", "Acknowledges pending entries and deletes them.")
+        .syntax("key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]").flags(&[Write, Fast])
+        .keys(&[at(1, &[Rw, Update, Delete])]).after_upgrade(),
     Spec::new("xadd", Stream, -5, "5.0.0").doc("O(1), and O(N) for N entries trimmed.", "Adds an entry to a stream.")
-        .syntax("key [NOMKSTREAM] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Update])])
+        .syntax("key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Update])])
         .tips(&["nondeterministic_output"]),
     Spec::new("xautoclaim", Stream, -6, "6.2.0").doc("O(N), N pending entries looked at.", "Gives pending entries that nobody finished to a consumer, in order.")
         .syntax("key group consumer min-idle-time start [COUNT count] [JUSTID]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Delete])])
@@ -21,6 +24,8 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .tips(&["nondeterministic_output"]),
     Spec::new("xdel", Stream, -3, "5.0.0").doc("O(N), N entries.", "Deletes entries by their IDs.")
         .syntax("key id [id ...]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Delete])]),
+    Spec::new("xdelex", Stream, -5, "8.2.0").doc("O(N*M), N entries and M groups.", "Deletes entries, with regard to the groups that refer to them.")
+        .syntax("key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Delete])]).after_upgrade(),
     Spec::new("xgroup", Stream, -2, "5.0.0").doc("Depends on the subcommand.", "Manages consumer groups.").acl(&[]),
     Spec::new("xgroup|create", Stream, -5, "5.0.0").doc("O(1)", "Makes a consumer group.")
         .syntax("key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]").flags(&[Write, DenyOom]).keys(&[at(2, &[Rw, Insert])]),
@@ -65,5 +70,5 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("xsetid", Stream, -3, "5.0.0").doc("O(1)", "Sets the last ID of a stream.")
         .syntax("key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Update])]),
     Spec::new("xtrim", Stream, -4, "5.0.0").doc("O(N), N the fewer of the entries removed and, with MAXLEN, those kept.", "Removes the oldest entries of a stream.")
-        .syntax("key <MAXLEN | MINID> [= | ~] threshold [LIMIT count]").flags(&[Write]).keys(&[at(1, &[Rw, Delete])]).tips(&["nondeterministic_output"]),
+        .syntax("key <MAXLEN | MINID> [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]").flags(&[Write]).keys(&[at(1, &[Rw, Delete])]).tips(&["nondeterministic_output"]),
 ];

@@ -3,8 +3,8 @@
 use crate::table::Spec;
 use crate::table::flag::Flag::{DenyOom, Fast, Readonly, Write};
 use crate::table::group::Group::String;
-use crate::table::keyspec::KeyFlag::{Access, Delete, Insert, Ow, Ro, Rw, Update, VariableFlags};
-use crate::table::keyspec::{at, span};
+use crate::table::keyspec::KeyFlag::{Access, Delete, Insert, Ow, Rm, Ro, Rw, Update, VariableFlags};
+use crate::table::keyspec::{at, counted_pairs, span};
 
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[
@@ -14,6 +14,13 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("key").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Access, Update])]),
     Spec::new("decrby", String, 3, "1.0.0").doc("O(1)", "Subtracts from an integer.")
         .syntax("key decrement").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Access, Update])]),
+    Spec::new("delex", String, -2, "8.4.0").doc("O(N), N bytes of the string.", "Deletes a key, if its value or digest meets a condition.")
+        .syntax("key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]").flags(&[Write, Fast])
+        .keys(&[at(1, &[Rw, Delete, VariableFlags])]).after_upgrade(),
+    Spec::new("delifeq", String, 3, "9.0.0").doc("O(N), N bytes of the string.", "Deletes a string if it has the given value.")
+        .syntax("key value").flags(&[Write, Fast]).keys(&[at(1, &[Rm, Delete])]).after_upgrade(),
+    Spec::new("digest", String, 2, "8.4.0").doc("O(N), N bytes of the string.", "The XXH3 hash of a string, in hexadecimal.")
+        .syntax("key").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro, Access])]).after_upgrade(),
     Spec::new("get", String, 2, "1.0.0").doc("O(1)", "The string at a key.")
         .syntax("key").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro, Access])]),
     Spec::new("getdel", String, 2, "6.2.0").doc("O(1)", "The string at a key, which is deleted.")
@@ -42,14 +49,18 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("mset", String, -3, "1.0.1").doc("O(N), N keys.", "Sets several keys at once.")
         .syntax("key value [key value ...]").flags(&[Write, DenyOom]).keys(&[span(1, -1, 2, &[Ow, Update])])
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"]),
+    Spec::new("msetex", String, -4, "8.4.0").doc("O(N), N keys.", "Sets several keys at once, with one condition and one expiry.")
+        .syntax("numkeys key value [key value ...] [NX | XX] [EX s | PX ms | EXAT unix-s | PXAT unix-ms | KEEPTTL]")
+        .flags(&[Write, DenyOom]).keys(&[counted_pairs(1, &[Ow, Update])])
+        .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"]).after_upgrade(),
     Spec::new("msetnx", String, -3, "1.0.1").doc("O(N), N keys.", "Sets several keys at once unless one of them exists.")
         .syntax("key value [key value ...]").flags(&[Write, DenyOom]).keys(&[span(1, -1, 2, &[Ow, Insert])]),
     Spec::new("psetex", String, 4, "2.6.0").doc("O(1)", "Sets a string that lives for a number of milliseconds.")
         .syntax("key milliseconds value").flags(&[Write, DenyOom]).keys(&[at(1, &[Ow, Update])])
         .deprecated("2.6.12", "SET with PX"),
     Spec::new("set", String, -3, "1.0.0").doc("O(1)", "Sets a string, whatever the key held before.")
-        .syntax("key value [NX | XX] [GET] [EX s | PX ms | EXAT unix-s | PXAT unix-ms | KEEPTTL]").flags(&[Write, DenyOom])
-        .keys(&[at(1, &[Rw, Access, Update, VariableFlags])]),
+        .syntax("key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX s | PX ms | EXAT unix-s | PXAT unix-ms | KEEPTTL]")
+        .flags(&[Write, DenyOom]).keys(&[at(1, &[Rw, Access, Update, VariableFlags])]),
     Spec::new("setex", String, 4, "2.0.0").doc("O(1)", "Sets a string that lives for a number of seconds.")
         .syntax("key seconds value").flags(&[Write, DenyOom]).keys(&[at(1, &[Ow, Update])]).deprecated("2.6.12", "SET with EX"),
     Spec::new("setnx", String, 3, "1.0.0").doc("O(1)", "Sets a string unless the key exists.")

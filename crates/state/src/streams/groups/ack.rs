@@ -19,10 +19,7 @@ pub(super) fn xack(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     check_effects(ids.len() as u64, b"")?;
     let mut acknowledged = 0;
     for id in ids {
-        if let Some(pending) = group.pending(ctx, id)? {
-            group.take(ctx, id, &pending)?;
-            acknowledged += 1;
-        }
+        acknowledged += i64::from(group.acknowledge(ctx, id)?);
     }
     group.commit(ctx)?;
     Ok(Reply::Integer(acknowledged))

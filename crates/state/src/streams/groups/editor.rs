@@ -38,6 +38,12 @@ impl<'s> Editor<'s> {
         Ok(stream.group(ctx, name)?.map(|group| Editor::of(stream, name.clone(), Some(group.clone()), group)))
     }
 
+    /// All groups of a stream.
+    pub(super) fn all(stream: &'s Stream, ctx: &Ctx<'_>) -> Outcome<Vec<Editor<'s>>> {
+        let groups = stream.groups(ctx)?.into_iter();
+        Ok(groups.map(|(name, group)| Editor::of(stream, name, Some(group.clone()), group)).collect())
+    }
+
     /// A group of a name that no other has, which has delivered what comes up to `last`.
     pub(in crate::streams) fn create(
         stream: &'s Stream,
@@ -154,6 +160,13 @@ impl<'s> Editor<'s> {
         self.group.pending = self.group.pending.saturating_sub(1);
         self.lost_first |= id == self.group.first_pending;
         Ok(())
+    }
+
+    /// Takes an entry off the pending list, and says whether it was on it.
+    pub(super) fn acknowledge(&mut self, ctx: &mut Ctx<'_>, id: Id) -> Outcome<bool> {
+        let Some(pending) = self.pending(ctx, id)? else { return Ok(false) };
+        self.take(ctx, id, &pending)?;
+        Ok(true)
     }
 
     fn disown(&mut self, ctx: &mut Ctx<'_>, id: Id, consumer: &Bytes) -> Outcome<()> {

@@ -15,10 +15,11 @@ use std::ops::ControlFlow;
 impl Group {
     /// How many entries of its stream it has not delivered, where that can be said.
     pub(in crate::streams) fn lag(&self, meta: &Meta) -> Option<i64> {
+        // Entries that were trimmed before the group read them are not waiting for it.
+        if meta.count == 0 || (self.last < meta.first && meta.max_deleted < meta.first) {
+            return i64::try_from(meta.count).ok();
+        }
         let read = match self.read {
-            _ if meta.added == 0 => Some(0),
-            // Before the first entry, a count above all that were ever added says nothing.
-            Some(read) if read > meta.added && self.last < meta.first => meta.added_up_to(self.last),
             Some(read) if !meta.has_holes_from(self.last) => Some(read),
             _ => meta.added_up_to(self.last),
         };

@@ -11,6 +11,7 @@ mod manage;
 mod policy;
 mod read;
 mod record;
+mod references;
 mod view;
 
 use super::stream::Stream;
@@ -20,9 +21,10 @@ use crate::reply::{Outcome, fail_with, shown};
 use bytes::Bytes;
 use command::{Command, Reply};
 
-pub(super) use editor::Editor;
+pub(super) use editor::{Editor, check_effects};
 pub(super) use info::full;
 pub(super) use record::{Group, Pending};
+pub(super) use references::{References, forget_up_to, is_referenced};
 
 pub(crate) const ROWS: &[Row] = &[
     writes("xgroup|create", manage::create),
@@ -34,6 +36,8 @@ pub(crate) const ROWS: &[Row] = &[
     reads("xgroup|getpolicy", policy::get),
     writes("xreadgroup", read::xreadgroup),
     writes("xack", ack::xack),
+    writes("xackdel", references::xackdel),
+    writes("xdelex", references::xdelex),
     reads("xpending", ack::xpending),
     writes("xclaim", claim::xclaim),
     writes("xautoclaim", claim::xautoclaim),

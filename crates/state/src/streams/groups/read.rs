@@ -131,7 +131,10 @@ impl Delivery<'_> {
             self.due_ms = self.due_ms.into_iter().chain(held_back).min();
         }
         for (id, _) in &entries {
-            if group.group.read.is_some() && !stream.meta.has_holes_from(*id) {
+            // The counter is only good while no entry was skipped. At the end of the stream it is known exactly, which
+            // also repairs one that Redis 7.0 or an earlier release let drift.
+            let skips = group.group.last < stream.meta.first || stream.meta.has_holes_from(group.group.last);
+            if group.group.read.is_some() && !skips && *id != stream.meta.last {
                 group.group.read = group.group.read.map(|n| n.saturating_add(1));
             } else {
                 group.group.read = stream.meta.added_up_to(*id);
