@@ -224,7 +224,7 @@ def partition(report, system, etcd_port, victim, role):
             ("and sessions that the node has caught up with", "session", redis_old, etcd_old, old, old),
             ("reads past their bound fail", "bounded:1000", None, None, "STALE", stale),
             ("so do sessions that are ahead", "session", redis_new, etcd_new, "STALE", stale),
-            ("and linearizable reads", "linearizable", None, None, "CLUSTERDOWN", "14 etcdserver:"),
+            ("and linearizable reads", "linearizable", None, None, "closed", "14 etcdserver:"),
         ]
         reads = [
             (pool.submit(redis_read, cut.redis, level, of_redis), pool.submit(etcd_read, cut.etcd, level, of_etcd))

@@ -3,7 +3,7 @@
 use crate::control::Control;
 use access::User;
 use bytes::Bytes;
-use command::{Command, Coordinate, Flag, Group, Scope, SessionId, SlotRange, slot_of};
+use command::{Command, Coordinate, Flag, Forwarding, Group, Scope, SessionId, SlotRange, slot_of};
 use std::sync::Arc;
 use stdx::ShardId;
 
@@ -26,13 +26,31 @@ pub struct Request {
     pub principal: Principal,
     /// What to do.
     pub work: Work,
+    /// Set by the dispatcher on the copy that it forwards, if that is to run exactly once.
+    pub forwarding: Option<Box<Forwarding>>,
 }
 
 impl Request {
     /// A request for the leader, on database 0 and with RESP3 replies.
     #[must_use]
     pub fn new(shard: ShardId, session: SessionId, principal: Principal, work: Work, timeout_ms: u32) -> Request {
-        Request { shard, session, db: 0, resp: 3, timeout_ms, freshness: Freshness::Latest, principal, work }
+        Request {
+            shard,
+            session,
+            db: 0,
+            resp: 3,
+            timeout_ms,
+            freshness: Freshness::Latest,
+            principal,
+            work,
+            forwarding: None,
+        }
+    }
+
+    /// Whether an earlier attempt of it, or a later request of its session, may have run.
+    #[must_use]
+    pub fn is_resend(&self) -> bool {
+        self.forwarding.as_ref().is_some_and(|forwarding| forwarding.is_resend)
     }
 
     /// Whether it is a read that a follower may answer. Watch events are not: they come from the local replica or from the leader.

@@ -113,7 +113,14 @@ impl Fault {
         Fault::TooLarge(known.unwrap_or("the request or its effects exceed a limit"))
     }
 
+    /// Whether it says that the shard or the node cannot be reached, rather than that the request was refused.
+    #[must_use]
+    pub fn is_unavailability(&self) -> bool {
+        !matches!(self, Fault::Overloaded | Fault::DiskFull | Fault::Stale | Fault::TooLarge(_))
+    }
+
     /// What the client may do.
+
     #[must_use]
     pub fn retry(&self) -> Retry {
         match self {

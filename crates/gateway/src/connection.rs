@@ -342,6 +342,7 @@ impl ConnectionState {
             timeout_ms: cx.gateway.request_timeout_ms,
             freshness: Freshness::Latest,
             principal: self.principal(&work),
+            forwarding: None,
             work,
         }
     }

@@ -30,6 +30,12 @@ fn not_served() -> Reply {
 }
 
 impl ConnectionState {
+    /// Whether its namespace is sharded, so that its client follows redirects.
+    #[must_use]
+    pub fn is_sharded(&self) -> bool {
+        self.layout == Layout::Sharded
+    }
+
     /// The shard of a command's keys.
     ///
     /// # Errors

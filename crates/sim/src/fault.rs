@@ -131,11 +131,13 @@ pub enum Kind {
     StaleEventualRead,
     /// A replica that was behind served an etcd read.
     StaleEtcdRead,
+    /// A request was resent because its answer was lost.
+    Resend,
 }
 
 impl Kind {
     /// All of them, in the order of reports.
-    pub const ALL: [Kind; 61] = [
+    pub const ALL: [Kind; 62] = [
         Kind::Loss,
         Kind::Delay,
         Kind::Duplication,
@@ -197,6 +199,7 @@ impl Kind {
         Kind::StaleBoundedRead,
         Kind::StaleEventualRead,
         Kind::StaleEtcdRead,
+        Kind::Resend,
     ];
 
     /// Its name in reports.
@@ -264,6 +267,7 @@ impl Kind {
             Kind::StaleBoundedRead => "stale bounded read",
             Kind::StaleEventualRead => "stale eventual read",
             Kind::StaleEtcdRead => "stale etcd read",
+            Kind::Resend => "resend",
         }
     }
 

@@ -31,6 +31,8 @@ const WEAK_READS_ONE_IN: u64 = 4;
 const NAMESPACES_STREAM: u64 = 0x7465_6e61_6e74;
 /// One seed in this many creates and deletes Redis namespaces.
 const NAMESPACES_ONE_IN: u64 = 8;
+/// Separates the random stream of `Shape::proxies` from the rest of the plan.
+const PROXIES_STREAM: u64 = 0x7072_6f78_7969;
 /// Longest time between two orders of a series, in milliseconds.
 const SERIES_PAUSE_MS_MAX: u64 = 2_500;
 
@@ -117,6 +119,9 @@ pub struct Shape {
     pub merge_cold: bool,
     /// Zones in which the nodes are; 0: they have none.
     pub zones: u64,
+    /// Whether nodes forward single commands of cluster clients instead of redirecting them. A real node does so only around elections and
+    /// splits, which would leave stored replies in sharded namespaces almost untested.
+    pub proxies: bool,
 }
 
 /// Chance.
@@ -165,6 +170,7 @@ impl Plan {
         plan.draw_placement(&mut rng.fork());
         plan.draw_weak_reads(&mut Rng::new(seed ^ WEAK_READS_STREAM));
         plan.draw_namespaces(&mut Rng::new(seed ^ NAMESPACES_STREAM));
+        plan.shape.proxies = Rng::new(seed ^ PROXIES_STREAM).one_in(2);
         plan.faults.sort_by_key(|fault| fault.at);
         plan
     }
@@ -278,6 +284,7 @@ impl Shape {
             merge_bytes: 1 << 20,
             merge_cold: false,
             zones: 0,
+            proxies: false,
         }
     }
 
@@ -304,6 +311,7 @@ impl Shape {
             merge_bytes: pick(rng, &[2_000, 1 << 20, 1 << 20]) as usize,
             merge_cold: false,
             zones: 0,
+            proxies: false,
         }
     }
 }

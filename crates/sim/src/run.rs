@@ -67,6 +67,9 @@ pub struct Outcome {
     pub answered: u64,
     /// Requests whose outcome stayed unknown.
     pub unknown: u64,
+    /// How often each cluster error was a reply.
+    pub fault_replies: BTreeMap<String, u64>,
+
     /// Virtual time.
     pub simulated: Duration,
     /// Virtual time from the last fault until everybody was answered and whole.
@@ -114,6 +117,7 @@ pub fn run(plan: &Plan) -> Outcome {
         trace: world.trace,
         answered: world.operations().0,
         unknown: world.operations().1,
+        fault_replies: world.fault_replies(),
         simulated: world.elapsed(),
         settled: world.settled.saturating_sub(plan.faulty),
         counts: world.counts(),

@@ -10,7 +10,7 @@
 
 use crate::directory::read_directory;
 use crate::eviction::{BUDGET_KEY, Budget};
-use crate::records::{self, Garbage, Kind, System, in_keyspace, keyspace_of_record, slot_of_record};
+use crate::records::{self, Garbage, Kind, System, in_keyspace, keyspace_of_record, replies, slot_of_record};
 use crate::split;
 use crate::txn::decode_number;
 use bytes::Bytes;
@@ -32,6 +32,10 @@ pub fn estate(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Result<Opt
             Some(slot) => {
                 bytes += key.len() + value.len();
                 slots.contains(slot) && keyspace_of_record(key) == Some(keyspace)
+            }
+            None if replies::is_key(key) => {
+                bytes += key.len() + value.len();
+                true
             }
             None => *key == records::system_key(System::NextVersion) || *key == BUDGET_KEY,
         };
@@ -91,6 +95,8 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, estate: Batch) -> R
             // No collection that is made here from now on may have the number of one that came.
             let own = view.get(&key)?.map_or(Ok(0), |own| decode_number(&own))?;
             ops.extend((decode_number(&value)? > own).then_some(Op::Put(key, value)));
+        } else if replies::is_key(&key) {
+            ops.push(Op::Put(replies::merged_key(&key, number), value));
         } else {
             let is_span =
                 key.starts_with(&[Kind::Garbage as u8]) && matches!(Garbage::of_key(&key), Some(Garbage::Span(_)));

@@ -192,7 +192,13 @@ impl ProposalBuilder {
 
     /// Ends the entry: logs the numbers that changed and gives the batch.
     #[must_use]
-    pub fn finish(mut self, on: &mut Leading<'_>) -> Batch {
+    pub fn finish(self, on: &mut Leading<'_>) -> Batch {
+        self.finish_with(on, Vec::new())
+    }
+
+    /// As `finish`, and also puts or deletes these records, which no command sees.
+    #[must_use]
+    pub fn finish_with(mut self, on: &mut Leading<'_>, records: Vec<(Bytes, Option<Bytes>)>) -> Batch {
         let mut txn = Txn {
             base: on.base,
             overlay: on.overlay,
@@ -201,6 +207,12 @@ impl ProposalBuilder {
             draft: &mut self.draft,
             observed: Cell::new(None),
         };
+        for (key, value) in records {
+            match value {
+                Some(value) => txn.put(key, value),
+                None => txn.delete(key),
+            }
+        }
         txn.seal();
         txn.take_batch()
     }

@@ -109,7 +109,7 @@ pub(crate) fn held_after(key: &[u8], value: &Bytes) -> Option<SlotRange> {
     if *key == HELD_KEY { read_slots(&mut Reader::new(value.clone())).ok() } else { None }
 }
 
-/// Whether a record goes with these slots: what lies in them, and what every shard of a namespace has.
+/// Whether a record goes with these slots: what lies in them, what every shard of a namespace has, and all stored replies.
 #[must_use]
 pub fn goes_with(key: &[u8], slots: SlotRange) -> bool {
     if let Some(slot) = slot_of_record(key) {
@@ -117,7 +117,7 @@ pub fn goes_with(key: &[u8], slots: SlotRange) -> bool {
     }
     let is = |kind: Kind| key.first() == Some(&(kind as u8));
     let is_shared =
-        is(Kind::System) || is(Kind::Directory) || is(Kind::Script) || is(Kind::Library) || is(Kind::Budget);
+        [Kind::System, Kind::Directory, Kind::Script, Kind::Library, Kind::Budget, Kind::Replies].into_iter().any(is);
     // A database that was flushed left something in every slot.
     is_shared || is(Kind::Garbage) && matches!(records::Garbage::of_key(key), Some(records::Garbage::Keyspace(_)))
 }

@@ -182,12 +182,13 @@ fn unmount_below(directory: &Path) {
     }
 }
 
-/// A node's file. Logs are small, so that within a run they are truncated and replicas that were away get snapshots.
+/// A node's file. Errors tell the checkers more than closed connections would. Logs are small, so that within a run they are truncated and replicas that were away get snapshots.
 fn configuration(index: usize, size: usize, disk: &Path, workers: u32) -> String {
     let host = address(index);
     let data = disk.join("data");
     let mut text = format!(
-        "node = {}\ncluster = \"nemesis\"\ndata_dir = \"{}\"\nprotected_mode = false\nworkers = {workers}\nio_threads = 2\n\n\
+        "node = {}\ncluster = \"nemesis\"\ndata_dir = \"{}\"\nprotected_mode = false\nworkers = {workers}\nio_threads = 2\n\
+         when_unavailable = \"error\"\n\n\
          [listen]\nredis = \"{host}:{REDIS}\"\nredis_cluster = \"{host}:{REDIS_CLUSTER}\"\n\
          peer = \"{host}:{PEER}\"\nhttp = \"{host}:{HTTP}\"\netcd = \"{host}:{ETCD}\"\n\n\
          [limits.log]\nsegment = \"1MiB\"\nmax = \"8MiB\"\nreserve = \"8MiB\"\n\n[limits.memory]\nactive_table = \"2MiB\"\n\n",

@@ -38,8 +38,8 @@ impl<R> Dispatcher<R> {
         }
         // This node has no link to itself: its own replica was tried before the read came here.
         let Some(to) = std::iter::from_fn(|| rest.pop()).find(|node| self.links.contains(node)) else {
-            let order = self.order();
-            return self.route(Parked { order, task, since: now, not_before: now }, now, out);
+            let flight = self.flight(task);
+            return self.route(Parked { flight, since: now, not_before: now }, now, out);
         };
         let id = self.draw_id();
         out.push(DispatchOutput::Send(to, PeerMessage::Forward { id, request: task.request.clone() }));

@@ -115,6 +115,7 @@ impl Bench {
             timeout_ms: 5000,
             freshness: cluster::Freshness::Latest,
             principal: cluster::Principal::Client,
+            forwarding: None,
             work,
         };
         StateInput::Tasks(vec![Task::new(request, self.now, ())])

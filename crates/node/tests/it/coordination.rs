@@ -132,6 +132,7 @@ impl Bench {
             timeout_ms: 60_000,
             freshness: cluster::Freshness::Latest,
             principal: cluster::Principal::Client,
+            forwarding: None,
             work,
         };
         self.tell(StateInput::Tasks(vec![Task::new(request, self.now, name)]));

@@ -135,6 +135,7 @@ impl World {
             timeout_ms: 5000,
             freshness: cluster::Freshness::Latest,
             principal: cluster::Principal::Client,
+            forwarding: None,
             work,
         };
         self.tell(StateInput::Tasks(vec![Task::new(request, BEGIN, to)]));

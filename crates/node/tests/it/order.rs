@@ -5,8 +5,8 @@
 use crate::support::{BEGIN, SHARD, records};
 use bytes::Bytes;
 use cluster::Work;
-use cluster::{ClusterMap, ForwardedReply, Layout, Order, PeerMessage, Request, Unblock, bootstrap};
-use command::{Command, Fault, Reply, SessionId};
+use cluster::{ClusterMap, ForwardedReply, Layout, Level, Order, PeerMessage, Request, Unblock, bootstrap};
+use command::{Command, Fault, Forwarding, Reply, SessionId};
 use node::{DispatchOutput, Dispatcher, RouteTable, ShardHandle, Shared, Task};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,9 +28,16 @@ struct Bench {
 }
 
 impl Bench {
+    /// Below `Feature::ExactlyOnce`.
     fn new() -> Bench {
+        Bench::at(Level::FIRST)
+    }
+
+    fn at(level: Level) -> Bench {
         let now = BEGIN;
-        let map = Arc::new(bootstrap(records(), 16));
+        let mut map = bootstrap(records(), 16);
+        map.level = level;
+        let map = Arc::new(map);
         let handle = |(id, shard): (&u32, &cluster::ShardRecord)| {
             let layout = map.namespaces.get(&shard.namespace).map_or(cluster::Layout::System, |n| n.layout);
             let handle = ShardHandle::new(ShardId(*id), shard.namespace, layout, 0, None, now);
@@ -100,7 +107,20 @@ impl Bench {
         self.dispatcher.replied(self.sent[name], outcome, self.now, &mut self.out);
     }
 
-    /// What happened since the last call, one word for each.
+    /// What the latest attempt carried.
+    fn forwarding(&self) -> Forwarding {
+        let Some(DispatchOutput::Send(_, PeerMessage::Forward { request, .. })) = self.out.last() else {
+            panic!("{:?}", self.out)
+        };
+        *request.forwarding.clone().unwrap()
+    }
+
+    fn lose_link(&mut self, node: u64) {
+        self.shared.table().shards[&SHARD].forget_leader(NodeId(node), self.now);
+        self.dispatcher.link_down(NodeId(node), self.now, &mut self.out);
+    }
+
+    /// What happened since the last call, one word for each. `!` marks a resend.
     fn seen(&mut self) -> String {
         let mut words = Vec::new();
         for output in std::mem::take(&mut self.out) {
@@ -108,7 +128,7 @@ impl Bench {
                 DispatchOutput::Send(to, PeerMessage::Forward { id, request }) => {
                     let name = name_of(&request);
                     self.sent.insert(name, id);
-                    format!("{name}>{}", to.0)
+                    format!("{name}{}>{}", if request.is_resend() { "!" } else { "" }, to.0)
                 }
                 DispatchOutput::Send(to, PeerMessage::Unblock { session, number, how, .. }) => {
                     format!("client {} wait {number} {how:?}>{}", session.client, to.0)
@@ -161,6 +181,7 @@ fn task_of(work: Work, name: &'static str, client: u64, now: Mono) -> Task<&'sta
         timeout_ms: 5000,
         freshness: cluster::Freshness::Latest,
         principal: cluster::Principal::Client,
+        forwarding: None,
         work,
     };
     Task::new(request, now, name)
@@ -347,4 +368,78 @@ fn a_wait_behind_a_broken_link_is_ended_when_there_is_one() {
     assert_eq!(bench.seen(), "a:UNKNOWNOUTCOME", "it may have been served");
     bench.dispatcher.link_up(NodeId(2), bench.now, &mut bench.out);
     assert_eq!(bench.seen(), "client 1 wait 1 Gone>2");
+}
+
+fn done() -> ForwardedReply {
+    ForwardedReply::Done(Reply::OK, 0)
+}
+
+#[test]
+fn writes_whose_answers_were_lost_are_resent_in_order_even_to_this_node() {
+    for next in [1, 3] {
+        let mut bench = Bench::at(Level::LATEST);
+        ["a", "b", "c"].iter().for_each(|name| bench.submit(name, 1));
+        let first = bench.forwarding();
+        assert_eq!(bench.seen(), "a>2 b>2 c>2");
+        bench.replied("a", ForwardedReply::Failed(MOVED));
+        bench.lose_link(2);
+        bench.wait(3_000);
+        assert_eq!(bench.seen(), "", "a resend waits for longer than other requests");
+        bench.leader(next, 6);
+        let second = bench.forwarding();
+        assert_eq!((second.sequence, second.epoch, second.acknowledged), (first.sequence, first.epoch + 1, 1));
+        assert_eq!(bench.seen(), format!("a!>{next} b!>{next} c!>{next}"));
+        bench.replied("a", done());
+        bench.replied("b", ForwardedReply::Done(Fault::OutcomeUnknown.into(), 0));
+        bench.submit("x", 1);
+        assert_eq!(bench.forwarding().acknowledged, first.sequence);
+        assert_eq!(bench.seen(), format!("a:done b:UNKNOWNOUTCOME x>{next}"));
+    }
+}
+
+#[test]
+fn a_write_in_doubt_is_never_reported_as_not_written() {
+    let mut bench = Bench::at(Level::LATEST);
+    bench.submit("a", 1);
+    bench.lose_link(2);
+    bench.wait(50);
+    bench.leader(3, 6);
+    assert_eq!(bench.seen(), "a>2 a!>3");
+    bench.replied("a", ForwardedReply::Failed(Fault::Overloaded));
+    bench.wait(50);
+    assert_eq!(bench.seen(), "a!>3");
+    bench.replied("a", ForwardedReply::Failed(MOVED));
+    bench.wait(5_000);
+    assert_eq!(bench.seen(), "a:UNKNOWNOUTCOME");
+}
+
+#[test]
+fn requests_leave_a_deposed_leader_that_does_not_answer() {
+    let mut bench = Bench::at(Level::LATEST);
+    bench.submit("a", 1);
+    bench.leader(3, 6);
+    bench.wait(400);
+    assert_eq!(bench.seen(), "a>2");
+    [100, 50].into_iter().for_each(|ms| bench.wait(ms));
+    assert_eq!(bench.seen(), "a!>3");
+}
+
+#[test]
+fn a_long_wait_is_resent_unless_this_process_was_paused() {
+    for (step_ms, expected) in [(1_000, "a!>3"), (100_000, "a:UNKNOWNOUTCOME")] {
+        let mut bench = Bench::at(Level::LATEST);
+        bench.submit_wait("a", 1);
+        bench.seen();
+        bench.replied("a", ForwardedReply::Waits(None));
+        (0..100_000 / step_ms).for_each(|_| bench.wait(step_ms));
+        bench.submit("b", 2);
+        assert_eq!(bench.forwarding().acknowledged, 2, "a wait holds back no acknowledgement");
+        bench.seen();
+        bench.replied("b", done());
+        bench.seen();
+        bench.lose_link(2);
+        bench.leader(3, 6);
+        bench.wait(50);
+        assert_eq!(bench.seen(), expected);
+    }
 }

@@ -6,7 +6,7 @@ use crate::support::{BEGIN, WALL, founded_whole, read_locally};
 use bytes::Bytes;
 use cluster::Work;
 use cluster::{Control, Order, Principal, Request, Slot, SlotRange, slot_of};
-use command::{Command, Fault, Reply, SessionId};
+use command::{Command, Fault, Forwarding, Reply, SessionId};
 use consensus::{Entry, EntryKind, Role};
 use gateway::{Action, ConnectionState, Context, Finish, Gateway, Pipeline, Port, ProcessInfo, Settings};
 use node::hosting::{Host, adopt};
@@ -125,9 +125,20 @@ impl Bench {
             timeout_ms: 5000,
             freshness: cluster::Freshness::Latest,
             principal: cluster::Principal::Client,
+            forwarding: None,
             work,
         };
         StateInput::Tasks(vec![Task::new(request, self.now, self.asked)])
+    }
+
+    /// `INCR {a}` as request 1 of node 2, in an epoch.
+    fn forward(&mut self, shard: ShardId, epoch: u64) -> Option<Reply> {
+        let StateInput::Tasks(mut tasks) = self.task(shard, Work::Single(parse("INCR {a}"))) else { unreachable!() };
+        let forwarding = Forwarding { sequence: 1, epoch, is_resend: epoch > 1, ..Forwarding::default() };
+        (tasks[0].request.session.node, tasks[0].request.forwarding) = (NodeId(2), Some(Box::new(forwarding)));
+        let number = self.asked;
+        self.tell(vec![StateInput::Tasks(tasks)]);
+        self.answers[&number].clone().map(Result::unwrap)
     }
 
     /// Asks a shard; the number of the request.
@@ -499,5 +510,20 @@ fn a_survivor_that_missed_nothing_takes_slots_again() {
     bench.pass(Duration::from_secs(2));
     bench.order(&Order::Merge { shard: NEW.0 });
     bench.pass(Duration::from_secs(2));
+    assert_eq!(bench.run(OLD, "GET {a}"), Some(Reply::bulk(b"1")));
+}
+
+#[test]
+fn stored_replies_and_fences_follow_their_slots() {
+    let (mut bench, one) = (Bench::new(), Some(Reply::Integer(1)));
+    assert_eq!(bench.forward(OLD, 1), one);
+    bench.split();
+    bench.pass(Duration::from_secs(10));
+    bench.form();
+    assert_eq!((bench.forward(OLD, 2), bench.forward(NEW, 2)), (None, one.clone()));
+    bench.order(&Order::Merge { shard: NEW.0 });
+    bench.pass(Duration::from_secs(5));
+    assert_eq!(bench.forward(OLD, 1), None, "the first attempt is fenced by the resend that the other shard saw");
+    assert_eq!(bench.forward(OLD, 3), one);
     assert_eq!(bench.run(OLD, "GET {a}"), Some(Reply::bulk(b"1")));
 }

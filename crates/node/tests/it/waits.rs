@@ -87,6 +87,7 @@ impl Bench {
             timeout_ms: 5000,
             freshness: cluster::Freshness::Latest,
             principal: cluster::Principal::Client,
+            forwarding: None,
             work,
         };
         self.send(Task::new(request, self.now, client))

@@ -96,6 +96,7 @@ fn forward(work: Work) -> PeerMessage {
         timeout_ms: 1500,
         freshness: cluster::Freshness::Latest,
         principal: cluster::Principal::Client,
+        forwarding: None,
         work,
     };
     PeerMessage::Forward { id: 9, request }
@@ -654,3 +655,26 @@ proptest! {
         let _ = (messages(&stream, 7), Hello::decode(&mut BytesMut::from(&stream[..])));
     }
 }
+
+
+#[test]
+fn a_numbered_request_ends_with_its_forwarding() {
+    let PeerMessage::Forward { id, mut request } = forward(Work::Unwatch) else { unreachable!() };
+    let forwarding = command::Forwarding {
+        incarnation: 0x0102,
+        sequence: 300,
+        epoch: 2,
+        is_resend: true,
+        follows: false,
+        acknowledged: 5,
+        finished_waits: vec![3, 4],
+    };
+    request.forwarding = Some(Box::new(forwarding.clone()));
+    let mut frame = Vec::new();
+    encode_into(&mut frame, &PeerMessage::Forward { id, request }).unwrap();
+    let tail = [4, 2, 1, 0, 0, 0, 0, 0, 0, 0xac, 2, 2, 5, 1, 0, 2, 3, 4];
+    assert!(frame.windows(tail.len()).any(|window| window == tail), "{frame:?}");
+    let Ok(Some(PeerMessage::Forward { request, .. })) = decode(&mut frame[..].into()) else { panic!("{frame:?}") };
+    assert_eq!(request.forwarding.as_deref(), Some(&forwarding));
+}
+

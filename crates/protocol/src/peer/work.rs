@@ -4,7 +4,7 @@ use super::wire::{Wire, put_list, take_count};
 use access::User;
 use bytes::Bytes;
 use cluster::{Control, Freshness, Principal, Request, Work};
-use command::{Args, Command, Coordinate, MAX_ARGUMENTS, SessionId, SlotRange};
+use command::{Args, Command, Coordinate, Forwarding, MAX_ARGUMENTS, SessionId, SlotRange};
 use std::sync::Arc;
 use stdx::codec::{DecodeError, Put, Reader};
 use stdx::{NodeId, ShardId};
@@ -29,6 +29,7 @@ impl Wire for Request {
         self.freshness.put(out);
         self.principal.script_user().cloned().put(out);
         self.work.put(out);
+        self.forwarding.iter().for_each(|forwarding| forwarding.put(out));
     }
 
     fn read(r: &mut Reader) -> Result<Request, DecodeError> {
@@ -43,7 +44,26 @@ impl Wire for Request {
             freshness: Freshness::read(r)?,
             principal: Option::read(r)?.map_or(without_acl, Principal::User),
             work: Work::read(r)?,
+            // A request is the end of its frame.
+            forwarding: if r.remaining() > 0 { Some(Box::new(Forwarding::read(r)?)) } else { None },
         })
+    }
+}
+
+/// Needs `Feature::ExactlyOnce`.
+impl Wire for Forwarding {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_u64(self.incarnation);
+        (self.sequence, self.epoch, self.acknowledged).put(out);
+        (self.is_resend, self.follows).put(out);
+        self.finished_waits.put(out);
+    }
+
+    fn read(r: &mut Reader) -> Result<Forwarding, DecodeError> {
+        let incarnation = r.u64()?;
+        let (sequence, epoch, acknowledged) = Wire::read(r)?;
+        let (is_resend, follows) = Wire::read(r)?;
+        Ok(Forwarding { incarnation, sequence, epoch, is_resend, follows, acknowledged, finished_waits: Vec::read(r)? })
     }
 }
 

@@ -77,6 +77,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Clients of other machines are served only once the default user has a password.
     pub protected_mode: bool,
+    /// Whether a standalone Redis client is disconnected instead of being told that the cluster is unavailable.
+    pub closes_when_unavailable: bool,
     /// Foreign hosts and origins that the HTTP ports accept in protected mode.
     pub allowed: Allowed,
     /// Addresses this node listens on; all different.

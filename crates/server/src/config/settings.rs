@@ -69,6 +69,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Failure domain of this node (rack, availability zone); replicas are spread over zones."),
     row("region", Kind::NameOrEmpty, "",
         "Where this node's data is, such as eu-west. `polder cluster reside` keeps a namespace on the nodes of some regions."),
+        row("when_unavailable", Kind::OneOf(&["close", "error"]), "close",
+        "What a standalone Redis client gets when its shard has no leader or its node stops. close: a closed connection, which client libraries recover from. error: CLUSTERDOWN, TRYAGAIN or UNKNOWNOUTCOME, as cluster clients always do."),
     row("protected_mode", Kind::Bool, "true",
         "Serve clients of other machines only once the default user has a password, refuse to listen for anything else beyond loopback, and refuse HTTP requests with a foreign Host or Origin. Set to false only in a network where every machine may read and write everything."),
     row("workers", Kind::CountOrAuto { min: 1, max: THREADS_MAX }, "auto",

@@ -23,11 +23,11 @@ use consensus::MessageKind;
 use node::{LARGE_BYTES, MemoryBudget, Reservation};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use stdx::NodeId;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 
 /// The approximate size of a message without its payload. Used only for the lanes' bounds.
 const MESSAGE_OVERHEAD: usize = 64;
@@ -358,6 +358,8 @@ pub struct Peers {
     limit: usize,
     memory: Arc<MemoryBudget>,
     changed: Notify,
+    /// This node, and the queue of its messages to itself.
+    loopback: OnceLock<(NodeId, mpsc::UnboundedSender<Vec<PeerMessage>>)>,
 }
 
 impl Peers {
@@ -365,6 +367,23 @@ impl Peers {
     #[must_use]
     pub fn new(limit: usize, memory: Arc<MemoryBudget>) -> Peers {
         Peers { limit, memory, ..Peers::default() }
+    }
+
+    /// Returns the messages that node `own` sends to itself: resends that it has become the leader for, and their answers. The dispatcher's limit
+    /// on forwarded requests bounds them.
+    pub fn open_loopback(&self, own: NodeId) -> mpsc::UnboundedReceiver<Vec<PeerMessage>> {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        assert!(self.loopback.set((own, sender)).is_ok(), "a node has one loopback");
+        receiver
+    }
+
+    /// Handles messages to a node without an outbox.
+    fn loop_back_or_drop(&self, to: NodeId, messages: &mut Vec<PeerMessage>) {
+        match self.loopback.get() {
+            // This fails only when the runtime ends.
+            Some((own, sender)) if *own == to && !messages.is_empty() => drop(sender.send(std::mem::take(messages))),
+            _ => messages.clear(),
+        }
     }
 
     /// Creates outboxes for new peers, and closes those of nodes that are not in `ids`.
@@ -406,7 +425,7 @@ impl Peers {
         match self.outboxes.read().get(&to) {
             Some(outbox) if !messages.is_empty() => outbox.send(messages.drain(..)),
             _ => {
-                messages.clear();
+                self.loop_back_or_drop(to, messages);
                 Vec::new()
             }
         }
@@ -417,7 +436,7 @@ impl Peers {
         let outbox = self.outboxes.read().get(&to).filter(|_| !messages.is_empty()).cloned();
         match outbox {
             Some(outbox) => outbox.send_round(messages),
-            None => messages.clear(),
+            None => self.loop_back_or_drop(to, messages),
         }
     }
 

@@ -69,6 +69,8 @@ pub struct Node {
     pub map_version: watch::Sender<u64>,
     /// The namespaces whose own port cannot be listened on here, with the reason.
     pub port_errors: Mutex<Vec<String>>,
+    /// Redis connections that were closed in place of an error.
+    pub unavailable_closes: requests::UnavailableCloses,
     dispatcher: Mutex<Dispatcher<Waiter>>,
     liveness: Mutex<Liveness>,
     /// The forwarded requests in flight here, by peer and client ID.
@@ -132,6 +134,7 @@ impl Node {
             memory,
             long_reads: LongReads::new(config.limits.memory.total_bytes),
             map_version: watch::Sender::new(shared.table().map.version),
+            unavailable_closes: requests::UnavailableCloses::default(),
             dispatcher: Mutex::new(Dispatcher::new(shared.clone(), config.timeouts.leader_wait, first_request())),
             liveness: Mutex::new(liveness),
             config,

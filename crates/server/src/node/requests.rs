@@ -11,6 +11,7 @@ use node::{DispatchOutput, Dispatcher, LARGE_BYTES, StateInput, Task, WRITE_COPI
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use stdx::NodeId;
 
 /// The requests that one connection of a peer has in flight here.
@@ -21,7 +22,22 @@ pub(super) struct Forwards {
     is_abandoned: bool,
 }
 
+/// Redis connections that were closed because the cluster was unavailable.
+#[derive(Debug, Default)]
+pub struct UnavailableCloses {
+    /// How many.
+    pub count: AtomicU64,
+    /// When the next one may be logged.
+    pub log_at: AtomicU64,
+}
+
 impl Node {
+    /// How many requests were resent because an answer was lost.
+    #[must_use]
+    pub fn resends(&self) -> u64 {
+        self.dispatcher.lock().resends()
+    }
+
     /// Sends one request, and waits for its answer, which comes by the request's deadline or with the end of a long read.
     pub async fn call(&self, request: Request, path: RequestPath) -> Delivery {
         let (mailbox, mut wakes) = (Arc::new(Mailbox::default()), Wakes::default());

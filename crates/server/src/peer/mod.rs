@@ -10,3 +10,4 @@ mod route;
 
 pub use dial::keep_links;
 pub use inbound::listen;
+pub use route::loop_back;

@@ -188,3 +188,15 @@ impl Router {
         }
     }
 }
+
+/// Routes the messages that a node sends to itself, like those of a peer.
+pub fn loop_back(node: Arc<Node>) -> impl Future<Output = ()> {
+    let mut queue = node.peers.open_loopback(node.id);
+    let mut router = Router::new(node.clone(), node.id);
+    async move {
+        while let Some(messages) = queue.recv().await {
+            messages.into_iter().for_each(|message| router.take(message));
+            router.finish();
+        }
+    }
+}

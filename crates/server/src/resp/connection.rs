@@ -11,6 +11,7 @@ mod memory;
 mod output;
 mod paused;
 mod requests;
+mod unavailable;
 
 use crate::clock;
 use crate::mailbox::{Delivery, Mail, Mailbox, Waiter};
@@ -103,12 +104,14 @@ struct ReplyOptions {
     call: Option<Call>,
     /// The size of the request while it is in flight.
     request_bytes: usize,
+    /// The connection is closed in place of the reply.
+    hangs_up: bool,
 }
 
 impl ReplyOptions {
     /// The options of a reply that is already complete and not muted.
     fn plain(version: Version) -> ReplyOptions {
-        ReplyOptions { version, mute: false, call: None, request_bytes: 0 }
+        ReplyOptions { version, mute: false, call: None, request_bytes: 0, hangs_up: false }
     }
 }
 
@@ -146,6 +149,9 @@ pub struct Connection {
     /// The number of the blocking command, as last published to the registry.
     blocked: Option<u64>,
     closing: bool,
+    /// No further reply or push is written.
+    has_hung_up: bool,
+
     /// The node is shutting down, so commands are refused.
     draining: bool,
     /// The timer that closes a draining connection.
@@ -185,6 +191,7 @@ impl Connection {
             has_pushes: false,
             blocked: None,
             closing: false,
+            has_hung_up: false,
             draining: false,
             grace: None,
             received: 0,
@@ -257,7 +264,8 @@ impl Connection {
                     return End::Failed;
                 }
                 let has_room_again = had_no_room && self.may_encode();
-                let has_more = self.pipeline.is_ready() || (self.has_pushes && self.pipeline.can_queue_push());
+                let has_pushes = self.has_pushes && self.pipeline.can_queue_push();
+                let has_more = !self.has_hung_up && (self.pipeline.is_ready() || has_pushes);
                 if !ran && !has_room_again && (!self.output.is_empty() || !has_more) {
                     break;
                 }
@@ -273,7 +281,7 @@ impl Connection {
                 );
                 return End::Killed;
             }
-            if self.closing && self.pipeline.is_empty() && self.output.is_empty() {
+            if self.closing && (self.has_hung_up || self.pipeline.is_empty()) && self.output.is_empty() {
                 return End::Orderly;
             }
         }
@@ -355,7 +363,9 @@ impl Connection {
 
     fn may_encode(&self) -> bool {
         let unwritten = self.output.len() - self.written;
-        unwritten < OUTPUT_KEEP_BYTES || (unwritten < OUTPUT_PAUSE_BYTES && !self.memory.budget().is_exhausted())
+        let has_room =
+            unwritten < OUTPUT_KEEP_BYTES || (unwritten < OUTPUT_PAUSE_BYTES && !self.memory.budget().is_exhausted());
+        has_room && !self.has_hung_up
     }
 
     /// A closing connection is never read again. One at its limits is read later.
@@ -439,8 +449,13 @@ impl Connection {
 
     fn command(&mut self, args: Args, now: Mono, wall: WallMs) {
         if self.draining {
-            self.reply(Fault::ShuttingDown.into(), Vec::new(), ReplyOptions::plain(self.version()));
-            return;
+            let hangs_up = self.closes_when_unavailable();
+            self.closing |= hangs_up;
+            return self.reply(
+                Fault::ShuttingDown.into(),
+                Vec::new(),
+                ReplyOptions { hangs_up, ..ReplyOptions::plain(self.version()) },
+            );
         }
         let node = self.node.clone();
         let table = self.table.clone();
@@ -451,7 +466,7 @@ impl Connection {
         if clock {
             self.end_batch(wall);
         }
-        let options = ReplyOptions { version: self.version(), mute, call, request_bytes: 0 };
+        let options = ReplyOptions { version: self.version(), mute, call, request_bytes: 0, hangs_up: false };
         match action {
             Action::Reply(reply) => return self.reply(reply, deferred, options),
             Action::Paused(command) => return self.pause(command, now),

@@ -434,6 +434,7 @@ fn start_tasks(
     clients_stopped: watch::Receiver<bool>,
     peers_stopped: watch::Receiver<bool>,
 ) {
+    runtime.spawn(peer::loop_back(node.clone()));
     runtime.spawn(peer::keep_links(node.clone(), hello.clone(), Rng::new(entropy())));
     runtime.spawn(until(peers_stopped, peer::listen(node.clone(), listeners.peer, hello)));
     for (listener, port) in [(listeners.redis, Port::Plain), (listeners.redis_cluster, Port::Cluster)] {

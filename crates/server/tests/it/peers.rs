@@ -83,7 +83,7 @@ fn who_is_not_believed_is_told_why() {
 
 /// A connection may break without a sign at one end. The peer makes another one, and what it had to say on the first is lost.
 #[test]
-fn what_waits_at_a_peer_is_answered_when_that_connects_again() {
+fn a_blocking_command_is_resent_when_its_peer_connects_again() {
     let cluster = Cluster::start(3, &[]);
     let http = |path| crate::harness::http(cluster.ports[2].http, path).1;
     eventually("n1 leads the shard of the keys", || {
@@ -95,7 +95,9 @@ fn what_waits_at_a_peer_is_answered_when_that_connects_again() {
     eventually("it waits at n1", || http("/metrics").contains("\npolder_requests_pending 1\n"));
     let mut second = TcpStream::connect(("127.0.0.1", cluster.ports[2].peer)).unwrap();
     second.write_all(&frame(&introduction_of(cluster.ports[0].peer))).unwrap();
+    eventually("it is resent", || http("/metrics").contains("\npolder_requests_resent_total 1\n"));
+    assert_eq!(cluster.client(0).say("RPUSH k first second"), ":2");
     let answer = c.next().map(|reply| crate::harness::show(&reply));
-    assert!(answer.as_ref().is_some_and(|a| a.starts_with("-UNKNOWNOUTCOME")), "{answer:?}");
-    assert_eq!(c.insist("SET a 1"), "+OK");
+    assert!(answer.as_ref().is_some_and(|a| a.contains("first")), "{answer:?}");
+    assert_eq!(c.say("LLEN k"), ":1");
 }

@@ -75,6 +75,10 @@ impl<R: Clone + PartialEq> Waits<R> {
 impl<R: Clone> Wait<R> {
     fn of(task: &Task<R>) -> Option<Wait<R>> {
         let Work::Blocking { command, .. } = &task.request.work else { return None };
+        if task.request.is_resend() {
+            // Its element may be one that an earlier attempt has taken.
+            return None;
+        }
         let (lists, timeout) = Queue::wait(&command.args)?;
         let since = task.patience.as_ref()?.since;
         Some(Wait { to: task.to.clone(), shard: task.request.shard, lists: lists.to_vec(), since, timeout })
@@ -100,6 +104,7 @@ mod tests {
             timeout_ms: 1,
             freshness: cluster::Freshness::Latest,
             principal: cluster::Principal::Client,
+            forwarding: None,
             work,
         };
         Task::new(request, Mono(0), client)

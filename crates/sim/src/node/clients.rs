@@ -12,7 +12,8 @@ use workload::coordination::Listen;
 impl SimNode {
     /// A client connected.
     pub fn connect(&mut self, connection: u64, port: Port, now: Mono) {
-        if let Some(opened) = Connection::open(self.id, &self.gateway, self.table(), connection, port, now) {
+        if let Some(mut opened) = Connection::open(self.id, &self.gateway, self.table(), connection, port, now) {
+            opened.proxies = self.proxies;
             self.connections.insert(connection, Box::new(opened));
         }
     }

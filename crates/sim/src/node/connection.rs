@@ -3,13 +3,14 @@
 use super::Waiter;
 use super::etcd_session::EtcdSession;
 use bytes::Bytes;
-use cluster::{Freshness, Layout, Request, Unblock};
-use command::{Args, Coordinate, Reply, SessionId};
+use cluster::{CLUSTER_NAMESPACE, Freshness, Layout, Principal, Request, Unblock, Work};
+use command::{Args, Command, Coordinate, Reply, Scope, SessionId};
 use gateway::consistency::Ticket;
 use gateway::etcd::{self, Route};
 use gateway::pubsub::PushLimits;
 use gateway::{
-    Action, Answer, Blocked, ConnectionHandle, ConnectionState, Context, Gateway, Outcome, Pipeline, Port, RequestPath,
+    Action, Answer, Blocked, ConnectionHandle, ConnectionState, Context, Finish, Gateway, Outcome, Pipeline, Port,
+    RequestPath,
 };
 use node::{RouteTable, ShardHandle, Task};
 use std::collections::VecDeque;
@@ -52,6 +53,9 @@ pub struct Connection {
     awaiting_in_flight: Option<Args>,
     /// Where everything was when the latest command was taken up.
     table: Arc<RouteTable>,
+    /// See `Shape::proxies`.
+    pub proxies: bool,
+    is_in_transaction: bool,
 }
 
 impl Connection {
@@ -78,6 +82,8 @@ impl Connection {
             input: VecDeque::new(),
             awaiting_in_flight: None,
             table,
+            proxies: false,
+            is_in_transaction: false,
         })
     }
 
@@ -145,7 +151,9 @@ impl Connection {
         if let Some(namespace) = Isolation::login(&args) {
             return self.log_in(namespace, cx);
         }
+        let command = self.proxies.then(|| Command::parse(args.clone()).ok()).flatten();
         let Outcome { action, deferred, mute, .. } = self.state.command(args, cx);
+        let action = command.and_then(|command| self.proxied(command, &action, cx)).unwrap_or(action);
         debug_assert!(deferred.is_empty(), "simulated clients neither subscribe nor publish");
         self.state.end_batch(cx.now, cx.wall, cx.gateway);
         self.state.local_stats.flush(&cx.gateway.stats, false);
@@ -167,6 +175,25 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// A request to the leader in place of a redirect.
+    fn proxied(&mut self, command: Command, action: &Action, cx: Context<'_>) -> Option<Action> {
+        match command.spec.name {
+            "watch" | "multi" => self.is_in_transaction = true,
+            "exec" | "discard" | "unwatch" => self.is_in_transaction = false,
+            _ => {}
+        }
+        let is_redirect = matches!(action, Action::Reply(Reply::Error(line)) if line.starts_with("MOVED"));
+        let Scope::Slot(slot) = command.scope() else { return None };
+        let shard = cx.table.shard(CLUSTER_NAMESPACE, slot).filter(|_| is_redirect && !self.is_in_transaction)?;
+        // Earlier requests about the slot may be at the shard that is taking it over.
+        let is_ordered = cx.table.holder(CLUSTER_NAMESPACE, slot).is_some_and(|holder| holder.id == shard.id);
+        (is_ordered && !command.may_wait()).then(|| {
+            let work = Work::Single(command);
+            let request = Request::new(shard.id, self.id, Principal::Client, work, cx.gateway.request_timeout_ms);
+            Action::Dispatch(Request { resp: self.state.resp(), ..request }, Finish::Plain)
+        })
     }
 
     /// Logs in to a namespace. The reply to a successful login is the number that its name has on this node's map.

@@ -130,7 +130,10 @@ pub struct SimNode {
     forwarded: BTreeMap<(NodeId, u64), u32>,
     fenced: BTreeSet<ShardId>,
     condition: Fitness,
+    /// See `Shape::proxies`.
+    proxies: bool,
     flush_bytes: u64,
+
     flushed_at: Mono,
 }
 

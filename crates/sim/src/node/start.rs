@@ -152,6 +152,7 @@ impl Start {
             forwarded: BTreeMap::new(),
             fenced: rebuilt.iter().map(|(shard, _)| *shard).collect(),
             condition: Fitness::Fit,
+            proxies: shape.proxies,
             flush_bytes: shape.flush_bytes,
             flushed_at: now,
         };

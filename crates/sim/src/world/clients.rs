@@ -4,7 +4,7 @@
 use super::{Event, World};
 use crate::plan::{Load, LoadKind, Plan};
 use bytes::Bytes;
-use command::{Command, Reply};
+use command::{Command, Fault, Reply};
 use gateway::Port;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -75,6 +75,8 @@ pub struct Clients {
     rng: Rng,
     /// Operations that were answered, and those of unknown outcome.
     pub ended: (u64, u64),
+    /// How often each cluster error was a reply.
+    pub faults: BTreeMap<String, u64>,
 }
 
 impl Clients {
@@ -98,6 +100,7 @@ impl Clients {
             stopping: false,
             rng,
             ended: (0, 0),
+            faults: BTreeMap::new(),
         }
     }
 
@@ -151,6 +154,11 @@ impl World {
     /// Operations that were answered, and those of unknown outcome.
     pub fn operations(&self) -> (u64, u64) {
         self.clients.ended
+    }
+
+    /// How often each cluster error was a reply.
+    pub fn fault_replies(&self) -> BTreeMap<String, u64> {
+        self.clients.faults.clone()
     }
 
     /// Clients begin no more operations.
@@ -289,7 +297,7 @@ impl World {
 
     fn ended(&mut self, number: u64, outcome: Outcome) {
         let now = self.now;
-        let Clients { groups, clients, rng, ended, .. } = &mut self.clients;
+        let Clients { groups, clients, rng, ended, faults, .. } = &mut self.clients;
         let Some(client) = clients.get_mut(&number) else { return };
         let Some(open) = client.open.take() else { return };
         let group = &mut groups[client.group];
@@ -303,6 +311,13 @@ impl World {
             Outcome::Answered(replies) => {
                 if operation.request.leaves_watch(replies, stood) {
                     client.watching.insert(namespace, (NodeId(operation.node), operation.connection));
+                }
+                for reply in replies {
+                    if let Reply::Error(line) = reply
+                        && Fault::of_line(line).is_some()
+                    {
+                        *faults.entry(line.to_string()).or_default() += 1;
+                    }
                 }
                 replies.iter().find_map(refusal)
             }

@@ -224,8 +224,11 @@ impl World {
 
     fn send(&mut self, from: NodeId, to: NodeId, message: Box<PeerMessage>) {
         let Some(life) = self.nodes.get(&to).filter(|s| s.process.is_some()).map(|s| s.life) else { return };
-        if !self.speaks(from, to, &message) {
+        if from != to && !self.speaks(from, to, &message) {
             return;
+        }
+        if matches!(&*message, PeerMessage::Forward { request, .. } if request.is_resend()) {
+            self.network.counts.hit(Kind::Resend);
         }
         for arrival in self.network.send(from, to, message, self.now).into_iter().flatten() {
             let (generation, message) = (arrival.generation, arrival.message);

@@ -7,6 +7,7 @@ pub mod auth;
 pub mod coordination;
 mod hash;
 mod key;
+pub mod replies;
 mod value;
 
 #[cfg(test)]
@@ -45,6 +46,9 @@ pub enum Kind {
     Check = 0x08,
     /// Which slots the shard holds, and what it gives to another one or takes from it; see `crate::split`.
     Split = 0x09,
+    /// Replies to forwarded requests, kept in case those are resent; see [`replies`].
+    Replies = 0x0a,
+
     /// A user key: its type, its expiry, and its value or where the value is.
     Meta = 0x10,
     /// A part of a collection or of a fragmented string.

@@ -6,6 +6,7 @@ mod pending;
 mod presence;
 mod room;
 mod shard;
+mod stored_replies;
 mod system;
 mod transfer;
 
@@ -299,6 +300,11 @@ impl<R: Clone> StateSide<R> {
             self.touched.insert(id);
         }
         shard.report_founded(now, out);
+        match shard.expire_replies(now, &mut self.rng) {
+            Ok(is_due) => self.touched.extend(is_due.then_some(id)),
+            Err(error) => self.failed |= fence(shard, &error, now, out),
+        }
+
         if !shard.leads() || self.draining || now < shard.sweep_at || !shard.may_sweep(wall) {
             return;
         }

@@ -4,6 +4,7 @@ mod answer;
 mod apply;
 mod check;
 mod coordination;
+mod exactly_once;
 mod long_read;
 mod propose;
 mod queue;
@@ -21,6 +22,7 @@ pub use told::Told;
 use super::StateConfig;
 use super::pending::{Pending, Waiter};
 use super::room::Room;
+use super::stored_replies::StoredReplies;
 use crate::io::{ConsensusInput, StateOutput, Task};
 use crate::memory::Reservation;
 use crate::read::Attempt;
@@ -93,6 +95,9 @@ pub struct Shard<R> {
     leader: Option<NodeId>,
     overlay: Overlay,
     watches: Watches,
+    /// The index of stored replies, once this reign has needed it.
+    stored: Option<StoredReplies>,
+    replies_expire_at: Mono,
     scripts: Scripts,
     /// It is on a thread that nobody else waits for.
     is_lent: bool,
@@ -167,6 +172,8 @@ impl<R: Clone> Shard<R> {
             leader: None,
             overlay: Overlay::with_hash_seed(hash_seed).sharing(accesses),
             watches: Watches::new(),
+            stored: None,
+            replies_expire_at: Mono(0),
             scripts: Scripts::new(config.scripts),
             is_lent: false,
             budget,
@@ -335,6 +342,7 @@ impl<R: Clone> Shard<R> {
             return Ok(());
         }
         let Some(task) = self.keep(task, out) else { return Ok(()) };
+        let Some(task) = self.admit_once(task, now, rng, out)? else { return Ok(()) };
         if let Work::Control(Control::Check(step)) = &task.request.work {
             self.hear(&step.clone(), task, now, wall, rng, out);
             return Ok(());
@@ -355,6 +363,7 @@ impl<R: Clone> Shard<R> {
                 self.hold_read(task, now, wall, rng, out)
             }
             Ok((order, Outcome::Read(reply))) => {
+                self.note_reply(&task, &reply, false, now);
                 self.reply_as_leader(order, task, reply, now, out);
                 Ok(())
             }

@@ -46,6 +46,7 @@ pub fn request(line: &str) -> Request {
         timeout_ms: 5000,
         freshness: cluster::Freshness::Latest,
         principal: cluster::Principal::Client,
+        forwarding: None,
         work: Work::Single(Command::parse(args).unwrap()),
     }
 }

@@ -74,6 +74,14 @@ fn cluster(node: &Node, metrics: &mut Registry) {
     metrics.gauge("polder_ready", "Whether the node can serve.", reasons(node).is_empty());
     metrics.gauge("polder_shards_led", "Shards that this node leads.", node.leading());
     metrics.counter("polder_peer_messages_dropped_total", "Messages to peers that were dropped.", node.peers.dropped());
+    metrics.counter(
+        "polder_requests_resent_total",
+        "Forwarded requests that were resent because an answer was lost.",
+        node.resends(),
+    );
+    let (help, closes) =
+        ("Redis connections closed because the cluster was unavailable.", &node.unavailable_closes.count);
+    metrics.counter("polder_unavailable_closes_total", help, closes.load(std::sync::atomic::Ordering::Relaxed));
     metrics.gauge("polder_replicas_fenced", "Quarantined replicas on this node.", node.quarantined().len());
     metrics.gauge("polder_shards_differing", "Shards that failed a consistency check.", node.differences().len());
     let help = "Shards with fewer than 3 replicas although 3 nodes exist. Remedy: polder cluster replicas 3.";

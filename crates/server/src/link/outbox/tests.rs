@@ -49,6 +49,7 @@ fn request(id: u64, bytes: usize) -> PeerMessage {
         timeout_ms: 1,
         freshness: cluster::Freshness::Latest,
         principal: cluster::Principal::Client,
+        forwarding: None,
         work: Work::Single(Command::parse(words.into_iter().collect()).unwrap()),
     };
     PeerMessage::Forward { id, request }

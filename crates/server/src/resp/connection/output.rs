@@ -20,6 +20,9 @@ impl Connection {
 
     /// Appends a reply to the output, after running its deferred commands.
     fn emit(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, options: ReplyOptions) {
+        if options.hangs_up {
+            return self.hang_up(&reply);
+        }
         if !deferred.is_empty() {
             return self.run_deferred(reply, deferred, options);
         }

@@ -1,5 +1,6 @@
 //! A connection's requests to shards: sending them, receiving their answers, and cleaning up when it closes.
 
+use super::unavailable::unavailability;
 use super::{Connection, ReplyOptions};
 use crate::mailbox::{Delivery, Waiter, Wakes};
 use cluster::{PeerMessage, Request, Unblock};
@@ -71,8 +72,11 @@ impl Connection {
             let Delivery { slot, part, answer, index, memory } = delivery;
             let answer = if is_refused { Err(Fault::Overloaded) } else { answer };
             self.had_large_reply = memory.is_some();
+            let may_hang_up = answer.is_err() && self.closes_when_unavailable();
             if let Some(done) = self.pipeline.deliver((slot, part), answer, index, &mut self.state, &self.table) {
                 self.in_flight_bytes -= done.options.request_bytes;
+                done.options.hangs_up = may_hang_up && unavailability(done.reply).is_some();
+                self.closing |= done.options.hangs_up;
                 if let Some(call) = done.options.call.take() {
                     self.state.finish_call(call, done.reply, done.refused, now, wall, &self.node.gateway);
                 }

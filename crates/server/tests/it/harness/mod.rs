@@ -123,7 +123,8 @@ impl Cluster {
         // Before a node installs its own subscriber: the test runner shows this one's output only for a test that fails.
         let _ = tracing_subscriber::fmt().with_test_writer().with_ansi(false).try_init();
         let mut text = format!(
-            "node = {}\ncluster = \"{}\"\ndata_dir = \"{}\"\nworkers = 1\nio_threads = 2\n",
+            "node = {}\ncluster = \"{}\"\ndata_dir = \"{}\"\nworkers = 1\nio_threads = 2\n\
+             when_unavailable = \"error\"\n",
             i + 1,
             self.name,
             self.dir.path().join(format!("n{}", i + 1)).display()

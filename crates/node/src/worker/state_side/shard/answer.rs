@@ -8,9 +8,41 @@ use state::Evaluated;
 use stdx::Mono;
 
 impl<R: Clone> Shard<R> {
+    /// Answers a task that was evaluated.
+    pub(super) fn answer(
+        &mut self,
+        order: u64,
+        task: Task<R>,
+        mut evaluated: Evaluated,
+        now: Mono,
+        out: &mut Vec<StateOutput<R>>,
+    ) {
+        if let Some(forwarding) = &task.request.forwarding {
+            self.note_reply(&task, &evaluated.reply, evaluated.effects, now);
+            // A resend is answered behind its fence.
+            evaluated.unproven |= forwarding.is_resend;
+            // Earlier requests of its session may yet be resent, so it shares their fate.
+            if forwarding.follows {
+                let is_building = self.builder.as_ref().is_some_and(|(builder, _)| !builder.is_empty());
+                let newest = if is_building { self.next_sequence } else { self.next_sequence - 1 };
+                evaluated.observed = (is_building || !self.pending.is_empty()).then_some(newest);
+            }
+        }
+        self.release(order, task, evaluated, now, out);
+    }
+
+    pub(super) fn note_reply(&mut self, task: &Task<R>, reply: &Reply, has_effects: bool, now: Mono) {
+        match &mut self.stored {
+            Some(stored) => stored.note(&task.request, reply, has_effects, now),
+            None => {
+                assert!(task.request.forwarding.is_none(), "a forwarded request is admitted before it is evaluated")
+            }
+        }
+    }
+
     /// Decides when the reply may leave: with the entry that holds the effects, or with the newest one it depends on, or
     /// at once if leadership is certain.
-    pub(super) fn answer(
+    pub(super) fn release(
         &mut self,
         order: u64,
         task: Task<R>,

@@ -4,6 +4,7 @@ use super::{IN_FLIGHT_MAX, Reign, Shard, Told};
 use crate::io::{ConsensusInput, StateOutput};
 use crate::worker::entry::Payload;
 use crate::worker::state_side::pending::Waiter;
+use crate::worker::state_side::stored_replies::StoredReplies;
 use state::Leading;
 use stdx::{Rng, WallMs};
 use storage::{Batch, Op};
@@ -13,7 +14,8 @@ const ENTRY_BYTES_TARGET: usize = 1 << 20;
 
 impl<R: Clone> Shard<R> {
     pub(super) fn seal_if_large(&mut self, wall: WallMs, rng: &mut Rng, out: &mut Vec<StateOutput<R>>) {
-        if self.builder.as_ref().is_some_and(|(b, _)| b.size() >= ENTRY_BYTES_TARGET) {
+        let replies = self.stored.as_ref().map_or(0, StoredReplies::unwritten_bytes);
+        if self.builder.as_ref().is_some_and(|(b, _)| b.size() + replies >= ENTRY_BYTES_TARGET) {
             self.seal(wall, rng, out);
         }
     }
@@ -38,14 +40,16 @@ impl<R: Clone> Shard<R> {
         let told = Told::of(&mut builder);
         let batch = {
             let base = self.replica.read();
-            builder.finish(&mut Leading {
+            let replies = self.stored.as_mut().map(StoredReplies::take_changes).unwrap_or_default();
+            let on = &mut Leading {
                 base: &base,
                 overlay: &mut self.overlay,
                 watches: &mut self.watches,
                 awaited: &mut self.room.awaited,
                 rng,
                 scripts: &mut self.scripts,
-            })
+            };
+            builder.finish_with(on, replies)
         };
         self.propose(batch, term, waiters, wall, out);
         self.pending.announce(told);

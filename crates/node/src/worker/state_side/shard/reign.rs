@@ -29,6 +29,7 @@ impl<R: Clone> Shard<R> {
     pub(super) fn reset(&mut self, more: Vec<Waiter<R>>, now: Mono) {
         self.epoch += 1;
         self.overlay.clear();
+        self.stored = None;
         self.unhold_read();
         let mut back = self.builder.take().map(|(_, waiters)| waiters).unwrap_or_default();
         back.extend(more);

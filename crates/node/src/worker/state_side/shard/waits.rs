@@ -59,7 +59,7 @@ impl<R: Clone> Shard<R> {
         if let (Some(again), Work::Blocking { command, .. }) = (&again, &mut task.request.work) {
             *command = again.clone();
         }
-        if task.request.session.node != self.node {
+        if task.request.session.node != self.node || task.request.forwarding.is_some() {
             out.push(StateOutput::Waits(task.to.clone(), again));
         }
         if let Err(task) = self.room.enter(order, task, wait, until) {
@@ -107,6 +107,11 @@ impl<R: Clone> Shard<R> {
             out.push(StateOutput::Reply(task.to, how.answer()));
             return Ok(());
         }
+        if self.stored.as_ref().is_some_and(|stored| stored.is_fenced(&waiting.task.request)) {
+            let task = self.room.leave(ticket, waiting);
+            out.push(StateOutput::Bounce(task, self.leader));
+            return Ok(());
+        }
         let env = self.env(waiting.task.request.db, waiting.task.request.resp, wall);
         let touched = self.room.awaited.touched();
         let evaluated = match self.run(&waiting.task, env, rng) {
@@ -149,7 +154,8 @@ impl<R: Clone> Shard<R> {
 
     /// A wait is ended from outside.
     pub fn unblock(&mut self, session: SessionId, number: u64, how: Unblock, out: &mut Vec<StateOutput<R>>) {
-        let queued = || self.waiting.take(|task| task.is_wait(session, number)).pop();
+        // A resend may have a stored reply. If it comes to wait, its sender unblocks it again.
+        let queued = || self.waiting.take(|task| task.is_wait(session, number) && !task.request.is_resend()).pop();
         let task = self.room.remove_wait(session, number).or_else(queued);
         if let Some(task) = task {
             out.push(StateOutput::Reply(task.to, how.answer()));

@@ -1,0 +1,299 @@
+//! Requests that are at a leader: sending them, and what follows from an answer, a lost link, a new leader or a deadline.
+
+use super::{DispatchOutput, Dispatcher, FORWARDED_MAX, Flight, ORPHANS_MAX, Parked, RETRY_DELAY, Stream};
+use cluster::{ForwardedReply, PeerMessage, Unblock, Work};
+use command::{Command, Fault, RESEND_WINDOW, Reply, Retry};
+use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::time::Duration;
+use stdx::{Mono, NodeId};
+
+/// How long a deposed leader has to answer before its requests are resent to its successor.
+const DEPOSED_GRACE: Duration = Duration::from_millis(500);
+
+/// A request that is at a leader.
+#[derive(Debug)]
+pub(super) struct Forwarded<R> {
+    pub flight: Flight<R>,
+    pub to: NodeId,
+    /// It waits there: no deadline counts until it is answered.
+    waits: bool,
+    sent_at: Mono,
+    /// It had not run by this time, or its answer would have arrived.
+    unanswered_at: Mono,
+}
+
+/// The requests of one stream that are at a leader. All are at the same one.
+#[derive(Debug)]
+pub(super) struct Place {
+    pub node: NodeId,
+    count: usize,
+    writes: usize,
+    /// Some request since this place was made was a write.
+    had_write: bool,
+    /// Some request since then has an unknown outcome.
+    had_doubt: bool,
+}
+
+impl<R> Flight<R> {
+    /// The message that ends its wait at the leader, if it is a blocking command.
+    fn unblock(&self, how: Unblock) -> Option<PeerMessage> {
+        let Work::Blocking { number, .. } = self.task.request.work else { return None };
+        Some(PeerMessage::Unblock { shard: self.task.request.shard, session: self.task.request.session, number, how })
+    }
+
+    /// Whether it is sent again after the leader has refused it with this fault.
+    fn is_retried(&self, fault: &Fault) -> bool {
+        match fault {
+            Fault::NotLeader { .. } | Fault::ShuttingDown => true,
+            // A leader below `Feature::ExactlyOnce` may have answered later requests of the session.
+            Fault::Overwritten | Fault::Unblocked | Fault::Fenced | Fault::Deadline | Fault::NoLeader => {
+                self.sequence.is_some()
+            }
+            // Only a leader can still tell its outcome.
+            Fault::Overloaded | Fault::DiskFull => self.is_in_doubt,
+            Fault::OutcomeUnknown | Fault::Stale | Fault::TooLarge(_) => false,
+        }
+    }
+}
+
+impl<R> Dispatcher<R> {
+    pub(super) fn forward(&mut self, to: NodeId, mut flight: Flight<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+        if self.forwarded.len() >= FORWARDED_MAX {
+            return self.fail(flight, Fault::Overloaded, out);
+        }
+        if flight.doubted_since.is_some_and(|since| now.since(since) >= RESEND_WINDOW) {
+            return self.fail(flight, Fault::Deadline, out);
+        }
+        let id = self.draw_id();
+        let task = &mut flight.task;
+        if let (Some(patience), Work::Blocking { waited_ms, .. }) = (&task.patience, &mut task.request.work) {
+            *waited_ms = u64::try_from(now.since(patience.since).as_millis()).unwrap_or(u64::MAX);
+            self.blocking.insert(task.request.session, id);
+        }
+        let mut request = task.request.clone();
+        let is_numbered = !matches!(request.work, Work::Control(_)) && self.is_exactly_once;
+        if flight.sequence.is_none() && is_numbered {
+            flight.sequence = Some(self.sequences.begin(flight.task.patience.is_some()));
+        }
+        let empty = Place { node: to, count: 0, writes: 0, had_write: false, had_doubt: false };
+        let (place, is_write) = (self.places.entry(flight.stream()).or_insert(empty), !request.work.is_read());
+        // A read needs its number only for its order among writes.
+        if let Some(sequence) = flight.sequence.filter(|_| is_write || place.writes > 0 || flight.is_resend) {
+            let forwarding = self.sequences.forwarding(request.shard, sequence, flight.is_resend, place.count > 0);
+            request.forwarding = Some(Box::new(forwarding));
+        }
+        if flight.is_resend {
+            request.timeout_ms = request.timeout_ms.min(RESEND_WINDOW.as_millis() as u32);
+            self.resends += 1;
+        }
+        place.count += 1;
+        place.writes += usize::from(is_write);
+        place.had_write |= is_write;
+        out.push(DispatchOutput::Send(to, PeerMessage::Forward { id, request }));
+        self.forwarded.insert(id, Forwarded { flight, to, waits: false, sent_at: now, unanswered_at: now });
+    }
+
+    /// A peer answered a forwarded request.
+    pub fn replied(&mut self, id: u64, outcome: ForwardedReply, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+        if let Some(read) = self.replica_reads.remove(&id) {
+            return self.replica_replied(id, read, outcome, now, out);
+        }
+        // An unknown id belongs to an attempt that was abandoned.
+        match outcome {
+            ForwardedReply::Waits(again) => self.waits(id, again, out),
+            ForwardedReply::Done(reply, index) => self.done(id, reply, index, out),
+            ForwardedReply::Failed(Fault::OutcomeUnknown) => self.reply_lost(id, now, out),
+            ForwardedReply::Failed(fault) => {
+                let Some(Forwarded { flight, .. }) = self.take(id) else { return };
+                if flight.is_retried(&fault) { self.retry(flight, now, out) } else { self.fail(flight, fault, out) }
+            }
+        }
+    }
+
+    fn done(&mut self, id: u64, reply: Reply, index: u64, out: &mut Vec<DispatchOutput<R>>) {
+        let Some(Forwarded { flight, .. }) = self.take(id) else { return };
+        self.overtaken(&flight, out);
+        // What the leader concludes from its stored replies comes as a reply, because it waits for a log entry like one.
+        let verdict = [Fault::OutcomeUnknown, Fault::Overwritten]
+            .into_iter()
+            .find(|fault| flight.is_resend && reply.is_error() && reply == Reply::from(fault.clone()));
+        self.finish(flight, verdict.map_or(Ok(reply), Err), index, out);
+    }
+
+    /// The leader does not know the outcome, or its link had no room for the reply.
+    fn reply_lost(&mut self, id: u64, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+        let Some(forwarded) = self.forwarded.get(&id) else { return };
+        if !forwarded.flight.task.request.work.is_read() {
+            return self.abandon(vec![id], now, out);
+        }
+        let Some(Forwarded { mut flight, .. }) = self.take(id) else { return };
+        flight.was_dropped = true;
+        // Later reads of its session would see an older state than it does.
+        if self.places.contains_key(&flight.stream()) {
+            self.fail(flight, Fault::Overloaded, out);
+        } else {
+            self.retry(flight, now, out);
+        }
+    }
+
+    /// A request waits at the leader.
+    fn waits(&mut self, id: u64, again: Option<Command>, out: &mut Vec<DispatchOutput<R>>) {
+        let Some(Forwarded { flight, to, waits, .. }) = self.forwarded.get_mut(&id) else { return };
+        *waits = true;
+        if let (Some(again), Work::Blocking { command, .. }) = (again, &mut flight.task.request.work) {
+            *command = again;
+        }
+        if flight.is_resend {
+            // The leader has found no stored reply. Until it had looked, it ignored what ends the wait.
+            flight.doubted_since = None;
+            let unblock = flight.task.ended().and_then(|how| flight.unblock(how));
+            out.extend(unblock.map(|message| DispatchOutput::Send(*to, message)));
+        }
+    }
+
+    /// A request is no longer at a leader.
+    fn take(&mut self, id: u64) -> Option<Forwarded<R>> {
+        let mut taken = self.forwarded.remove(&id)?;
+        let flight = &mut taken.flight;
+        if let Entry::Occupied(mut entry) = self.places.entry(flight.stream()) {
+            let place = entry.get_mut();
+            flight.is_resend |= place.had_doubt && flight.sequence.is_some();
+            place.writes -= usize::from(!flight.task.request.work.is_read());
+            place.count -= 1;
+            if place.count == 0 {
+                entry.remove();
+            }
+        }
+        if flight.task.patience.is_some() {
+            self.blocking.remove(&flight.task.request.session);
+        }
+        Some(taken)
+    }
+
+    fn retry(&mut self, mut flight: Flight<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+        if flight.task.patience.is_some() {
+            flight.task.renew(now);
+        }
+        self.park(Parked { flight, since: now, not_before: now + RETRY_DELAY }, out);
+    }
+
+    /// Stops waiting for the answers to these attempts, which may have run or may still do so. Their requests are sent again where that is safe.
+    pub(super) fn abandon(&mut self, ids: Vec<u64>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+        let mut doubted: BTreeSet<Stream> = BTreeSet::new();
+        for stream in ids.iter().filter_map(|id| self.forwarded.get(id)).map(|f| f.flight.stream()) {
+            if let Some(place) = self.places.get_mut(&stream).filter(|place| place.had_write) {
+                place.had_doubt = true;
+                doubted.insert(stream);
+            }
+        }
+        if !doubted.is_empty() {
+            self.sequences.next_epoch();
+            // Those that came back earlier must not run behind a later one that has run.
+            let flights = self.parked.values_mut().flatten().map(|parked| &mut parked.flight);
+            flights.filter(|f| f.sequence.is_some() && doubted.contains(&f.stream())).for_each(|f| f.is_resend = true);
+        }
+        for id in ids {
+            let Some(Forwarded { mut flight, unanswered_at, .. }) = self.take(id) else { continue };
+            if !flight.task.request.work.is_read() {
+                flight.is_in_doubt = true;
+                flight.doubted_since.get_or_insert(unanswered_at);
+            }
+            if flight.is_in_doubt && flight.sequence.is_none() {
+                self.overtaken(&flight, out);
+                self.fail(flight, Fault::OutcomeUnknown, out);
+            } else {
+                self.retry(flight, now, out);
+            }
+        }
+    }
+
+    /// The link to `node` broke: what was under way to it may or may not have arrived.
+    pub fn link_down(&mut self, node: NodeId, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+        self.links.remove(&node);
+        self.replica_lost(node, now, out);
+        let lost = || self.forwarded.iter().filter(|(_, f)| f.to == node);
+        let ids = lost().map(|(id, _)| *id).collect();
+        let waits: Vec<PeerMessage> = lost().filter_map(|(_, f)| f.flight.unblock(Unblock::Gone)).collect();
+        if !waits.is_empty() {
+            let orphans = self.orphans.entry(node).or_default();
+            orphans.extend(waits);
+            orphans.drain(..orphans.len().saturating_sub(ORPHANS_MAX));
+        }
+        self.abandon(ids, now, out);
+    }
+
+    /// Resends the requests of a leader that is still heard but was deposed. If it is cut off from its successor, it never learns their outcome.
+    pub(super) fn leave_deposed(&mut self, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+        let table = self.shared.table();
+        let mut deposed = BTreeSet::new();
+        for f in self.forwarded.values_mut() {
+            // After a pause of this process, an answer may have been lost long ago.
+            if f.waits && now.since(f.unanswered_at) < RESEND_WINDOW / 2 {
+                f.unanswered_at = now;
+            }
+            let is_long_read = f.waits && f.flight.task.patience.is_none();
+            if f.flight.sequence.is_some() && !is_long_read && now.since(f.sent_at) >= DEPOSED_GRACE {
+                let leader = table.shards.get(&f.flight.task.request.shard).and_then(|shard| shard.leader());
+                deposed.extend(leader.is_some_and(|leader| leader != f.to).then(|| f.flight.stream()));
+            }
+        }
+        if deposed.is_empty() {
+            return;
+        }
+        let left = || self.forwarded.iter().filter(|(_, f)| deposed.contains(&f.flight.stream()));
+        out.extend(left().filter_map(|(_, f)| Some(DispatchOutput::Send(f.to, f.flight.unblock(Unblock::Gone)?))));
+        self.abandon(left().map(|(id, _)| *id).collect(), now, out);
+    }
+
+    /// Gives up on requests that no leader has answered by their deadline.
+    pub(super) fn expire_forwarded(&mut self, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
+        let is_late = |f: &Forwarded<R>| !f.waits && now >= f.flight.task.deadline;
+        let late: Vec<u64> = self.forwarded.iter().filter(|(_, f)| is_late(f)).map(|(id, _)| *id).collect();
+        for id in late {
+            let Some(Forwarded { flight, to, .. }) = self.take(id) else { continue };
+            out.extend(flight.unblock(Unblock::Gone).map(|message| DispatchOutput::Send(to, message)));
+            self.overtaken(&flight, out);
+            // A leader that is heard and does not answer is overloaded. One that lost its majority has stepped down by now.
+            let table = self.shared.table();
+            let still_leads = table.shards.get(&flight.task.request.shard).is_some_and(|s| s.leader() == Some(to));
+            let unanswered = if still_leads { Fault::Overloaded } else { Fault::Deadline };
+            let fault = if flight.task.request.work.is_read() { unanswered } else { Fault::OutcomeUnknown };
+            self.fail(flight, fault, out);
+        }
+    }
+
+    /// Answers with a fault. One that says that nothing was written holds for the latest attempt only.
+    pub(super) fn fail(&mut self, flight: Flight<R>, fault: Fault, out: &mut Vec<DispatchOutput<R>>) {
+        let fault = match fault {
+            _ if flight.is_in_doubt && fault.retry() != Retry::Never => Fault::OutcomeUnknown,
+            Fault::Deadline if flight.was_dropped => Fault::Overloaded,
+            fault => fault,
+        };
+        self.finish(flight, Err(fault), 0, out);
+    }
+
+    /// Answers a blocking command that was unblocked while it was parked.
+    pub(super) fn end_wait(&mut self, flight: Flight<R>, how: Unblock, out: &mut Vec<DispatchOutput<R>>) {
+        let answer = if flight.is_in_doubt { Err(Fault::OutcomeUnknown) } else { how.answer() };
+        self.finish(flight, answer, 0, out);
+    }
+
+    fn finish(
+        &mut self,
+        flight: Flight<R>,
+        answer: Result<Reply, Fault>,
+        index: u64,
+        out: &mut Vec<DispatchOutput<R>>,
+    ) {
+        self.close(&flight);
+        out.push(DispatchOutput::Reply(flight.task.to, answer, index));
+    }
+
+    /// A request will not be forwarded again.
+    pub(super) fn close(&mut self, flight: &Flight<R>) {
+        if let Some(sequence) = flight.sequence {
+            self.sequences.finish(sequence, flight.task.request.shard);
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! The sender's half of exactly-once forwarding: it numbers requests, and acknowledges those that it will not send again. The other half is
+//! `worker::state_side::stored_replies`.
+
+use command::Forwarding;
+use std::collections::{BTreeMap, BTreeSet};
+use stdx::ShardId;
+
+/// Finished blocking commands that wait for a request to their shard. The replies of further ones expire by themselves.
+const FINISHED_WAITS_MAX: usize = 4_096;
+
+/// The sequence numbers of one process.
+#[derive(Debug)]
+pub(super) struct Sequences {
+    incarnation: u64,
+    epoch: u64,
+    next: u64,
+    /// Requests that may be sent again, except blocking commands, which would hold back all acknowledgements.
+    open: BTreeSet<u64>,
+    finished_waits: BTreeMap<ShardId, Vec<u64>>,
+}
+
+impl Sequences {
+    pub fn new(incarnation: u64) -> Sequences {
+        Sequences { incarnation, epoch: 1, next: 1, open: BTreeSet::new(), finished_waits: BTreeMap::new() }
+    }
+
+    /// The number of a request that is forwarded for the first time.
+    pub fn begin(&mut self, is_wait: bool) -> u64 {
+        self.next += 1;
+        if !is_wait {
+            self.open.insert(self.next - 1);
+        }
+        self.next - 1
+    }
+
+    /// A request will not be sent again.
+    pub fn finish(&mut self, sequence: u64, shard: ShardId) {
+        if !self.open.remove(&sequence) {
+            let finished = self.finished_waits.entry(shard).or_default();
+            finished.extend((finished.len() < FINISHED_WAITS_MAX).then_some(sequence));
+        }
+    }
+
+    /// Attempts were abandoned that may still run.
+    pub fn next_epoch(&mut self) {
+        self.epoch += 1;
+    }
+
+    /// What an attempt to `shard` carries.
+    pub fn forwarding(&mut self, shard: ShardId, sequence: u64, is_resend: bool, follows: bool) -> Forwarding {
+        let acknowledged = self.open.first().copied().unwrap_or(self.next);
+        let mut finished_waits = Vec::new();
+        if let Some(finished) = self.finished_waits.get_mut(&shard) {
+            // A resend of an earlier request of the same session must find that this one has run.
+            finished_waits.extend(finished.extract_if(.., |sequence| *sequence < acknowledged));
+            if finished.is_empty() {
+                self.finished_waits.remove(&shard);
+            }
+        }
+        let Sequences { incarnation, epoch, .. } = *self;
+        Forwarding { incarnation, sequence, epoch, is_resend, follows, acknowledged, finished_waits }
+    }
+}
