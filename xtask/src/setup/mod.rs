@@ -49,6 +49,8 @@ pub enum Need {
     Schemathesis,
     /// Node.js with BullMQ.
     BullMq,
+    /// Sidekiq, and a Python environment with Celery.
+    JobQueues,
     /// PostgreSQL, and a Python environment with Patroni.
     Patroni,
     /// kube-apiserver.
@@ -107,6 +109,7 @@ fn provide(need: Need) -> Outcome {
         Need::PythonClients => downloads::CLIENTS.create(),
         Need::Schemathesis => downloads::SCHEMATHESIS.create(),
         Need::BullMq => downloads::bullmq(),
+        Need::JobQueues => downloads::JOBS.create(),
         Need::Patroni => downloads::PATRONI.create(),
         Need::Kubernetes => downloads::kubernetes(),
         Need::ClientSuites => network_namespace().and_then(|()| downloads::client_suites()),
@@ -152,6 +155,7 @@ pub fn target() -> PathBuf {
 pub fn python(needs: &[Need]) -> OsString {
     let environments = [
         (Need::ClientSuites, downloads::SUITES_CLIENTS),
+        (Need::JobQueues, downloads::JOBS),
         (Need::Patroni, downloads::PATRONI),
         (Need::Schemathesis, downloads::SCHEMATHESIS),
         (Need::PythonClients, downloads::CLIENTS),

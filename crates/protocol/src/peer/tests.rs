@@ -656,7 +656,6 @@ proptest! {
     }
 }
 
-
 #[test]
 fn a_numbered_request_ends_with_its_forwarding() {
     let PeerMessage::Forward { id, mut request } = forward(Work::Unwatch) else { unreachable!() };
@@ -677,4 +676,3 @@ fn a_numbered_request_ends_with_its_forwarding() {
     let Ok(Some(PeerMessage::Forward { request, .. })) = decode(&mut frame[..].into()) else { panic!("{frame:?}") };
     assert_eq!(request.forwarding.as_deref(), Some(&forwarding));
 }
-
