@@ -172,11 +172,11 @@ def metric(system, index, name):
 
 
 def start():
-    """Three storage nodes and a gateway."""
+    """Three running nodes, which gateways can join."""
     system = Cluster(dict.fromkeys(STORAGE, "all"), founders=len(STORAGE))
     # A killed node comes back, so its replicas stay.
     system.settings = {**system.settings, "placement.repair_after": "10m"}
-    return system
+        return system.start()
 
 
 def leader_of(system, namespace):

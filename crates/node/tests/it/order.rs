@@ -30,7 +30,7 @@ struct Bench {
 impl Bench {
     /// Below `Feature::ExactlyOnce`.
     fn new() -> Bench {
-        Bench::at(Level::FIRST)
+        Bench::at(Level(cluster::Feature::ExactlyOnce as u32 - 1))
     }
 
     fn at(level: Level) -> Bench {
