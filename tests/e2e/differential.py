@@ -1,4 +1,4 @@
-"""The tests of crates/state that give random requests to the evaluators and to a real etcd and a real Redis, and compare each answer."""
+"""The tests of crates/state that give random requests to the evaluators and to a real etcd and Redis 7.2, and compare each answer."""
 
 import os
 import subprocess
@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 from .etcd import Etcd
 from .harness import cluster
 from .harness.report import main
+from .later_commands import reference
 
 # Each with the file that it stands in.
 TESTS = {"answers_are_those_of_etcd": "etcd", "redis_says_the_same": "redis", "streams_travel_both_ways": "redis"}
@@ -14,8 +15,8 @@ TESTS = {"answers_are_those_of_etcd": "etcd", "redis_says_the_same": "redis", "s
 
 def run(report):
     """The part."""
-    with Etcd() as etcd, cluster.ReferenceRedis(with_cluster=False, fsync="no").start() as redis:
-        addresses = {"POLDER_ETCD_ADDR": urlsplit(etcd.endpoint).netloc, "POLDER_REDIS_ADDR": f"127.0.0.1:{redis.base}"}
+    with Etcd() as etcd, reference("redis-7.2", "redis-server") as port:
+        addresses = {"POLDER_ETCD_ADDR": urlsplit(etcd.endpoint).netloc, "POLDER_REDIS_ADDR": f"127.0.0.1:{port}"}
         for name, file in TESTS.items():
             # Selected so that it shares what was built for the tests of the workspace.
             words = [os.environ.get("CARGO", "cargo"), "test", "--release", "--workspace", "--exclude", "rust-client", "--quiet"]

@@ -1,4 +1,4 @@
-"""Redis 7.0's own tests, from Debian's source package, run as an external client of one node.
+"""Valkey 8.1's own tests, from Debian's source package, run as an external client of one node.
 
 What is left out stands in tests/tcl/skip.txt with its reason.
 
@@ -47,9 +47,9 @@ QUICK_SKIPS = {"tag:slow": "tens of thousands of sequential writes", "/fuzzing":
 # A run waits for replies most of the time, so several share the cores well.
 RUNS_AT_ONCE = 3
 SKIPS = Path(__file__).resolve().parents[1] / "tcl/skip.txt"
-# What skip.txt has to leave of the tests that apply: those that the tags of Redis do not leave out.
+# What skip.txt has to leave of the tests that apply: those that the suite's own tags do not leave out.
 SHARE = 0.95
-SOURCE = os.environ.get("E2E_REDIS_SOURCE")
+SOURCE = os.environ.get("E2E_VALKEY_SOURCE")
 # All runs together end after so long, or shortly before the whole test does, and what is left over is named. A test that hangs is ended by
 # the suite itself, after 20 minutes.
 PART_SECONDS = 2400
@@ -67,7 +67,7 @@ CHANGES = (
     # wait gets the time to arrive. So does one that unsubscribes before another one publishes, or ends a transaction before another
     # one writes.
     (
-        "support/redis.tcl",
+        "support/valkey.tcl",
         "        if {!$deferred} {\n",
         "        if {$deferred && [regexp -nocase {^(b[lrz].*|xread.*|[ps]?unsubscribe|exec)$} $method]} {after ARRIVAL_MS}\n"
         "        if {!$deferred} {\n",
@@ -81,17 +81,10 @@ CHANGES = (
     ),
 )
 
-# What Redis 7.2 says in other words than 7.0, and tests that ask a server of their own for no more than an outside one has.
+# Tests that ask a server of their own for no more than an outside one has.
 EVERYWHERE = (
     ("unit/acl.tcl", 'start_server {tags {"acl external:skip"}} {\n    test {Connections start', "start_server {tags {acl}} {\n    test {Connections start"),
-    ("unit/acl.tcl", "*NOPERM*channels*", "*NOPERM*channel*"),
-    ("unit/acl.tcl", "user hpuser on nopass resetchannels", "user hpuser on nopass sanitize-payload resetchannels"),
-    ("unit/acl.tcl", "This user has", "User scripter has"),
-    ("unit/acl.tcl", "[dict get [r ACL getuser bob] commands]\n        assert_equal {+@all} $", "[dict get [r ACL getuser bob] commands]\n        assert_equal {+@all +client|id} $"),
     ("unit/acl-v2.tcl", 'start_server {tags {"acl external:skip"}} {', "start_server {tags {acl}} {"),
-    ("unit/acl-v2.tcl", "*NOPERM*keys*", "*NOPERM*key*"),
-    ("unit/acl-v2.tcl", "This user has no permissions to access the 'otherchannel'", "User test-channels has no permissions to access the 'otherchannel'"),
-    ("unit/acl-v2.tcl", "This user has", "User command-test has"),
 )
 
 ANSI = re.compile(r"\x1b\[[0-9;]*m")
@@ -208,7 +201,7 @@ def run_again(report, folder, left_out, options, units, results, end):
 def body(report, quick=False):
     """The part."""
     if not SOURCE:
-        report.skip("Redis's own tests", "their source is not there (E2E_REDIS_SOURCE is not set)")
+        report.skip("Valkey's own tests", "their source is not there (E2E_VALKEY_SOURCE is not set)")
         return
     left_out = skips.read(SKIPS) | (QUICK_SKIPS if quick else {})
     runs = QUICK_RUNS if quick else RUNS
@@ -224,7 +217,7 @@ def body(report, quick=False):
     by_verdict = {"ok": [], "skip": [], "ignore": [], "err": [], "whole": [], "late": []}
     for (unit, name, _), (verdict, _) in results.items():
         by_verdict[verdict].append(unit if verdict == "late" else name)
-    report.count(len(by_verdict["ok"]), "Redis's own tests passed")
+    report.count(len(by_verdict["ok"]), "Valkey's own tests passed")
     for name in by_verdict["skip"]:
         report.exclude(name, next((why for what, why in left_out.items() if skips.means(what, name)), "?"))
     report.note(f"{len(by_verdict['ignore'])} left out by the suite's own tags (external servers) or by skip.txt's")

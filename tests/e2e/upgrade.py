@@ -24,7 +24,7 @@ from .harness.client import SAFE, Client
 from .harness.history import History
 from .harness.nodes import REBUILD_SECONDS, Nodes, order
 from .harness.report import main
-from .harness.resp import Lost, NotSent, ReplyError
+from .harness.resp import Connection, Lost, NotSent, ReplyError
 from .kills import Load, check_history, groups_of
 
 GIVEN = os.environ.get("E2E_OLD_BIN")
@@ -228,6 +228,15 @@ def mixed(report, system):
         report.becomes(name, lambda index=index, wanted=wanted: serves(system, index) & wanted, wanted, LEAD_SECONDS)
 
 
+def later_commands_wait(report, system):
+    """An upgraded node answers commands that the old program lacks with an error, and goes on forwarding others."""
+    commands = [("DELEX", "k"), ("MSETEX", 1, "k", "v"), ("DIGEST", "k"), ("MULTI",), ("XDELEX", "s", "IDS", 1, 1), ("EXEC",), ("SET", "k", "v")]
+    with Connection(system.nodes[ORDER[0]].redis) as connection:
+        replies = [str(reply) for reply in connection.pipeline(commands)]
+    waiting = [words[0] for words, reply in zip(commands, replies, strict=True) if "needs cluster version" in reply]
+    report.equal("later commands wait for the end of the upgrade", (waiting, replies[-1]), (["DELEX", "MSETEX", "DIGEST", "XDELEX"], "OK"))
+
+
 def read_values(node):
     """The values of all types, as one node answers."""
     client = Client([node.redis])
@@ -251,6 +260,7 @@ def rolling_upgrade(report):
                     restart(report, system, index, f"node {index + 1} is upgraded")
                     if len(system.new) < system.count:
                         mixed(report, system)
+                        later_commands_wait(report, system)
                 for index in range(system.count):
                     restart(report, system, index, f"node {index + 1} is restarted")
         finally:

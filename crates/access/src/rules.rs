@@ -198,7 +198,8 @@ impl Selector {
 
 /// `RW~pattern`: each letter once at most, and one of them.
 fn permissions(rule: &[u8]) -> Result<(Use, &[u8]), InvalidRule> {
-    let at = rule.iter().position(|b| *b == b'~').ok_or(InvalidRule::Syntax)?;
+    // As in Redis, `%RW` without a pattern stands for the empty key.
+    let at = rule.iter().position(|b| *b == b'~').unwrap_or(rule.len());
     let mut may = Use::default();
     for letter in &rule[..at] {
         let flag = match letter.to_ascii_uppercase() {
@@ -210,5 +211,5 @@ fn permissions(rule: &[u8]) -> Result<(Use, &[u8]), InvalidRule> {
             return Err(InvalidRule::Syntax);
         }
     }
-    if may == Use::default() { Err(InvalidRule::Syntax) } else { Ok((may, &rule[at + 1..])) }
+    if may == Use::default() { Err(InvalidRule::Syntax) } else { Ok((may, rule.get(at + 1..).unwrap_or_default())) }
 }

@@ -59,8 +59,8 @@ pub enum Need {
     ClientSuites,
     /// The tests of the Rust crate `etcd-client`, built.
     EtcdClientSuite,
-    /// The tests of Redis 7.0.
-    RedisSource,
+    /// The tests of Valkey 8.1.
+    ValkeySource,
     /// `cargo deny`.
     CargoDeny,
     /// `cargo fuzz` and a nightly toolchain.
@@ -114,7 +114,7 @@ fn provide(need: Need) -> Outcome {
         Need::Kubernetes => downloads::kubernetes(),
         Need::ClientSuites => network_namespace().and_then(|()| downloads::client_suites()),
         Need::EtcdClientSuite => downloads::etcd_client_suite(),
-        Need::RedisSource => downloads::redis_source(),
+        Need::ValkeySource => downloads::valkey_source(),
         Need::CargoDeny => require(is_installed("cargo-deny"), "run `cargo install --locked cargo-deny`"),
         Need::CargoFuzz => {
             require(succeeds(&mut nightly_cargo("--version")), "run `rustup toolchain install nightly`")?;
@@ -174,7 +174,7 @@ pub fn variables() -> Vec<(&'static str, PathBuf)> {
         ("E2E_PACKAGES", target().join("packages")),
         ("E2E_RUST_CLIENT", target().join("debug/rust-client")),
         ("E2E_LOAD", builds::release("load")),
-        ("E2E_REDIS_SOURCE", cache().join("redis-source").join(downloads::REDIS_TREE)),
+        ("E2E_VALKEY_SOURCE", cache().join("valkey-source").join(downloads::VALKEY_TREE)),
         ("E2E_CONDA", conda::environments()),
         ("E2E_SUITES", cache().join("suites")),
         ("E2E_SUITES_RUST", cache().join("suites-rust")),

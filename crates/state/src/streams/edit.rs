@@ -42,6 +42,9 @@ pub(super) fn xsetid(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         };
     }
     let Some(mut stream) = Stream::open(ctx, &cmd.args[1])? else { return fail(NO_SUCH_KEY) };
+    if last < stream.meta.max_deleted {
+        return fail("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
+    }
     if stream.top(ctx)?.is_some_and(|top| last < top) {
         return fail("ERR The ID specified in XSETID is smaller than the target stream top item");
     }

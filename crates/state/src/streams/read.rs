@@ -102,7 +102,12 @@ pub(super) fn xread(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         let stream = Stream::read(ctx, key)?;
         after.push(match &word[..] {
             b"$" => stream.map_or(Id::MIN, |s| s.meta.last),
-            b">" => {
+            // The last entry; of an empty stream, the next one.
+b"+" => match stream {
+Some(stream) => stream.top(ctx)?.and_then(Id::prev).unwrap_or(stream.meta.last),
+None => Id::MIN,
+},
+b">" => {
                 return fail(
                     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
                 );

@@ -14,6 +14,7 @@ pub(super) type Id = (u64, u64);
 pub(super) struct Stream {
     pub entries: BTreeMap<Id, Vec<Bytes>>,
     pub last: Id,
+    pub max_deleted: Id,
     pub groups: BTreeMap<Bytes, Group>,
 }
 
@@ -107,6 +108,10 @@ impl Model {
             ("xsetid", [key, last]) => {
                 let last = id(last, 0)?;
                 let mut stream = self.stream(key)?.ok_or(Some(NO_SUCH_KEY))?;
+                if last < stream.max_deleted {
+                    let line = "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id";
+                    return Err(Some(Reply::error(line)));
+                }
                 if stream.entries.last_key_value().is_some_and(|(top, _)| last < *top) {
                     let line = "ERR The ID specified in XSETID is smaller than the target stream top item";
                     return Err(Some(Reply::error(line)));
@@ -141,7 +146,10 @@ impl Model {
                     _ if name == "xtrim" => return Err(Some(SYNTAX)),
                     ids => {
                         let ids = ids.iter().map(|w| id(w, 0)).collect::<Result<Vec<_>, _>>()?;
-                        ids.iter().filter(|id| stream.entries.remove(id).is_some()).count()
+                        let deleted: Vec<Id> =
+                            ids.into_iter().filter(|id| stream.entries.remove(id).is_some()).collect();
+                        stream.max_deleted = deleted.iter().copied().fold(stream.max_deleted, Id::max);
+                        deleted.len()
                     }
                 };
                 self.change(key, Value::Stream(stream));

@@ -1,0 +1,172 @@
+"""Commands newer than Redis 7.2, and the lag of consumer groups: seeded random commands go to a follower and to the server that defines
+them. Replies, error texts, keyspace events and the rows of COMMAND INFO must be the same."""
+
+import random
+import subprocess
+import tempfile
+from contextlib import contextmanager
+
+from .harness import cluster, conda, proc
+from .harness.report import main
+from .harness.resp import Connection
+
+ROUNDS = 40
+COMMANDS_PER_ROUND = 60
+# The first is the digest of `w`.
+DIGESTS = ["aceee8f5de193e29", "0" * 16]
+EXPIRIES = [[], [], ["EX", 1000], ["KEEPTTL"], ["EX", 0], ["PX", "x"]]
+REFERENCES = [[], ["KEEPREF"], ["DELREF"], ["ACKED"], ["ACKED"]]
+
+
+def strings(rng, conditions, deletions):
+    """One round of commands on strings."""
+    for _ in range(COMMANDS_PER_ROUND):
+        key, other, value = rng.choice("abc"), rng.choice("abc"), rng.choice("vw")
+        option = rng.choice(conditions)
+        condition = [option, rng.choice(DIGESTS if option.startswith("IFD") else "vw")]
+        yield rng.choice(
+            [
+                ["SET", key, value],
+                ["SET", key, value, *condition, *rng.choice([[], ["GET"]]), *rng.choice(EXPIRIES)],
+                [
+                    "MSETEX",
+                    2,
+                    key,
+                    value,
+                    other,
+                    "v",
+                    *rng.choice([[], ["NX"], ["XX"], ["GET"]]),
+                    *rng.choice(EXPIRIES),
+                ],
+                rng.choice(deletions(key, condition)),
+                rng.choice([["PERSIST", key], ["GET", key], ["SADD", key, "m"]]),
+            ]
+        )
+
+
+def redis_strings(rng):
+    """Those of Redis 8.8."""
+    return strings(
+        rng,
+        ["IFEQ", "IFNE", "IFDEQ", "IFDNE"],
+        lambda key, condition: [["DELEX", key], ["DELEX", key, *condition], ["DIGEST", key]],
+    )
+
+
+def valkey_strings(rng):
+    """Those of Valkey 9.1."""
+    return strings(rng, ["IFEQ"], lambda key, condition: [["DELIFEQ", key, condition[1]], ["DEL", key]])
+
+
+def streams(rng, has_references=True):
+    """One round of commands on a stream with two groups, each followed by a look at the groups."""
+    yield from (["XGROUP", "CREATE", "s", group, 0, "MKSTREAM"] for group in "gh")
+    last = 0
+    for _ in range(COMMANDS_PER_ROUND):
+        group, ids = rng.choice("gh"), [rng.randint(max(last - 6, 1), last + 1) for _ in range(rng.randint(1, 3))]
+        references = rng.choice(REFERENCES) if has_references else []
+        trim = [*references, *rng.choice([["MAXLEN", rng.randrange(8)], ["MINID", ids[0]]])]
+        choices = [["XADD", "s", last + 1, "f", "v"]] * 5 + [
+            ["XADD", "s", *trim, last + 1, "f", "v"],
+            ["XTRIM", "s", *trim],
+        ]
+        choices += [["XREADGROUP", "GROUP", group, "c", "COUNT", rng.randint(1, 3), "STREAMS", "s", ">"]] * 4
+        choices += [["XACK", "s", group, *ids], ["XDEL", "s", ids[0]]]
+        if has_references:
+            choices += [
+                ["XDELEX", "s", *references, "IDS", len(ids), *ids],
+                ["XACKDEL", "s", group, *references, "IDS", len(ids), *ids],
+            ]
+        words = rng.choice(choices)
+        last += words[0] == "XADD"
+        yield from (words, ["XINFO", "GROUPS", "s"], ["XPENDING", "s", group], ["XRANGE", "s", "-", "+"])
+
+
+@contextmanager
+def reference(environment, program):
+    """The port of a server from conda-forge."""
+    port = proc.free_base_port([0])
+    with tempfile.TemporaryDirectory(prefix="polder-reference-") as folder:
+        command = [
+            conda.program(environment, program),
+            "--bind",
+            "127.0.0.1",
+            "--port",
+            str(port),
+            "--dir",
+            folder,
+            "--save",
+            "",
+        ]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as server:
+            try:
+                proc.wait_for(program, lambda: not proc.port_is_free(port), 30)
+                yield port
+            finally:
+                server.kill()
+
+
+def play(port, commands):
+    """The replies to commands on an empty server, and the keyspace events that they cause."""
+    with Connection(port) as client, Connection(port) as subscriber:
+        client.call("FLUSHALL")
+        client.call("CONFIG", "SET", "notify-keyspace-events", "EAn")
+        subscriber.call("PSUBSCRIBE", "__keyevent*")
+        replies = [repr(reply) for reply in client.pipeline(commands)]
+        client.call("SET", "end", 1)
+        events = []
+        while (event := subscriber.read()[2:]) != [b"__keyevent@0__:set", b"end"]:
+            events.append(event)
+        return replies, events
+
+
+def compare(report, name, ports, generate, order=list):
+    """Every round gives the same on both ports. `order` arranges the events."""
+    differences = []
+    for seed in range(ROUNDS):
+        commands = list(generate(random.Random(seed)))
+        (ours, our_events), (theirs, their_events) = (play(port, commands) for port in ports)
+        different = [
+            (seed, at, *all) for at, all in enumerate(zip(commands, ours, theirs, strict=True)) if all[1] != all[2]
+        ]
+        differences += different[:1] or (
+            [(seed, our_events, their_events)] if order(our_events) != order(their_events) else []
+        )
+    if not report.equal(name, len(differences), 0):
+        print(*differences[:3], sep="\n", flush=True)
+
+
+def rows(report, ports, names):
+    """Arity, flags, ACL categories, tips and key specifications are the same."""
+    with Connection(ports[0]) as ours, Connection(ports[1]) as theirs:
+        for name in names:
+            report.equal(
+                f"COMMAND INFO {name}", ours.call("COMMAND", "INFO", name), theirs.call("COMMAND", "INFO", name)
+            )
+
+
+def body(report):
+    """The part."""
+    with cluster.start() as system:
+        system.settle()
+        port = system.nodes[1].redis
+        with reference("redis-8.8", "redis-server") as theirs:
+            rows(report, (port, theirs), ["DELEX", "DIGEST", "MSETEX", "XACKDEL", "XDELEX"])
+            # Redis' MSETEX announces `expire` before `set`. Polder has the order of SET and of Valkey.
+            compare(report, "strings as in Redis 8.8", (port, theirs), redis_strings, sorted)
+            compare(report, "streams as in Redis 8.8", (port, theirs), streams)
+        with reference("valkey-9.1", "valkey-server") as theirs:
+            rows(report, (port, theirs), ["DELIFEQ", "MSETEX"])
+            compare(report, "strings as in Valkey 9.1", (port, theirs), valkey_strings)
+        with reference("redis-7.2", "redis-server") as theirs:
+            compare(
+                report,
+                "the lag of groups as in Redis 7.2",
+                (port, theirs),
+                lambda rng: streams(rng, has_references=False),
+            )
+        report.equal("stops cleanly", system.stop(), 0)
+
+
+if __name__ == "__main__":
+    main("later-commands", body)
