@@ -40,11 +40,11 @@ def connected(port, db=0):
 class Source:
     """A redis-server with its folder."""
 
-    def __init__(self):
+    def __init__(self, server=SERVER, *more):
         self.folder = Path(tempfile.mkdtemp(prefix="polder-import-"))
         self.port = proc.free_base_port([0])
-        options = ["--port", str(self.port), "--dir", str(self.folder), "--save", ""]
-        self.process = subprocess.Popen([SERVER, *options], stdout=subprocess.DEVNULL)
+        options = ["--bind", "127.0.0.1", "--port", str(self.port), "--dir", str(self.folder), "--save", "", *more]
+        self.process = subprocess.Popen([server, *options], stdout=subprocess.DEVNULL)
         proc.wait_for("redis-server", lambda: not proc.port_is_free(self.port), 30)
 
     def __enter__(self):

@@ -39,10 +39,12 @@ impl Address {
     /// # Errors
     /// It is neither.
     pub fn parse(text: &str) -> Result<Address, InvalidAddress> {
-        let url = if text.contains("://") { text.to_owned() } else { format!("redis://{text}") };
-        // The text may hold a password, which belongs into no message.
+        let (scheme, rest) = text.trim().split_once("://").unwrap_or(("redis", text.trim()));
+        // Generated passwords hold `/`, `?`, `#` and `@`, and are pasted unescaped: the login ends at the last `@`.
+        let (login, server) = rest.rsplit_once('@').unwrap_or(("", rest));
+        // A password belongs in no message.
         let invalid = || InvalidAddress::Form(text.rsplit('@').next().unwrap_or_default().to_owned());
-        let url = Url::parse(&url).map_err(|_| invalid())?;
+        let url = Url::parse(&format!("{scheme}://{server}")).map_err(|_| invalid())?;
         match url.scheme() {
             "redis" | "valkey" => {}
             "rediss" | "valkeys" => return Err(InvalidAddress::Tls),
@@ -58,8 +60,25 @@ impl Address {
         };
         let decoded =
             |part: &str| (!part.is_empty()).then(|| percent_decode_str(part).decode_utf8_lossy().into_owned());
-        let (user, password) = (decoded(url.username()), url.password().and_then(decoded));
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let (user, password) = (decoded(user), decoded(password));
         Ok(Address { host, port: url.port().unwrap_or(PORT), user, password, db })
+    }
+
+    /// The Polder namespace that a login of the form `NAMESPACE/USER` names.
+    #[must_use]
+    pub fn namespace(&self) -> Option<&str> {
+        Some(self.user.as_ref()?.split_once('/')?.0)
+    }
+
+    /// The same address with a login to a Polder namespace.
+    #[must_use]
+    pub fn in_namespace(&self, namespace: &str) -> Address {
+        if self.namespace() == Some(namespace) {
+            return self.clone();
+        }
+        let user = format!("{namespace}/{}", self.user.as_deref().unwrap_or("default"));
+        Address { user: Some(user), password: Some(self.password.clone().unwrap_or_default()), ..self.clone() }
     }
 
     /// Another server of the same cluster, from the `host:port` that the cluster gives for it: the same user. A node that
@@ -100,6 +119,28 @@ mod tests {
         assert_eq!((full.to_string().as_str(), full.db), ("old.example:6379", Some(3)));
         assert_eq!((full.user.as_deref(), full.password.as_deref()), (Some("me"), Some("p@ss/")));
         assert_eq!(Address::parse("redis://:secret@[::1]:1").unwrap().to_string(), "[::1]:1");
+    }
+
+    #[test]
+    fn passwords_need_no_escaping() {
+        for password in ["a/b+c==", "/", "12/34", "p@ss:w/rd", "a?b#c", "100%", "a b", "x://y", "[é]"] {
+            for user in ["", "ann", "shop/ann"] {
+                let address = Address::parse(&format!("redis://{user}:{password}@old:7000/2")).unwrap();
+                assert_eq!(
+                    (address.user.as_deref().unwrap_or(""), address.password.as_deref()),
+                    (user, Some(password))
+                );
+                assert_eq!((address.to_string().as_str(), address.db), ("old:7000", Some(2)));
+            }
+        }
+    }
+
+    #[test]
+    fn a_namespace_becomes_part_of_the_login() {
+        let login = |text: &str| Address::parse(text).unwrap().in_namespace("shop").user.unwrap();
+        assert_eq!(login("n1"), "shop/default");
+        assert_eq!(login("redis://ann:secret@n1"), "shop/ann");
+        assert_eq!(login("redis://shop/ann:secret@n1"), "shop/ann");
     }
 
     #[test]

@@ -158,6 +158,11 @@ impl<'a> Client<'a> {
         Client { transport: Box::new(transport), control }
     }
 
+    /// The import that it works for.
+    pub fn control(&self) -> &'a Control {
+        self.control
+    }
+
     /// The server that is asked.
     pub fn address(&self) -> &dyn Display {
         self.transport.name()

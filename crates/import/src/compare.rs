@@ -32,8 +32,12 @@ impl Target<'_> {
                 let answers: Vec<Reply> = replies.by_ref().take(questions.len()).collect();
                 let is_same = match &item.content {
                     Content::Part(Value::Stream(rest), _) if rest.entries.is_empty() => {
-                        let theirs = self.client.stream_rest(item.db, &item.key)?;
-                        theirs.is_some_and(|theirs| settled(rest) == settled(&theirs))
+                        match self.client.stream_rest(item.db, &item.key)? {
+                            Some(theirs) => {
+                                settled(&self.client.attainable(item.db, &item.key, rest, &theirs)?) == settled(&theirs)
+                            }
+                            None => false,
+                        }
                     }
                     _ => is_same(item, &answers),
                 };
@@ -130,6 +134,12 @@ pub fn is_same_value(ours: &Bytes, theirs: &Bytes) -> bool {
 
 /// The value with everything in order that has none, and without what changes when somebody only looks.
 fn ordered(mut value: Value) -> Value {
+    if let Value::ExpiringHash(mut fields) = value {
+        // A source's DUMP holds expired fields until it has removed them.
+        let now_ms = now_ms();
+        fields.retain(|field| field.expire_ms.is_none_or(|at| at > now_ms));
+        value = Value::hash(fields);
+    }
     match &mut value {
         Value::String(_) | Value::List(_) => {}
         Value::Set(all) => all.sort_unstable(),
@@ -143,7 +153,7 @@ fn ordered(mut value: Value) -> Value {
 
 /// A stream without its entries, and without the times at which consumers looked.
 pub fn settled(stream: &Stream) -> Stream {
-    let mut rest = Stream { entries: Vec::new(), groups: stream.groups.clone(), ..*stream };
+    let mut rest = Stream { entries: Vec::new(), groups: stream.groups.clone(), had_producers: false, ..*stream };
     rest.groups.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     for consumer in rest.groups.iter_mut().flat_map(|group| &mut group.consumers) {
         (consumer.seen_ms, consumer.active_ms) = (0, None);

@@ -92,10 +92,19 @@ impl Connection {
             auth.push(word(password));
             connection.expect_ok(&auth)?;
         }
-        match connection.ask(&words("PING"))? {
-            Reply::Error(text) => Err(ConnectionError::Refused(text.to_string())),
-            _ => Ok(connection),
+        let answer = connection.ask(&words("PING"))?;
+        let needs_login = matches!(&answer, Reply::Error(text) if text.starts_with("NOAUTH"));
+        match (address.user.as_ref().filter(|_| address.password.is_none()), answer) {
+            // `redis://secret@host`, as redis-cli reads it.
+            (Some(password), _) if needs_login => drop(connection.expect_ok(&vec![word("AUTH"), word(password)])?),
+            // Without this login, keys would go to the default namespace.
+            (Some(user), _) if address.namespace().is_some() => {
+                drop(connection.expect_ok(&vec![word("AUTH"), word(user), word("")])?)
+            }
+            (_, Reply::Error(text)) => return Err(ConnectionError::Refused(text.to_string())),
+            _ => {}
         }
+        Ok(connection)
     }
 
     /// Replies to all commands, in their order.

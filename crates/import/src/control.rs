@@ -1,7 +1,7 @@
 //! What the import tells while it runs, and how it is held back and ended.
 
-use crate::Error;
-use crate::report::Report;
+use crate::report::{PRODUCERS_DROPPED, Report};
+use crate::{Error, Item};
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -115,14 +115,14 @@ impl Control {
     #[must_use]
     pub fn progress(&self) -> Progress {
         let (keys, bytes) = self.note(|report| (report.keys, report.bytes));
-        let phase = match *lock(&self.lag) {
+        let (phase, total) = match *lock(&self.lag) {
             // Whatever it does to keep up.
             Some(lag) if self.follows() => {
-                format!("following, at most {} s behind; end with Ctrl-C", lag.seconds_max())
+                (format!("following, at most {} s behind; end with Ctrl-C", lag.seconds_max()), 0)
             }
-            _ => lock(&self.phase).clone(),
+            _ => (lock(&self.phase).clone(), self.total.load(Relaxed)),
         };
-        Progress { phase, done: self.done.load(Relaxed), total: self.total.load(Relaxed), keys, bytes }
+        Progress { phase, done: self.done.load(Relaxed), total, keys, bytes }
     }
 
     pub(crate) fn begin(&self, phase: impl Into<String>, total: u64) {
@@ -158,6 +158,13 @@ impl Control {
     /// Adds a line to the report that leaves the import complete.
     pub(crate) fn remark(&self, text: String) {
         self.note(|report| report.remarks.insert(text));
+    }
+
+    /// Remarks on what an item loses on its way.
+    pub(crate) fn remark_on(&self, item: &Item) {
+        if item.has_producers() {
+            self.remark(PRODUCERS_DROPPED.to_owned());
+        }
     }
 
     /// Waits until so many bytes may be written.

@@ -8,10 +8,18 @@ use crate::pages::parse_id;
 use bytes::Bytes;
 use command::Reply;
 use state::rdb::{Consumer, Group, Id, Pending, Stream};
+use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Pending entries asked for at once.
 const PAGE: usize = 10_000;
+
+/// Entries whose existence is asked for at once.
+const ENTRIES_AT_ONCE: usize = 100;
+
+/// The remark on pending IDs that are left out.
+pub const DELETED_PENDING_DROPPED: &str =
+    "streams above 1 MiB arrive without the pending IDs of entries that were deleted or trimmed";
 
 /// How the errors begin that say that a stream or a group is not there, or no more.
 const GONE: [&str; 3] = ["ERR no such key", "WRONGTYPE", "NOGROUP"];
@@ -70,6 +78,7 @@ impl Client<'_> {
             last: facts.id("last-generated-id"),
             max_deleted: facts.id("max-deleted-entry-id"),
             added,
+            had_producers: int(facts.get("iids-tracked")) > 0,
             ..Stream::default()
         };
         let Some(groups) = self.items(db, [words("XINFO GROUPS"), vec![key.clone()]].concat())? else {
@@ -79,21 +88,49 @@ impl Client<'_> {
             let facts = Facts::of(group);
             let read = if let Reply::Integer(n) = facts.get("entries-read") { u64::try_from(*n).ok() } else { None };
             let (name, last) = (facts.bytes("name"), facts.id("last-delivered-id"));
-            let Some(consumers) = self.consumers(db, key, &name)? else { return Ok(None) };
-            stream.groups.push(Group { name, last, read, consumers });
+            let Some(group) = self.with_consumers(db, key, Group { name, last, read, consumers: Vec::new() })? else {
+                return Ok(None);
+            };
+            stream.groups.push(group);
         }
         Ok(Some(stream))
     }
 
-    fn consumers(&mut self, db: u32, key: &Bytes, group: &Bytes) -> Result<Option<Vec<Consumer>>, Error> {
-        let question = [words("XINFO CONSUMERS"), vec![key.clone(), group.clone()]].concat();
+    /// The source's groups without the pending IDs whose entries this server lacks. No command makes such an ID pending, and
+    /// a rewritten AOF omits them too. `theirs` is what this server has, so that only IDs that it lacks are looked up.
+    pub(crate) fn attainable(&mut self, db: u32, key: &Bytes, ours: &Stream, theirs: &Stream) -> Result<Stream, Error> {
+        let pending = |stream: &Stream| -> BTreeSet<(Bytes, Id)> {
+            let of_group = |group: &Group| -> Vec<_> {
+                group.consumers.iter().flat_map(|c| &c.pending).map(|p| (group.name.clone(), p.id)).collect()
+            };
+            stream.groups.iter().flat_map(of_group).collect()
+        };
+        let lacking: Vec<(Bytes, Id)> = pending(ours).difference(&pending(theirs)).cloned().collect();
+        let mut deleted = BTreeSet::new();
+        for chunk in lacking.chunks(ENTRIES_AT_ONCE) {
+            let ask = |(_, id): &(Bytes, Id)| [on_key("XRANGE", key), words(&format!("{id} {id}"))].concat();
+            let replies = self.exchange(db, &chunk.iter().map(ask).collect::<Vec<_>>())?.unwrap_or_default();
+            let is_missing = |reply: &Reply| matches!(reply, Reply::Array(entries) if entries.is_empty());
+            deleted.extend(chunk.iter().zip(&replies).filter(|(_, reply)| is_missing(reply)).map(|((_, id), _)| *id));
+        }
+        let mut attainable = ours.clone();
+        if !deleted.is_empty() {
+            self.control().remark(DELETED_PENDING_DROPPED.to_owned());
+            let consumers = attainable.groups.iter_mut().flat_map(|group| &mut group.consumers);
+            consumers.for_each(|consumer| consumer.pending.retain(|pending| !deleted.contains(&pending.id)));
+        }
+        Ok(attainable)
+    }
+
+    fn with_consumers(&mut self, db: u32, key: &Bytes, mut group: Group) -> Result<Option<Group>, Error> {
+        let question = [words("XINFO CONSUMERS"), vec![key.clone(), group.name.clone()]].concat();
         let Some(found) = self.items(db, question)? else { return Ok(None) };
         let consumer = |reply| Consumer { name: Facts::of(reply).bytes("name"), ..Consumer::default() };
-        let mut consumers: Vec<Consumer> = found.into_iter().map(consumer).collect();
+        group.consumers = found.into_iter().map(consumer).collect();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
         let mut from = word("-");
         loop {
-            let range = [vec![group.clone(), from.clone()], words(&format!("+ {PAGE}"))].concat();
+            let range = [vec![group.name.clone(), from.clone()], words(&format!("+ {PAGE}"))].concat();
             let Some(page) = self.items(db, [on_key("XPENDING", key), range].concat())? else { return Ok(None) };
             let is_last = page.len() < PAGE;
             for entry in page {
@@ -103,12 +140,15 @@ impl Client<'_> {
                 let Some(parsed) = parse_id(id) else { continue };
                 from = [b"(", &id[..]].concat().into();
                 let pending = Pending { id: parsed, delivered_ms: now.saturating_sub(int(idle)), count: int(count) };
-                if let Some(consumer) = consumers.iter_mut().find(|c| c.name == *name) {
+                if *idle == Reply::Integer(-1) {
+                    // XNACK has released it.
+                    group.add_released(Pending { delivered_ms: 0, ..pending });
+                } else if let Some(consumer) = group.consumers.iter_mut().find(|c| c.name == *name) {
                     consumer.pending.push(pending);
                 }
             }
             if is_last {
-                return Ok(Some(consumers));
+                return Ok(Some(group));
             }
         }
     }

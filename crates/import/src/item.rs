@@ -1,7 +1,7 @@
 //! What travels from a source to the target.
 
 use bytes::Bytes;
-use state::rdb::Value;
+use state::rdb::{self, StreamForm, Value};
 
 /// Bytes that a value unpacks to before it travels in parts: what a shard writes without making its other clients wait.
 pub const WHOLE_BYTES_MAX: usize = if cfg!(test) { 16 * 1024 } else { 1024 * 1024 };
@@ -34,6 +34,38 @@ pub enum Content {
 }
 
 impl Item {
+    /// Bytes of its key and data; of a value in parts, the key counts with the last item.
+    #[must_use]
+    pub fn data_bytes(&self) -> usize {
+        let words = |words: &[Bytes]| words.iter().map(Bytes::len).sum::<usize>();
+        match &self.content {
+            Content::Whole(payload, _) => self.key.len() + payload.len(),
+            Content::Part(Value::String(value), _) => value.len(),
+            Content::Part(Value::List(all) | Value::Set(all), _) => words(all),
+            Content::Part(Value::Hash(pairs), _) => pairs.iter().map(|(field, value)| field.len() + value.len()).sum(),
+            Content::Part(Value::ExpiringHash(all), _) => all.iter().map(|f| f.name.len() + f.value.len()).sum(),
+            Content::Part(Value::SortedSet(all), _) => {
+                all.iter().map(|(_, member)| member.len() + size_of::<f64>()).sum()
+            }
+            Content::Part(Value::Stream(stream), _) => stream.entries.iter().map(|(_, all)| words(all)).sum(),
+            Content::End(..) => self.key.len(),
+            Content::Nothing => 0,
+        }
+    }
+
+    /// Whether it is a stream for which the source kept idempotency IDs.
+    #[must_use]
+    pub fn has_producers(&self) -> bool {
+        match &self.content {
+            Content::Part(Value::Stream(stream), _) => stream.had_producers,
+            Content::Whole(payload, _) => {
+                rdb::type_of(payload).and_then(StreamForm::of).is_some_and(|form| form >= StreamForm::Idempotent)
+                    && matches!(rdb::decode(payload), Ok(Value::Stream(stream)) if stream.had_producers)
+            }
+            _ => false,
+        }
+    }
+
     /// Bytes that it holds in memory, about.
     #[must_use]
     pub fn bytes(&self) -> usize {

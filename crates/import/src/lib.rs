@@ -50,6 +50,7 @@ pub use item::{Content, Item};
 pub use live::copy;
 pub use load::load;
 pub use report::{Keys, Reason, Report};
+pub use source::STANDARD_INPUT;
 
 use command::Reply;
 use std::path::PathBuf;
@@ -74,7 +75,11 @@ pub struct Options {
 impl Options {
     /// The target for people, and for telling imports apart.
     fn target_name(&self) -> String {
-        self.target.iter().map(Address::to_string).collect::<Vec<_>>().join(",")
+        let nodes = self.target.iter().map(Address::to_string).collect::<Vec<_>>().join(",");
+        match self.target.first().and_then(Address::namespace) {
+            Some(namespace) => format!("the namespace {namespace} at {nodes}"),
+            None => nodes,
+        }
     }
 }
 

@@ -42,7 +42,12 @@ const UNVERIFIED: &str = "changes made during the last comparison: there were to
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Task {
     Copy,
+    /// Copy keys again that changed or differ.
+    Update,
+    /// Compare keys as part of comparing all of them, and count them.
     Compare,
+    /// Compare keys again.
+    Recheck,
     /// Remove keys of the target that the source does not have.
     Prune,
 }
@@ -79,6 +84,7 @@ pub fn copy(address: &Address, options: &Options, control: &Control) -> Result<R
         }
         None => destination.check_empty(options, control)?,
     }
+    control.note(|report| report.dry_run = options.dry_run);
     nodes[0].remark_on_users(control)?;
     let notifications: Vec<_> =
         if options.dry_run { Vec::new() } else { nodes.iter().map(Notifications::switch_on).collect() };
@@ -153,8 +159,14 @@ impl<'a> Live<'a> {
             self.compare_all(lanes)?;
             let different = self.settle(lanes)?;
             self.control.note(|report| {
+                // Keys that the target refuses differ too, but are reported with their cause.
+                let (refused, different): (Vec<_>, Vec<_>) =
+                    different.iter().partition(|(_, db, key)| report.has_refused(*db, key));
                 report.different = Default::default();
                 different.iter().for_each(|(_, db, key)| report.different.add(*db, key));
+                // Unlike the first copy, the comparison has seen the keys that were added and removed since.
+                report.compared = report.compared.saturating_sub(refused.len() as u64);
+                report.keys = report.compared;
             });
             if !self.take_lost() {
                 break;
@@ -208,6 +220,7 @@ impl<'a> Live<'a> {
 
     fn copy_all(&self, lanes: &Lanes<Job>, from: Scan) -> Result<(), Error> {
         self.control.begin(if self.options.dry_run { "reading" } else { "copying" }, self.total());
+        self.control.reach(self.control.progress().keys);
         self.keep(from)?;
         let mut kept = Instant::now();
         self.scan(lanes, Task::Copy, from, |feed, scan| {
@@ -228,8 +241,7 @@ impl<'a> Live<'a> {
             report.compared = 0;
         });
         self.scan(lanes, Task::Compare, Scan::default(), |_, _| Ok(()))?;
-        let compared = self.control.progress().done;
-        self.control.note(|report| report.compared = compared);
+
         // A target that was empty holds what the source held, and no more.
         if self.options.replace { Ok(()) } else { self.prune(lanes) }
     }
@@ -269,6 +281,7 @@ impl<'a> Live<'a> {
     }
 
     fn prune(&self, lanes: &Lanes<Job>) -> Result<(), Error> {
+        self.control.begin("looking for deleted keys", self.control.progress().done);
         let mut feed = Feed::new(lanes, Task::Prune);
         for (mut client, db) in self.destination.sections(self.control) {
             let mut cursor = 0;
@@ -308,11 +321,16 @@ impl<'a> Live<'a> {
             return Ok(());
         }
         let refused = match task {
-            Task::Copy => self.bring(&mut origins[*node], target, *db, keys)?,
-            Task::Compare => {
+            Task::Copy | Task::Update => self.bring(&mut origins[*node], target, *db, keys, *task == Task::Update)?,
+            Task::Compare | Task::Recheck => {
                 let mut beyond = Vec::new();
                 let mut refused = origins[*node].read(*db, keys, &mut |items: Vec<Item>| {
-                    self.control.pace(items.iter().map(Item::bytes).sum())?;
+                    self.control.pace(items.iter().map(Item::data_bytes).sum())?;
+                    if *task == Task::Compare {
+                        let ends =
+                            items.iter().filter(|item| matches!(item.content, Content::Whole(..) | Content::End(..)));
+                        self.control.note(|report| report.compared += ends.count() as u64);
+                    }
                     let differing = target.differing(&items)?.into_iter();
                     beyond.extend(differing.filter(|key| !self.differing.add((*node, *db, key.clone()))));
                     Ok(())
@@ -320,7 +338,7 @@ impl<'a> Live<'a> {
                 // More differ than are remembered: the others are copied at once, and everything is compared once more. Each part of a
                 // large key was named.
                 beyond.dedup();
-                refused.extend(self.bring(&mut origins[*node], target, *db, &beyond)?);
+                refused.extend(self.bring(&mut origins[*node], target, *db, &beyond, true)?);
                 refused
             }
             Task::Prune => {
@@ -351,13 +369,14 @@ impl<'a> Live<'a> {
         target: &mut Target<'a>,
         db: u32,
         keys: &[Bytes],
+        is_update: bool,
     ) -> Result<Refused, Error> {
         let began = Instant::now();
         target.is_anew = false;
-        let mut refused = origin.read(db, keys, &mut Bringing { live: self, target: &mut *target })?;
+        let mut refused = origin.read(db, keys, &mut Bringing { live: self, target: &mut *target, is_update })?;
         let unfit = std::mem::take(&mut target.unfit);
         target.is_anew = true;
-        refused.extend(origin.read(db, &unfit, &mut Bringing { live: self, target })?);
+        refused.extend(origin.read(db, &unfit, &mut Bringing { live: self, target, is_update })?);
         self.slowest_ms.fetch_max(began.elapsed().as_millis() as u64, Relaxed);
         Ok(refused)
     }
@@ -367,6 +386,7 @@ impl<'a> Live<'a> {
 struct Bringing<'b, 'a> {
     live: &'b Live<'a>,
     target: &'b mut Target<'a>,
+    is_update: bool,
 }
 
 impl Take for Bringing<'_, '_> {
@@ -381,7 +401,7 @@ impl Take for Bringing<'_, '_> {
     }
 
     fn take(&mut self, items: Vec<Item>) -> Result<(), Error> {
-        write(self.target, &items, self.live.options, self.live.control)
+        write(self.target, &items, self.is_update, self.live.options, self.live.control)
     }
 }
 

@@ -25,13 +25,15 @@ pub const CHECKPOINT_EVERY: Duration = Duration::from_secs(2);
 pub const DATABASES: u32 = 16;
 
 /// Imports what is at `path`: an RDB file, an append-only file, an `appendonlydir` or a snapshot of an etcd, each also in gzip or tar.
+/// The path `-` stands for standard input.
 ///
 /// # Errors
 /// A file is damaged, the target does not serve, or the import was asked to end. What was done up to there stays, and the same
 /// import goes on where it ended.
 pub fn load(path: &Path, options: &Options, control: &Control) -> Result<Report, Error> {
     control.begin("opening", 0);
-    let source = Source::find(path)?;
+    control.note(|report| report.dry_run = options.dry_run);
+    let source = Source::find(path, control)?;
     let identity = source.identity()?;
     let checkpoints =
         Checkpoints::new(&options.state, Import { source: identity.clone(), target: options.target_name() });
@@ -65,16 +67,21 @@ fn load_redis(source: &Source, checkpoints: &Checkpoints, options: &Options, con
     match kept {
         Some(kept) if rdb.is_some() => control.note(|report| {
             let (omitted, remarks) = (std::mem::take(&mut report.omitted), std::mem::take(&mut report.remarks));
-            *report = Report { omitted, remarks, ..kept.report };
+            *report = kept.report;
+            report.omitted.extend(omitted);
+            report.remarks.extend(remarks);
         }),
         // From here on the target holds keys, and only this import may go on.
         None if !options.dry_run => checkpoints.save(Place::File(from), Report::default())?,
         _ => {}
     }
     let phase = if options.dry_run { "reading" } else { "copying" };
-    let work = |lane: usize, lanes: &Lanes<Vec<Item>>| {
+    let work = |lane: usize, lanes: &Lanes<Batch>| {
         let mut target = Target::new(Client::new(&options.target, lane, control));
-        while lanes.next(lane, |items| write(&mut target, &items, options, control))? {}
+        let mut carry_out = |batch: Batch| {
+            write(&mut target, &batch.items, false, options, control).map(|()| control.advance(batch.progress))
+        };
+        while lanes.next(lane, &mut carry_out)? {}
         Ok(())
     };
     Lanes::run(options.connections, work, |lanes| {
@@ -82,19 +89,27 @@ fn load_redis(source: &Source, checkpoints: &Checkpoints, options: &Options, con
         match rdb {
             Some(part) => {
                 control.begin(phase, part.bytes);
+                control.reach(from.offset);
                 feed.read(part, from, checkpoints).map_err(|error| aof::blame(source, part, error))?;
             }
-            None => aof::read(source, &parts, phase, control, &mut |found| feed.take(found))?,
+            None => aof::read(source, &parts, phase, control, &mut |found| feed.take_counted(found))?,
         }
         feed.flush()
     })
 }
 
-/// Writes items and notes what became of them.
-pub fn write(target: &mut Target<'_>, items: &[Item], options: &Options, control: &Control) -> Result<(), Error> {
-    let bytes: usize = items.iter().map(Item::bytes).sum();
+/// Writes items and notes what became of them. `is_update`: their keys were counted before.
+pub fn write(
+    target: &mut Target<'_>,
+    items: &[Item],
+    is_update: bool,
+    options: &Options,
+    control: &Control,
+) -> Result<(), Error> {
+    let bytes: usize = items.iter().map(Item::data_bytes).sum();
     let written_before = target.written;
-    let refused = if options.dry_run {
+    items.iter().for_each(|item| control.remark_on(item));
+    control.refuse(if options.dry_run {
         let reasons = items.iter().filter_map(|item| match &item.content {
             Content::Whole(payload, _) => Some((item.db, item.key.clone(), rdb::decode(payload).err()?.into())),
             _ => None,
@@ -103,25 +118,42 @@ pub fn write(target: &mut Target<'_>, items: &[Item], options: &Options, control
     } else {
         control.pace(bytes)?;
         target.put(items)?
-    };
+    });
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     control.note(|report| {
         report.bytes += if options.dry_run { bytes as u64 } else { target.written - written_before };
-        for item in items.iter().filter(|item| !refused.iter().any(|(db, key, _)| *db == item.db && *key == item.key)) {
-            if let Content::Whole(_, expire_ms) | Content::End(expire_ms, _) = &item.content {
-                let is_expired = expire_ms.is_some_and(|at| u128::from(at) <= now);
-                *(if is_expired { &mut report.expired } else { &mut report.keys }) += 1;
+        for item in items {
+            let (Content::Whole(_, expire_ms) | Content::End(expire_ms, _)) = &item.content else { continue };
+            // An unfit key is about to be written anew, and is counted then.
+            if report.has_refused(item.db, &item.key) || target.unfit.contains(&item.key) {
+                continue;
+            }
+            match expire_ms {
+                _ if is_update => report.updates += 1,
+                Some(at) if u128::from(*at) <= now => report.expired += 1,
+                _ => report.keys += 1,
             }
         }
     });
-    control.refuse(refused);
     Ok(())
+}
+
+/// Items that are written together.
+#[derive(Default)]
+struct Batch {
+    items: Vec<Item>,
+    /// What they take in memory.
+    bytes: usize,
+    /// Their share of the source, which counts as done once they are written: bytes of a file, or keys.
+    progress: u64,
 }
 
 /// What was read and not given to a lane yet.
 struct Feed<'a> {
-    lanes: &'a Lanes<Vec<Item>>,
-    batches: Vec<(Vec<Item>, usize)>,
+    lanes: &'a Lanes<Batch>,
+    batches: Vec<Batch>,
+    /// The lane of the last item.
+    last_lane: usize,
     destination: &'a Destination,
     options: &'a Options,
     control: &'a Control,
@@ -129,13 +161,13 @@ struct Feed<'a> {
 
 impl<'a> Feed<'a> {
     fn new(
-        lanes: &'a Lanes<Vec<Item>>,
+        lanes: &'a Lanes<Batch>,
         destination: &'a Destination,
         options: &'a Options,
         control: &'a Control,
     ) -> Feed<'a> {
-        let batches = (0..options.connections).map(|_| (Vec::new(), 0)).collect();
-        Feed { lanes, batches, destination, options, control }
+        let batches = (0..options.connections).map(|_| Batch::default()).collect();
+        Feed { lanes, batches, last_lane: 0, destination, options, control }
     }
 
     /// Reads RDB data from a position on.
@@ -144,9 +176,10 @@ impl<'a> Feed<'a> {
         if from != Position::default() {
             reader = reader.resume(open_at(&part.path, from.offset)?, from);
         }
-        let mut kept = Instant::now();
+        let (mut kept, mut offset) = (Instant::now(), from.offset);
         while reader.record(&mut |found| self.take(found))? {
-            self.control.reach(reader.position().offset);
+            self.batches[self.last_lane].progress += reader.position().offset - offset;
+            offset = reader.position().offset;
             if self.control.is_stopped() || kept.elapsed() > CHECKPOINT_EVERY {
                 self.keep(reader.position(), checkpoints)?;
                 kept = Instant::now();
@@ -155,7 +188,15 @@ impl<'a> Feed<'a> {
                 return Err(Error::Interrupted);
             }
         }
-        self.control.reach(reader.position().offset);
+        self.batches[self.last_lane].progress += reader.position().offset - offset;
+        Ok(())
+    }
+
+    /// As `take`, where progress is counted in keys.
+    fn take_counted(&mut self, found: Found) -> Result<(), Error> {
+        let ends_key = matches!(&found, Found::Item(Item { content: Content::Whole(..) | Content::End(..), .. }));
+        self.take(found)?;
+        self.batches[self.last_lane].progress += u64::from(ends_key);
         Ok(())
     }
 
@@ -166,7 +207,8 @@ impl<'a> Feed<'a> {
                     return self.take(Found::Refused(item.db, item.key, reason));
                 }
                 let lane = self.lanes.of(item.db, &item.key);
-                let (items, bytes) = &mut self.batches[lane];
+                self.last_lane = lane;
+                let Batch { items, bytes, .. } = &mut self.batches[lane];
                 *bytes += item.bytes();
                 items.push(item);
                 if items.len() >= BATCH_KEYS || *bytes >= BATCH_BYTES { self.give(lane) } else { Ok(()) }
@@ -180,8 +222,9 @@ impl<'a> Feed<'a> {
     }
 
     fn give(&mut self, lane: usize) -> Result<(), Error> {
-        let (items, bytes) = std::mem::take(&mut self.batches[lane]);
-        if items.is_empty() { Ok(()) } else { self.lanes.give(lane, items, bytes) }
+        let batch = std::mem::take(&mut self.batches[lane]);
+        let bytes = batch.bytes;
+        if batch.items.is_empty() && batch.progress == 0 { Ok(()) } else { self.lanes.give(lane, batch, bytes) }
     }
 
     fn flush(&mut self) -> Result<(), Error> {

@@ -10,7 +10,7 @@ use crate::target::error;
 use crate::{Address, Control, Error, int};
 use bytes::Bytes;
 use command::{MAX_KEY_BYTES, MAX_VALUE_BYTES, Reply};
-use state::rdb::Value;
+use state::rdb::{self, Value};
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -22,9 +22,6 @@ const PAGE_ELEMENTS_MAX: u64 = 10_000;
 
 /// Keys asked for with one SCAN.
 const SCAN_KEYS: usize = 1000;
-
-/// First bytes of DUMP payloads that belong to modules.
-const MODULE_KINDS: [u8; 2] = [6, 7];
 
 /// A server of the source: the only one, or a master of its cluster.
 #[derive(Clone, Debug)]
@@ -279,9 +276,9 @@ impl<'a> Origin<'a> {
         let mut items = Vec::new();
         for (key, replies) in keys.iter().zip(replies.chunks_exact(2)) {
             let content = match &replies[0] {
-                Reply::Bulk(payload) if payload.first().is_some_and(|kind| MODULE_KINDS.contains(kind)) => {
-                    let kind = self.client.ask(db, on_key("TYPE", key))?;
-                    refused.push((db, (*key).clone(), Reason::Module(text(&kind))));
+                // A new encoding of a known type can still be read with that type's commands.
+                Reply::Bulk(payload) if rdb::type_of(payload).is_some_and(|kind| rdb::shape(kind).is_none()) => {
+                    self.large(db, key, payload.len() as u64, to, refused)?;
                     continue;
                 }
                 Reply::Bulk(payload) => Content::Whole(payload.clone(), self.expire_ms(&replies[1])?),
@@ -317,7 +314,7 @@ impl<'a> Origin<'a> {
             "hash" => "HLEN",
             "stream" => "XLEN",
             _ => {
-                refused.push((db, key.clone(), Reason::Module(kind)));
+                refused.push((db, key.clone(), Reason::foreign_type(kind)));
                 return Ok(());
             }
         };

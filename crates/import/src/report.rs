@@ -16,6 +16,17 @@ pub enum Reason {
     /// It is no key at all, but what a module noted.
     #[error("what the module type {0} keeps beside the keys is not served")]
     ModuleNote(String),
+    /// Modules attached metadata to keys. The keys themselves are moved.
+    #[error("metadata that modules attached to keys is not served")]
+    KeyMetadata,
+    /// The file is that of a node which was receiving slots.
+    #[error(
+        "the rest of the slots that this Valkey node was importing; their keys here may be outdated, so finish the migration first"
+    )]
+    SlotMigration,
+    /// Its type, as TYPE names it, is built into the source but not into Polder.
+    #[error("values of the type {0} are not served")]
+    Type(String),
     /// Its database has a number that the target does not know.
     #[error("databases 0 to 15 are served")]
     Database,
@@ -42,10 +53,28 @@ pub enum Reason {
     Refused(String),
 }
 
+impl Reason {
+    /// The reason for a type that only the source has, by the name that TYPE gives it.
+    pub(crate) fn foreign_type(name: String) -> Reason {
+        // Names of module types have exactly nine characters.
+        if name.len() == 9 { Reason::Module(name) } else { Reason::Type(name) }
+    }
+
+    /// Whether it is about a key, and not about other content of the source.
+    fn is_about_key(&self) -> bool {
+        !matches!(self, Reason::ModuleNote(_) | Reason::KeyMetadata | Reason::SlotMigration)
+    }
+}
+
+/// The remark on streams with idempotent producers.
+pub const PRODUCERS_DROPPED: &str =
+    "streams arrive without their idempotency IDs and settings: XADD IDMP and XCFGSET are not served";
+
 impl From<Malformed> for Reason {
     fn from(malformed: Malformed) -> Reason {
         match malformed {
             Malformed::TooLarge => Reason::TooLarge,
+            Malformed::Type(_) => Reason::Refused(malformed.to_string()),
             Malformed::Envelope | Malformed::Value => Reason::Malformed,
         }
     }
@@ -78,9 +107,15 @@ pub struct Keys {
 /// What was done.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
-    /// Keys that were written; again when they changed.
+    /// Keys that were written, each counted once.
     pub keys: u64,
-    /// Bytes that were written; of a large value that was there, only what differed.
+    /// Times that a key was written again, because it changed in a live source.
+    #[serde(default)]
+    pub updates: u64,
+    /// Whether nothing was written: the counts are those of what was read.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// Bytes of keys and values that were written; of a large value that was there, only what differed.
     pub bytes: u64,
     /// Libraries of functions that were written.
     pub libraries: u64,
@@ -105,9 +140,7 @@ pub struct Report {
 
 impl Keys {
     pub(crate) fn add(&mut self, db: u32, key: &Bytes) {
-        let mut hasher = DefaultHasher::new();
-        (db, key).hash(&mut hasher);
-        if self.seen.len() < SEEN_MAX && !key.is_empty() && !self.seen.insert(hasher.finish()) {
+        if self.seen.len() < SEEN_MAX && !key.is_empty() && !self.seen.insert(fingerprint(db, key)) {
             return;
         }
         self.count += 1;
@@ -115,6 +148,12 @@ impl Keys {
             self.named.push(shown(db, key));
         }
     }
+}
+
+fn fingerprint(db: u32, key: &Bytes) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (db, key).hash(&mut hasher);
+    hasher.finish()
 }
 
 /// A key for people: its first characters, with its database.
@@ -128,10 +167,21 @@ impl Report {
     /// Notes that a key is not moved.
     pub fn refuse(&mut self, db: u32, key: &Bytes, reason: &Reason) {
         let mut text = reason.to_string();
+        if !reason.is_about_key() {
+            if self.omitted.len() < REASONS_MAX {
+                self.omitted.insert(text);
+            }
+            return;
+        }
         if self.not_moved.len() >= REASONS_MAX && !self.not_moved.contains_key(&text) {
             text = "other reasons".to_owned();
         }
         self.not_moved.entry(text).or_default().add(db, key);
+    }
+
+    /// Whether a key is among those that are not moved.
+    pub(crate) fn has_refused(&self, db: u32, key: &Bytes) -> bool {
+        self.not_moved.values().any(|keys| keys.seen.contains(&fingerprint(db, key)))
     }
 
     /// Whether everything was moved, and nothing differs.
@@ -143,8 +193,10 @@ impl Report {
     /// The report for people.
     #[must_use]
     pub fn render(&self) -> String {
-        let mut out = format!("{} keys written, {} bytes", self.keys, self.bytes);
+        let verb = if self.dry_run { "read (dry run)" } else { "written" };
+        let mut out = format!("{} keys {verb}, {} bytes", self.keys, self.bytes);
         let more = [
+            ("updates of keys that changed", self.updates),
             ("libraries of functions", self.libraries),
             ("users and roles", self.users),
             ("keys that had expired", self.expired),
@@ -168,7 +220,7 @@ impl Report {
         if self.different.count > 0 {
             render(
                 &mut out,
-                "different on both sides: they were written to until the end, or by others",
+                "still different after they were copied again; if the source or the target is written to, stop that and import again",
                 &self.different,
             );
         }

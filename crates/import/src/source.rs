@@ -1,13 +1,16 @@
 //! From the path that a user names to the files that hold the data, in the order in which Redis loads them.
 //!
+//! Standard input and pipes are copied to a temporary file first, because a source is read more than once.
 //! Formats are told by content. gzip and tar are unpacked into temporary folders. A folder stands for the manifest in it, and
 //! so does every file that a manifest beside it lists: such a file holds only a part of the data.
 
 use crate::aof::manifest;
 use crate::file::FileError;
+use crate::{Control, Error};
 use flate2::read::MultiGzDecoder;
+use state::rdb::crc64;
 use std::fs::{self, File, Permissions};
-use std::io::{self, BufReader, Read as _};
+use std::io::{self, BufReader, Read, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
@@ -28,14 +31,22 @@ const UNREAD: [(&[u8], &str); 5] = [
     (b"PK\x03\x04", "zip"),
 ];
 
+/// The path that stands for standard input.
+pub const STANDARD_INPUT: &str = "-";
+
+/// Bytes read from a pipe at once.
+const PIPE_BYTES: usize = 64 * 1024;
+
 /// The files of one import.
 pub struct Source {
     /// In order; at least one.
     pub files: Vec<PathBuf>,
     /// The manifest that lists them.
     pub manifest: Option<PathBuf>,
-    /// The path that the user named.
+    /// The path that the user named, or the copy of a pipe.
     path: PathBuf,
+    /// What identifies the content of a pipe.
+    piped: Option<String>,
     /// Removed when the source is dropped.
     unpacked: Vec<TempDir>,
 }
@@ -45,7 +56,40 @@ impl Source {
     ///
     /// # Errors
     /// It cannot be read or unpacked, or it is a folder without exactly one manifest.
-    pub fn find(path: &Path) -> Result<Source, FileError> {
+    pub fn find(path: &Path, control: &Control) -> Result<Source, Error> {
+        if path == Path::new(STANDARD_INPUT) {
+            return Source::piped(io::stdin().lock(), control);
+        }
+        if path.is_file() || path.is_dir() {
+            return Ok(Source::stored(path)?);
+        }
+        Source::piped(File::open(path).map_err(FileError::from)?, control)
+    }
+
+    fn piped(mut input: impl Read, control: &Control) -> Result<Source, Error> {
+        control.begin("receiving", 0);
+        let folder = temporary_folder()?;
+        let path = folder.path().join("input");
+        let mut copy = File::create(&path).map_err(FileError::Temporary)?;
+        let (mut buffer, mut bytes, mut checksum) = (vec![0; PIPE_BYTES], 0, 0);
+        loop {
+            control.check_stopped()?;
+            let chunk = match input.read(&mut buffer) {
+                Ok(0) => break,
+                Ok(n) => &buffer[..n],
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => return Err(FileError::from(error).into()),
+            };
+            copy.write_all(chunk).map_err(FileError::Temporary)?;
+            (bytes, checksum) = (bytes + chunk.len(), crc64(checksum, chunk));
+        }
+        let mut source = Source::stored(&path)?;
+        source.piped = Some(format!("a pipe ({bytes} bytes, checksum {checksum:016x})"));
+        source.unpacked.push(folder);
+        Ok(source)
+    }
+
+    fn stored(path: &Path) -> Result<Source, FileError> {
         let (mut at, mut unpacked) = (path.to_owned(), Vec::new());
         while let Some((folder, inner)) = unpack(&at)? {
             if unpacked.len() == LAYERS_MAX {
@@ -56,7 +100,7 @@ impl Source {
         }
         let manifest = manifest::of(&at)?;
         let files = manifest.as_deref().map_or_else(|| Ok(vec![at]), manifest::files)?;
-        Ok(Source { files, manifest, path: path.to_owned(), unpacked })
+        Ok(Source { files, manifest, path: path.to_owned(), piped: None, unpacked })
     }
 
     /// A name for people, and for telling imports apart: it changes whenever one of the files does.
@@ -64,6 +108,9 @@ impl Source {
     /// # Errors
     /// A file is missing.
     pub fn identity(&self) -> Result<String, FileError> {
+        if let Some(identity) = &self.piped {
+            return Ok(identity.clone());
+        }
         let originals = if self.unpacked.is_empty() { &self.files[..] } else { std::slice::from_ref(&self.path) };
         let names = originals.iter().map(|path| {
             let metadata = path.metadata().map_err(|error| self.blame(path, error.into()))?;
@@ -108,7 +155,7 @@ fn unpack(path: &Path) -> Result<Option<(TempDir, PathBuf)>, FileError> {
         return Err(FileError::Compressed(format));
     }
     // Data may have the signature of tar in that place by chance.
-    let is_data = matches!(head[..], [b'*' | b'#', ..] | [b'R', b'E', b'D', b'I', b'S', b'0', ..]);
+    let is_data = [&b"*"[..], b"#", b"REDIS0", b"VALKEY0"].iter().any(|start| head.starts_with(start));
     let (format, extract): (_, fn(&Path, &Path) -> io::Result<PathBuf>) = match &head[..] {
         [0x1f, 0x8b, ..] => ("gzip", gunzip),
         head if !is_data && head.get(TAR_SIGNATURE.0..) == Some(TAR_SIGNATURE.1) => ("tar", untar),

@@ -59,10 +59,7 @@ impl<'a> Target<'a> {
                         }
                     }
                 }
-                run => {
-                    self.put_whole(run, &mut refused)?;
-                    self.written += run.iter().map(Item::bytes).sum::<usize>() as u64;
-                }
+                run => self.put_whole(run, &mut refused)?,
             }
         }
         Ok(refused)
@@ -87,7 +84,10 @@ impl<'a> Target<'a> {
                             refused.push((item.db, item.key.clone(), Reason::Refused(text)));
                             false
                         }
-                        _ => false,
+                        _ => {
+                            self.written += item.data_bytes() as u64;
+                            false
+                        }
                     });
                     if open.is_empty() {
                         break;
@@ -142,8 +142,8 @@ impl<'a> Target<'a> {
         Ok(match &item.content {
             Content::Part(Value::Stream(rest), 0) if rest.entries.is_empty() => Some(stream_rest(key, rest, 0)),
             Content::Part(Value::Stream(rest), before) if rest.entries.is_empty() => {
-                let theirs = self.client.stream_rest(item.db, key)?;
-                theirs.and_then(|theirs| mend_rest(key, rest, &theirs, *before))
+                let Some(theirs) = self.client.stream_rest(item.db, key)? else { return Ok(None) };
+                mend_rest(key, &self.client.attainable(item.db, key, rest, &theirs)?, &theirs, *before)
             }
             Content::Part(value, before) if self.is_written_whole(item) => {
                 let begin = (*before == 0).then(|| on_key("DEL", key));

@@ -3,6 +3,7 @@
 
 mod aof;
 mod large;
+mod later;
 mod omissions;
 mod real;
 mod server;

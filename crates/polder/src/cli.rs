@@ -14,7 +14,8 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
-use values::{byte_count, http_address, path, peer_address, redis_address, seconds};
+pub use values::redis_address;
+use values::{byte_count, http_address, path, peer_address, seconds};
 
 /// Something failed while running; the message says what.
 pub const EXIT_FAILED: u8 = 1;
@@ -191,13 +192,16 @@ pub struct StatusArgs {
 #[derive(Args, Debug)]
 pub struct ImportArgs {
     /// redis://user:password@host:port/db, of which only the host is needed; or the path of an RDB file, an AOF, an appendonlydir
-    /// or an etcd snapshot. Redis' files may be packed with gzip or tar
+    /// or an etcd snapshot, which may be packed with gzip or tar; or - for standard input
     #[arg(value_name = "SOURCE")]
     pub source: String,
     /// Nodes of the cluster, as host:port or URL, separated by commas; one is enough. For a snapshot of an etcd: with their etcd
     /// port
-    #[arg(long, value_name = "ADDR", value_delimiter = ',', default_value = "127.0.0.1:6379", value_parser = redis_address)]
-    pub to: Vec<import::Address>,
+    #[arg(long, value_name = "ADDR", value_delimiter = ',', default_value = "127.0.0.1:6379")]
+    pub to: Vec<String>,
+    /// The namespace to import into; without it, the one that the port and the login select
+    #[arg(long, value_name = "NAME")]
+    pub namespace: Option<String>,
     /// Write so many bytes a second at most, such as 50MB
     #[arg(long, value_name = "BYTES", value_parser = byte_count)]
     pub limit: Option<u64>,

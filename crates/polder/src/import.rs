@@ -1,9 +1,9 @@
 //! `polder import`: draws how far it has come, and takes Ctrl-C.
 
 use crate::admin::{Failure, Output};
-use crate::cli::{EXIT_INCOMPLETE, EXIT_INTERRUPTED, ImportArgs};
+use crate::cli::{EXIT_INCOMPLETE, EXIT_INTERRUPTED, ImportArgs, redis_address};
 use ::import::file::FileError;
-use ::import::{Address, Control, Error, Options, Progress, Report};
+use ::import::{Address, Control, Error, Options, Progress, Report, STANDARD_INPUT};
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -21,23 +21,18 @@ const TELL_EVERY: Duration = Duration::from_secs(10);
 pub fn run(args: &ImportArgs) -> ExitCode {
     let usage = |text: &str| Failure::usage(text.to_owned()).report(args.json);
     let failed = |text: &str| Failure::failed(text.to_owned()).report(args.json);
-    let source = if args.source.contains("://") {
-        match Address::parse(&args.source) {
-            Ok(address) => Some(address),
-            Err(error) => return usage(&error.to_string()),
-        }
-    } else if Path::new(&args.source).is_file() || Path::new(&args.source).is_dir() {
-        None
-    } else {
-        return usage(&format!("{}: there is no such file; a live server is written redis://host:port", args.source));
+    let (source, target) = match live_source(args).and_then(|source| Ok((source, target(args)?))) {
+        Ok(both) => both,
+        Err(mistake) => return usage(&mistake),
     };
     if let Some(source) = source.as_ref().filter(|_| !args.dry_run)
-        && args.to.iter().any(|target| are_one(source, target))
+        && target.iter().any(|target| are_one(source, target))
     {
         return usage(&format!("{source} is both source and target; name a node of the cluster with --to"));
     }
+    let name = if args.source == STANDARD_INPUT { "standard input" } else { &args.source };
     let options = Options {
-        target: args.to.clone(),
+        target,
         connections: usize::from(args.connections),
         replace: args.replace,
         follow: args.follow,
@@ -54,7 +49,7 @@ pub fn run(args: &ImportArgs) -> ExitCode {
         Some(address) => ::import::copy(&address, &options, &worker),
         None => ::import::load(Path::new(&path), &options, &worker),
     });
-    match watch(&runtime, &control, import) {
+    match watch(&runtime, &control, import, args.dry_run) {
         Ok(report) => {
             let mut json = serde_json::json!(report);
             json["complete"] = report.is_complete().into();
@@ -68,13 +63,44 @@ pub fn run(args: &ImportArgs) -> ExitCode {
         Err(error @ (Error::NotEmpty(_) | Error::KeysThere | Error::NoCheckpoint(_) | Error::OtherImport { .. })) => {
             usage(&error.to_string())
         }
-        Err(Error::File(error @ FileError::Folder(_))) => usage(&format!("{}: {error}", args.source)),
-        Err(Error::File(error)) => failed(&format!("{}: {error}", args.source)),
+        Err(Error::File(error @ FileError::Folder(_))) => usage(&format!("{name}: {error}")),
+        Err(Error::File(error)) => failed(&format!("{name}: {error}")),
         Err(error @ (Error::Database(_) | Error::Digest | Error::Size | Error::Record)) => {
-            failed(&format!("{}: {error}", args.source))
+            failed(&format!("{name}: {error}"))
         }
         Err(error) => failed(&error.to_string()),
     }
+}
+
+/// The address of the source, or `None` if it is a file or a pipe.
+fn live_source(args: &ImportArgs) -> Result<Option<Address>, String> {
+    match args.source.as_str() {
+        url if url.contains("://") => Address::parse(url).map(Some).map_err(|error| error.to_string()),
+        STANDARD_INPUT if std::io::stdin().is_terminal() => {
+            Err("standard input is a terminal; pipe a file into it".to_owned())
+        }
+        path if path == STANDARD_INPUT || Path::new(path).exists() => Ok(None),
+        path => {
+            let without_login =
+                path.rsplit_once('@').filter(|(login, _)| login.contains(':')).map_or(path, |(_, rest)| rest);
+            Err(format!("{without_login}: there is no such file; a live server is written redis://host:port"))
+        }
+    }
+}
+
+/// The nodes of the target, with the login that selects `--namespace`.
+fn target(args: &ImportArgs) -> Result<Vec<Address>, String> {
+    // Not parsed by clap, whose message would repeat a password.
+    let nodes = args
+        .to
+        .iter()
+        .map(|text| redis_address(text).map_err(|why| format!("--to: {why}")))
+        .collect::<Result<Vec<_>, _>>()?;
+    let Some(namespace) = &args.namespace else { return Ok(nodes) };
+    if namespace.is_empty() || namespace.contains('/') {
+        return Err("--namespace takes the name of a namespace; `polder namespace list` shows them".to_owned());
+    }
+    Ok(nodes.iter().map(|node| node.in_namespace(namespace)).collect())
 }
 
 /// Whether two addresses are those of one server. Imported into itself, it would lose what is large: the first part of
@@ -92,8 +118,9 @@ fn watch(
     runtime: &Runtime,
     control: &Control,
     import: tokio::task::JoinHandle<Result<Report, Error>>,
+    is_dry_run: bool,
 ) -> Result<Report, Error> {
-    let mut screen = Screen::new();
+    let mut screen = Screen::new(if is_dry_run { "read" } else { "written" });
     runtime.block_on(async {
         tokio::pin!(import);
         loop {
@@ -113,25 +140,28 @@ fn watch(
 struct Screen {
     bar: Option<ProgressBar>,
     told: Option<(String, Instant)>,
+    /// What is done with the keys.
+    verb: &'static str,
 }
 
 impl Screen {
-    fn new() -> Screen {
+    fn new(verb: &'static str) -> Screen {
         let style = ProgressStyle::with_template("{prefix} {bar:30} {percent:>3} %  {msg}  {eta} left");
         let is_drawn = std::io::stderr().is_terminal();
         let bar = style.ok().filter(|_| is_drawn).map(|style| ProgressBar::new(1).with_style(style));
-        Screen { bar, told: None }
+        Screen { bar, told: None, verb }
     }
 
     fn draw(&mut self, now: &Progress) {
-        let written = format!("{} keys, {} written", HumanCount(now.keys), HumanBytes(now.bytes));
+        let written = format!("{} keys, {} {}", HumanCount(now.keys), HumanBytes(now.bytes), self.verb);
         if let Some(bar) = &self.bar {
             bar.set_length(now.total.max(1));
             bar.set_position(now.done.min(now.total));
             bar.set_prefix(now.phase.clone());
             bar.set_message(written);
         } else if self.told.as_ref().is_none_or(|(phase, at)| *phase != now.phase || at.elapsed() > TELL_EVERY) {
-            eprintln!("{}: {} %, {written}", now.phase, now.done.min(now.total) * 100 / now.total.max(1));
+            let percent = (now.done.min(now.total) * 100).checked_div(now.total);
+            eprintln!("{}: {}{written}", now.phase, percent.map_or(String::new(), |percent| format!("{percent} %, ")));
             self.told = Some((now.phase.clone(), Instant::now()));
         }
     }

@@ -66,8 +66,10 @@ pub fn files(manifest: &Path) -> Result<Vec<PathBuf>, FileError> {
     if manifest.metadata()?.len() > MANIFEST_BYTES_MAX {
         return Err(malformed(1, "the file is too large for a manifest"));
     }
+    let text = fs::read(manifest)?;
+    let line_end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
     let (mut base, mut increments) = (None, Vec::new());
-    for (number, line) in (1..).zip(fs::read(manifest)?.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii)) {
+    for (number, line) in (1..).zip(text.split(|byte| *byte == line_end).map(<[u8]>::trim_ascii)) {
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
@@ -78,6 +80,9 @@ pub fn files(manifest: &Path) -> Result<Vec<PathBuf>, FileError> {
         let (Some(file), Some(kind)) = (value("file"), value("type")) else {
             return Err(malformed(number, "expected `file NAME seq N type b|h|i`"));
         };
+        if words.iter().step_by(2).filter(|key| key.eq_ignore_ascii_case(b"file")).count() > 1 {
+            return Err(malformed(number, "it names more than one file"));
+        }
         let file = OsStr::from_bytes(file);
         if Path::new(file).file_name() != Some(file) {
             return Err(malformed(number, "a file name must not be a path"));

@@ -13,6 +13,7 @@ pub mod manifest;
 mod part;
 mod replay;
 mod scratch;
+mod translate;
 
 use crate::client::Client;
 use crate::connection::words;
@@ -129,8 +130,9 @@ fn export(
             let keys;
             (cursor, keys) = scan_page(&mut client, db, cursor)?;
             let mut give = |items: Vec<Item>| items.into_iter().try_for_each(|item| to(Found::Item(item)));
-            control.refuse(origin.read(db, &keys, &mut give)?);
-            control.advance(keys.len() as u64);
+            let refused = origin.read(db, &keys, &mut give)?;
+            control.advance(refused.len() as u64);
+            control.refuse(refused);
             control.check_stopped()?;
             if cursor == 0 {
                 break;

@@ -11,6 +11,9 @@ use std::path::{Path, PathBuf};
 /// Bytes of a file read at once.
 const READ_BYTES: usize = 1024 * 1024;
 
+/// `redis-cli --rdb -` leaves the replication stream's end mark, so many hexadecimal digits, behind the RDB data.
+const END_MARK_BYTES: u64 = 40;
+
 /// What a file holds, in this order: RDB data, commands, a tail. Each may be missing.
 #[derive(Debug)]
 pub struct Part {
@@ -58,7 +61,7 @@ impl Part {
     /// A file as its first bytes describe it.
     ///
     /// # Errors
-    /// It is neither an RDB file of a known version nor an append-only file.
+    /// It is neither an RDB file nor an append-only file.
     pub fn open(path: &Path) -> Result<Part, FileError> {
         let mut input = open_at(path, 0)?;
         let bytes = input.get_ref().metadata()?.len();
@@ -92,6 +95,12 @@ impl Part {
     pub fn scan_commands(&mut self, before: u64, control: &Control) -> Result<(), Error> {
         let mut input = open_at(&self.path, self.commands.start)?;
         let first = input.fill_buf().map_err(FileError::from)?;
+        if self.has_rdb
+            && self.bytes.saturating_sub(self.commands.start) == END_MARK_BYTES
+            && first.iter().all(u8::is_ascii_hexdigit)
+        {
+            return Ok(());
+        }
         if !first.is_empty() && !begins_command(first) {
             self.tail = Some(Tail::Foreign);
             return Ok(());

@@ -3,11 +3,12 @@
 use super::log::{Entry, Log};
 use super::part::{Part, open_at};
 use super::scratch::Scratch;
+use super::translate::{Release, as_client_sends};
 use crate::client::Client;
-use crate::connection::{Words, word};
+use crate::connection::Words;
 use crate::file::{FileError, Found, Reader};
 use crate::load::DATABASES;
-use crate::report::Reason;
+use crate::report::{PRODUCERS_DROPPED, Reason};
 use crate::target::Target;
 use crate::{Control, Error, functions};
 use bytes::Bytes;
@@ -29,7 +30,7 @@ pub fn replay(part: &Part, before: u64, scratch: &Scratch, control: &Control) ->
         }
     }
     // Every file begins in database 0.
-    let mut replay = Replay { scratch, db: 0 };
+    let mut replay = Replay { scratch, control, db: 0 };
     let mut log = Log::new(open_at(&part.path, part.commands.start)?, part.commands.start);
     while log.offset() < part.commands.end
         && let Some(entry) = log.next()?
@@ -46,7 +47,10 @@ pub fn replay(part: &Part, before: u64, scratch: &Scratch, control: &Control) ->
 fn restore(found: Found, target: &mut Target<'_>, control: &Control) -> Result<(), Error> {
     match found {
         Found::Item(item) if item.db >= DATABASES => control.refuse(vec![(item.db, item.key, Reason::Database)]),
-        Found::Item(item) => control.refuse(target.put(&[item])?),
+        Found::Item(item) => {
+            control.remark_on(&item);
+            control.refuse(target.put(&[item])?);
+        }
         Found::Functions(code) => drop(functions::restore(&[code], &mut target.client, control)?),
         Found::Refused(db, key, reason) => control.refuse(vec![(db, key, reason)]),
     }
@@ -62,6 +66,7 @@ fn subject(words: &Words) -> Bytes {
 /// The state of the connection that wrote the file.
 struct Replay<'a> {
     scratch: &'a Scratch,
+    control: &'a Control,
     db: u32,
 }
 
@@ -73,7 +78,21 @@ impl Replay<'_> {
         if entry.is_too_large {
             return refused("it exceeds the limits of a request (64 MiB a value, 128 MiB in all)");
         }
-        let words = as_client_sends(entry);
+        let (words, is_idempotent) = as_client_sends(entry);
+        let only_tracks_producers = entry.is("xidmprecord") || entry.is("xcfgset");
+        if is_idempotent || only_tracks_producers {
+            self.control.remark(PRODUCERS_DROPPED.to_owned());
+        }
+        if only_tracks_producers {
+            return Ok(None);
+        }
+        if entry.is("xnack") && self.db < DATABASES {
+            let Some(release) = Release::parse(&words) else { return refused("it is malformed") };
+            let run = |words: Words| {
+                Command::parse(words.into()).map_or_else(Ok, |command| self.scratch.run(self.db, &command))
+            };
+            return if let Reply::Error(text) = release.apply(run)? { refused(&text) } else { Ok(None) };
+        }
         if command::named(&words).is_none() {
             return refused("Polder does not have this command");
         }
@@ -106,24 +125,4 @@ impl Replay<'_> {
             _ => Ok(None),
         }
     }
-}
-
-/// Redis logs two forms that it does not take from clients.
-fn as_client_sends(entry: &Entry) -> Words {
-    let mut words = entry.words.clone();
-    if entry.is("restore-asking") {
-        words[0] = word("RESTORE");
-    } else if entry.is("xadd") || entry.is("xtrim") {
-        // It logs `MAXLEN ~ 10 LIMIT 5` as `MAXLEN = <the resulting length> LIMIT 5`, and ignores the limit when it loads.
-        let mut at = 2;
-        while let Some([option, next]) = words.get(at..at + 2) {
-            match &option.to_ascii_lowercase()[..] {
-                b"nomkstream" => at += 1,
-                b"maxlen" | b"minid" => at += if next == "=" || next == "~" { 3 } else { 2 },
-                b"limit" => drop(words.drain(at..at + 2)),
-                _ => break,
-            }
-        }
-    }
-    words
 }

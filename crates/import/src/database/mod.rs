@@ -111,6 +111,11 @@ pub fn load(
         lanes.settle()?;
         give_keys(&mut reader, &leases, lanes, options, control)
     })?;
+    if !options.dry_run && !options.replace {
+        // The file is a history: a key may have been written more than once, or deleted again.
+        let keys = count_keys(&mut Client::new(&options.target, 0, control))?;
+        control.note(|report| report.keys = keys);
+    }
     users.guard(&mut reader)
 }
 
@@ -162,6 +167,11 @@ fn see_empty(target: &mut Client<'_>) -> Result<(), Error> {
     let every = RangeRequest { key: "\0".into(), range_end: "\0".into(), limit: 1, ..RangeRequest::default() };
     let found: RangeResponse = target.ask("kv/range", &RangeRequest { keys_only: true, ..every })?;
     if found.kvs.is_empty() { Ok(()) } else { Err(Error::KeysThere) }
+}
+
+fn count_keys(target: &mut Client<'_>) -> Result<u64, Error> {
+    let every = RangeRequest { key: "\0".into(), range_end: "\0".into(), count_only: true, ..RangeRequest::default() };
+    target.ask::<RangeResponse>("kv/range", &every).map(|found| found.count.unsigned_abs())
 }
 
 /// Gives the leases to the lanes, and their numbers back.
@@ -291,7 +301,14 @@ fn write(
                 return Ok(());
             }
             Err(_) => {
-                let alone = |op| write(target, vec![op], 0, options, control);
+                let alone = |op: RequestOp| {
+                    let bytes = if let Some(Request::RequestPut(put)) = &op.request {
+                        put.key.len() + put.value.len()
+                    } else {
+                        0
+                    };
+                    write(target, vec![op], bytes, options, control)
+                };
                 return request.success.into_iter().try_for_each(alone);
             }
         }

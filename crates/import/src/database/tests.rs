@@ -17,7 +17,8 @@ use std::thread;
 /// Requests in their order: path, and body as it came.
 type Asked = Arc<Mutex<Vec<(String, String)>>>;
 
-/// A node that refuses with an error what `refuse` names, and answers everything else with nothing but defaults.
+/// A node that refuses with an error what `refuse` names, and answers everything else with defaults. It counts one
+/// key for each transaction.
 fn serve(refuse: impl Fn(&str, &str) -> Option<Error> + Send + Sync + 'static) -> (Address, Asked) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = Address::parse(&listener.local_addr().unwrap().to_string()).unwrap();
@@ -54,6 +55,10 @@ fn converse(stream: TcpStream, asked: &Asked, refuse: &dyn Fn(&str, &str) -> Opt
         let (status, answer) = match refuse(&path, &body) {
             Some(error) => {
                 ("400 Bad Request", format!("{{\"error\":\"{}\",\"code\":{}}}", error.text(), error.code() as i32))
+            }
+            None if body.contains("\"count_only\":true") => {
+                let is_written = |(path, body): &&(String, String)| path == "kv/txn" && refuse(path, body).is_none();
+                ("200 OK", format!("{{\"count\":{}}}", asked.lock().unwrap().iter().filter(is_written).count()))
             }
             None => ("200 OK", "{}".to_owned()),
         };

@@ -1,6 +1,6 @@
 //! Why a file cannot be imported.
 
-use super::VERSION_MAX;
+use state::rdb::ValueType;
 
 /// Why a file is not read to its end.
 #[derive(Debug, thiserror::Error)]
@@ -39,12 +39,19 @@ pub enum FileError {
     /// Something is wrong with the file of this name, which the source consists of.
     #[error("{0}: {1}")]
     In(String, Box<FileError>),
-    /// Valkey 9 or later wrote it, with this version of its own format.
-    #[error("it has version {0} of Valkey's RDB format (Valkey 9 or later); up to Redis 7.4 and Valkey 8.1 are read")]
-    Valkey(u32),
-    /// A later version wrote it.
-    #[error("it has version {0} of the RDB format; up to {VERSION_MAX} are read (Redis 7.4, Valkey 8.1)")]
-    Version(u32),
+    /// A release later than those known wrote a record of a new type. Its length is unknown, so nothing after it can be read.
+    #[error(
+        "it cannot be read beyond byte {offset}: {kind} is newer than this version of Polder (the file has RDB version {version}); \
+         import from the live server instead"
+    )]
+    NewType {
+        /// Where the record begins, bytes.
+        offset: u64,
+        /// Its type.
+        kind: ValueType,
+        /// The file's format version.
+        version: u32,
+    },
     /// Something is wrong with its bytes.
     #[error("it is damaged at byte {offset}: {damage}")]
     Damaged {
@@ -70,6 +77,9 @@ pub enum Damage {
     /// What a module wrote does not end as it should.
     #[error("a module's value is malformed")]
     Module,
+    /// An element of an array has an unknown tag.
+    #[error("an array is malformed")]
+    Array,
     /// There are not so many databases.
     #[error("there is no such database")]
     Database,

@@ -1,7 +1,7 @@
 //! Reading an RDB file from its beginning to its end, in bounded memory whatever it holds.
 //!
 //! ```text
-//! REDIS0011 | record… | ff | CRC-64 of everything before it, u64 little-endian, or zeroes
+//! REDIS0011 or VALKEY080 | record… | ff | CRC-64 of everything before it, u64 little-endian, or zeroes
 //! record      opcode and what belongs to it, or: when it expires? | when it was used? | type u8 | key | value
 //! ```
 //!
@@ -13,6 +13,7 @@ mod error;
 mod input;
 mod module;
 mod raw;
+mod skip;
 #[cfg(test)]
 mod tests;
 
@@ -24,17 +25,21 @@ pub use error::{Damage, FileError};
 pub use input::Position;
 use input::{Filled, Input};
 use raw::Raw;
-use state::rdb::{self, Atom, Shape, Value};
+use state::rdb::{self, Atom, Dialect, Shape, Value, ValueType};
 use std::io::Read;
 
-/// The latest version read: that of Redis 7.4. Valkey writes 11 up to 8.1.
-const VERSION_MAX: u32 = 12;
+/// The latest versions whose types are all known: those of Redis 8.8 and Valkey 9.1. Later files are read too, as far as
+/// their types are known.
+const REDIS_VERSION_KNOWN: u32 = 14;
+const VALKEY_VERSION_KNOWN: u32 = 80;
 
 /// The first version with a checksum at the end.
 const VERSION_CHECKSUM: u32 = 5;
 
 /// What stands where a type could.
 mod opcode {
+    /// Metadata of the next key in Redis' files, a slot migration in Valkey's.
+    pub(super) const METADATA_OR_MIGRATION: u8 = 243;
     pub(super) const SLOT: u8 = 244;
     pub(super) const FUNCTIONS: u8 = 245;
     pub(super) const MODULE_NOTE: u8 = 247;
@@ -46,8 +51,6 @@ mod opcode {
     pub(super) const EXPIRES_S: u8 = 253;
     pub(super) const DATABASE: u8 = 254;
     pub(super) const END: u8 = 255;
-    /// The type of values of modules; those before it have no end that can be found.
-    pub(super) const MODULE_VALUE: u8 = 7;
 }
 
 /// What is found in a file, in its order.
@@ -65,6 +68,7 @@ pub enum Found {
 pub struct Reader<R> {
     input: Input<R>,
     version: u32,
+    dialect: Dialect,
     db: u32,
     is_aof_base: bool,
 }
@@ -86,7 +90,7 @@ impl<R: Read> Reader<R> {
     /// Reads the first bytes of a file.
     ///
     /// # Errors
-    /// It is none, or of a later version.
+    /// It is no RDB file.
     pub fn open(inner: R) -> Result<Reader<R>, FileError> {
         let mut input = Input::new(inner, Position::default());
         let head: [u8; 9] = input.array().map_err(|error| match error {
@@ -94,11 +98,12 @@ impl<R: Read> Reader<R> {
             other => other,
         })?;
         let version = |magic: &[u8]| std::str::from_utf8(head.strip_prefix(magic)?).ok()?.parse().ok();
-        match version(b"REDIS") {
-            None | Some(0) => Err(version(b"VALKEY").map_or(FileError::Foreign, FileError::Valkey)),
-            Some(version) if version > VERSION_MAX => Err(FileError::Version(version)),
-            Some(version) => Ok(Reader { input, version, db: 0, is_aof_base: false }),
-        }
+        let (version, dialect) = match (version(b"REDIS"), version(b"VALKEY")) {
+            (Some(version @ 1..), _) => (version, Dialect::Redis),
+            (_, Some(version @ 1..)) => (version, Dialect::Valkey),
+            _ => return Err(FileError::Foreign),
+        };
+        Ok(Reader { input, version, dialect, db: 0, is_aof_base: false })
     }
 
     /// Goes on at a position of the same file, where `inner` stands.
@@ -121,7 +126,7 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// The file's, and those of `to`.
     pub fn record<E: From<FileError>>(&mut self, to: &mut impl FnMut(Found) -> Result<(), E>) -> Result<bool, E> {
-        let mut expire_ms = None;
+        let (mut expire_ms, mut has_metadata) = (None, false);
         loop {
             let [kind] = self.input.array()?;
             match kind {
@@ -130,7 +135,12 @@ impl<R: Read> Reader<R> {
                 opcode::FREQUENCY => self.input.copy(1, None)?,
                 opcode::IDLE => drop(Raw::default().count(&mut self.input)?),
                 opcode::END => return self.end().map(|()| false).map_err(E::from),
-                opcode::SLOT
+                opcode::METADATA_OR_MIGRATION if self.dialect == Dialect::Redis => {
+                    skip::key_metadata(&mut self.input)?;
+                    has_metadata = true;
+                }
+                opcode::METADATA_OR_MIGRATION
+                | opcode::SLOT
                 | opcode::FUNCTIONS
                 | opcode::MODULE_NOTE
                 | opcode::AUXILIARY
@@ -140,16 +150,33 @@ impl<R: Read> Reader<R> {
                     return Ok(true);
                 }
                 kind => {
+                    let kind = self.known_type(kind)?;
                     let (key, refused) = match self.string()? {
                         Ok(key) if key.len() <= MAX_KEY_BYTES => (key, None),
                         Ok(key) => (key.clone(), Some(Reason::KeyTooLong(key.len() as u64))),
                         Err(length) => (Bytes::new(), Some(Reason::KeyTooLong(length))),
                     };
+                    if has_metadata {
+                        to(Found::Refused(self.db, Bytes::new(), Reason::KeyMetadata))?;
+                    }
                     self.key(&Head { db: self.db, key, expire_ms }, kind, refused, to)?;
                     return Ok(true);
                 }
             }
         }
+    }
+
+    /// The type that a number stands for, if the end of its values can be found.
+    fn known_type(&self, number: u8) -> Filled<ValueType> {
+        let kind = ValueType::new(self.dialect, number);
+        if rdb::shape(kind).is_some() || matches!(kind, ValueType::MODULE | ValueType::ARRAY) {
+            return Ok(kind);
+        }
+        let known = if self.dialect == Dialect::Valkey { VALKEY_VERSION_KNOWN } else { REDIS_VERSION_KNOWN };
+        if self.version > known {
+            return Err(FileError::NewType { offset: self.input.offset - 1, kind, version: self.version });
+        }
+        Err(self.input.damaged(Damage::Type(number)))
     }
 
     /// What is no key.
@@ -164,6 +191,10 @@ impl<R: Read> Reader<R> {
             opcode::MODULE_NOTE => {
                 let module = module::pass(&mut self.input)?;
                 return Ok(Some(Found::Refused(self.db, Bytes::new(), Reason::ModuleNote(module))));
+            }
+            opcode::METADATA_OR_MIGRATION => {
+                skip::slot_import(&mut self.input)?;
+                return Ok(Some(Found::Refused(self.db, Bytes::new(), Reason::SlotMigration)));
             }
             opcode::DATABASE => {
                 let db = raw.count(&mut self.input)?;
@@ -195,7 +226,7 @@ impl<R: Read> Reader<R> {
             return Ok(Err(raw.unpacked));
         }
         // A string by itself has the form of a value of type string.
-        match rdb::decode_items(0, &[], 1, &raw.bytes.into()) {
+        match rdb::decode_items(ValueType::STRING, &[], 1, &raw.bytes.into()) {
             Ok(Value::String(string)) => Ok(Ok(string)),
             _ => Err(self.input.damaged(Damage::Length)),
         }
@@ -204,18 +235,20 @@ impl<R: Read> Reader<R> {
     fn key<E: From<FileError>>(
         &mut self,
         head: &Head,
-        kind: u8,
+        kind: ValueType,
         refused: Option<Reason>,
         to: &mut impl FnMut(Found) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut raw = Raw { refused, ..Raw::default() };
-        if kind == opcode::MODULE_VALUE {
-            raw.refuse(Reason::Module(module::pass(&mut self.input)?));
-        } else {
-            let shape = rdb::shape(kind).ok_or_else(|| self.input.damaged(Damage::Type(kind)))?;
+        if let Some(shape) = rdb::shape(kind) {
             let mut value = Parts { head, kind, raw, front: Vec::new(), items: 0, sent: None };
             value.read(&mut self.input, shape, to)?;
             raw = value.raw;
+        } else if kind == ValueType::ARRAY {
+            skip::array(&mut self.input)?;
+            raw.refuse(Reason::Type("array".to_owned()));
+        } else {
+            raw.refuse(Reason::Module(module::pass(&mut self.input)?));
         }
         match raw.refused {
             Some(reason) => to(Found::Refused(head.db, head.key.clone(), reason)),
@@ -240,7 +273,7 @@ impl<R: Read> Reader<R> {
 /// A value that is being read, and given on whole or in parts.
 struct Parts<'a> {
     head: &'a Head,
-    kind: u8,
+    kind: ValueType,
     raw: Raw,
     /// Bytes in front of the items.
     front: Vec<u8>,
@@ -271,12 +304,12 @@ impl Parts<'_> {
                 self.front(input, head)?;
                 self.items(input, atoms, to)?;
             }
-            Shape::Stream { is_counted, is_active } => {
+            Shape::Stream(form) => {
                 self.items(input, &[Atom::String, Atom::String], to)?;
-                self.raw.stream_rest(input, is_counted, is_active)?;
+                self.raw.stream_rest(input, form)?;
             }
         }
-        self.finish(matches!(shape, Shape::Stream { .. }), to)
+        self.finish(matches!(shape, Shape::Stream(_)), to)
     }
 
     /// What stands in front of the items belongs to each run of them.
@@ -337,7 +370,7 @@ impl Parts<'_> {
         match (self.sent, &self.raw.refused) {
             (None, Some(_)) => Ok(()),
             (None, None) => {
-                let payload = rdb::seal([&[self.kind], &bytes[..]].concat());
+                let payload = rdb::payload(self.kind, &bytes);
                 to(self.head.item(Content::Whole(payload.into(), self.head.expire_ms)))
             }
             (Some(_), Some(_)) => to(self.head.item(Content::Nothing)),

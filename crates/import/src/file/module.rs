@@ -23,12 +23,17 @@ fn name(number: u64) -> String {
 
 /// Passes over everything up to the end that a module marks; the name of its type.
 pub(super) fn pass<R: Read>(input: &mut Input<R>) -> Filled<String> {
+    let number = Raw::default().count(input)?;
+    pass_data(input).map(|()| name(number))
+}
+
+/// Passes over what a module wrote, up to its end mark.
+pub(super) fn pass_data<R: Read>(input: &mut Input<R>) -> Filled<()> {
     let mut raw = Raw::default();
-    let number = raw.count(input)?;
     loop {
         raw.bytes.clear();
         match raw.count(input)? {
-            END => return Ok(name(number)),
+            END => return Ok(()),
             SIGNED | UNSIGNED => drop(raw.count(input)?),
             FLOAT => input.copy(4, None)?,
             DOUBLE => input.copy(8, None)?,

@@ -4,7 +4,7 @@ use super::Damage;
 use super::input::{Filled, Input};
 use crate::report::Reason;
 use command::MAX_VALUE_BYTES;
-use state::rdb::Atom;
+use state::rdb::{Atom, StreamForm};
 use std::io::Read;
 
 /// Encodings of strings that are no plain length.
@@ -94,7 +94,7 @@ impl Raw {
         match atom {
             Atom::Length => self.count(input).map(drop),
             Atom::String => self.string(input),
-            Atom::Double => self.fixed(input, 8),
+            Atom::Fixed => self.fixed(input, 8),
             Atom::TextDouble => match self.array(input)? {
                 [253..=255] => Ok(()),
                 [len] => self.fixed(input, u64::from(len)),
@@ -103,12 +103,8 @@ impl Raw {
     }
 
     /// What stands behind the nodes of a stream.
-    pub(super) fn stream_rest<R: Read>(
-        &mut self,
-        input: &mut Input<R>,
-        is_counted: bool,
-        is_active: bool,
-    ) -> Filled<()> {
+    pub(super) fn stream_rest<R: Read>(&mut self, input: &mut Input<R>, form: StreamForm) -> Filled<()> {
+        let (is_counted, is_active) = (form >= StreamForm::Counted, form >= StreamForm::Active);
         // How many entries, and the last ID; the first ID, the greatest deleted one, and how many were added.
         for _ in 0..if is_counted { 8 } else { 3 } {
             self.count(input)?;
@@ -125,11 +121,32 @@ impl Raw {
             for _ in 0..self.count(input)? {
                 self.string(input)?;
                 self.fixed(input, if is_active { 16 } else { 8 })?;
-                for _ in 0..self.count(input)? {
-                    self.fixed(input, 16)?;
-                }
+                self.ids(input)?;
+            }
+            if form >= StreamForm::Released {
+                self.ids(input)?;
             }
         }
-        Ok(())
+        if form >= StreamForm::Idempotent { self.producers(input) } else { Ok(()) }
+    }
+
+    /// A count, and as many stream IDs.
+    fn ids<R: Read>(&mut self, input: &mut Input<R>) -> Filled<()> {
+        (0..self.count(input)?).try_for_each(|_| self.fixed(input, 16))
+    }
+
+    /// The idempotent producers of a stream, between two settings and two counters.
+    fn producers<R: Read>(&mut self, input: &mut Input<R>) -> Filled<()> {
+        let two_numbers =
+            |raw: &mut Raw, input: &mut Input<R>| raw.count(input).and_then(|_| raw.count(input)).map(drop);
+        two_numbers(self, input)?;
+        for _ in 0..self.count(input)? {
+            self.string(input)?;
+            for _ in 0..self.count(input)? {
+                self.string(input)?;
+                two_numbers(self, input)?;
+            }
+        }
+        two_numbers(self, input)
     }
 }

@@ -76,7 +76,7 @@ impl Live<'_> {
     fn copy_changed(&self, lanes: &Lanes<Job>) -> Result<(), Error> {
         let keys = self.changes.take();
         self.control.begin("catching up", keys.len() as u64);
-        self.each(lanes, Task::Copy, keys)
+        self.each(lanes, Task::Update, keys)
     }
 
     /// Copies what differs and compares it again; what differs in the end is returned.
@@ -87,11 +87,12 @@ impl Live<'_> {
             if keys.is_empty() {
                 break;
             }
-            self.control.begin("copying what differs", keys.len() as u64);
+            let passes = if round < ROUNDS { 2 } else { 1 };
+            self.control.begin("copying what differs", passes * keys.len() as u64);
             if round < ROUNDS {
-                self.each(lanes, Task::Copy, keys.iter().cloned())?;
+                self.each(lanes, Task::Update, keys.iter().cloned())?;
             }
-            self.each(lanes, Task::Compare, keys)?;
+            self.each(lanes, Task::Recheck, keys)?;
             self.control.check_stopped()?;
         }
         Ok(self.differing.take())

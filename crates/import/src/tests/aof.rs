@@ -25,7 +25,7 @@ const PAST: u64 = 1_000_000_000_000;
 const FUTURE: u64 = 4_102_444_800_000;
 
 /// Commands, separated by `; `, as a file has them.
-fn log(commands: &str) -> Vec<u8> {
+pub(super) fn log(commands: &str) -> Vec<u8> {
     let mut out = Vec::new();
     for command in commands.split("; ") {
         encode_request(&command.split(' ').map(b).collect::<Vec<_>>(), &mut out);
@@ -34,17 +34,17 @@ fn log(commands: &str) -> Vec<u8> {
 }
 
 /// A target, and a folder for the source.
-struct Bench {
+pub(super) struct Bench {
     target: Server,
     folder: TempDir,
 }
 
 impl Bench {
-    fn new() -> Bench {
+    pub(super) fn new() -> Bench {
         Bench { target: Server::new(Duration::ZERO), folder: tempfile::tempdir().unwrap() }
     }
 
-    fn file(&self, bytes: &[u8]) -> PathBuf {
+    pub(super) fn file(&self, bytes: &[u8]) -> PathBuf {
         let path = self.folder.path().join("source");
         fs::write(&path, bytes).unwrap();
         path
@@ -55,7 +55,7 @@ impl Bench {
         self.folder.path().join("appendonlydir")
     }
 
-    fn import(&self, path: &Path) -> Result<Report, Error> {
+    pub(super) fn import(&self, path: &Path) -> Result<Report, Error> {
         let options = Options { replace: true, ..options(self.target.address(), &self.folder) };
         load(path, &options, &Control::new(None))
     }
@@ -69,7 +69,7 @@ impl Bench {
     }
 
     /// A reply as words.
-    fn ask(&self, line: &str) -> String {
+    pub(super) fn ask(&self, line: &str) -> String {
         fn shown(reply: &Reply) -> String {
             match reply {
                 Reply::Bulk(text) => String::from_utf8_lossy(text).into_owned(),
@@ -81,7 +81,7 @@ impl Bench {
         shown(&self.target.run(line))
     }
 
-    fn refusal(&self, path: &Path) -> String {
+    pub(super) fn refusal(&self, path: &Path) -> String {
         let error = self.import(path).unwrap_err().to_string();
         assert_eq!(self.ask("DBSIZE"), "0", "{error}");
         error
@@ -149,14 +149,14 @@ fn a_damaged_appendonlydir_is_refused_before_anything_is_written() {
     check(INCREMENT, Some(b"*1\r\n$4\r\nPING\r\n\0\0\0"), "incr.aof: it is damaged at byte 14");
     check(MANIFEST, Some(b"file ../x seq 1 type b\n"), "line 1 of the manifest appendonly.aof.manifest: a file name");
     check(MANIFEST, Some(b"\nfile x seq 1\n"), "line 2 of the manifest");
+    check(MANIFEST, Some(b"file x seq 1 type b file y seq 1 type i\n"), "it names more than one file");
+    check(MANIFEST, Some(b"file x seq 1 type b\rfile y seq 1\r"), "line 2 of the manifest");
 }
 
 #[test]
 fn what_cannot_be_read_is_named() {
     for (bytes, expected) in [
-        (&b"REDIS0014\xfa"[..], "version 14 of the RDB format"),
-        (b"VALKEY080\xfa", "version 80 of Valkey's RDB format"),
-        (b"\x28\xb5\x2f\xfd", "compressed with zstd"),
+        (&b"\x28\xb5\x2f\xfd"[..], "compressed with zstd"),
         (&GZIP[..GZIP.len() - 4], "cannot be unpacked as gzip"),
         (&TAR[..1100], "cannot be unpacked as tar"),
         (b"", "it is empty"),

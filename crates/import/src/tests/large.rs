@@ -250,3 +250,17 @@ fn an_import_that_goes_on_has_caught_up_only_after_a_comparison() {
     let (held, _) = follow(&address, options, || target.run("GET key"));
     assert_eq!(held, Some(Reply::bulk(b"new")));
 }
+
+#[test]
+fn pending_ids_of_deleted_entries_are_dropped_with_a_note() {
+    let (source, target) = (Server::new(Duration::ZERO), Server::new(Duration::ZERO));
+    fill(&source, "stream", "s");
+    for line in ["XGROUP CREATE s g 0", "XREADGROUP GROUP g c COUNT 6 STREAMS s >", "XTRIM s MINID 3", "XDEL s 5"] {
+        source.run(line);
+    }
+    let report = super::import(&source.address(), target.address());
+    assert!(report.is_complete(), "{}", report.render());
+    assert!(report.remarks.contains(crate::groups::DELETED_PENDING_DROPPED));
+    assert_eq!(source.run("XACK s g 1 2 5"), Reply::Integer(3));
+    assert_same(&source, &target);
+}

@@ -1,14 +1,16 @@
-//! Hashes some of whose fields expire, as Redis 7.4 writes them.
+//! Hashes some of whose fields expire, as Redis 7.4 and Valkey 9 write them.
 //!
 //! ```text
 //! 24: first expiry, ms u64 | count | for each field: 0, or its expiry less the first plus 1 | field | value
 //! 25: first expiry, ms u64 | a listpack of field, value, and expiry in ms or 0, in turn
+//! 22 and 23 of Redis: the same without the first expiry; 22 has absolute times
+//! 22 of Valkey: count | for each field: field | value | expiry in ms i64, or -1
 //! ```
 
 use super::packed;
 use super::reader::{Read, Reader};
 use super::writer::{put_length, put_string};
-use super::{Malformed, kind};
+use super::{Malformed, Value, kind};
 use crate::ctx::EFFECT_BYTES;
 use bytes::Bytes;
 
@@ -35,8 +37,8 @@ pub(super) fn write(out: &mut Vec<u8>, fields: &[HashField]) {
     }
 }
 
-pub(super) fn read(reader: &mut Reader) -> Read<Vec<HashField>> {
-    let first = reader.fixed()?;
+/// Fields whose expiry times are relative to `first`.
+pub(super) fn read(reader: &mut Reader, first: u64) -> Read<Value> {
     let mut fields = Vec::new();
     for _ in 0..reader.count()? {
         let expire_ms = match reader.count()? {
@@ -47,11 +49,24 @@ pub(super) fn read(reader: &mut Reader) -> Read<Vec<HashField>> {
         reader.charge(name.len() + value.len() + 2 * EFFECT_BYTES as usize)?;
         fields.push(HashField { name, value, expire_ms });
     }
-    Ok(fields)
+    Ok(Value::hash(fields))
 }
 
-pub(super) fn read_packed(reader: &mut Reader) -> Read<Vec<HashField>> {
-    reader.fixed()?;
+pub(super) fn read_valkey(reader: &mut Reader) -> Read<Value> {
+    let mut fields = Vec::new();
+    for _ in 0..reader.count()? {
+        let (name, value) = (reader.string()?, reader.string()?);
+        reader.charge(name.len() + value.len() + 2 * EFFECT_BYTES as usize)?;
+        let expire_ms = match reader.fixed()? as i64 {
+            -1 => None,
+            at => Some(u64::try_from(at).map_err(|_| Malformed::Value)?),
+        };
+        fields.push(HashField { name, value, expire_ms });
+    }
+    Ok(Value::hash(fields))
+}
+
+pub(super) fn read_packed(reader: &mut Reader) -> Read<Value> {
     let words = reader.packed(packed::listpack)?;
     if words.len() % 3 != 0 {
         return Err(Malformed::Value);
@@ -61,5 +76,5 @@ pub(super) fn read_packed(reader: &mut Reader) -> Read<Vec<HashField>> {
         let at: u64 = text.and_then(|text| text.parse().ok()).ok_or(Malformed::Value)?;
         Ok(HashField { name: words[0].clone(), value: words[1].clone(), expire_ms: Some(at).filter(|at| *at > 0) })
     };
-    words.chunks_exact(3).map(field).collect()
+    words.chunks_exact(3).map(field).collect::<Read<_>>().map(Value::hash)
 }

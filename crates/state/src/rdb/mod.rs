@@ -4,11 +4,13 @@
 //! type u8 | value | version u16 | CRC-64 of everything before it, u64          both little-endian
 //! ```
 //!
-//! Written is the plainest form of each type, which every Redis since 4.0 reads, and the form of 7.2 for streams and that of 7.4 for hashes whose fields expire; read is every form that Redis up to 7.4
-//! writes. A payload comes from outside: nothing in it is believed, and what it may unpack to is limited.
+//! Each type is written in its plainest form: that of Redis 4.0, of 7.2 for streams, and of 7.4 for hashes whose fields
+//! expire. Every form up to Redis 8.8 and Valkey 9.1 is read. The version only selects the [`Dialect`], so a payload from
+//! a later release is read too if its type is known. A payload is untrusted input, and its unpacked size is limited.
 
 mod crc;
 mod hash;
+mod kind;
 mod listpack;
 mod packed;
 mod parts;
@@ -19,14 +21,14 @@ mod writer;
 use bytes::Bytes;
 use reader::Reader;
 use std::collections::BTreeSet;
-use stream::Form;
 
 pub use crate::streams::Id;
 pub use crc::crc64;
 pub use hash::HashField;
+pub use kind::{Dialect, ValueType};
 pub use parts::{Atom, Shape, decode_items, decode_stream_rest, shape};
-pub use stream::{Consumer, Group, Pending, Stream};
-pub use writer::{encode, encode_functions, seal};
+pub use stream::{Consumer, Form as StreamForm, Group, Pending, Stream};
+pub use writer::{encode, encode_functions, payload, seal};
 
 /// A value of any type. Members, fields and elements are as many as there are, never none.
 #[derive(Clone, PartialEq, Debug)]
@@ -47,15 +49,29 @@ pub enum Value {
     Stream(Stream),
 }
 
+impl Value {
+    /// A hash of these fields: a plain one if none of them expires.
+    #[must_use]
+    pub fn hash(fields: Vec<HashField>) -> Value {
+        if fields.iter().any(|field| field.expire_ms.is_some()) {
+            return Value::ExpiringHash(fields);
+        }
+        Value::Hash(fields.into_iter().map(|field| (field.name, field.value)).collect())
+    }
+}
+
 /// Why a payload is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Malformed {
-    /// A later version wrote it, or it was changed on its way.
+    /// It is too short, or its checksum is wrong.
     #[error("DUMP payload version or checksum are wrong")]
     Envelope,
-    /// The value does not decode, or is of a kind that is not known.
+    /// The value does not decode.
     #[error("Bad data format")]
     Value,
+    /// The value's type is unknown, or is not served.
+    #[error("Bad data format: Polder cannot read values of {0}")]
+    Type(ValueType),
     /// It unpacks to more than one log entry may hold.
     #[error("the value exceeds Polder's limit of 64 MiB")]
     TooLarge,
@@ -67,48 +83,32 @@ const VERSION: u16 = 10;
 /// The version of streams: Redis 7.2's.
 const VERSION_STREAM: u16 = 11;
 
-/// The version of hashes whose fields expire, and the latest that is read: Redis 7.4's.
-const VERSION_MAX: u16 = 12;
+/// The version of hashes whose fields expire: Redis 7.4's.
+const VERSION_FIELD_EXPIRY: u16 = 12;
 
 /// Version and checksum behind the value, bytes.
 const FOOTER_BYTES: usize = 10;
-
-/// The types of values by the numbers that Redis gives to their forms. Persisted by others: none may change.
-mod kind {
-    pub(super) const STRING: u8 = 0;
-    pub(super) const LIST: u8 = 1;
-    pub(super) const SET: u8 = 2;
-    pub(super) const ZSET_TEXT: u8 = 3;
-    pub(super) const HASH: u8 = 4;
-    pub(super) const ZSET: u8 = 5;
-    pub(super) const HASH_ZIPMAP: u8 = 9;
-    pub(super) const LIST_ZIPLIST: u8 = 10;
-    pub(super) const SET_INTSET: u8 = 11;
-    pub(super) const ZSET_ZIPLIST: u8 = 12;
-    pub(super) const HASH_ZIPLIST: u8 = 13;
-    pub(super) const QUICKLIST: u8 = 14;
-    pub(super) const STREAM: u8 = 15;
-    pub(super) const HASH_LISTPACK: u8 = 16;
-    pub(super) const ZSET_LISTPACK: u8 = 17;
-    pub(super) const QUICKLIST_2: u8 = 18;
-    pub(super) const STREAM_2: u8 = 19;
-    pub(super) const SET_LISTPACK: u8 = 20;
-    pub(super) const STREAM_3: u8 = 21;
-    pub(super) const HASH_EXPIRING: u8 = 24;
-    pub(super) const HASH_EXPIRING_LISTPACK: u8 = 25;
-    /// Not a value: the code of a library of functions follows.
-    pub(super) const FUNCTION_2: u8 = 245;
-}
 
 /// The value in a DUMP payload.
 ///
 /// # Errors
 /// Whatever is wrong with it; see [`Malformed`].
 pub fn decode(payload: &Bytes) -> Result<Value, Malformed> {
-    let mut reader = open(payload)?;
-    let kind = reader.byte()?;
+    let (mut reader, dialect) = open(payload)?;
+    let kind = ValueType::new(dialect, reader.byte()?);
     let value = value(&mut reader, kind)?;
     if reader.is_empty() && is_sound(&value) { Ok(value) } else { Err(Malformed::Value) }
+}
+
+/// The type of the value in a DUMP payload, without checking the payload.
+#[must_use]
+pub fn type_of(payload: &[u8]) -> Option<ValueType> {
+    let (body, footer) = payload.split_last_chunk::<FOOTER_BYTES>()?;
+    Some(ValueType::new(dialect(footer), *body.first()?))
+}
+
+fn dialect(footer: &[u8]) -> Dialect {
+    Dialect::of_version(u16::from_le_bytes([footer[0], footer[1]]).into())
 }
 
 /// The code of the libraries in a payload of FUNCTION DUMP.
@@ -116,7 +116,7 @@ pub fn decode(payload: &Bytes) -> Result<Value, Malformed> {
 /// # Errors
 /// As `decode`.
 pub fn decode_functions(payload: &Bytes) -> Result<Vec<Bytes>, Malformed> {
-    let mut reader = open(payload)?;
+    let (mut reader, _) = open(payload)?;
     let mut codes = Vec::new();
     while !reader.is_empty() {
         if reader.byte()? != kind::FUNCTION_2 {
@@ -128,19 +128,27 @@ pub fn decode_functions(payload: &Bytes) -> Result<Vec<Bytes>, Malformed> {
 }
 
 /// What is inside a payload that is whole.
-fn open(payload: &Bytes) -> Result<Reader, Malformed> {
+fn open(payload: &Bytes) -> Result<(Reader, Dialect), Malformed> {
     let at = payload.len().checked_sub(FOOTER_BYTES).ok_or(Malformed::Envelope)?;
     let (body, footer) = (payload.slice(..at), &payload[at..]);
-    let version = u16::from_le_bytes([footer[0], footer[1]]);
+
     let checksum = footer[2..].iter().rev().fold(0, |n, byte| n << 8 | u64::from(*byte));
-    if version > VERSION_MAX || checksum != crc::crc64(0, &payload[..at + 2]) {
+    if checksum != crc::crc64(0, &payload[..at + 2]) {
         return Err(Malformed::Envelope);
     }
-    Ok(Reader::new(body))
+    Ok((Reader::new(body), dialect(footer)))
 }
 
-fn value(reader: &mut Reader, kind: u8) -> Result<Value, Malformed> {
-    Ok(match kind {
+fn value(reader: &mut Reader, kind: ValueType) -> Result<Value, Malformed> {
+    if let Some(form) = StreamForm::of(kind) {
+        return Stream::read(reader, form).map(Value::Stream);
+    }
+    let number = match kind {
+        ValueType::Redis(number) => number,
+        ValueType::Valkey(kind::VALKEY_HASH_EXPIRING) => return hash::read_valkey(reader),
+        ValueType::Valkey(_) => return Err(Malformed::Type(kind)),
+    };
+    Ok(match number {
         kind::STRING => Value::String(reader.value()?),
         kind::LIST => Value::List(reader.elements(1)?),
         kind::SET => Value::Set(reader.elements(1)?),
@@ -153,16 +161,15 @@ fn value(reader: &mut Reader, kind: u8) -> Result<Value, Malformed> {
         kind::SET_LISTPACK => Value::Set(reader.packed(packed::listpack)?),
         kind::HASH_ZIPLIST => Value::Hash(pairs(reader.packed(packed::ziplist)?)?),
         kind::HASH_LISTPACK => Value::Hash(pairs(reader.packed(packed::listpack)?)?),
-        kind::HASH_EXPIRING => Value::ExpiringHash(hash::read(reader)?),
-        kind::HASH_EXPIRING_LISTPACK => Value::ExpiringHash(hash::read_packed(reader)?),
+        kind::HASH_EXPIRING_EARLY => hash::read(reader, 1)?,
+        kind::HASH_EXPIRING_LISTPACK_EARLY => hash::read_packed(reader)?,
+        kind::HASH_EXPIRING => reader.fixed().and_then(|first| hash::read(reader, first))?,
+        kind::HASH_EXPIRING_LISTPACK => reader.fixed().and_then(|_first| hash::read_packed(reader))?,
         kind::ZSET_ZIPLIST => Value::SortedSet(scores(reader.packed(packed::ziplist)?)?),
         kind::ZSET_LISTPACK => Value::SortedSet(scores(reader.packed(packed::listpack)?)?),
         kind::QUICKLIST => Value::List(reader.quicklist(false)?),
         kind::QUICKLIST_2 => Value::List(reader.quicklist(true)?),
-        kind::STREAM => Value::Stream(Stream::read(reader, Form::First)?),
-        kind::STREAM_2 => Value::Stream(Stream::read(reader, Form::Counted)?),
-        kind::STREAM_3 => Value::Stream(Stream::read(reader, Form::Active)?),
-        _ => return Err(Malformed::Value),
+        _ => return Err(Malformed::Type(kind)),
     })
 }
 

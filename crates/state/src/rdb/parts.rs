@@ -4,7 +4,7 @@
 use super::reader::{Read, Reader};
 use super::stream::Form;
 use super::writer::put_length;
-use super::{Malformed, Stream, Value, is_sound, kind, value};
+use super::{Malformed, Stream, Value, ValueType, is_sound, kind, value};
 use bytes::Bytes;
 
 /// What an item of a value is made of.
@@ -14,8 +14,8 @@ pub enum Atom {
     Length,
     /// A string in any of its encodings.
     String,
-    /// A score of eight bytes.
-    Double,
+    /// Eight bytes: a score, or a time.
+    Fixed,
     /// A score as text behind its length in one byte, of which 253 to 255 have no text.
     TextDouble,
 }
@@ -28,19 +28,19 @@ pub enum Shape {
     /// So many bytes, how many items there are, and the items.
     Items(u64, &'static [Atom]),
     /// The nodes of a stream as items of two strings, and what stands behind them.
-    Stream {
-        /// Numbers behind the last ID, and entries read by each group (Redis 7.0).
-        is_counted: bool,
-        /// When consumers were active (Redis 7.2).
-        is_active: bool,
-    },
+    Stream(Form),
 }
 
 /// What the bytes behind a type are made of; `None` for a type that is not known.
 #[must_use]
-pub fn shape(kind: u8) -> Option<Shape> {
-    use Atom::{Double, Length, String, TextDouble};
-    Some(match kind {
+pub fn shape(kind: ValueType) -> Option<Shape> {
+    use Atom::{Fixed, Length, String, TextDouble};
+    let number = match kind {
+        ValueType::Redis(number) => number,
+        ValueType::Valkey(kind::VALKEY_HASH_EXPIRING) => return Some(Shape::Items(0, &[String, String, Fixed])),
+        ValueType::Valkey(_) => return None,
+    };
+    Some(match number {
         kind::STRING
         | kind::HASH_ZIPMAP
         | kind::LIST_ZIPLIST
@@ -49,19 +49,18 @@ pub fn shape(kind: u8) -> Option<Shape> {
         | kind::HASH_ZIPLIST
         | kind::HASH_LISTPACK
         | kind::ZSET_LISTPACK
-        | kind::SET_LISTPACK => Shape::One(0),
+        | kind::SET_LISTPACK
+        | kind::HASH_EXPIRING_LISTPACK_EARLY => Shape::One(0),
+        kind::HASH_EXPIRING_EARLY => Shape::Items(0, &[Length, String, String]),
         // In front stands when the first field expires.
         kind::HASH_EXPIRING_LISTPACK => Shape::One(8),
         kind::HASH_EXPIRING => Shape::Items(8, &[Length, String, String]),
         kind::LIST | kind::SET | kind::QUICKLIST => Shape::Items(0, &[String]),
         kind::HASH => Shape::Items(0, &[String, String]),
-        kind::ZSET => Shape::Items(0, &[String, Double]),
+        kind::ZSET => Shape::Items(0, &[String, Fixed]),
         kind::ZSET_TEXT => Shape::Items(0, &[String, TextDouble]),
         kind::QUICKLIST_2 => Shape::Items(0, &[Length, String]),
-        kind::STREAM | kind::STREAM_2 | kind::STREAM_3 => {
-            Shape::Stream { is_counted: kind != kind::STREAM, is_active: kind == kind::STREAM_3 }
-        }
-        _ => return None,
+        _ => Shape::Stream(Form::of(kind)?),
     })
 }
 
@@ -70,8 +69,8 @@ pub fn shape(kind: u8) -> Option<Shape> {
 ///
 /// # Errors
 /// As `decode`.
-pub fn decode_items(kind: u8, head: &[u8], count: u64, items: &Bytes) -> Result<Value, Malformed> {
-    if form(kind).is_some() {
+pub fn decode_items(kind: ValueType, head: &[u8], count: u64, items: &Bytes) -> Result<Value, Malformed> {
+    if Form::of(kind).is_some() {
         let mut reader = Reader::new(items.clone());
         let entries = Stream::read_nodes(&mut reader, count)?;
         let stream = Stream { entries, ..Stream::default() };
@@ -92,17 +91,8 @@ pub fn decode_items(kind: u8, head: &[u8], count: u64, items: &Bytes) -> Result<
 ///
 /// # Errors
 /// As `decode`.
-pub fn decode_stream_rest(kind: u8, rest: &Bytes) -> Read<Stream> {
+pub fn decode_stream_rest(kind: ValueType, rest: &Bytes) -> Read<Stream> {
     let mut reader = Reader::new(rest.clone());
-    let stream = Stream::read_without_entries(&mut reader, form(kind).ok_or(Malformed::Value)?)?;
+    let stream = Stream::read_without_entries(&mut reader, Form::of(kind).ok_or(Malformed::Value)?)?;
     if reader.is_empty() { Ok(stream) } else { Err(Malformed::Value) }
-}
-
-fn form(kind: u8) -> Option<Form> {
-    match kind {
-        kind::STREAM => Some(Form::First),
-        kind::STREAM_2 => Some(Form::Counted),
-        kind::STREAM_3 => Some(Form::Active),
-        _ => None,
-    }
 }

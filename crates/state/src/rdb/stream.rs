@@ -8,12 +8,14 @@
 //! group    name, last delivered ID, entries read | pending: ID, time, deliveries… | consumers: name, seen, active, ID…
 //! ```
 //!
-//! Redis 5 writes neither the numbers behind the last ID nor entries read, and only 7.2 writes when a consumer was active.
+//! Redis 5 writes neither the numbers behind the last ID nor entries read, and consumers' active times begin with 7.2.
+//! Redis 8.6 adds the state of idempotent producers behind the groups, and 8.8 the IDs that XNACK released behind each
+//! group's consumers. Released entries have no consumer; here they belong to the one with the empty name.
 
 use super::listpack::Listpack;
 use super::reader::{Read, Reader};
 use super::writer::{put_length, put_string};
-use super::{Malformed, packed};
+use super::{Malformed, ValueType, kind, packed};
 use crate::ctx::EFFECT_BYTES;
 use crate::streams::Id;
 use bytes::Bytes;
@@ -32,6 +34,8 @@ pub struct Stream {
     pub added: u64,
     /// Groups, whose names differ.
     pub groups: Vec<Group>,
+    /// Whether Redis kept idempotency IDs (`XADD IDMP`) for it. They are not stored.
+    pub had_producers: bool,
 }
 
 /// A consumer group.
@@ -73,13 +77,32 @@ pub struct Pending {
 
 /// How much of a stream is written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Debug)]
-pub(super) enum Form {
+pub enum Form {
     /// That of Redis 5.
     First,
     /// That of Redis 7.0.
     Counted,
     /// That of Redis 7.2.
     Active,
+    /// That of Redis 8.6.
+    Idempotent,
+    /// That of Redis 8.8.
+    Released,
+}
+
+impl Form {
+    /// The form of a type, if it is a stream.
+    #[must_use]
+    pub fn of(kind: ValueType) -> Option<Form> {
+        match kind {
+            ValueType::Redis(kind::STREAM) => Some(Form::First),
+            ValueType::Redis(kind::STREAM_2) => Some(Form::Counted),
+            ValueType::Redis(kind::STREAM_3) => Some(Form::Active),
+            ValueType::Redis(kind::STREAM_4) => Some(Form::Idempotent),
+            ValueType::Redis(kind::STREAM_5) => Some(Form::Released),
+            _ => None,
+        }
+    }
 }
 
 const DELETED: i64 = 1;
@@ -154,6 +177,21 @@ impl Stream {
             }
             self.groups.push(group);
         }
+        if form >= Form::Idempotent { self.skip_producers(reader) } else { Ok(()) }
+    }
+
+    /// `duration, size | producers: name, entries: idempotency ID, stream ID | IDs added, duplicates`
+    fn skip_producers(&mut self, reader: &mut Reader) -> Read<()> {
+        let (_duration, _size) = (reader.count()?, reader.count()?);
+        for _ in 0..reader.count()? {
+            reader.string()?;
+            for _ in 0..reader.count()? {
+                reader.string()?;
+                id(reader)?;
+                self.had_producers = true;
+            }
+        }
+        let (_added, _duplicates) = (reader.count()?, reader.count()?);
         Ok(())
     }
 
@@ -242,6 +280,14 @@ impl Node {
 }
 
 impl Group {
+    /// Adds a pending entry that has no consumer. It goes to the consumer with the empty name, as XPENDING shows it.
+    pub fn add_released(&mut self, pending: Pending) {
+        match self.consumers.iter_mut().rfind(|consumer| consumer.name.is_empty()) {
+            Some(nobody) => nobody.pending.push(pending),
+            None => self.consumers.push(Consumer { pending: vec![pending], ..Consumer::default() }),
+        }
+    }
+
     fn read(reader: &mut Reader, form: Form) -> Read<Group> {
         let name = reader.string()?;
         reader.charge(name.len() + MEMBER_BYTES)?;
@@ -265,6 +311,13 @@ impl Group {
                 return Err(Malformed::Value);
             }
             group.consumers.push(consumer);
+        }
+        if form >= Form::Released {
+            for _ in 0..reader.count()? {
+                let id = Id::of_bytes(&reader.take(16)?).ok_or(Malformed::Value)?;
+                group.add_released(pending.remove(&id).ok_or(Malformed::Value)?);
+            }
+            group.consumers.iter_mut().for_each(|consumer| consumer.pending.sort_by_key(|pending| pending.id));
         }
         // Each pending entry is somebody's.
         if pending.is_empty() { Ok(group) } else { Err(Malformed::Value) }

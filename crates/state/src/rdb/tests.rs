@@ -57,7 +57,7 @@ fn stream() -> impl Strategy<Value = Stream> {
         }
         let entries: Vec<_> = entries.into_iter().collect();
         let last = entries.last().map_or(last, |(id, _)| last.max(*id));
-        Stream { last, max_deleted, added: entries.len() as u64 + more, entries, groups }
+        Stream { last, max_deleted, added: entries.len() as u64 + more, entries, groups, had_producers: false }
     })
 }
 

@@ -1,6 +1,6 @@
 //! Writing payloads.
 
-use super::{VERSION, VERSION_MAX, VERSION_STREAM, Value, crc, hash, kind};
+use super::{VERSION, VERSION_FIELD_EXPIRY, VERSION_STREAM, Value, ValueType, crc, hash, kind};
 use bytes::Bytes;
 
 /// The DUMP payload of a value.
@@ -38,7 +38,7 @@ pub fn encode(value: &Value) -> Vec<u8> {
     }
     let version = match value {
         Value::Stream(_) => VERSION_STREAM,
-        Value::ExpiringHash(_) => VERSION_MAX,
+        Value::ExpiringHash(_) => VERSION_FIELD_EXPIRY,
         _ => VERSION,
     };
     seal_as(out, version)
@@ -59,6 +59,13 @@ pub fn encode_functions(codes: &[Bytes]) -> Vec<u8> {
 #[must_use]
 pub fn seal(body: Vec<u8>) -> Vec<u8> {
     seal_as(body, VERSION)
+}
+
+/// The payload that holds an encoded value of this type, with a version of the type's dialect.
+#[must_use]
+pub fn payload(kind: ValueType, encoded: &[u8]) -> Vec<u8> {
+    let version = if matches!(kind, ValueType::Valkey(_)) { kind::VALKEY_VERSION } else { VERSION };
+    seal_as([&[kind.number()], encoded].concat(), version)
 }
 
 fn seal_as(mut body: Vec<u8>, version: u16) -> Vec<u8> {

@@ -23,7 +23,7 @@ pub(crate) fn all(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<rdb::St
         last: stream.meta.last,
         max_deleted: stream.meta.max_deleted,
         added: stream.meta.added,
-        groups: Vec::new(),
+        ..rdb::Stream::default()
     };
     for (name, group) in stream.groups(ctx)? {
         let mut consumers = Vec::new();
