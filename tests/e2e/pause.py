@@ -15,7 +15,7 @@ LONG_MS = 600_000
 def waiting(port):
     """How many clients of a node wait."""
     text = ask(port, "INFO", "clients").decode()
-    return int(next(line.split(":")[1] for line in text.splitlines() if line.startswith("blocked_clients")))
+    return int(next(line.split(":")[1] for line in text.splitlines() if line.startswith("polder_node_blocked")))
 
 
 def write_until_held(connection, port):

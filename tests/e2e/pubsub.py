@@ -53,7 +53,7 @@ def across_nodes(report, ports, protocol):
         channel.psubscribe("n*s")
     report.check(f"{name}: subscriptions are confirmed", all(confirmed(channel, 3) for channel in heard))
     counts = [node.publish("news", f"from {i}") for i, node in enumerate(nodes)]
-    report.equal(f"{name}: PUBLISH counts the receivers of its node", counts, [2] * len(nodes))
+    report.equal(f"{name}: PUBLISH counts the receivers of all nodes", counts, [2 * len(nodes)] * len(nodes))
     said = sorted(("news", f"from {i}") for i in range(len(nodes)) for _ in range(2))
     for i, channel in enumerate(heard):
         report.equal(f"{name}: node {i} hears all nodes", sorted(messages(channel, len(said))), said)

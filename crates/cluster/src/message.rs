@@ -1,6 +1,6 @@
 //! What nodes say to each other. The encoding lives in `protocol::peer`.
 
-use crate::{NamespaceId, Request, Vitals};
+use crate::{ClientMessage, NamespaceId, Request, Vitals};
 use bytes::Bytes;
 use command::{Command, Fault, Reply, SessionId};
 use consensus::{Message, SnapshotMeta};
@@ -227,6 +227,8 @@ pub enum PeerMessage {
     Deaf,
     /// What a node that listens is told.
     Changed(Changes),
+    /// A message about Redis clients or settings.
+    Clients(ClientMessage),
     /// "You fell behind my log: fetch this snapshot." The Raft message is to be stepped once the data is here.
     SnapshotOffer {
         /// The group.

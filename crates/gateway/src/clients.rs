@@ -69,7 +69,7 @@ struct Activity {
 
 /// One connection's entry in the registry.
 pub struct Client {
-    /// Increases with each connection; unique on this node until it restarts.
+    /// Increases with each connection. No two open connections in the cluster have the same.
     pub id: u64,
     /// Remote address.
     pub addr: String,
@@ -311,11 +311,20 @@ impl Filter {
     }
 }
 
+/// A client ID is `map version | counter | the node's position in that map`. Node numbers have 32 bits, but a map version
+/// and a position identify a node in fewer. IDs stay below 2^53, so that JavaScript and Lua hold them exactly.
+const POSITION_BITS: u32 = 8;
+const COUNTER_BITS: u32 = 27;
+const VERSION_BITS: u32 = 18;
+const _: () = assert!(POSITION_BITS + COUNTER_BITS + VERSION_BITS <= 53 && cluster::NODES_MAX < 1 << POSITION_BITS);
+
 /// All connections of this node.
 #[derive(Debug, Default)]
 pub struct Clients {
     live: Mutex<BTreeMap<u64, Arc<Client>>>,
     last_id: AtomicU64,
+    /// The bits of an ID besides its counter; 0 outside a cluster.
+    id_base: AtomicU64,
     max: AtomicUsize,
 }
 
@@ -329,6 +338,26 @@ impl Clients {
     /// Changes the limit. Existing connections stay open.
     pub fn set_max(&self, max: usize) {
         self.max.store(max, Relaxed);
+    }
+
+    /// Takes later IDs from the range of this node, which is at `position` among the nodes of a cluster map.
+    pub(crate) fn set_id_range(&self, map_version: u64, position: Option<usize>) {
+        let version = map_version % ((1 << VERSION_BITS) - 1) + 1;
+        let position = position.unwrap_or(cluster::NODES_MAX) as u64 % (1 << POSITION_BITS);
+        self.id_base.store(version << (COUNTER_BITS + POSITION_BITS) | position, Relaxed);
+    }
+
+    fn next_id(&self, live: &BTreeMap<u64, Arc<Client>>) -> u64 {
+        loop {
+            let counter = self.last_id.fetch_add(1, Relaxed) + 1;
+            let id = match self.id_base.load(Relaxed) {
+                0 => counter,
+                base => base | (counter % (1 << COUNTER_BITS)) << POSITION_BITS,
+            };
+            if !live.contains_key(&id) {
+                return id;
+            }
+        }
     }
 
     /// Registers a connection.
@@ -347,7 +376,7 @@ impl Clients {
             return Err(Reply::error("ERR max number of clients reached"));
         }
         let client = Arc::new(Client {
-            id: self.last_id.fetch_add(1, Relaxed) + 1,
+            id: self.next_id(&live),
             addr,
             laddr,
             since: now,

@@ -249,6 +249,7 @@ impl ConnectionState {
             return Action::AwaitInFlight(command.args);
         }
         let admitted = self.admit(&command, cx).and_then(|()| self.check_mode(spec));
+        let admitted = admitted.and_then(|()| self.check_min_replicas(spec, cx));
         if let Err(reply) = admitted.and_then(|()| crate::versions::check(spec, cx.table.map.level)) {
             self.reject_call(Some(spec), cx);
             self.fail_transaction();
@@ -274,8 +275,20 @@ impl ConnectionState {
             ServedBy::Transactions => self.transaction(command, cx),
             ServedBy::Deferred => self.defer(None, command),
             ServedBy::System => self.change_users(command, cx),
-            ServedBy::Gateway => self.local(&command, cx),
+            ServedBy::Gateway => self.serve_locally(command, cx),
         }
+    }
+
+    /// Runs a command of the gateway, and defers what involves other nodes.
+    fn serve_locally(&mut self, command: Command, cx: Context<'_>) -> Action {
+        if self.may_gather(&command, cx) {
+            return self.defer(None, command);
+        }
+        let action = self.local(&command, cx);
+        if self.deferred.is_empty() && self.gather_after(&command, cx).is_some() {
+            self.defer(None, command);
+        }
+        action
     }
 
     /// Routes a command that reads or writes keys.
@@ -339,7 +352,7 @@ impl ConnectionState {
             session: self.id,
             db: self.profile.db,
             resp: self.profile.resp,
-            timeout_ms: cx.gateway.request_timeout_ms,
+            timeout_ms: cx.gateway.request_timeout_ms.saturating_add(cx.gateway.settings.extra_script_ms()),
             freshness: Freshness::Latest,
             principal: self.principal(&work),
             forwarding: None,
@@ -439,7 +452,7 @@ pub(super) fn served_by(spec: &command::Spec) -> ServedBy {
             _ => ServedBy::Gateway,
         },
         Group::Generic if spec.flags.has(Flag::TouchesArbitraryKeys) || !spec.has_keys() => match spec.name {
-            "wait" => ServedBy::Gateway,
+            "wait" | "waitaof" => ServedBy::Gateway,
             "scan" | "keys" | "randomkey" => ServedBy::AllShards,
             _ => ServedBy::Shard,
         },

@@ -4,15 +4,17 @@ use super::clients::Clients;
 use super::namespaces::Namespaces;
 use super::observe::{LatencyEvents, Monitors, Stats};
 use super::settings::Settings;
+use crate::info::ExpiryCounts;
+use crate::peers::PeerLinks;
 use crate::pubsub::Hub;
 use crate::tracking::{PushContext, Tracker};
 use access::Users;
-use cluster::{Layout, Publication, slot_of};
+use cluster::{Layout, NamespaceId, Publication, slot_of};
 use node::KnownUsers;
 use node::MemoryBudget;
 use node::RouteTable;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use stdx::{Mono, NodeId, WallMs};
@@ -40,6 +42,8 @@ pub struct ProcessInfo {
     pub token_key: Vec<u8>,
     /// Fills a buffer with cryptographically secure random bytes, for `ACL GENPASS`. Returns false on failure.
     pub secret: Option<fn(&mut [u8]) -> bool>,
+    /// The setting `sentinel_mode`.
+    pub sentinel_mode: bool,
 }
 
 /// The resource usage of the process, which the server samples periodically.
@@ -90,7 +94,10 @@ pub struct Gateway {
     /// How long a request may wait for a leader to be elected.
     pub leader_wait_ms: u32,
     usage: Mutex<Usage>,
-    suspects: Mutex<BTreeSet<NodeId>>,
+    pub(crate) peers: Arc<PeerLinks>,
+    /// The latest known leader of each namespace of one shard.
+    pub(crate) masters: Mutex<BTreeMap<NamespaceId, NodeId>>,
+    pub(crate) expiry_counts: ExpiryCounts,
 }
 
 impl Gateway {
@@ -106,6 +113,7 @@ impl Gateway {
         leader_wait_ms: u32,
     ) -> Gateway {
         let clients = Clients::new(settings.max_clients());
+        let peers = Arc::<PeerLinks>::default();
         Gateway {
             node,
             process,
@@ -114,7 +122,7 @@ impl Gateway {
             users: Arc::new(KnownUsers::new(users)),
             memory: Arc::default(),
             stats: Stats::default(),
-            hub: Hub::default(),
+            hub: Hub::new(peers.clone()),
             tracker: Tracker::default(),
             namespaces: Namespaces::default(),
             calls: AtomicU64::new(crate::etcd::FIRST_CALL),
@@ -124,7 +132,9 @@ impl Gateway {
             request_timeout_ms,
             leader_wait_ms,
             usage: Mutex::default(),
-            suspects: Mutex::default(),
+            peers,
+            masters: Mutex::default(),
+            expiry_counts: ExpiryCounts::default(),
         }
     }
 
@@ -136,7 +146,13 @@ impl Gateway {
     /// The context that the tracker needs to send invalidations.
     #[must_use]
     pub fn push_context(&self, now: Mono) -> PushContext<'_> {
-        PushContext { node: self.node, clients: &self.clients, limits: self.settings.push_limits(), now }
+        PushContext {
+            node: self.node,
+            clients: &self.clients,
+            peers: &self.peers,
+            limits: self.settings.push_limits(),
+            now,
+        }
     }
 
     /// Ends the subscriptions to shard channels whose slots another node leads.
@@ -159,17 +175,6 @@ impl Gateway {
     #[must_use]
     pub fn usage(&self) -> Usage {
         *self.usage.lock()
-    }
-
-    /// Stores the set of nodes that are suspected to be down.
-    pub fn set_suspects(&self, suspects: BTreeSet<NodeId>) {
-        *self.suspects.lock() = suspects;
-    }
-
-    /// Whether a node is believed alive.
-    #[must_use]
-    pub fn alive(&self, node: NodeId) -> bool {
-        !self.suspects.lock().contains(&node)
     }
 }
 

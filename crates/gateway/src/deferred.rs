@@ -8,6 +8,7 @@ use super::action::{Action, DeferredCommand};
 use super::commands::pause;
 use super::connection::{ConnectionState, ServedBy, served_by};
 use super::context::{Context, Gateway};
+use crate::gather::Gather;
 use crate::pubsub::{Kind, Subscriber, confirmation};
 use access::Users;
 use bytes::Bytes;
@@ -45,6 +46,8 @@ pub struct DeferredEffects {
     pub pause: Option<Pause>,
     /// Messages to send to all other nodes.
     pub publications: Vec<Publication>,
+    /// Queries to complete, in order, before the replies are written.
+    pub gathers: Vec<Gather>,
 }
 
 impl DeferredEffects {
@@ -72,6 +75,8 @@ impl ConnectionState {
         self.state_change_pending &= !deferred.iter().any(|entry| changes_state(&entry.command));
         let mut effects = DeferredEffects::default();
         let mut places: Vec<(usize, Replies)> = Vec::new();
+        // A command with several replies moves the later ones back.
+        let mut shift = 0;
         let aborted = !matches!(reply, Reply::Array(_));
         for DeferredCommand { at, command, namespace } in deferred {
             match at {
@@ -84,17 +89,23 @@ impl ConnectionState {
                     (effects.replies, effects.users_changed) = (smallvec![reply], users);
                     return effects;
                 }
+                // It has run already.
+                None if command.spec.name.starts_with("config|") => {
+                    effects.gathers.extend(self.gather_after(&command, cx))
+                }
                 None => {
-                    effects.replies = self.run_one(&command, namespace, false, &mut effects.publications, cx);
-                    effects.ignores_reply_mode = !matches!(command.spec.name, "publish" | "spublish")
-                        && !command.spec.name.starts_with("client|");
+                    effects.replies = self.run_one(&command, namespace, None, &mut effects, cx);
+                    effects.ignores_reply_mode =
+                        command.spec.name.ends_with("subscribe") || command.spec.name == "monitor";
                     effects.record_broadcasts(command.spec.name, self, cx);
                     effects.unsubscribed = command.spec.name.ends_with("unsubscribe");
                     return effects;
                 }
                 Some(_) if aborted => {}
                 Some(at) => {
-                    places.push((at, self.run_one(&command, namespace, true, &mut effects.publications, cx)));
+                    let replies = self.run_one(&command, namespace, Some(at + shift), &mut effects, cx);
+                    shift += replies.len().saturating_sub(1);
+                    places.push((at, replies));
                     effects.record_broadcasts(command.spec.name, self, cx);
                 }
             }
@@ -103,24 +114,39 @@ impl ConnectionState {
         effects
     }
 
+    /// Runs one command, or leaves a placeholder if it has to gather answers first. `at` is the position of its reply in
+    /// a transaction.
     fn run_one(
         &mut self,
         command: &Command,
         namespace: NamespaceId,
-        in_transaction: bool,
-        publications: &mut Vec<Publication>,
+        at: Option<usize>,
+        effects: &mut DeferredEffects,
         cx: Context<'_>,
     ) -> Replies {
+        if at.is_none() {
+            self.local_reply_bytes = 0;
+        }
+        if let Some(mut gather) = self.gather_before(command, at.is_some(), cx) {
+            gather.at = at;
+            effects.gathers.push(gather);
+            return smallvec![Reply::Null];
+        }
         let replies = match self.route_channels(command, cx) {
-            Ok(()) => self.execute(command, namespace, in_transaction, publications, cx),
+            Ok(()) => self.execute(command, namespace, at.is_some(), &mut effects.publications, cx),
             Err(refused) => smallvec![refused],
         };
-        // The call was counted before its reply was known.
+        self.count_deferred_replies(command, &replies, cx);
+        effects.gathers.extend(self.gather_after(command, cx));
+        replies
+    }
+
+    /// Counts the errors of a call that was counted before its replies were known.
+    pub(super) fn count_deferred_replies(&mut self, command: &Command, replies: &[Reply], cx: Context<'_>) {
         replies.iter().for_each(|reply| cx.gateway.stats.reply(reply));
         if replies.iter().any(Reply::is_error) {
             self.local_stats.failed(command.spec);
         }
-        replies
     }
 
     fn execute(
@@ -139,7 +165,7 @@ impl ConnectionState {
                 smallvec![Reply::error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client")]
             }
             "ssubscribe" => self.subscribe("ssubscribe", Kind::Shard, names, cx),
-            "client|tracking" => smallvec![self.track(command, cx)],
+            "client|tracking" => smallvec![self.track(command, None, cx)],
             "client|pause" | "client|unpause" => smallvec![pause(command, &self.namespace_state.pauses, cx)],
             "monitor" if in_transaction => {
                 smallvec![Reply::error("ERR MONITOR isn't allowed for DENY BLOCKING client")]
@@ -152,18 +178,14 @@ impl ConnectionState {
             "punsubscribe" => self.unsubscribe("punsubscribe", Kind::Pattern, names, cx),
             "sunsubscribe" => self.unsubscribe("sunsubscribe", Kind::Shard, names, cx),
             _ if matches!(served_by(command.spec), ServedBy::Gateway) => {
-                let reply = self.answer_locally(command, cx);
-                if self.close {
-                    // The client killed itself. Its earlier commands are still answered.
-                    cx.gateway.clients.get(self.id.client).iter().for_each(|me| me.close_after_replies());
-                }
-                smallvec![reply]
+                smallvec![self.run_local_deferred(command, cx)]
             }
             name => {
                 let (channel, payload) = (names[0].clone(), names[1].clone());
                 let sharded = name == "spublish";
                 let publication = Publication { namespace, sharded, channel, payload };
-                let receivers = cx.gateway.publish(&publication, cx.now);
+                let receivers =
+                    cx.gateway.publish(&publication, cx.now) + cx.gateway.hub.remote_receivers(&publication);
                 // All subscribers of a shard channel are on the node that leads its slot.
                 if !(sharded && self.layout == Layout::Sharded) {
                     publications.push(publication);
@@ -171,6 +193,23 @@ impl ConnectionState {
                 smallvec![Reply::Integer(receivers as i64)]
             }
         }
+    }
+
+    /// Runs a deferred command of the gateway.
+    pub(super) fn run_local_deferred(&mut self, command: &Command, cx: Context<'_>) -> Reply {
+        let reply = self.answer_locally(command, cx);
+        if self.close {
+            // The client killed itself. Its earlier commands are still answered.
+            cx.gateway.clients.get(self.id.client).iter().for_each(|me| me.close_after_replies());
+        }
+        reply
+    }
+
+    /// Counts a gathered reply within a transaction against `LOCAL_REPLY_BYTES_MAX`.
+    pub(super) fn limit_local_reply(&mut self, reply: Reply) -> Reply {
+        let is_over = self.local_reply_bytes > LOCAL_REPLY_BYTES_MAX;
+        self.local_reply_bytes += reply.size_bytes();
+        if is_over && matches!(reply, Reply::Verbatim(..)) { LOCAL_REPLIES_TOO_LARGE } else { reply }
     }
 
     /// Runs a gateway command inside a transaction, within `LOCAL_REPLY_BYTES_MAX`.
@@ -189,7 +228,9 @@ impl ConnectionState {
     fn subscribe(&mut self, word: &'static str, kind: Kind, names: &[Bytes], cx: Context<'_>) -> Replies {
         if self.subscriber.is_none() {
             let client = cx.gateway.clients.get(self.id.client);
-            self.subscriber = client.map(|client| Arc::new(Subscriber::new(client, self.namespace)));
+            self.subscriber = client.map(|client| {
+                Arc::new(Subscriber::new(client, self.namespace).shared(self.layout == Layout::Colocated))
+            });
         }
         let Some(subscriber) = &self.subscriber else {
             return smallvec![Reply::error("ERR the connection is being closed")];
@@ -235,6 +276,7 @@ impl ConnectionState {
     /// Ends all pushes to a closing connection, including invalidations that other clients redirect to it.
     pub fn close_pushes(&self, gateway: &Gateway) {
         gateway.clients.get(self.id.client).iter().for_each(|me| me.stop_accepting_pushes());
+        gateway.tracker.remove_remote_target(self.id.client);
         self.stop_pushes(gateway);
     }
 

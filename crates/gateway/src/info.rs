@@ -1,4 +1,14 @@
 //! `INFO`: the sections of Redis that apply to Polder, with some fields of its own.
+//!
+//! Figures about clients and data come from the `Report`s of all nodes that were asked. The others describe this node.
+
+mod expiring;
+mod replication;
+mod report;
+
+pub(crate) use expiring::ExpiryCounts;
+pub(crate) use replication::role;
+pub(crate) use report::{KeyTotals, Report};
 
 use super::cluster_view::endpoint;
 use super::connection::{ConnectionState, Port};
@@ -6,10 +16,12 @@ use super::context::Context;
 use crate::pubsub::Kind;
 use bytes::Bytes;
 use cluster::Layout;
-use command::{Command, Reply, specs};
-use state::Budget;
+use command::{Reply, specs};
+use report::DataReport;
+use state::DatabaseStats;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use stdx::NodeId;
 
 /// The sections in Redis's order, and whether `INFO` without arguments includes each.
 const SECTIONS: [(&str, bool); 12] = [
@@ -27,46 +39,79 @@ const SECTIONS: [(&str, bool); 12] = [
     ("keyspace", true),
 ];
 
-/// The text of `INFO`. Tenants do not get the statistics by command and by error, which span namespaces.
-pub(super) fn render(words: &[Bytes], me: &ConnectionState, cx: Context<'_>) -> String {
-    let wanted = |name: &str, default: bool| {
-        if words.is_empty() {
-            return default;
-        }
-        words.iter().any(|w| {
-            w.eq_ignore_ascii_case(name.as_bytes())
-                || w.eq_ignore_ascii_case(b"all")
-                || w.eq_ignore_ascii_case(b"everything")
-                || (default && w.eq_ignore_ascii_case(b"default"))
-        })
-    };
+/// A set of `SECTIONS`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sections([bool; SECTIONS.len()]);
+
+impl Sections {
+    /// The sections that the arguments of `INFO` ask for.
+    pub(crate) fn parse(words: &[Bytes]) -> Sections {
+        let is_asked = |name: &str| words.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
+        let (all, defaults) = (is_asked("all") || is_asked("everything"), words.is_empty() || is_asked("default"));
+        Sections(SECTIONS.map(|(name, is_default)| all || (is_default && defaults) || is_asked(name)))
+    }
+
+    /// Without the statistics by command and by error, which span namespaces.
+    pub(crate) fn for_tenant(self) -> Sections {
+        Sections(SECTIONS.map(|(name, _)| self.has(name) && (name == "stats" || !name.ends_with("stats"))))
+    }
+
+    pub(crate) fn has(self, name: &str) -> bool {
+        self.names().any(|own| own == name)
+    }
+
+    /// Whether any of them is made from `Report`s.
+    pub(crate) fn needs_reports(self) -> bool {
+        self.names().any(|name| matches!(name, "clients" | "memory" | "stats" | "replication" | "keyspace"))
+    }
+
+    fn names(self) -> impl Iterator<Item = &'static str> {
+        SECTIONS.into_iter().zip(self.0).filter(|(_, is_wanted)| *is_wanted).map(|((name, _), _)| name)
+    }
+}
+
+/// The reply to `INFO`.
+pub(crate) fn render(sections: Sections, me: &ConnectionState, reports: &[(NodeId, Report)], cx: Context<'_>) -> Reply {
     let mut out = String::new();
-    for (name, default) in SECTIONS {
-        if !wanted(name, default) || (me.is_tenant() && name.ends_with("stats") && name != "stats") {
-            continue;
-        }
+    for name in sections.names() {
         if !out.is_empty() {
             out.push_str("\r\n");
         }
-        section(name, me, cx, &mut out);
+        section(name, me, reports, cx, &mut out);
     }
-    out
+    Reply::Verbatim(*b"txt", out.into())
 }
 
-fn section(name: &str, me: &ConnectionState, cx: Context<'_>, out: &mut String) {
+/// The data of the replica that has applied the most. The leader applies a write before it acknowledges it.
+fn newest_data(reports: &[(NodeId, Report)]) -> Option<&DataReport> {
+    reports.iter().filter_map(|(_, report)| report.data.as_ref()).max_by_key(|data| data.applied)
+}
+
+impl ConnectionState {
+    /// The port that the client connected to.
+    pub(crate) fn tcp_port(&self, cx: Context<'_>) -> u16 {
+        match self.port {
+            Port::Plain => cx.gateway.process.port,
+            Port::Cluster => cx.gateway.process.cluster_port,
+            Port::Namespace(_) => endpoint(&cx.table.map, self.port, cx.gateway.node).map_or(0, |(_, port)| port),
+        }
+    }
+}
+
+fn section(name: &str, me: &ConnectionState, reports: &[(NodeId, Report)], cx: Context<'_>, out: &mut String) {
     match name {
         "server" => server(me, cx, out),
-        "clients" => clients(me, cx, out),
-        "memory" => memory(me, cx, out),
+        "clients" => clients(reports, cx, out),
+        "memory" => memory(newest_data(reports), cx, out),
         "persistence" => persistence(cx, out),
-        "stats" => stats(me, cx, out),
-        "replication" => replication(out),
+        "stats" => stats(me, reports, cx, out),
+        "replication" => replication::section(me, reports, cx, out),
         "cpu" => cpu(cx, out),
         "commandstats" => command_stats(cx, out),
         "errorstats" => error_stats(cx, out),
         "latencystats" => latency_stats(cx, out),
         "cluster" => title("Cluster", &[("cluster_enabled", &u8::from(me.layout == Layout::Sharded))], out),
-        _ => keyspace(me, cx, out),
+        _ => keyspace(newest_data(reports), out),
     }
 }
 
@@ -84,11 +129,7 @@ fn server(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
     let process = &cx.gateway.process;
     let up = cx.now.since(cx.gateway.started).as_secs();
     let mode = if me.layout == Layout::Sharded { "cluster" } else { "standalone" };
-    let tcp = match me.port {
-        Port::Plain => process.port,
-        Port::Cluster => process.cluster_port,
-        Port::Namespace(_) => endpoint(&cx.table.map, me.port, cx.gateway.node).map_or(0, |(_, port)| port),
-    };
+
     title(
         "Server",
         &[
@@ -103,7 +144,7 @@ fn server(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
             ("arch_bits", &usize::BITS),
             ("process_id", &process.pid),
             ("run_id", &process.run_id),
-            ("tcp_port", &tcp),
+            ("tcp_port", &me.tcp_port(cx)),
             ("server_time_usec", &(cx.wall.0 * 1000)),
             ("uptime_in_seconds", &up),
             ("uptime_in_days", &(up / 86_400)),
@@ -114,8 +155,10 @@ fn server(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
     );
 }
 
-fn clients(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
-    let (connected, blocked) = cx.gateway.clients.count_in(me.namespace);
+fn clients(reports: &[(NodeId, Report)], cx: Context<'_>, out: &mut String) {
+    let connected: u64 = reports.iter().map(|(_, report)| report.clients).sum();
+    let blocked: u64 = reports.iter().map(|(_, report)| report.blocked_clients).sum();
+    let own = reports.iter().find(|(node, _)| *node == cx.gateway.node).map(|(_, report)| report);
     let max = cx.gateway.settings.max_clients();
     title(
         "Clients",
@@ -125,25 +168,20 @@ fn clients(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
             ("maxclients", &max),
             ("blocked_clients", &blocked),
             ("tracking_clients", &cx.gateway.tracker.counts().clients),
+            ("polder_node_connections", &own.map_or(0, |report| report.clients)),
+            ("polder_node_blocked", &own.map_or(0, |report| report.blocked_clients)),
         ],
         out,
     );
 }
 
-/// The memory limit and usage of each local replica of the connection's namespace.
-fn budgets(me: &ConnectionState, cx: Context<'_>) -> Vec<Budget> {
-    let local = cx.table.shards_of(me.namespace).filter_map(|s| s.local.as_ref());
-    local.filter_map(|local| Budget::read(&local.replica.read()).ok()).collect()
-}
-
 /// `used_memory` is the figure that `maxmemory` limits: the data size if there is a limit, else the resident size of
 /// the process.
-fn memory(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
+fn memory(data: Option<&DataReport>, cx: Context<'_>, out: &mut String) {
     let usage = cx.gateway.usage();
-    let budgets = budgets(me, cx);
-    let limit = budgets.first().map_or(0, |b| b.limit);
-    let policy = budgets.first().map_or("noeviction", |b| b.policy.name());
-    let used = if limit > 0 { budgets.iter().map(Budget::size).sum() } else { usage.resident };
+    let limit = data.map_or(0, |data| data.maxmemory);
+    let policy = data.map_or("noeviction", |data| data.policy.name());
+    let used = data.filter(|_| limit > 0).map_or(usage.resident, |data| data.bytes);
     title(
         "Memory",
         &[
@@ -192,8 +230,11 @@ fn persistence(cx: Context<'_>, out: &mut String) {
     );
 }
 
-fn stats(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
-    let evicted: u64 = budgets(me, cx).iter().map(|b| b.evicted).sum();
+fn stats(me: &ConnectionState, reports: &[(NodeId, Report)], cx: Context<'_>, out: &mut String) {
+    let evicted = newest_data(reports).map_or(0, |data| data.evicted);
+    let [hits, misses, expired] = me.namespace_state.key_totals.update(reports);
+    let [commands, input, output] = cx.gateway.stats.rates();
+    let kbps = |bytes: f64| format!("{:.2}", bytes / 1024.0);
     let s = &cx.gateway.stats;
     let get = |c: &AtomicU64| c.load(Relaxed);
     let denied = |reason| me.namespace_state.access_log.denied(reason);
@@ -205,8 +246,11 @@ fn stats(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
         &[
             ("total_connections_received", &get(&s.connections)),
             ("total_commands_processed", &get(&s.commands)),
+            ("instantaneous_ops_per_sec", &commands.round()),
             ("total_net_input_bytes", &get(&s.bytes_in)),
             ("total_net_output_bytes", &get(&s.bytes_out)),
+            ("instantaneous_input_kbps", &kbps(input)),
+            ("instantaneous_output_kbps", &kbps(output)),
             ("rejected_connections", &get(&s.rejected_connections)),
             ("total_error_replies", &get(&s.errors)),
             ("acl_access_denied_auth", &denied("auth")),
@@ -214,7 +258,10 @@ fn stats(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
             ("acl_access_denied_key", &denied("key")),
             ("acl_access_denied_channel", &denied("channel")),
             ("polder_local_reads", &get(&s.local_reads)),
+            ("expired_keys", &expired),
             ("evicted_keys", &evicted),
+            ("keyspace_hits", &hits),
+            ("keyspace_misses", &misses),
             ("pubsub_channels", &count(Kind::Channel)),
             ("pubsub_patterns", &count(Kind::Pattern)),
             ("pubsubshard_channels", &count(Kind::Shard)),
@@ -224,11 +271,6 @@ fn stats(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
         ],
         out,
     );
-}
-
-/// To clients every node is a master: replication happens below the protocol.
-fn replication(out: &mut String) {
-    title("Replication", &[("role", &"master"), ("connected_slaves", &0), ("master_repl_offset", &0)], out);
 }
 
 fn cpu(cx: Context<'_>, out: &mut String) {
@@ -278,27 +320,9 @@ fn error_stats(cx: Context<'_>, out: &mut String) {
     }
 }
 
-/// Counts the keys in the local replicas. The count is exact, but a follower may lag. Shards without a local replica
-/// are left out. Shards do not count expiring keys, so `expires` is 0.
-fn keyspace(me: &ConnectionState, cx: Context<'_>, out: &mut String) {
+fn keyspace(data: Option<&DataReport>, out: &mut String) {
     title("Keyspace", &[], out);
-    let Ok(count) = Command::parse([Bytes::from_static(b"DBSIZE")].into_iter().collect()) else { return };
-    let keys = |handle: &node::ShardHandle, db: u16| match node::peek(handle, &count, db, cx.wall) {
-        Some(Reply::Integer(n)) => Some(n),
-        _ => None,
-    };
-    let mut line = |db: u16, keys: i64| {
-        if keys > 0 {
-            let _ = write!(out, "db{db}:keys={keys},expires=0,avg_ttl=0\r\n");
-        }
-    };
-    let shards = || cx.table.shards_of(me.namespace);
-    if me.layout == Layout::Sharded {
-        let led = shards().filter(|s| s.leader() == Some(cx.gateway.node));
-        line(0, led.filter_map(|s| keys(s, 0)).sum());
-    } else if let Some(shard) = shards().next() {
-        for db in 0..state::DATABASES {
-            line(db, keys(shard, db).unwrap_or(0));
-        }
+    for DatabaseStats { db, keys, expires, avg_ttl_ms } in data.iter().flat_map(|data| &data.databases) {
+        let _ = write!(out, "db{db}:keys={keys},expires={expires},avg_ttl={avg_ttl_ms}\r\n");
     }
 }

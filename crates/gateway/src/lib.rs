@@ -25,13 +25,17 @@ pub mod consistency;
 mod context;
 mod deferred;
 pub mod etcd;
+mod gather;
 mod info;
 mod namespaces;
 mod observe;
 mod pause;
+mod peers;
 mod pipeline;
 pub mod pubsub;
 mod route;
+mod scripts;
+mod sentinel;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -43,8 +47,10 @@ pub use action::{Action, DeferredCommand, Finish, Outcome};
 
 pub use clients::{Client, ClientKind, Clients, ConnectionHandle, Filter, Profile};
 pub use context::{Context, Gateway, ProcessInfo, Usage};
+pub use gather::Gather;
 pub use observe::{Call, LatencyEvents, LocalStats, Monitors, Stats};
 pub use pause::PausedCommand;
+pub use peers::{PeerLinks, PeerSender};
 pub use pipeline::{Answer, Blocked, Delivered, Pipeline, RequestPath};
 
 pub use connection::{ConnectionState, Port};

@@ -8,6 +8,7 @@ use crate::commands::error;
 use crate::connection::{ConnectionState, Port};
 use crate::consistency::Position;
 use crate::context::{Context, Gateway};
+use crate::info::KeyTotals;
 use crate::observe::SlowLog;
 use crate::pause::Pauses;
 use access::User;
@@ -29,6 +30,7 @@ pub(crate) struct NamespaceState {
     pub slow_log: SlowLog,
     pub access_log: AccessLog,
     pub pauses: Arc<Pauses>,
+    pub key_totals: KeyTotals,
 }
 
 /// The state of each namespace that was used here.
@@ -42,6 +44,10 @@ pub(crate) struct Namespaces {
 impl Namespaces {
     pub fn get(&self, id: NamespaceId) -> Option<Arc<NamespaceState>> {
         self.states.read().get(&id).cloned()
+    }
+
+    pub fn all(&self) -> Vec<Arc<NamespaceState>> {
+        self.states.read().values().cloned().collect()
     }
 
     /// The state of a namespace, which is created on first use.
@@ -59,6 +65,7 @@ impl Gateway {
     /// Drops the state of deleted namespaces. Their subscribers and monitors are closed: they send no command that
     /// could report the deletion.
     pub fn adopt_map(&self, map: &ClusterMap) {
+        self.follow_members(map);
         let mut states = self.namespaces.states.write();
         let before = states.len();
         states.retain(|id, _| map.namespaces.contains_key(id));

@@ -1,15 +1,17 @@
 //! The `CONFIG` parameters, with the checks and error texts of Redis 7.2.
 //!
-//! Only a few change Polder's behaviour; `table` lists them first. The others exist so that clients and test suites can
-//! read and set them. Fixed parameters state a guarantee (`appendfsync always`) and cannot be changed.
+//! A parameter takes effect, or states how Polder works (`appendfsync always`) and cannot be changed, or tunes a part of
+//! Redis that Polder does not have. `table` says which.
 
 mod kind;
+mod sharing;
 mod table;
 
 use crate::pubsub::PushLimits;
+use cluster::SettingUpdate;
 use command::{Reply, glob};
 use kind::Kind;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -34,6 +36,11 @@ const SLOW_LOG_LEN: u64 = 128;
 /// The default of `tracking-table-max-keys`.
 const TRACKED_KEYS: u64 = 1_000_000;
 
+/// The default of `client-query-buffer-limit`.
+const INPUT_LIMIT_BYTES: u64 = 1 << 30;
+/// The parameter that holds the time limit of scripts, in milliseconds.
+const SCRIPT_TIME: &str = "busy-reply-threshold";
+
 /// The values of all parameters on this node.
 #[derive(Debug)]
 pub struct Settings {
@@ -49,13 +56,20 @@ pub struct Settings {
     latency_threshold_ms: AtomicU64,
     tracks_latency: AtomicBool,
     tracked_keys: AtomicU64,
+    input_limit: AtomicU64,
+    min_replicas: AtomicU64,
+    script_ms: AtomicU64,
+    /// The time limit of scripts that the request timeout was chosen for.
+    configured_script_ms: u64,
+    /// The latest update of each parameter that was set for all nodes.
+    updates: Mutex<BTreeMap<&'static str, SettingUpdate>>,
 }
 
 /// The changes of a `CONFIG SET` that the caller must apply.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Changed {
-    /// `maxclients`.
-    pub max_clients: Option<usize>,
+    /// The node's parameters and their new values, which are in force here.
+    pub own: Vec<(&'static str, String)>,
     /// The `SHARED` parameters and their new values, for the shards.
     pub shared: Vec<(&'static str, String)>,
 }
@@ -83,7 +97,42 @@ impl Settings {
             latency_threshold_ms: AtomicU64::new(0),
             tracks_latency: AtomicBool::new(true),
             tracked_keys: AtomicU64::new(TRACKED_KEYS),
+            input_limit: AtomicU64::new(INPUT_LIMIT_BYTES),
+            min_replicas: AtomicU64::new(0),
+            script_ms: AtomicU64::new(0),
+            configured_script_ms: 0,
+            updates: Mutex::default(),
         }
+    }
+
+    /// These settings with further values from the node's configuration.
+    #[must_use]
+    pub fn with(mut self, values: impl IntoIterator<Item = (&'static str, String)>) -> Settings {
+        self.apply(values.into_iter().collect());
+        self.configured_script_ms = self.script_ms.load(Relaxed);
+        self
+    }
+
+    /// `busy-reply-threshold`: how long a script may run.
+    #[must_use]
+    pub fn script_time(&self) -> Duration {
+        Duration::from_millis(self.script_ms.load(Relaxed))
+    }
+
+    /// By how much `CONFIG SET` has raised the time limit of scripts. Requests wait that much longer.
+    pub(crate) fn extra_script_ms(&self) -> u32 {
+        u32::try_from(self.script_ms.load(Relaxed).saturating_sub(self.configured_script_ms)).unwrap_or(u32::MAX)
+    }
+
+    /// `client-query-buffer-limit`: the most bytes of an incomplete request.
+    #[must_use]
+    pub fn input_limit(&self) -> usize {
+        usize::try_from(self.input_limit.load(Relaxed)).unwrap_or(usize::MAX)
+    }
+
+    /// The followers that must be reachable for a write to be accepted.
+    pub(crate) fn min_replicas(&self) -> usize {
+        usize::try_from(self.min_replicas.load(Relaxed)).unwrap_or(usize::MAX)
     }
 
     /// `maxclients`.
@@ -217,10 +266,9 @@ impl Settings {
         for (name, value) in chosen {
             let number = || value.parse().unwrap_or(0);
             match name {
-                "maxclients" => {
-                    self.max_clients.store(number(), Relaxed);
-                    changed.max_clients = Some(self.max_clients());
-                }
+                "maxclients" => self.max_clients.store(number(), Relaxed),
+                "client-query-buffer-limit" => self.input_limit.store(number(), Relaxed),
+                SCRIPT_TIME => self.script_ms.store(number(), Relaxed),
                 name if SHARED.contains(&name) => {
                     changed.shared.push((name, value));
                     continue;
@@ -245,8 +293,11 @@ impl Settings {
                 }
                 _ => {}
             }
+            changed.own.push((name, value.clone()));
             values.insert(name, value);
         }
+        let is_off = values["min-replicas-max-lag"] == "0";
+        self.min_replicas.store(if is_off { 0 } else { values["min-replicas-to-write"].parse().unwrap_or(0) }, Relaxed);
         changed
     }
 }

@@ -116,6 +116,7 @@ impl World {
                 let leader = Some(NodeId(number(2))).filter(|n| n.0 != 0);
                 self.table.shards[&ShardId(number(1) as u32)].set_leader(leader, 1, self.now);
                 self.gateway.unsubscribe_moved_channels(&self.table, self.now);
+                self.gateway.announce_masters(&self.table, self.now);
             }
             "@as" => self.at = number(1) as usize - 1,
             "@user" | "@nouser" => {
@@ -305,6 +306,11 @@ fn pubsub() {
 #[test]
 fn redis_cluster() {
     check("redis_cluster");
+}
+
+#[test]
+fn sentinel() {
+    check("sentinel");
 }
 
 #[test]

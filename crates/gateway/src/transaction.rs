@@ -229,7 +229,7 @@ impl ConnectionState {
             | "echo"
             | "time"
             | "wait"
-            | "role"
+            | "waitaof"
             | "acl|whoami"
             | "client|id"
             | "client|info"

@@ -41,11 +41,11 @@ pub use io::{ConsensusInput, ConsensusOutput, StateEvent, StateInput, StateOutpu
 pub use liveness::{Health, Liveness, LivenessOutput, LogTimes};
 pub use memory::{LARGE_BYTES, MemoryBudget, Reservation, WRITE_COPIES};
 pub use patience::{Ended, Patience};
-pub use read::{Read, SnapshotRead, peek, read};
+pub use read::{Read, SnapshotRead, read};
 pub use routes::{RouteTable, Shared};
 pub use shared::{Extent, Local, ShardHandle};
 pub use state::coordination::Limits as CoordinationLimits;
-pub use state::{Backlog, Budget, Policy, ScriptLimits};
+pub use state::{Backlog, Budget, Policy, ScriptLimits, ScriptServer};
 pub use users::KnownUsers;
 
 pub use worker::{

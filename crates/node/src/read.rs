@@ -14,7 +14,7 @@ use crate::memory::{LARGE_BYTES, MemoryBudget};
 use crate::shared::{Local, ShardHandle};
 use bytes::Bytes;
 use cluster::{Freshness, Layout, NamespaceId, Request, Work};
-use command::{Command, Coordinate, Fault, Reply, Scope};
+use command::{Coordinate, Fault, Reply, Scope};
 use state::{Directory, Env};
 use std::cell::Cell;
 use std::fmt;
@@ -150,15 +150,6 @@ fn evaluate(
         Work::Coordinate(request) => state::coordination::read(view, request),
         _ => Ok(None),
     }
-}
-
-/// Evaluates a cheap read-only command on whatever the local replica has applied, for statistics.
-#[must_use]
-pub fn peek(handle: &ShardHandle, command: &Command, db: u16, wall: WallMs) -> Option<Reply> {
-    let local = handle.local.as_ref().filter(|_| !handle.awaits_slots())?;
-    let view = local.replica.read();
-    let env = handle.env(db, 2, wall, view.applied().stamp_ms);
-    state::evaluate_read(command, &view, &local.directory, env, &mut Rng::new(0)).ok().flatten()
 }
 
 /// A read with the snapshot that it runs on, at any time and on any thread. It keeps tables in memory, so it should run soon.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 const VERSION: (&str, u32) = ("7.2.4", 0x0007_0204);
 
 /// Constants of `redis`.
-const NUMBERS: [(&str, u32); 10] = [
+const NUMBERS: [(&str, u32); 11] = [
     ("LOG_DEBUG", 0),
     ("LOG_VERBOSE", 1),
     ("LOG_NOTICE", 2),
@@ -22,12 +22,15 @@ const NUMBERS: [(&str, u32); 10] = [
     ("REPL_REPLICA", 2),
     ("REPL_ALL", 3),
     ("REDIS_VERSION_NUM", VERSION.1),
+    ("VALKEY_VERSION_NUM", VERSION.1),
 ];
 
 /// The table without what belongs to a run.
 pub(crate) fn table(lua: &Lua, meter: &Arc<Meter>) -> Result<Table> {
     let redis = lua.create_table()?;
     redis.raw_set("REDIS_VERSION", VERSION.0)?;
+    redis.raw_set("VALKEY_VERSION", VERSION.0)?;
+    redis.raw_set("SERVER_NAME", "polder")?;
     for (name, value) in NUMBERS {
         redis.raw_set(name, value)?;
     }

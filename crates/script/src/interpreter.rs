@@ -121,6 +121,11 @@ impl Interpreter {
         self.settled_bytes > self.own_bytes + self.limits.memory_bytes
     }
 
+    /// Changes the limits of later runs. The clock must stay the same.
+    pub fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
+    }
+
     /// Whether the script is compiled.
     #[must_use]
     pub fn has(&self, sha: Sha) -> bool {

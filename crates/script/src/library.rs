@@ -141,8 +141,9 @@ pub(crate) struct Loading {
 /// `redis` as the code of a library finds it while it is loaded.
 pub(crate) fn registry(lua: &Lua, redis: &Table) -> Result<Table> {
     let registry = lua.create_table()?;
-    for shared in ["log", "LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING", "REDIS_VERSION", "REDIS_VERSION_NUM"]
-    {
+    let logging = ["log", "LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"];
+    let versions = ["SERVER_NAME", "REDIS_VERSION", "REDIS_VERSION_NUM", "VALKEY_VERSION", "VALKEY_VERSION_NUM"];
+    for shared in logging.into_iter().chain(versions) {
         registry.raw_set(shared, redis.raw_get::<Value>(shared)?)?;
     }
     registry.raw_set("register_function", lua.create_function(register)?)?;

@@ -20,6 +20,14 @@ pub struct Limits {
 impl Limits {
     /// The default limits, without a clock. An instruction takes a few nanoseconds.
     pub const DEFAULT: Limits = Limits { instructions: 1_000_000_000, memory_bytes: 64 << 20, time: None };
+
+    /// These limits with another time limit. Beyond one second, the instruction limit grows in proportion.
+    #[must_use]
+    pub fn with_time(self, limit: Duration) -> Limits {
+        let seconds = limit.as_secs() + u64::from(limit.subsec_nanos() > 0);
+        let instructions = self.instructions.saturating_mul(seconds.max(1));
+        Limits { instructions, time: self.time.map(|(_, clock)| (limit, clock)), ..self }
+    }
 }
 
 /// Why a script was ended before its end.
@@ -56,7 +64,7 @@ const HALTED: u8 = 2;
 /// What the run under way has used. The interpreter's hook and the functions that scripts call share it.
 #[derive(Debug)]
 pub(crate) struct Meter {
-    clock: Option<(Duration, fn() -> Mono)>,
+    clock: Option<fn() -> Mono>,
     left: AtomicI64,
     used: AtomicU64,
     /// Work that is not spent yet, in instructions, less than a stride.
@@ -68,7 +76,7 @@ pub(crate) struct Meter {
 impl Meter {
     pub(crate) fn new(limits: &Limits) -> Meter {
         let meter = Meter {
-            clock: limits.time,
+            clock: limits.time.map(|(_, clock)| clock),
             left: AtomicI64::new(0),
             used: AtomicU64::new(0),
             owed: AtomicU32::new(0),
@@ -84,7 +92,7 @@ impl Meter {
         self.left.store(i64::try_from(limits.instructions).unwrap_or(i64::MAX), Ordering::Relaxed);
         self.used.store(0, Ordering::Relaxed);
         self.owed.store(0, Ordering::Relaxed);
-        let deadline = self.clock.map_or(u64::MAX, |(limit, clock)| (clock() + limit).0);
+        let deadline = limits.time.map_or(u64::MAX, |(limit, clock)| (clock() + limit).0);
         self.deadline.store(deadline, Ordering::Relaxed);
         self.state.store(RUNS, Ordering::Relaxed);
     }
@@ -96,7 +104,7 @@ impl Meter {
         }
         self.used.fetch_add(u64::from(instructions), Ordering::Relaxed);
         let left = self.left.fetch_sub(i64::from(instructions), Ordering::Relaxed);
-        let late = self.clock.is_some_and(|(_, clock)| clock().0 > self.deadline.load(Ordering::Relaxed));
+        let late = self.clock.is_some_and(|clock| clock().0 > self.deadline.load(Ordering::Relaxed));
         if left < i64::from(instructions) || late {
             self.state.store(TOO_LONG, Ordering::Relaxed);
             return false;

@@ -428,13 +428,15 @@ end
 for name, library in pairs(rust.libraries) do
   shared[name] = protect(library)
 end
+shared.server = shared.redis -- Valkey's name.
 local strings = getmetatable ""
 strings.__metatable = protect { __index = shared.string }
 
 -- Functions. All libraries have one set of globals; while one is loaded, these are what registers its functions.
 
 local function_env, function_globals = protect(shared)
-local registry = setmetatable({ redis = protect(setmetatable(rust.registry, strict)) }, strict)
+local registering = protect(setmetatable(rust.registry, strict))
+local registry = setmetatable({ redis = registering, server = registering }, strict)
 
 -- Running.
 

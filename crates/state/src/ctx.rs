@@ -16,6 +16,7 @@ use command::{Slot, SlotRange};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::atomic::Ordering::Relaxed;
 use stdx::Rng;
 use storage::{EngineError, View};
 
@@ -158,6 +159,21 @@ impl Ctx<'_> {
 
     /// The record of a key as a reader sees it: expired keys are hidden.
     pub(crate) fn read(&self, name: &Name) -> Outcome<Option<Record>> {
+        let record = self.read_uncounted(name)?;
+        self.count_lookup(record.is_some());
+        Ok(record)
+    }
+
+    /// Counts a keyspace hit or miss.
+    pub(crate) fn count_lookup(&self, is_hit: bool) {
+        if !matches!(&self.access, Access::Write(txn) if txn.overlay.repeats_read) {
+            let counters = &self.accesses().counters;
+            if is_hit { &counters.hits } else { &counters.misses }.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Like `read`, but counts neither a hit nor a miss.
+    pub(crate) fn read_uncounted(&self, name: &Name) -> Outcome<Option<Record>> {
         let Some(value) = self.get(name.record())? else { return Ok(None) };
         let record = Record::decode(&value)?;
         if self.is_gone(&record) {
@@ -275,6 +291,7 @@ impl Ctx<'_> {
         self.discard(name, record)?;
         self.erase(name, record)?;
         self.txn()?.touch_expired(name.db(), name.user());
+        self.accesses().counters.expired.fetch_add(1, Relaxed);
         self.notify(Event::EXPIRED, name)
     }
 

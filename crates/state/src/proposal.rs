@@ -155,7 +155,7 @@ impl ProposalBuilder {
         let mut kind = None;
         self.run(on, env, |ctx| {
             let name = ctx.name(key)?;
-            kind = ctx.read(&name)?.map(|record| record.head.kind);
+            kind = ctx.read_uncounted(&name)?.map(|record| record.head.kind);
             Ok(Reply::Null)
         })?;
         Ok(kind)

@@ -47,10 +47,12 @@ pub enum Need {
     PythonClients,
     /// A Python environment with schemathesis.
     Schemathesis,
-    /// Node.js with BullMQ.
+    /// Node.js with BullMQ, ioredis and Socket.IO.
     BullMq,
     /// Sidekiq, and a Python environment with Celery.
     JobQueues,
+    /// Prometheus' exporter for Redis.
+    RedisExporter,
     /// PostgreSQL, and a Python environment with Patroni.
     Patroni,
     /// kube-apiserver.
@@ -98,7 +100,13 @@ impl Setup {
 
 fn provide(need: Need) -> Outcome {
     match need {
-        Need::FaultTools | Need::Redis | Need::Etcd | Need::Tcl | Need::UnicodeData | Need::Python => Ok(()),
+        Need::FaultTools
+        | Need::Redis
+        | Need::RedisExporter
+        | Need::Etcd
+        | Need::Tcl
+        | Need::UnicodeData
+        | Need::Python => Ok(()),
         Need::Root => require(is_root(), "it needs root"),
         Need::Namespaces => network_namespace(),
         Need::Redis72 => conda::REDIS_7_2.install(),

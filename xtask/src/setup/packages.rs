@@ -16,6 +16,7 @@ fn packages_of(need: Need) -> &'static [Package] {
     match need {
         Need::Redis => &[("redis-server", "redis-server"), ("redis-tools", "redis-cli")],
         Need::Etcd => &[("etcd-server", "etcd"), ("etcd-client", "etcdctl")],
+        Need::RedisExporter => &[("prometheus-redis-exporter", "prometheus-redis-exporter")],
         Need::Tcl => &[("tcl", "tclsh")],
         Need::UnicodeData => &[("unicode-data", UNICODE_DATA)],
         Need::Packages => &[("dpkg-dev", "dpkg-shlibdeps")],

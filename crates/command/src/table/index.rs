@@ -2,7 +2,7 @@
 
 use super::{CommandId, Group, Spec, rows};
 
-const GROUPS: [&[Spec]; 14] = [
+const GROUPS: [&[Spec]; 15] = [
     rows::cluster::ROWS,
     rows::compact::ROWS,
     rows::connection::ROWS,
@@ -11,6 +11,7 @@ const GROUPS: [&[Spec]; 14] = [
     rows::list::ROWS,
     rows::pubsub::ROWS,
     rows::scripting::ROWS,
+    rows::sentinel::ROWS,
     rows::server::ROWS,
     rows::set::ROWS,
     rows::sorted_set::ROWS,
@@ -39,7 +40,7 @@ const EMPTY: u16 = u16::MAX;
 static INDEX: [u16; SLOTS] = index(&SPECS);
 
 /// Longest name in the table, in bytes: a longer word is not hashed at all.
-const MAX_NAME_BYTES: usize = 32;
+const MAX_NAME_BYTES: usize = 40;
 
 /// All rows. A container is followed by its subcommands; otherwise the order means nothing.
 #[must_use]

@@ -101,26 +101,39 @@ impl ConnectionState {
     }
 
     fn kill(&mut self, args: &[Bytes], cx: Context<'_>) -> Reply {
-        let caller = self.id.client;
-        // The old form selects one connection by address, possibly the caller's own, and replies OK.
-        if let [addr] = args {
-            let filter = Filter { namespace: self.namespace, addr: Some(word(addr)), ..Filter::default() };
-            return match cx.gateway.clients.kill(&filter, caller, cx.now) {
-                (0, _) => Reply::error("ERR No such client"),
-                (_, own) => {
-                    self.close |= own;
-                    Reply::OK
-                }
-            };
-        }
-        match kill_filter(args, caller, (!self.is_tenant()).then(|| cx.gateway.users.get()).as_deref()) {
-            Err(reply) => reply,
-            Ok(filter) => {
-                let filter = Filter { namespace: self.namespace, ..filter };
-                let (killed, own) = cx.gateway.clients.kill(&filter, caller, cx.now);
-                self.close |= own;
-                Reply::Integer(killed as i64)
-            }
+        let users = (!self.is_tenant()).then(|| cx.gateway.users.get());
+        let (reply, kills_caller) = kill(args, self.namespace, self.id.client, users.as_deref(), cx);
+        self.close |= kills_caller;
+        reply
+    }
+}
+
+/// Runs `CLIENT LIST`, `KILL` or `UNBLOCK` for a client of another node.
+pub(crate) fn answer_client_query(command: &Command, namespace: NamespaceId, cx: Context<'_>) -> Reply {
+    /// No client has this ID.
+    const REMOTE_CALLER: u64 = 0;
+    let args = command.args.get(2..).unwrap_or_default();
+    match command.spec.name {
+        "client|list" => list(args, namespace, cx),
+        "client|kill" => kill(args, namespace, REMOTE_CALLER, None, cx).0,
+        "client|unblock" => unblock(args, namespace, cx),
+        name => error(format!("ERR '{name}' is not run for other nodes")),
+    }
+}
+
+/// Returns the reply, and whether the caller must close its own connection.
+fn kill(args: &[Bytes], namespace: NamespaceId, caller: u64, users: Option<&Users>, cx: Context<'_>) -> (Reply, bool) {
+    // The old form selects one connection by address, possibly the caller's own, and replies OK.
+    if let [addr] = args {
+        let filter = Filter { namespace, addr: Some(word(addr)), ..Filter::default() };
+        let (killed, own) = cx.gateway.clients.kill(&filter, caller, cx.now);
+        return (if killed == 0 { Reply::error("ERR No such client") } else { Reply::OK }, own);
+    }
+    match kill_filter(args, caller, users) {
+        Err(reply) => (reply, false),
+        Ok(filter) => {
+            let (killed, own) = cx.gateway.clients.kill(&Filter { namespace, ..filter }, caller, cx.now);
+            (Reply::Integer(killed as i64), own)
         }
     }
 }

@@ -1,21 +1,33 @@
 //! `CONFIG GET` and `CONFIG SET`.
 //!
-//! Most parameters belong to this node. A few (`settings::SHARED`) belong to the namespace and are stored in its
+//! Most parameters belong to the node. `CONFIG SET` in a namespace of one shard changes them on all nodes.
+//!
+//! A few (`settings::SHARED`) belong to the namespace and are stored in its
 //! shards, because leaders on any node act on them. All shards have applied such a parameter before the client gets OK,
 //! and every node reports the same value.
 
+use super::text;
 use crate::action::{Action, Finish};
 use crate::connection::ConnectionState;
 use crate::context::Context;
 use crate::settings::SHARED;
 use bytes::Bytes;
-use cluster::Work;
+use cluster::{ClientMessage, Layout, Work};
 use command::{Args, Command, Reply};
 
 impl ConnectionState {
     pub(super) fn config_get(&mut self, command: &Command, cx: Context<'_>) -> Action {
         let own = cx.gateway.settings.get(command.args[2..].iter().map(|a| a.as_ref()));
-        let Reply::Map(own) = own else { return Action::Reply(own) };
+        let Reply::Map(mut own) = own else { return Action::Reply(own) };
+        for (name, value) in &mut own {
+            match name {
+                Reply::Bulk(name) if name == "cluster-enabled" && self.layout == Layout::Sharded => {
+                    *value = text("yes")
+                }
+                Reply::Bulk(name) if name == "port" => *value = text(self.tcp_port(cx).to_string()),
+                _ => {}
+            }
+        }
         let is_shared = |name: &Reply| SHARED.iter().any(|shared| *name == Reply::bulk(shared.as_bytes()));
         let asked = own.iter().any(|(name, _)| is_shared(name));
         match cx.table.shards_of(self.namespace).next().filter(|_| asked) {
@@ -32,10 +44,11 @@ impl ConnectionState {
             Ok(changed) => changed,
             Err(reply) => return Action::Reply(reply),
         };
-        if let Some(max) = changed.max_clients {
-            cx.gateway.clients.set_max(max);
+        if self.spans_nodes(cx) && !changed.own.is_empty() {
+            let updates = cx.gateway.settings.share(changed.own, cx.gateway.node, cx.wall);
+            cx.gateway.peers.send(None, ClientMessage::Settings(updates));
         }
-        cx.gateway.tracker.limit(cx.gateway.settings.tracked_keys(), cx.gateway.push_context(cx.now));
+        cx.gateway.enforce_settings(cx.now);
         if changed.shared.is_empty() {
             return Action::Reply(Reply::OK);
         }

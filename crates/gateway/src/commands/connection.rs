@@ -126,7 +126,7 @@ impl ConnectionState {
             (text("proto"), Reply::Integer(resp.into())),
             (text("id"), Reply::Integer(i64::try_from(self.id.client).unwrap_or(i64::MAX))),
             (text("mode"), text(mode)),
-            (text("role"), text("master")),
+            (text("role"), text(if self.reported_master(cx).is_some() { "replica" } else { "master" })),
             (text("modules"), Reply::Array(Vec::new())),
             (text("polder_version"), text(cx.gateway.process.version)),
         ])

@@ -13,11 +13,14 @@ mod saving;
 mod server;
 mod slowlog;
 mod tracking;
+mod wait;
 
 pub(super) use acl::required_password;
+pub(super) use client::answer_client_query;
 pub(super) use connection::REDIS_VERSION;
 pub(super) use pause::{RECHECK_INTERVAL, pause};
-pub(super) use tracking::Tracking;
+pub(super) use tracking::{Tracking, redirect_target};
+pub(super) use wait::{ReplicaWait, progress};
 
 use super::action::Action;
 use super::connection::ConnectionState;
@@ -48,6 +51,7 @@ impl ConnectionState {
             "config" if name == "config|set" => self.config_set(command, cx),
             "polder" => Action::Reply(self.polder(command, cx)),
             "reset" => self.reset(command, cx),
+            "sentinel" => Action::Reply(self.sentinel(command, cx)),
             "latency" => Action::Reply(self.latency(command, cx)),
             "memory" => Action::Reply(memory::memory(command, cx)),
             "pubsub" => Action::Reply(self.pubsub(command, cx)),

@@ -1,4 +1,4 @@
-//! `PUBSUB` and its subcommands. As in Redis Cluster, they cover only this node's subscribers.
+//! `PUBSUB` and its subcommands. In a sharded namespace, as in Redis Cluster, they cover only this node's subscribers.
 
 use super::error;
 use crate::connection::ConnectionState;

@@ -1,10 +1,11 @@
-//! INFO, ROLE, TIME, WAIT, DEBUG.
+//! INFO, ROLE, TIME, DEBUG.
 
-use super::{NOT_AN_INTEGER, REDIS_VERSION, SYNTAX_ERROR, error, integer, text};
+use super::{REDIS_VERSION, SYNTAX_ERROR, error, text};
 use crate::connection::ConnectionState;
 use crate::context::Context;
-use crate::info;
+use crate::info::{self, Report, Sections};
 use command::{Command, Reply};
+use stdx::NodeId;
 
 impl ConnectionState {
     pub(super) fn server(&mut self, command: &Command, cx: Context<'_>) -> Reply {
@@ -12,7 +13,7 @@ impl ConnectionState {
         match command.spec.name {
             "config|resetstat" => {
                 self.local_stats.flush(&cx.gateway.stats, false);
-                cx.gateway.stats.reset();
+                cx.gateway.reset_stats(cx.table);
                 Reply::OK
             }
             // Rewriting the operator's file would cause surprises at the next start.
@@ -20,11 +21,12 @@ impl ConnectionState {
                 Reply::error("ERR The server is running without a config file")
             }
             "config|rewrite" => Reply::error("ERR Polder does not write its configuration file; edit it and restart"),
-            // To clients every node is a master: replication happens below the protocol.
-            "role" => Reply::Array(vec![text("master"), Reply::Integer(0), Reply::Array(Vec::new())]),
+            "role" => info::role(self, &[(cx.gateway.node, Report::collect(self.namespace, false, cx))], cx),
             "info" => {
-                self.local_stats.flush(&cx.gateway.stats, cx.gateway.settings.tracks_latency());
-                Reply::Verbatim(*b"txt", info::render(&args[1..], self, cx).into())
+                let sections = Sections::parse(&args[1..]);
+                let own =
+                    sections.needs_reports().then(|| Report::collect(self.namespace, sections.has("keyspace"), cx));
+                self.info(command, &Vec::from_iter(own.map(|report| (cx.gateway.node, report))), cx)
             }
             // Clients look for "Redis ver.", with which Redis begins the last line.
             "lolwut" => text(format!("Polder {}, as Redis ver. {REDIS_VERSION}\n", cx.gateway.process.version)),
@@ -34,32 +36,21 @@ impl ConnectionState {
                 Reply::Array(vec![text((ms / 1000).to_string()), text((ms % 1000 * 1000).to_string())])
             }
             "module|list" => Reply::Array(Vec::new()),
-            "wait" => self.wait(command, cx),
+            "wait" | "waitaof" => self.wait(command, cx),
             "debug" => debug(command),
             _ => error(format!("ERR Polder does not serve '{}' yet", command.spec.display_name())),
         }
     }
 
-    /// `WAIT` never waits: every acknowledged write is already on a majority of its shard's replicas. The reply is the
-    /// number of followers that this guarantees, whatever number was requested.
-    fn wait(&self, command: &Command, cx: Context<'_>) -> Reply {
-        let (Some(_), Some(timeout)) = (integer(&command.args[1]), integer(&command.args[2])) else {
-            return NOT_AN_INTEGER;
-        };
-        if timeout < 0 {
-            return Reply::error("ERR timeout is negative");
-        }
-        let fewest = cx
-            .table
-            .shards_of(self.namespace)
-            .filter_map(|s| cx.table.map.shards.get(&s.id.0))
-            .map(|r| r.replicas.len() / 2)
-            .min();
-        Reply::Integer(fewest.unwrap_or(0) as i64)
+    /// `INFO`, from the reports of the nodes that were asked.
+    pub(crate) fn info(&mut self, command: &Command, reports: &[(NodeId, Report)], cx: Context<'_>) -> Reply {
+        self.local_stats.flush(&cx.gateway.stats, cx.gateway.settings.tracks_latency());
+        let sections = Sections::parse(&command.args[1..]);
+        info::render(if self.is_tenant() { sections.for_tenant() } else { sections }, self, reports, cx)
     }
 }
 
-/// To clients every node is a master, so only `NO ONE` succeeds.
+/// Every node accepts writes already, so only `NO ONE` succeeds.
 fn replica_of(host: &[u8], port: &[u8]) -> Reply {
     if host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one") {
         return Reply::OK;

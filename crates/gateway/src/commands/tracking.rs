@@ -5,9 +5,10 @@ use crate::connection::ConnectionState;
 use crate::context::Context;
 use crate::tracking::{TrackingMode, TrackingOptions};
 use bytes::Bytes;
-use cluster::NamespaceId;
+
 use command::{Command, Group, Reply};
 use std::collections::BTreeSet;
+use stdx::NodeId;
 
 /// The most `BCAST` prefixes per connection.
 const PREFIXES_MAX: usize = 1_024;
@@ -32,7 +33,7 @@ struct TrackingArgs {
 }
 
 impl TrackingArgs {
-    fn parse(words: &[Bytes], namespace: NamespaceId, cx: Context<'_>) -> Result<TrackingArgs, Reply> {
+    fn parse(words: &[Bytes], exists: impl Fn(u64) -> bool) -> Result<TrackingArgs, Reply> {
         let mut o = TrackingArgs::default();
         let mut rest = words;
         while let Some((option, more)) = rest.split_first() {
@@ -43,7 +44,7 @@ impl TrackingArgs {
                         return Err(Reply::error("ERR A client can only redirect to a single other client"));
                     }
                     let id = integer(id).ok_or(NOT_AN_INTEGER)?;
-                    let known = u64::try_from(id).ok().filter(|id| cx.gateway.clients.get_in(namespace, *id).is_some());
+                    let known = u64::try_from(id).ok().filter(|id| exists(*id));
                     o.redirect = known.ok_or(Reply::error("ERR The client ID you want redirect to does not exist"))?;
                     rest = more;
                 }
@@ -95,8 +96,13 @@ impl TrackingArgs {
         }
         let held = before.and_then(|before| before.prefixes.clone()).unwrap_or_default();
         let prefixes = if self.broadcast { Some(with_prefixes(held, self.prefixes)?) } else { None };
-        Ok(TrackingOptions { prefixes, mode, no_loop: self.no_loop, redirect: self.redirect })
+        Ok(TrackingOptions { prefixes, mode, no_loop: self.no_loop, redirect: self.redirect, redirect_node: None })
     }
+}
+
+/// The client that a `CLIENT TRACKING` command redirects to.
+pub(crate) fn redirect_target(command: &Command) -> Option<u64> {
+    Some(TrackingArgs::parse(&command.args[3..], |_| true).ok()?.redirect).filter(|id| *id > 0)
 }
 
 /// Adds prefixes. Overlapping ones are refused, because a key would be invalidated twice.
@@ -128,16 +134,19 @@ fn with_prefixes(mut held: BTreeSet<Bytes>, more: Vec<Bytes>) -> Result<BTreeSet
 }
 
 impl ConnectionState {
-    /// `CLIENT TRACKING`, which runs as a deferred command.
-    pub(crate) fn track(&mut self, command: &Command, cx: Context<'_>) -> Reply {
-        self.try_track(command, cx).err().unwrap_or(Reply::OK)
+    /// `CLIENT TRACKING`, which runs as a deferred command. `redirect_node` is the other node that has the client to
+    /// redirect to, if any.
+    pub(crate) fn track(&mut self, command: &Command, redirect_node: Option<NodeId>, cx: Context<'_>) -> Reply {
+        self.try_track(command, redirect_node, cx).err().unwrap_or(Reply::OK)
     }
 
-    fn try_track(&mut self, command: &Command, cx: Context<'_>) -> Result<(), Reply> {
-        let args = TrackingArgs::parse(&command.args[3..], self.namespace, cx)?;
+    fn try_track(&mut self, command: &Command, redirect_node: Option<NodeId>, cx: Context<'_>) -> Result<(), Reply> {
+        let exists = |id| redirect_node.is_some() || cx.gateway.clients.get_in(self.namespace, id).is_some();
+        let args = TrackingArgs::parse(&command.args[3..], exists)?;
         match word(&command.args[2]).to_ascii_lowercase().as_str() {
             "on" => {
                 let options = args.validate(self.tracking.as_ref().map(|tracking| &tracking.options))?;
+                let options = TrackingOptions { redirect_node, ..options };
                 let client = cx.gateway.clients.get(self.id.client);
                 let client = client.ok_or(Reply::error("ERR the connection is being closed"))?;
                 // The tracker needs the client's protocol version to send it invalidations.

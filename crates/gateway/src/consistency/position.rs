@@ -86,6 +86,16 @@ impl Position {
         }
     }
 
+    /// Whether the session has read and written nothing.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.floors.is_empty() && !self.incomplete
+    }
+
+    /// The highest index of `shard` that the session has seen; `None` if that is unknown.
+    pub(crate) fn floor(&self, shard: ShardId) -> Option<u64> {
+        self.find(shard).ok().map(|at| self.floors[at].1).or((!self.incomplete).then_some(0))
+    }
+
     /// The ticket of a request that is sent now.
     #[must_use]
     pub fn ticket(&self, shard: ShardId, freshness: Freshness) -> Ticket {

@@ -5,6 +5,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use stdx::Mono;
 use telemetry::Histogram;
 
 /// The most error codes that are counted separately.
@@ -39,6 +40,14 @@ struct Row {
     times: OnceLock<Histogram>,
 }
 
+/// The latest sample of commands, input bytes and output bytes, and their rates since the sample before.
+#[derive(Debug, Default)]
+struct Rates {
+    at: Mono,
+    totals: [u64; 3],
+    per_second: [f64; 3],
+}
+
 /// Counters of the whole node.
 #[derive(Debug)]
 pub struct Stats {
@@ -56,6 +65,7 @@ pub struct Stats {
     pub local_reads: AtomicU64,
     /// Error replies sent.
     pub errors: AtomicU64,
+    rates: Mutex<Rates>,
     by_command: Box<[Row]>,
     by_error: Mutex<BTreeMap<String, u64>>,
 }
@@ -72,11 +82,28 @@ impl Default for Stats {
             errors: AtomicU64::default(),
             by_command: (0..COMMAND_COUNT).map(|_| Row::default()).collect(),
             by_error: Mutex::default(),
+            rates: Mutex::default(),
         }
     }
 }
 
 impl Stats {
+    /// Updates the rates. The server calls this once a second.
+    pub fn sample(&self, now: Mono) {
+        let mut rates = self.rates.lock();
+        let totals = [&self.commands, &self.bytes_in, &self.bytes_out].map(|counter| counter.load(Relaxed));
+        let seconds = now.since(rates.at).as_secs_f64();
+        if seconds > 0.0 {
+            let per_second = [0, 1, 2].map(|at: usize| totals[at].saturating_sub(rates.totals[at]) as f64 / seconds);
+            *rates = Rates { at: now, totals, per_second };
+        }
+    }
+
+    /// Commands, input bytes and output bytes per second, between the last two samples.
+    pub(crate) fn rates(&self) -> [f64; 3] {
+        self.rates.lock().per_second
+    }
+
     /// Counts an error reply under its code.
     pub fn error(&self, line: &str) {
         self.errors.fetch_add(1, Relaxed);

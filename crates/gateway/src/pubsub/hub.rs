@@ -1,13 +1,14 @@
-//! This node's subscriptions, indexed by channel and pattern.
+//! This node's subscriptions and other nodes' subscriber counts, indexed by channel and pattern.
 
 use super::{Kind, PushLimits, Subscriber};
+use crate::PeerLinks;
 use bytes::Bytes;
-use cluster::{NamespaceId, Publication};
+use cluster::{ClientMessage, NamespaceId, Publication, SubscriberCount};
 use command::{Reply, glob};
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use stdx::Mono;
+use stdx::{Mono, NodeId};
 
 /// The most subscriptions per connection. Each takes about 150 bytes.
 pub const SUBSCRIPTIONS_MAX: usize = 100_000;
@@ -18,7 +19,11 @@ const PATTERN_BYTES_MAX: usize = 1024 * 1024;
 /// Shorter arguments are copied out of the input buffer.
 const COPY_BYTES_MAX: usize = 32 * 1024;
 
+/// The most counts in one message to another node.
+const COUNTS_PER_MESSAGE: usize = 256;
+
 type Subscribers = BTreeMap<u64, Arc<Subscriber>>;
+type RemoteCounts = BTreeMap<NodeId, u32>;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Topic {
@@ -35,15 +40,27 @@ impl Topic {
     fn first(kind: Kind, namespace: NamespaceId) -> Topic {
         Topic { kind, namespace, name: Bytes::new() }
     }
+
+    fn with_count(self, count: usize) -> SubscriberCount {
+        let Topic { kind, namespace, name } = self;
+        SubscriberCount { namespace, kind, name, count: u32::try_from(count).unwrap_or(u32::MAX) }
+    }
 }
 
 /// The subscriptions of all connections of this node.
 #[derive(Debug, Default)]
 pub struct Hub {
+    /// Counts are sent while this is locked, so that other nodes get them in order.
     topics: RwLock<BTreeMap<Topic, Subscribers>>,
+    remote: RwLock<BTreeMap<Topic, RemoteCounts>>,
+    peers: Arc<PeerLinks>,
 }
 
 impl Hub {
+    pub(crate) fn new(peers: Arc<PeerLinks>) -> Hub {
+        Hub { peers, ..Hub::default() }
+    }
+
     /// Adds a subscription. Returns false if the connection has reached its limits.
     #[must_use]
     pub fn subscribe(&self, subscriber: &Arc<Subscriber>, kind: Kind, name: &Bytes) -> bool {
@@ -55,7 +72,9 @@ impl Hub {
         }
         if subscriber.add(kind, &name) {
             let topic = Topic::of(subscriber, kind, &name);
-            topics.entry(topic).or_default().insert(subscriber.client.id, subscriber.clone());
+            let subscribers = topics.entry(topic.clone()).or_default();
+            subscribers.insert(subscriber.client.id, subscriber.clone());
+            self.share_count(subscriber, topic, subscribers.len());
         }
         true
     }
@@ -64,8 +83,70 @@ impl Hub {
     pub fn unsubscribe(&self, subscriber: &Subscriber, kind: Kind, name: &Bytes) {
         let mut topics = self.topics.write();
         if subscriber.remove(kind, name) {
-            remove(&mut topics, &Topic::of(subscriber, kind, name), subscriber.client.id);
+            let topic = Topic::of(subscriber, kind, name);
+            remove(&mut topics, &topic, subscriber.client.id);
+            let left = topics.get(&topic).map_or(0, Subscribers::len);
+            self.share_count(subscriber, topic, left);
         }
+    }
+
+    fn share_count(&self, subscriber: &Subscriber, topic: Topic, count: usize) {
+        if subscriber.is_shared {
+            let counts = vec![topic.with_count(count)];
+            self.peers.send(None, ClientMessage::Subscriptions { replace: false, counts });
+        }
+    }
+
+    /// Sends all of this node's counts to one node, or to all if `to` is `None`.
+    pub(crate) fn share_counts(&self, to: Option<NodeId>) {
+        let topics = self.topics.read();
+        let shared = topics.iter().filter(|(_, subscribers)| subscribers.values().any(|s| s.is_shared));
+        let counts: Vec<_> = shared.map(|(topic, subscribers)| topic.clone().with_count(subscribers.len())).collect();
+        let mut chunks = counts.chunks(COUNTS_PER_MESSAGE).map(<[_]>::to_vec);
+        self.peers.send(to, ClientMessage::Subscriptions { replace: true, counts: chunks.next().unwrap_or_default() });
+        chunks.for_each(|counts| self.peers.send(to, ClientMessage::Subscriptions { replace: false, counts }));
+    }
+
+    /// Records another node's counts. With `replace`, its earlier ones are dropped.
+    pub(crate) fn set_remote_counts(&self, node: NodeId, replace: bool, counts: Vec<SubscriberCount>) {
+        let mut remote = self.remote.write();
+        if replace {
+            retain_nodes(&mut remote, |other| other != node);
+        }
+        for SubscriberCount { namespace, kind, name, count } in counts {
+            let topic = Topic { kind, namespace, name: detach(&name) };
+            if count > 0 {
+                remote.entry(topic).or_default().insert(node, count);
+            } else if let Some(nodes) = remote.get_mut(&topic)
+                && nodes.remove(&node).is_some()
+                && nodes.is_empty()
+            {
+                remote.remove(&topic);
+            }
+        }
+    }
+
+    /// Drops the counts of nodes that have left the cluster.
+    pub(crate) fn retain_nodes(&self, is_member: impl Fn(NodeId) -> bool) {
+        retain_nodes(&mut self.remote.write(), is_member);
+    }
+
+    /// The subscribers on reachable nodes.
+    fn reachable(&self, counts: &RemoteCounts) -> usize {
+        counts.iter().filter(|(node, _)| self.peers.is_reachable(**node)).map(|(_, count)| *count as usize).sum()
+    }
+
+    /// The number of receivers that a message has on other nodes.
+    #[must_use]
+    pub fn remote_receivers(&self, what: &Publication) -> usize {
+        matching(&self.remote.read(), what).map(|counts| self.reachable(counts)).sum()
+    }
+
+    /// The number of receivers that a message would have on all nodes.
+    #[must_use]
+    pub fn receivers(&self, what: &Publication) -> usize {
+        let own: usize = matching(&self.topics.read(), what).map(Subscribers::len).sum();
+        own + self.remote_receivers(what)
     }
 
     /// Removes all subscriptions of a connection.
@@ -75,8 +156,13 @@ impl Hub {
         }
     }
 
-    /// Delivers a message and returns the number of receivers. A client counts once for each matching subscription.
+    /// Delivers a message and returns the number of local receivers. A client counts once for each matching subscription.
     pub fn publish(&self, what: &Publication, limits: PushLimits, now: Mono) -> usize {
+        self.deliver(what, !what.sharded, limits, now)
+    }
+
+    /// Like `publish`, but reaches subscribers to patterns only with `to_patterns`.
+    pub(crate) fn deliver(&self, what: &Publication, to_patterns: bool, limits: PushLimits, now: Mono) -> usize {
         let topics = self.topics.read();
         if topics.is_empty() {
             return 0;
@@ -97,7 +183,7 @@ impl Hub {
         if let Some(subscribers) = topics.get(&topic) {
             deliver(subscribers, word, None);
         }
-        if !what.sharded {
+        if to_patterns {
             let patterns = of_kind(&topics, Kind::Pattern, what.namespace);
             for (pattern, subscribers) in patterns.filter(|(pattern, _)| glob::matches(pattern, &what.channel)) {
                 deliver(subscribers, "pmessage", Some(pattern));
@@ -138,23 +224,29 @@ impl Hub {
         held.filter(|(id, topic)| !may(*id, &topic.name, topic.kind == Kind::Pattern)).map(|(id, _)| id).collect()
     }
 
-    /// The channels or patterns that have subscribers on this node.
+    /// The channels or patterns that have subscribers, in order.
     #[must_use]
     pub fn names(&self, kind: Kind, namespace: NamespaceId) -> Vec<Bytes> {
-        of_kind(&self.topics.read(), kind, namespace).map(|(name, _)| name.clone()).collect()
+        let mut names: BTreeSet<Bytes> =
+            of_kind(&self.topics.read(), kind, namespace).map(|(name, _)| name.clone()).collect();
+        let remote = self.remote.read();
+        let elsewhere = of_kind(&remote, kind, namespace).filter(|(_, counts)| self.reachable(counts) > 0);
+        names.extend(elsewhere.map(|(name, _)| name.clone()));
+        names.into_iter().collect()
     }
 
-    /// The number of channels or patterns that have subscribers on this node.
+    /// The number of channels or patterns that have subscribers.
     #[must_use]
     pub fn count(&self, kind: Kind, namespace: NamespaceId) -> usize {
-        of_kind(&self.topics.read(), kind, namespace).count()
+        self.names(kind, namespace).len()
     }
 
-    /// The number of subscribers to a channel or pattern on this node.
+    /// The number of subscribers to a channel or pattern.
     #[must_use]
     pub fn subscribers(&self, kind: Kind, namespace: NamespaceId, name: &Bytes) -> usize {
         let topic = Topic { kind, namespace, name: name.clone() };
-        self.topics.read().get(&topic).map_or(0, Subscribers::len)
+        let own = self.topics.read().get(&topic).map_or(0, Subscribers::len);
+        own + self.remote.read().get(&topic).map_or(0, |counts| self.reachable(counts))
     }
 }
 
@@ -170,11 +262,24 @@ fn detach(bytes: &Bytes) -> Bytes {
     if bytes.len() < COPY_BYTES_MAX { Bytes::copy_from_slice(bytes) } else { bytes.clone() }
 }
 
-fn of_kind(
-    topics: &BTreeMap<Topic, Subscribers>,
-    kind: Kind,
-    namespace: NamespaceId,
-) -> impl Iterator<Item = (&Bytes, &Subscribers)> {
+/// The entries of the channel and the patterns that a message goes to.
+fn matching<'a, T>(topics: &'a BTreeMap<Topic, T>, what: &'a Publication) -> impl Iterator<Item = &'a T> {
+    let kind = if what.sharded { Kind::Shard } else { Kind::Channel };
+    let channel = topics.get(&Topic { kind, namespace: what.namespace, name: what.channel.clone() });
+    let patterns = of_kind(topics, Kind::Pattern, what.namespace).take_while(|_| !what.sharded);
+    channel
+        .into_iter()
+        .chain(patterns.filter(|(pattern, _)| glob::matches(pattern, &what.channel)).map(|(_, entry)| entry))
+}
+
+fn retain_nodes(remote: &mut BTreeMap<Topic, RemoteCounts>, keeps: impl Fn(NodeId) -> bool) {
+    remote.retain(|_, nodes| {
+        nodes.retain(|node, _| keeps(*node));
+        !nodes.is_empty()
+    });
+}
+
+fn of_kind<T>(topics: &BTreeMap<Topic, T>, kind: Kind, namespace: NamespaceId) -> impl Iterator<Item = (&Bytes, &T)> {
     let from_here = topics.range(Topic::first(kind, namespace)..);
     let these = from_here.take_while(move |(topic, _)| (topic.kind, topic.namespace) == (kind, namespace));
     these.map(|(topic, subscribers)| (&topic.name, subscribers))

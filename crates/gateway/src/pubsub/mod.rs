@@ -5,8 +5,11 @@
 //!                 └─▶ every peer ───▶ its Hub ─▶ …
 //! ```
 //!
-//! A message is sent to every node, because each node knows only its own subscribers. It is delivered at most once, in
-//! the order of its publisher's connection. It is never logged or acknowledged.
+//! A message is sent to every node. It is delivered at most once, in the order of its publisher's connection, and is
+//! never logged or acknowledged.
+//!
+//! In namespaces of one shard, nodes also send each other their subscriber counts, so that `PUBLISH` and `PUBSUB` can
+//! count all subscribers without waiting. Delivery does not depend on these counts.
 //!
 //! Invariants: a publisher never waits for a subscriber. A subscriber's queue is bounded, and overflowing it closes the
 //! connection. No message of a channel arrives before the subscribe confirmation or after the unsubscribe confirmation.
@@ -19,6 +22,7 @@ mod subscriber;
 #[cfg(test)]
 mod tests;
 
+pub use cluster::SubscriptionKind as Kind;
 pub use hub::{Hub, SUBSCRIPTIONS_MAX, confirmation};
 pub use pushes::{PushLimits, Pushes};
-pub use subscriber::{Kind, Subscriber};
+pub use subscriber::Subscriber;

@@ -1,5 +1,6 @@
 //! The subscriptions of one connection.
 
+use super::Kind;
 use crate::Client;
 use bytes::Bytes;
 use cluster::NamespaceId;
@@ -8,22 +9,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// The kind of a subscription.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Kind {
-    /// A channel.
-    Channel,
-    /// Every channel whose name matches a glob pattern.
-    Pattern,
-    /// A shard channel, which is served by the leader of its hash slot.
-    Shard,
-}
-
-impl Kind {
-    /// All kinds.
-    pub const ALL: [Kind; 3] = [Kind::Channel, Kind::Pattern, Kind::Shard];
-}
-
 /// The subscriptions of one connection. The hub changes them, under its lock.
 #[derive(Debug)]
 pub struct Subscriber {
@@ -31,6 +16,8 @@ pub struct Subscriber {
     pub client: Arc<Client>,
     /// The namespace of its channels.
     pub namespace: NamespaceId,
+    /// Whether other nodes count its subscriptions.
+    pub is_shared: bool,
     held: Mutex<[BTreeSet<Bytes>; 3]>,
     pattern_bytes: AtomicUsize,
 }
@@ -39,7 +26,13 @@ impl Subscriber {
     /// A connection without subscriptions.
     #[must_use]
     pub fn new(client: Arc<Client>, namespace: NamespaceId) -> Subscriber {
-        Subscriber { client, namespace, held: Mutex::default(), pattern_bytes: AtomicUsize::new(0) }
+        Subscriber { client, namespace, is_shared: false, held: Mutex::default(), pattern_bytes: AtomicUsize::new(0) }
+    }
+
+    /// Sets whether other nodes count its subscriptions.
+    #[must_use]
+    pub fn shared(self, is_shared: bool) -> Subscriber {
+        Subscriber { is_shared, ..self }
     }
 
     /// The count in a confirmation: channels and patterns together, or shard channels.

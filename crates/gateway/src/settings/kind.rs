@@ -13,6 +13,8 @@ pub(super) enum Kind {
     Integer(i64, i64),
     /// Bytes, with the units of Redis (`1k`, `1kb`, `1mb`, …).
     Memory(i64, i64),
+    /// Milliseconds up to this bound, which also stands in for 0 ("no limit") and for larger numbers.
+    TimeLimit(i64),
     /// `yes` or `no`.
     Bool,
     /// One of these words.
@@ -41,6 +43,10 @@ impl Kind {
             Kind::Memory(low, high) => {
                 let n = memory(value).ok_or_else(|| "argument must be a memory value".to_owned())?;
                 within(n, *low, *high)
+            }
+            Kind::TimeLimit(max) => {
+                let ms = Kind::Integer(0, i64::MAX).check(value, current)?.parse().unwrap_or(0);
+                Ok(if ms == 0 { *max } else { ms.min(*max) }.to_string())
             }
             Kind::Bool => match value.to_ascii_lowercase().as_str() {
                 v @ ("yes" | "no") => Ok(v.to_owned()),

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use stdx::NodeId;
 
 /// Which reads are tracked.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -26,4 +27,6 @@ pub struct TrackingOptions {
     pub no_loop: bool,
     /// `REDIRECT`: the client that receives the invalidations; 0 for none.
     pub redirect: u64,
+    /// The node of that client, if it is another one.
+    pub redirect_node: Option<NodeId>,
 }

@@ -3,9 +3,9 @@
 use super::options::TrackingOptions;
 use super::table::Table;
 use crate::pubsub::PushLimits;
-use crate::{Client, Clients};
+use crate::{Client, Clients, PeerLinks};
 use bytes::Bytes;
-use cluster::{Changes, NamespaceId};
+use cluster::{Changes, ClientMessage, NamespaceId};
 use command::{Reply, SessionId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +19,8 @@ pub struct PushContext<'a> {
     pub node: NodeId,
     /// Its connections.
     pub clients: &'a Clients,
+    /// The other nodes.
+    pub peers: &'a PeerLinks,
     /// The limits on a client's unread pushes.
     pub limits: PushLimits,
     /// The monotonic clock.
@@ -46,6 +48,8 @@ pub struct Tracker(Mutex<Inner>);
 struct Inner {
     clients: BTreeMap<u64, Tracked>,
     table: Table,
+    /// The clients that clients of other nodes redirect to.
+    remote_targets: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
@@ -110,6 +114,35 @@ impl Tracker {
         self.0.lock().invalidate_all(push_cx);
     }
 
+    /// Records that a client of another node redirects to this client, which is then flushed by `invalidate_all` too.
+    pub(crate) fn add_remote_target(&self, id: u64) {
+        self.0.lock().remote_targets.insert(id);
+    }
+
+    /// Undoes `add_remote_target` for a closed connection.
+    pub(crate) fn remove_remote_target(&self, id: u64) {
+        self.0.lock().remote_targets.remove(&id);
+    }
+
+    /// Delivers an invalidation from another node. Returns false if its target is gone.
+    pub(crate) fn deliver_redirected(
+        &self,
+        namespace: NamespaceId,
+        target: u64,
+        keys: Reply,
+        push_cx: PushContext<'_>,
+    ) -> bool {
+        // After a restart, another client may have the ID.
+        self.0.lock().remote_targets.contains(&target) && push_redirected(namespace, target, keys, push_cx)
+    }
+
+    /// Tells a client that its redirect target on another node is gone.
+    pub(crate) fn redirect_broken(&self, source: u64, target: u64, push_cx: PushContext<'_>) {
+        if let Some(tracked) = self.0.lock().clients.get_mut(&source).filter(|t| t.options.redirect == target) {
+            tracked.break_redirect(push_cx);
+        }
+    }
+
     /// Runs `then` if no client is tracking. No client can start tracking while it runs.
     pub fn if_idle(&self, then: impl FnOnce()) {
         let inner = self.0.lock();
@@ -127,7 +160,7 @@ impl Tracker {
     /// The size of the tracking table.
     #[must_use]
     pub fn counts(&self) -> Counts {
-        let Inner { clients, table } = &*self.0.lock();
+        let Inner { clients, table, .. } = &*self.0.lock();
         Counts { clients: clients.len(), keys: table.keys(), items: table.items, prefixes: table.prefixes() }
     }
 }
@@ -195,6 +228,9 @@ impl Inner {
     fn invalidate_all(&mut self, push_cx: PushContext<'_>) {
         self.table.clear();
         self.clients.values_mut().for_each(|tracked| tracked.invalidate(Reply::Null, push_cx));
+        self.remote_targets.retain(|id| {
+            push_cx.clients.get(*id).inspect(|target| push_invalidation(target, true, Reply::Null, push_cx)).is_some()
+        });
     }
 }
 
@@ -204,31 +240,48 @@ impl Tracked {
         !self.options.no_loop || by != SessionId { node, client: self.client.id }
     }
 
-    fn invalidate(&mut self, what: Reply, push_cx: PushContext<'_>) {
-        let redirect = self.options.redirect;
-        let target = if redirect == 0 {
-            Some(self.client.clone())
-        } else {
-            push_cx.clients.get_in(self.namespace, redirect).filter(|c| c.accepts_pushes())
-        };
-        let (target, message) = match target {
-            Some(target) if target.resp() >= 3 => (target, vec![word("invalidate"), what]),
-            Some(target) if redirect != 0 && target.subscriptions() != [0; 3] => {
-                (target, vec![word("message"), word("__redis__:invalidate"), what])
-            }
-            // RESP2 has no pushes outside subscriptions.
-            Some(_) => return,
+    fn invalidate(&mut self, keys: Reply, push_cx: PushContext<'_>) {
+        let (namespace, source, target) = (self.namespace, self.client.id, self.options.redirect);
+        match self.options.redirect_node {
+            None if target == 0 => push_invalidation(&self.client, false, keys, push_cx),
             None => {
-                self.is_broken = true;
-                if self.client.resp() < 3 {
-                    return;
+                if !push_redirected(namespace, target, keys, push_cx) {
+                    self.break_redirect(push_cx);
                 }
-                let gone = Reply::Integer(i64::try_from(redirect).unwrap_or(i64::MAX));
-                (self.client.clone(), vec![word("tracking-redir-broken"), gone])
             }
-        };
-        target.push(&Arc::new(Reply::Push(message)), push_cx.limits, push_cx.now);
+            Some(node) if push_cx.peers.is_reachable(node) => {
+                push_cx.peers.send(Some(node), ClientMessage::Invalidate { namespace, source, target, keys });
+            }
+            Some(_) => self.break_redirect(push_cx),
+        }
     }
+
+    fn break_redirect(&mut self, push_cx: PushContext<'_>) {
+        self.is_broken = true;
+        if self.client.resp() >= 3 {
+            let gone = Reply::Integer(i64::try_from(self.options.redirect).unwrap_or(i64::MAX));
+            let message = Reply::Push(vec![word("tracking-redir-broken"), gone]);
+            self.client.push(&Arc::new(message), push_cx.limits, push_cx.now);
+        }
+    }
+}
+
+/// Sends an invalidation to a redirect target on this node. Returns false if that client is gone.
+fn push_redirected(namespace: NamespaceId, target: u64, keys: Reply, push_cx: PushContext<'_>) -> bool {
+    let target = push_cx.clients.get_in(namespace, target).filter(|client| client.accepts_pushes());
+    target.map(|target| push_invalidation(&target, true, keys, push_cx)).is_some()
+}
+
+fn push_invalidation(target: &Client, is_redirected: bool, keys: Reply, push_cx: PushContext<'_>) {
+    let message = if target.resp() >= 3 {
+        vec![word("invalidate"), keys]
+    } else if is_redirected && target.is_subscribed() {
+        vec![word("message"), word("__redis__:invalidate"), keys]
+    } else {
+        // RESP2 has no pushes outside subscriptions.
+        return;
+    };
+    target.push(&Arc::new(Reply::Push(message)), push_cx.limits, push_cx.now);
 }
 
 const fn word(word: &'static str) -> Reply {

@@ -37,6 +37,8 @@ mod tag {
     pub(super) const DEAF: u8 = 19;
     pub(super) const CHANGED: u8 = 20;
     pub(super) const PAUSE: u8 = 21;
+    /// Sent only from `Feature::OneServer` on.
+    pub(super) const CLIENTS: u8 = 30;
     /// Sent only for namespaces that need `Feature::Namespaces`.
     pub(super) const PAUSE_NAMESPACE: u8 = 22;
 }
@@ -107,6 +109,7 @@ fn kind(message: &PeerMessage) -> u8 {
         PeerMessage::Listen => tag::LISTEN,
         PeerMessage::Deaf => tag::DEAF,
         PeerMessage::Changed(_) => tag::CHANGED,
+        PeerMessage::Clients(_) => tag::CLIENTS,
         PeerMessage::Pause(Pause { namespace: None, .. }) => tag::PAUSE,
         PeerMessage::Pause(_) => tag::PAUSE_NAMESPACE,
     }
@@ -193,6 +196,7 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             how.put(out);
         }
         PeerMessage::Publish(publication) => publication.put(out),
+        PeerMessage::Clients(message) => message.put(out),
         PeerMessage::Changed(changes) => {
             changes.namespace.put(out);
             changes.keys.put(out);
@@ -271,6 +275,7 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
         tag::PUBLISH => PeerMessage::Publish(Publication::read(r)?),
         tag::LISTEN => PeerMessage::Listen,
         tag::DEAF => PeerMessage::Deaf,
+        tag::CLIENTS => PeerMessage::Clients(Wire::read(r)?),
         tag::CHANGED => PeerMessage::Changed(Changes { namespace: u32::read(r)?, keys: Option::read(r)? }),
         tag::PAUSE | tag::PAUSE_NAMESPACE => {
             let namespace = if kind == tag::PAUSE { None } else { Some(u32::read(r)?) };

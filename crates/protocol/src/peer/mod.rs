@@ -35,6 +35,7 @@
 //! byte of the body is waited for; a frame before the Hello may be no larger than a Hello.
 
 mod auth;
+mod clients;
 mod coordinate;
 mod frame;
 mod hello;

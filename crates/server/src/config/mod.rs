@@ -79,6 +79,8 @@ pub struct Config {
     pub protected_mode: bool,
     /// Whether a standalone Redis client is disconnected instead of being told that the cluster is unavailable.
     pub closes_when_unavailable: bool,
+    /// Nodes that do not lead a namespace report the role of a replica to its clients.
+    pub sentinel_mode: bool,
     /// Foreign hosts and origins that the HTTP ports accept in protected mode.
     pub allowed: Allowed,
     /// Addresses this node listens on; all different.

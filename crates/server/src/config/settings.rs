@@ -73,6 +73,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         "What a standalone Redis client gets when its shard has no leader or its node stops. close: a closed connection, which client libraries recover from. error: CLUSTERDOWN, TRYAGAIN or UNKNOWNOUTCOME, as cluster clients always do."),
     row("protected_mode", Kind::Bool, "true",
         "Serve clients of other machines only once the default user has a password, refuse to listen for anything else beyond loopback, and refuse HTTP requests with a foreign Host or Origin. Set to false only in a network where every machine may read and write everything."),
+    row("sentinel_mode", Kind::Bool, "false",
+        "Report the role of a replica on nodes that do not lead, list them in SENTINEL REPLICAS, and send +switch-master to pattern subscribers too. Sentinel clients find the leader without it. Set it alike on all nodes."),
     row("workers", Kind::CountOrAuto { min: 1, max: THREADS_MAX }, "auto",
         "Workers; each owns some shards and one log. auto: one for two cores."),
     row("io_threads", Kind::CountOrAuto { min: 1, max: THREADS_MAX }, "auto",

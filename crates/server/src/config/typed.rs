@@ -141,6 +141,7 @@ impl<'a> Typed<'a> {
         Config {
             protected_mode: self.flag("protected_mode"),
             closes_when_unavailable: self.text("when_unavailable") == "close",
+            sentinel_mode: self.flag("sentinel_mode"),
             allowed: Allowed { hosts: self.list("http.allowed_hosts"), origins: self.list("http.allowed_origins") },
             node: NodeId(node),
             cluster,

@@ -4,9 +4,9 @@
 //! |---|---|---|
 //! | control | liveness, heartbeats, votes, maps, users | the oldest are dropped: later ones supersede them |
 //! | entries | Raft appends, snapshot control messages | the oldest are dropped: Raft sends them again |
-//! | requests | forwarded requests and their answers | a request is refused; a large answer becomes a fault |
+//! | requests | forwarded requests and their answers, messages about clients | a request is refused; a large answer becomes a fault |
 //! | pub/sub | published messages | the oldest are dropped: delivery is at most once |
-//! | invalidations | changed keys, for client tracking | all are replaced by one flush per namespace |
+//! | invalidations | changed keys, for client tracking | all are replaced by one flush per namespace or redirect |
 //! | chunks | snapshot data | the oldest are dropped: the receiver asks again |
 //!
 //! Each lane holds at most the configured bytes. Every batch takes from all lanes, so that none starves. Messages keep
@@ -17,8 +17,8 @@
 
 use super::health::{LinkHealth, PeerEvent};
 use super::wire::Wire;
-use cluster::{Changes, ForwardedReply, PeerMessage};
-use command::Fault;
+use cluster::{Changes, ClientMessage, ForwardedReply, PeerMessage};
+use command::{Fault, Reply};
 use consensus::MessageKind;
 use node::{LARGE_BYTES, MemoryBudget, Reservation};
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -85,7 +85,8 @@ impl Lane {
             | PeerMessage::Deaf
             | PeerMessage::Unblock { .. } => Lane::Requests,
             PeerMessage::Publish(_) => Lane::PubSub,
-            PeerMessage::Changed(_) => Lane::Invalidations,
+            PeerMessage::Changed(_) | PeerMessage::Clients(ClientMessage::Invalidate { .. }) => Lane::Invalidations,
+            PeerMessage::Clients(_) => Lane::Requests,
             PeerMessage::SnapshotData { .. } => Lane::Chunks,
         }
     }
@@ -300,7 +301,7 @@ impl Messages {
         dropped
     }
 
-    /// If the lane is full, replaces its messages by one "any key may have changed" per namespace. Returns how many
+    /// If the lane is full, replaces its messages by one "any key may have changed" per namespace and per redirect. Returns how many
     /// were replaced.
     fn merge_changes(&mut self, limit: usize) -> u64 {
         if self.bytes <= limit {
@@ -313,6 +314,15 @@ impl Messages {
         };
         let namespaces: BTreeSet<_> = merged.queue.iter().filter_map(namespace).collect();
         namespaces.into_iter().for_each(|namespace| self.push(PeerMessage::Changed(Changes { namespace, keys: None })));
+        let redirect = |message: &PeerMessage| match message {
+            PeerMessage::Clients(ClientMessage::Invalidate { namespace, source, target, .. }) => {
+                Some((*namespace, *source, *target))
+            }
+            _ => None,
+        };
+        for (namespace, source, target) in merged.queue.iter().filter_map(redirect).collect::<BTreeSet<_>>() {
+            self.push(PeerMessage::Clients(ClientMessage::Invalidate { namespace, source, target, keys: Reply::Null }));
+        }
         merged.queue.len() as u64
     }
 
@@ -327,6 +337,10 @@ impl Messages {
                 // The request may have been a write that took effect.
                 let outcome = ForwardedReply::Failed(Fault::OutcomeUnknown);
                 self.push(PeerMessage::ForwardReply { id, outcome });
+            }
+            // The asker leaves this node out of its reply.
+            PeerMessage::Clients(ClientMessage::Answer { id, .. }) if !fits && size > SMALL_ANSWER_BYTES => {
+                self.push(PeerMessage::Clients(ClientMessage::Answer { id, reply: Reply::Null }));
             }
             message => self.push(message),
         }
@@ -346,6 +360,12 @@ fn size(message: &PeerMessage) -> usize {
         PeerMessage::Map { json: bytes } | PeerMessage::Users { encoded: bytes } => bytes.len(),
         PeerMessage::Publish(publication) => publication.channel.len() + publication.payload.len(),
         PeerMessage::Changed(changes) => changes.keys.iter().flatten().map(|(key, _)| key.len() + 16).sum(),
+        PeerMessage::Clients(ClientMessage::Answer { reply, .. } | ClientMessage::Invalidate { keys: reply, .. }) => {
+            reply.size_bytes()
+        }
+        PeerMessage::Clients(ClientMessage::Subscriptions { counts, .. }) => {
+            counts.iter().map(|count| count.name.len() + 16).sum()
+        }
         _ => 0,
     };
     payload + MESSAGE_OVERHEAD

@@ -5,12 +5,43 @@ mod escaping;
 use crate::config::{LogFormat, Logging};
 use gateway::Usage;
 use std::io::IsTerminal as _;
+use std::sync::OnceLock;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{Registry, reload};
 
 /// Our own crates; others are heard only when they warn.
 const OWN: [&str; 3] = ["server", "node", "polder"];
+
+/// Replaces the filter of the running subscriber.
+static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
+
+fn filter(level: LevelFilter) -> Targets {
+    Targets::new().with_default(level.min(LevelFilter::WARN)).with_targets(OWN.map(|name| (name, level)))
+}
+
+/// The value of Redis's `loglevel` that is closest to a level.
+#[must_use]
+pub fn redis_level(level: tracing::Level) -> &'static str {
+    match level {
+        tracing::Level::ERROR | tracing::Level::WARN => "warning",
+        tracing::Level::INFO => "notice",
+        _ => "debug",
+    }
+}
+
+/// Follows `CONFIG SET loglevel`.
+pub fn set_redis_level(name: &str) {
+    let level = match name {
+        "nothing" => LevelFilter::OFF,
+        "warning" => LevelFilter::WARN,
+        "notice" => LevelFilter::INFO,
+        _ => LevelFilter::DEBUG,
+    };
+    // It fails only if another subscriber was installed first.
+    let _ = FILTER.get().map(|handle| handle.reload(filter(level)));
+}
 
 /// Starts logging. A second call changes nothing.
 pub fn init(config: &Logging) {
@@ -19,8 +50,8 @@ pub fn init(config: &Logging) {
         LogFormat::Human => true,
         LogFormat::Json => false,
     };
-    let level = LevelFilter::from_level(config.level);
-    let filter = Targets::new().with_default(level.min(LevelFilter::WARN)).with_targets(OWN.map(|name| (name, level)));
+    let (filter, handle) = reload::Layer::new(filter(LevelFilter::from_level(config.level)));
+    FILTER.get_or_init(|| handle);
     let registry = tracing_subscriber::registry().with(filter);
     let result = if human {
         registry.with(escaping::human_layer(std::io::stderr, std::io::stderr().is_terminal())).try_init()

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 
 /// Connections that may wait to be accepted. Clients that reconnect together after a failover must not run into the kernel's retries.
 const BACKLOG: u32 = 4096;
-/// Idle time before TCP probes a connection. `CONFIG GET tcp-keepalive` reports the same value.
+/// Idle time before TCP probes a connection. Redis connections follow `tcp-keepalive` instead.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(300);
 /// Pause after a failed accept, whose usual cause is the limit of open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

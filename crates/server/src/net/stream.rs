@@ -33,6 +33,17 @@ impl Stream {
         &self.socket
     }
 
+    /// Sets the idle seconds before TCP probes the connection; 0 turns probing off.
+    pub fn set_keepalive(&self, idle_s: u64) {
+        /// The most that Linux accepts.
+        const IDLE_S_MAX: u64 = 32_767;
+        // It fails only for a connection that has already ended.
+        let _ = match idle_s.min(IDLE_S_MAX) {
+            0 => rustix::net::sockopt::set_socket_keepalive(&self.socket, false),
+            idle_s => rustix::net::sockopt::set_tcp_keepidle(&self.socket, std::time::Duration::from_secs(idle_s)),
+        };
+    }
+
     /// Writes without waiting. Fails with `WouldBlock` when the socket is full.
     pub fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.socket.try_write(bytes)

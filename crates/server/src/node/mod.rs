@@ -5,6 +5,7 @@ mod health;
 mod hosting;
 mod inbox;
 mod memory;
+mod queries;
 mod reads;
 mod requests;
 mod users;
@@ -14,6 +15,7 @@ pub use health::{Evidence, LogSampler, NodeState};
 pub use hosting::{AdminOutcome, admin_outcome};
 pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
 pub use memory::{Memory, cache_bytes, large_write_bytes, manage_memory};
+pub use queries::count_expiring_keys;
 pub use reads::serve_long_reads;
 pub use users::learn_users;
 pub use version::acknowledge_versions;
@@ -23,6 +25,7 @@ use crate::config::Config;
 use crate::link::Peers;
 use crate::mailbox::{Waiter, Wakes};
 use cluster::{Changes, Fitness, Order, Pause, PeerMessage, Publication};
+use queries::Queries;
 use reads::LongReads;
 use requests::Forwards;
 
@@ -73,6 +76,7 @@ pub struct Node {
     pub unavailable_closes: requests::UnavailableCloses,
     dispatcher: Mutex<Dispatcher<Waiter>>,
     liveness: Mutex<Liveness>,
+    queries: Queries,
     /// The forwarded requests in flight here, by peer and client ID.
     forwarded: Mutex<BTreeMap<(NodeId, u64), Forwards>>,
     /// The peers that have tracking clients, and need to know which keys change.
@@ -137,6 +141,7 @@ impl Node {
             unavailable_closes: requests::UnavailableCloses::default(),
             dispatcher: Mutex::new(Dispatcher::new(shared.clone(), config.timeouts.leader_wait, first_request())),
             liveness: Mutex::new(liveness),
+            queries: Queries::new(first_request()),
             config,
             shared,
             gateway,
@@ -286,12 +291,14 @@ impl Node {
     pub fn leaders_changed(&self, wakes: &mut Wakes) {
         self.invalidate_client_caches();
         self.gateway.unsubscribe_moved_channels(&self.shared.table(), clock::now());
+        self.gateway.announce_masters(&self.shared.table(), clock::now());
         self.dispatch(wakes, |dispatcher, out| dispatcher.leaders_changed(clock::now(), out));
     }
 
     /// Abandons the requests of an unreachable peer, so that no blocking command consumes data that it cannot deliver.
     fn peer_lost(&self, id: NodeId) {
         self.forwards_abandoned(id, 0..=u64::MAX);
+        self.queries.abandon(id);
         self.workers.iter().for_each(|w| w.state.send(StateInput::PeerLost(id)));
     }
 
@@ -384,6 +391,7 @@ impl Node {
         for pause in self.gateway.pauses(clock::now()) {
             self.peers.send(id, PeerMessage::Pause(pause));
         }
+        self.gateway.share_state(Some(id));
         // This must precede any request of a tracking client.
         if self.gateway.tracker.counts().clients > 0 {
             self.peers.send(id, PeerMessage::Listen);

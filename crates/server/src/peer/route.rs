@@ -79,6 +79,7 @@ impl Router {
             PeerMessage::Publish(publication) => {
                 self.node.gateway.publish(&publication, clock::now());
             }
+            PeerMessage::Clients(message) => self.node.client_message(self.from, message),
             PeerMessage::Pause(pause) => self.node.adopt_pause(pause),
             PeerMessage::Listen => self.node.set_tracking_peer(self.from, true),
             PeerMessage::Deaf => self.node.set_tracking_peer(self.from, false),

@@ -7,6 +7,7 @@
 //! Flow control: a connection is not read while its pending commands or unread replies are at their limits. That bounds
 //! the memory of a client that never reads, until `sweep` closes it.
 
+mod gather;
 mod memory;
 mod output;
 mod paused;
@@ -21,6 +22,7 @@ use bytes::BytesMut;
 use cluster::Unblock;
 use command::{Args, Fault, SessionId};
 use gateway::{Action, Call, Client, ConnectionState, Context, Outcome, Pipeline, Port};
+use gather::{Answers, Gathering, WAIT_NUMBER};
 use memory::Admission;
 use node::{LARGE_BYTES, Reservation, RouteTable, Task};
 use paused::Paused;
@@ -64,6 +66,8 @@ thread_local! {
 enum Event {
     Bytes(usize),
     Answers,
+    /// Other nodes have answered a query.
+    Gathered(Answers),
     /// The mailbox has push messages.
     Pushes,
     /// The paused command is due to be checked again.
@@ -138,6 +142,8 @@ pub struct Connection {
     paused: Option<Paused>,
     /// A command that waits until no request is in flight. Later commands stay in the input.
     awaiting_in_flight: Option<Args>,
+    /// A reply that waits for other nodes. Later commands stay in the input.
+    gathering: Option<Box<Gathering>>,
     memory: Reservation,
     admission: Admission,
     /// The size of the requests in flight.
@@ -168,6 +174,7 @@ impl Connection {
         Connection {
             memory: node.memory.budget.reserve(0),
             awaiting_in_flight: None,
+            gathering: None,
             admission: Admission::Small,
             in_flight_bytes: 0,
             had_large_reply: false,
@@ -229,6 +236,7 @@ impl Connection {
                 Event::Bytes(0) => self.closing = true,
                 Event::Bytes(n) => self.received += n as u64,
                 Event::Answers => self.take_answers(),
+                Event::Gathered(answers) => self.gathered(answers),
                 Event::Unblock(number, how) => self.end_wait(Some(number), how),
                 Event::Pushes => self.has_pushes = true,
                 Event::Resumed => self.resume(),
@@ -264,8 +272,8 @@ impl Connection {
                     return End::Failed;
                 }
                 let has_room_again = had_no_room && self.may_encode();
-                let has_pushes = self.has_pushes && self.pipeline.can_queue_push();
-                let has_more = !self.has_hung_up && (self.pipeline.is_ready() || has_pushes);
+                let has_reply = self.pipeline.is_ready() && self.gathering.is_none();
+                let has_more = !self.has_hung_up && (has_reply || self.may_encode_push());
                 if !ran && !has_room_again && (!self.output.is_empty() || !has_more) {
                     break;
                 }
@@ -281,7 +289,12 @@ impl Connection {
                 );
                 return End::Killed;
             }
-            if self.closing && (self.has_hung_up || self.pipeline.is_empty()) && self.output.is_empty() {
+            if self.decoder.bytes_held(&self.input) > self.node.gateway.settings.input_limit() {
+                tracing::info!(client = self.client.id, "closed: a request exceeds client-query-buffer-limit");
+                return End::Killed;
+            }
+            let is_answered = self.pipeline.is_empty() && self.gathering.is_none();
+            if self.closing && (self.has_hung_up || is_answered) && self.output.is_empty() {
                 return End::Orderly;
             }
         }
@@ -301,6 +314,9 @@ impl Connection {
         }
         if !self.closing && self.mailbox.closes_after_replies() {
             return Poll::Ready(Ok(Event::CloseAfterReplies));
+        }
+        if let Some(Poll::Ready(answers)) = self.gathering.as_mut().map(|gathering| gathering.poll(cx)) {
+            return Poll::Ready(Ok(Event::Gathered(answers)));
         }
         if self.poll_paused(cx) {
             return Poll::Ready(Ok(Event::Resumed));
@@ -350,6 +366,7 @@ impl Connection {
     fn can_run(&self) -> bool {
         !self.closing
             && self.paused.is_none()
+            && self.gathering.is_none()
             && (self.pipeline.is_empty() || !self.state.is_state_change_pending())
             && self.pipeline.blocked().is_none()
             && self.pipeline.len() < self.node.config.limits.connection_queue
@@ -376,7 +393,7 @@ impl Connection {
 
     /// Whether a command is blocked or paused.
     fn is_blocked(&self) -> bool {
-        self.pipeline.blocked().is_some() || self.paused.is_some()
+        self.pipeline.blocked().is_some() || self.paused.is_some() || self.waits_for_replicas()
     }
 
     /// Runs commands from the input. Returns whether there were any.
@@ -514,7 +531,7 @@ impl Connection {
     }
 
     fn publish_wait(&mut self) {
-        let blocked = self.pipeline.blocked().map(|b| b.number);
+        let blocked = self.pipeline.blocked().map(|b| b.number).or(self.waits_for_replicas().then_some(WAIT_NUMBER));
         if blocked != self.blocked {
             self.blocked = blocked;
             self.client.set_blocked(blocked);

@@ -38,9 +38,10 @@ async fn accept(node: Arc<Node>, stream: Stream, port: Port) {
     let (stats, from) = (&node.gateway.stats, stream.remote_addr());
     stats.connections.fetch_add(1, Relaxed);
     let is_remote = !from.ip().to_canonical().is_loopback();
-    if is_remote && node.config.protected_mode && node.gateway.users.are_open() {
+    if is_remote && node.gateway.settings.value("protected-mode") == "yes" && node.gateway.users.are_open() {
         return refuse(stream, PROTECTED).await;
     }
+    stream.set_keepalive(node.gateway.settings.value("tcp-keepalive").parse().unwrap_or(0));
     let here = stream.local_addr().map_or_else(|_| String::new(), |a| a.to_string());
     let mailbox = Arc::new(Mailbox::default());
     let handle = Box::new(MailboxHandle(mailbox.clone()));

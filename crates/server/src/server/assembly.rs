@@ -16,8 +16,8 @@ use crate::mailbox::Waiter;
 use crate::net::until;
 use crate::node::acknowledge_versions;
 use crate::node::{
-    HEADROOM_MIN_BYTES, Memory, Node, Step, WorkerInbox, cache_bytes, large_write_bytes, learn_users, manage_memory,
-    serve_long_reads,
+    HEADROOM_MIN_BYTES, Memory, Node, Step, WorkerInbox, cache_bytes, count_expiring_keys, large_write_bytes,
+    learn_users, manage_memory, serve_long_reads,
 };
 use crate::peer;
 use crate::redundancy;
@@ -149,6 +149,7 @@ pub(super) fn new_node(
     let peers = Peers::new(config.limits.peer_queue_bytes, memory.budget.clone());
     let node = Arc::new(Node::new(config, shared, gateway, inboxes, peers, store.clone(), standing, memory));
     node.knows_users.send_replace(knows_users);
+    node.connect_gateway();
     Ok(node)
 }
 
@@ -306,10 +307,18 @@ fn gateway(config: &Config, users: Users, standing: &Standing) -> Gateway {
         memory_total: platform::memory_limit().unwrap_or(0),
         token_key: config.cluster.bytes().chain(identity).collect(),
         secret: Some(fill_secret),
+        sentinel_mode: config.sentinel_mode,
     };
     let limits = &config.limits;
     let bind = config.listen.redis.ip().to_string();
-    let settings = Settings::new(limits.max_clients, limits.client_output_buffer_bytes as u64, &bind, process.port);
+    let settings = Settings::new(limits.max_clients, limits.client_output_buffer_bytes as u64, &bind, process.port)
+        .with([
+            ("busy-reply-threshold", limits.script.time.as_millis().to_string()),
+            ("cluster-node-timeout", config.raft.election_timeout.as_millis().to_string()),
+            ("io-threads", config.io_threads.to_string()),
+            ("loglevel", crate::logging::redis_level(config.log.level).to_owned()),
+            ("protected-mode", if config.protected_mode { "yes" } else { "no" }.to_owned()),
+        ]);
     let ms = |d: Duration| u32::try_from(d.as_millis()).unwrap_or(u32::MAX);
     Gateway::new(
         config.node,
@@ -386,6 +395,7 @@ fn start_worker(
             time: Some((node.config.limits.script.time, clock::now)),
             ..ScriptLimits::DEFAULT
         },
+        script_server: Some(node.script_server()),
         coordination: CoordinationLimits {
             quota_bytes: node.config.coordination_quota_bytes,
             ..CoordinationLimits::default()
@@ -449,6 +459,7 @@ fn start_tasks(
     runtime.spawn(serve_long_reads(node.clone()));
     runtime.spawn(manage_memory(node.clone()));
     runtime.spawn(resp::sweep(node.clone()));
+    runtime.spawn(count_expiring_keys(node.clone()));
     runtime.spawn(admin::serve(node.clone(), listeners.http));
     runtime.spawn(keep_time(node.clone()));
     runtime.spawn(acknowledge_versions(node.clone()));

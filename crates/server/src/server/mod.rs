@@ -222,6 +222,7 @@ async fn keep_time(node: Arc<Node>) {
     let mut usage_at = clock::now();
     let mut condition = Fitness::Fit;
     let mut logs = LogSampler::default();
+    let mut log_level = node.gateway.settings.value("loglevel");
     loop {
         tick.tick().await;
         let now = clock::now();
@@ -246,6 +247,12 @@ async fn keep_time(node: Arc<Node>) {
         if now >= usage_at {
             usage_at = now + USAGE_INTERVAL;
             node.gateway.set_usage(logging::usage());
+            node.gateway.stats.sample(now);
+            let wanted = node.gateway.settings.value("loglevel");
+            if wanted != log_level {
+                logging::set_redis_level(&wanted);
+                log_level = wanted;
+            }
             node.correct_addresses(&mut wakes);
         }
         wakes.finish(&node.peers);

@@ -175,6 +175,7 @@ impl SimNode {
             | PeerMessage::Deaf
             | PeerMessage::Changed(_)
             | PeerMessage::Pause(_)
+            | PeerMessage::Clients(_)
             | PeerMessage::Strange { .. } => {}
             PeerMessage::SnapshotOffer { shard, .. }
             | PeerMessage::SnapshotFetch { shard, .. }

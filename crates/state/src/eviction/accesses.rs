@@ -3,6 +3,7 @@
 //! A key has one place in the table, by its hash, and shares it with others: who came last is known, the other is forgotten and
 //! counts as not used for long. With more keys in use than places, LRU and LFU become choices by chance among the rest.
 
+use crate::stats::KeyCounters;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -23,6 +24,8 @@ pub struct Accesses {
     places: OnceLock<Box<[AtomicU64]>>,
     /// The first second in which a key was used.
     since: AtomicU64,
+    /// Hits, misses and expired keys, for `INFO`.
+    pub counters: KeyCounters,
 }
 
 /// What is known of a key.

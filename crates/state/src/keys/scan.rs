@@ -156,7 +156,9 @@ pub(super) fn keys(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if !pattern.iter().any(|b| b"*?[\\".contains(b)) {
         // Without magic bytes there is one key to look for.
         let name = ctx.name(pattern)?;
-        return Ok(Reply::Array(ctx.read(&name)?.map(|_| Reply::Bulk(pattern.clone())).into_iter().collect()));
+        return Ok(Reply::Array(
+            ctx.read_uncounted(&name)?.map(|_| Reply::Bulk(pattern.clone())).into_iter().collect(),
+        ));
     }
     let keyspace = ctx.keyspace(ctx.env.db)?;
     let mut meter = ReplyMeter::default();

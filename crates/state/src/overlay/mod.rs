@@ -35,6 +35,8 @@ pub struct Overlay {
     pub(crate) numbers: Numbers,
     /// When keys were last used, as readers of the same replica note it, too. It outlives a reign.
     pub(crate) accesses: Arc<Accesses>,
+    /// The command being evaluated was tried on applied state before, which counted its hits and misses.
+    pub repeats_read: bool,
     /// The latest last.
     savepoints: Vec<Savepoint>,
 }

@@ -1,11 +1,11 @@
 //! The scripts that EVALSHA finds: records of the shard, so that they are there after a failover and on every replica.
 //!
-//! Bounded: when a script does not fit, those that only EVAL brought make room, the oldest first. Those that SCRIPT LOAD brought
-//! stay until SCRIPT FLUSH.
+//! The cache is bounded, and evicts the oldest scripts. Those that only `EVAL` brought go first, so that a client that generates
+//! scripts cannot evict loaded ones. They keep a reserved share, so that loaded ones cannot crowd them out either.
 
 use crate::ctx::Ctx;
 use crate::records;
-use crate::reply::{Outcome, Stop, fail};
+use crate::reply::{Outcome, Stop};
 use bytes::Bytes;
 use script::Sha;
 use std::collections::BTreeMap;
@@ -15,6 +15,9 @@ use std::ops::ControlFlow;
 const SCRIPTS_MAX: usize = 1_024;
 /// Bytes of their bodies.
 const BYTES_MAX: usize = 16 << 20;
+
+/// Scripts from `EVAL` are evicted first only while they take more than one part in this many of either limit.
+const EVAL_SHARE: usize = 4;
 
 /// How a script came.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,8 +66,13 @@ impl ScriptIndex {
         Some(kept)
     }
 
-    fn oldest_of_eval(&self) -> Option<u64> {
-        self.scripts.iter().find(|(_, kept)| kept.origin == Origin::Eval).map(|(number, _)| *number)
+    /// The number of the script to evict next.
+    fn victim(&self) -> Option<u64> {
+        let of_eval = || self.scripts.iter().filter(|(_, kept)| kept.origin == Origin::Eval);
+        let exceeds_share = of_eval().count() > SCRIPTS_MAX / EVAL_SHARE
+            || of_eval().map(|(_, kept)| kept.bytes).sum::<usize>() > BYTES_MAX / EVAL_SHARE;
+        let oldest = if exceeds_share { of_eval().next() } else { self.scripts.first_key_value() };
+        oldest.map(|(number, _)| *number)
     }
 }
 
@@ -89,7 +97,7 @@ pub(super) fn find(ctx: &Ctx<'_>, sha: Sha) -> Outcome<Option<Bytes>> {
     }
 }
 
-/// Keeps a script, if it is not kept yet. One that comes by EVAL and finds no room is not kept.
+/// Caches a script, evicting others if necessary.
 pub(super) fn keep(ctx: &mut Ctx<'_>, sha: Sha, body: &[u8], loaded: bool) -> Outcome<()> {
     let origin = if loaded { Origin::Load } else { Origin::Eval };
     let known = ctx.get(&records::script_key(sha.0))?.map(|value| decode(&value)).transpose()?;
@@ -102,28 +110,22 @@ pub(super) fn keep(ctx: &mut Ctx<'_>, sha: Sha, body: &[u8], loaded: bool) -> Ou
     }
     let mut gone = Vec::new();
     while !index.fits(body.len())
-        && let Some(oldest) = index.oldest_of_eval()
+        && let Some(oldest) = index.victim()
     {
         gone.extend(index.remove(oldest).map(|kept| kept.sha));
     }
     let number = index.next();
-    let fits = index.fits(body.len());
-    if fits {
-        index.insert(number, Kept { sha, origin, bytes: body.len() });
-    }
+    index.insert(number, Kept { sha, origin, bytes: body.len() });
     let txn = ctx.txn()?;
     txn.overlay.numbers.scripts = Some(index);
     for old in gone {
         txn.delete(Bytes::copy_from_slice(&records::script_key(old.0)));
     }
-    if fits {
-        let mut value = vec![if loaded { FROM_LOAD } else { FROM_EVAL }];
-        value.extend_from_slice(&number.to_be_bytes());
-        value.extend_from_slice(body);
-        txn.put(Bytes::copy_from_slice(&records::script_key(sha.0)), value.into());
-    } else if loaded {
-        return fail("ERR the script cache is full: 1024 scripts or 16 MiB were loaded; SCRIPT FLUSH empties it");
-    }
+    let mut value = vec![if loaded { FROM_LOAD } else { FROM_EVAL }];
+    value.extend_from_slice(&number.to_be_bytes());
+    value.extend_from_slice(body);
+    txn.put(Bytes::copy_from_slice(&records::script_key(sha.0)), value.into());
+
     Ok(())
 }
 

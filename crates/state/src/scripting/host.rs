@@ -1,19 +1,25 @@
 //! What a script's commands work on: the transaction of the command that runs the script.
 
+use super::server::Served;
 use crate::ctx::{Ctx, EFFECTS_LIMIT_BYTES};
 use crate::dispatch;
 use crate::eviction::OUT_OF_MEMORY;
 use crate::notifications::{Notice, Origin};
 use crate::reply::{Outcome, Stop};
+use crate::stats::{DataStats, ExpiryCount};
 use access::User;
-use command::{Args, Command, Flag, Reply, Slot, named, slot_of};
+use command::{Args, Command, Flag, Reply, Slot, introspect, named, slot_of};
 use script::{Halt, Host};
 use std::sync::Arc;
 use storage::EngineError;
 
+/// The most entries of the expiry index that `INFO` visits in a script.
+const EXPIRY_ENTRIES_MAX: u64 = 200_000;
+
 /// Carries out commands of one run.
 pub(super) struct Caller<'c, 'a> {
     pub(super) ctx: &'c mut Ctx<'a>,
+    pub(super) served: Option<Served>,
     /// Whose permissions the script has; `None`: it may everything.
     pub(super) user: Option<Arc<User>>,
     /// Whether the script may write.
@@ -42,6 +48,7 @@ impl Host for Caller<'_, '_> {
         let outcome = match command.name() {
             "publish" => self.publish(&command, Origin::Publish),
             "spublish" => self.publish(&command, Origin::ShardPublish),
+            _ if dispatch::find(&command).is_none() => self.ask_server(&command),
             _ => dispatch::run(self.ctx, &command),
         };
         match outcome {
@@ -109,11 +116,24 @@ impl Caller<'_, '_> {
         Ok(())
     }
 
-    /// Nobody is counted: subscribers are told once the effects of the script are committed.
+    /// The message is delivered once the script's effects are committed. The reply counts the current subscribers.
     fn publish(&mut self, command: &Command, origin: Origin) -> Outcome {
         let (channel, payload) = (command.args[1].clone(), command.args[2].clone());
+        let count =
+            |served: &Served| served.server.receivers(served.namespace, &channel, origin == Origin::ShardPublish);
+        let receivers = self.served.as_ref().map_or(0, count);
         self.ctx.txn()?.publish(Notice { channel, payload, origin });
-        Ok(Reply::Integer(0))
+        Ok(Reply::Integer(receivers as i64))
+    }
+
+    /// Passes on a command that is about the server rather than the data.
+    fn ask_server(&mut self, command: &Command) -> Outcome {
+        let Some(Served { server, namespace }) = &self.served else { return dispatch::run(self.ctx, command) };
+        let mut failure = None;
+        let reply = server.call(*namespace, command, &mut |counts_keys| {
+            data_stats(self.ctx, counts_keys).map_err(|stop| failure = Some(stop)).unwrap_or_default()
+        });
+        failure.map_or(Ok(reply), Err)
     }
 
     /// The commands that need no shard outside of scripts.
@@ -127,7 +147,14 @@ impl Caller<'_, '_> {
             }
             "ping" => command.args.get(1).map_or(Reply::Simple("PONG".into()), |word| Reply::Bulk(word.clone())),
             "echo" => Reply::Bulk(command.args[1].clone()),
-            _ => return None,
+            _ => return introspect::reply(command),
         })
     }
+}
+
+/// The size of the shard's data, with the script's own writes.
+fn data_stats(ctx: &mut Ctx<'_>, counts_keys: bool) -> Outcome<DataStats> {
+    let (mut expiring, held, now_ms) = (ExpiryCount::default(), ctx.held()?, ctx.env.now_ms);
+    while counts_keys && expiring.entries() < EXPIRY_ENTRIES_MAX && !expiring.step(&*ctx.txn()?, held, now_ms)? {}
+    DataStats::of(ctx, counts_keys.then_some(&expiring))
 }

@@ -8,8 +8,10 @@ mod cache;
 mod functions;
 mod host;
 mod library;
+mod server;
 
 pub use script::Limits as ScriptLimits;
+pub use server::ScriptServer;
 
 pub(crate) use cache::ScriptIndex;
 
@@ -23,6 +25,7 @@ use bytes::Bytes;
 use command::{Command, Reply, slot_of};
 use host::Caller;
 use script::{Flags, Interpreter, Ran, Script, Sha, header};
+use server::Served;
 use std::fmt;
 use std::sync::Arc;
 
@@ -46,13 +49,20 @@ pub struct Scripts {
     limits: ScriptLimits,
     interpreter: Option<Interpreter>,
     user: Option<Arc<User>>,
+    served: Option<Served>,
 }
 
 impl Scripts {
     /// With `limits` for every script. The interpreter is made when the first one runs.
     #[must_use]
     pub fn new(limits: ScriptLimits) -> Scripts {
-        Scripts { limits, interpreter: None, user: None }
+        Scripts { limits, interpreter: None, user: None, served: None }
+    }
+
+    /// Lets scripts of `namespace` ask `server`, which also sets their time limit.
+    #[must_use]
+    pub fn served_by(self, server: Option<Arc<dyn ScriptServer>>, namespace: u32) -> Scripts {
+        Scripts { served: server.map(|server| Served { server, namespace }), ..self }
     }
 
     /// Scripts from here on may only what `user` may; everything without one.
@@ -124,7 +134,7 @@ fn eval(ctx: &mut Ctx<'_>, cmd: &Command, writes: bool) -> Outcome {
     let sha = checked(body)?;
     with_scripts(ctx, |ctx, scripts| {
         let flags = scripts.compile(sha, body)?;
-        // A script that finds no room is run all the same: its next EVALSHA is told to send it again.
+
         cache::keep(ctx, sha, body, false)?;
         run(ctx, scripts, Target { sha, function: None, flags }, &call)
     })
@@ -202,9 +212,14 @@ fn run(ctx: &mut Ctx<'_>, scripts: &mut Scripts, target: Target<'_>, call: &Call
     let slot = call.keys.first().map(|key| slot_of(key));
     let (writes, user) = (call.writes && !flags.no_writes, scripts.user.clone());
     let allow_oom = flags.allow_oom;
-    let mut caller = Caller { ctx: &mut *ctx, user, writes, allow_oom, wrote: false, sharded, slot, failure: None };
+    let served = scripts.served.clone();
+    let limits = served.as_ref().map_or(scripts.limits, |served| scripts.limits.with_time(served.server.time_limit()));
+    let mut caller =
+        Caller { ctx: &mut *ctx, served, user, writes, allow_oom, wrote: false, sharded, slot, failure: None };
     let script = Script { sha, function, keys: call.keys, arguments: call.arguments, seed };
-    let ran = scripts.interpreter()?.run(script, &mut caller);
+    let interpreter = scripts.interpreter()?;
+    interpreter.set_limits(limits);
+    let ran = interpreter.run(script, &mut caller);
     let failure = caller.failure.take();
     (ctx.env.db, ctx.env.resp3) = (env.db, env.resp3);
     match (ran, failure) {

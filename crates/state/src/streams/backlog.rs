@@ -50,7 +50,7 @@ pub fn backlogs(record: &[u8], view: &dyn View, directory: &Directory, env: Env,
 
 fn read(ctx: &mut Ctx<'_>, record: &[u8], max: usize) -> Outcome<Vec<Backlog>> {
     let Some(name) = living(ctx, record.get(1..).unwrap_or_default())? else { return Ok(Vec::new()) };
-    let Some(found) = ctx.read(&name)? else { return Ok(Vec::new()) };
+    let Some(found) = ctx.read_uncounted(&name)? else { return Ok(Vec::new()) };
     let (db, key) = (name.db(), Bytes::copy_from_slice(name.user()));
     let stream = Stream::of(name, found)?;
     let groups = stream.first_groups(ctx, max)?.into_iter().map(|(name, group)| {

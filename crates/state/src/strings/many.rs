@@ -36,7 +36,7 @@ pub(super) fn msetnx(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     }
     for pair in cmd.args[1..].chunks_exact(2) {
         let name = ctx.name(&pair[0])?;
-        if ctx.read(&name)?.is_some() {
+        if ctx.read_uncounted(&name)?.is_some() {
             return Ok(Reply::Integer(0));
         }
     }

@@ -21,9 +21,9 @@ pub(crate) const ROWS: &[Row] = &[
     writes("setex", set::setex),
     writes("psetex", set::psetex),
     writes("setnx", set::setnx),
-    writes("getset", set::getset),
-    writes("getdel", set::getdel),
-    writes("getex", set::getex),
+    writes("getset", |ctx, cmd| counted(ctx, cmd, set::getset)),
+    writes("getdel", |ctx, cmd| counted(ctx, cmd, set::getdel)),
+    writes("getex", |ctx, cmd| counted(ctx, cmd, set::getex)),
     writes("delex", condition::delex),
     writes("delifeq", condition::delifeq),
     reads("digest", condition::digest),
@@ -42,6 +42,11 @@ pub(crate) const ROWS: &[Row] = &[
     writes("incrbyfloat", counter::incrbyfloat),
     reads("lcs", lcs::lcs),
 ];
+
+/// Runs a write that returns the key's value, and counts it as a keyspace hit or miss.
+fn counted(ctx: &mut Ctx<'_>, cmd: &Command, run: crate::dispatch::Run) -> Outcome {
+    run(ctx, cmd).inspect(|reply| ctx.count_lookup(*reply != Reply::Null))
+}
 
 fn get(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     Ok(ctx.read_string(&cmd.args[1])?.into())

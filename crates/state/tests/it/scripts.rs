@@ -170,6 +170,34 @@ fn what_a_script_publishes_waits_for_its_effects() {
 }
 
 #[test]
+fn a_full_script_cache_evicts_the_oldest_script() {
+    let mut shard = Shard::new(Layout::Colocated, Pace { group: 1, lag: 0 }, 1);
+    let mut run = |words: &[&str]| text::show(&shard.run(&command(words).unwrap())).trim_matches('"').to_owned();
+    let loaded: Vec<String> = (0..1025).map(|n| run(&["SCRIPT", "LOAD", &format!("return {n}")])).collect();
+    assert!(run(&["EVALSHA", &loaded[0], "0"]).contains("NOSCRIPT"));
+    assert_eq!([run(&["EVALSHA", &loaded[1], "0"]), run(&["EVALSHA", &loaded[1024], "0"])], ["1", "1024"]);
+    // Scripts from EVAL get a share of the cache, and no more.
+    let sent = |n| format!("return redis.sha1hex('return {n} -- sent')");
+    let first = run(&["EVAL", &sent(0), "0"]);
+    run(&["EVAL", "return 0 -- sent", "0"]);
+    run(&["EVAL", &sent(1), "0"]);
+    assert_eq!(run(&["EVALSHA", &first, "0"]), "0");
+    (2..1100).for_each(|n| drop(run(&["EVAL", &sent(n), "0"])));
+    assert!(run(&["EVALSHA", &first, "0"]).contains("NOSCRIPT"));
+    assert_eq!(run(&["EVALSHA", &loaded[300], "0"]), "300");
+}
+
+#[test]
+fn scripts_and_functions_have_valkeys_server_table() {
+    let mut shard = Shard::new(Layout::Colocated, Pace { group: 1, lag: 0 }, 1);
+    let library = "#!lua name=l\nserver.register_function('f', function() return server.call('incr', 'n') end)";
+    shard.run(&command(&["FUNCTION", "LOAD", library]).unwrap());
+    assert_eq!(shard.run(&command(&["FCALL", "f", "0"]).unwrap()), Reply::Integer(1));
+    let script = "return server == redis and server.VALKEY_VERSION_NUM and server.pcall('incr', 'n')";
+    assert_eq!(shard.run(&command(&["EVAL", script, "0"]).unwrap()), Reply::Integer(2));
+}
+
+#[test]
 fn a_script_says_that_it_does_not_write() {
     let mut shard = Shard::new(Layout::Colocated, Pace { group: 1, lag: 0 }, 1);
     let cmd = |line: &str| command(&text::words(line)).unwrap();

@@ -2,7 +2,7 @@
 
 use crate::table::Spec;
 use crate::table::acl::Category;
-use crate::table::flag::Flag::{DenyOom, Fast, Loading, NoScript, Readonly, Stale, TouchesArbitraryKeys, Write};
+use crate::table::flag::Flag::{DenyOom, Fast, Loading, Readonly, Stale, TouchesArbitraryKeys, Write};
 use crate::table::group::Group::Generic;
 use crate::table::keyspec::KeyFlag::{Access, Delete, Incomplete, Insert, Ow, Rm, Ro, Rw, Update};
 use crate::table::keyspec::{after, at, span};
@@ -98,6 +98,8 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .doc("O(1)", "Waits until earlier writes of this connection reached a number of replicas.")
         .syntax("numreplicas timeout").acl(&[Category::Connection])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"]),
-    Spec::planned("waitaof", Generic, 4, "7.2.0").flags(&[NoScript]).acl(&[Category::Connection])
+    Spec::new("waitaof", Generic, 4, "7.2.0")
+        .doc("O(1)", "Waits until earlier writes of this connection are on the disks of a number of replicas.")
+        .syntax("numlocal numreplicas timeout").acl(&[Category::Connection])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"]),
 ];

@@ -90,7 +90,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("flushdb", Server, -1, "1.0.0").doc("O(1) at once, O(N) in the background.", "Deletes every key of the database.")
         .syntax("[ASYNC | SYNC]").flags(&[Write]).acl(&[Category::Keyspace, Category::Dangerous])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
-    Spec::new("info", Server, -1, "1.0.0").doc("O(1)", "Facts and counters of this node.")
+    Spec::new("info", Server, -1, "1.0.0").doc("O(1)", "Facts and counters of this node and of the namespace.")
         .syntax("[section [section ...]]").flags(&[Loading, Stale]).acl(&[Category::Dangerous])
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
     Spec::new("lastsave", Server, 1, "1.0.0").doc("O(1)", "Now: what was acknowledged is on disk.").flags(&[Loading, Stale, Fast]).acl(&[Category::Admin, Category::Dangerous])
@@ -144,7 +144,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("<host port | NO ONE>").flags(&[Admin, NoScript, Stale, NoAsyncLoading]),
     Spec::planned("restore-asking", Server, -4, "3.0.0").flags(&[Write, DenyOom, Asking])
         .acl(&[Category::Keyspace, Category::Dangerous]).keys(&[at(1, &[Ow, Update])]),
-    Spec::new("role", Server, 1, "2.8.12").doc("O(1)", "The node's role in replication: always that of a master without replicas.")
+    Spec::new("role", Server, 1, "2.8.12").doc("O(1)", "The node's role in replication, and its replicas.")
         .flags(&[NoScript, Loading, Stale, Fast])
         .acl(&[Category::Admin, Category::Dangerous]),
     Spec::new("save", Server, 1, "1.0.0").doc("O(1)", "Nothing to do: what was acknowledged is on disk.").flags(&[Admin, NoScript, NoAsyncLoading, NoMulti]),

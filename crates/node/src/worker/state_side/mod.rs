@@ -24,7 +24,7 @@ use loan::{Loans, Missed, News};
 use presence::Presence;
 use shard::{Shard, Split};
 use state::coordination::Limits;
-use state::{Budget, ScriptLimits};
+use state::{Budget, ScriptLimits, ScriptServer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +46,8 @@ pub struct StateConfig {
     pub shards: u16,
     /// What one run of a script may use.
     pub scripts: ScriptLimits,
+    /// Answers the commands of scripts that are about the server. Without one they are refused.
+    pub script_server: Option<Arc<dyn ScriptServer>>,
     /// What coordination keyspaces accept.
     pub coordination: Limits,
     /// What shards of a namespace may hold until CONFIG SET says something else.

@@ -162,6 +162,7 @@ impl<R: Clone> Shard<R> {
         let applied = replica.applied();
         handle.set_applied(applied.index);
         let (fenced, hash_seed) = (handle.fenced(), replica.hash_seed());
+        let scripts = Scripts::new(config.scripts).served_by(config.script_server.clone(), handle.namespace);
         let accesses = handle.local.as_ref().map(|local| Arc::clone(local.directory.accesses())).unwrap_or_default();
         Shard {
             node,
@@ -174,7 +175,7 @@ impl<R: Clone> Shard<R> {
             watches: Watches::new(),
             stored: None,
             replies_expire_at: Mono(0),
-            scripts: Scripts::new(config.scripts),
+            scripts,
             is_lent: false,
             budget,
             builder: None,
@@ -392,7 +393,8 @@ impl<R: Clone> Shard<R> {
         }
         self.evaluations += 1;
         let order = self.evaluations;
-        if brief.is_none() {
+        let was_probed = brief.is_some();
+        if !was_probed {
             self.handle.uses().note(order, || task.request.work.scope());
         }
         if task.request.work == Work::Control(Control::Ping) {
@@ -426,7 +428,10 @@ impl<R: Clone> Shard<R> {
                 return Ok((order, Outcome::Read(reply)));
             }
         }
-        Ok((order, Outcome::Evaluated(self.run(task, env, rng)?)))
+        self.overlay.repeats_read = was_probed;
+        let evaluated = self.run(task, env, rng);
+        self.overlay.repeats_read = false;
+        Ok((order, Outcome::Evaluated(evaluated?)))
     }
 
     fn drop_empty_builder(&mut self) {

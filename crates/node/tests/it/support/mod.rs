@@ -97,6 +97,7 @@ pub fn founded_whole<R: Clone>(
         nodes,
         shards: 1,
         scripts: ScriptLimits::DEFAULT,
+        script_server: None,
         coordination: CoordinationLimits::default(),
         budgets: BTreeMap::new(),
         placement: Rules::default(),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 impl Connection {
     pub(super) fn reply(&mut self, reply: Reply, deferred: Vec<DeferredCommand>, options: ReplyOptions) {
-        if self.pipeline.is_empty() {
+        if self.pipeline.is_empty() && self.gathering.is_none() {
             self.emit(reply, deferred, options);
         } else {
             self.pipeline.ready(reply, deferred, options);
@@ -48,6 +48,7 @@ impl Connection {
             starts_tracking,
             pause,
             publications,
+            gathers,
         } = self.state.run_deferred(reply, deferred, cx);
         if users_changed {
             node.save_users();
@@ -64,7 +65,20 @@ impl Connection {
             let Some(message) = self.mailbox.next_push() else { break };
             self.send_push(message);
         }
-        if ignores_reply_mode || !options.mute {
+        let options = ReplyOptions { mute: options.mute && !ignores_reply_mode, ..options };
+        if gathers.is_empty() {
+            return self.write_deferred_replies(&replies, &options);
+        }
+        self.gather(replies.into_vec(), gathers.into(), options);
+        // A connection that is closing does not wait for replicas.
+        if self.closing || self.draining {
+            self.end_replica_wait(cluster::Unblock::Forced);
+        }
+    }
+
+    /// Writes the replies of deferred commands, and then the pushes that have waited for them.
+    pub(super) fn write_deferred_replies(&mut self, replies: &[Reply], options: &ReplyOptions) {
+        if !options.mute {
             replies.iter().for_each(|reply| encode(reply, options.version, &mut self.output));
         }
         self.has_pushes = true;
@@ -73,6 +87,7 @@ impl Connection {
 
     pub(super) fn encode_ready(&mut self) {
         while self.may_encode()
+            && self.gathering.is_none()
             && let Some((reply, deferred, options)) = self.pipeline.pop()
         {
             self.emit(reply, deferred, options);
@@ -82,9 +97,14 @@ impl Connection {
         }
     }
 
+    /// Whether there may be a push to encode. A message must not overtake the confirmation of its subscription.
+    pub(super) fn may_encode_push(&self) -> bool {
+        self.has_pushes && self.pipeline.can_queue_push() && (self.gathering.is_none() || self.waits_for_replicas())
+    }
+
     /// Encodes push messages from the mailbox while the output has space.
     pub(super) fn encode_pushes(&mut self) {
-        while self.has_pushes && self.may_encode() && self.pipeline.can_queue_push() {
+        while self.may_encode_push() && self.may_encode() {
             // A blocked command's answer may still be in the mailbox, and pushes must not overtake it.
             let is_blocked = self.pipeline.blocked().is_some();
             let next = if is_blocked { self.mailbox.next_push_behind_answers() } else { self.mailbox.next_push() };

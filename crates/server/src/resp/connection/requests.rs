@@ -99,6 +99,9 @@ impl Connection {
 
     /// Ends the connection's blocking command, if it has one and `number` is `None` or matches.
     pub(super) fn end_wait(&mut self, number: Option<u64>, how: Unblock) {
+        if number.is_none_or(|number| number == super::WAIT_NUMBER) {
+            self.end_replica_wait(how);
+        }
         if let Some(blocked) = self.pipeline.blocked().filter(|b| number.is_none_or(|n| n == b.number)) {
             let mut wakes = Wakes::default();
             self.node.unblock(blocked, how, &mut wakes);

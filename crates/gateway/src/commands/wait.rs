@@ -1,0 +1,158 @@
+//! `WAIT`, `WAITAOF` and `min-replicas-to-write`. A replica in their sense is a follower.
+
+use super::{NOT_AN_INTEGER, integer};
+use crate::connection::{ConnectionState, served_by};
+use crate::context::Context;
+use crate::sentinel::replica_nodes;
+use cluster::Unblock;
+use command::{Command, Reply, Spec};
+use node::ShardHandle;
+use std::time::Duration;
+use stdx::{Mono, NodeId, ShardId};
+
+/// A longer timeout counts as none.
+const TIMEOUT_MS_MAX: u64 = 1 << 40;
+
+/// The arguments of `WAIT` or `WAITAOF`.
+#[derive(Clone, Copy, Debug)]
+struct WaitArgs {
+    replicas: usize,
+    timeout: Option<Duration>,
+    /// `WAITAOF`: a replica counts only once the writes are on its disk.
+    needs_fsync: bool,
+}
+
+impl WaitArgs {
+    fn parse(command: &Command) -> Result<WaitArgs, Reply> {
+        let needs_fsync = command.spec.name == "waitaof";
+        if needs_fsync && !(0..=1).contains(&integer(&command.args[1]).ok_or(NOT_AN_INTEGER)?) {
+            return Err(Reply::error("ERR value is out of range, value must between 0 and 1"));
+        }
+        let rest = &command.args[command.args.len() - 2..];
+        let replicas = integer(&rest[0]).ok_or(NOT_AN_INTEGER)?;
+        if needs_fsync && replicas < 0 {
+            return Err(Reply::error("ERR value is out of range, must be positive"));
+        }
+        let ms = integer(&rest[1]).ok_or(Reply::error("ERR timeout is not an integer or out of range"))?;
+        let ms = u64::try_from(ms).map_err(|_| Reply::error("ERR timeout is negative"))?;
+        let timeout = (1..=TIMEOUT_MS_MAX).contains(&ms).then(|| Duration::from_millis(ms));
+        Ok(WaitArgs { replicas: usize::try_from(replicas).unwrap_or(0), timeout, needs_fsync })
+    }
+
+    /// An acknowledged write is always on the leader's disk, so the local count of `WAITAOF` is 1.
+    fn reply(self, replicas: usize) -> Reply {
+        let replicas = Reply::Integer(replicas as i64);
+        if self.needs_fsync { Reply::Array(vec![Reply::Integer(1), replicas]) } else { replicas }
+    }
+}
+
+/// A `WAIT` that the majority does not satisfy.
+#[derive(Debug)]
+pub(crate) struct ReplicaWait {
+    args: WaitArgs,
+    /// For each shard, the log index that covers the connection's writes; `None` until it is known.
+    targets: Vec<(ShardId, Option<u64>)>,
+    /// The most followers that were seen to have the writes.
+    reached: usize,
+    pub(crate) deadline: Option<Mono>,
+    pub(crate) unblocked: Option<Unblock>,
+}
+
+impl ConnectionState {
+    /// The reply without waiting: the number of followers that every acknowledged write has reached.
+    pub(super) fn wait(&self, command: &Command, cx: Context<'_>) -> Reply {
+        WaitArgs::parse(command).map_or_else(|refusal| refusal, |args| args.reply(self.guaranteed_followers(cx)))
+    }
+
+    fn guaranteed_followers(&self, cx: Context<'_>) -> usize {
+        let shards = cx.table.shards_of(self.namespace);
+        shards.map(|shard| replica_nodes(shard, &cx.table.map).count() / 2).min().unwrap_or(0)
+    }
+
+    /// The state of a wait; `None` if the command can be answered at once.
+    pub(crate) fn replica_wait(&self, command: &Command, cx: Context<'_>) -> Option<ReplicaWait> {
+        let args = WaitArgs::parse(command).ok()?;
+        let position = &self.reads.position;
+        let reached = if position.is_empty() { 0 } else { self.guaranteed_followers(cx) };
+        if (1..=reached).contains(&args.replicas) {
+            return None;
+        }
+        let all = cx.table.shards_of(self.namespace).map(|shard| (shard.id, position.floor(shard.id)));
+        let targets = all.filter(|(_, index)| position.is_empty() || *index != Some(0)).collect();
+        let deadline = args.timeout.map(|timeout| cx.now + timeout);
+        Some(ReplicaWait { args, targets, reached, deadline, unblocked: None })
+    }
+
+    /// Refuses a write while fewer followers are reachable than `min-replicas-to-write` asks for.
+    pub(crate) fn check_min_replicas(&self, spec: &Spec, cx: Context<'_>) -> Result<(), Reply> {
+        let wanted = cx.gateway.settings.min_replicas();
+        if wanted == 0 || !spec.may_write() || !served_by(spec).is_data() {
+            return Ok(());
+        }
+        let alive = |shard: &ShardHandle| replica_nodes(shard, &cx.table.map).filter(|n| cx.gateway.alive(*n)).count();
+        if cx.table.shards_of(self.namespace).all(|shard| alive(shard) > wanted) {
+            return Ok(());
+        }
+        Err(Reply::error("NOREPLICAS Not enough good replicas to write."))
+    }
+}
+
+impl ReplicaWait {
+    pub(crate) fn shards(&self) -> Vec<ShardId> {
+        self.targets.iter().map(|(shard, _)| *shard).collect()
+    }
+
+    /// Takes the answers to `Query::Progress`. Returns the reply if the wait is over.
+    pub(crate) fn observe(&mut self, answers: &[(NodeId, Reply)], cx: Context<'_>) -> Option<Reply> {
+        let needs_fsync = self.args.needs_fsync;
+        let followers = self.targets.iter_mut().enumerate().filter_map(|(at, (shard, target))| {
+            // A shard that was merged since has no replicas to wait for.
+            let term = cx.table.shards.get(shard)?.term();
+            let replicas = || answers.iter().filter_map(move |(_, answer)| Progress::decode(answer, at));
+            *target = target.or_else(|| replicas().map(|replica| replica.applied).max());
+            let has_writes = |replica: &Progress| target.is_some_and(|index| replica.has(index, term, needs_fsync));
+            Some(replicas().filter(has_writes).count().saturating_sub(1))
+        });
+        self.reached = self.reached.max(followers.min().unwrap_or(0));
+        let is_late = self.deadline.is_some_and(|deadline| cx.now >= deadline);
+        match self.unblocked {
+            Some(Unblock::Error) => Unblock::Error.answer().ok(),
+            None if !is_late && self.reached < self.args.replicas => None,
+            _ => Some(self.args.reply(self.reached)),
+        }
+    }
+}
+
+/// How far one replica has come.
+struct Progress {
+    applied: u64,
+    last_term: u64,
+    last_index: u64,
+}
+
+impl Progress {
+    /// Applied entries are on disk. A log that ends in the current term is a prefix of the leader's, but may not be
+    /// synced yet.
+    fn has(&self, index: u64, term: u64, needs_fsync: bool) -> bool {
+        self.applied >= index || (!needs_fsync && self.last_term >= term && self.last_index >= index)
+    }
+
+    fn decode(answer: &Reply, at: usize) -> Option<Progress> {
+        let Reply::Array(shards) = answer else { return None };
+        let Reply::Array(numbers) = shards.get(at)? else { return None };
+        let [Reply::Integer(applied), Reply::Integer(term), Reply::Integer(index)] = numbers[..] else { return None };
+        Some(Progress { applied: applied as u64, last_term: term as u64, last_index: index as u64 })
+    }
+}
+
+/// The answer to `Query::Progress`: for each shard, its local replica's progress, or null.
+pub(crate) fn progress(shards: &[ShardId], cx: Context<'_>) -> Reply {
+    let of = |id: &ShardId| {
+        let shard = cx.table.shards.get(id).filter(|shard| shard.local.is_some() && !shard.fenced());
+        shard.map_or(Reply::Null, |shard| {
+            let end = shard.log_end();
+            Reply::Array([shard.applied(), end.term, end.index].map(|n| Reply::Integer(n as i64)).into())
+        })
+    };
+    Reply::Array(shards.iter().map(of).collect())
+}

@@ -1,0 +1,78 @@
+//! The `expires` and `avg_ttl` of `INFO keyspace`.
+//!
+//! Shards keep no such figures, because every write with a time to live would pay for them. They are counted from the
+//! expiry index on demand instead. Many clients send `INFO` whenever they connect, so a large count is reused for a time
+//! in proportion to its cost.
+
+use crate::context::{Context, Gateway};
+use node::ShardHandle;
+use parking_lot::Mutex;
+use state::ExpiryCount;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use stdx::{Mono, ShardId};
+
+/// A count of up to this many keys is never reused after a write.
+const ALWAYS_FRESH_MAX: u64 = 1_000;
+/// How long a larger count is reused, for each key in it.
+const REUSE_PER_KEY: Duration = Duration::from_micros(20);
+/// The most keys that `INFO` waits for. A larger count is renewed in the background.
+const FOREGROUND_MAX: u64 = 200_000;
+
+/// The latest count of each local replica that `INFO` has asked about.
+#[derive(Debug, Default)]
+pub(crate) struct ExpiryCounts(Mutex<BTreeMap<ShardId, Cached>>);
+
+#[derive(Clone, Debug)]
+struct Cached {
+    count: Arc<ExpiryCount>,
+    at: Mono,
+    applied: u64,
+    /// The background task is to count again.
+    is_wanted: bool,
+}
+
+impl ExpiryCounts {
+    pub(super) fn get(&self, shard: &ShardHandle, cx: Context<'_>) -> Arc<ExpiryCount> {
+        if let Some(cached) = self.0.lock().get_mut(&shard.id) {
+            let entries = cached.count.entries();
+            let reuse = REUSE_PER_KEY * u32::try_from(entries).unwrap_or(u32::MAX);
+            let is_recent = entries > ALWAYS_FRESH_MAX && cx.now.since(cached.at) < reuse;
+            let is_fresh = is_recent || cached.applied == shard.applied();
+            if is_fresh || entries >= FOREGROUND_MAX {
+                cached.is_wanted |= !is_fresh;
+                return cached.count.clone();
+            }
+        }
+        self.renew(shard, FOREGROUND_MAX, cx)
+    }
+
+    /// Counts up to `limit` keys. The replica is locked for one step at a time.
+    fn renew(&self, shard: &ShardHandle, limit: u64, cx: Context<'_>) -> Arc<ExpiryCount> {
+        let (mut count, applied) = (ExpiryCount::default(), shard.applied());
+        let mut is_complete = false;
+        while let Some(local) = shard.local.as_ref().filter(|_| !is_complete && count.entries() < limit) {
+            let view = local.replica.read();
+            let now_ms = shard.time_ms(cx.wall, view.applied().stamp_ms);
+            // The worker meets the same failure of the engine, and quarantines the replica.
+            is_complete = count.step(&view, shard.held(), now_ms).unwrap_or(true);
+        }
+        let count = Arc::new(count);
+        self.0.lock().insert(shard.id, Cached { count: count.clone(), at: cx.now, applied, is_wanted: !is_complete });
+        count
+    }
+}
+
+impl Gateway {
+    /// Renews the counts that are too large for `INFO` to wait for. This may take seconds.
+    pub fn count_expiring_keys(&self, cx: Context<'_>) {
+        let mut counts = self.expiry_counts.0.lock();
+        counts.retain(|shard, _| cx.table.shards.contains_key(shard));
+        let wanted: Vec<ShardId> = counts.iter().filter(|(_, cached)| cached.is_wanted).map(|(id, _)| *id).collect();
+        drop(counts);
+        for shard in wanted.iter().filter_map(|id| cx.table.shards.get(id)) {
+            self.expiry_counts.renew(shard, u64::MAX, cx);
+        }
+    }
+}

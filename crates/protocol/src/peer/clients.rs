@@ -1,0 +1,157 @@
+//! The encoding of `ClientMessage`.
+
+use super::wire::Wire;
+use bytes::Bytes;
+use cluster::{ClientMessage, Query, SettingUpdate, SubscriberCount, SubscriptionKind};
+use command::Reply;
+use stdx::codec::{DecodeError, Put, Reader};
+
+/// Wire tags of messages: never reuse one.
+mod tag {
+    pub(super) const QUERY: u8 = 1;
+    pub(super) const ANSWER: u8 = 2;
+    pub(super) const SUBSCRIPTIONS: u8 = 3;
+    pub(super) const SETTINGS: u8 = 4;
+    pub(super) const INVALIDATE: u8 = 5;
+    pub(super) const REDIRECT_BROKEN: u8 = 6;
+}
+
+/// Wire tags of queries: never reuse one.
+mod query {
+    pub(super) const BARRIER: u8 = 1;
+    pub(super) const COMMAND: u8 = 2;
+    pub(super) const REDIRECT: u8 = 3;
+    pub(super) const PROGRESS: u8 = 4;
+    pub(super) const INFO: u8 = 5;
+}
+
+impl Wire for ClientMessage {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            ClientMessage::Query { id, query } => {
+                (tag::QUERY, *id).put(out);
+                query.put(out);
+            }
+            ClientMessage::Answer { id, reply } => {
+                (tag::ANSWER, *id).put(out);
+                reply.encode(out);
+            }
+            ClientMessage::Subscriptions { replace, counts } => {
+                (tag::SUBSCRIPTIONS, *replace).put(out);
+                counts.put(out);
+            }
+            ClientMessage::Settings(updates) => {
+                out.put_u8(tag::SETTINGS);
+                updates.put(out);
+            }
+            ClientMessage::Invalidate { namespace, source, target, keys } => {
+                (tag::INVALIDATE, (*namespace, *source, *target)).put(out);
+                keys.encode(out);
+            }
+            ClientMessage::RedirectBroken { source, target } => (tag::REDIRECT_BROKEN, *source, *target).put(out),
+        }
+    }
+
+    fn read(r: &mut Reader) -> Result<ClientMessage, DecodeError> {
+        Ok(match r.u8()? {
+            tag::QUERY => ClientMessage::Query { id: u64::read(r)?, query: Query::read(r)? },
+            tag::ANSWER => ClientMessage::Answer { id: u64::read(r)?, reply: Reply::decode(r)? },
+            tag::SUBSCRIPTIONS => ClientMessage::Subscriptions { replace: bool::read(r)?, counts: Vec::read(r)? },
+            tag::SETTINGS => ClientMessage::Settings(Vec::read(r)?),
+            tag::INVALIDATE => {
+                let (namespace, source, target) = Wire::read(r)?;
+                ClientMessage::Invalidate { namespace, source, target, keys: Reply::decode(r)? }
+            }
+            tag::REDIRECT_BROKEN => ClientMessage::RedirectBroken { source: u64::read(r)?, target: u64::read(r)? },
+            _ => return Err(DecodeError::Malformed("kind of client message")),
+        })
+    }
+}
+
+impl Wire for Query {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Query::Barrier => out.put_u8(query::BARRIER),
+            Query::Command { namespace, args } => {
+                (query::COMMAND, *namespace).put(out);
+                args.put(out);
+            }
+            Query::Redirect { namespace, client } => (query::REDIRECT, *namespace, *client).put(out),
+            Query::Progress(shards) => {
+                out.put_u8(query::PROGRESS);
+                shards.put(out);
+            }
+            Query::Info { namespace, keyspace } => (query::INFO, *namespace, *keyspace).put(out),
+        }
+    }
+
+    fn read(r: &mut Reader) -> Result<Query, DecodeError> {
+        Ok(match r.u8()? {
+            query::BARRIER => Query::Barrier,
+            query::COMMAND => Query::Command { namespace: u32::read(r)?, args: Vec::read(r)? },
+            query::REDIRECT => Query::Redirect { namespace: u32::read(r)?, client: u64::read(r)? },
+            query::PROGRESS => Query::Progress(Vec::read(r)?),
+            query::INFO => Query::Info { namespace: u32::read(r)?, keyspace: bool::read(r)? },
+            _ => return Err(DecodeError::Malformed("kind of query")),
+        })
+    }
+}
+
+impl Wire for SubscriberCount {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.namespace, self.kind as u8, self.count).put(out);
+        self.name.put(out);
+    }
+
+    fn read(r: &mut Reader) -> Result<SubscriberCount, DecodeError> {
+        let (namespace, kind, count): (u32, u8, u32) = Wire::read(r)?;
+        let kind = SubscriptionKind::ALL.get(usize::from(kind));
+        let kind = *kind.ok_or(DecodeError::Malformed("kind of subscription"))?;
+        Ok(SubscriberCount { namespace, kind, count, name: Bytes::read(r)? })
+    }
+}
+
+impl Wire for SettingUpdate {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.name.put(out);
+        self.value.put(out);
+        (self.stamp, self.node).put(out);
+    }
+
+    fn read(r: &mut Reader) -> Result<SettingUpdate, DecodeError> {
+        let (name, value, (stamp, node)) = Wire::read(r)?;
+        Ok(SettingUpdate { name, value, stamp, node })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use stdx::{NodeId, ShardId};
+
+    #[test]
+    fn golden_bytes() {
+        let ask = |query| ClientMessage::Query { id: 7, query };
+        let count = SubscriberCount { namespace: 1, kind: SubscriptionKind::Shard, name: "c".into(), count: 3 };
+        let update = SettingUpdate { name: "a".into(), value: "b".into(), stamp: 5, node: NodeId(2) };
+        let golden: [(ClientMessage, &[u8]); 10] = [
+            (ask(Query::Barrier), &[1, 7, 1]),
+            (ask(Query::Command { namespace: 1, args: vec!["x".into()] }), &[1, 7, 2, 1, 1, 1, b'x']),
+            (ask(Query::Redirect { namespace: 1, client: 9 }), &[1, 7, 3, 1, 9]),
+            (ask(Query::Progress(vec![ShardId(4)])), &[1, 7, 4, 1, 4]),
+            (ask(Query::Info { namespace: 1, keyspace: true }), &[1, 7, 5, 1, 1]),
+            (ClientMessage::Answer { id: 7, reply: Reply::Integer(1) }, &[2, 7, 3, 2]),
+            (ClientMessage::Subscriptions { replace: true, counts: vec![count] }, &[3, 1, 1, 1, 2, 3, 1, b'c']),
+            (ClientMessage::Settings(vec![update]), &[4, 1, 1, b'a', 1, b'b', 5, 2]),
+            (ClientMessage::Invalidate { namespace: 1, source: 8, target: 9, keys: Reply::Null }, &[5, 1, 8, 9, 5]),
+            (ClientMessage::RedirectBroken { source: 8, target: 9 }, &[6, 8, 9]),
+        ];
+        for (message, bytes) in golden {
+            let mut out = Vec::new();
+            message.put(&mut out);
+            assert_eq!(out, bytes, "{message:?}");
+            let read = |bytes: &[u8]| ClientMessage::read(&mut Reader::new(Bytes::copy_from_slice(bytes))).ok();
+            assert_eq!((read(bytes), read(&bytes[..bytes.len() - 1])), (Some(message), None));
+        }
+    }
+}
