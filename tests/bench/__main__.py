@@ -17,7 +17,7 @@ ROOT = Path(__file__).resolve().parents[2]
 # Rows that have a page of their own; the others are on the first.
 PAGES = {
     "docs/benchmarks.md": [],
-    "docs/structure-benchmarks.md": ["structures", "depth", "delete"],
+    "docs/structure-benchmarks.md": ["structures", "depth", "bitmap", "delete"],
     "docs/placement-benchmarks.md": ["move", "hot", "plan"],
     "docs/etcd-benchmarks.md": ["coordination"],
 }

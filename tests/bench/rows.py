@@ -186,6 +186,7 @@ ROWS = {
     "sharded": sharded,
     "structures": structures.work,
     "depth": structures.depth,
+    "bitmap": structures.bitmap,
     "delete": structures.delete,
     "etcd": etcd,
     "memory": memory,

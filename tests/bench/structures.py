@@ -1,12 +1,13 @@
 """Lists, sets, sorted sets, hashes, streams and a script: their rates, and what the size of a key does to them."""
 
+import os
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 from e2e.harness.resp import Connection, ask
 
-from .generators import mean, redis_benchmark
+from .generators import KEYS, mean, median, redis_benchmark
 from .results import Result, rates
 from .systems import Polder, Redis, cpu_share, quiet
 
@@ -23,6 +24,9 @@ BATCH = 1_000
 # Shares of the rate of Redis.
 WRITES_LEAST = 0.35
 READS_LEAST = 0.8
+# Bytes of the string whose bits are set, and the least share of the rate of SET on the same nodes.
+BITMAP_BYTES = 100_000_000
+SETBIT_LEAST = 0.7
 # A walk that grew with the key would be a thousand times slower.
 SLOPE_MOST = 2.0
 # Nobody else's request may wait for a deletion.
@@ -98,6 +102,23 @@ def depth(bench):
             yield row
         pair = bench.alternate(ours, theirs, lambda s: redis_benchmark(s, ["HGETALL", "fields"], CLIENTS, bench.size(WHOLE_REQUESTS)))
         yield rates(f"HGETALL of {FIELDS:,} fields", pair, READS_LEAST)
+
+
+def bitmap(bench):
+    """SETBIT at random offsets of a 100 MB string, beside SET on the same nodes. Half of the bits of the dense string are set already."""
+    size, requests = bench.size(BITMAP_BYTES), bench.size(REQUESTS)
+    with Polder() as ours:
+        with Connection(ours.port, timeout=60) as connection:
+            connection.call("SETBIT", "sparse", 8 * size - 1, 1)
+            for _ in range(100):
+                connection.call("APPEND", "dense", os.urandom(size // 100))
+        for key in ("sparse", "dense"):
+            samples = [], []
+            for _ in range(bench.runs):
+                for found, test, keys in zip(samples, (["SETBIT", key, RANDOM, "1"], "set"), (8 * size, KEYS), strict=True):
+                    ours.settle()
+                    found.append(redis_benchmark(ours, test, CLIENTS, requests, keys=keys))
+            yield rates(f"SETBIT on a {key} string of {size // 10**6} MB, beside Polder's SET", tuple(map(median, samples)), SETBIT_LEAST)
 
 
 def _on_small_key(system, name, requests):

@@ -31,7 +31,7 @@ MIB = 1 << 20
 # What a client that never reads asks for, and what the node may grow by because of it: its output limit is 128 MiB.
 UNREAD_REPLIES = 500
 UNREAD_GROWTH_MAX = 256 * MIB
-KEY_MAX = 65_000
+KEY_MAX = 4 * MIB
 VALUE_MAX = 64 * MIB
 
 MALFORMED = {
@@ -198,7 +198,7 @@ def types(case, _):
 def inline(case, _):
     """Inline commands, as typed into telnet."""
     with Connection(case.port) as connection:
-        connection.send(b"PING\r\n\r\n  \r\nSET inline \"two \\x77ords\"\r\nget inline\nSET it's wrong\r\n")
+        connection.send(b'PING\r\n\r\n  \r\nSET inline "two \\x77ords"\r\nget inline\nSET it\'s wrong\r\n')
         case.report.equal("inline PING", connection.read(), "PONG")
         case.report.equal("inline SET with quotes", connection.read(), "OK")
         case.report.equal("inline GET, no carriage return", connection.read(), b"two words")
@@ -209,12 +209,15 @@ def inline(case, _):
 def limits(case, _):
     """Keys and values up to the limits work; beyond is a typed error and the connection survives or is closed."""
     with Connection(case.port, timeout=30) as connection:
-        case.report.equal("a key of 65,000 bytes", connection.call("SET", b"k" * KEY_MAX, "v"), "OK")
+        case.report.equal("a key of 4 MiB", connection.call("SET", b"k" * KEY_MAX, "v"), "OK")
         value = bytes(range(256)) * (VALUE_MAX // 256)
         case.report.equal("a value of 64 MiB", connection.call("SET", "large", value), "OK")
         case.report.check("it reads back equal", ask(case.port, "GET", "large", timeout=30) == value)
         connection.call("DEL", "large", b"k" * KEY_MAX)
-    for what, words in (("a longer key", (b"k" * (KEY_MAX + 1), "v")), ("a value over 64 MiB", ("large", b"v" * (VALUE_MAX + 1)))):
+    for what, words in (
+        ("a longer key", (b"k" * (KEY_MAX + 1), "v")),
+        ("a value over 64 MiB", ("large", b"v" * (VALUE_MAX + 1))),
+    ):
         with Connection(case.port, timeout=30) as connection:
             try:
                 reply = connection.pipeline([("SET", *words)])[0]
@@ -252,7 +255,9 @@ def idle(case, _):
     clients_max = int(ask(case.port, "CONFIG", "GET", "maxclients")[1])
     count = min(IDLE_CONNECTIONS, hard - SPARE_DESCRIPTORS, clients_max - SPARE_DESCRIPTORS)
     if count < IDLE_CONNECTIONS:
-        case.report.skip(f"{IDLE_CONNECTIONS} idle connections", f"this machine allows {hard} descriptors; {count} are used")
+        case.report.skip(
+            f"{IDLE_CONNECTIONS} idle connections", f"this machine allows {hard} descriptors; {count} are used"
+        )
     before = proc.rss_bytes(case.system.pid(0))
     held = []
     try:
@@ -279,7 +284,9 @@ def never_reads(case, name):
         grown = _unread(case.system, index)
         case.report.note(f"{name}, on {role}: it grew by {grown / MIB:.0f} MiB for {UNREAD_REPLIES} MiB of replies")
         if not cluster.against_redis():
-            case.report.check(f"{name}: what {role} keeps is bounded", grown < UNREAD_GROWTH_MAX, f"{grown / MIB:.0f} MiB")
+            case.report.check(
+                f"{name}: what {role} keeps is bounded", grown < UNREAD_GROWTH_MAX, f"{grown / MIB:.0f} MiB"
+            )
     ask(case.port, "DEL", "unread")
 
 

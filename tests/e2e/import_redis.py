@@ -82,7 +82,9 @@ def fill(source):
         client.pfadd("hll", *range(2000))
         client.setbit("bits", 100_001, 1)
         client.geoadd("geo", (13.361389, 38.115556, "Palermo"))
-        client.zadd("scores", {"low": float("-inf"), "high": float("inf"), "third": 1 / 3, "tiny": 5e-324, "large": 1e300})
+        client.zadd(
+            "scores", {"low": float("-inf"), "high": float("inf"), "third": 1 / 3, "tiny": 5e-324, "large": 1e300}
+        )
     client = source.client()
     client.function_load(LIBRARY)
     elements = MEGABYTES * 1500
@@ -131,7 +133,11 @@ def write(source, number, is_over, errors):
         lambda n: client.hincrby(f"hash:{n}", "counter"),
         lambda n: client.zincrby(f"zset:{n}", 1, "member"),
         lambda n: client.xadd(f"stream:{n}", {"n": n}),
-        lambda n: client.xreadgroup("group", f"reader {number}", {f"stream:{n}": ">"}) if client.exists(f"stream:{n}") else None,
+        lambda n: (
+            client.xreadgroup("group", f"reader {number}", {f"stream:{n}": ">"})
+            if client.exists(f"stream:{n}")
+            else None
+        ),
         lambda n: client.delete(f"set:{n}"),
         lambda n: client.sadd(f"new:{n}", n),
         lambda n: client.rename(f"same:{n}", f"renamed:{n}") if client.exists(f"same:{n}") else None,
@@ -193,9 +199,13 @@ def seen(client, keys):
         found[key] += [facts[name] for name in ("last-generated-id", "max-deleted-entry-id", "entries-added")]
     groups = []
     for key, listed in asked(client, streams, lambda pipe, key: pipe.xinfo_groups(key)).items():
-        found[key] += [[group[name] for name in ("name", "pending", "last-delivered-id", "entries-read")] for group in listed]
+        found[key] += [
+            [group[name] for name in ("name", "pending", "last-delivered-id", "entries-read")] for group in listed
+        ]
         groups += [(key, group["name"]) for group in listed]
-    for (key, _), pending in asked(client, groups, lambda pipe, group: pipe.xpending_range(*group, "-", "+", 5000)).items():
+    for (key, _), pending in asked(
+        client, groups, lambda pipe, group: pipe.xpending_range(*group, "-", "+", 5000)
+    ).items():
         found[key] += [(entry["message_id"], entry["consumer"], entry["times_delivered"]) for entry in pending]
     return found
 
@@ -219,7 +229,9 @@ def arrives(report, source, port):
     began = time.monotonic()
     ours.hset("large:hash", "marker", "here")
     ours.rpush("large:list", "marker")
-    report.becomes("a change of a large hash arrives meanwhile", lambda: theirs.hget("large:hash", "marker"), b"here", LAG_SECONDS)
+    report.becomes(
+        "a change of a large hash arrives meanwhile", lambda: theirs.hget("large:hash", "marker"), b"here", LAG_SECONDS
+    )
     report.becomes(
         "and one of a large list",
         lambda: theirs.lpos("large:list", "marker", rank=-1) is not None,
@@ -264,7 +276,11 @@ def live(report, source, port, state):
     report.note(f"live: {seconds:.1f} s until caught up, {time.monotonic() - began:.1f} s to compare")
     report.equal("all clients see the same", differences(source, port)[:5], [])
     report.equal("functions came with it", connected(port).fcall("double", 0, 21), 42)
-    report.equal("the source's settings are as before", source.client().config_get("notify-keyspace-events"), {"notify-keyspace-events": ""})
+    report.equal(
+        "the source's settings are as before",
+        source.client().config_get("notify-keyspace-events"),
+        {"notify-keyspace-events": ""},
+    )
 
 
 def file(report, source, port, state):
@@ -296,14 +312,14 @@ def refused(report, source, port, state):
     client = source.client()
     client.flushall()
     client.setrange("too long", 65 << 20, "x")
-    client.set("k" * 65_001, "x")
+    client.set("k" * ((4 << 20) + 1), "x")
     client.set("good", "x")
     client.save()
     path = source.folder / "dump.rdb"
     connected(port).flushall()
     for name in (str(path), f"redis://127.0.0.1:{source.port}"):
         code, text = ended(polder(name, port, state, "--replace"))
-        named = "too long" in text and "65,000" in text
+        named = "too long" in text and "4 MiB at most" in text.replace("64 MiB", "")
         report.equal(f"{name.split(':')[0]}: what was not moved is named", (code, named), (4, True))
         report.equal("the rest is there", connected(port).keys(), [b"good"])
     with open(path, "r+b") as cut:
@@ -319,7 +335,9 @@ def body(report):
         fill(source)
         used = source.client().info("memory")["used_memory"]
         keys = sum(source.client(db).dbsize() for db in DATABASES)
-        report.note(f"the source, of version {source.client().info('server')['redis_version']}, holds {keys} keys in {used / 1e6:.0f} MB")
+        report.note(
+            f"the source, of version {source.client().info('server')['redis_version']}, holds {keys} keys in {used / 1e6:.0f} MB"
+        )
         ports, state = [node.redis for node in system.nodes], source.folder / "state.json"
         live(report, source, ports[0], state)
         file(report, source, ports[1], state)

@@ -96,7 +96,8 @@ pub enum Freshness {
 }
 
 /// Writes that read whole collections, whatever their size.
-const BULK_WRITES: [&str; 9] = [
+const BULK_WRITES: [&str; 10] = [
+    "bitop",
     "copy",
     "sdiffstore",
     "sinterstore",

@@ -139,7 +139,7 @@ fn class_match(class: &[u8], byte: u8, fold: &impl Fn(u8) -> u8) -> (bool, usize
 #[cfg(test)]
 mod tests {
     use super::{all_at_once, matches, matches_ignoring_case};
-    use crate::{MAX_KEY_BYTES, MAX_PATTERN_BYTES};
+    use crate::{MAX_PATTERN_BYTES, SHORT_NAME_BYTES};
     use std::time::{Duration, Instant};
 
     #[test]
@@ -196,7 +196,7 @@ mod tests {
     /// Milliseconds when optimized. Comparing at every place takes a hundred times as long.
     #[test]
     fn the_longest_patterns_that_almost_match_are_compared_quickly() {
-        let text = vec![b'a'; MAX_KEY_BYTES];
+        let text = vec![b'a'; SHORT_NAME_BYTES];
         let patterns =
             [format!("*{}b", "a".repeat(MAX_PATTERN_BYTES - 2)), format!("*[{}]", "b".repeat(MAX_PATTERN_BYTES - 3))];
         for pattern in patterns {

@@ -50,9 +50,14 @@ pub use table::{
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-/// Longest key, hash field and member of a set, in bytes. The engine keeps the lengths of its own keys, which hold one of these and up
-/// to 40 bytes of prefix, in 16 bits.
-pub const MAX_KEY_BYTES: usize = 65_000;
+/// Longest key, and longest name of a stream's group or consumer, in bytes. Every change of a key logs its name.
+pub const MAX_KEY_BYTES: usize = 4 * 1024 * 1024;
+
+/// Longest key, member, field or other name below cluster version 15, in bytes: older releases keep key lengths in 16 bits.
+pub const SHORT_NAME_BYTES: usize = 65_000;
+
+/// Longest string, in bytes, as in Redis. One that is longer than an argument is built by changing parts of it.
+pub const MAX_STRING_BYTES: usize = 512 * 1024 * 1024;
 
 /// Longest pattern that keys, elements, channels or names are compared with, and longest name of a channel, in bytes: one is compared with many,
 /// and whoever waits for that is not whoever wrote them.

@@ -51,10 +51,19 @@ impl Command {
         Ok(command)
     }
 
-    fn check_lengths(&self) -> Result<(), Reply> {
-        if self.keys().any(|k| k.len() > MAX_KEY_BYTES) {
-            return Err(error(format_args!("ERR key exceeds the limit of {MAX_KEY_BYTES} bytes")));
+    /// Refuses keys of more than `limit` bytes.
+    ///
+    /// # Errors
+    /// The reply to send instead.
+    pub fn check_keys(&self, limit: usize) -> Result<(), Reply> {
+        if self.args.iter().any(|a| a.len() > limit) && self.keys().any(|k| k.len() > limit) {
+            return Err(error(format_args!("ERR key exceeds the limit of {limit} bytes")));
         }
+        Ok(())
+    }
+
+    fn check_lengths(&self) -> Result<(), Reply> {
+        self.check_keys(MAX_KEY_BYTES)?;
         if self.patterns().iter().any(|p| p.len() > MAX_PATTERN_BYTES) {
             return Err(error(format_args!("ERR pattern or channel exceeds the limit of {MAX_PATTERN_BYTES} bytes")));
         }

@@ -144,7 +144,7 @@ fn long_keys_are_refused_and_long_values_are_not() {
     let long = Bytes::from(vec![b'k'; MAX_KEY_BYTES + 1]);
     let word = |s: &'static str| Bytes::from_static(s.as_bytes());
     let parse = |args: Vec<Bytes>| Command::parse(args.into_iter().collect());
-    assert_eq!(parse(vec![word("GET"), long.clone()]), Err(Reply::error("ERR key exceeds the limit of 65000 bytes")));
+    assert_eq!(parse(vec![word("GET"), long.clone()]), Err(Reply::error("ERR key exceeds the limit of 4194304 bytes")));
     assert!(parse(vec![word("SET"), word("k"), long.clone()]).is_ok());
     assert!(parse(vec![word("MSET"), word("k"), long.clone(), long, word("v")]).is_err());
 }

@@ -56,7 +56,7 @@ impl Config {
             lease: Duration::from_millis(300),
             max_inflight: 8,
             max_message_bytes: 1 << 20,
-            max_uncommitted_bytes: 132 << 20,
+            max_uncommitted_bytes: 248 << 20,
         }
     }
 

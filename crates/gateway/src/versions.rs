@@ -1,7 +1,7 @@
 //! Commands that need a cluster version.
 
 use cluster::{Feature, Level};
-use command::{Reply, Spec};
+use command::{Command, Reply, SHORT_NAME_BYTES, Spec};
 
 /// Refuses a command while a node may run a release without it. Such a node closes the peer link on which it receives
 /// a command that it cannot parse.
@@ -14,6 +14,11 @@ pub(crate) fn check(spec: &Spec, version: Level) -> Result<(), Reply> {
     Err(Reply::Error(
         format!("ERR {name} needs cluster version {needed}; `polder cluster upgrade` says how to get there").into(),
     ))
+}
+
+/// Refuses long keys while a node may run a release that cannot parse a command with one.
+pub(crate) fn check_keys(command: &Command, version: Level) -> Result<(), Reply> {
+    if version.allows(Feature::LargeValues) { Ok(()) } else { command.check_keys(SHORT_NAME_BYTES) }
 }
 
 #[cfg(test)]

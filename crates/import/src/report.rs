@@ -37,7 +37,7 @@ pub enum Reason {
     #[error("{0} in the append-only file was not applied: {1}")]
     Command(String, String),
     /// Its name has so many bytes.
-    #[error("names of keys have 65,000 bytes at most, this one {0}")]
+    #[error("names of keys have 4 MiB at most, this one {0}")]
     KeyTooLong(u64),
     /// It holds a string of so many bytes.
     #[error("values and elements have 64 MiB at most, this one holds {0} bytes")]

@@ -282,6 +282,12 @@ impl<'a, V: View> Metered<'a, V> {
 }
 
 impl<V: View> View for Metered<'_, V> {
+    fn charge(&self, bytes: usize) -> Result<(), EngineError> {
+        self.count(bytes);
+        self.may_read();
+        self.outcome()
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if !self.may_read() {
             self.outcome()?;

@@ -5,7 +5,7 @@ use crate::known_long::KnownLong;
 use crate::safe_time::SafeTime;
 use crate::uses::Uses;
 use cluster::recovery::LogEnd;
-use cluster::{ClusterMap, Freshness, Layout, Merging, NamespaceId, Retention, SlotRange};
+use cluster::{ClusterMap, Feature, Freshness, Layout, Merging, NamespaceId, Retention, SlotRange};
 use parking_lot::Mutex;
 use state::{Directory, Env};
 use std::fmt;
@@ -56,6 +56,8 @@ pub struct ShardHandle {
     map: Mutex<Option<Arc<ClusterMap>>>,
     /// Some of its slots come from another shard.
     inherits: AtomicBool,
+    /// The cluster version allows `Feature::LargeValues`.
+    large_values: AtomicBool,
     uses: Uses,
     safe_time: SafeTime,
     pub(crate) known_long: Arc<KnownLong>,
@@ -187,6 +189,7 @@ impl ShardHandle {
             extent: Mutex::default(),
             map: Mutex::default(),
             inherits: AtomicBool::new(false),
+            large_values: AtomicBool::new(false),
             uses: Uses::default(),
             safe_time: SafeTime::default(),
             known_long: Arc::default(),
@@ -203,6 +206,7 @@ impl ShardHandle {
     /// Takes over what a new map says of the shard.
     pub(crate) fn describe(&self, extent: Extent, inherits: bool, map: &Arc<ClusterMap>) {
         self.inherits.store(inherits, Release);
+        self.large_values.store(map.level.allows(Feature::LargeValues), Release);
         *self.extent.lock() = extent;
         *self.map.lock() = Some(map.clone());
     }
@@ -372,7 +376,14 @@ impl ShardHandle {
             Layout::Sharded => state::Layout::Sharded,
             Layout::Colocated | Layout::System | Layout::Coordination => state::Layout::Colocated,
         };
-        Env { db, now_ms: self.time_ms(wall, proven_ms), proven_ms, layout, resp3: resp >= 3 }
+        Env {
+            db,
+            now_ms: self.time_ms(wall, proven_ms),
+            proven_ms,
+            layout,
+            resp3: resp >= 3,
+            large_values: self.large_values.load(Acquire),
+        }
     }
 
     /// Last applied index here, for status.

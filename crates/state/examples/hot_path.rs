@@ -45,7 +45,14 @@ fn main() -> Result<(), EngineError> {
     let key = |i: usize| Bytes::from(format!("key:{i:012}"));
     let sets = commands(|i| vec!["SET".into(), key(i), value.clone()]);
     let gets = commands(|i| vec!["GET".into(), key(i)]);
-    let env = Env { db: 0, now_ms: 1_700_000_000_000, proven_ms: 0, layout: Layout::Colocated, resp3: false };
+    let env = Env {
+        db: 0,
+        now_ms: 1_700_000_000_000,
+        proven_ms: 0,
+        layout: Layout::Colocated,
+        resp3: false,
+        large_values: true,
+    };
     let (mut base, mut overlay, mut watches) = (Base::default(), Overlay::new(), Watches::new());
     let (directory, mut rng, mut scripts) = (Directory::new(), Rng::new(1), Scripts::default());
     let mut awaited = Awaited::default();

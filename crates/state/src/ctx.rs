@@ -6,7 +6,7 @@ use crate::env::{Env, Layout};
 use crate::eviction::{self, Accesses};
 use crate::notifications::Event;
 use crate::records::{self, Flags, Head, KeyBuf, Kind, Name, Record, Type};
-use crate::reply::{Outcome, Stop, WRONG_TYPE, fail};
+use crate::reply::{Outcome, Stop, WRONG_TYPE, fail, fail_with};
 use crate::scripting::Scripts;
 use crate::split;
 use crate::txn::{Txn, decode_number};
@@ -22,6 +22,12 @@ use storage::{EngineError, View};
 
 /// Effects of one command or one EXEC, in bytes: one log entry holds all of them.
 pub(crate) const EFFECTS_LIMIT_BYTES: usize = command::MAX_VALUE_BYTES;
+
+/// The size that no log entry may exceed, in bytes. One command may go beyond [`EFFECTS_LIMIT_BYTES`] up to this: a new score for a
+/// member of the largest size changes three records that hold the member.
+const ENTRY_LIMIT_BYTES: usize = 240 << 20;
+/// The same below cluster version 15, where the frames between nodes are smaller.
+const OLD_ENTRY_LIMIT_BYTES: usize = 132 << 20;
 
 /// What the change of a sub-record costs in an entry besides its name and value, in bytes: its key's prefix and lengths.
 pub(crate) const EFFECT_BYTES: u64 = 40;
@@ -83,12 +89,32 @@ impl<'a> Ctx<'a> {
         }
     }
 
+    /// Announces that the reply will hold `bytes` that are not read from records.
+    pub(crate) fn charge(&self, bytes: usize) -> Result<(), EngineError> {
+        match &self.access {
+            Access::Read { view, .. } => view.charge(bytes),
+            Access::Write(_) => Ok(()),
+        }
+    }
+
     /// Bytes of effects so far, of all commands of the entry.
     pub(crate) fn effects_bytes(&self) -> usize {
         match &self.access {
             Access::Read { .. } => 0,
             Access::Write(txn) => txn.draft.size(),
         }
+    }
+
+    /// Refuses `more` bytes of effects if the log entry has no room for them.
+    pub(crate) fn check_entry_room(&self, more: usize) -> Outcome<()> {
+        let limit = if self.env.large_values { ENTRY_LIMIT_BYTES } else { OLD_ENTRY_LIMIT_BYTES };
+        if self.effects_bytes() + more <= limit {
+            return Ok(());
+        }
+        fail_with(format!(
+            "ERR the effects of this command would exceed Polder's limit of {} MiB; change less at once",
+            limit >> 20
+        ))
     }
 
     /// Whether a script calls the command that is evaluated.
@@ -370,20 +396,6 @@ fn index_expiry(txn: &mut Txn<'_>, name: &Name, old: Option<u64>, fresh: Option<
         }
         txn.put(key, Bytes::new());
     }
-}
-
-// Strings, which almost every command group touches.
-impl Ctx<'_> {
-    /// The bytes of a string key; `WRONGTYPE` for another type.
-    pub(crate) fn read_string(&mut self, user: &[u8]) -> Outcome<Option<Bytes>> {
-        let name = self.name(user)?;
-        string_of(self.read(&name)?)
-    }
-}
-
-/// The bytes of a string record; `WRONGTYPE` for another type.
-pub(crate) fn string_of(record: Option<Record>) -> Outcome<Option<Bytes>> {
-    record.map(|r| typed(r, Type::String).map(|r| r.body)).transpose()
 }
 
 /// The record if it is of type `kind`; `WRONGTYPE` otherwise.

@@ -5,6 +5,7 @@ use crate::directory::DATABASES;
 use crate::parse::{REPLY_ELEMENT_BYTES, ReplyMeter};
 use crate::reply::{BAD_DB, Outcome, Stop, fail, fail_with};
 use crate::{bits, geo, hashes, hyperloglog, keys, lists, scripting, sets, streams, strings, users, zsets};
+use command::SHORT_NAME_BYTES;
 use command::{COMMAND_COUNT, Command, Reply, specs};
 use std::sync::LazyLock;
 
@@ -85,10 +86,34 @@ pub(crate) fn run(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     match find(cmd) {
         Some(row) => {
             ctx.touches = !row.quiet;
-            (row.run)(ctx, cmd)
+            if cmd.size_bytes() > SHORT_NAME_BYTES { run_large(ctx, row, cmd) } else { (row.run)(ctx, cmd) }
         }
         None => fail_with(format!("ERR Polder does not serve '{}' on a shard", cmd.name())),
     }
+}
+
+/// Commands with fewer bytes of arguments cannot fill a log entry with copies of them.
+const GUARDED_BYTES: usize = 1 << 20;
+
+/// Evaluates a command with large arguments. A name is logged once for each record that holds it, so the effects may be several times
+/// the request; they are undone if they do not fit into a log entry.
+fn run_large(ctx: &mut Ctx<'_>, row: &Row, cmd: &Command) -> Outcome {
+    if !ctx.env.large_values {
+        cmd.check_keys(SHORT_NAME_BYTES).map_err(Stop::Reply)?;
+    }
+    // The commands of a script come here one by one.
+    if !row.writes || row.led || cmd.size_bytes() < GUARDED_BYTES {
+        return (row.run)(ctx, cmd);
+    }
+    ctx.txn()?.save();
+    let outcome = (row.run)(ctx, cmd);
+    let room = ctx.check_entry_room(0);
+    if room.is_ok() {
+        ctx.txn()?.keep()
+    } else {
+        ctx.txn()?.undo()
+    }
+    outcome.and_then(|reply| room.map(|()| reply))
 }
 
 const EFFECTS_TOO_LARGE: &str =

@@ -23,4 +23,6 @@ pub struct Env {
     pub layout: Layout,
     /// Whether the connection speaks RESP3: a few replies nest differently.
     pub resp3: bool,
+    /// Whether every node reads long keys and chunked strings (cluster version 15), so that they may be written.
+    pub large_values: bool,
 }

@@ -304,11 +304,11 @@ pub fn take(mut part: Batch, taken: Taken) -> Batch {
 pub fn clear(view: &dyn View) -> Result<Option<Batch>, EngineError> {
     let (mut records, mut end) = (0, Bytes::from_static(&[u8::MAX]));
     view.scan(&[], &end.clone(), &mut |key, _| {
-        if records == CLEARED_MAX {
+        if records >= CLEARED_MAX {
             end = Bytes::copy_from_slice(key);
             return ControlFlow::Break(());
         }
-        records += 1;
+        records += crate::sweep::weight(key.len());
         ControlFlow::Continue(())
     })?;
     Ok((records > 0).then(|| Batch { ops: vec![Op::DeleteRange(Bytes::new(), end)] }))

@@ -14,6 +14,12 @@ use command::Reply;
 use std::ops::ControlFlow;
 use storage::EngineError;
 
+/// A record counts once more for every so many bytes.
+const RECORD_BYTES: usize = 8 * 1024;
+
+/// A key that is logged to mark a position is cut to this many bytes.
+pub(crate) const POSITION_BYTES: usize = 1024;
+
 /// What a step of expiry did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Expired {
@@ -26,7 +32,7 @@ pub struct Expired {
 /// What a step of background deletion did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Collected {
-    /// Records deleted, about at most the number asked for.
+    /// Records deleted, about at most the number asked for. A large one counts as several.
     pub removed: usize,
     /// Whether more is known to be left.
     pub more: bool,
@@ -66,10 +72,11 @@ fn expire_due(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Expired> {
     let start = if start.is_empty() { owned(&records::expiry_start(0)) } else { start };
     let now_ms = ctx.env.now_ms;
     let mut due: Vec<Bytes> = Vec::new();
-    let mut next = owned(&end);
+    let (mut next, mut taken) = (owned(&end), 0);
     ctx.scan(&start, &end, &mut |key, _| {
         let at = records::locator_of_expiry(key).map_or(0, |(at, _)| at);
-        if at < now_ms && due.len() < max {
+        if at < now_ms && taken < max {
+            taken += weight(key.len());
             due.push(Bytes::copy_from_slice(key));
             return ControlFlow::Continue(());
         }
@@ -230,7 +237,7 @@ fn sweep(ctx: &mut Ctx<'_>, start: &[u8], end: &[u8], max: usize, indexed: bool)
             reached = Some(Bytes::copy_from_slice(key));
             return ControlFlow::Break(());
         }
-        records += 1;
+        records = max.min(records + weight(key.len() + value.len()));
         if budget.counts(key) {
             counted += (key.len() + value.len()) as u64;
         }
@@ -256,5 +263,12 @@ fn sweep(ctx: &mut Ctx<'_>, start: &[u8], end: &[u8], max: usize, indexed: bool)
     if counted > 0 {
         txn.change_budget()?.swept(counted);
     }
+    // Everything before it is deleted, so the next step may begin a little earlier.
+    let reached = reached.map(|key| Bytes::copy_from_slice(&key[..key.len().min(POSITION_BYTES)]));
     Ok(Step { records, reached })
+}
+
+/// How many records one of `bytes` counts as, so that a step that is bounded in records is bounded in bytes, too.
+pub(crate) fn weight(bytes: usize) -> usize {
+    1 + bytes / RECORD_BYTES
 }

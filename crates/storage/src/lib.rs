@@ -24,7 +24,7 @@ pub use disk_real::{RealDisk, RealFile};
 pub use engine::{Change, Engine, Fault, FjallEngine, FjallOptions, MAX_ENGINE_KEY_BYTES, MemEngine, Purpose};
 pub use memdisk::{DiskStats, MemDisk, MemFile, SECTOR_BYTES};
 pub use replica::{
-    Applied, Checksum, Chunk, FlushReport, GarbageReport, Install, MAX_KEY_BYTES, MemoryUse, ReadGuard, Replica,
-    ReplicaSnapshot, Store, StoreOptions, Summed,
+    Applied, Checksum, Chunk, FlushReport, GarbageReport, Install, MemoryUse, ReadGuard, Replica, ReplicaSnapshot,
+    Store, StoreOptions, Summed,
 };
 pub use view::{EngineError, View};

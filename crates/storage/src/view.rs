@@ -26,6 +26,15 @@ pub trait View {
     /// When the engine cannot read; never for an absent key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
+    /// Announces that the reader will produce `bytes` that it does not read, such as the zeros of a sparse string. A view that meters
+    /// its reader counts them as read.
+    ///
+    /// # Errors
+    /// When the view stops the reader.
+    fn charge(&self, _bytes: usize) -> Result<(), EngineError> {
+        Ok(())
+    }
+
     /// Visits pairs with `start <= key < end` in ascending order until `visit` breaks.
     ///
     /// # Errors

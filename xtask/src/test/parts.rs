@@ -74,6 +74,7 @@ pub const PARTS: &[Part] = &[
     gate("consistency", Py("consistency"), &[Etcd, Binary], "consistency levels and tokens, also on a node that is cut off"),
     gate("one-server", Py("one_server"), &[Binary], "clients, subscribers, settings and INFO span the nodes; Sentinel"),
     gate("memory", Py("memory"), &[Etcd, Binary], "large requests and replies on a small budget; long reads"),
+    gate("large", Py("large"), &[Binary], "long keys and members and large strings, also after kill -9"),
     gate("bad-input", Py("bad_input"), &[Binary], "malformed, oversized and foreign input; misbehaving clients"),
     gate("admin-api", Py("admin_api"), &[Binary], "namespaces, JSON errors and --json"),
     gate("damage", Py("disks damage"), &[Binary], "a corrupt log, corrupt tables, an emptied data directory"),

@@ -83,7 +83,14 @@ impl Shard {
             rng: &mut self.rng,
             scripts: &mut self.scripts,
         };
-        let env = Env { db: 0, now_ms: now_ms(), proven_ms: u64::MAX, layout: Layout::Colocated, resp3: false };
+        let env = Env {
+            db: 0,
+            now_ms: now_ms(),
+            proven_ms: u64::MAX,
+            layout: Layout::Colocated,
+            resp3: false,
+            large_values: true,
+        };
         let done = work(&mut builder, &mut on, env).unwrap();
         if !builder.is_empty() {
             let batch = builder.finish(&mut on);

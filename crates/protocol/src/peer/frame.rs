@@ -2,13 +2,16 @@
 
 use super::hello::{OLDEST_VERSION, PROTOCOL_VERSION};
 use bytes::{Buf, Bytes, BytesMut};
-use command::MAX_REQUEST_BYTES;
+use command::{MAX_REQUEST_BYTES, MAX_STRING_BYTES};
 use std::ops::RangeInclusive;
 use stdx::codec::DecodeError;
 use stdx::crc::{crc32c, crc32c_append};
 
-/// Longest body, plain or compressed, in bytes: the largest request a client may send, with room for what surrounds it.
-pub const MAX_BODY_BYTES: usize = MAX_REQUEST_BYTES + SLACK_BYTES;
+/// Longest body, plain or compressed, in bytes: a reply with the longest string, with room for what surrounds it.
+pub const MAX_BODY_BYTES: usize = MAX_STRING_BYTES + SLACK_BYTES;
+
+/// Longest body that a release without cluster version 15 accepts: the largest request of a client.
+pub const OLD_MAX_BODY_BYTES: usize = MAX_REQUEST_BYTES + SLACK_BYTES;
 
 /// Room for the fields around a request: lengths of its words, session, shard.
 const SLACK_BYTES: usize = 8 * 1024 * 1024;

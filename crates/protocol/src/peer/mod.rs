@@ -47,6 +47,6 @@ mod tests;
 mod wire;
 mod work;
 
-pub use frame::{FrameError, Link, MAX_BODY_BYTES, bytes_wanted};
+pub use frame::{FrameError, Link, MAX_BODY_BYTES, OLD_MAX_BODY_BYTES, bytes_wanted};
 pub use hello::{Hello, MAX_CLUSTER_ID_BYTES, PROTOCOL_VERSION, Standing};
 pub use message::{decode, encode_for, encode_into};

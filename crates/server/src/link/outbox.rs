@@ -121,6 +121,8 @@ struct Messages {
     bytes: usize,
     /// The number of large answers, which are the last in the queue.
     large_answers: usize,
+    /// The size of the one message that exceeds the limit by itself, if there is one.
+    oversized: usize,
 }
 
 impl Queue {
@@ -182,8 +184,9 @@ impl Outbox {
                 messages.push(message);
                 self.dropped.fetch_add(messages.merge_changes(self.limit), Relaxed);
             } else {
+                let limit = messages.limit_for(&message, self.limit);
                 messages.push(message);
-                self.dropped.fetch_add(messages.drop_oldest(self.limit), Relaxed);
+                self.dropped.fetch_add(messages.drop_oldest(limit), Relaxed);
             }
         }
         queue.account();
@@ -289,6 +292,19 @@ impl Messages {
         self.large_answers = self.large_answers.min(self.queue.len());
     }
 
+    /// The lane's limit with `message` in it. One log entry or reply that exceeds `limit` by itself does not count, because it could
+    /// never be sent otherwise.
+    fn limit_for(&mut self, message: &PeerMessage, limit: usize) -> usize {
+        if self.bytes < self.oversized {
+            self.oversized = 0;
+        }
+        let size = size(message);
+        if self.oversized == 0 && size > limit && !matches!(message, PeerMessage::Forward { .. }) {
+            self.oversized = size;
+        }
+        limit.saturating_add(self.oversized)
+    }
+
     /// Drops the oldest messages until the rest fit. Returns how many were dropped.
     fn drop_oldest(&mut self, limit: usize) -> u64 {
         let mut dropped = 0;
@@ -330,6 +346,7 @@ impl Messages {
     /// queued, if necessary as a fault.
     fn push_request(&mut self, message: PeerMessage, limit: usize) -> Option<u64> {
         let size = size(&message);
+        let limit = self.limit_for(&message, limit);
         let fits = self.bytes + size <= limit;
         match message {
             PeerMessage::Forward { id, .. } if !fits => return Some(id),

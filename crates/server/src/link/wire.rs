@@ -8,6 +8,7 @@ use super::LinkError;
 use crate::clock;
 use cluster::{ForwardedReply, PeerMessage};
 use command::Fault;
+use protocol::peer::OLD_MAX_BODY_BYTES;
 use protocol::peer::{Link, encode_for};
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -24,12 +25,17 @@ const SAMPLE_BYTES_MIN: usize = 64 * 1024;
 /// Capacity that the encoding buffer keeps between batches.
 const BUFFER_KEEP_BYTES: usize = 512 * 1024;
 
+/// Room for the fields around a forwarded reply.
+const REPLY_HEADER_BYTES: usize = 1024;
+
 /// A connection to a peer, with the bytes that have yet to be written.
 #[derive(Debug)]
 pub struct Wire {
     writer: OwnedWriteHalf,
     /// The protocol version agreed with the peer.
     version: u8,
+    /// Whether the peer accepts frames above `OLD_MAX_BODY_BYTES`.
+    pub takes_large_frames: bool,
     /// Whether the link is fast or slow.
     pub link: Link,
     buffer: Vec<u8>,
@@ -39,13 +45,16 @@ pub struct Wire {
 
 impl Wire {
     pub fn new(writer: OwnedWriteHalf, version: u8, link: Link) -> Wire {
-        Wire { writer, version, link, buffer: Vec::new(), taken: 0 }
+        Wire { writer, version, takes_large_frames: false, link, buffer: Vec::new(), taken: 0 }
     }
 
     /// Encodes messages and writes as much as the socket takes without waiting. `flush` writes the rest and reports any
     /// error.
     pub fn write(&mut self, messages: impl Iterator<Item = PeerMessage>) {
-        messages.for_each(|message| encode(&message, self.version, self.link, &mut self.buffer));
+        for message in messages {
+            let message = if self.takes_large_frames { message } else { for_old_release(message) };
+            encode(&message, self.version, self.link, &mut self.buffer);
+        }
         self.taken += self.writer.try_write(&self.buffer[self.taken..]).unwrap_or(0);
         if self.taken == self.buffer.len() {
             self.written(Duration::ZERO);
@@ -110,14 +119,30 @@ fn classify(before: Link, bytes: usize, took: Duration) -> Link {
     }
 }
 
+/// The answer in place of a reply that does not fit into a frame.
+fn too_large(id: u64) -> PeerMessage {
+    let fault = Fault::TooLarge("the reply is too large to be forwarded; connect to the shard's leader");
+    PeerMessage::ForwardReply { id, outcome: ForwardedReply::Failed(fault) }
+}
+
+/// Replaces a reply that would make a peer with the smaller frame limit close the link.
+fn for_old_release(message: PeerMessage) -> PeerMessage {
+    match message {
+        PeerMessage::ForwardReply { id, outcome: ForwardedReply::Done(reply, _) }
+            if reply.size_bytes() > OLD_MAX_BODY_BYTES - REPLY_HEADER_BYTES =>
+        {
+            too_large(id)
+        }
+        message => message,
+    }
+}
+
 /// Appends an encoded message. A reply that is too large for a frame becomes an error, so that its waiter gets an
 /// answer. Request limits keep all other messages small enough.
 fn encode(message: &PeerMessage, version: u8, link: Link, buffer: &mut Vec<u8>) {
     let Err(error) = encode_for(buffer, message, version, link) else { return };
     if let PeerMessage::ForwardReply { id, .. } = message {
-        let fault = Fault::TooLarge("the reply is too large to be forwarded; connect to the shard's leader");
-        let short = PeerMessage::ForwardReply { id: *id, outcome: ForwardedReply::Failed(fault) };
-        if encode_for(buffer, &short, version, link).is_ok() {
+        if encode_for(buffer, &too_large(*id), version, link).is_ok() {
             return;
         }
     }

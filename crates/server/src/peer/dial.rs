@@ -9,6 +9,7 @@ use crate::net::{ConnectError, connect};
 use crate::node::{End, Node};
 use bytes::BytesMut;
 use cluster::NodeRecord;
+use cluster::{Feature, Level};
 use protocol::peer::{FrameError, Hello, Link};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -54,7 +55,7 @@ async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, 
         // Earlier events concern earlier links.
         let mut events = outbox.health.events();
         match open(&node, peer, &address, &hello).await {
-            Ok(Connection { stream, version, boot }) => {
+            Ok(Connection { stream, version, boot, knows }) => {
                 (log, backoff, refused_since) = (RetryLog::default(), BACKOFF_MIN, None);
                 outbox.health.set_failure(None);
                 outbox.set_up(true);
@@ -63,7 +64,7 @@ async fn dial(node: Arc<Node>, peer: NodeId, outbox: Arc<Outbox>, hello: Hello, 
                 let end = tokio::select! {
                     biased;
                     end = events.stale(boot) => end,
-                    end = carry(stream, version, &mut link, &outbox) => end,
+                    end = carry(stream, version, knows, &mut link, &outbox) => end,
                 };
                 outbox.set_up(false);
                 tracing::info!(%peer, why = %end, "link down");
@@ -111,6 +112,8 @@ fn address(node: &Node, peer: NodeId, attempt: usize) -> Option<String> {
 /// A connection that a peer has accepted as this node's link.
 struct Connection {
     stream: TcpStream,
+    /// The highest cluster version that the peer supports.
+    knows: Level,
     /// The protocol version agreed on.
     version: u8,
     /// The incarnation of the peer.
@@ -146,14 +149,15 @@ async fn open(node: &Node, peer: NodeId, address: &str, hello: &Hello) -> Result
         node.not_a_member(theirs.map_version);
         return Err(LinkError::NotReady.into());
     }
-    Ok(Connection { stream, version, boot: theirs.boot })
+    Ok(Connection { stream, version, boot: theirs.boot, knows: theirs.knows })
 }
 
 /// Writes batches until the connection breaks. The peer says nothing on it after its introduction, so reading only
 /// notices the end. What is found out about the link stays in `link`, for the next connection.
-async fn carry(stream: TcpStream, version: u8, link: &mut Link, outbox: &Outbox) -> LinkError {
+async fn carry(stream: TcpStream, version: u8, knows: Level, link: &mut Link, outbox: &Outbox) -> LinkError {
     let (mut reader, writer) = stream.into_split();
     let mut wire = Wire::new(writer, version, *link);
+    wire.takes_large_frames = knows.allows(Feature::LargeValues);
     let mut messages = Vec::new();
     let mut ignored = [0; 64];
     loop {

@@ -1,12 +1,15 @@
 //! BITFIELD and BITFIELD_RO: several integers of a string read and changed in one step.
 
 use super::integer::{Format, Overflow};
-use super::{Writer, offset_arg};
+use super::{CHANGED, offset_arg, open};
 use crate::ctx::Ctx;
+use crate::env::Env;
 use crate::parse::{int_arg, is};
 use crate::reply::{Outcome, SYNTAX, fail};
+use crate::strings::Value;
 use bytes::Bytes;
 use command::{Command, Reply};
+use std::ops::Range;
 
 /// What is done with one integer.
 #[derive(Clone, Copy, Debug)]
@@ -35,9 +38,15 @@ impl Step {
         !matches!(self.action, Action::Get)
     }
 
-    /// Carries it out on a string that is long enough, and answers.
+    /// The bytes that hold its bits.
+    fn bytes(&self) -> Range<usize> {
+        (self.offset / 8) as usize..(self.last() / 8) as usize + 1
+    }
+
+    /// Carries it out on its `bytes`, and answers.
     fn run(&self, string: &mut [u8]) -> Reply {
-        let Step { format, offset, overflow, .. } = *self;
+        let Step { format, overflow, .. } = *self;
+        let offset = self.offset % 8;
         let old = format.read(string, offset);
         let (wanted, before) = match self.action {
             Action::Get => return Reply::Integer(old),
@@ -52,7 +61,7 @@ impl Step {
     }
 }
 
-fn parse(words: &[Bytes]) -> Outcome<Vec<Step>> {
+fn parse(env: Env, words: &[Bytes]) -> Outcome<Vec<Step>> {
     let mut steps = Vec::new();
     let mut overflow = Overflow::default();
     let mut rest = words;
@@ -78,7 +87,7 @@ fn parse(words: &[Bytes]) -> Outcome<Vec<Step>> {
             _ => return fail(SYNTAX),
         };
         let format = Format::parse(format)?;
-        let offset = offset_arg(offset, Some(u64::from(format.width)))?;
+        let offset = offset_arg(env, offset, Some(u64::from(format.width)))?;
         let action = match value {
             None => Action::Get,
             Some(value) if is(word, "set") => Action::Set(int_arg(value)?),
@@ -89,23 +98,31 @@ fn parse(words: &[Bytes]) -> Outcome<Vec<Step>> {
 }
 
 fn read(ctx: &mut Ctx<'_>, key: &[u8], steps: &[Step]) -> Outcome {
-    let string = ctx.read_string(key)?.unwrap_or_default();
-    Ok(Reply::Array(steps.iter().map(|s| Reply::Integer(s.format.read(&string, s.offset))).collect()))
+    let string = Value::read(ctx, key)?.unwrap_or_default();
+    let read = |step: &Step| {
+        let (range, mut bytes) = (step.bytes(), [0; 9]);
+        string.copy_to(ctx, range.start, &mut bytes[..range.len()])?;
+        Ok(step.run(&mut bytes))
+    };
+    steps.iter().map(read).collect::<Outcome<_>>().map(Reply::Array)
 }
 
 pub(super) fn bitfield(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let steps = parse(&cmd.args[2..])?;
+    let steps = parse(ctx.env, &cmd.args[2..])?;
     let Some(last) = steps.iter().filter(|s| s.writes()).map(Step::last).max() else {
         return read(ctx, &cmd.args[1], &steps);
     };
-    let mut string = Writer::open(ctx, &cmd.args[1], last)?;
-    let replies = steps.iter().map(|s| s.run(&mut string.bytes)).collect();
-    string.commit(ctx)?;
+    let mut string = open(ctx, &cmd.args[1], last)?;
+    let mut replies = Vec::with_capacity(steps.len());
+    for step in &steps {
+        string.edit(ctx, step.bytes(), |bytes| replies.push(step.run(bytes)))?;
+    }
+    string.commit(ctx, CHANGED)?;
     Ok(Reply::Array(replies))
 }
 
 pub(super) fn bitfield_ro(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let steps = parse(&cmd.args[2..])?;
+    let steps = parse(ctx.env, &cmd.args[2..])?;
     if steps.iter().any(Step::writes) {
         return fail("ERR BITFIELD_RO only supports the GET subcommand");
     }

@@ -2,6 +2,7 @@
 
 use crate::parse::is;
 use crate::reply::{Outcome, SYNTAX, fail};
+use std::ops::Range;
 
 /// What the ends of a range count.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,17 +46,16 @@ impl Bits {
             .then(|| Bits { first: (from * width).unsigned_abs(), last: (to * width + width - 1).unsigned_abs() })
     }
 
-    /// The bytes that hold the range, and for each the mask of its bits that are inside.
-    pub(super) fn bytes<'a>(&self, string: &'a [u8]) -> impl Iterator<Item = (usize, u8, u8)> + use<'a> {
-        let Bits { first, last } = *self;
-        let (from, to) = ((first / 8) as usize, (last / 8) as usize);
-        let inside = string.get(from..=to).unwrap_or_default();
-        inside.iter().enumerate().map(move |(i, byte)| {
-            let at = from + i;
-            let head = if at == from { 0xff >> (first % 8) } else { 0xff };
-            let tail = if at == to { 0xff << (7 - last % 8) } else { 0xff };
-            (at, *byte, head & tail)
-        })
+    /// The offsets of the bytes that hold the range.
+    pub(super) fn bytes(&self) -> Range<usize> {
+        (self.first / 8) as usize..(self.last / 8) as usize + 1
+    }
+
+    /// The bits of the byte at an offset that lie inside the range.
+    pub(super) fn mask(&self, at: usize) -> u8 {
+        let head = if at as u64 == self.first / 8 { 0xff >> (self.first % 8) } else { 0xff };
+        let tail = if at as u64 == self.last / 8 { 0xff << (7 - self.last % 8) } else { 0xff };
+        head & tail
     }
 }
 
@@ -78,7 +78,8 @@ mod tests {
         check(4, 0, i64::MAX, Unit::Bit, Some((0, 31)));
         check(4, i64::MIN, i64::MIN, Unit::Byte, Some((0, 7)));
         check(0, 0, -1, Unit::Byte, None);
-        let masks: Vec<_> = Bits { first: 5, last: 17 }.bytes(&[0; 4]).map(|(at, _, mask)| (at, mask)).collect();
+        let bits = Bits { first: 5, last: 17 };
+        let masks: Vec<_> = bits.bytes().map(|at| (at, bits.mask(at))).collect();
         assert_eq!(masks, [(0, 0b111), (1, 0xff), (2, 0b1100_0000)]);
     }
 }

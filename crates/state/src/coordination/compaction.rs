@@ -13,6 +13,9 @@ use etcd::etcdserverpb::{CompactionRequest, CompactionResponse};
 use std::collections::BTreeSet;
 use storage::EngineError;
 
+/// A key counts as one more record for every so many bytes, which bounds a step in bytes.
+const KEY_BYTES: usize = 256;
+
 /// Draws the line: nothing before the revision can be read from here on.
 pub(crate) fn compact(txn: &mut Txn<'_>, request: &CompactionRequest) -> Outcome<CompactionResponse> {
     let mut head = Keyspace::open(txn)?.head;
@@ -58,7 +61,7 @@ pub(crate) fn collect(txn: &mut Txn<'_>, max: usize) -> Result<bool, EngineError
                 }
             }
             head.bytes = head.bytes.saturating_sub(freed);
-            deleted += 3;
+            deleted += 3 + key.len() / KEY_BYTES;
         }
         let before = revision_key(revision - 1);
         head.bytes = head.bytes.saturating_sub(size(&before, &record));

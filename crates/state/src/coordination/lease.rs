@@ -118,7 +118,8 @@ fn attached(space: &Keyspace<'_>, id: i64, bytes_max: usize) -> Result<(Vec<Byte
     space.view.scan(&first, &successor(&first), &mut |record, _| {
         let key = key_attached(record);
         bytes += weight(key.len());
-        if bytes > bytes_max {
+        // One key is always taken, so that a revocation makes progress.
+        if bytes > bytes_max && !keys.is_empty() {
             return ControlFlow::Break(());
         }
         keys.push(Bytes::copy_from_slice(key));

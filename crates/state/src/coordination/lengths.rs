@@ -1,7 +1,7 @@
-//! The longest keys and names that a request may look up. The engine keeps the lengths of its keys in 16 bits.
+//! The longest keys and names below cluster version 15. From then on only the size of a request limits them.
 
 use bytes::Bytes;
-use command::{Auth, Coordinate, MAX_KEY_BYTES};
+use command::{Auth, Coordinate, SHORT_NAME_BYTES};
 use etcd::Error;
 use etcd::etcdserverpb::request_op::Request;
 use etcd::etcdserverpb::{RequestOp, TxnRequest};
@@ -20,7 +20,7 @@ pub(super) fn check(work: &Coordinate) -> Result<(), Error> {
 }
 
 fn fits(key: &[u8]) -> bool {
-    key.len() <= MAX_KEY_BYTES
+    key.len() <= SHORT_NAME_BYTES
 }
 
 /// Who reads in pages goes on behind the last key, which is that key and a zero byte.

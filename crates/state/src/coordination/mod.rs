@@ -99,7 +99,6 @@ pub fn read(view: &dyn View, work: &Coordinate) -> Result<Option<Reply>, EngineE
 
 fn answer(view: &dyn View, work: &Coordinate) -> Outcome<Option<Reply>> {
     let (token, work) = work.asked();
-    lengths::check(work).or_else(refuse)?;
     let space = || -> Outcome<Keyspace<'_>> {
         let space = Keyspace::open(view)?;
         auth::permit(&space, token, work)?;
@@ -206,7 +205,9 @@ fn check(ctx: &mut Ctx<'_>, limits: &Limits, token: Option<&Bytes>, work: &Coord
     if work.size_bytes() > limits.request_bytes {
         return refuse(Error::RequestTooLarge);
     }
-    lengths::check(work).or_else(refuse)?;
+    if !ctx.env.large_values {
+        lengths::check(work).or_else(refuse)?;
+    }
     let wrong = match work {
         Coordinate::Put(request) => write::check_put(request),
         Coordinate::DeleteRange(request) => write::check_delete(request),

@@ -6,6 +6,7 @@
 
 use super::policy::Policy;
 use crate::records::{Kind, damaged};
+use crate::sweep::{POSITION_BYTES, weight};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use stdx::codec::{Put, Reader};
@@ -186,12 +187,16 @@ impl Budget {
     pub(crate) fn count(&mut self, view: &dyn View, max: usize) -> Result<usize, EngineError> {
         let start = if self.reached.is_empty() { Bytes::from_static(&FIRST) } else { self.reached.clone() };
         let (mut records, mut bytes, mut reached) = (0, 0, Bytes::from_static(&END));
+        let mut previous = Vec::new();
         view.scan(&start, &END, &mut |key, value| {
-            if records == max {
-                reached = Bytes::copy_from_slice(key);
+            // The position is logged with every entry, so it is cut short, and keys that it cannot tell apart are counted together.
+            let position = &key[..key.len().min(POSITION_BYTES)];
+            if records == max && position != previous {
+                reached = Bytes::copy_from_slice(position).max(start.clone());
                 return ControlFlow::Break(());
             }
-            records += 1;
+            position.clone_into(&mut previous);
+            records = max.min(records + weight(key.len() + value.len()));
             bytes += key.len() + value.len();
             ControlFlow::Continue(())
         })?;

@@ -16,7 +16,7 @@ fn set_pairs(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<i64> {
         return wrong_arity(cmd.spec.name);
     }
     // All before the first is written: a command that fails leaves nothing.
-    cmd.args[2..].iter().step_by(2).try_for_each(check_field)?;
+    cmd.args[2..].iter().step_by(2).try_for_each(|field| check_field(ctx.env, field))?;
     let mut hash = Writer::open(ctx, &cmd.args[1])?;
     let mut created = 0;
     for pair in cmd.args[2..].chunks_exact(2) {

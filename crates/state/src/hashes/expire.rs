@@ -269,7 +269,7 @@ pub(super) fn hsetex(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         }
     };
     let fields = fields(rest, 2, NO_FIELDS)?;
-    fields.iter().step_by(2).try_for_each(check_field)?;
+    fields.iter().step_by(2).try_for_each(|field| check_field(ctx.env, field))?;
     let mut hash = Writer::open(ctx, &cmd.args[1])?;
     for pair in fields.chunks_exact(2) {
         let found = hash.expiry(ctx, &pair[0])?.is_some();

@@ -5,6 +5,7 @@ use crate::ctx::{Ctx, owned};
 use crate::members::Spilled;
 use crate::records::{self, FieldTimes, Home, KeyBuf, Name, Part, Record, damaged, successor};
 use crate::reply::{Outcome, Stop};
+use crate::sweep::weight;
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use stdx::codec::Reader;
@@ -97,25 +98,36 @@ impl Schedule {
         }
     }
 
-    /// At most `max` fields whose time is past, the first ones first.
+    /// At most `max` fields whose time is past, the first ones first. A long one counts as several.
     pub(super) fn overdue(&self, ctx: &Ctx<'_>, max: usize) -> Outcome<Vec<Due>> {
         let mut overdue = Vec::new();
+        self.each_overdue(ctx, max, |due| {
+            let counts = weight(due.1.len());
+            overdue.push(due);
+            counts
+        })?;
+        Ok(overdue)
+    }
+
+    /// Visits fields whose time is past, until the numbers that `visit` returns add up to `max`.
+    fn each_overdue(&self, ctx: &Ctx<'_>, max: usize, mut visit: impl FnMut(Due) -> usize) -> Outcome<usize> {
+        let mut sum = 0;
         if self.count == 0 || max == 0 || !ctx.is_past(self.from_ms) {
-            return Ok(overdue);
+            return Ok(0);
         }
         self.each(ctx, |due| {
             if !ctx.is_past(due.0) {
                 return ControlFlow::Break(());
             }
-            overdue.push(due);
-            if overdue.len() < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            sum += visit(due);
+            if sum < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        Ok(overdue)
+        Ok(sum)
     }
 
     /// How many fields are hidden because their time is past.
     pub(super) fn hidden(&self, ctx: &Ctx<'_>) -> Outcome<u64> {
-        Ok(self.overdue(ctx, OVERDUE_COUNTED_MAX)?.len() as u64)
+        Ok(self.each_overdue(ctx, OVERDUE_COUNTED_MAX, |_| 1)? as u64)
     }
 
     fn each(&self, ctx: &Ctx<'_>, mut visit: impl FnMut(Due) -> ControlFlow<()>) -> Outcome<()> {

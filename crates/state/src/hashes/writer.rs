@@ -5,10 +5,12 @@ use super::schedule::Schedule;
 use super::stored::Stored;
 use super::{INLINE_BYTES_MAX, LISTPACK_ENTRIES_MAX, LISTPACK_VALUE_MAX, inline};
 use crate::ctx::{Ctx, owned, typed};
-use crate::members::{Spilled, check_name};
+use crate::env::Env;
+use crate::members::{Spilled, check_member};
 use crate::notifications::Event;
 use crate::records::{Flags, Head, Home, Name, Record, Type};
 use crate::reply::Outcome;
+use crate::sweep::weight;
 use bytes::Bytes;
 use stdx::codec::Put;
 
@@ -102,7 +104,7 @@ impl Writer {
         value: &Bytes,
         expire_ms: Option<u64>,
     ) -> Outcome<bool> {
-        check_field(field)?;
+        check_field(ctx.env, field)?;
         self.changed = true;
         if expire_ms.is_some() {
             self.spill(ctx)?;
@@ -157,7 +159,7 @@ impl Writer {
         Ok(found)
     }
 
-    /// Removes at most `max` fields whose time is past, and commits. Gives how many they were.
+    /// Removes at most `max` fields whose time is past, and commits. Gives how many they count as.
     pub(super) fn remove_overdue(mut self, ctx: &mut Ctx<'_>, max: usize) -> Outcome<usize> {
         let Body::Spilled(_, schedule) = &self.body else { return Ok(0) };
         let overdue = schedule.overdue(ctx, max)?;
@@ -165,7 +167,7 @@ impl Writer {
             self.remove(ctx, field)?;
         }
         self.commit(ctx, Event::hash("hexpired"))?;
-        Ok(overdue.len())
+        Ok(overdue.iter().map(|(_, field)| weight(field.len())).sum::<usize>().min(max))
     }
 
     fn len(&self) -> u64 {
@@ -233,8 +235,8 @@ impl Writer {
 }
 
 /// Refuses a field that is too long.
-pub(super) fn check_field(field: &Bytes) -> Outcome<()> {
-    check_name("hash field", field)
+pub(super) fn check_field(env: Env, field: &Bytes) -> Outcome<()> {
+    check_member(env, "hash field", field)
 }
 
 /// Writes the record of a field with its value and expiry, and says whether it is new.

@@ -5,11 +5,12 @@ use super::encoding::{Form, words};
 use crate::ctx::Ctx;
 use crate::parse::is;
 use crate::reply::{Outcome, fail, fail_with, shown};
+use crate::strings;
 use command::{Command, Reply};
 
 pub(super) fn pfdebug(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let (subcommand, key) = (&cmd.args[1], &cmd.args[2]);
-    let Some(value) = ctx.read_string(key)? else { return fail("ERR The specified key does not exist") };
+    let Some(value) = strings::read(ctx, key)? else { return fail("ERR The specified key does not exist") };
     let mut writer = Writer::open(ctx, key)?;
     if is(subcommand, "decode") {
         return match words(&value)? {

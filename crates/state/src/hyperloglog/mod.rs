@@ -8,13 +8,13 @@ mod debug;
 mod encoding;
 mod hash;
 
-use crate::ctx::{Ctx, string_of};
+use crate::ctx::Ctx;
 use crate::dispatch::{Row, reads, writes};
 use crate::notifications::Event;
 use crate::parse::distinct;
 use crate::records::{Name, Record};
 use crate::reply::Outcome;
-use crate::strings::edited;
+use crate::strings::{self, edited};
 use bytes::Bytes;
 use command::{Command, Reply};
 use encoding::{Sketch, cached_count};
@@ -34,13 +34,17 @@ impl Writer {
     fn open(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Writer> {
         let name = ctx.name(user)?;
         let old = ctx.open(&name)?;
-        let sketch = string_of(old.clone())?.map_or_else(|| Ok(Sketch::default()), |value| Sketch::decode(&value))?;
+        let sketch = old
+            .clone()
+            .map(|old| strings::load(ctx, &name, old))
+            .transpose()?
+            .map_or_else(|| Ok(Sketch::default()), |value| Sketch::decode(&value))?;
         Ok(Writer { name, old, sketch })
     }
 
     fn commit(&self, ctx: &mut Ctx<'_>) -> Outcome<()> {
         let expire_ms = self.old.as_ref().and_then(|r| r.head.expire_ms);
-        ctx.update(&self.name, self.old.as_ref(), edited(expire_ms), &[&self.sketch.encode()])
+        ctx.replace(&self.name, self.old.as_ref(), edited(expire_ms), &[&self.sketch.encode()])
     }
 }
 
@@ -61,7 +65,7 @@ fn pfadd(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 /// A read, as its place in the command table says: a count that Redis left in the value is used, none is left behind.
 fn pfcount(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if let [_, key] = &cmd.args[..] {
-        let Some(value) = ctx.read_string(key)? else { return Ok(Reply::Integer(0)) };
+        let Some(value) = strings::read(ctx, key)? else { return Ok(Reply::Integer(0)) };
         if let Some(count) = cached_count(&value)? {
             return Ok(Reply::Integer(count));
         }
@@ -74,7 +78,7 @@ fn pfcount(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 fn union(ctx: &mut Ctx<'_>, keys: &[Bytes]) -> Outcome<Sketch> {
     let mut union = Sketch::default();
     for key in distinct(keys) {
-        if let Some(value) = ctx.read_string(key)? {
+        if let Some(value) = strings::read(ctx, key)? {
             union.merge(&Sketch::decode(&value)?);
         }
     }

@@ -1,6 +1,6 @@
 //! Giving a value another key.
 
-use crate::ctx::Ctx;
+use crate::ctx::{Ctx, EFFECT_BYTES};
 use crate::env::Layout;
 use crate::keys::database::number as database;
 use crate::notifications::Event;
@@ -8,6 +8,7 @@ use crate::parse::is;
 use crate::records::{self, Head, Home, Name, Record, Type};
 use crate::reply::{NO_SUCH_KEY, Outcome, SAME_OBJECT, SYNTAX, fail};
 use crate::streams;
+use crate::strings::Chunked;
 use bytes::Bytes;
 use command::{Command, MAX_VALUE_BYTES, Reply};
 use std::ops::ControlFlow;
@@ -111,7 +112,15 @@ fn duplicate(ctx: &mut Ctx<'_>, from: &Name, record: &Record, to: &Name, target:
         return ctx.replace(to, target, record.head, &[&record.body]);
     };
     let source = records::sub_prefix(from.keyspace(), home.slot, home.version);
-    let mut parts = sub_records(ctx, &source)?;
+    let limit = match Chunked::decode(from, record)? {
+        Some(string) => {
+            ctx.check_entry_room(string.stored)?;
+            usize::MAX
+        }
+        None => COPY_LIMIT_BYTES,
+    };
+    let mut parts = sub_records(ctx, &source, limit)?;
+    ctx.check_entry_room(parts.iter().map(|(suffix, value)| suffix.len() + value.len() + EFFECT_BYTES as usize).sum())?;
     if record.head.kind == Type::Stream {
         streams::retain_living(from, record, &mut parts)?;
     }
@@ -128,16 +137,16 @@ fn duplicate(ctx: &mut Ctx<'_>, from: &Name, record: &Record, to: &Name, target:
 }
 
 /// All sub-records under a prefix, their keys without it.
-fn sub_records(ctx: &Ctx<'_>, prefix: &[u8]) -> Outcome<Vec<(Bytes, Bytes)>> {
+fn sub_records(ctx: &Ctx<'_>, prefix: &[u8], limit: usize) -> Outcome<Vec<(Bytes, Bytes)>> {
     let (start, end) = records::collection_range(prefix);
     let mut parts = Vec::new();
     let mut bytes = 0;
     ctx.scan(&start, &end, &mut |key, value| {
         bytes += key.len() + value.len();
         parts.push((Bytes::copy_from_slice(&key[prefix.len()..]), value.clone()));
-        if bytes > COPY_LIMIT_BYTES { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        if bytes > limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
-    if bytes > COPY_LIMIT_BYTES {
+    if bytes > limit {
         return fail("ERR Polder copies collections of at most 64 MiB in one step");
     }
     Ok(parts)

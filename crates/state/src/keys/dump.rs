@@ -1,14 +1,15 @@
 //! DUMP and RESTORE: values as Redis' own payloads.
 
 use crate::ctx::{Ctx, string_head};
+use crate::env::Env;
 use crate::eviction::Usage;
-use crate::members::{Members, check_name};
+use crate::members::{Members, check_member};
 use crate::notifications::Event;
 use crate::parse::{int_arg, is};
 use crate::rdb::{self, Value};
 use crate::records::{Head, Name, Record, Type, meta_position};
 use crate::reply::{Outcome, SYNTAX, fail, fail_with};
-use crate::{hashes, lists, sets, streams, zsets};
+use crate::{hashes, lists, sets, streams, strings, zsets};
 use bytes::Bytes;
 use command::{Command, Reply};
 
@@ -22,7 +23,7 @@ pub(super) fn dump(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 /// The whole value of a record, when it fits into a reply.
 fn value_of(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Value> {
     Ok(match record.head.kind {
-        Type::String => Value::String(record.body),
+        Type::String => Value::String(strings::load(ctx, name, record)?),
         Type::List => Value::List(lists::all(ctx, name, &record)?),
         Type::Set => {
             let members = sets::Reader::of(name, &record)?.all(ctx)?;
@@ -90,7 +91,7 @@ pub(super) fn restore(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     }
     let Ok(ttl) = u64::try_from(int_arg(&cmd.args[2])?) else { return fail("ERR Invalid TTL value, must be >= 0") };
     let value = rdb::decode(&cmd.args[3]).or_else(|malformed| fail_with(format!("ERR {malformed}")))?;
-    check_names(&value)?;
+    check_names(ctx.env, &value)?;
     let expire_ms = match ttl {
         0 => None,
         at if options.absolute => Some(at),
@@ -114,14 +115,14 @@ pub(super) fn restore(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 }
 
 /// Refuses names that are too long before anything is written.
-fn check_names(value: &Value) -> Outcome<()> {
+fn check_names(env: Env, value: &Value) -> Outcome<()> {
     match value {
         Value::String(_) | Value::List(_) => Ok(()),
-        Value::Set(members) => members.iter().try_for_each(|m| check_name("set member", m)),
-        Value::SortedSet(entries) => entries.iter().try_for_each(|(_, m)| check_name("sorted set member", m)),
-        Value::Hash(pairs) => pairs.iter().try_for_each(|(field, _)| check_name("hash field", field)),
-        Value::ExpiringHash(fields) => fields.iter().try_for_each(|field| check_name("hash field", &field.name)),
-        Value::Stream(stream) => streams::check_names(stream),
+        Value::Set(members) => members.iter().try_for_each(|m| check_member(env, "set member", m)),
+        Value::SortedSet(entries) => entries.iter().try_for_each(|(_, m)| check_member(env, "sorted set member", m)),
+        Value::Hash(pairs) => pairs.iter().try_for_each(|(field, _)| check_member(env, "hash field", field)),
+        Value::ExpiringHash(fields) => fields.iter().try_for_each(|field| check_member(env, "hash field", &field.name)),
+        Value::Stream(stream) => streams::check_names(env, stream),
     }
 }
 
@@ -129,7 +130,7 @@ fn check_names(value: &Value) -> Outcome<()> {
 fn store(ctx: &mut Ctx<'_>, key: &[u8], name: &Name, old: Option<&Record>, value: Value) -> Outcome<()> {
     match value {
         Value::String(bytes) => {
-            ctx.replace(name, old, string_head(None), &[&bytes])?;
+            strings::put(ctx, name, old, string_head(None), &bytes)?;
             ctx.notify(RESTORED, name)
         }
         Value::List(elements) => lists::store(ctx, key, elements, RESTORED).map(drop),

@@ -50,7 +50,7 @@ impl<'a> Pattern<'a> {
         let name = ctx.name(&key)?;
         let Some(record) = ctx.read(&name)? else { return Ok(None) };
         match (record.head.kind, field) {
-            (Type::String, None) => Ok(Some(record.body)),
+            (Type::String, None) => crate::strings::load(ctx, &name, record).map(Some),
             (Type::Hash, Some(field)) => hashes::field(ctx, &name, record, field),
             _ => Ok(None),
         }

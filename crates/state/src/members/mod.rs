@@ -6,10 +6,12 @@ mod random;
 mod scan;
 
 use crate::ctx::Ctx;
+use crate::env::Env;
 use crate::parse::ReplyMeter;
 use crate::records::{self, Home, KeyBuf, Name, Part, Record, damaged, successor};
 use crate::reply::{Outcome, REPLY_TOO_LARGE, Stop, fail, fail_with};
 use bytes::Bytes;
+use command::{MAX_KEY_BYTES, MAX_VALUE_BYTES, SHORT_NAME_BYTES};
 use std::ops::ControlFlow;
 use stdx::codec::{Put, Reader};
 
@@ -155,10 +157,17 @@ impl Spilled {
     }
 }
 
-/// A name is part of an engine key and has its limit; `what` it is called stands in the error.
-pub(crate) fn check_name(what: &str, name: &[u8]) -> Outcome<()> {
-    if name.len() <= command::MAX_KEY_BYTES {
-        return Ok(());
-    }
-    fail_with(format!("ERR {what} exceeds the limit of {} bytes", command::MAX_KEY_BYTES))
+/// Refuses a member or field that is too long; `what` names it in the error.
+pub(crate) fn check_member(env: Env, what: &str, name: &[u8]) -> Outcome<()> {
+    check_length(env, what, name, MAX_VALUE_BYTES)
+}
+
+/// Refuses the name of a stream's group or consumer that is too long.
+pub(crate) fn check_name(env: Env, what: &str, name: &[u8]) -> Outcome<()> {
+    check_length(env, what, name, MAX_KEY_BYTES)
+}
+
+fn check_length(env: Env, what: &str, name: &[u8], limit: usize) -> Outcome<()> {
+    let limit = if env.large_values { limit } else { SHORT_NAME_BYTES };
+    if name.len() <= limit { Ok(()) } else { fail_with(format!("ERR {what} exceeds the limit of {limit} bytes")) }
 }

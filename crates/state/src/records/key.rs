@@ -88,7 +88,7 @@ pub enum Part {
     Consumer = 0x06,
     /// A pending entry of a group: `group u64 | ms u64 | seq u64`.
     Pending = 0x07,
-    /// A fragment of a string (bitmaps): `number u32`.
+    /// A page or a chunk of a large string: `number u32`.
     Fragment = 0x08,
     /// How many of a sorted set's entries lie from a place on: `score u64 | member`, as a [`Part::Score`].
     Block = 0x09,

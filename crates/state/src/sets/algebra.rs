@@ -128,7 +128,8 @@ fn answer(ctx: &mut Ctx<'_>, cmd: &Command, operation: Operation) -> Outcome {
 
 fn store(ctx: &mut Ctx<'_>, cmd: &Command, operation: Operation) -> Outcome {
     let members = operation(ctx, &cmd.args[2..])?;
-    if members.iter().map(|m| m.len() + EFFECT_BYTES as usize).sum::<usize>() > EFFECTS_LIMIT_BYTES {
+    if members.len() > 1 && members.iter().map(|m| m.len() + EFFECT_BYTES as usize).sum::<usize>() > EFFECTS_LIMIT_BYTES
+    {
         return fail(EFFECTS_TOO_LARGE);
     }
     let mut target = Writer::replacing(ctx, &cmd.args[1])?;

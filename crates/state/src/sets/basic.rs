@@ -3,14 +3,14 @@
 use super::reader::Reader;
 use super::writer::Writer;
 use crate::ctx::Ctx;
-use crate::members::{self, Members, check_name};
+use crate::members::{self, Members, check_member};
 use crate::notifications::Event;
 use crate::reply::Outcome;
 use command::{Command, Reply};
 
 pub(super) fn sadd(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     // All before the first is written: a command that fails leaves nothing.
-    cmd.args[2..].iter().try_for_each(|m| check_name("set member", m))?;
+    cmd.args[2..].iter().try_for_each(|m| check_member(ctx.env, "set member", m))?;
     let mut set = Writer::open(ctx, &cmd.args[1])?;
     let mut added = 0;
     for member in &cmd.args[2..] {

@@ -38,7 +38,7 @@ pub(super) fn spop(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         set.clear();
     } else {
         let effects: usize = drawn.iter().map(|(member, _)| member.len() + EFFECT_BYTES as usize).sum();
-        if effects > EFFECTS_LIMIT_BYTES {
+        if effects > EFFECTS_LIMIT_BYTES && drawn.len() > 1 {
             return fail(EFFECTS_TOO_LARGE);
         }
         for (member, _) in &drawn {

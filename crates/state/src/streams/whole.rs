@@ -5,6 +5,7 @@ use super::id::Id;
 use super::stream::Stream;
 use super::{Part, entry};
 use crate::ctx::Ctx;
+use crate::env::Env;
 use crate::members::check_name;
 use crate::parse::{REPLY_ELEMENT_BYTES, ReplyMeter};
 use crate::rdb;
@@ -48,10 +49,10 @@ pub(crate) fn all(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<rdb::St
 }
 
 /// Refuses names that are too long.
-pub(crate) fn check_names(whole: &rdb::Stream) -> Outcome<()> {
+pub(crate) fn check_names(env: Env, whole: &rdb::Stream) -> Outcome<()> {
     whole.groups.iter().try_for_each(|group| {
-        check_name("consumer group name", &group.name)?;
-        group.consumers.iter().try_for_each(|consumer| check_name("consumer name", &consumer.name))
+        check_name(env, "consumer group name", &group.name)?;
+        group.consumers.iter().try_for_each(|consumer| check_name(env, "consumer name", &consumer.name))
     })
 }
 

@@ -1,6 +1,7 @@
 //! Conditions on a string's value, and the commands built on them: DELEX, DELIFEQ and DIGEST.
 
-use crate::ctx::{Ctx, string_of};
+use super::{load, read};
+use crate::ctx::Ctx;
 use crate::parse::is;
 use crate::records::Type;
 use crate::reply::{Outcome, fail, wrong_arity};
@@ -46,7 +47,7 @@ fn digest_of(value: &[u8]) -> String {
 }
 
 pub(super) fn digest(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    Ok(ctx.read_string(&cmd.args[1])?.map_or(Reply::Null, |value| Reply::Bulk(digest_of(&value).into())))
+    Ok(read(ctx, &cmd.args[1])?.map_or(Reply::Null, |value| Reply::Bulk(digest_of(&value).into())))
 }
 
 pub(super) fn delex(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
@@ -62,7 +63,7 @@ pub(super) fn delex(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         let Some(comparison) = Comparison::named(option) else {
             return fail("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
         };
-        if !comparison.holds(string_of(Some(old.clone()))?.as_deref(), operand)? {
+        if !comparison.holds(Some(&load(ctx, &name, old.clone())?), operand)? {
             return Ok(Reply::Integer(0));
         }
     }
@@ -73,7 +74,7 @@ pub(super) fn delex(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 pub(super) fn delifeq(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let name = ctx.name(&cmd.args[1])?;
     let Some(old) = ctx.open(&name)? else { return Ok(Reply::Integer(0)) };
-    let holds = Comparison::EQUAL.holds(string_of(Some(old.clone()))?.as_deref(), &cmd.args[2])?;
+    let holds = Comparison::EQUAL.holds(Some(&load(ctx, &name, old.clone())?), &cmd.args[2])?;
     if holds {
         ctx.remove(&name, &old)?;
     }

@@ -1,19 +1,31 @@
 //! Numbers kept in strings.
 
-use super::{open_string, store};
+use super::{Value, open_string, store};
 use crate::ctx::Ctx;
 use crate::decimal::{Decimal, Sum};
 use crate::notifications::Event;
 use crate::parse::{int_arg, integer};
+use crate::records::{Name, Record};
 use crate::reply::{INCREMENT_NOT_FINITE, INCREMENT_OVERFLOW, NOT_FLOAT, NOT_INTEGER, Outcome, fail};
 use bytes::Bytes;
 use command::{Command, Reply};
+
+/// No number is this long.
+const NUMBER_BYTES_MAX: usize = 8 * 1024;
+
+/// A string, or enough of it to see that it is not a number.
+fn number_text(ctx: &Ctx<'_>, name: &Name, record: &Record) -> Outcome<Bytes> {
+    match Value::of(name, record.clone())? {
+        Value::Plain(bytes) => Ok(bytes),
+        value => value.slice(ctx, 0..value.len().min(NUMBER_BYTES_MAX)),
+    }
+}
 
 fn add(ctx: &mut Ctx<'_>, key: &[u8], by: i64) -> Outcome {
     let name = ctx.name(key)?;
     let old = open_string(ctx, &name)?;
     let value = match &old {
-        Some(r) => int_arg(&r.body)?,
+        Some(r) => int_arg(&number_text(ctx, &name, r)?)?,
         None => 0,
     };
     let Some(sum) = value.checked_add(by) else { return fail(INCREMENT_OVERFLOW) };
@@ -46,7 +58,7 @@ pub(super) fn incrbyfloat(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let name = ctx.name(&cmd.args[1])?;
     let old = open_string(ctx, &name)?;
     let value = match &old {
-        Some(r) => Decimal::parse(&r.body),
+        Some(r) => Decimal::parse(&number_text(ctx, &name, r)?),
         None => Some(Decimal::ZERO),
     };
     let (Some(value), Some(by)) = (value, Decimal::parse(&cmd.args[2])) else { return fail(NOT_FLOAT) };

@@ -1,5 +1,6 @@
 //! LCS: the longest common subsequence of two strings.
 
+use super::Value;
 use crate::ctx::Ctx;
 use crate::parse::{int_arg, is};
 use crate::records::Type;
@@ -41,11 +42,11 @@ impl Options {
     }
 }
 
-fn operand(ctx: &mut Ctx<'_>, key: &[u8]) -> Outcome<Bytes> {
+fn operand(ctx: &mut Ctx<'_>, key: &[u8]) -> Outcome<Value> {
     let name = ctx.name(key)?;
     match ctx.read(&name)? {
-        None => Ok(Bytes::new()),
-        Some(r) if r.head.kind == Type::String => Ok(r.body),
+        None => Ok(Value::default()),
+        Some(r) if r.head.kind == Type::String => Value::of(&name, r),
         Some(_) => fail("ERR The specified keys must contain string values"),
     }
 }
@@ -57,6 +58,7 @@ pub(super) fn lcs(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if cells.saturating_mul(size_of::<u32>()) > MAX_VALUE_BYTES {
         return fail("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
     }
+    let (a, b) = (a.into_bytes(ctx)?, b.into_bytes(ctx)?);
     let table = Table::fill(&a, &b);
     if o.len {
         return Ok(Reply::Integer(i64::from(table.at(a.len(), b.len()))));

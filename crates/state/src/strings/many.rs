@@ -1,5 +1,6 @@
 //! Several strings at once.
 
+use super::{Value, put};
 use crate::ctx::{Ctx, string_head};
 use crate::notifications::Event;
 use crate::parse::ReplyMeter;
@@ -13,11 +14,12 @@ pub(super) fn mget(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let mut out = Vec::with_capacity(cmd.args.len() - 1);
     for key in &cmd.args[1..] {
         let name = ctx.name(key)?;
-        let value = ctx.read(&name)?.filter(|r| r.head.kind == Type::String).map(|r| r.body);
-        if !meter.fits(value.as_ref().map_or(0, Bytes::len)) {
+        let value =
+            ctx.read(&name)?.filter(|r| r.head.kind == Type::String).map(|r| Value::of(&name, r)).transpose()?;
+        if !meter.fits(value.as_ref().map_or(0, Value::len)) {
             return fail(REPLY_TOO_LARGE);
         }
-        out.push(Reply::from(value));
+        out.push(Reply::from(value.map(|value| value.into_bytes(ctx)).transpose()?));
     }
     Ok(Reply::Array(out))
 }
@@ -48,7 +50,7 @@ fn write(ctx: &mut Ctx<'_>, pairs: &[Bytes]) -> Outcome<()> {
     for pair in pairs.chunks_exact(2) {
         let name = ctx.name(&pair[0])?;
         let old = ctx.open(&name)?;
-        ctx.replace(&name, old.as_ref(), string_head(None), &[&pair[1]])?;
+        put(ctx, &name, old.as_ref(), string_head(None), &pair[1])?;
         ctx.notify(Event::string("set"), &name)?;
     }
     Ok(())

@@ -1,18 +1,26 @@
-//! Strings: values kept whole in their META record.
+//! Strings. A small one is kept whole in its META record, a large one in sub-records (`chunked`).
 
+mod chunked;
 mod condition;
 mod counter;
+mod editor;
 mod lcs;
 mod many;
 mod range;
 mod set;
+mod value;
 
-use crate::ctx::{Ctx, string_head, string_of};
+use crate::ctx::{Ctx, string_head};
 use crate::dispatch::{Row, reads, writes};
+use crate::env::Env;
 use crate::notifications::Event;
-use crate::records::{Flags, Head, Name, Record};
-use crate::reply::{Outcome, STRING_TOO_LONG, fail};
-use command::{Command, MAX_VALUE_BYTES, Reply};
+use crate::records::{Flags, Head, Name, Record, Type};
+use crate::reply::{Outcome, WRONG_TYPE, fail};
+use command::{Command, MAX_STRING_BYTES, MAX_VALUE_BYTES, Reply};
+
+pub(crate) use chunked::{Chunked, PAGE_BYTES, trimmed};
+pub(crate) use editor::Editor;
+pub(crate) use value::{Value, load, put, read};
 
 pub(crate) const ROWS: &[Row] = &[
     reads("get", get),
@@ -49,24 +57,23 @@ fn counted(ctx: &mut Ctx<'_>, cmd: &Command, run: crate::dispatch::Run) -> Outco
 }
 
 fn get(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    Ok(ctx.read_string(&cmd.args[1])?.into())
+    Ok(read(ctx, &cmd.args[1])?.into())
 }
 
 fn strlen(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let len = ctx.read_string(&cmd.args[1])?.map_or(0, |v| v.len());
+    let len = Value::read(ctx, &cmd.args[1])?.map_or(0, |v| v.len());
     Ok(Reply::Integer(len as i64))
 }
 
 /// Opens a key that must be a string or absent.
 pub(crate) fn open_string(ctx: &mut Ctx<'_>, name: &Name) -> Outcome<Option<Record>> {
     let old = ctx.open(name)?;
-    string_of(old.clone())?;
-    Ok(old)
+    if old.as_ref().is_some_and(|old| old.head.kind != Type::String) { fail(WRONG_TYPE) } else { Ok(old) }
 }
 
 /// Overwrites a string that is a fresh value, keeping the expiry.
 fn store(ctx: &mut Ctx<'_>, name: &Name, old: Option<&Record>, value: &[u8], event: Event) -> Outcome<()> {
-    ctx.update(name, old, string_head(old.and_then(|r| r.head.expire_ms)), &[value])?;
+    ctx.replace(name, old, string_head(old.and_then(|r| r.head.expire_ms)), &[value])?;
     ctx.notify(event, name)
 }
 
@@ -76,7 +83,7 @@ pub(crate) fn edited(expire_ms: Option<u64>) -> Head {
     Head { flags: plain.flags.with(Flags::GREW), ..plain }
 }
 
-/// Refuses a string that would exceed the limit of values.
-pub(crate) fn check_length(len: usize) -> Outcome<()> {
-    if len > MAX_VALUE_BYTES { fail(STRING_TOO_LONG) } else { Ok(()) }
+/// The longest string, in bytes.
+pub(crate) fn max_len(env: Env) -> usize {
+    if env.large_values { MAX_STRING_BYTES } else { MAX_VALUE_BYTES }
 }

@@ -1,6 +1,6 @@
 //! Parts of strings.
 
-use super::{check_length, edited, open_string};
+use super::{Editor, Value, open_string, put};
 use crate::ctx::{Ctx, string_head};
 use crate::notifications::Event;
 use crate::parse::int_arg;
@@ -11,15 +11,15 @@ pub(super) fn append(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let name = ctx.name(&cmd.args[1])?;
     let tail = &cmd.args[2];
     let Some(old) = open_string(ctx, &name)? else {
-        ctx.update(&name, None, string_head(None), &[tail])?;
+        put(ctx, &name, None, string_head(None), tail)?;
         ctx.notify(Event::string("append"), &name)?;
         return Ok(Reply::Integer(tail.len() as i64));
     };
-    let len = old.body.len() + tail.len();
-    check_length(len)?;
-    ctx.update(&name, Some(&old), edited(old.head.expire_ms), &[&old.body, tail])?;
-    ctx.notify(Event::string("append"), &name)?;
-    Ok(Reply::Integer(len as i64))
+    let at = Value::of(&name, old.clone())?.len();
+    let mut string = Editor::of(ctx, name, Some(old), at + tail.len())?;
+    string.write(ctx, at, tail)?;
+    string.commit(ctx, Event::string("append"))?;
+    Ok(Reply::Integer((at + tail.len()) as i64))
 }
 
 pub(super) fn setrange(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
@@ -28,23 +28,20 @@ pub(super) fn setrange(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let Ok(offset) = usize::try_from(offset) else { return fail("ERR offset is out of range") };
     let name = ctx.name(&cmd.args[1])?;
     let old = open_string(ctx, &name)?;
-    let len = old.as_ref().map_or(0, |r| r.body.len());
+    let len = old.clone().map(|old| Value::of(&name, old)).transpose()?.map_or(0, |value| value.len());
     if patch.is_empty() {
         return Ok(Reply::Integer(len as i64));
     }
     let end = offset.saturating_add(patch.len());
-    check_length(end)?;
-    let body = old.as_ref().map_or(&b""[..], |r| &r.body);
-    let padding = vec![0; offset.saturating_sub(len)];
-    let pieces = [&body[..offset.min(len)], &padding, patch, body.get(end..).unwrap_or_default()];
-    ctx.update(&name, old.as_ref(), edited(old.as_ref().and_then(|r| r.head.expire_ms)), &pieces)?;
-    ctx.notify(Event::string("setrange"), &name)?;
+    let mut string = Editor::of(ctx, name, old, end)?;
+    string.write(ctx, offset, patch)?;
+    string.commit(ctx, Event::string("setrange"))?;
     Ok(Reply::Integer(end.max(len) as i64))
 }
 
 pub(super) fn getrange(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let (start, end) = (int_arg(&cmd.args[2])?, int_arg(&cmd.args[3])?);
-    let Some(value) = ctx.read_string(&cmd.args[1])? else { return Ok(Reply::bulk(b"")) };
+    let Some(value) = Value::read(ctx, &cmd.args[1])? else { return Ok(Reply::bulk(b"")) };
     let len = value.len() as i64;
     if start < 0 && end < 0 && start > end {
         return Ok(Reply::bulk(b""));
@@ -54,5 +51,5 @@ pub(super) fn getrange(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if start > end || len == 0 {
         return Ok(Reply::bulk(b""));
     }
-    Ok(Reply::Bulk(value.slice(start as usize..=end as usize)))
+    Ok(Reply::Bulk(value.slice(ctx, start as usize..end as usize + 1)?))
 }

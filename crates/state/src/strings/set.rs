@@ -1,8 +1,8 @@
 //! SET and its relatives: writing a whole string, with the conditions and expiries of their options.
 
 use super::condition::Comparison;
-use super::open_string;
-use crate::ctx::{Ctx, string_head, string_of};
+use super::{load, open_string, put};
+use crate::ctx::{Ctx, string_head};
 use crate::notifications::Event;
 use crate::parse::{int_arg, is, ranged};
 use crate::reply::{Outcome, SYNTAX, fail, invalid_expire};
@@ -102,12 +102,12 @@ fn expire_ms(ctx: &Ctx<'_>, command: &str, unit: Unit, word: &[u8]) -> Outcome<u
 fn write(ctx: &mut Ctx<'_>, key: &[u8], value: &[u8], o: Options<'_>, at: Option<u64>) -> Outcome {
     let name = ctx.name(key)?;
     let old = ctx.open(&name)?;
-    let before = if o.get { string_of(old.clone())?.into() } else { Reply::Null };
+    let before = if o.get { old.clone().map(|old| load(ctx, &name, old)).transpose()?.into() } else { Reply::Null };
     if (o.if_absent && old.is_some()) || (o.if_present && old.is_none()) {
         return Ok(before);
     }
     if let Some((comparison, operand)) = o.if_value
-        && !comparison.holds(string_of(old.clone())?.as_deref(), operand)?
+        && !comparison.holds(old.clone().map(|old| load(ctx, &name, old)).transpose()?.as_deref(), operand)?
     {
         return Ok(before);
     }
@@ -115,7 +115,7 @@ fn write(ctx: &mut Ctx<'_>, key: &[u8], value: &[u8], o: Options<'_>, at: Option
     match &old {
         _ if !is_past => {
             let kept = old.as_ref().filter(|_| o.keep_ttl).and_then(|r| r.head.expire_ms);
-            ctx.replace(&name, old.as_ref(), string_head(at.or(kept)), &[value])?;
+            put(ctx, &name, old.as_ref(), string_head(at.or(kept)), value)?;
         }
         Some(old) => ctx.vacate(&name, old)?,
         None => ctx.notify(Event::NEW, &name)?,
@@ -173,7 +173,7 @@ pub(super) fn setnx(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     if ctx.open(&name)?.is_some() {
         return Ok(Reply::Integer(0));
     }
-    ctx.update(&name, None, string_head(None), &[&cmd.args[2]])?;
+    put(ctx, &name, None, string_head(None), &cmd.args[2])?;
     ctx.notify(Event::string("set"), &name)?;
     Ok(Reply::Integer(1))
 }
@@ -186,8 +186,9 @@ pub(super) fn getset(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 pub(super) fn getdel(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let name = ctx.name(&cmd.args[1])?;
     let Some(old) = open_string(ctx, &name)? else { return Ok(Reply::Null) };
+    let value = load(ctx, &name, old.clone())?;
     ctx.remove(&name, &old)?;
-    Ok(Reply::Bulk(old.body))
+    Ok(Reply::Bulk(value))
 }
 
 pub(super) fn getex(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
@@ -195,6 +196,7 @@ pub(super) fn getex(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let name = ctx.name(&cmd.args[1])?;
     let Some(old) = open_string(ctx, &name)? else { return Ok(Reply::Null) };
     let at = o.expire.map(|(unit, word)| expire_ms(ctx, "getex", unit, word)).transpose()?;
+    let value = load(ctx, &name, old.clone())?;
     if at.is_some_and(|at| at <= ctx.env.now_ms) {
         ctx.remove(&name, &old)?;
     } else if (o.persist && old.head.expire_ms.is_some()) || at.is_some() {
@@ -202,5 +204,5 @@ pub(super) fn getex(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         ctx.update(&name, Some(&old), head, &[&old.body])?;
         ctx.notify(Event::generic(if at.is_some() { "expire" } else { "persist" }), &name)?;
     }
-    Ok(Reply::Bulk(old.body))
+    Ok(Reply::Bulk(value))
 }

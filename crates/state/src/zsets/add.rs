@@ -2,7 +2,7 @@
 
 use super::writer::Writer;
 use crate::ctx::Ctx;
-use crate::members::check_name;
+use crate::members::check_member;
 use crate::notifications::Event;
 use crate::parse::{float_arg, is};
 use crate::reply::{Outcome, SYNTAX, fail};
@@ -74,7 +74,7 @@ const RESULT_NAN: &str = "ERR resulting score is not a number (NaN)";
 /// Adds members with their scores and gives the reply.
 pub(crate) fn add(ctx: &mut Ctx<'_>, key: &[u8], options: Options, pairs: Vec<(f64, Bytes)>) -> Outcome {
     // All before the first is written: a command that fails leaves nothing.
-    pairs.iter().try_for_each(|(_, member)| check_name("sorted set member", member))?;
+    pairs.iter().try_for_each(|(_, member)| check_member(ctx.env, "sorted set member", member))?;
     let mut set = Writer::open(ctx, key)?;
     let (mut added, mut updated) = (0, 0);
     let mut result = None;

@@ -29,6 +29,18 @@ pub(super) const SECTIONS: usize = 2;
 /// Entries in a run of each level at most; one more, and it is split.
 pub(super) const ENTRIES_MAX: [u64; 3] = [1, 128, 8192];
 
+/// A fence is cut to this many bytes where that still separates its run from the one before: every change of a count logs the fence.
+const FENCE_BYTES: usize = 128;
+
+/// A short fence for a run that begins with the entry at `place`. `before` is a lower place that the fence must lie behind.
+pub(super) fn fence<'p>(before: &[u8], place: &'p [u8]) -> &'p [u8] {
+    if place.len() <= FENCE_BYTES {
+        return place;
+    }
+    let shared = before.iter().zip(place).take_while(|(a, b)| a == b).count();
+    &place[..(shared + 1).clamp(FENCE_BYTES, place.len())]
+}
+
 /// Where the entries of one collection are in order: what the keys of its records begin with.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Order(KeyBuf);
@@ -166,8 +178,10 @@ impl Order {
         }
         for (level, most) in ENTRIES_MAX.iter().enumerate().skip(BLOCKS) {
             // Half full, so that they take more, and so that each begins where one of the level below does.
+            let mut before = KeyBuf::new();
             for run in entries.chunks(*most as usize / 2) {
-                self.put_run(ctx, level, &run[0].place(), run.len() as u64)?;
+                self.put_run(ctx, level, fence(&before, &run[0].place()), run.len() as u64)?;
+                before = run[run.len() - 1].place();
             }
         }
         Ok(())

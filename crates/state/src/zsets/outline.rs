@@ -4,7 +4,7 @@
 //! changes: their sections, and the blocks of those sections that it came by. A command counts there, and writes the counts that are
 //! others than before when it is done.
 
-use super::order::{BLOCKS, ENTRIES, ENTRIES_MAX, Order, SECTIONS};
+use super::order::{BLOCKS, ENTRIES, ENTRIES_MAX, Order, SECTIONS, fence};
 use super::span::Span;
 use crate::ctx::{Ctx, owned};
 use crate::records::{KeyBuf, damaged};
@@ -107,7 +107,7 @@ impl Outline {
     pub(super) fn insert(&mut self, ctx: &mut Ctx<'_>, order: &Order, place: &[u8]) -> Outcome<()> {
         ctx.put_part(order.key(ENTRIES, place), &[])?;
         let mut change = Change { ctx, order, place, changed: &mut self.changed, bytes: &mut self.bytes };
-        change.insert(&mut self.sections, &Span::all().to, SECTIONS)
+        change.insert(&mut self.sections, &[], &Span::all().to, SECTIONS)
     }
 
     /// Deletes the record of an entry.
@@ -165,22 +165,24 @@ struct Change<'c, 'a> {
 }
 
 impl Change<'_, '_> {
-    /// Counts the entry in one of `runs`, which are all between two places, the second being `end`.
-    fn insert(&mut self, runs: &mut Vec<Run>, end: &KeyBuf, level: usize) -> Outcome<()> {
+    /// Counts the entry in one of `runs`, which are all between `start` and `end`.
+    fn insert(&mut self, runs: &mut Vec<Run>, start: &[u8], end: &KeyBuf, level: usize) -> Outcome<()> {
+        let place = self.place;
+        let first = || KeyBuf::from_slice(fence(&[], place).max(start));
         if runs.is_empty() {
-            runs.push(self.created(KeyBuf::from_slice(self.place), 0, Vec::new()));
+            runs.push(self.created(first(), 0, Vec::new()));
         }
         let at = holder(runs, self.place).unwrap_or(0);
         if self.place < &runs[at].fence[..] {
             // There is none before it, so it begins earlier from here on.
             self.erase(&runs[at], level)?;
-            (runs[at].fence, runs[at].stored) = (KeyBuf::from_slice(self.place), 0);
-            *self.bytes += self.place.len();
+            (runs[at].fence, runs[at].stored) = (first(), 0);
+            *self.bytes += runs[at].fence.len();
         }
         let (run, end) = with_end(runs, at, end);
         if level > BLOCKS {
             self.know_below(run, end, level)?;
-            self.insert(&mut run.below, end, level - 1)?;
+            self.insert(&mut run.below, &run.fence, end, level - 1)?;
         }
         run.count += 1;
         self.changed.push((level, run.fence.clone()));
@@ -213,13 +215,21 @@ impl Change<'_, '_> {
     fn split(&mut self, run: &mut Run, end: &KeyBuf, level: usize) -> Outcome<Run> {
         let half = run.count / 2;
         let (mut upper, mut begins) = (0, None);
-        let mut see = |fence: &[u8], count: u64| {
+        let mut see = |place: &[u8], count: u64| {
+            if let Some(first) = &mut begins {
+                // This is the last entry of the lower half.
+                let first: &mut KeyBuf = first;
+                first.truncate(fence(place, first).len());
+                first.shrink_to_fit();
+                return ControlFlow::Break(());
+            }
             upper += count;
             if upper < half {
                 return ControlFlow::Continue(());
             }
-            begins = Some(KeyBuf::from_slice(fence));
-            ControlFlow::Break(())
+            begins = Some(KeyBuf::from_slice(place));
+            // A section begins exactly where one of its blocks does.
+            if level > BLOCKS { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
         if level > BLOCKS {
             let _ = run.below.iter().rev().try_for_each(|below| see(&below.fence, below.count));

@@ -37,13 +37,14 @@ fn remove_range(ctx: &mut Ctx<'_>, cmd: &Command, by: By) -> Outcome {
 
 /// The entries of a range, when an entry of the log has room for their removal.
 fn removable(ctx: &Ctx<'_>, query: &Query, set: &Body) -> Outcome<Vec<Entry>> {
+    let is_too_much = |entries: &[Entry], bytes| bytes > EFFECTS_LIMIT_BYTES && entries.len() > 1;
     let (mut entries, mut bytes) = (Vec::new(), 0);
     query.each(ctx, set, |entry| {
         bytes += effect_bytes(&entry);
         entries.push(entry);
-        if bytes > EFFECTS_LIMIT_BYTES { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        if is_too_much(&entries, bytes) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
-    if bytes > EFFECTS_LIMIT_BYTES { fail(EFFECTS_TOO_LARGE) } else { Ok(entries) }
+    if is_too_much(&entries, bytes) { fail(EFFECTS_TOO_LARGE) } else { Ok(entries) }
 }
 
 pub(super) fn zremrangebyrank(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

@@ -192,8 +192,8 @@ pub(super) fn effect_bytes(entry: &Entry) -> usize {
     2 * (entry.member.len() + EFFECT_BYTES as usize)
 }
 
-/// Refuses to change more entries than an entry of the log has room for.
+/// Refuses to change more entries than an entry of the log has room for. A single one always fits.
 fn check_effects(entries: &[Entry]) -> Outcome<()> {
     let bytes: usize = entries.iter().map(effect_bytes).sum();
-    if bytes > EFFECTS_LIMIT_BYTES { fail(EFFECTS_TOO_LARGE) } else { Ok(()) }
+    if bytes > EFFECTS_LIMIT_BYTES && entries.len() > 1 { fail(EFFECTS_TOO_LARGE) } else { Ok(()) }
 }

@@ -391,46 +391,23 @@ fn the_last_compacted_revision_is_told_whole() {
     assert!(!shard.base.0.keys().any(|key| key[0] == 0x42), "no earlier version is left");
 }
 
-/// The engine fails on keys beyond its limit, so nobody may look one up. What lies behind the longest key can be asked for.
+/// Below cluster version 15 a key that an earlier release cannot store is refused.
 #[test]
-fn what_is_too_long_to_exist_is_not_looked_up() {
-    use command::{Auth, MAX_KEY_BYTES};
-    let longest = "k".repeat(MAX_KEY_BYTES);
-    let (long, name) = (b(&format!("{longest}k")), format!("{longest}k"));
+fn long_keys_are_written_once_every_node_reads_them() {
+    let key = b(&"k".repeat(1 << 20));
+    let put = Coordinate::Put(PutRequest { key: key.clone(), lease: 7, ..PutRequest::default() });
+    let read = Coordinate::Range { request: RangeRequest { key, ..RangeRequest::default() }, page_bytes: 0 };
+    let has = |shard: &mut Shard| shown(&read, Answer::Ours(shard.coordinate(&read))).ends_with("count: 1 }");
     let mut shard = shards(1).remove(0);
-    let range =
-        |key: &bytes::Bytes, end: &str| RangeRequest { key: key.clone(), range_end: b(end), ..Default::default() };
-    let delete =
-        |key: &str, end: &bytes::Bytes| DeleteRangeRequest { key: b(key), range_end: end.clone(), prev_kv: false };
-    let read = |request| Coordinate::Range { request, page_bytes: 0 };
-    let txn = |compare, op| TxnRequest { compare, success: vec![RequestOp { request: Some(op) }], failure: Vec::new() };
-    let compare = Compare { key: long.clone(), ..Compare::default() };
-    let nested = Request::RequestTxn(txn(Vec::new(), Request::RequestRange(range(&long, ""))));
-    let refused = [
-        Coordinate::Put(PutRequest { key: long.clone(), ..PutRequest::default() }),
-        read(range(&long, "")),
-        read(range(&long, "\0")),
-        read(range(&b("a"), &name)),
-        Coordinate::DeleteRange(delete(&name, &b(""))),
-        Coordinate::DeleteRange(delete("a", &long)),
-        Coordinate::Txn(txn(vec![compare], Request::RequestRange(range(&b("a"), "")))),
-        Coordinate::Txn(txn(Vec::new(), nested)),
-        Coordinate::Auth(Auth::Credentials(name.clone())),
-        Coordinate::Auth(Auth::UserDelete(name.clone())),
-        Coordinate::Auth(Auth::UserGrantRole { name: "root".to_owned(), role: name }),
-    ];
-    let too_large = command::Reply::error(etcd::Error::RequestTooLarge.text());
-    for request in refused {
-        assert_eq!(shard.coordinate(&request), too_large);
-        let token = b("");
-        assert_eq!(shard.coordinate(&Coordinate::As { token, work: Box::new(request) }), too_large);
-    }
-    shard.coordinate(&Coordinate::Put(PutRequest { key: b(&longest), ..PutRequest::default() }));
-    for (key, count) in [(b(&longest), 1), (b(&format!("{longest}\0")), 0)] {
-        let request = read(range(&key, "\0"));
-        let answer = shown(&request, Answer::Ours(shard.coordinate(&request)));
-        assert!(answer.ends_with(&format!("count: {count} }}")), "{count}");
-    }
+    shard.coordinate(&Coordinate::LeaseGrant(LeaseGrantRequest { ttl: 60, id: 7 }));
+    shard.env.large_values = false;
+    assert_eq!(shard.coordinate(&put), command::Reply::error(etcd::Error::RequestTooLarge.text()));
+    assert!(!has(&mut shard));
+    shard.env.large_values = true;
+    shard.coordinate(&put);
+    assert!(has(&mut shard));
+    shard.coordinate(&Coordinate::LeaseRevoke(LeaseRevokeRequest { id: 7 }));
+    assert!(!has(&mut shard));
 }
 
 /// Whoever asks for a few keys of many does not wait until the values of all are read.

@@ -9,6 +9,7 @@ mod auth;
 mod costs;
 mod etcd;
 mod eviction;
+mod large;
 mod limits;
 mod model;
 mod redis;

@@ -2,6 +2,7 @@
 //! disagree here, a checker would call a good cluster broken.
 
 use crate::support::{Pace, START_MS, Shard, command};
+use bytes::Bytes;
 use state::Layout;
 use stdx::{Mono, Rng};
 use workload::model::Model;
@@ -14,8 +15,23 @@ fn agree(kind: &str) {
     agree_over(kind, ROUNDS, START_MS, 0);
 }
 
+/// Puts 70,000 bytes in front of each member (`e1`), end of a range of members (`[e1`) and field (`f1`).
+fn lengthened(word: &Bytes) -> Bytes {
+    match &word[..] {
+        [open @ .., b'e' | b'f', b'0'..=b'9'] if matches!(open, [] | [b'[' | b'(']) => {
+            [open, &[b'p'; 70_000], &word[open.len()..]].concat().into()
+        }
+        _ => word.clone(),
+    }
+}
+
 /// So many histories, times what `REFERENCE_SCALE` says, with a clock that begins at `start_ms` and goes on by `step_ms` with each request.
 fn agree_over(kind: &str, rounds: u64, start_ms: u64, step_ms: u64) {
+    agree_with(kind, rounds, (start_ms, step_ms), Bytes::clone);
+}
+
+/// The same with each word replaced by what `change` makes of it.
+fn agree_with(kind: &str, rounds: u64, (start_ms, step_ms): (u64, u64), change: fn(&Bytes) -> Bytes) {
     let rounds = rounds * std::env::var("REFERENCE_SCALE").map_or(1, |scale| scale.parse().unwrap());
     let mut answered = 0;
     for seed in 0..rounds {
@@ -28,6 +44,7 @@ fn agree_over(kind: &str, rounds: u64, start_ms: u64, step_ms: u64) {
             (shard.env.now_ms, model.now) = (now_ms, now_ms as i64);
             let Step::Send(request) = workload.next(ClientId(1), Mono(0), &mut rng) else { continue };
             for words in &request.commands {
+                let words = &words.iter().map(change).collect::<Vec<_>>();
                 let expected = model.clone().run(words);
                 let answer = shard.run(&command(words).unwrap());
                 if fate(&answer) == Fate::Refused {
@@ -106,4 +123,11 @@ fn commands_on_deadlines_of_fields_and_keys() {
 #[test]
 fn deadlines_of_fields_that_come() {
     agree_over("field-deadlines", ROUNDS, FAR_MS, 25);
+}
+
+#[test]
+fn commands_on_long_members_that_share_a_prefix() {
+    for kind in ["sets", "sorted-sets", "lex-ranges", "hashes", "field-deadlines"] {
+        agree_with(kind, 2, (FAR_MS, 25), lengthened);
+    }
 }

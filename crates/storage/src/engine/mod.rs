@@ -12,17 +12,20 @@
 
 mod compactor;
 mod fjall;
+mod long_keys;
 mod mem;
 #[cfg(test)]
 mod tests;
 pub(crate) mod value;
 
 pub use fjall::{FjallEngine, FjallOptions};
+pub(crate) use long_keys::LongKeys;
 pub use mem::{Fault, MemEngine};
 
 use crate::{EngineError, View};
 
 /// Longest key an engine stores, in bytes, its prefix included (the tables of fjall hold lengths in 16 bits).
+/// A store puts `long_keys` above its engine, so replicas have no such limit.
 pub const MAX_ENGINE_KEY_BYTES: usize = u16::MAX as usize;
 
 /// A change to be ingested. Its key comes in two parts, which the engine joins as it copies them.

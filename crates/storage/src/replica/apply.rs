@@ -1,6 +1,6 @@
 //! Applying: the only way a replica's state changes, apart from installing a snapshot.
 
-use super::keys::{Applied, MAX_KEY_BYTES};
+use super::keys::Applied;
 use super::merge::{Direction, Span, scan_merged};
 use super::table::{Incoming, Probe, Table};
 use super::{Replica, State};
@@ -20,7 +20,7 @@ impl Replica {
     /// It waits for `ReadGuard`s of this replica, so the caller must hold none.
     ///
     /// # Errors
-    /// `Damaged` for a key above `MAX_KEY_BYTES`; any error of the engine when a range must be resolved against it.
+    /// Any error of the engine when a range must be resolved against it.
     /// Nothing has changed then.
     pub fn apply(&self, batches: &[Batch], applied: Applied) -> Result<(), EngineError> {
         self.apply_with(batches, applied, || {})
@@ -37,7 +37,7 @@ impl Replica {
         applied: Applied,
         under_lock: impl FnOnce(),
     ) -> Result<(), EngineError> {
-        let ready = self.prepare(batches)?;
+        let ready = self.prepare(batches);
         let ranges = ready.iter().any(|change| matches!(change, Ready::RemoveRange(..)));
         let (mut state, resolved) = if ranges {
             // Others may read while the engine is scanned, and nobody else may change the state.
@@ -76,23 +76,16 @@ impl Replica {
     }
 
     /// Hashes and copies what can be hashed and copied outside the lock.
-    fn prepare<'b>(&self, batches: &'b [Batch]) -> Result<Vec<Ready<'b>>, EngineError> {
+    fn prepare<'b>(&self, batches: &'b [Batch]) -> Vec<Ready<'b>> {
         let mut ready = Vec::with_capacity(batches.iter().map(|b| b.ops.len()).sum());
         for op in batches.iter().flat_map(|batch| &batch.ops) {
             ready.push(match op {
-                Op::Put(key, value) => Ready::Set(self.checked(key)?, Some(Incoming::new(value))),
-                Op::Delete(key) => Ready::Set(self.checked(key)?, None),
+                Op::Put(key, value) => Ready::Set(self.shared.probe(key), Some(Incoming::new(value))),
+                Op::Delete(key) => Ready::Set(self.shared.probe(key), None),
                 Op::DeleteRange(start, end) => Ready::RemoveRange(start, end),
             });
         }
-        Ok(ready)
-    }
-
-    fn checked<'k>(&self, key: &'k [u8]) -> Result<Probe<'k>, EngineError> {
-        if key.len() > MAX_KEY_BYTES {
-            return Err(EngineError::Damaged(format!("a batch holds a key of {} bytes", key.len())));
-        }
-        Ok(self.shared.probe(key))
+        ready
     }
 
     fn insert_all(&self, table: &mut Table, ready: Vec<Ready<'_>>, resolved: Vec<Vec<Bytes>>) {

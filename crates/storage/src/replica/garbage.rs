@@ -8,6 +8,9 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+/// A step ends early when its keys have this many bytes.
+const STEP_BYTES: usize = 16 << 20;
+
 /// What one step of garbage collection did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct GarbageReport {
@@ -43,13 +46,14 @@ impl Store {
         };
         let mut keys: Vec<Bytes> = Vec::new();
         // One more than wanted tells whether that was all, and where to go on.
-        let mut next = None;
+        let (mut next, mut bytes) = (None, 0);
         shared.engine.scan(&from, &prefix_end(prefix), &mut |key, _| {
             debug_assert!(key.len() >= PREFIX_BYTES, "the range holds only keys with the prefix");
-            if keys.len() == max_keys.max(1) {
+            if keys.len() == max_keys.max(1) || bytes >= STEP_BYTES {
                 next = Some(Bytes::copy_from_slice(key));
                 return ControlFlow::Break(());
             }
+            bytes += key.len();
             keys.push(Bytes::copy_from_slice(key));
             ControlFlow::Continue(())
         })?;

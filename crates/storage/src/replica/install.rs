@@ -1,6 +1,6 @@
 //! Receiving a snapshot beside the data it replaces.
 
-use super::keys::{Applied, MAX_KEY_BYTES, Prefix, encode_record, prefix, record_key};
+use super::keys::{Applied, Prefix, encode_record, prefix, record_key};
 use super::{ReadGuard, Replica, State};
 use crate::engine::{Change, Purpose};
 use crate::{EngineError, View};
@@ -72,16 +72,14 @@ impl Install {
     /// Takes the next pairs, which ascend and lie behind `last_key`.
     ///
     /// # Errors
-    /// `Damaged` when they do not ascend or a key is too long; `Full` when there is no room: then the same chunk may be
+    /// `Damaged` when they do not ascend; `Full` when there is no room: then the same chunk may be
     /// written again from `last_key`. Any other error of the engine is final.
     pub fn write_chunk(&mut self, pairs: Vec<(Bytes, Bytes)>) -> Result<(), EngineError> {
         for (key, value) in pairs {
             if self.last.as_ref().is_some_and(|last| *last >= key) {
                 return Err(EngineError::Damaged("a snapshot is not sorted".into()));
             }
-            if key.len() > MAX_KEY_BYTES {
-                return Err(EngineError::Damaged("a snapshot holds a key that is too long".into()));
-            }
+
             if self.pending_bytes >= INGEST_BYTES {
                 self.ingest_pending()?;
             }

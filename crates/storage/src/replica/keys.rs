@@ -4,13 +4,14 @@
 //!   [shard u32 BE][incarnation u32 BE][key]      data of a replica, incarnation >= 1
 //!   [shard u32 BE][0u32]                         the replica's record: which incarnation is live, what is applied
 //!   [0xFFFF_FFFF][0u32][name]                    records of the node itself
+//!   [0xFFFF_FFFF][0xFFFF_FFFF]...                keys that are too long for the engine (`engine::long_keys`)
 //!
 //!   replica's record: version u8 = 1 | incarnation u32 LE | index u64 LE | term u64 LE | stamp_ms u64 LE
 //!                     | membership: length varint, bytes
 //! ```
 
 use crate::EngineError;
-use crate::engine::MAX_ENGINE_KEY_BYTES;
+
 use bytes::Bytes;
 use smallvec::SmallVec;
 use stdx::ShardId;
@@ -18,9 +19,6 @@ use stdx::codec::{DecodeError, Put, Reader};
 
 /// Bytes in front of each key in the engine.
 pub(crate) const PREFIX_BYTES: usize = 8;
-
-/// Longest key a replica accepts, in bytes.
-pub const MAX_KEY_BYTES: usize = MAX_ENGINE_KEY_BYTES - PREFIX_BYTES;
 
 /// The number that stands for the node itself where others have a shard.
 const NODE: u32 = u32::MAX;

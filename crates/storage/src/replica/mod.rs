@@ -41,7 +41,7 @@ pub use checksum::{Checksum, Summed};
 pub use flush::FlushReport;
 pub use garbage::GarbageReport;
 pub use install::Install;
-pub use keys::{Applied, MAX_KEY_BYTES};
+pub use keys::Applied;
 pub use read::ReadGuard;
 pub use snapshot::{Chunk, ReplicaSnapshot};
 pub use store::{MemoryUse, Store, StoreOptions};

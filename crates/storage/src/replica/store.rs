@@ -10,7 +10,7 @@ use super::ranges::RangeCache;
 use super::table::Probe;
 use super::{Replica, State};
 use crate::EngineError;
-use crate::engine::{Change, Engine, Purpose};
+use crate::engine::{Change, Engine, LongKeys, Purpose};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
@@ -90,6 +90,7 @@ impl Store {
     /// # Errors
     /// Of the engine, or `Damaged` when a replica's record cannot be read.
     pub fn open(engine: Arc<dyn Engine>, options: StoreOptions) -> Result<Store, EngineError> {
+        let engine: Arc<dyn Engine> = Arc::new(LongKeys::open(engine)?);
         let found = survey(engine.as_ref())?;
         let shared = Arc::new(Shared {
             engine,

@@ -28,6 +28,9 @@ const CHUNK_ENTRIES: usize = 512;
 /// A chunk has more only for very long keys. So much may be copied under the lock, or set aside without being counted.
 const ORDINARY_CHUNK_BYTES: usize = 256 * 1024;
 
+/// The `key_bytes` of an entry whose key has at least this many bytes, and an allocation of its own.
+const LONG_KEY: u16 = u16::MAX;
+
 /// A key being looked up, with its hash.
 #[derive(Clone, Copy)]
 pub(crate) struct Probe<'a> {
@@ -79,7 +82,7 @@ impl Value {
 #[derive(Debug)]
 struct Entry {
     hash: u64,
-    /// Where the key begins in the chunk's buffer.
+    /// Where the key begins in the chunk's buffer; for a `LONG_KEY`, its index in `long_keys`.
     offset: u32,
     key_bytes: u16,
     /// Bytes behind the key for values: what its first one needed.
@@ -105,6 +108,7 @@ impl Clone for Entry {
 struct Chunk {
     entries: Vec<Entry>,
     bytes: Vec<u8>,
+    long_keys: Vec<Bytes>,
 }
 
 /// What a table says of a key: a value, or that there is none.
@@ -117,7 +121,11 @@ pub(crate) struct Slot<'a> {
 impl<'a> Slot<'a> {
     /// Its key.
     pub(crate) fn probe(self) -> Probe<'a> {
-        Probe { hash: self.entry.hash, bytes: &self.chunk.bytes[self.entry.offset as usize..self.entry.key_end()] }
+        let bytes = match self.entry.key_bytes {
+            LONG_KEY => &self.chunk.long_keys[self.entry.offset as usize][..],
+            _ => &self.chunk.bytes[self.entry.offset as usize..self.entry.key_end()],
+        };
+        Probe { hash: self.entry.hash, bytes }
     }
 
     /// The value; `None` for a tombstone.
@@ -176,32 +184,38 @@ impl Entries {
                     full.bytes = full.bytes.clone();
                 }
                 let bytes = Vec::with_capacity((full.bytes.len() * 5 / 4).min(ORDINARY_CHUNK_BYTES));
-                Chunk { entries: Vec::with_capacity(CHUNK_ENTRIES), bytes }
+                Chunk { entries: Vec::with_capacity(CHUNK_ENTRIES), bytes, long_keys: Vec::new() }
             });
             self.chunks.push(next);
         }
-        let Chunk { entries, bytes } = &mut self.chunks[place as usize / CHUNK_ENTRIES];
+        let Chunk { entries, bytes, long_keys } = &mut self.chunks[place as usize / CHUNK_ENTRIES];
+        let key_bytes = u16::try_from(probe.bytes.len()).unwrap_or(LONG_KEY);
+        let offset = if key_bytes == LONG_KEY { long_keys.len() } else { bytes.len() };
         entries.push(Entry {
             hash: probe.hash,
-            offset: u32::try_from(bytes.len()).expect("a chunk of the longest keys has 33 MB"),
-            key_bytes: u16::try_from(probe.bytes.len()).expect("longer keys are not applied"),
+            offset: u32::try_from(offset).expect("a chunk's buffer has at most 33 MB"),
+            key_bytes,
             room,
             hot: AtomicBool::new(false),
             value: Value::Removed,
         });
-        bytes.extend_from_slice(probe.bytes);
-        bytes.resize(bytes.len() + usize::from(room), 0);
+        if key_bytes == LONG_KEY {
+            long_keys.push(Bytes::copy_from_slice(probe.bytes));
+        } else {
+            bytes.extend_from_slice(probe.bytes);
+            bytes.resize(bytes.len() + usize::from(room), 0);
+        }
         self.memory += probe.bytes.len() + usize::from(room) + ENTRY_OVERHEAD_BYTES;
         place
     }
 
     fn set(&mut self, place: u32, value: Option<Incoming<'_>>) {
-        let Chunk { entries, bytes } = &mut self.chunks[place as usize / CHUNK_ENTRIES];
+        let Chunk { entries, bytes, .. } = &mut self.chunks[place as usize / CHUNK_ENTRIES];
         let entry = &mut entries[place as usize % CHUNK_ENTRIES];
         self.memory -= entry.value.memory();
         entry.value = match value {
             None => Value::Removed,
-            Some(Incoming::Short(value)) if value.len() <= usize::from(entry.room) => {
+            Some(Incoming::Short(value)) if value.len() <= usize::from(entry.room) && entry.key_bytes != LONG_KEY => {
                 bytes[entry.key_end()..][..value.len()].copy_from_slice(value);
                 Value::Beside(value.len() as u8)
             }
@@ -251,7 +265,7 @@ impl Table {
         self.by_hash.find(doubled(half_hash), is_it).map(|bucket| bucket.place)
     }
 
-    /// Sets the value of a key, or its tombstone. The key has `MAX_KEY_BYTES` at most.
+    /// Sets the value of a key, or its tombstone.
     pub(crate) fn insert(&mut self, probe: Probe<'_>, value: Option<Incoming<'_>>) {
         let place = self.find(probe).unwrap_or_else(|| {
             let room = if let Some(Incoming::Short(value)) = &value { value.len() as u8 } else { 0 };

@@ -8,6 +8,9 @@ use stdx::Rng;
 /// so can follow one. The deadlines of fields lie in the seconds behind them, and so never come.
 pub const FAR_MS: u64 = 9_999_999_999_999;
 
+/// A string with a bit beyond this offset is stored in chunks.
+const CHUNKED_BITS: u64 = 8 * 4096;
+
 /// Elements of approximate counts. No two of them share a register, and they are so few that every estimate is exact.
 const COUNTED: u64 = 40;
 
@@ -64,6 +67,7 @@ fn one(word: &str, group: &Bytes, rng: &mut Rng) -> Bytes {
         "C" => Bytes::from(format!("c{}", rng.below(3))),
         // A bit, its offset, the type and offset of an integer among bits, an integer of any size, one that is not negative.
         "B" => any(&["0", "1"], rng),
+        "O" if rng.one_in(100) => Bytes::from((CHUNKED_BITS + rng.below(4_000)).to_string()),
         "O" => Bytes::from(skewed(200, rng).to_string()),
         "W" => any(&["u1", "i1", "u4", "i5", "u8", "i8", "u13", "i16", "i32", "u63", "i64"], rng),
         "#N" => Bytes::from(format!("#{}", small.unsigned_abs())),

@@ -176,3 +176,9 @@ fn answers_are_kept_and_large_ones_become_faults() {
     let messages = vec![answer(1, 9_800), answer(2, 9_000), answer(3, 100), request(4, 10)];
     assert_eq!(check(10_000, messages), ("aua".to_owned(), vec![4], 0));
 }
+
+#[test]
+fn one_entry_or_answer_above_the_limit_is_sent() {
+    assert_eq!(check(3_000, vec![append(900), append(5_000), append(900)]), ("rrr".to_owned(), Vec::new(), 0));
+    assert_eq!(check(3_000, vec![answer(1, 5_000), answer(2, 5_000)]).0, "au");
+}

@@ -52,7 +52,7 @@ impl<'s> Editor<'s> {
         last: Id,
         read: Option<u64>,
     ) -> Outcome<Editor<'s>> {
-        check_name("consumer group name", name)?;
+        check_name(ctx.env, "consumer group name", name)?;
         let number = ctx.txn()?.allocate_version()?;
         let (first_pending, policy) = (Id::MIN, Policy::default());
         let group = Group { number, last, first_pending, read, pending: 0, consumers: 0, policy };
@@ -79,7 +79,7 @@ impl<'s> Editor<'s> {
         if self.consumer(ctx, name)?.is_some() {
             return Ok(false);
         }
-        check_name("consumer name", name)?;
+        check_name(ctx.env, "consumer name", name)?;
         let number = ctx.txn()?.allocate_version()?;
         let consumer = Consumer { number, seen_ms: ctx.env.now_ms, active_ms: None, pending: 0 };
         self.consumers.insert(name.clone(), (None, consumer));

@@ -54,6 +54,7 @@ pub fn check(view: &MapView, layout: Layout) {
                 Type::SortedSet => check_order(&parts),
                 Type::Hash => check_schedule(&record, &parts),
                 Type::Stream => streams::check(&record, &parts, &spans),
+                Type::String => check_chunks(&record, &parts),
                 _ => {}
             }
             let parts =
@@ -61,7 +62,7 @@ pub fn check(view: &MapView, layout: Layout) {
             let mut body = stdx::codec::Reader::new(record.body.slice(records::Home::LEN..));
             let counted = match record.head.kind {
                 // What a stream counts was checked, without those parts that wait for deletion.
-                Type::Stream => 0,
+                Type::Stream | Type::String => 0,
                 Type::List => {
                     let mut number = || u64::from_be_bytes(body.take(8).unwrap().as_ref().try_into().unwrap());
                     let head = number();
@@ -85,6 +86,24 @@ pub fn check(view: &MapView, layout: Layout) {
     for (key, _) in of_kind(view, Kind::Sub).filter(|(k, _)| !dead.contains(&keyspace_of(k))) {
         let waits = spans.iter().any(|(start, end)| start <= key && key < end);
         assert!(waits || homes.contains(&key[..15]), "a part of no collection");
+    }
+}
+
+/// Checks that a chunked string knows its size, and has no byte beyond its end and no record of zeros that hides nothing.
+fn check_chunks(record: &Record, parts: &[Part<'_>]) {
+    let mut body = stdx::codec::Reader::new(record.body.slice(records::Home::LEN..));
+    let (len, stored, patched) = (body.varint().unwrap(), body.varint().unwrap(), body.u8().unwrap());
+    assert_eq!(stored, parts.iter().map(|(k, v)| (k.len() + v.len()) as u64).sum::<u64>(), "a string counts its bytes");
+    let mut last_page = None;
+    for (key, value) in parts {
+        assert_eq!(key[15], Parts::Fragment as u8);
+        let number = u64::from(u32::from_be_bytes(key[16..].try_into().unwrap()));
+        let (page, chunk) = (number / 64, (number % 64).checked_sub(1));
+        let (at, room) = chunk.map_or((0, 8192), |chunk| (chunk * 256, 256));
+        assert!(at < 8192 && value.len() <= room && page * 8192 + at + value.len() as u64 <= len, "a part lies inside");
+        assert!(value.last().map_or(last_page == Some(page), |last| *last != 0), "zeros are left out");
+        assert!(chunk.is_none() || patched == 1, "readers look for chunks");
+        last_page = if chunk.is_none() { Some(page) } else { last_page };
     }
 }
 

@@ -163,14 +163,26 @@ fn a_removed_replica_answers_with_errors() {
 }
 
 #[test]
-fn oversized_keys_are_refused_and_the_longest_are_kept() {
+fn keys_longer_than_the_engines_are_applied_flushed_copied_and_removed() {
     let mem = MemEngine::new();
     let (store, replica) = store_with(&mem);
-    let put_len = |n: usize| Batch { ops: vec![Op::Put(Bytes::from(vec![b'k'; n]), b("v"))] };
-    assert!(replica.apply(&[put_len(MAX_KEY_BYTES + 1)], at(1)).is_err());
-    replica.apply(&[put_len(MAX_KEY_BYTES)], at(1)).unwrap();
+    let keys = [9, 65_527, 65_528, 65_535, 65_536, 200_000].map(|n| Bytes::from(vec![b'k'; n]));
+    let pairs: Vec<_> =
+        keys.iter().zip(["", "a", "b", "", "c", ""]).map(|(key, value)| (key.clone(), b(value))).collect();
+    let all = |replica: &Replica| replica.snapshot().unwrap().chunk(None, usize::MAX).unwrap().pairs;
+    replica.apply(&[Batch { ops: pairs.iter().map(|(k, v)| Op::Put(k.clone(), v.clone())).collect() }], at(1)).unwrap();
+    assert!(all(&replica) == pairs);
     store.flush().unwrap();
-    assert_eq!(replica.read().get(&[b'k'; MAX_KEY_BYTES]).unwrap(), Some(b("v")));
+    assert!(all(&replica) == pairs);
+    assert_eq!(replica.read().get(&keys[4]).unwrap(), Some(b("c")));
+    let mut install = replica.begin_install(at(2)).unwrap();
+    install.write_chunk(pairs.clone()).unwrap();
+    install.finish().unwrap();
+    while store.collect_garbage(2).unwrap().more {}
+    assert!(all(&replica) == pairs);
+    replica.apply(&[Batch { ops: vec![Op::DeleteRange(keys[1].clone(), keys[5].clone())] }], at(3)).unwrap();
+    store.flush().unwrap();
+    assert!(all(&replica) == [pairs[0].clone(), pairs[5].clone()]);
 }
 
 #[test]

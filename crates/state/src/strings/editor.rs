@@ -1,0 +1,111 @@
+//! Changing parts of a string: open, grow, write, commit.
+
+use super::chunked::Chunked;
+use super::{edited, max_len, open_string};
+use crate::ctx::Ctx;
+use crate::notifications::Event;
+use crate::records::{Name, Record};
+use crate::reply::{Outcome, STRING_TOO_LONG, fail};
+use std::ops::Range;
+
+/// A string that is edited stays in its META record up to this size, and is logged whole with each change.
+const PLAIN_BYTES_MAX: usize = 4 * 1024;
+
+/// A string that is being changed. Its META record is written by `commit`.
+pub(crate) struct Editor {
+    name: Name,
+    old: Option<Record>,
+    body: Body,
+    old_len: usize,
+    changed: bool,
+}
+
+enum Body {
+    Plain(Vec<u8>),
+    Chunked(Chunked),
+}
+
+impl Editor {
+    /// Opens the string under `user`, which is empty if the key is absent, and pads it with zeros to at least `len` bytes.
+    pub(crate) fn open(ctx: &mut Ctx<'_>, user: &[u8], len: usize) -> Outcome<Editor> {
+        let name = ctx.name(user)?;
+        let old = open_string(ctx, &name)?;
+        Editor::of(ctx, name, old, len)
+    }
+
+    /// As `open`, for a string that was looked up. A large plain string is converted.
+    pub(crate) fn of(ctx: &mut Ctx<'_>, name: Name, old: Option<Record>, len: usize) -> Outcome<Editor> {
+        let chunked = old.as_ref().map(|old| Chunked::decode(&name, old)).transpose()?.flatten();
+        let plain = old.as_ref().map_or(&[][..], |old| &old.body);
+        let old_len = chunked.as_ref().map_or(plain.len(), |chunked| chunked.len);
+        if len > max_len(ctx.env).max(old_len) {
+            return fail(STRING_TOO_LONG);
+        }
+        let len = len.max(old_len);
+        let body = match chunked {
+            Some(chunked) => Body::Chunked(chunked.resized(len)),
+            None if len > PLAIN_BYTES_MAX && ctx.env.large_values => {
+                let mut chunked = Chunked::create(ctx, &name)?;
+                chunked.overwrite(ctx, plain)?;
+                Body::Chunked(chunked.resized(len))
+            }
+            None => {
+                let mut bytes = Vec::with_capacity(len);
+                bytes.extend_from_slice(plain);
+                bytes.resize(len, 0);
+                Body::Plain(bytes)
+            }
+        };
+        Ok(Editor { name, old, body, old_len, changed: len > old_len })
+    }
+
+    /// Writes `patch` at an offset, inside the string. That counts as a change even if the bytes were the same.
+    pub(crate) fn write(&mut self, ctx: &mut Ctx<'_>, at: usize, patch: &[u8]) -> Outcome<()> {
+        self.changed = true;
+        match &mut self.body {
+            Body::Plain(bytes) => bytes[at..][..patch.len()].copy_from_slice(patch),
+            Body::Chunked(chunked) => chunked.write(ctx, at, patch, self.old_len)?,
+        }
+        Ok(())
+    }
+
+    /// Lets `change` edit a few bytes. It gets only those of `range` that lie inside the string.
+    pub(crate) fn edit(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        range: Range<usize>,
+        change: impl FnOnce(&mut [u8]),
+    ) -> Outcome<()> {
+        let inside = |len: usize| range.start.min(len)..range.end.min(len);
+        match &mut self.body {
+            Body::Plain(bytes) => {
+                let range = inside(bytes.len());
+                change(&mut bytes[range]);
+            }
+            Body::Chunked(chunked) => self.changed |= chunked.edit(ctx, inside(chunked.len), change)?,
+        }
+        Ok(())
+    }
+
+    /// Writes the META record, and tells subscribers of `event` if the string changed.
+    pub(crate) fn commit(self, ctx: &mut Ctx<'_>, event: Event) -> Outcome<()> {
+        let Editor { name, old, body, mut changed, .. } = self;
+        let expire_ms = old.as_ref().and_then(|old| old.head.expire_ms);
+        let (head, body) = match body {
+            Body::Plain(bytes) => {
+                changed |= old.as_ref().is_none_or(|old| old.body != bytes);
+                if !changed {
+                    return Ok(());
+                }
+                (edited(expire_ms), bytes)
+            }
+            Body::Chunked(chunked) => (Chunked::head(expire_ms), chunked.encode()),
+        };
+        if old.as_ref().is_none_or(|old| old.head != head || old.body != body) {
+            ctx.update(&name, old.as_ref(), head, &[&body])?;
+        } else if changed {
+            ctx.touch(&name)?;
+        }
+        if changed { ctx.notify(event, &name) } else { Ok(()) }
+    }
+}

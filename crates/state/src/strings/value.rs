@@ -1,0 +1,115 @@
+//! Reading and replacing a string in either of its forms.
+
+use super::chunked::{Chunked, Visit};
+use crate::ctx::{Ctx, typed};
+use crate::records::{Flags, Head, Name, Record, Type};
+use crate::reply::Outcome;
+use bytes::Bytes;
+use std::ops::{ControlFlow, Range};
+
+/// A value that is written whole stays in its META record up to this size: one lookup reads it, and the cache shares it with replies.
+const PLAIN_BYTES_MAX: usize = 1 << 20;
+
+/// The value of a string key.
+#[derive(Clone, Debug)]
+pub(crate) enum Value {
+    Plain(Bytes),
+    Chunked(Chunked),
+}
+
+impl Default for Value {
+    fn default() -> Value {
+        Value::Plain(Bytes::new())
+    }
+}
+
+impl Value {
+    /// The string in a record; `WRONGTYPE` for another type.
+    pub(crate) fn of(name: &Name, record: Record) -> Outcome<Value> {
+        let record = typed(record, Type::String)?;
+        Ok(Chunked::decode(name, &record)?.map_or(Value::Plain(record.body), Value::Chunked))
+    }
+
+    /// The string under a key of the connection's database.
+    pub(crate) fn read(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<Value>> {
+        let name = ctx.name(user)?;
+        ctx.read(&name)?.map(|record| Value::of(&name, record)).transpose()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Value::Plain(bytes) => bytes.len(),
+            Value::Chunked(chunked) => chunked.len,
+        }
+    }
+
+    /// Visits parts of `range` in order. The bytes that are left out are zeros, as are those behind the end.
+    pub(crate) fn each(&self, ctx: &Ctx<'_>, range: Range<usize>, visit: Visit<'_>) -> Outcome<()> {
+        let range = range.start..range.end.min(self.len());
+        match self {
+            _ if range.is_empty() => Ok(()),
+            Value::Plain(bytes) => {
+                let _ = visit(range.start, &bytes[range]);
+                Ok(())
+            }
+            Value::Chunked(chunked) => chunked.each(ctx, range, visit),
+        }
+    }
+
+    /// Copies the bytes from `at` on into `zeros`.
+    pub(crate) fn copy_to(&self, ctx: &Ctx<'_>, at: usize, zeros: &mut [u8]) -> Outcome<()> {
+        self.each(ctx, at..at + zeros.len(), &mut |from, bytes| {
+            zeros[from - at..][..bytes.len()].copy_from_slice(bytes);
+            ControlFlow::Continue(())
+        })
+    }
+
+    /// A range that lies inside the string.
+    pub(crate) fn slice(&self, ctx: &Ctx<'_>, range: Range<usize>) -> Outcome<Bytes> {
+        match self {
+            Value::Plain(bytes) => return Ok(bytes.slice(range)),
+            Value::Chunked(chunked) => ctx.charge(range.len().saturating_sub(chunked.stored))?,
+        }
+        let mut bytes = vec![0; range.len()];
+        self.copy_to(ctx, range.start, &mut bytes)?;
+        Ok(bytes.into())
+    }
+
+    /// The whole string.
+    pub(crate) fn into_bytes(self, ctx: &Ctx<'_>) -> Outcome<Bytes> {
+        match self {
+            Value::Plain(bytes) => Ok(bytes),
+            Value::Chunked(_) => self.slice(ctx, 0..self.len()),
+        }
+    }
+}
+
+/// The whole string in a record; `WRONGTYPE` for another type.
+pub(crate) fn load(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Bytes> {
+    if record.head.flags.has(Flags::SPILLED) {
+        return Value::of(name, record)?.into_bytes(ctx);
+    }
+    Ok(typed(record, Type::String)?.body)
+}
+
+/// The whole string under a key of the connection's database.
+pub(crate) fn read(ctx: &mut Ctx<'_>, user: &[u8]) -> Outcome<Option<Bytes>> {
+    let name = ctx.name(user)?;
+    ctx.read(&name)?.map(|record| load(ctx, &name, record)).transpose()
+}
+
+/// Writes a whole string in the place of `old`, whatever its type.
+pub(crate) fn put(ctx: &mut Ctx<'_>, name: &Name, old: Option<&Record>, head: Head, value: &[u8]) -> Outcome<()> {
+    if value.len() <= PLAIN_BYTES_MAX || !ctx.env.large_values {
+        return ctx.replace(name, old, head, &[value]);
+    }
+    let head = Chunked::head(head.expire_ms);
+    let reused = old.map(|old| Chunked::decode(name, old)).transpose()?.flatten();
+    if let Some(mut chunked) = reused.filter(|chunked| chunked.is_reusable(value.len())) {
+        chunked.overwrite(ctx, value)?;
+        return ctx.update(name, old, head, &[&chunked.encode()]);
+    }
+    let mut chunked = Chunked::create(ctx, name)?;
+    chunked.overwrite(ctx, value)?;
+    ctx.replace(name, old, head, &[&chunked.encode()])
+}
