@@ -176,7 +176,7 @@ def start():
     system = Cluster(dict.fromkeys(STORAGE, "all"), founders=len(STORAGE))
     # A killed node comes back, so its replicas stay.
     system.settings = {**system.settings, "placement.repair_after": "10m"}
-        return system.start()
+    return system.start()
 
 
 def leader_of(system, namespace):
