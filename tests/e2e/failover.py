@@ -168,7 +168,7 @@ class Load:
 
 def metric(system, index, name):
     """The value of one series on a node."""
-    return int(re.search(rf"^{name} (\d+)$", system.get(index, "/metrics")[1], re.MULTILINE)[1])
+    return int(re.search(rf"^{name} (\d+)$", system.get(index, "/metrics")[1].decode(), re.MULTILINE)[1])
 
 
 def start():

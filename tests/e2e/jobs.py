@@ -2,14 +2,11 @@
 
 import contextlib
 import hashlib
-import importlib
+import json
 import os
 import subprocess
 import sys
-import threading
 import time
-
-from celery import chain, chord
 
 from .failover import GATEWAY, leader_of, metric, restart, start
 from .harness import proc
@@ -20,17 +17,18 @@ from .harness.resp import ask
 APPLICATIONS = ROOT / "tests/jobs"
 KILLS = 6
 KILL_EVERY_SECONDS = 20
-RESULT_SECONDS = 60
 JOB_BYTES = 1_000_000
 # Sidekiq adds up to 10 s to the delay of a retry, and first polls its retries up to 15 s after it starts.
 RETRY_SECONDS = 90
 
 
 @contextlib.contextmanager
-def running(command, environment, log):
+def running(command, environment, log, stdin=None, stdout=None):
     """A process in the folder of the applications."""
     with open(log, "ab") as out:
-        process = subprocess.Popen(command, cwd=APPLICATIONS, env=environment, stdout=out, stderr=subprocess.STDOUT)
+        process = subprocess.Popen(
+            command, cwd=APPLICATIONS, env=environment, stdin=stdin, stdout=stdout or out, stderr=out
+        )
     try:
         yield process
     finally:
@@ -38,46 +36,35 @@ def running(command, environment, log):
         process.wait(proc.DEADLINE_SECONDS)
 
 
-def workflows(tasks, n):
-    """A chain, a chord and a task that is retried, each with its right result."""
-    return [
-        (chain(tasks.add.s(n, 1), tasks.add.s(2), tasks.add.s(3)), n + 6),
-        (chord([tasks.add.s(n, part) for part in range(5)], tasks.total.s()), 5 * n + 10),
-        (chain(tasks.reluctant.s(n), tasks.add.s(1)), n + 1),
-    ]
-
-
-def kill_leaders(system, errors):
+def kill_leaders(system):
     """Kills and restarts the leader of the default namespace."""
-    try:
-        for _ in range(KILLS):
-            time.sleep(KILL_EVERY_SECONDS)
-            victim = leader_of(system, "default")
-            system.kill_node(victim)
-            leader_of(system, "default")
-            restart(system, victim)
-    except Exception as error:  # noqa: BLE001 - reported by the main thread
-        errors.append(repr(error))
+    for _ in range(KILLS):
+        time.sleep(KILL_EVERY_SECONDS)
+        victim = leader_of(system, "default")
+        system.kill_node(victim)
+        leader_of(system, "default")
+        restart(system, victim)
 
 
 def celery(report, system):
     """Two workers, and a client that starts workflows until the last kill is over."""
     port = system.nodes[GATEWAY].redis
-    os.environ["BROKER"] = f"redis://127.0.0.1:{port}/0"
-    sys.path.insert(0, str(APPLICATIONS))
-    tasks = importlib.import_module("celery_app")
-    command = [sys.executable, "-m", "celery", "--app", "celery_app", "worker", "--concurrency", "2", "--hostname"]
-    log, errors, rounds = system.folder(GATEWAY) / "celery.txt", [], 0
-    with running([*command, "a"], None, log) as first, running([*command, "b"], None, log) as second:
-        killer = threading.Thread(target=kill_leaders, args=(system, errors), daemon=True)
-        killer.start()
-        while killer.is_alive():
-            for result, wanted in [(workflow.delay(), wanted) for workflow, wanted in workflows(tasks, rounds)]:
-                if (got := result.get(RESULT_SECONDS)) != wanted:
-                    errors.append(f"round {rounds}: got {got}, wanted {wanted}")
-            rounds += 1
+    environment = {**os.environ, "BROKER": f"redis://127.0.0.1:{port}/0"}
+    worker = [sys.executable, "-m", "celery", "--app", "celery_app", "worker", "--concurrency", "2", "--hostname"]
+    drive = [sys.executable, "-c", "import celery_app; celery_app.drive()"]
+    log = system.folder(GATEWAY) / "celery.txt"
+    with (
+        running([*worker, "a"], environment, log) as first,
+        running([*worker, "b"], environment, log) as second,
+        running(drive, environment, log, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as client,
+    ):
+        kill_leaders(system)
+        said, _ = client.communicate(timeout=2 * proc.DEADLINE_SECONDS)
         report.equal("no worker quits", [first.poll(), second.poll()], [None, None])
-    report.equal(f"{3 * rounds} workflows end right through {KILLS} leader kills", errors, [])
+    if not report.check("the client runs to its end", said, log.read_text()[-2000:]):
+        return
+    rounds, wrong = json.loads(said)
+    report.equal(f"{3 * rounds} workflows end right through {KILLS} leader kills", wrong, [])
     report.equal("each task has run once", ask(port, "HVALS", "runs"), [b"1"] * (9 * rounds))
     report.check("no worker lost its connection", "onnection to" not in log.read_text(), log.read_text()[-2000:])
     report.check("requests were in flight", metric(system, GATEWAY, "polder_requests_resent_total") >= KILLS)
