@@ -35,7 +35,7 @@ pub struct NodeRecord {
     /// Where its data is, as far as rules of residency care; empty when unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub region: String,
-    /// The version of the map with which its data directory joined; 0 for a founder's. A directory with a lower one was replaced.
+    /// The version of the map with which its data directory joined; 0 for an initial member's. A directory with a lower one was replaced.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub joined: u64,
     /// Drawn when the node's engine was created, so that it tells whether the node still knows what it promised in groups that were
@@ -48,7 +48,7 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
-    /// A founder in no known zone, which is reached at these ports of one host: for peers, Redis, Redis Cluster, HTTP and etcd.
+    /// An initial member in no known zone, which is reached at these ports of one host: for peers, Redis, Redis Cluster, HTTP and etcd.
     #[must_use]
     pub fn at(host: &str, ports: [u16; 5]) -> NodeRecord {
         let [peer, redis, redis_cluster, http, etcd] = ports.map(|port| format!("{host}:{port}"));
@@ -373,7 +373,7 @@ pub(crate) fn even_slots(count: u16) -> impl Iterator<Item = SlotRange> {
 /// `cluster` (sharded over `sharded`, at least one and at most `SHARDS_MAX`) and namespace `coordination` (one keyspace), replicas and preferred leaders spread round-robin. A pure function, so that every node
 /// of a statically configured cluster starts from the same map. Its level is the latest one.
 ///
-/// It does not look at zones or roles, which a founder may know of itself only: two that differed about the voters of a shard could each elect
+/// It does not look at zones or roles, which an initial member may know of itself only: two that differed about the voters of a shard could each elect
 /// a leader. Placement moves the replicas as soon as the cluster runs.
 #[must_use]
 pub fn bootstrap(nodes: BTreeMap<u64, NodeRecord>, sharded: u16) -> ClusterMap {

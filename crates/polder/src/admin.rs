@@ -71,9 +71,8 @@ impl Failure {
 
     fn of_api(address: &str, error: api::Error) -> Failure {
         let failure = match error.code.status() {
-            400 | 404 | 409 if error.code != ErrorCode::UnknownRoute => {
-                Failure::usage(format!("refused, and nothing was changed: {error}"))
-            }
+            404 if error.code != ErrorCode::UnknownRoute => Failure::usage(error.to_string()),
+            400 | 409 => Failure::usage(format!("refused, and nothing was changed: {error}")),
             status => Failure::failed(format!("{address} answers {status}: {}", error.message.replace('\n', "\n    "))),
         };
         Failure { cause: Some(error), ..failure }

@@ -60,7 +60,7 @@ const USERS_RECORD: &str = "users";
 /// Under which name the engine keeps its number.
 const ENGINE_RECORD: &str = "engine";
 
-/// The version of the map that every founder makes by itself.
+/// The version of the map that every initial member makes by itself.
 pub const FIRST_MAP: u64 = 1;
 
 /// Data directories by node.
@@ -101,7 +101,7 @@ struct Identity {
     /// The directories that the cluster was founded with, by node.
     #[serde(default)]
     founders: Directories,
-    /// The version of the cluster map with which the directory joined; 0 for a founder's.
+    /// The version of the cluster map with which the directory joined; 0 for an initial member's.
     #[serde(default)]
     joined: u64,
     /// How many processes have taken part in the cluster with it.
@@ -236,7 +236,7 @@ impl DataDir {
         Ok(known.into_iter().map(newest).chain(own).collect())
     }
 
-    /// The version of the cluster map with which the directory joined; 0 for a founder's.
+    /// The version of the cluster map with which the directory joined; 0 for an initial member's.
     #[must_use]
     pub fn joined(&self) -> u64 {
         self.identity.joined
