@@ -52,6 +52,7 @@ pub enum Feature {
     /// Requests about the clients and settings of other nodes. An earlier release could not decode them.
     OneServer = 14,
     /// Long keys and members, and strings stored in chunks. An earlier release could not read their records.
+    /// Also the outlines and pages of large etcd responses.
     LargeValues = 15,
     /// DELEX, DELIFEQ, DIGEST, MSETEX, XACKDEL and XDELEX. An earlier release could not decode them when they are forwarded.
     ConditionalCommands = 16,
@@ -80,7 +81,7 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Roles, "nodes can have the roles gateway, storage and control"),
     (Feature::ExactlyOnce, "forwarded writes survive a failover and run exactly once"),
     (Feature::OneServer, "client lists, subscriber counts and settings span all nodes"),
-    (Feature::LargeValues, "keys and members can be long, and large strings are changed in place"),
+    (Feature::LargeValues, "keys, members and etcd responses can be long, and large strings are changed in place"),
     (Feature::ConditionalCommands, "DELEX, DELIFEQ, DIGEST, MSETEX, XACKDEL and XDELEX are served"),
 ];
 

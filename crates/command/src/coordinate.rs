@@ -1,6 +1,7 @@
 //! Requests to a coordination keyspace: etcd's API without its streams.
 
 use crate::Auth;
+use crate::listing::PageRequest;
 use bytes::Bytes;
 use etcd::etcdserverpb::request_op::Request;
 use etcd::etcdserverpb::{
@@ -47,6 +48,8 @@ pub enum Coordinate {
         max_bytes: u32,
         /// How long to wait for something, in milliseconds. Then the answer has no events, and its header says how far there are none.
         wait_ms: u32,
+        /// Beyond this size, events leave out their previous values. `None`: as many as a reply can hold.
+        inline_bytes: Option<u32>,
     },
     /// A checksum of all keys at a revision, as this replica has them.
     HashKv(HashKvRequest),
@@ -54,6 +57,16 @@ pub enum Coordinate {
     Status,
     /// Users, roles, and who may do what.
     Auth(Auth),
+    /// A page of a list that an [`Outline`](Coordinate::Outline) left out. It needs no user: the outline was authorised.
+    Page(Box<PageRequest>),
+    /// A range, deletion or transaction whose answer may leave out large lists of keys; see [`listing`](crate::listing).
+    /// The sender has checked a read-only transaction against the configured limits, so any replica may answer it.
+    Outline {
+        /// The bytes of keys and values that the answer itself may hold.
+        inline_bytes: u32,
+        /// The request; neither this again nor [`As`](Coordinate::As).
+        work: Box<Coordinate>,
+    },
     /// Any of the others on behalf of a user. Without this a client is nobody.
     As {
         /// What the client shows as the answer to its login.
@@ -68,8 +81,19 @@ impl Coordinate {
     #[must_use]
     pub fn asked(&self) -> (Option<&Bytes>, &Coordinate) {
         match self {
-            Coordinate::As { token, work } => (Some(token), work),
+            Coordinate::As { token, work } => (Some(token), work.asked().1),
+            Coordinate::Outline { work, .. } => (None, work),
             work => (None, work),
+        }
+    }
+
+    /// The `inline_bytes` of an outline.
+    #[must_use]
+    pub fn inline_bytes(&self) -> Option<u32> {
+        match self {
+            Coordinate::As { work, .. } => work.inline_bytes(),
+            Coordinate::Outline { inline_bytes, .. } => Some(*inline_bytes),
+            _ => None,
         }
     }
 
@@ -79,8 +103,9 @@ impl Coordinate {
         match self {
             Coordinate::Txn(request) => reads(request),
             Coordinate::Auth(request) => request.is_read(),
-            Coordinate::As { work, .. } => work.is_read(),
+            Coordinate::As { work, .. } | Coordinate::Outline { work, .. } => work.is_read(),
             Coordinate::Range { .. }
+            | Coordinate::Page(_)
             | Coordinate::LeaseRenew(_)
             | Coordinate::LeaseTimeToLive(_)
             | Coordinate::LeaseLeases
@@ -102,7 +127,7 @@ impl Coordinate {
             Coordinate::Put(_) | Coordinate::LeaseGrant(_) => true,
             Coordinate::Txn(request) => puts(request),
             Coordinate::Auth(request) => request.adds(),
-            Coordinate::As { work, .. } => work.adds(),
+            Coordinate::As { work, .. } | Coordinate::Outline { work, .. } => work.adds(),
             _ => false,
         }
     }
@@ -114,6 +139,7 @@ impl Coordinate {
             Coordinate::Range { request, .. } => !request.range_end.is_empty(),
             Coordinate::DeleteRange(request) => !request.range_end.is_empty(),
             Coordinate::Txn(request) => walks(request),
+            Coordinate::Page(request) => !request.listing.range.range_end.is_empty(),
             _ => false,
         }
     }
@@ -127,7 +153,7 @@ impl Coordinate {
             Coordinate::DeleteRange(request) => request.encoded_len(),
             Coordinate::Txn(request) => request.encoded_len(),
             Coordinate::Auth(request) => request.size_bytes(),
-            Coordinate::As { work, .. } => work.size_bytes(),
+            Coordinate::As { work, .. } | Coordinate::Outline { work, .. } => work.size_bytes(),
             _ => 0,
         }
     }

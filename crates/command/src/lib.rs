@@ -22,6 +22,7 @@ mod forwarding;
 pub mod glob;
 pub mod introspect;
 mod keys;
+pub mod listing;
 mod parse;
 mod reply;
 mod reply_codec;

@@ -160,8 +160,8 @@ impl Workload for Coordination {
 
     fn conclusion(&mut self) -> Vec<Request> {
         // Nothing comes after the last revision there can be, so the first one only waits.
-        let settle = Coordinate::Events { after: i64::MAX, max_bytes: 0, wait_ms: SETTLE_MS };
-        let history = Coordinate::Events { after: 0, max_bytes: u32::MAX, wait_ms: 0 };
+        let settle = Coordinate::Events { after: i64::MAX, max_bytes: 0, wait_ms: SETTLE_MS, inline_bytes: None };
+        let history = Coordinate::Events { after: 0, max_bytes: u32::MAX, wait_ms: 0, inline_bytes: None };
         vec![one(words(&settle)), one(words(&history))]
     }
 

@@ -14,6 +14,17 @@ pub struct Answer {
     /// All of it but the events.
     pub head: WatchResponse,
     pub(super) events: Events,
+    /// Set if the watcher wants previous values and some were left out, because their revision replaced too much.
+    pub omitted: Option<Omitted>,
+}
+
+/// How an answer is sent once its missing previous values have been read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Omitted {
+    /// As one message.
+    Whole,
+    /// In fragments, which the watcher accepts.
+    Fragments,
 }
 
 impl Answer {
@@ -48,6 +59,6 @@ impl From<WatchResponse> for Answer {
     /// One without events.
     fn from(head: WatchResponse) -> Answer {
         debug_assert!(head.events.is_empty(), "events are shared");
-        Answer { head, events: Events::new() }
+        Answer { head, events: Events::new(), omitted: None }
     }
 }

@@ -23,7 +23,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use answer::Answer;
+pub use answer::{Answer, Omitted};
 pub use range::KeyRange;
 pub use stream::Next;
 

@@ -1,13 +1,14 @@
 //! One client's stream: its watchers, and the answers it has not read yet.
 
 use super::KeyRange;
-use super::answer::{Answer, Events};
+use super::answer::{Answer, Events, Omitted};
 use super::shared::Shared;
 use bytes::Bytes;
 use etcd::Error;
 use etcd::etcdserverpb::watch_create_request::FilterType;
 use etcd::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use etcd::mvccpb::event::EventType;
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Bytes of answers that may wait for one client; then its watchers fall behind and are served from the history when it reads again.
@@ -42,6 +43,8 @@ pub(super) struct Watcher {
     progress_notify: bool,
     /// It had an event since the last notification of progress.
     told: bool,
+    /// An event chosen since the last delivery lacks its previous value.
+    lacks_prev: Cell<bool>,
 }
 
 impl Watcher {
@@ -60,6 +63,7 @@ impl Watcher {
             fragment: create.fragment,
             progress_notify: create.progress_notify,
             told: false,
+            lacks_prev: Cell::new(false),
         })
     }
 
@@ -70,6 +74,9 @@ impl Watcher {
         let old = event.kv.as_ref().is_none_or(|kv| kv.mod_revision < self.next);
         if old || self.filters.contains(&(unwanted as i32)) {
             return None;
+        }
+        if self.prev_kv && shared.lacks_prev() {
+            self.lacks_prev.set(true);
         }
         Some(shared.encoded(self.prev_kv))
     }
@@ -142,10 +149,12 @@ impl<W> Stream<W> {
     pub fn deliver(&mut self, watch_id: i64, events: Events, upto: i64) -> bool {
         let Some(watcher) = self.watchers.get_mut(&watch_id).filter(|_| !events.is_empty()) else { return false };
         watcher.told = true;
+        let omitted =
+            watcher.lacks_prev.take().then_some(if watcher.fragment { Omitted::Fragments } else { Omitted::Whole });
         let header = Some(ResponseHeader { revision: upto, ..Default::default() });
         let head = WatchResponse { header, watch_id, ..Default::default() };
         if !watcher.fragment {
-            self.push(Answer { head, events });
+            self.push(Answer { head, events, omitted });
             return true;
         }
         let (mut part, mut bytes) = (Events::new(), 0);
@@ -154,11 +163,11 @@ impl<W> Stream<W> {
             if bytes > FRAGMENT_BYTES && !part.is_empty() {
                 bytes = size_bytes(&event);
                 let head = WatchResponse { fragment: true, ..head.clone() };
-                self.push(Answer { head, events: std::mem::take(&mut part) });
+                self.push(Answer { head, events: std::mem::take(&mut part), omitted });
             }
             part.push(event);
         }
-        self.push(Answer { head, events: part });
+        self.push(Answer { head, events: part, omitted });
         true
     }
 

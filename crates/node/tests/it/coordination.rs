@@ -150,7 +150,7 @@ impl Bench {
 
     /// Asks for events after a revision.
     fn tail(&mut self, after: i64, wait_ms: u32) {
-        self.ask("tail", Coordinate::Events { after, max_bytes: 1 << 20, wait_ms });
+        self.ask("tail", Coordinate::Events { after, max_bytes: 1 << 20, wait_ms, inline_bytes: None });
     }
 
     /// What the tail was told: the revision reached, and the keys, with `-` in front where they were deleted.
@@ -279,7 +279,7 @@ fn leases_end_while_the_pipeline_is_full() {
 
 #[test]
 fn who_waits_at_a_replica_that_fails_is_sent_elsewhere() {
-    let events = |wait_ms| Coordinate::Events { after: 1, max_bytes: 1, wait_ms };
+    let events = |wait_ms| Coordinate::Events { after: 1, max_bytes: 1, wait_ms, inline_bytes: None };
     let mut bench = Bench::new();
     bench.ask("one", events(1_000));
     bench.ask("two", events(1_000));

@@ -21,6 +21,9 @@ const HASH_KV: u8 = 12;
 const STATUS: u8 = 13;
 const AUTH: u8 = 14;
 const AS: u8 = 15;
+const OUTLINE: u8 = 16;
+const PAGE: u8 = 17;
+const BOUNDED_EVENTS: u8 = 18;
 
 impl Wire for Coordinate {
     fn put(&self, out: &mut Vec<u8>) {
@@ -41,15 +44,22 @@ impl Wire for Coordinate {
             }
             Coordinate::LeaseTimeToLive(request) => put_message(LEASE_TIME_TO_LIVE, request, out),
             Coordinate::LeaseLeases => out.put_u8(LEASE_LEASES),
-            Coordinate::Events { after, max_bytes, wait_ms } => {
-                out.put_u8(EVENTS);
+            Coordinate::Events { after, max_bytes, wait_ms, inline_bytes } => {
+                out.put_u8(if inline_bytes.is_some() { BOUNDED_EVENTS } else { EVENTS });
                 (*after, *max_bytes, *wait_ms).put(out);
+                inline_bytes.iter().for_each(|bytes| bytes.put(out));
             }
             Coordinate::HashKv(request) => put_message(HASH_KV, request, out),
             Coordinate::Status => out.put_u8(STATUS),
             Coordinate::Auth(request) => {
                 out.put_u8(AUTH);
                 request.put(out);
+            }
+            Coordinate::Page(request) => put_message(PAGE, &**request, out),
+            Coordinate::Outline { inline_bytes, work } => {
+                out.put_u8(OUTLINE);
+                inline_bytes.put(out);
+                work.put(out);
             }
             Coordinate::As { token, work } => {
                 out.put_u8(AS);
@@ -64,11 +74,20 @@ impl Wire for Coordinate {
             AS => {
                 let token = r.bytes()?;
                 let kind = r.u8()?;
-                Ok(Coordinate::As { token, work: Box::new(read_kind(kind, r)?) })
+                Ok(Coordinate::As { token, work: Box::new(read_outline(kind, r)?) })
             }
-            kind => read_kind(kind, r),
+            kind => read_outline(kind, r),
         }
     }
+}
+
+/// A request that may be wrapped in an outline.
+fn read_outline(kind: u8, r: &mut Reader) -> Result<Coordinate, DecodeError> {
+    if kind != OUTLINE {
+        return read_kind(kind, r);
+    }
+    let (inline_bytes, kind) = (u32::read(r)?, r.u8()?);
+    Ok(Coordinate::Outline { inline_bytes, work: Box::new(read_kind(kind, r)?) })
 }
 
 /// What is asked, by anybody.
@@ -84,12 +103,14 @@ fn read_kind(kind: u8, r: &mut Reader) -> Result<Coordinate, DecodeError> {
         LEASE_RENEW => Coordinate::LeaseRenew(i64::read(r)?),
         LEASE_TIME_TO_LIVE => Coordinate::LeaseTimeToLive(message(r)?),
         LEASE_LEASES => Coordinate::LeaseLeases,
-        EVENTS => {
+        EVENTS | BOUNDED_EVENTS => {
             let (after, max_bytes, wait_ms) = Wire::read(r)?;
-            Coordinate::Events { after, max_bytes, wait_ms }
+            let inline_bytes = (kind == BOUNDED_EVENTS).then(|| u32::read(r)).transpose()?;
+            Coordinate::Events { after, max_bytes, wait_ms, inline_bytes }
         }
         HASH_KV => Coordinate::HashKv(message(r)?),
         STATUS => Coordinate::Status,
+        PAGE => Coordinate::Page(Box::new(message(r)?)),
         AUTH => Coordinate::Auth(Auth::read(r)?),
         _ => return Err(DecodeError::Malformed("kind of request to a coordination keyspace")),
     })

@@ -207,7 +207,7 @@ fn coordination() -> Vec<Coordinate> {
         Coordinate::Put(PutRequest { key, value, ..PutRequest::default() }),
         Coordinate::Range { request: range, page_bytes: 4096 },
         Coordinate::LeaseRenew(-1),
-        Coordinate::Events { after: 5, max_bytes: 1000, wait_ms: 300 },
+        Coordinate::Events { after: 5, max_bytes: 1000, wait_ms: 300, inline_bytes: None },
         Coordinate::As { token: Bytes::from_static(b"t"), work: Box::new(Coordinate::LeaseLeases) },
     ];
     all.extend(auth().into_iter().map(Coordinate::Auth));
@@ -262,6 +262,17 @@ fn every_fault() -> Vec<Fault> {
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
+}
+
+#[test]
+fn outlines_and_pages_arrive_as_they_were_sent() {
+    let outline = Coordinate::Outline { inline_bytes: 4096, work: Box::new(coordination().swap_remove(1)) };
+    let page = Coordinate::Page(Box::new(command::listing::PageRequest { bytes: 4096, ..Default::default() }));
+    let as_user = Coordinate::As { token: Bytes::from_static(b"t"), work: Box::new(outline.clone()) };
+    let events = Coordinate::Events { after: 5, max_bytes: 1000, wait_ms: 300, inline_bytes: Some(4096) };
+    for message in [outline, page, as_user, events].map(|request| forward(Work::Coordinate(request))) {
+        assert_eq!(text(messages(&frame(&message), 7).unwrap()), text([message]));
+    }
 }
 
 /// Version 2 is what the previous release speaks.

@@ -95,6 +95,8 @@ pub struct Config {
     pub budgets: BTreeMap<NamespaceId, Budget>,
     /// What a coordination keyspace without a quota of its own may hold, history included.
     pub coordination_quota_bytes: u64,
+    /// Limits and timing of the etcd API.
+    pub etcd: EtcdSettings,
     /// Timing of consensus.
     pub raft: Raft,
     /// Where replicas go when nodes come, go and fail.
@@ -285,4 +287,28 @@ pub fn explain(sources: &Sources) -> Result<(Config, String), ConfigErrors> {
     let config = Config { warnings: report.finish()?, ..config };
     let effective = effective::render(&typed, &config);
     Ok((config, effective))
+}
+
+/// Limits and timing of the etcd API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EtcdSettings {
+    /// Comparisons, and operations per branch, in one transaction.
+    pub max_txn_ops: usize,
+    /// The size of one request, as protobuf.
+    pub max_request_bytes: usize,
+    /// The time between progress notifications to an idle watcher.
+    pub watch_progress_interval: Duration,
+}
+
+impl Config {
+    /// What a coordination keyspace accepts unless it has limits of its own.
+    #[must_use]
+    pub fn coordination_limits(&self) -> node::CoordinationLimits {
+        node::CoordinationLimits {
+            quota_bytes: self.coordination_quota_bytes,
+            operations: self.etcd.max_txn_ops,
+            request_bytes: self.etcd.max_request_bytes,
+            ..node::CoordinationLimits::default()
+        }
+    }
 }

@@ -18,7 +18,9 @@ use gateway::etcd::Route;
 use cluster::{Consistency, DEFAULT_KEYSPACE, Freshness, ShardRecord};
 use command::{Auth, Coordinate, Fault, Reply, Right};
 use etcd::Error;
-use etcd::etcdserverpb::{AuthStatusResponse, RangeRequest, ResponseHeader, range_request::SortTarget};
+use etcd::etcdserverpb::{
+    AuthStatusResponse, RangeRequest, ResponseHeader, TxnRequest, range_request::SortTarget, request_op::Request,
+};
 use node::{LARGE_BYTES, Reservation, RouteTable, ShardHandle, WRITE_COPIES};
 use prost::Message;
 
@@ -27,6 +29,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use stdx::{NodeId, ShardId};
 use storage::Replica;
+use tokio::sync::Notify;
 use tonic::Status;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -47,6 +50,8 @@ pub struct Api {
     term: AtomicU64,
     /// Writes that the cluster could not carry out, or not in time.
     pub failed_writes: AtomicU64,
+    /// Notified repeatedly while there is no leader.
+    pub leaderless: Notify,
 }
 
 /// One request of a client.
@@ -80,6 +85,7 @@ impl Api {
             term: AtomicU64::new(1),
 
             failed_writes: AtomicU64::new(0),
+            leaderless: Notify::new(),
         }
     }
 
@@ -182,6 +188,13 @@ impl Api {
             s.leader().is_some() || clock::now().since(s.leaderless_since()) < self.node.config.timeouts.leader_wait
         })
     }
+
+    /// Completes once there is no leader.
+    pub async fn leader_lost(self: Arc<Api>) {
+        while self.has_leader() {
+            self.leaderless.notified().await;
+        }
+    }
 }
 
 /// The message in an answer of the keyspace.
@@ -209,6 +222,11 @@ impl Call {
         let choice =
             Choice::read(headers, client, &port.node.shared.table(), api.shard, &port.node.gateway.process.token_key)?;
         Ok(Call { api, needs_leader, token, client: client.clone(), choice })
+    }
+
+    /// Refuses the call if its client asked for a leader and there is none.
+    pub fn with_leader(self) -> Result<Call, Status> {
+        if self.needs_leader && !self.api.has_leader() { Err(of(Error::NoLeader)) } else { Ok(self) }
     }
 
     /// Whether the client came by a namespace's own port.
@@ -239,6 +257,18 @@ impl Call {
         let chosen = chosen.or(range.serializable.then_some(Consistency::Eventual));
         let chosen = chosen.or(is_by_creation.then_some(Consistency::Linearizable));
         chosen.unwrap_or_else(|| gateway::etcd::default_level(&self.api.node.shared.table(), self.api.shard))
+    }
+
+    /// The level of a transaction. As in etcd, it is weak only if every operation of both branches is a serializable range.
+    pub fn txn_level(&self, txn: &TxnRequest) -> Consistency {
+        let mut level = Consistency::Linearizable;
+        for op in txn.success.iter().chain(&txn.failure) {
+            match &op.request {
+                Some(Request::RequestRange(range)) if range.serializable => level = self.level(range),
+                _ => return Consistency::Linearizable,
+            }
+        }
+        level
     }
 
     /// The same client as a stranger to another keyspace.
@@ -277,7 +307,7 @@ impl Call {
     }
 
     /// Asks the keyspace on behalf of the client, as a part of its session.
-    async fn ask_at<T: Message + Default>(&self, work: Coordinate, level: Consistency) -> Result<T, Status> {
+    async fn ask_at(&self, work: Coordinate, level: Consistency) -> Result<Reply, Status> {
         let Api { node, shard, .. } = &*self.api;
         if *shard == ShardId::SYSTEM {
             Box::pin(self.look_on(&work)).await?;
@@ -290,21 +320,29 @@ impl Call {
         let served = self.client.session.lock().end(&node.shared.table(), ticket, index);
         let served = served.map_err(|future| Status::out_of_range(format!("Polder: {future}")))?;
         self.choice.iter().for_each(|choice| *choice.served.lock() = Some(served));
-        decode(reply)
+        match reply {
+            Reply::Error(text) => Err(of_text(&text)),
+            reply => Ok(reply),
+        }
     }
 
     /// Asks the keyspace, through the leader.
     pub async fn ask<T: Message + Default>(&self, work: Coordinate) -> Result<T, Status> {
-        self.ask_at(work, Consistency::Linearizable).await
+        decode(self.ask_at(work, Consistency::Linearizable).await?)
     }
 
-    /// Reads at a level. A follower may not know of a permission yet, so the leader has the last word on a refusal.
+    /// Reads at a level.
     pub async fn read<T: Message + Default>(&self, work: Coordinate, level: Consistency) -> Result<T, Status> {
+        decode(self.reply(work, level).await?)
+    }
+
+    /// The encoded answer at a level. A follower may not know of a permission yet, so the leader has the last word on a refusal.
+    pub async fn reply(&self, work: Coordinate, level: Consistency) -> Result<Reply, Status> {
         if level == Consistency::Linearizable {
-            return self.ask(work).await;
+            return self.ask_at(work, level).await;
         }
         match self.ask_at(work.clone(), level).await {
-            Err(status) if is_refusal(&status) => self.ask(work).await,
+            Err(status) if is_refusal(&status) => self.ask_at(work, Consistency::Linearizable).await,
             answer => answer,
         }
     }

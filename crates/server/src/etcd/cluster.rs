@@ -2,7 +2,8 @@
 
 use super::call::Call;
 use super::status::{self, not_here};
-use cluster::{ClusterMap, DEFAULT_KEYSPACE, NodeRecord, Order};
+use cluster::{ClusterMap, Consistency, DEFAULT_KEYSPACE, NodeRecord, Order};
+use command::Coordinate;
 use etcd::Error;
 use etcd::etcdserverpb::*;
 use stdx::NodeId;
@@ -40,7 +41,11 @@ fn members(call: &Call) -> Vec<Member> {
 }
 
 /// The nodes. A member's number is the node's; one without a replica of the keyspace has no vote, which clients know of learners.
-pub async fn member_list(call: Call, _: MemberListRequest) -> Result<MemberListResponse, Status> {
+/// A linearizable request is answered only by a node that reaches the keyspace's leader.
+pub async fn member_list(call: Call, request: MemberListRequest) -> Result<MemberListResponse, Status> {
+    if request.linearizable {
+        call.api.ask::<StatusResponse>(Coordinate::Status, Consistency::Linearizable).await?;
+    }
     Ok(MemberListResponse { header: None, members: members(&call) })
 }
 

@@ -1,70 +1,126 @@
-//! The messages of streams over gRPC.
+//! Answers as gRPC messages.
 //!
-//! A node may have tens of thousands of streams, most of which say something now and then. tonic's own codec keeps 16 KiB for each; here a
-//! stream keeps no more than it has said.
+//! A node may have tens of thousands of streams, most of them idle, so a stream keeps no buffer between its messages.
 
-use prost::{EncodeError, Message};
-use std::marker::PhantomData;
+use super::header::Headed;
+use super::intake::HEAD_BYTES;
+use super::large::Answer;
+use super::splice;
+use bytes::{BufMut as _, Bytes};
+use futures_util::stream;
+use node::{LARGE_BYTES, MemoryBudget, Reservation};
+use prost::Message;
+use serde::Serialize;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+use tokio_stream::Stream;
 use tonic::Status;
-use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
-use tonic_prost::ProstDecoder;
 
 /// Messages that are ready together are sent together, up to about so many bytes.
 const TOGETHER_BYTES: usize = 32 << 10;
 
-fn buffers() -> BufferSettings {
-    BufferSettings::new(0, TOGETHER_BYTES)
-}
+/// The bytes of a response body, or the error that ends it.
+pub type Chunks = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
 
-/// What can be sent: a message, or what stands for one and is cheaper to write.
+/// A message, or something that stands for one and is cheaper to write.
 pub trait Encode {
-    /// Writes it. Room is made for it at once, instead of piece by piece.
-    fn write(&self, out: &mut EncodeBuf<'_>) -> Result<(), EncodeError>;
+    /// The bytes that `write` appends.
+    fn length(&self) -> usize;
+    /// Appends it as protobuf.
+    fn write(&self, out: &mut Vec<u8>);
 }
 
 impl<A: Message> Encode for A {
-    fn write(&self, out: &mut EncodeBuf<'_>) -> Result<(), EncodeError> {
-        out.reserve(self.encoded_len());
-        self.encode(out)
+    fn length(&self) -> usize {
+        self.encoded_len()
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        self.encode_raw(out);
     }
 }
 
-/// Answers `A` to requests `Q`.
-pub struct Frugal<A, Q>(PhantomData<(A, Q)>);
+/// What a method answers with.
+pub trait Tells: Headed + Send + 'static {
+    /// Its form in memory.
+    type Whole: Encode + Serialize;
+    /// That form, unless it is too large for it.
+    fn into_answer(self) -> Answer<Self::Whole>;
+}
 
-impl<A, Q> Default for Frugal<A, Q> {
-    fn default() -> Frugal<A, Q> {
-        Frugal(PhantomData)
+impl<T: Message + Headed + Serialize + 'static> Tells for T {
+    type Whole = T;
+
+    fn into_answer(self) -> Answer<T> {
+        Answer::Whole(self)
     }
 }
 
-impl<A: Encode + Send + 'static, Q: Message + Default + 'static> Codec for Frugal<A, Q> {
-    type Encode = A;
-    type Decode = Q;
-    type Encoder = Exact<A>;
-    type Decoder = ProstDecoder<Q>;
+impl<T: Encode + Headed + Serialize + Send + 'static> Tells for Answer<T> {
+    type Whole = T;
 
-    fn encoder(&mut self) -> Exact<A> {
-        Exact(PhantomData)
-    }
-
-    fn decoder(&mut self) -> ProstDecoder<Q> {
-        ProstDecoder::new(buffers())
+    fn into_answer(self) -> Answer<T> {
+        self
     }
 }
 
-/// Lets answers write themselves.
-pub struct Exact<A>(PhantomData<A>);
+/// Appends a message with its head.
+pub fn frame(message: &impl Encode, out: &mut Vec<u8>) {
+    let length = message.length();
+    out.reserve(HEAD_BYTES + length);
+    out.put_u8(0);
+    out.put_u32(u32::try_from(length).expect("a whole answer fits into a frame between nodes"));
+    message.write(out);
+}
 
-impl<A: Encode> Encoder for Exact<A> {
-    type Item = A;
-    type Error = Status;
+/// The messages of a stream. An error comes after all messages before it.
+pub fn frames<A: Tells>(answers: impl Stream<Item = Result<A, Status>> + Send + 'static) -> Chunks {
+    let mut answers = Box::pin(answers);
+    // What follows the buffered messages.
+    let mut following: Option<Chunks> = None;
+    Box::pin(stream::poll_fn(move |cx| {
+        loop {
+            if let Some(chunks) = &mut following {
+                match ready!(chunks.as_mut().poll_next(cx)) {
+                    None => following = None,
+                    chunk => return Poll::Ready(chunk),
+                }
+            }
+            let mut buffer = Vec::new();
+            while buffer.len() < TOGETHER_BYTES && following.is_none() {
+                match answers.as_mut().poll_next(cx).map_ok(A::into_answer) {
+                    Poll::Ready(Some(Ok(Answer::Whole(message)))) => frame(&message, &mut buffer),
+                    Poll::Ready(Some(Ok(Answer::Large(large)))) => following = Some(splice::grpc(*large)),
+                    Poll::Ready(Some(Err(status))) => following = Some(Box::pin(tokio_stream::once(Err(status)))),
+                    Poll::Ready(None) if buffer.is_empty() => return Poll::Ready(None),
+                    Poll::Pending if buffer.is_empty() => return Poll::Pending,
+                    Poll::Ready(None) | Poll::Pending => break,
+                }
+            }
+            if !buffer.is_empty() {
+                return Poll::Ready(Some(Ok(buffer.into())));
+            }
+        }
+    }))
+}
 
-    fn encode(&mut self, answer: A, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        answer.write(out).map_err(|error| Status::internal(error.to_string()))
+/// Bytes that count against the memory budget until they are dropped, if they are large.
+pub fn counted(bytes: Vec<u8>, budget: &Arc<MemoryBudget>) -> Bytes {
+    if bytes.len() < LARGE_BYTES {
+        return bytes.into();
     }
+    Bytes::from_owner(Counted { _memory: budget.reserve(bytes.len()), bytes })
+}
 
-    fn buffer_settings(&self) -> BufferSettings {
-        buffers()
+struct Counted {
+    bytes: Vec<u8>,
+    _memory: Reservation,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }

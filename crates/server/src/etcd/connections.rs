@@ -8,9 +8,7 @@ use crate::net::{Listener, Stream, until, wait_until_set};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use std::pin::pin;
-
 use std::time::Duration;
-
 use tokio::sync::watch;
 
 /// Calls under way on one connection. Clients share one, and those that wait for a lock must not keep others from giving it back.
@@ -18,6 +16,10 @@ const STREAMS_MAX: u32 = 65_536;
 /// Bytes that a client may send before they are read. Of small messages h2 lets half as many wait, each taken for 256,
 /// and ends the connection when there are more: all calls may begin at once.
 const WINDOW_BYTES: u32 = STREAMS_MAX * 512;
+/// The size of a call's metadata, as in Go's gRPC server.
+const METADATA_BYTES_MAX: u32 = 16 << 20;
+/// The size of an HTTP/1 request's head, as in Go's HTTP server.
+const HEAD_BYTES_MAX: usize = 1 << 20;
 /// A connection on which nothing came for so long is asked whether its client is there.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the client has to say so.
@@ -48,17 +50,22 @@ async fn connection(stream: Stream, service: Service, mut stop: watch::Receiver<
     }
     let mut streams = Streams::default();
     let mut builder = Builder::new(streams.begun());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
     builder
         .http2()
         .timer(TokioTimer::new())
         // gRPC has no use for it.
         .auto_date_header(false)
         .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(METADATA_BYTES_MAX)
+        // After a pause, every call that timed out meanwhile arrives together with its cancellation.
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+        // These add up over a connection's life, for example from data that crosses an early refusal.
+        .max_local_error_reset_streams(None)
         .initial_connection_window_size(WINDOW_BYTES)
         .keep_alive_interval(ALIVE_INTERVAL)
         .keep_alive_timeout(ALIVE_TIMEOUT);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service.clone()));
     let ended = tokio::select! {
         ended = streams.serve(connection.as_mut()) => ended,
         () = wait_until_set(&mut stop) => {
@@ -69,5 +76,8 @@ async fn connection(stream: Stream, service: Service, mut stop: watch::Receiver<
     };
     if let Err(error) = ended {
         tracing::debug!(%client, %error, "a connection of the etcd port ended");
+    }
+    if let Some(websocket) = service.take_upgraded() {
+        until(stop, websocket).await;
     }
 }

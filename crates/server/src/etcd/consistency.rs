@@ -8,6 +8,7 @@
 
 use axum::http::{Extensions, HeaderMap, HeaderValue};
 use cluster::Consistency;
+use futures_util::future::BoxFuture;
 use gateway::consistency::{LastRead, check_level};
 use gateway::etcd::Session;
 use node::RouteTable;
@@ -21,12 +22,14 @@ const TOKEN: &str = "polder-consistency-token";
 const INDEX: &str = "polder-index";
 
 /// What the calls of one connection share.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Client {
     /// The only keyspace of the port that it came by, if that is a namespace's own.
     pub keyspace: Option<String>,
     /// What it has written and read.
     pub session: Mutex<Session>,
+    /// What serves the connection after HTTP, once it has become a WebSocket.
+    pub upgraded: Mutex<Option<BoxFuture<'static, ()>>>,
 }
 
 impl Client {

@@ -1,5 +1,7 @@
 //! Answers with a header.
 
+use super::large::{Answer, Outlined};
+use etcd::etcdserverpb::response_op::Response;
 use etcd::etcdserverpb::*;
 use etcd::v3electionpb::{CampaignResponse, LeaderResponse, ProclaimResponse, ResignResponse};
 use etcd::v3lockpb::{LockResponse, UnlockResponse};
@@ -76,7 +78,24 @@ impl Headed for DefragmentResponse {
 }
 
 impl Headed for RangeStreamResponse {
+    /// Only the last part has one.
     fn header(&mut self) -> Option<&mut Option<ResponseHeader>> {
-        self.range_response.as_mut().map(|answer| &mut answer.header)
+        self.range_response.as_mut().map(|answer| &mut answer.header).filter(|header| header.is_some())
+    }
+}
+
+impl<T: Headed> Headed for Answer<T> {
+    fn header(&mut self) -> Option<&mut Option<ResponseHeader>> {
+        let large = match self {
+            Answer::Whole(answer) => return answer.header(),
+            Answer::Large(large) => large,
+        };
+        Some(match &mut large.message {
+            Outlined::Operation(Response::ResponseRange(answer)) => &mut answer.header,
+            Outlined::Operation(Response::ResponsePut(answer)) => &mut answer.header,
+            Outlined::Operation(Response::ResponseDeleteRange(answer)) => &mut answer.header,
+            Outlined::Operation(Response::ResponseTxn(answer)) => &mut answer.header,
+            Outlined::Watch(answer) => &mut answer.header,
+        })
     }
 }

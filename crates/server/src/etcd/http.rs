@@ -3,7 +3,7 @@
 use super::call::Api;
 use super::consistency::Client;
 use super::port::Port;
-use super::status::is_refusal;
+use super::status::{is_refusal, of};
 use super::{CLUSTER_VERSION, VERSION};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -11,6 +11,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use cluster::Consistency;
 use command::Coordinate;
+use etcd::Error;
 use etcd::etcdserverpb::{RangeRequest, RangeResponse};
 use std::sync::Arc;
 
@@ -28,8 +29,12 @@ impl FromRequestParts<Arc<Port>> for About {
     }
 }
 
+fn parameters(uri: &Uri) -> impl Iterator<Item = (&str, &str)> {
+    uri.query().unwrap_or_default().split('&').map(|part| part.split_once('=').unwrap_or((part, "")))
+}
+
 fn parameter<'u>(uri: &'u Uri, name: &str) -> Option<&'u str> {
-    uri.query()?.split('&').find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
+    parameters(uri).find_map(|(found, value)| (found == name).then_some(value))
 }
 
 /// `GET /version`.
@@ -63,11 +68,76 @@ pub async fn health(About(api): About, uri: Uri) -> Response {
     }
 }
 
-/// `GET /readyz`: the cluster's health in words.
-pub async fn ready(About(api): About) -> Response {
-    match reads(&api, Consistency::Linearizable).await {
-        Ok(()) => "ok\n".into_response(),
-        Err(status) => (StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", status.message())).into_response(),
+/// One of the checks behind `/livez` and `/readyz`.
+#[derive(Clone, Copy)]
+enum Check {
+    DataCorruption,
+    SerializableRead,
+    /// A serializable read, if this node has a replica. Restarting a node without one would not help it.
+    LocalRead,
+    LinearizableRead,
+    NonLearner,
+}
+
+const LIVE_CHECKS: &[(&str, Check)] = &[("serializable_read", Check::LocalRead)];
+const READY_CHECKS: &[(&str, Check)] = &[
+    ("data_corruption", Check::DataCorruption),
+    ("serializable_read", Check::SerializableRead),
+    ("linearizable_read", Check::LinearizableRead),
+    ("non_learner", Check::NonLearner),
+];
+
+impl Check {
+    async fn run(self, api: &Api) -> Result<(), tonic::Status> {
+        match self {
+            Check::DataCorruption if api.shard(&api.node.shared.table()).is_some_and(|shard| shard.fenced()) => {
+                Err(of(Error::Corrupt))
+            }
+            Check::LocalRead if api.replica().is_none() || api.node.is_refusing() => Ok(()),
+            Check::SerializableRead | Check::LocalRead => reads(api, Consistency::Eventual).await,
+            Check::LinearizableRead => reads(api, Consistency::Linearizable).await,
+            // etcd's learners refuse most requests. A node without a replica serves them all.
+            Check::DataCorruption | Check::NonLearner => Ok(()),
+        }
+    }
+}
+
+/// `GET /livez` and `/livez/CHECK`. A node that knows no keyspace yet is alive.
+pub async fn live(about: Result<About, (StatusCode, String)>, uri: Uri) -> Response {
+    run_checks(about.ok().map(|about| about.0), LIVE_CHECKS, &uri).await
+}
+
+/// `GET /readyz` and `/readyz/CHECK`.
+pub async fn ready(About(api): About, uri: Uri) -> Response {
+    run_checks(Some(api), READY_CHECKS, &uri).await
+}
+
+/// Runs the check in the path, or else all that `?exclude=` does not name. They are listed on failure, and with `?verbose`.
+async fn run_checks(api: Option<Arc<Api>>, checks: &[(&str, Check)], uri: &Uri) -> Response {
+    let only = uri.path().split('/').nth(2);
+    if only.is_some_and(|only| checks.iter().all(|(name, _)| *name != only)) {
+        return (StatusCode::NOT_FOUND, "404 page not found\n").into_response();
+    }
+    let is_excluded = |name| parameters(uri).any(|pair| pair == ("exclude", name));
+    let (mut report, mut is_ok) = (String::new(), true);
+    for &(name, check) in checks {
+        if only.map_or_else(|| is_excluded(name), |only| only != name) {
+            continue;
+        }
+        let outcome = match &api {
+            Some(api) => check.run(api).await,
+            None => Ok(()),
+        };
+        is_ok &= outcome.is_ok();
+        report += &match outcome {
+            Ok(()) => format!("[+]{name} ok\n"),
+            Err(status) => format!("[-]{name} failed: {}\n", status.message()),
+        };
+    }
+    match (is_ok, parameter(uri, "verbose")) {
+        (false, _) => (StatusCode::SERVICE_UNAVAILABLE, report + "\n").into_response(),
+        (true, Some(_)) => (report + "ok\n").into_response(),
+        (true, None) => "ok\n".into_response(),
     }
 }
 

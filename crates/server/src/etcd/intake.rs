@@ -2,13 +2,17 @@
 //!
 //! A message that is there when it is first looked for, as nearly all are, takes nothing from it and sets no timer.
 
+use super::codec::counted;
 use super::status::{of, too_large};
 use axum::BoxError;
+use axum::http::{HeaderValue, Request};
 use bytes::{Buf as _, Bytes, BytesMut};
 use etcd::Error;
+use flate2::bufread::MultiGzDecoder;
 use hyper::body::Body;
-use node::{MemoryBudget, Reservation};
+use node::{LARGE_BYTES, MemoryBudget, Reservation};
 use std::future::{Future as _, poll_fn};
+use std::io::Read as _;
 use std::mem::take;
 use std::ops::Range;
 use std::pin::Pin;
@@ -18,30 +22,56 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::{Sleep, sleep};
 use tonic::Status;
+use tonic::metadata::MetadataValue;
 
-/// Bytes of a message from a client, at most: the largest request that the keyspace takes, and half a MiB around it.
-pub const MESSAGE_BYTES_MAX: usize = 2 << 20;
-/// The same in JSON, where bytes are base64 and fields have names.
-const BODY_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
+/// A message may exceed `etcd.max_request_bytes` by this much before it is refused unread, as in etcd.
+const MESSAGE_SLACK_BYTES: usize = 512 << 10;
 /// What stands before a message: whether it is compressed, and its length.
 pub const HEAD_BYTES: usize = 5;
 /// Bytes of all requests that wait for their rest. One that would need more is refused with `too many requests`.
 const ROOM_BYTES: usize = 256 << 20;
-/// How long the rest may take: the largest message comes in time with 1 Mbit/s.
+/// How long the rest may take: a message of 2 MiB comes in time with 1 Mbit/s.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 /// What is left of the budget.
 pub struct Room {
     free_bytes: AtomicUsize,
     patience: Duration,
+    message_bytes_max: usize,
     /// The node's budget for requests and replies.
     pub memory: Arc<MemoryBudget>,
 }
 
 impl Room {
     /// For a port whose requests also count against `memory`.
-    pub fn new(memory: Arc<MemoryBudget>) -> Room {
-        Room { free_bytes: AtomicUsize::new(ROOM_BYTES.min(memory.limit())), patience: PATIENCE, memory }
+    pub fn new(memory: Arc<MemoryBudget>, request_bytes_max: usize) -> Room {
+        let message_bytes_max = request_bytes_max + MESSAGE_SLACK_BYTES;
+        let free_bytes = AtomicUsize::new(ROOM_BYTES.min(memory.limit()).max(2 * message_bytes_max));
+        Room { free_bytes, patience: PATIENCE, message_bytes_max, memory }
+    }
+
+    /// The size limit of JSON, where bytes are base64 and fields have names.
+    pub fn json_bytes_max(&self) -> usize {
+        2 * self.message_bytes_max
+    }
+
+    /// Refuses a message of more bytes than any may have.
+    pub fn check_length(&self, bytes: usize) -> Result<(), Status> {
+        if bytes > self.message_bytes_max { Err(too_large(bytes, self.message_bytes_max)) } else { Ok(()) }
+    }
+
+    /// Decompresses a message. A few bytes on the wire can become a large one, so it counts against the memory budget.
+    fn gunzip(&self, compressed: &[u8]) -> Result<Bytes, Status> {
+        let (mut message, bytes_max) = (Vec::new(), self.message_bytes_max);
+        let read = MultiGzDecoder::new(compressed).take(bytes_max as u64 + 1).read_to_end(&mut message);
+        match read {
+            Err(error) => Err(Status::internal(format!("grpc: failed to decompress the received message: {error}"))),
+            Ok(bytes) if bytes > bytes_max => Err(Status::resource_exhausted(format!(
+                "grpc: received message after decompression larger than max ({bytes} vs. {bytes_max})"
+            ))),
+            Ok(bytes) if bytes >= LARGE_BYTES && self.memory.is_overdrawn_without(0) => Err(of(Error::TooManyRequests)),
+            Ok(_) => Ok(counted(message, &self.memory)),
+        }
     }
 }
 
@@ -50,6 +80,8 @@ pub struct Intake<B> {
     body: B,
     /// What came together with the last message: less than a frame.
     rest: Bytes,
+    /// The call declared that its messages may be compressed.
+    is_gzip: bool,
     room: Arc<Room>,
     taken_bytes: usize,
     reservation: Option<Reservation>,
@@ -65,7 +97,54 @@ impl<B> Drop for Intake<B> {
 impl<B> Intake<B> {
     /// That of a call with this body.
     pub fn new(body: B, room: Arc<Room>) -> Intake<B> {
-        Intake { body, rest: Bytes::new(), room, taken_bytes: 0, reservation: None, deadline: None }
+        Intake { body, rest: Bytes::new(), is_gzip: false, room, taken_bytes: 0, reservation: None, deadline: None }
+    }
+
+    /// That of a gRPC call.
+    ///
+    /// # Errors
+    /// `Unimplemented` for any compression but gzip.
+    pub fn of_grpc(http: Request<B>, room: Arc<Room>) -> Result<Intake<B>, Status> {
+        let is_gzip = match http.headers().get("grpc-encoding").map_or(&b""[..], HeaderValue::as_bytes) {
+            b"" | b"identity" => false,
+            b"gzip" => true,
+            other => {
+                let name = String::from_utf8_lossy(other);
+                let mut status =
+                    Status::unimplemented(format!("grpc: Decompressor is not installed for grpc-encoding {name:?}"));
+                status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static("identity,gzip"));
+                return Err(status);
+            }
+        };
+        let mut intake = Intake::new(http.into_body(), room);
+        intake.is_gzip = is_gzip;
+        Ok(intake)
+    }
+
+    /// Where the first message is in what was received, once it is all there.
+    fn first(&self, received: &[u8]) -> Result<Option<Range<usize>>, Status> {
+        let Some(&[compressed, a, b, c, d]) = received.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
+        let wrong = |what: &str| Err(Status::internal(format!("protocol error: received message with {what}")));
+        match compressed {
+            0 => {}
+            1 if self.is_gzip => {}
+            1 => return wrong("compressed-flag but no grpc-encoding was specified"),
+            _ => {
+                let flags = "(valid flags are 0 and 1), while sending request";
+                return wrong(&format!("invalid compression flag: {compressed} {flags}"));
+            }
+        }
+        let length = u32::from_be_bytes([a, b, c, d]) as usize;
+        self.room.check_length(length)?;
+        let message = HEAD_BYTES..HEAD_BYTES + length;
+        Ok((message.end <= received.len()).then_some(message))
+    }
+
+    /// A whole message without its head, decompressed.
+    fn content(&self, mut message: Bytes) -> Result<Option<Bytes>, Status> {
+        let is_compressed = message[0] == 1;
+        message.advance(HEAD_BYTES);
+        if is_compressed { self.room.gunzip(&message).map(Some) } else { Ok(Some(message)) }
     }
 
     fn leave_room(&mut self) {
@@ -96,18 +175,17 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Intake<B> {
             received = self.piece(None).await?.unwrap_or_default();
         }
         // Nearly every message comes in one piece, and is not copied.
-        if let Some(message) = first(&received)? {
+        if let Some(message) = self.first(&received)? {
             self.rest = received.split_off(message.end);
-            received.advance(message.start);
-            return Ok(Some(received));
+            return self.content(received);
         }
         let mut joined = BytesMut::from(&take(&mut received)[..]);
         loop {
-            if let Some(message) = first(&joined)? {
+            if let Some(message) = self.first(&joined)? {
                 self.leave_room();
                 // A copy, so that it does not keep the message in memory.
                 self.rest = Bytes::copy_from_slice(&joined[message.end..]);
-                return Ok(Some(joined.freeze().slice(message)));
+                return self.content(joined.freeze().slice(..message.end));
             }
             match self.piece(Some(joined.len()).filter(|kept| *kept > 0)).await? {
                 Some(piece) => joined.extend_from_slice(&piece),
@@ -128,14 +206,14 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Intake<B> {
 
     /// A body of JSON. One that is too large is read to its end all the same: a client that is still sending would not hear why it is refused.
     pub async fn whole(mut self) -> Result<Vec<u8>, Status> {
-        let (mut body, mut length) = (Vec::new(), 0);
+        let (mut body, mut length, bytes_max) = (Vec::new(), 0, self.room.json_bytes_max());
         while let Some(piece) = self.piece(Some(body.len())).await? {
             length += piece.len();
-            if length <= BODY_BYTES_MAX {
+            if length <= bytes_max {
                 body.extend_from_slice(&piece);
             }
         }
-        if length > BODY_BYTES_MAX { Err(too_large(length, BODY_BYTES_MAX)) } else { Ok(body) }
+        if length > bytes_max { Err(too_large(length, bytes_max)) } else { Ok(body) }
     }
 
     /// The next piece of the body. `kept_bytes`: what waits for it, if a request has begun.
@@ -159,29 +237,6 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Intake<B> {
     }
 }
 
-/// Refuses a message of more bytes than any may have.
-pub fn check_length(bytes: usize) -> Result<(), Status> {
-    if bytes > MESSAGE_BYTES_MAX { Err(too_large(bytes, MESSAGE_BYTES_MAX)) } else { Ok(()) }
-}
-
-/// Where the first message is in what was received, once it is all there.
-fn first(received: &[u8]) -> Result<Option<Range<usize>>, Status> {
-    let Some(&[compressed, a, b, c, d]) = received.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
-    let wrong = |what: &str| Err(Status::internal(format!("protocol error: received message with {what}")));
-    match compressed {
-        0 => {}
-        1 => return wrong("compressed-flag but no grpc-encoding was specified"),
-        _ => {
-            let flags = "(valid flags are 0 and 1), while sending request";
-            return wrong(&format!("invalid compression flag: {compressed} {flags}"));
-        }
-    }
-    let length = u32::from_be_bytes([a, b, c, d]) as usize;
-    check_length(length)?;
-    let message = HEAD_BYTES..HEAD_BYTES + length;
-    Ok((message.end <= received.len()).then_some(message))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -193,7 +248,12 @@ mod tests {
     const WHOLE: &[u8] = b"\0\0\0\0\x0a1234567890";
 
     fn room(bytes: usize, patience: Duration) -> Arc<Room> {
-        Arc::new(Room { free_bytes: AtomicUsize::new(bytes), patience, memory: Arc::default() })
+        Arc::new(Room {
+            free_bytes: AtomicUsize::new(bytes),
+            patience,
+            message_bytes_max: 2 << 20,
+            memory: Arc::default(),
+        })
     }
 
     /// A call whose client sends these pieces, and then nothing without ending it.
@@ -241,9 +301,32 @@ mod tests {
 
     #[tokio::test]
     async fn a_message_is_refused_for_its_length_before_it_comes() {
-        let refused =
-            silent_after(&[b"\0\0\x30\0\x08"], &Arc::new(Room::new(Arc::default()))).message().await.unwrap_err();
+        let refused = silent_after(&[b"\0\0\x30\0\x08"], &Arc::new(Room::new(Arc::default(), 3 << 19)))
+            .message()
+            .await
+            .unwrap_err();
         let as_etcd = (Code::ResourceExhausted, "grpc: received message larger than max (3145736 vs. 2097152)");
         assert_eq!((refused.code(), refused.message()), as_etcd);
+    }
+
+    #[tokio::test]
+    async fn gzip_is_undone_up_to_the_size_limit() {
+        let gzip = |bytes: &[u8]| {
+            let mut packed = Vec::new();
+            flate2::bufread::GzEncoder::new(bytes, flate2::Compression::fast()).read_to_end(&mut packed).unwrap();
+            packed
+        };
+        let read = |encoding: &'static str, flag: u8, message: Vec<u8>| async move {
+            let body = [&[flag][..], &(message.len() as u32).to_be_bytes(), &message].concat();
+            let http = Request::builder().header("grpc-encoding", encoding).body(axum::body::Body::from(body)).unwrap();
+            Intake::of_grpc(http, room(0, PATIENCE))?.only_message().await
+        };
+        assert_eq!(read("gzip", 1, gzip(b"hello")).await.unwrap(), "hello");
+        assert_eq!(read("gzip", 0, b"plain".into()).await.unwrap(), "plain");
+        assert_eq!(read("gzip", 1, gzip(&vec![0; 3 << 20])).await.unwrap_err().code(), Code::ResourceExhausted);
+        assert_eq!(read("gzip", 1, b"not gzip".into()).await.unwrap_err().code(), Code::Internal);
+        let unknown = read("snappy", 1, Vec::new()).await.unwrap_err();
+        let as_etcd = (Code::Unimplemented, "grpc: Decompressor is not installed for grpc-encoding \"snappy\"");
+        assert_eq!((unknown.code(), unknown.message()), as_etcd);
     }
 }

@@ -1,14 +1,20 @@
 //! Reading and writing keys.
 
 use super::call::Call;
+use super::large::{self, Answer};
 use super::rpc::{Answers, Requests, from_task};
 use cluster::Consistency;
 use command::Coordinate;
+use etcd::etcdserverpb::response_op::Response;
 use etcd::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };
+use etcd::mvccpb::KeyValue;
 use gateway::consistency::check_level;
+use prost::Message as _;
+use state::coordination::is_plain_range;
+use std::mem::take;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tonic::Status;
@@ -25,40 +31,95 @@ pub async fn read(
     call.read(Coordinate::Range { request, page_bytes }, level).await
 }
 
-pub async fn range(call: Call, request: RangeRequest) -> Result<RangeResponse, Status> {
+pub async fn range(call: Call, request: RangeRequest) -> Result<Answer<RangeResponse>, Status> {
     let level = call.level(&request);
-    read(&call, request, 0, level).await
+    large::ask(&call, Coordinate::Range { request, page_bytes: 0 }, level, Response::ResponseRange).await
 }
 
-/// A range in parts, all at the revision of the first. No more than two parts are in memory.
+type Parts = mpsc::Sender<Result<RangeStreamResponse, Status>>;
+
+/// A range in parts, all at one revision. Only the last has the header, `more` and `count`, so that the merged parts equal Range's answer.
 pub async fn range_stream(
     call: Call,
     mut requests: Requests<RangeRequest>,
 ) -> Result<Answers<RangeStreamResponse>, Status> {
-    let mut request = requests.next().await.unwrap_or_else(|| Ok(RangeRequest::default()))?;
-    let (send, answers) = mpsc::channel(1);
+    let request = requests.next().await.unwrap_or_else(|| Ok(RangeRequest::default()))?;
+    let (parts, answers) = mpsc::channel(1);
     tokio::spawn(async move {
-        let mut level = call.level(&request);
-        loop {
-            let part = read(&call, request.clone(), PART_BYTES, level).await;
-            // The other parts need a replica that has the revision of the first.
-            if level != Consistency::Linearizable
-                && check_level(Consistency::Session, &call.api.node.shared.table().map).is_ok()
-            {
-                level = Consistency::Session;
+        let streaming = async {
+            if is_plain_range(&request) {
+                stream_plain(&call, request, &parts).await
+            } else {
+                stream_listed(&call, request, &parts).await
             }
-            let next = part.as_ref().ok().and_then(|part| after(&request, part));
-            let part = part.map(|part| RangeStreamResponse { range_response: Some(part) });
-            if send.send(part).await.is_err() {
-                return;
-            }
-            match next {
-                Some(next) => request = next,
-                None => return,
-            }
+        };
+        tokio::select! {
+            last = streaming => send(&parts, last).await,
+            () = parts.closed() => {}
         }
     });
     Ok(from_task(answers))
+}
+
+async fn send(parts: &Parts, part: Result<RangeResponse, Status>) {
+    // The task ends when the client is gone.
+    let _ = parts.send(part.map(|part| RangeStreamResponse { range_response: Some(part) })).await;
+}
+
+/// Sends keys in parts of about `PART_BYTES`.
+async fn send_keys(parts: &Parts, kvs: Vec<KeyValue>) {
+    let mut kvs = kvs.into_iter().peekable();
+    while kvs.peek().is_some() {
+        let (mut part, mut bytes) = (RangeResponse::default(), 0);
+        while let Some(kv) = kvs.next_if(|_| bytes < PART_BYTES as usize) {
+            bytes += kv.encoded_len();
+            part.kvs.push(kv);
+        }
+        send(parts, Ok(part)).await;
+    }
+}
+
+/// Streams a range in key order without counting it first. Returns the last part.
+async fn stream_plain(call: &Call, mut request: RangeRequest, parts: &Parts) -> Result<RangeResponse, Status> {
+    let mut level = call.level(&request);
+    let mut part = read(call, request.clone(), PART_BYTES, level).await?;
+    // The other parts need a replica that has the revision of the first.
+    if level != Consistency::Linearizable
+        && check_level(Consistency::Session, &call.api.node.shared.table().map).is_ok()
+    {
+        level = Consistency::Session;
+    }
+    let (header, mut sent) = (part.header, 0);
+    while let Some(next) = after(&request, &part) {
+        sent += part.kvs.len() as i64;
+        send(parts, Ok(RangeResponse { kvs: part.kvs, ..RangeResponse::default() })).await;
+        request = next;
+        part = read(call, request.clone(), PART_BYTES, level).await?;
+    }
+    // A part that reached its size and the limit together has not counted the keys after it.
+    if part.more && part.count == part.kvs.len() as i64 {
+        let revision = if request.revision > 0 { request.revision } else { header.map_or(0, |header| header.revision) };
+        part.count = read(call, RangeRequest { count_only: true, revision, ..request }, 0, level).await?.count;
+    }
+    Ok(RangeResponse { header, count: sent + part.count, ..part })
+}
+
+/// Streams a sorted or filtered range, which etcd does not. Returns the last part.
+async fn stream_listed(call: &Call, request: RangeRequest, parts: &Parts) -> Result<RangeResponse, Status> {
+    let level = call.level(&request);
+    let work = Coordinate::Range { request, page_bytes: 0 };
+    let (mut last, lists): (RangeResponse, _) = if large::is_enabled(&call.api) {
+        large::outline(call, work, level).await?
+    } else {
+        (call.read(work, level).await?, Vec::new())
+    };
+    send_keys(parts, take(&mut last.kvs)).await;
+    for mut list in lists {
+        while let Some(kvs) = list.next_page().await? {
+            send_keys(parts, kvs).await;
+        }
+    }
+    Ok(last)
 }
 
 /// The request for what follows a part, if the range is not at its end or limit.
@@ -83,12 +144,13 @@ pub async fn put(call: Call, request: PutRequest) -> Result<PutResponse, Status>
     call.ask(Coordinate::Put(request)).await
 }
 
-pub async fn delete_range(call: Call, request: DeleteRangeRequest) -> Result<DeleteRangeResponse, Status> {
-    call.ask(Coordinate::DeleteRange(request)).await
+pub async fn delete_range(call: Call, request: DeleteRangeRequest) -> Result<Answer<DeleteRangeResponse>, Status> {
+    large::ask(&call, Coordinate::DeleteRange(request), Consistency::Linearizable, Response::ResponseDeleteRange).await
 }
 
-pub async fn txn(call: Call, request: TxnRequest) -> Result<TxnResponse, Status> {
-    call.ask(Coordinate::Txn(request)).await
+pub async fn txn(call: Call, request: TxnRequest) -> Result<Answer<TxnResponse>, Status> {
+    let level = call.txn_level(&request);
+    large::ask(&call, Coordinate::Txn(request), level, Response::ResponseTxn).await
 }
 
 pub async fn compact(call: Call, request: CompactionRequest) -> Result<CompactionResponse, Status> {
@@ -99,7 +161,6 @@ pub async fn compact(call: Call, request: CompactionRequest) -> Result<Compactio
 mod tests {
     use super::*;
     use etcd::etcdserverpb::ResponseHeader;
-    use etcd::mvccpb::KeyValue;
 
     #[test]
     fn all_parts_are_of_one_revision() {

@@ -92,7 +92,8 @@ pub async fn hash_kv(call: Call, request: HashKvRequest) -> Result<HashKvRespons
 
 /// The hash of a node without a replica: that of the keys it serves. They are read in parts, so that nobody waits for all of them.
 async fn hash_parts(call: &Call, revision: i64) -> Result<HashKvResponse, Status> {
-    let history: WatchResponse = call.ask(Coordinate::Events { after: 0, max_bytes: 1, wait_ms: 0 }).await?;
+    let history: WatchResponse =
+        call.ask(Coordinate::Events { after: 0, max_bytes: 1, wait_ms: 0, inline_bytes: None }).await?;
     let mut answer = HashKvResponse { compact_revision: history.compact_revision, ..HashKvResponse::default() };
     let mut hash = KeyHash::default();
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..RangeRequest::default() };

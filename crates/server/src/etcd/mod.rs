@@ -7,7 +7,8 @@
 //! ```
 //!
 //! A service's method is one function from a request to an answer; `rpc` serves it in both forms, and completes the headers of its
-//! answers. Any node serves any request, for any keyspace (`port`). A connection and its calls are one task (`streams`).
+//! answers. JSON also travels over a `websocket`. An answer too `large` for memory is read in pages while it is sent.
+//! Any node serves any request, for any keyspace (`port`). A connection and its calls are one task (`streams`).
 //!
 //! Invariants: `cluster_id` and `member_id` never change, `raft_term` never falls; errors have etcd's texts and codes.
 //!
@@ -22,24 +23,28 @@ mod connections;
 mod consistency;
 mod election;
 mod header;
+mod health;
 mod http;
 mod intake;
 mod json;
 mod kv;
+mod large;
 mod lease;
+mod lenient;
 mod line;
 mod lock;
 mod maintenance;
 mod meter;
 mod metrics;
 mod port;
-
 mod rpc;
 mod snapshot;
+mod splice;
 mod status;
 mod streams;
 mod unary;
 mod watch;
+mod websocket;
 
 use crate::net::Listener;
 use crate::node::Node;
@@ -82,8 +87,10 @@ fn service(port: &Arc<Port>) -> Service {
     let plain = Router::new()
         .route("/version", get(http::version))
         .route("/health", get(http::health))
-        .route("/livez", get(|| async { "ok\n" }))
+        .route("/livez", get(http::live))
+        .route("/livez/{check}", get(http::live))
         .route("/readyz", get(http::ready))
+        .route("/readyz/{check}", get(http::ready))
         .route("/metrics", get(metrics::metrics))
         .with_state(port.clone());
     methods(Methods::new(port.clone())).into_service(plain)
@@ -145,4 +152,7 @@ fn methods(methods: Methods) -> Methods {
         .unary("etcdserverpb.Auth/RoleDelete", &["auth/role/delete"], auth::role_delete)
         .unary("etcdserverpb.Auth/RoleGrantPermission", &["auth/role/grant"], auth::role_grant_permission)
         .unary("etcdserverpb.Auth/RoleRevokePermission", &["auth/role/revoke"], auth::role_revoke_permission)
+        .unary("grpc.health.v1.Health/Check", &[], health::check)
+        .unary("grpc.health.v1.Health/List", &[], health::list)
+        .stream("grpc.health.v1.Health/Watch", &[], health::watch)
 }

@@ -44,7 +44,7 @@ pub struct Port {
 impl Port {
     pub fn new(node: Arc<Node>) -> Port {
         Port {
-            room: Arc::new(Room::new(node.memory.budget.clone())),
+            room: Arc::new(Room::new(node.memory.budget.clone(), node.config.etcd.max_request_bytes)),
             node,
             meter: Meter::default(),
             snapshots: Arc::new(Semaphore::new(snapshot::AT_ONCE_MAX)),

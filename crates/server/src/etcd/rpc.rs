@@ -4,30 +4,34 @@
 //! wire a single request is a stream of one.
 //!
 //! Most calls are for unary methods over gRPC, and small. They are found by name and served by `unary`; everything else
-//! goes through a router, and over gRPC through tonic, which cost more than such a call.
+//! goes through a router, which costs more than such a call.
 
 use super::call::{Api, Call};
-use super::codec::{Encode, Frugal};
+use super::codec::{self, Chunks, Tells};
 use super::consistency::Client;
-use super::header::Headed;
-use super::intake::Intake;
+
+use super::intake::{Intake, Room};
 use super::json;
 use super::meter::Handling;
 use super::port::Port;
-use super::status::internal;
+use super::status::{internal, of};
 use super::unary::{self, Outgoing};
+use super::websocket;
 use crate::net::Guard;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::Method;
 use axum::response::Response;
-use axum::routing::{MethodRouter, post};
+use axum::routing::post;
+use bytes::Bytes;
+use etcd::Error;
+use futures_util::FutureExt as _;
 use futures_util::stream;
 use hyper::body::Incoming;
 use hyper_util::service::TowerToHyperService;
 use prost::Message;
-use serde::Serialize;
+
 use serde::de::DeserializeOwned;
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -39,7 +43,6 @@ use tokio::sync::mpsc::Receiver;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
-use tonic::server::{Grpc, StreamingService};
 
 /// Where the JSON form is found: under the names that clients of different ages use.
 const VERSIONS: [&str; 3] = ["v3", "v3beta", "v3alpha"];
@@ -57,37 +60,48 @@ pub fn from_task<T: Send + 'static>(answers: Receiver<Result<T, Status>>) -> Ans
 /// What a request is.
 pub trait Asks: Message + Default + DeserializeOwned + 'static {}
 impl<T: Message + Default + DeserializeOwned + 'static> Asks for T {}
-/// What an answer is.
-pub trait Tells: Encode + Headed + Serialize + Send + 'static {}
-impl<T: Encode + Headed + Serialize + Send + 'static> Tells for T {}
 
 /// Why the requests of a stream ended, if they could not be read.
 type Broken = Arc<OnceLock<Box<Status>>>;
 
-/// The requests of a stream over gRPC. They are not left to tonic, which would keep room for the largest one that was announced for as long as the stream lasts.
-fn requests<Q: Asks>(intake: Intake<Body>, broken: Broken) -> Requests<Q> {
-    Box::pin(stream::unfold(Some((intake, broken)), |open| async move {
-        let (mut intake, broken) = open?;
+/// The requests of a stream over gRPC.
+fn grpc_requests<Q: Asks>(intake: Intake<Body>) -> Requests<Q> {
+    Box::pin(stream::try_unfold(intake, |mut intake| async move {
+        let Some(message) = intake.message().await? else { return Ok(None) };
         // Fields are copied: a watcher's key is not to keep in memory what came with it.
-        let decode = |message: bytes::Bytes| Q::decode(&message[..]).map_err(|e| internal(&e));
-        match intake.message().await.transpose()?.and_then(decode) {
-            Ok(request) => Some((Ok(request), Some((intake, broken)))),
-            Err(status) => {
-                broken.get_or_init(|| Box::new(status.clone()));
-                Some((Err(status), None))
-            }
-        }
+        Ok(Some((Q::decode(&message[..]).map_err(|e| internal(&e))?, intake)))
     }))
 }
 
-/// The answers of a stream as its client gets them. An error ends them, and so does a request that cannot be read.
+/// The requests of a stream in the messages of a WebSocket.
+fn socket_requests<Q: Asks>(messages: Requests<Bytes>, room: Arc<Room>) -> Requests<Q> {
+    let parsed =
+        messages.map(move |message| json::requests::<Q>(&message?, &room).map(|all| stream::iter(all).map(Ok)));
+    Box::pin(futures_util::TryStreamExt::try_flatten(parsed))
+}
+
+/// Ends the requests after one that cannot be read, and notes why.
+fn until_broken<Q: Asks>(mut requests: Requests<Q>, broken: Broken) -> Requests<Q> {
+    Box::pin(stream::poll_fn(move |cx| {
+        let next = if broken.get().is_some() { None } else { ready!(requests.as_mut().poll_next(cx)) };
+        if let Some(Err(status)) = &next {
+            broken.get_or_init(|| Box::new(status.clone()));
+        }
+        Poll::Ready(next)
+    }))
+}
+
+/// The answers of a stream as its client gets them. An error ends them, and so do a request that cannot be read
+/// and, for a client that asked for one, the loss of the leader.
 fn told<A: Tells>(
     mut answers: Answers<A>,
     api: Arc<Api>,
+    needs_leader: bool,
     broken: Broken,
     handling: Handling,
 ) -> impl Stream<Item = Result<A, Status>> + Send {
     let mut handling = Some(handling);
+    let mut leader_lost = needs_leader.then(|| Box::pin(api.clone().leader_lost()));
     stream::poll_fn(move |cx| {
         if handling.is_none() {
             return Poll::Ready(None);
@@ -95,6 +109,9 @@ fn told<A: Tells>(
         // Requests are read while answers are made: nobody has to be woken for one that is broken.
         let mut next = match (answers.as_mut().poll_next(cx), broken.get()) {
             (Poll::Pending | Poll::Ready(None), Some(status)) => Some(Err(Status::clone(status))),
+            (Poll::Pending, None) if leader_lost.as_mut().is_some_and(|lost| lost.as_mut().poll(cx).is_ready()) => {
+                Some(Err(of(Error::NoLeader)))
+            }
             (next, _) => ready!(next),
         };
         if let Some(Ok(answer)) = &mut next {
@@ -106,28 +123,46 @@ fn told<A: Tells>(
     })
 }
 
-/// A function as tonic calls it.
-struct Handler<F>(F);
-
-impl<F, Fut, Q, A, S> StreamingService<Q> for Handler<F>
-where
-    F: FnMut(tonic::Request<tonic::Streaming<Q>>) -> Fut,
-    Fut: Future<Output = Result<tonic::Response<S>, Status>>,
-    S: Stream<Item = Result<A, Status>>,
-{
-    type Response = A;
-    type ResponseStream = S;
-    type Future = Fut;
-
-    fn call(&mut self, request: tonic::Request<tonic::Streaming<Q>>) -> Fut {
-        (self.0)(request)
-    }
-}
-
 /// An answer that is being made.
 type Answering = Pin<Box<dyn Future<Output = Result<Response<Outgoing>, Infallible>> + Send>>;
 /// A unary method as it is called over gRPC.
 type Unary = Box<dyn Fn(Request<Incoming>, &Arc<Client>) -> Answering + Send + Sync>;
+
+/// A JSON response that is being made, or the error to send instead.
+type JsonAnswering = Pin<Box<dyn Future<Output = Result<Response, Status>> + Send>>;
+/// A method in its JSON form.
+type JsonMethod = Arc<dyn Fn(Result<Call, Status>, JsonBody) -> JsonAnswering + Send + Sync>;
+
+/// Where the JSON of a call's requests comes from.
+enum JsonBody {
+    Posted(Intake<Body>),
+    Socket(Requests<Bytes>),
+}
+
+impl JsonBody {
+    /// The JSON of a call with one request.
+    async fn first(self) -> Result<Bytes, Status> {
+        match self {
+            JsonBody::Posted(intake) => intake.whole().await.map(Bytes::from),
+            JsonBody::Socket(mut messages) => messages.next().await.unwrap_or_else(|| Err(of(Error::RequestCanceled))),
+        }
+    }
+}
+
+/// The body of a JSON response as lines, each of which ends with a line break.
+fn body_lines(response: JsonAnswering) -> Chunks {
+    let body = response
+        .map(|response| response.unwrap_or_else(|status| json::refusal(&status)).into_body().into_data_stream());
+    let mut is_open = false;
+    let chunks = body.flatten_stream().map(Some).chain(tokio_stream::once(None)).filter_map(move |chunk| match chunk {
+        Some(chunk) => {
+            is_open = chunk.as_ref().is_ok_and(|chunk| !chunk.ends_with(b"\n"));
+            Some(chunk.map_err(|error| Status::from_error(error.into_inner())))
+        }
+        None => is_open.then(|| Ok(Bytes::from_static(b"\n"))),
+    });
+    Box::pin(chunks)
+}
 
 /// The methods served so far.
 pub struct Methods {
@@ -143,7 +178,7 @@ impl Methods {
     }
 
     /// Adds a method with its name, `package.Service/Method`, and its paths below the version in JSON.
-    pub fn unary<Q: Asks, A: Tells + Message, Fut>(
+    pub fn unary<Q: Asks, A: Tells, Fut>(
         mut self,
         name: &'static str,
         paths: &[&str],
@@ -156,7 +191,7 @@ impl Methods {
         // Both forms run this.
         let run = move |call: Result<Call, Status>, request: Q| {
             let handling = Handling::begin(&counted);
-            let begun = call.map(|call| (call.api.clone(), method(call, request)));
+            let begun = call.and_then(Call::with_leader).map(|call| (call.api.clone(), method(call, request)));
             async move {
                 let answer = match begun {
                     Ok((api, answer)) => answer.await.map(|mut answer| {
@@ -178,23 +213,18 @@ impl Methods {
             })
         };
         self.unary.insert(name, Box::new(grpc));
-        let port = self.port.clone();
-        let json = move |http: Request| {
-            let (run, call) = (run.clone(), Call::new(&port, &Client::of(http.extensions()), http.headers()));
-            let intake = Intake::new(http.into_body(), port.room.clone());
-            async move {
-                let reporter = call.as_ref().ok().and_then(Call::reporter);
-                let request = match intake.whole().await.and_then(|body| json::request::<Q>(&body)) {
-                    Ok(request) => request,
-                    Err(status) => return json::refusal(&status),
-                };
-                match run(call, request).await {
-                    Ok(answer) => reported(json::answer(&answer), reporter),
-                    Err(status) => json::refusal(&status),
-                }
-            }
-        };
-        self.json(paths, &post(json))
+        let room = self.port.room.clone();
+        self.json(
+            paths,
+            Arc::new(move |call, body| {
+                let (run, room) = (run.clone(), room.clone());
+                Box::pin(async move {
+                    let reporter = call.as_ref().ok().and_then(Call::reporter);
+                    let request = json::request::<Q>(&body.first().await?, &room)?;
+                    Ok(reported(json::answer(run(call, request).await?, &room), reporter))
+                })
+            }),
+        )
     }
 
     /// Adds a method that takes or gives a stream.
@@ -208,13 +238,16 @@ impl Methods {
         Fut: Future<Output = Result<Answers<A>, Status>> + Send + 'static,
     {
         let counted = self.port.meter.method(name, "bidi_stream");
-        let run = move |call: Result<Call, Status>, requests: Requests<Q>, broken: Broken| {
-            let handling = Handling::begin(&counted);
-            let begun = call.map(|call| (call.api.clone(), method(call, requests)));
+        let run = move |call: Result<Call, Status>, requests: Requests<Q>| {
+            let (handling, broken) = (Handling::begin(&counted), Broken::default());
+            let requests = until_broken(requests, broken.clone());
+            let begun = call
+                .and_then(Call::with_leader)
+                .map(|call| (call.api.clone(), call.needs_leader, method(call, requests)));
             async move {
                 let refused = match begun {
-                    Ok((api, answers)) => match answers.await {
-                        Ok(answers) => return Ok(told(answers, api, broken, handling)),
+                    Ok((api, needs_leader, answers)) => match answers.await {
+                        Ok(answers) => return Ok(told(answers, api, needs_leader, broken, handling)),
                         Err(status) => status,
                     },
                     Err(status) => status,
@@ -225,40 +258,51 @@ impl Methods {
         };
         let (of_grpc, port) = (run.clone(), self.port.clone());
         let grpc = move |http: Request| {
-            let (run, call, broken) =
-                (of_grpc.clone(), Call::new(&port, &Client::of(http.extensions()), http.headers()), Broken::default());
-            let (head, body) = http.into_parts();
-            let requests = requests(Intake::new(body, port.room.clone()), broken.clone());
-            let mut begin = Some(move || run(call, requests, broken));
-            let handler = Handler(move |_: tonic::Request<tonic::Streaming<Q>>| {
-                let answers = begin.take().expect("tonic calls the handler of a call once")();
-                async move { answers.await.map(tonic::Response::new) }
-            });
-            let http = Request::from_parts(head, Body::empty());
-            async move { Grpc::new(Frugal::<A, Q>::default()).streaming(handler, http).await.map(Body::new) }
-        };
-        self.router = self.router.route(&format!("/{name}"), post(grpc));
-        let port = self.port.clone();
-        let json = move |http: Request| {
-            let (run, call) = (run.clone(), Call::new(&port, &Client::of(http.extensions()), http.headers()));
-            let intake = Intake::new(http.into_body(), port.room.clone());
+            let call = Call::new(&port, &Client::of(http.extensions()), http.headers());
+            let answers = Intake::of_grpc(http, port.room.clone()).map(|intake| of_grpc(call, grpc_requests(intake)));
             async move {
-                let requests: Requests<Q> = match intake.whole().await.and_then(|body| json::requests::<Q>(&body)) {
-                    Ok(requests) => Box::pin(tokio_stream::iter(requests.into_iter().map(Ok))),
-                    Err(status) => return json::refusal(&status),
-                };
-                match run(call, requests, Broken::default()).await {
-                    Ok(answers) => json::lines(Body::from_stream(answers.map(json::line))),
-                    Err(status) => json::refusal(&status),
-                }
+                let body = async { Ok(Outgoing::Chunks(codec::frames(answers?.await?))) };
+                unary::respond(body.await).map(Body::new)
             }
         };
-        self.json(paths, &post(json))
+        self.router = self.router.route(&format!("/{name}"), post(grpc));
+        let room = self.port.room.clone();
+        self.json(
+            paths,
+            Arc::new(move |call, body| {
+                let (run, room) = (run.clone(), room.clone());
+                Box::pin(async move {
+                    let requests: Requests<Q> = match body {
+                        JsonBody::Posted(intake) => {
+                            let requests = json::requests::<Q>(&intake.whole().await?, &room)?;
+                            Box::pin(tokio_stream::iter(requests.into_iter().map(Ok)))
+                        }
+                        JsonBody::Socket(messages) => socket_requests(messages, room),
+                    };
+                    Ok(json::streamed(json::lines(run(call, requests).await?)))
+                })
+            }),
+        )
     }
 
-    fn json(mut self, paths: &[&str], method: &MethodRouter) -> Methods {
+    /// Serves a method's JSON form by POST, and by GET as a WebSocket.
+    fn json(mut self, paths: &[&str], method: JsonMethod) -> Methods {
+        let (port, of_post) = (self.port.clone(), method.clone());
+        let by_post = move |http: Request| {
+            let call = Call::new(&port, &Client::of(http.extensions()), http.headers());
+            let response = of_post(call, JsonBody::Posted(Intake::new(http.into_body(), port.room.clone())));
+            async move { response.await.unwrap_or_else(|status| json::refusal(&status)) }
+        };
+        let port = self.port.clone();
+        let by_socket = move |http: Request| {
+            std::future::ready(websocket::upgrade(http, port.room.json_bytes_max(), |http, messages| {
+                let call = Call::new(&port, &Client::of(http.extensions()), http.headers());
+                body_lines(method(call, JsonBody::Socket(messages)))
+            }))
+        };
+        let route = post(by_post).get(by_socket);
         for (version, path) in VERSIONS.iter().flat_map(|v| paths.iter().map(move |p| (v, p))) {
-            self.router = self.router.route(&format!("/{version}/{path}"), method.clone());
+            self.router = self.router.route(&format!("/{version}/{path}"), route.clone());
         }
         self
     }
@@ -290,6 +334,11 @@ impl Service {
     pub fn connect(&self, keyspace: Option<String>) -> Service {
         Service { client: Arc::new(Client { keyspace, ..Client::default() }), ..self.clone() }
     }
+
+    /// What serves the connection from here on, if it has become a WebSocket.
+    pub fn take_upgraded(&self) -> Option<impl Future<Output = ()> + use<>> {
+        self.client.upgraded.lock().take()
+    }
 }
 
 /// Says in a response what served the call, if the client has asked.
@@ -313,6 +362,9 @@ impl hyper::service::Service<Request<Incoming>> for Service {
             Some(method) if http.method() == Method::POST => method(http, &self.client),
             _ => {
                 http.extensions_mut().insert(self.client.clone());
+                if http.uri().path().starts_with("/v3") {
+                    json::adopt_metadata(http.headers_mut());
+                }
                 let answer = self.others.call(http);
                 Box::pin(async move { answer.await.map(|response| response.map(Outgoing::Other)) })
             }

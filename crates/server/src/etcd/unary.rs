@@ -7,24 +7,26 @@
 //! ```
 //!
 //! tonic would serve them as streams of one, with buffers and boxes that cost more than most requests do. Clients see
-//! no difference: answers and refusals are tonic's to the letter, but that of a message which is too large is etcd's.
+//! no difference: answers and refusals are tonic's to the letter, but those about size and compression are etcd's.
 
-use super::intake::{HEAD_BYTES, Intake, Room};
+use super::codec::{Chunks, Tells, counted, frame};
+use super::intake::{Intake, Room};
+use super::large::Answer;
+use super::splice;
 use super::status::internal;
 use axum::BoxError;
 use axum::http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use axum::http::{Request, Response};
-use bytes::{BufMut as _, Bytes};
+use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
-use node::{LARGE_BYTES, Reservation};
+
 use prost::Message;
 use std::future::Future;
 use std::mem::take;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use tonic::Status;
-use tonic::metadata::MetadataValue;
 
 static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
@@ -33,6 +35,8 @@ static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 pub enum Outgoing {
     /// A message with its head. What is left to say then is that all went well.
     Message(Bytes),
+    /// Messages as they are made, and then how the call ended.
+    Chunks(Chunks),
     /// All went well.
     Success,
     /// Nothing more. A refusal is said before the body.
@@ -49,11 +53,12 @@ impl Body for Outgoing {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let (frame, rest) = match &mut *self {
             Outgoing::Message(message) => (Frame::data(take(message)), Outgoing::Success),
-            Outgoing::Success => {
-                let mut trailers = HeaderMap::with_capacity(1);
-                trailers.insert(&GRPC_STATUS, HeaderValue::from_static("0"));
-                (Frame::trailers(trailers), Outgoing::End)
-            }
+            Outgoing::Chunks(chunks) => match ready!(chunks.as_mut().poll_next(cx)) {
+                Some(Ok(chunk)) => return Poll::Ready(Some(Ok(Frame::data(chunk)))),
+                Some(Err(status)) => (Frame::trailers(failure(&status)), Outgoing::End),
+                None => (Frame::trailers(success()), Outgoing::End),
+            },
+            Outgoing::Success => (Frame::trailers(success()), Outgoing::End),
             Outgoing::End => return Poll::Ready(None),
             Outgoing::Other(body) => return Pin::new(body).poll_frame(cx),
         };
@@ -63,7 +68,7 @@ impl Body for Outgoing {
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Outgoing::Message(_) | Outgoing::Success => false,
+            Outgoing::Message(_) | Outgoing::Chunks(_) | Outgoing::Success => false,
             Outgoing::End => true,
             Outgoing::Other(body) => body.is_end_stream(),
         }
@@ -82,72 +87,65 @@ pub async fn serve<B, Q, A, Fut>(http: Request<B>, room: Arc<Room>, run: impl Fn
 where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
     Q: Message + Default,
-    A: Message,
+    A: Tells,
     Fut: Future<Output = Result<A, Status>>,
 {
-    let answer: Result<Bytes, Status> = async {
-        refuse_compressed(http.headers())?;
-        let message = Intake::new(http.into_body(), room.clone()).only_message().await?;
-        let request = Q::decode(message).map_err(|e| internal(&e))?;
-        encode(&run(request).await?, &room)
-    }
-    .await;
-    match answer {
-        Ok(message) => {
-            let mut response = Response::new(Outgoing::Message(message));
-            response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-            response
+    let answer = async {
+        let message = Intake::of_grpc(http, room.clone())?.only_message().await?;
+        run(Q::decode(message).map_err(|e| internal(&e))?).await
+    };
+    respond(answer.await.map(|answer| match answer.into_answer() {
+        Answer::Whole(answer) => {
+            let mut message = Vec::new();
+            frame(&answer, &mut message);
+            Outgoing::Message(counted(message, &room.memory))
         }
-        Err(status) => status.into_http(),
-    }
+        Answer::Large(large) => Outgoing::Chunks(splice::grpc(*large)),
+    }))
 }
 
-fn refuse_compressed(headers: &HeaderMap) -> Result<(), Status> {
-    let encoding = headers.get("grpc-encoding").map_or(&b"identity"[..], HeaderValue::as_bytes);
-    if encoding == b"identity" {
-        return Ok(());
-    }
-    let encoding = String::from_utf8_lossy(encoding);
-    let mut status = Status::unimplemented(format!("Content is compressed with `{encoding}` which isn't supported"));
-    status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static("identity"));
-    Err(status)
+/// A gRPC response with this body, or a refusal.
+pub fn respond(body: Result<Outgoing, Status>) -> Response<Outgoing> {
+    body.map_or_else(Status::into_http, |body| {
+        let mut response = Response::new(body);
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        response
+    })
 }
 
-/// A message with its head.
-fn encode(answer: &impl Message, room: &Room) -> Result<Bytes, Status> {
-    let length = answer.encoded_len();
-    let mut message = Vec::with_capacity(HEAD_BYTES + length);
-    message.put_u8(0);
-    message.put_u32(u32::try_from(length).map_err(|e| internal(&e))?);
-    answer.encode(&mut message).map_err(|e| internal(&e))?;
-    if length < LARGE_BYTES {
-        return Ok(message.into());
+/// The trailers of a call that fails after its answer has begun.
+fn failure(status: &Status) -> HeaderMap {
+    let mut trailers = HeaderMap::new();
+    if status.add_header(&mut trailers).is_err() {
+        trailers.insert(&GRPC_STATUS, HeaderValue::from(status.code() as i32));
     }
-    Ok(Bytes::from_owner(Counted { _memory: room.memory.reserve(length), message }))
+    trailers
 }
 
-/// A large message, which counts against the memory budget until the client has read it.
-struct Counted {
-    message: Vec<u8>,
-    _memory: Reservation,
-}
-
-impl AsRef<[u8]> for Counted {
-    fn as_ref(&self) -> &[u8] {
-        &self.message
-    }
+fn success() -> HeaderMap {
+    let mut trailers = HeaderMap::with_capacity(1);
+    trailers.insert(&GRPC_STATUS, HeaderValue::from_static("0"));
+    trailers
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use etcd::etcdserverpb::PutRequest;
+    use crate::etcd::header::Headed;
+    use crate::etcd::intake::HEAD_BYTES;
+    use etcd::etcdserverpb::{PutRequest, ResponseHeader};
     use std::fmt::Write as _;
     use std::future::{Ready, poll_fn, ready};
     use std::pin::pin;
     use std::task::Waker;
     use tonic::server::{Grpc, UnaryService};
     use tonic_prost::ProstCodec;
+
+    impl Headed for PutRequest {
+        fn header(&mut self) -> Option<&mut Option<ResponseHeader>> {
+            None
+        }
+    }
 
     /// Gives back what it is asked to put, or refuses it for its lease.
     struct Echo;
@@ -195,11 +193,9 @@ mod tests {
     }
 
     fn put(lease: i64) -> Bytes {
-        encode(
-            &PutRequest { key: "key".into(), value: "value".into(), lease, ..Default::default() },
-            &Room::new(Arc::default()),
-        )
-        .unwrap()
+        let mut message = Vec::new();
+        frame(&PutRequest { key: "key".into(), value: "value".into(), lease, ..Default::default() }, &mut message);
+        message.into()
     }
 
     #[test]
@@ -222,9 +218,10 @@ mod tests {
             b"\0\0\0\0\x01\xFF",
             b"\0\0\0\0\x02\x0A\x05",
         ];
-        let manners = [(1, "identity"), (7, "identity"), (99, "identity"), (99, "gzip")];
+        let manners = [(1, "identity"), (7, "identity"), (99, "identity")];
         for (body, (piece_bytes, encoding)) in bodies.iter().flat_map(|body| manners.map(|manner| (*body, manner))) {
-            let ours = now(serve(call(encoding, body, piece_bytes), Arc::new(Room::new(Arc::default())), echo));
+            let ours =
+                now(serve(call(encoding, body, piece_bytes), Arc::new(Room::new(Arc::default(), 1 << 20)), echo));
             let codec = ProstCodec::<PutRequest, PutRequest>::default();
             let mut tonic = Grpc::new(codec);
             let theirs = now(tonic.unary(Echo, call(encoding, body, piece_bytes)));
@@ -236,8 +233,10 @@ mod tests {
     fn what_follows_a_message_is_not_looked_at() {
         let body = [&put(0)[..], b"nonsense"].concat();
         for piece_bytes in [1, 7, 99] {
-            let intake =
-                Intake::new(call("identity", &body, piece_bytes).into_body(), Arc::new(Room::new(Arc::default())));
+            let intake = Intake::new(
+                call("identity", &body, piece_bytes).into_body(),
+                Arc::new(Room::new(Arc::default(), 1 << 20)),
+            );
             let message = now(intake.only_message()).unwrap();
             assert_eq!(message, put(0)[HEAD_BYTES..]);
         }

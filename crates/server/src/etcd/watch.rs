@@ -3,6 +3,7 @@
 use super::call::{Api, Call};
 use super::codec::Encode;
 use super::header::Headed;
+use super::large;
 use super::rpc::{Answers, Requests};
 use super::status::{is_refusal, no_keyspace, of, of_reason, reason};
 use crate::clock;
@@ -14,19 +15,19 @@ use etcd::etcdserverpb::watch_create_request::FilterType;
 use etcd::etcdserverpb::watch_request::RequestUnion;
 use etcd::etcdserverpb::{ResponseHeader, StatusResponse, WatchCreateRequest, WatchRequest, WatchResponse};
 use etcd::mvccpb::Event;
+use futures_util::future::Either;
 use futures_util::stream;
-use node::watch::{Answer, Hub, Next, StreamId};
+use node::watch::{Answer, Hub, Next, Omitted, StreamId};
 use parking_lot::Mutex;
-use prost::EncodeError;
+
 use serde::{Serialize, Serializer};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, OnceCell};
-use tokio_stream::StreamExt as _;
+use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
-use tonic::codec::EncodeBuf;
 
 /// Bytes of events that are read at once.
 const READ_BYTES: u32 = 1 << 20;
@@ -40,8 +41,6 @@ const TAIL_WAIT_MS: u32 = 5_000;
 const RETRY: Duration = Duration::from_millis(100);
 /// How often it is looked whether streams are to end.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a watcher that wants to hear of progress may hear nothing, as in etcd.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 
 type SharedHub = Arc<Mutex<Hub<Arc<Notify>>>>;
 
@@ -70,6 +69,12 @@ impl Watching {
 async fn present(api: &Api) -> Result<i64, Status> {
     let status: StatusResponse = api.ask(Coordinate::Status, Consistency::Eventual).await?;
     Ok(status.header.map_or(0, |h| h.revision))
+}
+
+/// The request for the next events. Previous values that it leaves out are read for the watchers that want them.
+fn events_after(api: &Api, after: i64, wait_ms: u32) -> Coordinate {
+    let inline_bytes = large::is_enabled(api).then(|| large::inline_bytes(api));
+    Coordinate::Events { after, max_bytes: READ_BYTES, wait_ms, inline_bytes }
 }
 
 fn wake(all: &[Arc<Notify>]) {
@@ -103,7 +108,7 @@ async fn follow(api: &Api) -> Result<(), Status> {
         wake(&woken);
     }
     let after = hub.lock().revision();
-    let news = Coordinate::Events { after, max_bytes: READ_BYTES, wait_ms: TAIL_WAIT_MS };
+    let news = events_after(api, after, TAIL_WAIT_MS);
     let news: WatchResponse = api.ask(news, Consistency::Eventual).await?;
     let mut woken = Vec::new();
     hub.lock().advance(&news, &mut woken);
@@ -113,20 +118,26 @@ async fn follow(api: &Api) -> Result<(), Status> {
 
 /// Wakes streams that are to end, and tells watchers from time to time how far they are.
 async fn mind(api: &Api) {
-    let mut progress_at = clock::now() + PROGRESS_INTERVAL;
+    let interval = api.node.config.etcd.watch_progress_interval;
+    let mut progress_at = clock::now() + interval;
     let (mut had_leader, mut exists) = (true, true);
     while exists && !api.node.is_stopping() {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(LOOK_INTERVAL.min(progress_at.since(clock::now()))).await;
         exists = api.exists();
+        let (has_leader, is_progress_due) = (api.has_leader(), clock::now() >= progress_at);
+        if is_progress_due {
+            progress_at = clock::now() + interval;
+        }
+        if !has_leader {
+            api.leaderless.notify_waiters();
+        }
         let Some(hub) = api.watching.hub.get() else { continue };
-        let has_leader = api.has_leader();
         let mut woken = Vec::new();
         if !exists || api.node.is_refusing() || (had_leader && !has_leader) {
             hub.lock().everybody(&mut woken);
         }
         had_leader = has_leader;
-        if clock::now() >= progress_at {
-            progress_at = clock::now() + PROGRESS_INTERVAL;
+        if is_progress_due {
             hub.lock().progress(&mut woken);
         }
         wake(&woken);
@@ -143,9 +154,12 @@ impl Headed for Told {
 }
 
 impl Encode for Told {
-    fn write(&self, out: &mut EncodeBuf<'_>) -> Result<(), EncodeError> {
-        out.reserve(self.0.encoded_len());
-        self.0.encode(out)
+    fn length(&self) -> usize {
+        self.0.encoded_len()
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.encode(out).expect("a vector grows");
     }
 }
 
@@ -175,7 +189,8 @@ impl Drop for Session {
 type Listening = Pin<Box<dyn Future<Output = Status> + Send>>;
 
 /// A stream has no task of its own, and costs nothing while there is nothing to tell. It ends as soon as its client is gone, whatever it does.
-pub async fn watch(call: Call, requests: Requests<WatchRequest>) -> Result<Answers<Told>, Status> {
+pub async fn watch(call: Call, requests: Requests<WatchRequest>) -> Result<Answers<large::Answer<Told>>, Status> {
+    let api = call.api.clone();
     let hub = call.api.watching.hub(&call.api).await?;
     let wake = Arc::new(Notify::new());
     let id = hub.lock().open(wake.clone());
@@ -191,9 +206,41 @@ pub async fn watch(call: Call, requests: Requests<WatchRequest>) -> Result<Answe
         };
         let (answers, end) = answers.map_or_else(|status| (Vec::new(), Some(status)), |answers| (answers, None));
         let open = end.is_none().then_some((session, listening));
-        Some((stream::iter(answers.into_iter().map(Told).map(Ok).chain(end.map(Err))), open))
+        Some((stream::iter(answers.into_iter().map(Ok).chain(end.map(Err))), open))
     });
-    Ok(Box::pin(futures_util::StreamExt::flatten(answers)))
+    let answers = futures_util::StreamExt::flatten(answers);
+    Ok(Box::pin(futures_util::StreamExt::flat_map(answers, move |answer| completed(&api, answer))))
+}
+
+/// An answer with the previous values that the keyspace left out of it, if any.
+fn completed(
+    api: &Arc<Api>,
+    answer: Result<Answer, Status>,
+) -> impl Stream<Item = Result<large::Answer<Told>, Status>> + use<> {
+    let parts = match &answer {
+        Ok(answer @ Answer { omitted: Some(Omitted::Whole), .. }) if large::is_enabled(api) => vec![answer.whole()],
+        Ok(answer @ Answer { omitted: Some(Omitted::Fragments), .. }) if large::is_enabled(api) => {
+            fragments(answer.whole())
+        }
+        _ => return Either::Left(tokio_stream::once(answer.map(|answer| large::Answer::Whole(Told(answer))))),
+    };
+    let api = api.clone();
+    let complete = move |part| {
+        let api = api.clone();
+        async move { Ok(large::Answer::Large(Box::new(large::with_previous_values(&api, part).await?))) }
+    };
+    Either::Right(Box::pin(stream::iter(parts).then(complete)))
+}
+
+/// Cuts an answer after each event that lacks its previous value, since that value may fill a fragment.
+fn fragments(mut answer: WatchResponse) -> Vec<WatchResponse> {
+    let events = std::mem::take(&mut answer.events);
+    let fragment = |events: &[Event]| WatchResponse { events: events.to_vec(), fragment: true, ..answer.clone() };
+    let mut parts: Vec<_> = events.split_inclusive(large::lacks_prev).map(fragment).collect();
+    if let Some(last) = parts.last_mut() {
+        last.fragment = answer.fragment;
+    }
+    parts
 }
 
 impl Session {
@@ -263,7 +310,7 @@ impl Session {
     /// Reads on in the history. That may take long, for which the other streams of the connection need not wait.
     async fn read(&self, after: i64) {
         let api = self.call.api.clone();
-        let history = Coordinate::Events { after, max_bytes: READ_BYTES, wait_ms: 0 };
+        let history = events_after(&api, after, 0);
         let news = tokio::spawn(async move { api.ask::<WatchResponse>(history, Consistency::Eventual).await }).await;
         let news = news.ok().and_then(Result::ok);
         if let Some(news) = &news {
@@ -314,7 +361,7 @@ pub async fn events(
 
 /// Events that are watched from inside.
 pub struct Events {
-    answers: Answers<Told>,
+    answers: Answers<large::Answer<Told>>,
     ready: std::vec::IntoIter<Event>,
 }
 
@@ -325,7 +372,11 @@ impl Events {
             if let Some(event) = self.ready.next() {
                 return Ok(event);
             }
-            let answer = self.answers.next().await.unwrap_or_else(|| Err(of(Error::WatchCanceled)))?.0.whole();
+            let answer = self.answers.next().await.unwrap_or_else(|| Err(of(Error::WatchCanceled)))?;
+            let large::Answer::Whole(Told(answer)) = answer else {
+                unreachable!("only previous values make an answer large")
+            };
+            let answer = answer.whole();
             if answer.canceled {
                 let why = &answer.cancel_reason;
                 return Err(if why.is_empty() { of(Error::Compacted) } else { of_reason(why) });

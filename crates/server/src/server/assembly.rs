@@ -27,9 +27,8 @@ use crate::worker::{
     StateThread, spawn,
 };
 use ::node::{
-    Boot, CheckConfig, ConsensusConfig, ConsensusInput, ConsensusSide, CoordinationLimits, Origin, RouteTable,
-    SWEEP_INTERVAL, ScriptLimits, Shared, SplitConfig, StateConfig, StateInput, StateSide, TransferConfig, WorkerBoot,
-    boot,
+    Boot, CheckConfig, ConsensusConfig, ConsensusInput, ConsensusSide, Origin, RouteTable, SWEEP_INTERVAL,
+    ScriptLimits, Shared, SplitConfig, StateConfig, StateInput, StateSide, TransferConfig, WorkerBoot, boot,
 };
 use access::Users;
 use gateway::{Gateway, Port, ProcessInfo, Settings};
@@ -396,10 +395,7 @@ fn start_worker(
             ..ScriptLimits::DEFAULT
         },
         script_server: Some(node.script_server()),
-        coordination: CoordinationLimits {
-            quota_bytes: node.config.coordination_quota_bytes,
-            ..CoordinationLimits::default()
-        },
+        coordination: node.config.coordination_limits(),
         budgets: node.config.budgets.clone(),
         placement: node.config.placement,
         check: CheckConfig { interval: node.config.check_every, ..CheckConfig::default() },

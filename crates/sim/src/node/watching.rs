@@ -225,7 +225,7 @@ impl SimNode {
 
     /// Asks the replica here, or the leader where there is none.
     fn ask(&mut self, ask: Ask, now: Mono, out: &mut Vec<NodeEffect>) {
-        let events = |after, wait_ms| Coordinate::Events { after, max_bytes: READ_BYTES, wait_ms };
+        let events = |after, wait_ms| Coordinate::Events { after, max_bytes: READ_BYTES, wait_ms, inline_bytes: None };
         let work = match ask {
             Ask::Admit(_) | Ask::Skip => Coordinate::Status,
             Ask::Tail => events(self.watching.hub.as_ref().map_or(0, Hub::revision), TAIL_WAIT_MS),

@@ -1,7 +1,7 @@
 //! What watchers are told: the changes of whole revisions, in order.
 
 use super::keyspace::Keyspace;
-use super::range::ANSWER_BYTES_MAX;
+
 use super::{header, key_value};
 use crate::records::coordination::{Change, revision_key};
 use crate::records::damaged;
@@ -11,9 +11,14 @@ use etcd::mvccpb::{Event, KeyValue};
 use storage::EngineError;
 
 /// Events of the revisions after `after`, whole revisions until they take `max_bytes`; at least one if there is any. The header
-/// names the last revision whose events are all told. A revision that deleted very much leaves out what the last of its keys held. The
+/// names the last revision whose events are all told. Beyond `inline_bytes`, events leave out what their keys held before. The
 /// answer says up to which revision the history is compacted, and is canceled when some of the events are.
-pub(crate) fn events(space: &Keyspace<'_>, after: i64, max_bytes: usize) -> Result<WatchResponse, EngineError> {
+pub(crate) fn events(
+    space: &Keyspace<'_>,
+    after: i64,
+    max_bytes: usize,
+    inline_bytes: usize,
+) -> Result<WatchResponse, EngineError> {
     let mut answer = WatchResponse { compact_revision: space.head.compacted, ..WatchResponse::default() };
     let first = after.max(0).saturating_add(1);
     if first < space.head.compacted {
@@ -35,7 +40,7 @@ pub(crate) fn events(space: &Keyspace<'_>, after: i64, max_bytes: usize) -> Resu
             return Err(damaged("a revision of a coordination keyspace is missing"));
         };
         for change in Change::decode_all(&changes)? {
-            let event = event(space, revision, change, bytes < ANSWER_BYTES_MAX)?;
+            let event = event(space, revision, change, bytes < inline_bytes)?;
             bytes += prost::Message::encoded_len(&event);
             answer.events.push(event);
         }

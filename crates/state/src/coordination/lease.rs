@@ -2,7 +2,8 @@
 
 use super::keyspace::Keyspace;
 use super::leases::Leases;
-use super::range::{ANSWER_BYTES_MAX, weight};
+use super::outline::ANSWER_BYTES_MAX;
+use super::range::weight;
 use super::revision::Revision;
 use super::{Limits, header, refuse};
 use crate::ctx::Ctx;

@@ -10,6 +10,7 @@ use etcd::etcdserverpb::{RequestOp, TxnRequest};
 pub(super) fn check(work: &Coordinate) -> Result<(), Error> {
     let fits = match work {
         Coordinate::Range { request, .. } => span_fits(&request.key, &request.range_end),
+
         Coordinate::Put(request) => fits(&request.key),
         Coordinate::DeleteRange(request) => span_fits(&request.key, &request.range_end),
         Coordinate::Txn(request) => txn_fits(request),

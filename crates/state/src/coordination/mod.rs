@@ -19,6 +19,8 @@ mod keyspace;
 mod lease;
 mod leases;
 mod lengths;
+mod outline;
+mod page;
 mod range;
 mod revision;
 mod span;
@@ -29,6 +31,7 @@ mod write;
 
 pub use auth::is_for_onlookers;
 pub use hash::KeyHash;
+pub use range::{is_in_key_order, is_plain_range};
 pub use system::Document;
 pub use tend::{Tended, Watched};
 
@@ -46,6 +49,7 @@ use etcd::Error;
 use etcd::etcdserverpb::{ResponseHeader, StatusResponse};
 use etcd::mvccpb::KeyValue;
 use keyspace::Keyspace;
+use outline::Outline;
 use revision::Revision;
 use std::time::Duration;
 use storage::{EngineError, View};
@@ -97,8 +101,8 @@ pub fn read(view: &dyn View, work: &Coordinate) -> Result<Option<Reply>, EngineE
     }
 }
 
-fn answer(view: &dyn View, work: &Coordinate) -> Outcome<Option<Reply>> {
-    let (token, work) = work.asked();
+fn answer(view: &dyn View, asked: &Coordinate) -> Outcome<Option<Reply>> {
+    let (token, work) = asked.asked();
     let space = || -> Outcome<Keyspace<'_>> {
         let space = Keyspace::open(view)?;
         auth::permit(&space, token, work)?;
@@ -107,15 +111,28 @@ fn answer(view: &dyn View, work: &Coordinate) -> Outcome<Option<Reply>> {
     Ok(Some(match work {
         Coordinate::Range { request, page_bytes } => {
             range::check(request).or_else(refuse)?;
-            encode(range::range(&space()?, request, *page_bytes as usize)?)
+            let space = space()?;
+            let mut outline = Outline::new(asked, space.head.revision);
+            let answer = range::range(&space, request, *page_bytes as usize, &mut outline)?;
+            outline.reply(&answer)
         }
+        Coordinate::Txn(request) if asked.inline_bytes().is_some() && work.is_read() => {
+            let space = space()?;
+            let mut outline = Outline::new(asked, space.head.revision);
+            let answer = txn::read(&space, request, &mut outline)?;
+            outline.reply(&answer)
+        }
+        Coordinate::Page(request) => encode(page::page(&space()?, request)?),
         Coordinate::LeaseLeases => encode(lease::list(&space()?)?),
-        Coordinate::Events { after, max_bytes, .. } => encode(events::events(&space()?, *after, *max_bytes as usize)?),
+        Coordinate::Events { after, max_bytes, inline_bytes, .. } => {
+            encode(events::events(&space()?, *after, *max_bytes as usize, outline::inline_limit(*inline_bytes))?)
+        }
         Coordinate::HashKv(request) => encode(hash::hash_kv(&space()?, request)?),
         Coordinate::Status => encode(status(&space()?)),
         Coordinate::Auth(request) if request.is_read() => return auth::read(&space()?, request),
         Coordinate::Auth(_)
         | Coordinate::As { .. }
+        | Coordinate::Outline { .. }
         | Coordinate::Put(_)
         | Coordinate::DeleteRange(_)
         | Coordinate::Txn(_)
@@ -172,18 +189,24 @@ impl ProposalBuilder {
 fn evaluate(ctx: &mut Ctx<'_>, limits: &Limits, asked: &Coordinate) -> Outcome {
     let (token, work) = asked.asked();
     let head = check(ctx, limits, token, work)?;
+    let mut outline = Outline::new(asked, head.revision);
     match work {
         Coordinate::Put(request) => {
             let space = Keyspace::at(ctx.txn()?, head);
             write::check_lease(&space, request)?.or_else(refuse)?;
             write::check_kept(&space, request)?.or_else(refuse)?;
             let mut revision = Revision::after(ctx.txn()?, head);
-            let answer = write::put(&mut revision, request)?;
+            let answer = write::put(&mut revision, request, &mut outline)?;
             revision.commit();
-            Ok(encode(answer))
+            Ok(outline.reply(&answer))
         }
-        Coordinate::DeleteRange(request) => revise(ctx, |revision| write::delete_range(revision, request)).map(encode),
-        Coordinate::Txn(request) => revise(ctx, |revision| txn::run(revision, request)).map(encode),
+        Coordinate::DeleteRange(request) => {
+            revise(ctx, |revision| write::delete_range(revision, request, &mut outline))
+                .map(|answer| outline.reply(&answer))
+        }
+        Coordinate::Txn(request) => {
+            revise(ctx, |revision| txn::run(revision, request, &mut outline)).map(|answer| outline.reply(&answer))
+        }
         Coordinate::Compact(request) => compaction::compact(ctx.txn()?, request).map(encode),
         Coordinate::LeaseGrant(request) => lease::grant(ctx, request, limits).map(encode),
         Coordinate::LeaseRevoke(request) => lease::revoke(ctx, request.id).map(encode),
@@ -192,6 +215,8 @@ fn evaluate(ctx: &mut Ctx<'_>, limits: &Limits, asked: &Coordinate) -> Outcome {
         Coordinate::Auth(request) if !request.is_read() => whole(ctx, |txn| auth::change(txn, request)),
         Coordinate::Auth(_)
         | Coordinate::As { .. }
+        | Coordinate::Outline { .. }
+        | Coordinate::Page(_)
         | Coordinate::Range { .. }
         | Coordinate::LeaseLeases
         | Coordinate::Events { .. }
@@ -200,21 +225,28 @@ fn evaluate(ctx: &mut Ctx<'_>, limits: &Limits, asked: &Coordinate) -> Outcome {
     }
 }
 
-/// What can be refused before it is looked at what the keyspace holds. Gives the keyspace's numbers.
-fn check(ctx: &mut Ctx<'_>, limits: &Limits, token: Option<&Bytes>, work: &Coordinate) -> Outcome<Head> {
+/// Checks a request's form and size.
+///
+/// # Errors
+/// If no keyspace with these limits would accept it.
+pub fn validate(work: &Coordinate, limits: &Limits) -> Result<(), Error> {
     if work.size_bytes() > limits.request_bytes {
-        return refuse(Error::RequestTooLarge);
+        return Err(Error::RequestTooLarge);
     }
-    if !ctx.env.large_values {
-        lengths::check(work).or_else(refuse)?;
-    }
-    let wrong = match work {
+    match work {
         Coordinate::Put(request) => write::check_put(request),
         Coordinate::DeleteRange(request) => write::check_delete(request),
         Coordinate::Txn(request) => txn::check(request, limits),
         _ => Ok(()),
-    };
-    wrong.or_else(refuse)?;
+    }
+}
+
+/// What can be refused before it is looked at what the keyspace holds. Gives the keyspace's numbers.
+fn check(ctx: &mut Ctx<'_>, limits: &Limits, token: Option<&Bytes>, work: &Coordinate) -> Outcome<Head> {
+    if !ctx.env.large_values {
+        lengths::check(work).or_else(refuse)?;
+    }
+    validate(work, limits).or_else(refuse)?;
     let space = Keyspace::open(ctx.txn()?)?;
     if work.adds() && space.head.bytes >= limits.quota_bytes {
         return refuse(Error::NoSpace);

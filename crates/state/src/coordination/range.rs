@@ -1,6 +1,7 @@
 //! Range: keys of a span at a revision, filtered, in some order, up to a limit.
 
 use super::keyspace::Keyspace;
+use super::outline::Outline;
 use super::span::Span;
 use super::{header, key_value, refuse};
 use crate::records::coordination::Stored;
@@ -12,9 +13,6 @@ use etcd::etcdserverpb::{RangeRequest, RangeResponse};
 use etcd::mvccpb::KeyValue;
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
-
-/// The most an answer that is not read in pages may hold, in bytes.
-pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// What a key takes in an answer besides its name and value, in bytes, roughly.
 const KEY_OVERHEAD_BYTES: usize = 32;
@@ -41,24 +39,23 @@ pub(crate) fn check(request: &RangeRequest) -> Result<(), Error> {
 }
 
 /// Answers a request. With `page_bytes` the answer ends after about so many bytes with `more` set, and counts only what it
-/// passed; without, it is whole or refused.
-pub(crate) fn range(space: &Keyspace<'_>, request: &RangeRequest, page_bytes: usize) -> Outcome<RangeResponse> {
+/// passed; without, it is whole, or its keys are left to `outline`.
+pub(crate) fn range(
+    space: &Keyspace<'_>,
+    request: &RangeRequest,
+    page_bytes: usize,
+    outline: &mut Outline,
+) -> Outcome<RangeResponse> {
     let revision = revision_at(space, request.revision).or_else(refuse)?;
     let order = Order::of(request);
     let paged = page_bytes > 0 && order.is_none();
     let limit = usize::try_from(request.limit).unwrap_or(0);
-    let most = match order {
-        _ if limit == 0 => usize::MAX,
-        None => limit,
-        // A quirk of etcd: without a direction, it orders only what the limit and one more let through.
-        Some(_) if request.sort_order() == SortOrder::None && !is_filtered(request) => limit + 1,
-        Some(_) => usize::MAX,
-    };
+    let most = candidates_max(request);
     let mut found = Found { kvs: Vec::new(), bytes: 0, limit, most, order };
     let (mut count, mut more, mut too_large) = (0, false, false);
     let blind = request.count_only || (request.keys_only && request.sort_target() != SortTarget::Value);
-    let space = if blind { space.without_values() } else { *space };
-    let mut next = Some((space, Span::new(&request.key, &request.range_end)));
+    let scanned = if blind { space.without_values() } else { *space };
+    let mut next = Some((scanned, Span::new(&request.key, &request.range_end)));
     while let Some((space, span)) = next.take() {
         space.walk(&span, revision, &mut |key, stored| {
             if paged && found.bytes >= page_bytes {
@@ -66,10 +63,10 @@ pub(crate) fn range(space: &Keyspace<'_>, request: &RangeRequest, page_bytes: us
                 return ControlFlow::Break(());
             }
             count += 1;
-            if !request.count_only && passes(request, &stored) {
+            if !request.count_only && passes(request, stored.modified, stored.created) {
                 more |= !found.take(key, stored, request.keys_only);
             }
-            too_large = found.bytes > ANSWER_BYTES_MAX;
+            too_large = !outline.fits(found.bytes);
             if too_large {
                 return ControlFlow::Break(());
             }
@@ -82,13 +79,58 @@ pub(crate) fn range(space: &Keyspace<'_>, request: &RangeRequest, page_bytes: us
         })?;
     }
     if too_large {
-        return refuse(Error::RequestTooLarge);
+        drop(found);
+        return deferred(space, request, revision, outline);
     }
     more |= found.cut();
+    outline.spend(found.bytes);
     if request.keys_only {
         found.kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
     }
     Ok(RangeResponse { header: header(space.head.revision), kvs: found.kvs, more, count })
+}
+
+/// The answer without its keys, which become a listing.
+fn deferred(
+    space: &Keyspace<'_>,
+    request: &RangeRequest,
+    revision: i64,
+    outline: &mut Outline,
+) -> Outcome<RangeResponse> {
+    outline.check_deferral()?;
+    let (mut count, mut passing) = (0, 0_u64);
+    space.without_values().walk(&Span::new(&request.key, &request.range_end), revision, &mut |_, stored| {
+        count += 1;
+        passing += u64::from(passes(request, stored.modified, stored.created));
+        ControlFlow::Continue(())
+    })?;
+    let keys = if request.limit > 0 { passing.min(request.limit.unsigned_abs()) } else { passing };
+    outline.defer(space, request, keys)?;
+    Ok(RangeResponse { header: header(space.head.revision), kvs: Vec::new(), more: passing > keys, count })
+}
+
+/// How many keys are considered, in key order, before they are sorted and cut to the limit.
+pub(super) fn candidates_max(request: &RangeRequest) -> usize {
+    let limit = usize::try_from(request.limit).unwrap_or(0);
+    match Order::of(request) {
+        _ if limit == 0 => usize::MAX,
+        None => limit,
+        // A quirk of etcd: without a direction, it orders only what the limit and one more let through.
+        Some(_) if request.sort_order() == SortOrder::None && !is_filtered(request) => limit + 1,
+        Some(_) => usize::MAX,
+    }
+}
+
+/// Whether a range returns its keys in ascending order.
+#[must_use]
+pub fn is_in_key_order(request: &RangeRequest) -> bool {
+    Order::of(request).is_none()
+}
+
+/// Whether a range returns all its keys, up to the limit, in key order.
+#[must_use]
+pub fn is_plain_range(request: &RangeRequest) -> bool {
+    is_in_key_order(request) && !is_filtered(request)
 }
 
 fn is_filtered(request: &RangeRequest) -> bool {
@@ -96,27 +138,32 @@ fn is_filtered(request: &RangeRequest) -> bool {
     [min_mod_revision, max_mod_revision, min_create_revision, max_create_revision].into_iter().any(|r| *r != 0)
 }
 
-fn passes(request: &RangeRequest, stored: &Stored) -> bool {
+/// Whether a key with these revisions passes the filters.
+pub(super) fn passes(request: &RangeRequest, modified: i64, created: i64) -> bool {
     let within = |revision: i64, min: i64, max: i64| (min == 0 || revision >= min) && (max == 0 || revision <= max);
-    within(stored.modified, request.min_mod_revision, request.max_mod_revision)
-        && within(stored.created, request.min_create_revision, request.max_create_revision)
+    within(modified, request.min_mod_revision, request.max_mod_revision)
+        && within(created, request.min_create_revision, request.max_create_revision)
 }
 
 /// An order other than that of the keys.
 #[derive(Clone, Copy)]
-struct Order {
+pub(super) struct Order {
     by: SortTarget,
     descending: bool,
 }
 
 impl Order {
     /// `None` when the keys' own order is asked for. Without a direction a target other than the key means ascending.
-    fn of(request: &RangeRequest) -> Option<Order> {
+    pub(super) fn of(request: &RangeRequest) -> Option<Order> {
         let order = Order { by: request.sort_target(), descending: request.sort_order() == SortOrder::Descend };
         (order.by != SortTarget::Key || order.descending).then_some(order)
     }
 
-    fn compare(self, a: &KeyValue, b: &KeyValue) -> Ordering {
+    pub(super) fn is_by_value(self) -> bool {
+        self.by == SortTarget::Value
+    }
+
+    pub(super) fn compare(self, a: &KeyValue, b: &KeyValue) -> Ordering {
         let ascending = match self.by {
             SortTarget::Key => a.key.cmp(&b.key),
             SortTarget::Version => a.version.cmp(&b.version),
@@ -147,7 +194,7 @@ impl Found {
 
     /// Takes a key in; false when the limit left it out.
     fn take(&mut self, key: &[u8], mut stored: Stored, keys_only: bool) -> bool {
-        let by_value = self.order.is_some_and(|order| order.by == SortTarget::Value);
+        let by_value = self.order.is_some_and(Order::is_by_value);
         if keys_only && !by_value {
             stored.value = Bytes::new();
         }

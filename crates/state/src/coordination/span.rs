@@ -31,7 +31,18 @@ impl Span {
         Some(Span::Range { start: [key, b"\0"].concat().into(), end: end.clone() })
     }
 
-    fn has(&self, key: &Bytes) -> bool {
+    /// Whether a key may lie in both.
+    pub(crate) fn overlaps(&self, other: &Span) -> bool {
+        self.has(other.start()) || other.has(self.start())
+    }
+
+    fn start(&self) -> &Bytes {
+        let (Span::One(start) | Span::Range { start, .. }) = self;
+        start
+    }
+
+    /// Whether `key` lies in it.
+    pub(crate) fn has(&self, key: &Bytes) -> bool {
         match self {
             Span::One(one) => one == key,
             Span::Range { start, end } => start <= key && end.as_ref().is_none_or(|end| key < end),

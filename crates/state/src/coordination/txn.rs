@@ -4,6 +4,7 @@
 //! and everything on it is checked, before the first change.
 
 use super::keyspace::Keyspace;
+use super::outline::Outline;
 use super::range::{self, revision_at};
 use super::revision::Revision;
 use super::span::{Cover, Span};
@@ -88,24 +89,61 @@ fn branch(request: &TxnRequest, succeeded: bool) -> &[RequestOp] {
 }
 
 /// Runs a transaction that passed [`check`].
-pub(crate) fn run(revision: &mut Revision<'_, '_>, request: &TxnRequest) -> Outcome<TxnResponse> {
-    let path = decide(&revision.keyspace(), request)?;
+pub(crate) fn run(
+    revision: &mut Revision<'_, '_>,
+    request: &TxnRequest,
+    outline: &mut Outline,
+) -> Outcome<TxnResponse> {
+    let path = plan(&revision.keyspace(), request)?;
+    let mut answer = run_path(request, &path, &mut |op| {
+        let (response, wrote) = match op {
+            Request::RequestPut(request) => {
+                (Response::ResponsePut(write::put(revision, request, outline)?), (&request.key, &Bytes::new()))
+            }
+            Request::RequestDeleteRange(request) => {
+                let response = Response::ResponseDeleteRange(write::delete_range(revision, request, outline)?);
+                (response, (&request.key, &request.range_end))
+            }
+            op => return read_one(&revision.keyspace(), op, outline),
+        };
+        outline.end_operation(Some(wrote));
+        write::bounded(revision)?;
+        Ok(response)
+    })?;
+    answer.header = header(revision.reached());
+    Ok(answer)
+}
+
+/// Runs a transaction that only reads.
+pub(crate) fn read(space: &Keyspace<'_>, request: &TxnRequest, outline: &mut Outline) -> Outcome<TxnResponse> {
+    let answer = run_path(request, &plan(space, request)?, &mut |op| read_one(space, op, outline))?;
+    Ok(TxnResponse { header: header(space.head.revision), ..answer })
+}
+
+fn read_one(space: &Keyspace<'_>, op: &Request, outline: &mut Outline) -> Outcome<Response> {
+    let Request::RequestRange(request) = op else { unreachable!("the callers run writes and nested transactions") };
+    let answer = range::range(space, request, 0, outline)?;
+    outline.end_operation(None);
+    Ok(Response::ResponseRange(answer))
+}
+
+/// Decides the path, and checks the operations on it.
+fn plan(space: &Keyspace<'_>, request: &TxnRequest) -> Outcome<Path> {
+    let path = decide(space, request)?;
     // As etcd does: what is wrong with a put is told before what is wrong with a range.
-    check_taken(&revision.keyspace(), request, &path, &|space, op| match op {
+    check_taken(space, request, &path, &|space, op| match op {
         Request::RequestPut(request) => match write::check_kept(space, request)? {
             Ok(()) => write::check_lease(space, request),
             refused => Ok(refused),
         },
         _ => Ok(Ok(())),
     })?;
-    check_taken(&revision.keyspace(), request, &path, &|space, op| match op {
+    check_taken(space, request, &path, &|space, op| match op {
         Request::RequestRange(request) if request.revision < 0 => Ok(Err(Error::Compacted)),
         Request::RequestRange(request) => Ok(revision_at(space, request.revision).map(drop)),
         _ => Ok(Ok(())),
     })?;
-    let mut answer = run_path(revision, request, &path, &mut 0)?;
-    answer.header = header(revision.reached());
-    Ok(answer)
+    Ok(path)
 }
 
 fn decide(space: &Keyspace<'_>, request: &TxnRequest) -> Result<Path, EngineError> {
@@ -138,44 +176,25 @@ fn check_taken(space: &Keyspace<'_>, request: &TxnRequest, path: &Path, check: C
     Ok(())
 }
 
+/// Follows a path, and gives each range, put and deletion on it to `run`.
 fn run_path(
-    revision: &mut Revision<'_, '_>,
     request: &TxnRequest,
     path: &Path,
-    bytes: &mut usize,
+    run: &mut dyn FnMut(&Request) -> Outcome<Response>,
 ) -> Outcome<TxnResponse> {
     let mut inner = path.inner.iter();
     let mut responses = Vec::new();
     for op in branch(request, path.succeeded).iter().filter_map(|op| op.request.as_ref()) {
         let response = match op {
-            Request::RequestRange(request) => Response::ResponseRange(range::range(&revision.keyspace(), request, 0)?),
-            Request::RequestPut(request) => Response::ResponsePut(write::put(revision, request)?),
-            Request::RequestDeleteRange(request) => {
-                Response::ResponseDeleteRange(write::delete_range(revision, request)?)
-            }
             Request::RequestTxn(request) => match inner.next() {
-                Some(path) => Response::ResponseTxn(run_path(revision, request, path, bytes)?),
+                Some(path) => Response::ResponseTxn(run_path(request, path, run)?),
                 None => continue,
             },
+            op => run(op)?,
         };
-        write::bounded(revision)?;
-        *bytes += answer_bytes(&response);
-        if *bytes > range::ANSWER_BYTES_MAX {
-            return refuse(Error::RequestTooLarge);
-        }
         responses.push(ResponseOp { response: Some(response) });
     }
     Ok(TxnResponse { header: header(0), succeeded: path.succeeded, responses })
-}
-
-/// What an operation adds to the answer, bytes; transactions inside have counted already.
-fn answer_bytes(response: &Response) -> usize {
-    match response {
-        Response::ResponseRange(answer) => prost::Message::encoded_len(answer),
-        Response::ResponsePut(answer) => prost::Message::encoded_len(answer),
-        Response::ResponseDeleteRange(answer) => prost::Message::encoded_len(answer),
-        Response::ResponseTxn(_) => 0,
-    }
 }
 
 /// Whether a compare holds for every key it names. A key that does not exist is all zeros, but no value equals, or does not

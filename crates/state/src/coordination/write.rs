@@ -1,7 +1,8 @@
 //! Put and DeleteRange.
 
 use super::keyspace::Keyspace;
-use super::range::ANSWER_BYTES_MAX;
+use super::outline::Outline;
+use super::range::{range, weight};
 use super::revision::Revision;
 use super::span::Span;
 use super::{header, key_value, refuse};
@@ -9,7 +10,7 @@ use crate::records::coordination::{Lease, lease_key};
 use crate::reply::Outcome;
 use bytes::Bytes;
 use etcd::Error;
-use etcd::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse};
+use etcd::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest};
 use std::ops::ControlFlow;
 use storage::EngineError;
 
@@ -49,7 +50,11 @@ pub(crate) fn check_lease(space: &Keyspace<'_>, request: &PutRequest) -> Result<
 }
 
 /// Sets a key, after all checks.
-pub(crate) fn put(revision: &mut Revision<'_, '_>, request: &PutRequest) -> Outcome<PutResponse> {
+pub(crate) fn put(
+    revision: &mut Revision<'_, '_>,
+    request: &PutRequest,
+    outline: &mut Outline,
+) -> Outcome<PutResponse> {
     let before = revision.present(&request.key)?;
     if before.is_none() && (request.ignore_value || request.ignore_lease) {
         // It was there when the transaction began, and the transaction itself deleted it.
@@ -65,8 +70,19 @@ pub(crate) fn put(revision: &mut Revision<'_, '_>, request: &PutRequest) -> Outc
     let kept = |keep: bool| old.as_ref().filter(|_| keep);
     let value = kept(request.ignore_value).map_or_else(|| request.value.clone(), |old| old.value.clone());
     let lease = kept(request.ignore_lease).map_or(request.lease, |old| old.lease);
+    let mut prev_kv = old.filter(|_| request.prev_kv).map(|old| key_value(request.key.clone(), old));
+    let bytes = prev_kv.as_ref().map_or(0, |kv| weight(kv.key.len() + kv.value.len()));
+    if outline.fits(bytes) {
+        outline.spend(bytes);
+    } else {
+        prev_kv = None;
+        outline.defer(
+            &revision.keyspace(),
+            &RangeRequest { key: request.key.clone(), ..RangeRequest::default() },
+            1,
+        )?;
+    }
     revision.put(&request.key, value, lease, before.as_ref());
-    let prev_kv = old.filter(|_| request.prev_kv).map(|old| key_value(request.key.clone(), old));
     Ok(PutResponse { header: header(revision.reached()), prev_kv })
 }
 
@@ -74,6 +90,7 @@ pub(crate) fn put(revision: &mut Revision<'_, '_>, request: &PutRequest) -> Outc
 pub(crate) fn delete_range(
     revision: &mut Revision<'_, '_>,
     request: &DeleteRangeRequest,
+    outline: &mut Outline,
 ) -> Outcome<DeleteRangeResponse> {
     let space = revision.keyspace().without_values();
     let (mut keys, mut bytes) = (Vec::new(), 0);
@@ -85,19 +102,17 @@ pub(crate) fn delete_range(
     if bytes > REVISION_BYTES_MAX {
         return refuse(Error::RequestTooLarge);
     }
-    let (mut prev_kvs, mut answer_bytes) = (Vec::new(), 0);
+    let mut prev_kvs = Vec::new();
+    if request.prev_kv {
+        let all =
+            RangeRequest { key: request.key.clone(), range_end: request.range_end.clone(), ..RangeRequest::default() };
+        prev_kvs = range(&revision.keyspace(), &all, 0, outline)?.kvs;
+    }
     for key in &keys {
         let Some(before) = revision.present(key)? else { continue };
-        if request.prev_kv {
-            let stored = revision.whole(key, &before)?;
-            answer_bytes += key.len() + stored.value.len();
-            prev_kvs.push(key_value(key.clone(), stored));
-        }
+
         revision.delete(key, &before)?;
         bounded(revision)?;
-        if answer_bytes > ANSWER_BYTES_MAX {
-            return refuse(Error::RequestTooLarge);
-        }
     }
     Ok(DeleteRangeResponse { header: header(revision.reached()), deleted: keys.len() as i64, prev_kvs })
 }

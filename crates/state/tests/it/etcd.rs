@@ -3,6 +3,8 @@
 //! `cargo xtask test differential` compares each answer with that of a real etcd: POLDER_ETCD_ADDR (such as 127.0.0.1:2379) names one with
 //! an empty data directory. POLDER_ETCD_REQUESTS says how many requests.
 
+mod outlines;
+
 use crate::support::etcd::{Answer, Etcd, b, shown};
 use crate::support::{Pace, Shard};
 use command::Coordinate;
@@ -203,7 +205,8 @@ fn events_rebuild_the_keyspace() {
         shard.settle();
         draw.revision = shard.revision();
         while after < draw.revision {
-            let events = shard.coordinate(&Coordinate::Events { after, max_bytes: 500, wait_ms: 0 });
+            let events =
+                shard.coordinate(&Coordinate::Events { after, max_bytes: 500, wait_ms: 0, inline_bytes: None });
             let answer = WatchResponse::decode(decode(events)).unwrap();
             let told = answer.header.unwrap().revision;
             assert!(told > after && !answer.events.is_empty());
@@ -280,7 +283,7 @@ fn a_deletion_is_whole_however_large_the_values() {
     assert_eq!(refused, command::Reply::error("etcdserver: request is too large"), "it would answer 70 MiB");
     let command::Reply::Bulk(answer) = shard.coordinate(&Coordinate::DeleteRange(all(false))) else { panic!() };
     assert_eq!(DeleteRangeResponse::decode(answer).unwrap().deleted, KEYS);
-    let events = Coordinate::Events { after: KEYS + 1, max_bytes: 1, wait_ms: 0 };
+    let events = Coordinate::Events { after: KEYS + 1, max_bytes: 1, wait_ms: 0, inline_bytes: None };
     let command::Reply::Bulk(answer) = shard.coordinate(&events) else { panic!() };
     let events = WatchResponse::decode(answer).unwrap().events;
     let with_prev = events.iter().filter(|event| event.prev_kv.is_some()).count();
@@ -346,7 +349,7 @@ fn history_grows_old_whoever_leads() {
     }
     while shard.tend(100).more {}
     shard.settle();
-    let events = shard.coordinate(&Coordinate::Events { after: 0, max_bytes: 1, wait_ms: 0 });
+    let events = shard.coordinate(&Coordinate::Events { after: 0, max_bytes: 1, wait_ms: 0, inline_bytes: None });
     let command::Reply::Bulk(events) = events else { panic!("{events:?}") };
     let kept = 1 + shard.revision() - WatchResponse::decode(events).unwrap().compact_revision;
     assert!((KEPT_S..=KEPT_S * 6 / 5).contains(&kept), "{kept} revisions, one a second");
@@ -380,7 +383,7 @@ fn the_last_compacted_revision_is_told_whole() {
     shard.coordinate(&Coordinate::Txn(TxnRequest { success, ..TxnRequest::default() }));
     shard.coordinate(&Coordinate::Compact(CompactionRequest { revision: 2, physical: true }));
     while shard.tend(0).more {}
-    let events = shard.coordinate(&Coordinate::Events { after: 1, max_bytes: 1000, wait_ms: 0 });
+    let events = shard.coordinate(&Coordinate::Events { after: 1, max_bytes: 1000, wait_ms: 0, inline_bytes: None });
     let command::Reply::Bulk(events) = events else { panic!("{events:?}") };
     let events = WatchResponse::decode(events).unwrap().events;
     assert_eq!(events.iter().map(|event| event.r#type).collect::<Vec<_>>(), [0, 1]);
@@ -472,7 +475,7 @@ fn events_say_how_far_the_history_is_compacted() {
         if compacted >= 0 {
             shard.coordinate(&Coordinate::Compact(CompactionRequest { revision: compacted, physical: false }));
         }
-        let events = shard.coordinate(&Coordinate::Events { after: 0, max_bytes: 1, wait_ms: 0 });
+        let events = shard.coordinate(&Coordinate::Events { after: 0, max_bytes: 1, wait_ms: 0, inline_bytes: None });
         let hash = shard.coordinate(&Coordinate::HashKv(HashKvRequest::default()));
         let told = WatchResponse::decode(decode(events)).unwrap().compact_revision;
         assert_eq!([told, HashKvResponse::decode(decode(hash)).unwrap().compact_revision], [compacted; 2]);

@@ -19,7 +19,7 @@ pub fn words(work: &Coordinate) -> Vec<Bytes> {
         Coordinate::Put(request) => ("put", request.encode_to_vec()),
         Coordinate::DeleteRange(request) => ("delete", request.encode_to_vec()),
         Coordinate::Txn(request) => ("txn", request.encode_to_vec()),
-        Coordinate::Events { after, max_bytes, wait_ms } => {
+        Coordinate::Events { after, max_bytes, wait_ms, .. } => {
             ("events", numbers([*after, i64::from(*max_bytes), i64::from(*wait_ms)]))
         }
         _ => ("", Vec::new()),
@@ -39,7 +39,12 @@ pub fn request(words: &[Bytes]) -> Option<Coordinate> {
         b"txn" => Coordinate::Txn(Message::decode(rest.clone()).ok()?),
         b"events" => {
             let number = |at: usize| Some(i64::from_be_bytes(rest.get(at * 8..at * 8 + 8)?.try_into().ok()?));
-            Coordinate::Events { after: number(0)?, max_bytes: number(1)? as u32, wait_ms: number(2)? as u32 }
+            Coordinate::Events {
+                after: number(0)?,
+                max_bytes: number(1)? as u32,
+                wait_ms: number(2)? as u32,
+                inline_bytes: None,
+            }
         }
         _ => return None,
     })

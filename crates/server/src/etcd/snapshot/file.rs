@@ -46,7 +46,8 @@ pub fn build(source: &Source, room: &Room, goes_on: &dyn Fn() -> bool) -> Result
     let io = |error| refusal(&error);
     let status: StatusResponse = source.ask(Coordinate::Status)?;
     room.check(u64::try_from(status.db_size).unwrap_or(0)).map_err(io)?;
-    let history: WatchResponse = source.ask(Coordinate::Events { after: 0, max_bytes: 1, wait_ms: 0 })?;
+    let history: WatchResponse =
+        source.ask(Coordinate::Events { after: 0, max_bytes: 1, wait_ms: 0, inline_bytes: None })?;
     let extent = Extent {
         compacted: if history.canceled { history.compact_revision } else { 0 },
         revision: status.header.map_or(0, |header| header.revision),
@@ -119,7 +120,7 @@ fn changes(source: &Source, extent: Extent, keys: &mut Keys<'_>, goes_on: &dyn F
         if !goes_on() {
             return Err(given_up());
         }
-        let request = Coordinate::Events { after: reached, max_bytes: PART_BYTES, wait_ms: 0 };
+        let request = Coordinate::Events { after: reached, max_bytes: PART_BYTES, wait_ms: 0, inline_bytes: None };
         let told: WatchResponse = source.ask(request)?;
         if told.canceled {
             return Err(super::super::status::of(Error::Compacted));

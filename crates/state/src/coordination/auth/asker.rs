@@ -37,6 +37,7 @@ pub fn is_for_onlookers(work: &Coordinate) -> bool {
     let (key, range_end) = (MAP_PREFIX.into(), Bytes::copy_from_slice(&successor(MAP_PREFIX.as_bytes())));
     let permissions = vec![Permission { perm_type: Type::Read as i32, key, range_end }];
     let onlooker = Asker { leases: None, name: String::new(), roles: Vec::new(), permissions };
+    let (_, work) = work.asked();
     work.is_read() && (is_open(work) || onlooker.may(work).unwrap_or(false))
 }
 
@@ -45,6 +46,7 @@ fn is_open(work: &Coordinate) -> bool {
     matches!(
         work,
         Coordinate::Events { .. }
+            | Coordinate::Page(_)
             | Coordinate::Status
             | Coordinate::Auth(Auth::Status | Auth::Credentials(_) | Auth::Login { .. })
     )
@@ -97,8 +99,12 @@ impl<'s> Asker<'s> {
             Coordinate::Auth(Auth::RoleGet(name)) => self.roles.contains(name),
             Coordinate::Auth(Auth::Check(Right::User)) => true,
             Coordinate::Auth(Auth::Check(Right::Watch { key, range_end })) => self.has(Type::Read, key, range_end),
-            Coordinate::Compact(_) | Coordinate::HashKv(_) | Coordinate::Auth(_) | Coordinate::As { .. } => false,
-            Coordinate::Events { .. } | Coordinate::Status => true,
+            Coordinate::Compact(_)
+            | Coordinate::HashKv(_)
+            | Coordinate::Auth(_)
+            | Coordinate::As { .. }
+            | Coordinate::Outline { .. } => false,
+            Coordinate::Events { .. } | Coordinate::Page(_) | Coordinate::Status => true,
         })
     }
 

@@ -49,7 +49,12 @@ fn read(from: u64, revision: i64, found: KeyValue) -> Operation {
 
 fn events(after: i64, max_bytes: u32, revision: i64, events: Vec<Event>) -> Operation {
     let answer = WatchResponse { header: header(revision), events, ..WatchResponse::default() };
-    operation(90, 91, &Coordinate::Events { after, max_bytes, wait_ms: 0 }, Some(answer.encode_to_vec()))
+    operation(
+        90,
+        91,
+        &Coordinate::Events { after, max_bytes, wait_ms: 0, inline_bytes: None },
+        Some(answer.encode_to_vec()),
+    )
 }
 
 /// Judges what came between the two puts and the end.
@@ -88,7 +93,10 @@ fn bad_histories_are_rejected() {
 #[test]
 fn words_are_read_back() {
     let request = PutRequest { key: "a".into(), value: Bytes::from_static(b"b"), ..PutRequest::default() };
-    for work in [Coordinate::Put(request), Coordinate::Events { after: i64::MAX, max_bytes: u32::MAX, wait_ms: 7 }] {
+    for work in [
+        Coordinate::Put(request),
+        Coordinate::Events { after: i64::MAX, max_bytes: u32::MAX, wait_ms: 7, inline_bytes: None },
+    ] {
         assert_eq!(crate::coordination::request(&words(&work)), Some(work));
     }
     let listen = Listen { watchers: vec![Default::default()], anew: true, progress: false, wait_ms: 7 };
