@@ -157,7 +157,7 @@ class Etcd:
     # Of all that this process has started.
     endpoints = set()
 
-    def __init__(self, snapshot=None, beside=None):
+    def __init__(self, snapshot=None, beside=None, flags=()):
         self.data = Path(tempfile.mkdtemp(prefix="polder-etcd-"))
         base = proc.free_base_port([0, 1])
         self.endpoint, peer = f"http://127.0.0.1:{base}", f"http://127.0.0.1:{base + 1}"
@@ -166,7 +166,7 @@ class Etcd:
         self.members = f"{beside.members},{name}={peer}" if beside else f"{name}={peer}"
         member = [f"--name={name}", f"--data-dir={self.data}/d", f"--initial-cluster={self.members}"]
         member += [f"--initial-advertise-peer-urls={peer}"]
-        words = ["etcd", *member, f"--listen-peer-urls={peer}"]
+        words = ["etcd", *member, f"--listen-peer-urls={peer}", *flags]
         words += [f"--listen-client-urls={self.endpoint}", f"--advertise-client-urls={self.endpoint}"]
         if snapshot:
             restore = ["etcdctl", "snapshot", "restore", str(snapshot), *member]

@@ -19,7 +19,7 @@ MIB = 1 << 20
 # How long a node waits for the rest of a request, and how much of all such requests it keeps.
 PATIENCE_SECONDS = 20
 ROOM_MIB = 256
-# Keys of a MiB each: more than one answer may hold.
+# Keys of a MiB each: more than one reply of a keyspace holds.
 LARGE_KEYS = 66
 LARGE = {"key": b64("large/"), "range_end": b64("large0")}
 KEY = b64("k")
@@ -187,7 +187,7 @@ def heard(messages, count):
 
 
 def large_range(report, endpoint):
-    """More than an answer holds: told to a watcher that reads and to one that does not, refused as one range, and streamed in parts."""
+    """Much data: told to a watcher that reads and to one that does not, and streamed in parts."""
     keys, value, quickly = [b64(f"large/{n:02}") for n in range(LARGE_KEYS)], b64("x" * MIB), []
     with stream(endpoint, "watch", {"create_request": LARGE}) as slow, stream(endpoint, "watch", {"create_request": LARGE}) as quick:
         report.check("two watchers", all(next(watcher)["result"]["created"] for watcher in (slow, quick)))
@@ -197,7 +197,6 @@ def large_range(report, endpoint):
         report.equal("one hears everything while the other reads nothing", quickly, keys)
         report.equal("the other has fallen behind", metric(endpoint, "etcd_debugging_mvcc_slow_watcher_total"), 1)
         report.equal("and misses nothing", heard(slow, LARGE_KEYS), keys)
-    report.equal("a range above 64 MiB", refusal(endpoint, "kv/range", LARGE), (400, 3, "etcdserver: request is too large"))
     with stream(endpoint, "kv/range/stream", {**LARGE, "limit": -1}) as messages:
         parts = (message["result"]["range_response"]["kvs"] for message in messages)
         found = [(kv["key"], kv["value"] == value) for kv in next(parts)]

@@ -21,6 +21,9 @@ from .harness.steps import Walker, missed
 OBJECTS = 5000
 CREATORS = 4
 PAGE = 500
+# Together they are more than 64 MiB, and the server lists them in one page.
+SECRETS = 80
+SECRET_BYTES = 900_000
 # The server has its storage forget what is older than one to two such intervals.
 COMPACTION_SECONDS = 30
 EVENT_SECONDS = 10
@@ -52,8 +55,6 @@ DEFINITION = {
 OPTIONS = [
     # Each watcher of ConfigMaps is one of the storage; for any other kind the server has a single one, and tells its clients itself.
     "--watch-cache-sizes=configmaps#0",
-    # That one asks for notes of progress.
-    "--feature-gates=EfficientWatchResumption=true",
     f"--etcd-compaction-interval={COMPACTION_SECONDS}s",
     f"--event-ttl={EVENT_SECONDS}s",
     "--etcd-db-metric-poll-interval=2s",
@@ -117,7 +118,7 @@ def sizes(report, api):
 
     def known():
         metrics = api.ask("GET", "/metrics")[1].splitlines()
-        return {float(line.split()[-1]) > 0 for line in metrics if line.startswith("etcd_db_total_size_in_bytes{")}
+        return {float(line.split()[-1]) > 0 for line in metrics if line.startswith("apiserver_storage_size_bytes{")}
 
     report.becomes("the size of the storage is known", known, {True})
 
@@ -281,6 +282,21 @@ def body(report, is_etcd):
             report.equal("Polder stops cleanly", system.stop(), 0)
 
 
+def large_secrets(report, server):
+    """The server starts again on large objects, all of which it reads before it is ready."""
+    api, wanted = Api(server.port), {}
+    for number in range(SECRETS):
+        data = {"blob": base64.b64encode(bytes([number]) * SECRET_BYTES).decode()}
+        secrets = Resource("v1", "Secret", "secrets", {"data": data})
+        code, answer = api.ask("POST", secrets.path(), secrets.object(f"large-{number}", number))
+        if code != 201:
+            raise RuntimeError(f"secret {number}: {code} {answer}")
+        wanted[f"large-{number}"] = data
+    server.restart()
+    found = {secret["metadata"]["name"]: secret["data"] for secret in Api(server.port).get(secrets.path())["items"]}
+    report.check(f"the server restarts on {SECRETS} Secrets of {SECRET_BYTES:,} bytes", found == wanted, f"{len(found)} found")
+
+
 def whole(report, server, storage, meanwhile):
     """One life of a cluster's state."""
     api = Api(server.port)
@@ -300,6 +316,7 @@ def whole(report, server, storage, meanwhile):
     report.run("a kind deleted", definition_deleted, report, api, storage)
     report.equal("all ConfigMaps are deleted at once", api.ask("DELETE", CONFIG_MAPS.path())[0], 200)
     report.equal("and gone", named(api.get(CONFIG_MAPS.path())), {})
+    report.run("large secrets", large_secrets, report, server)
 
 
 if __name__ == "__main__":

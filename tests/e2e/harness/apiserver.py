@@ -2,7 +2,6 @@
 
 import http.client
 import json
-import os
 import ssl
 import subprocess
 import threading
@@ -11,10 +10,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlencode
 
-from . import proc
-from .cluster import READY_SECONDS, ROOT, STOP_SECONDS
+from . import conda, proc
+from .cluster import READY_SECONDS, STOP_SECONDS
 
-PROGRAM = Path(os.environ.get("E2E_KUBERNETES", ROOT / ".cache/kubernetes")) / "kube-apiserver"
 TOKEN = "token"
 # Where the tests' objects are.
 NAMESPACE = "tests"
@@ -65,8 +63,9 @@ class ApiServer:
             "authorization-mode": "RBAC",
         }
         words = [f"--{name}={value}" for name, value in settings.items()]
+        program = conda.program("kubernetes-1.34", "kube-apiserver")
         with open(self.folder / "log.txt", "ab") as log:
-            self.process = subprocess.Popen([PROGRAM, *words, *self.options], stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+            self.process = subprocess.Popen([program, *words, *self.options], stdout=log, stderr=log, stdin=subprocess.DEVNULL)
         api = Api(self.port)
 
         def ready():

@@ -55,7 +55,9 @@ pub enum Need {
     RedisExporter,
     /// PostgreSQL, and a Python environment with Patroni.
     Patroni,
-    /// kube-apiserver.
+    /// A Python environment with gRPC, HTTP/2 and WebSocket clients.
+    EtcdClients,
+    /// kube-apiserver, from conda-forge.
     Kubernetes,
     /// The tests of redis-py, RQ, django-redis and python-etcd3, and a network namespace for each.
     ClientSuites,
@@ -119,7 +121,8 @@ fn provide(need: Need) -> Outcome {
         Need::BullMq => downloads::bullmq(),
         Need::JobQueues => downloads::JOBS.create(),
         Need::Patroni => downloads::PATRONI.create(),
-        Need::Kubernetes => downloads::kubernetes(),
+        Need::EtcdClients => downloads::ETCD_CLIENTS.create(),
+        Need::Kubernetes => conda::KUBERNETES.install(),
         Need::ClientSuites => network_namespace().and_then(|()| downloads::client_suites()),
         Need::EtcdClientSuite => downloads::etcd_client_suite(),
         Need::ValkeySource => downloads::valkey_source(),
@@ -165,6 +168,7 @@ pub fn python(needs: &[Need]) -> OsString {
         (Need::ClientSuites, downloads::SUITES_CLIENTS),
         (Need::JobQueues, downloads::JOBS),
         (Need::Patroni, downloads::PATRONI),
+        (Need::EtcdClients, downloads::ETCD_CLIENTS),
         (Need::Schemathesis, downloads::SCHEMATHESIS),
         (Need::PythonClients, downloads::CLIENTS),
     ];
@@ -187,7 +191,6 @@ pub fn variables() -> Vec<(&'static str, PathBuf)> {
         ("E2E_SUITES", cache().join("suites")),
         ("E2E_SUITES_RUST", cache().join("suites-rust")),
         ("E2E_BULLMQ", cache().join("bullmq")),
-        ("E2E_KUBERNETES", cache().join("kubernetes")),
         ("E2E_UNICODE_DATA", packages::UNICODE_DATA.into()),
     ]
 }

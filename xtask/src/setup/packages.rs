@@ -23,9 +23,7 @@ fn packages_of(need: Need) -> &'static [Package] {
         Need::BullMq => &[("nodejs", "node"), ("npm", "npm")],
         Need::JobQueues => &[("ruby-sidekiq", "sidekiq")],
         Need::Patroni => &[("postgresql", "/usr/lib/postgresql")],
-        Need::Kubernetes => {
-            &[("openssl", "openssl"), ("dpkg-dev", "dpkg-source"), ("make", "make"), ("rsync", "rsync")]
-        }
+        Need::Kubernetes => &[("openssl", "openssl")],
         Need::ClientSuites | Need::Namespaces => &[("iproute2", "ip"), ("util-linux", "unshare"), ("mount", "mount")],
         Need::EtcdClientSuite => {
             &[("protobuf-compiler", "protoc"), ("libprotobuf-dev", "/usr/include/google/protobuf/descriptor.proto")]
