@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import select
 import ssl
 import subprocess
 import threading
@@ -96,6 +97,9 @@ class Api:
         kind = "application/merge-patch+json" if how == "PATCH" else "application/json"
         data = None if body is None else json.dumps(body)
         target = f"{path}?{urlencode(query)}" if query else path
+        # The server closes a connection that has been idle for long.
+        if self.connection.sock and select.select([self.connection.sock], [], [], 0)[0]:
+            self.connection.close()
         self.connection.request(how, target, data, {"Authorization": f"Bearer {TOKEN}", "Content-Type": kind})
         return self.connection.getresponse()
 
