@@ -117,6 +117,8 @@ fn answer(view: &dyn View, asked: &Coordinate) -> Outcome<Option<Reply>> {
             outline.reply(&answer)
         }
         Coordinate::Txn(request) if asked.inline_bytes().is_some() && work.is_read() => {
+            // The sender has applied the configured limit.
+            txn::check(request, &Limits { operations: usize::MAX, ..Limits::default() }).or_else(refuse)?;
             let space = space()?;
             let mut outline = Outline::new(asked, space.head.revision);
             let answer = txn::read(&space, request, &mut outline)?;
