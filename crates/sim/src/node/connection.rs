@@ -198,6 +198,8 @@ impl Connection {
 
     /// Logs in to a namespace. The reply to a successful login is the number that its name has on this node's map.
     fn log_in(&mut self, namespace: &str, cx: Context<'_>) {
+        // `proxied` knows only the namespace `cluster`.
+        self.proxies = false;
         let words = ["AUTH".to_owned(), format!("{namespace}/default"), "any".to_owned()];
         let Action::Reply(reply) = self.state.command(words.into_iter().map(Bytes::from).collect(), cx).action else {
             unreachable!("a login is the first command of its request, so nothing is under way")
