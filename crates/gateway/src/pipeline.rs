@@ -443,7 +443,8 @@ fn complete(
         Ok(reply) => {
             Ok(connection.reads.observe(sent.ticket, index, sent.is_read).map_or_else(|refusal| refusal, |()| reply))
         }
-        Err(_) if connection.is_deleted => Ok(DELETED),
+        // A write of unknown outcome may have been read before the deletion.
+        Err(fault) if connection.is_deleted && fault.retry() != Retry::Unknown => Ok(DELETED),
         Err(fault) => Err(read_fault(freshness, fault)),
     }
 }
