@@ -30,7 +30,7 @@ use crate::shared::{Local, ShardHandle};
 use bytes::Bytes;
 use check::Check;
 use cluster::Work;
-use cluster::{Control, Layout};
+use cluster::{Control, Freshness, Layout};
 use command::{Coordinate, Fault, Reply, SessionId};
 use coordination::Tail;
 use long_read::HeldRead;
@@ -420,8 +420,9 @@ impl<R: Clone> Shard<R> {
             }
         } else if let Work::Coordinate(request) = &task.request.work
             && request.is_read()
+            && !self.is_behind_session(task)
         {
-            // Requests of this kind come in no order, so one that reads need not see what is under way.
+            // etcd requests are not pipelined, so a read need not see what is proposed.
             let base: &dyn View = if self.is_lent { &self.replica.piecemeal() } else { &self.replica.read() };
             let reply = if brief.is_some() { brief } else { state::coordination::read(base, request)? };
             if let Some(reply) = reply {
@@ -432,6 +433,15 @@ impl<R: Clone> Shard<R> {
         let evaluated = self.run(task, env, rng);
         self.overlay.repeats_read = false;
         Ok((order, Outcome::Evaluated(evaluated?)))
+    }
+
+    /// Whether the task's session may have seen, on a follower, proposals that this leader has not applied yet.
+    fn is_behind_session(&self, task: &Task<R>) -> bool {
+        match task.request.freshness {
+            Freshness::Index(index) => self.applied.index < index && !self.pending.is_empty(),
+            Freshness::Ordered => !self.pending.is_empty(),
+            Freshness::Latest | Freshness::Age(_) | Freshness::Any => false,
+        }
     }
 
     fn drop_empty_builder(&mut self) {
