@@ -90,7 +90,8 @@ fn argument_lists(rng: &mut Rng) -> Vec<String> {
 fn no_reachable_function_is_harmed_by_extreme_arguments() {
     let (violations, mut rng) = (Violations::default(), Rng::new(SEED));
     let mut interpreter = audited(&violations);
-    let functions = shown(run_in(&mut interpreter, REACHABLE, &[]));
+    // One table has both names, and the walk finds either first.
+    let functions = shown(run_in(&mut interpreter, REACHABLE, &[])).replace("_G.server.", "_G.redis.");
     let functions: Vec<&str> = functions.split(' ').collect();
     for known in ["_G.unpack", "_G.string.format", "_G.cjson.encode", "_G.redis.call", "_G.coroutine.wrap"] {
         assert!(functions.contains(&known), "{known} is not among {functions:?}");

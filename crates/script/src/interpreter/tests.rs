@@ -142,7 +142,7 @@ fn what_scripts_share_refuses_changes() {
     check("return loadstring('return redis.call(...)')('echo', 'x')", "x");
     check("return tostring(loadstring(string.dump(function() end)))", "nil");
     check("local i = 0 return load(function() i = i + 1 return ({'return ', '7'})[i] end)()", "Reply(Integer(7))");
-    check("local n = 0 for k, v in pairs(redis) do n = n + 1 end return n", "Reply(Integer(23))");
+    check("local n = 0 for k, v in pairs(redis) do n = n + 1 end return n", "Reply(Integer(26))");
     check("return next(bit) ~= nil and 1", "Reply(Integer(1))");
     check("return type(os.clock()) .. type(os.time)", "numbernil");
     check("return ('x'):rep(3)", "xxx");
