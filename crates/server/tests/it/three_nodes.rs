@@ -14,7 +14,7 @@ fn any_node_takes_any_key() {
     for i in 0..3 {
         let mut c = cluster.client(i);
         assert_eq!(c.say("MGET k0 k1 k2 n"), "[v0 v1 v2 3]");
-        assert_eq!(c.say("WAIT 2 100"), ":1");
+        assert_eq!(c.say("WAIT 2 0"), ":2");
         // Pipelined through another node, a connection still reads its own writes.
         c.send("SET own 1\nGET own\nSET own 2\nGET own\nMULTI\nINCR own\nEXEC\nGET own");
         let got: Vec<String> = (0..8).map(|_| show(&c.next().unwrap())).collect();
