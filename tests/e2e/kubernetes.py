@@ -308,6 +308,8 @@ def whole(report, server, storage, meanwhile):
     # What it knows afterwards comes from its storage alone.
     server.restart()
     api = Api(server.port)
+    # The cache of a custom kind is filled on first use, and the server answers 429 until then.
+    report.becomes("custom resources are served again", lambda: api.ask("GET", TICKETS.path())[0], 200, 30)
     for walker in walkers:
         wanted = walker.objects() | (many if walker.resource is CONFIG_MAPS else {})
         different = named(api.get(walker.resource.path())).items() ^ wanted.items()

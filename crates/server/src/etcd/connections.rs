@@ -7,7 +7,7 @@ use super::streams::Streams;
 use crate::net::{Listener, Stream, until, wait_until_set};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use std::pin::pin;
+
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -65,7 +65,7 @@ async fn connection(stream: Stream, service: Service, mut stop: watch::Receiver<
         .initial_connection_window_size(WINDOW_BYTES)
         .keep_alive_interval(ALIVE_INTERVAL)
         .keep_alive_timeout(ALIVE_TIMEOUT);
-    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service.clone()));
+    let mut connection = Box::pin(builder.serve_connection_with_upgrades(TokioIo::new(stream), service.clone()));
     let ended = tokio::select! {
         ended = streams.serve(connection.as_mut()) => ended,
         () = wait_until_set(&mut stop) => {
@@ -77,6 +77,8 @@ async fn connection(stream: Stream, service: Service, mut stop: watch::Receiver<
     if let Err(error) = ended {
         tracing::debug!(%client, %error, "a connection of the etcd port ended");
     }
+    // If it failed during a handshake, this tells the WebSocket not to wait for its socket.
+    drop(connection);
     if let Some(websocket) = service.take_upgraded() {
         until(stop, websocket).await;
     }
