@@ -125,6 +125,7 @@ fn users_come_before_the_keys_and_their_guard_after_them() {
         r#"auth/user/add {"name":"bob","options":{"no_password":true}}"#,
         r#"auth/user/grant {"user":"bob","role":"r"}"#,
         r#"kv/txn {"#,
+        r#"kv/range {"key":"AA==","range_end":"AA==","count_only":true}"#,
         r#"auth/status {}"#,
         r#"auth/enable {}"#,
     ];

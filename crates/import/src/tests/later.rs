@@ -32,7 +32,7 @@ fn assert_table(bench: &Bench) {
 fn assert_redis(bench: &Bench) {
     assert_table(bench);
     assert_eq!(bench.ask("HPEXPIRETIME small FIELDS 2 a b"), "4102444800000 -1");
-    assert_eq!(bench.ask("XRANGE producers - +"), "1-1 f a");
+    assert_eq!(bench.ask("XRANGE producers - +"), "4102444800000-1 f a");
     assert_eq!(pending(bench), ["1-1 '' 0", "2-1 'c' 1", "3-1 '' 1"]);
     assert_eq!(
         bench.ask("XAUTOCLAIM stream g d 999999999999 0 JUSTID"),

@@ -5,21 +5,15 @@ use crate::ctx::Ctx;
 use crate::parse::int_arg;
 use crate::reply::{Outcome, SYNTAX, fail};
 use crate::strings::Value;
+use bytes::Bytes;
 use command::{Command, Reply};
 use std::ops::{ControlFlow, Range};
 
 pub(super) fn bitcount(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    // As in Redis, an absent key has no bits whatever the range says.
+    let (start, end, unit) = range(&cmd.args[2..])?;
     let Some(string) = Value::read(ctx, &cmd.args[1])? else { return Ok(Reply::Integer(0)) };
-    let bits = match &cmd.args[2..] {
-        [] => Bits::all(string.len()),
-        [start, end, unit @ ..] if unit.len() < 2 => {
-            let (start, end) = (int_arg(start)?, int_arg(end)?);
-            let inverted = start < 0 && end < 0 && start > end;
-            if inverted { None } else { Bits::between(string.len(), start, end, Unit::parse(unit.first())?) }
-        }
-        _ => return fail(SYNTAX),
-    };
+    let inverted = start < 0 && end < 0 && start > end;
+    let bits = if inverted { None } else { Bits::between(string.len(), start, end, unit) };
     let Some(bits) = bits else { return Ok(Reply::Integer(0)) };
     let mut count = 0;
     string.each(ctx, bits.bytes(), &mut |at, bytes| {
@@ -35,24 +29,24 @@ pub(super) fn bitpos(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
         1 => true,
         _ => return fail("ERR The bit argument must be 1 or 0."),
     };
-    let Some(string) = Value::read(ctx, &cmd.args[1])? else { return Ok(Reply::Integer(if bit { -1 } else { 0 })) };
     let ends = &cmd.args[3..];
-    let bits = match ends {
-        [] => Bits::all(string.len()),
-        [start, rest @ ..] if rest.len() < 3 => {
-            let start = int_arg(start)?;
-            let unit = Unit::parse(rest.get(1))?;
-            let end = rest.first().map_or(Ok(-1), |end| int_arg(end))?;
-            Bits::between(string.len(), start, end, unit)
-        }
-        _ => return fail(SYNTAX),
-    };
-    let Some(bits) = bits else { return Ok(Reply::Integer(-1)) };
+    let (start, end, unit) = range(ends)?;
+    let Some(string) = Value::read(ctx, &cmd.args[1])? else { return Ok(Reply::Integer(if bit { -1 } else { 0 })) };
+    let Some(bits) = Bits::between(string.len(), start, end, unit) else { return Ok(Reply::Integer(-1)) };
     let found = find(ctx, &string, bits, bit)?;
     // Without an end the string goes on with zeros.
     let open = !bit && ends.len() < 2;
     let beyond = if open { string.len() as i64 * 8 } else { -1 };
     Ok(Reply::Integer(found.unwrap_or(beyond)))
+}
+
+/// `[start [end [BYTE | BIT]]]`; the whole string by default.
+fn range(words: &[Bytes]) -> Outcome<(i64, i64, Unit)> {
+    if words.len() > 3 {
+        return fail(SYNTAX);
+    }
+    let number = |at: usize, default| words.get(at).map_or(Ok(default), |word| int_arg(word));
+    Ok((number(0, 0)?, number(1, -1)?, Unit::parse(words.get(2))?))
 }
 
 /// The set bits inside the range, of the bytes that begin at `at`.

@@ -31,11 +31,6 @@ pub(super) struct Bits {
 }
 
 impl Bits {
-    /// All bits of a string of `len` bytes; `None` when it is empty.
-    pub(super) fn all(len: usize) -> Option<Bits> {
-        Bits::between(len, 0, -1, Unit::Byte)
-    }
-
     /// The bits of a string of `len` bytes from `start` to `end`, counted from its end when negative; `None` for none.
     pub(super) fn between(len: usize, start: i64, end: i64, unit: Unit) -> Option<Bits> {
         let width = if unit == Unit::Byte { 8 } else { 1 };

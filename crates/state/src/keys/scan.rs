@@ -6,7 +6,7 @@
 use crate::ctx::Ctx;
 use crate::parse::{ReplyMeter, int_arg, is};
 use crate::records::{self, Name, Record};
-use crate::reply::{Outcome, REPLY_TOO_LARGE, SYNTAX, Stop, fail};
+use crate::reply::{Outcome, REPLY_TOO_LARGE, SYNTAX, Stop, fail, fail_with};
 use bytes::Bytes;
 use command::glob;
 use command::{Command, Reply, SLOT_COUNT};
@@ -20,6 +20,9 @@ const COUNT_MAX: usize = 65_536;
 
 /// What one step finds at most, in bytes, but for what lies at its last position: values may be large, and COUNT does not know.
 const STEP_BYTES: usize = 4 << 20;
+
+/// The options that ask for names only, and the commands that take them.
+const NAMES_ONLY: [(&str, &str); 2] = [("NOVALUES", "HSCAN"), ("NOSCORES", "ZSCAN")];
 
 /// How far one step of a cursor goes. What lies at one position goes together: a cursor cannot point between.
 pub(crate) struct Step {
@@ -51,24 +54,34 @@ impl Step {
     }
 }
 
-/// MATCH, COUNT and TYPE.
+/// MATCH, COUNT, TYPE, NOVALUES and NOSCORES.
 pub(crate) struct ScanOptions<'a> {
     pattern: Option<&'a [u8]>,
     count: usize,
     kind: Option<&'a [u8]>,
+    /// Whether values or scores are left out.
+    pub(crate) names_only: bool,
 }
 
 impl<'a> ScanOptions<'a> {
-    pub(crate) fn parse(words: &'a [Bytes], with_type: bool) -> Outcome<ScanOptions<'a>> {
-        let mut o = ScanOptions { pattern: None, count: COUNT_DEFAULT, kind: None };
-        for pair in words.chunks(2) {
-            let [word, value] = pair else { return fail(SYNTAX) };
+    pub(crate) fn parse(words: &'a [Bytes], command: &str) -> Outcome<ScanOptions<'a>> {
+        let mut o = ScanOptions { pattern: None, count: COUNT_DEFAULT, kind: None, names_only: false };
+        let mut words = words.iter();
+        while let Some(word) = words.next() {
+            if let Some((option, owner)) = NAMES_ONLY.into_iter().find(|(option, _)| is(word, option)) {
+                if !command.eq_ignore_ascii_case(owner) {
+                    return fail_with(format!("ERR {option} option can only be used in {owner}"));
+                }
+                o.names_only = true;
+                continue;
+            }
+            let Some(value) = words.next() else { return fail(SYNTAX) };
             if is(word, "count") {
                 let Ok(count @ 1..) = usize::try_from(int_arg(value)?) else { return fail(SYNTAX) };
                 o.count = count.min(COUNT_MAX);
             } else if is(word, "match") {
                 o.pattern = Some(value);
-            } else if is(word, "type") && with_type {
+            } else if is(word, "type") && command == "scan" {
                 o.kind = Some(value);
             } else {
                 return fail(SYNTAX);
@@ -111,7 +124,7 @@ pub(crate) fn scan_reply(cursor: u64, elements: Vec<Reply>) -> Reply {
 
 pub(super) fn scan(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let cursor = parse_cursor(&cmd.args[1])?;
-    let options = ScanOptions::parse(&cmd.args[2..], true)?;
+    let options = ScanOptions::parse(&cmd.args[2..], cmd.name())?;
     let keyspace = ctx.keyspace(ctx.env.db)?;
     let mut step = Step::new(&options);
     let mut next = 0;

@@ -18,7 +18,7 @@ pub(crate) fn scan<M: Members, R: IntoIterator<Item = Reply>>(
 ) -> Outcome {
     let cursor = parse_cursor(&cmd.args[2])?;
     let Some(members) = open(ctx, &cmd.args[1])? else { return Ok(scan_reply(0, Vec::new())) };
-    let options = ScanOptions::parse(&cmd.args[3..], false)?;
+    let options = ScanOptions::parse(&cmd.args[3..], cmd.name())?;
     // A small collection is answered whole whatever the cursor, as in Redis.
     let from = if members.is_inline() { Ok(0) } else { u32::try_from(cursor) };
     let Ok(from) = from else { return Ok(scan_reply(0, Vec::new())) };
@@ -32,7 +32,7 @@ pub(crate) fn scan<M: Members, R: IntoIterator<Item = Reply>>(
         }
         if options.matches(&name) {
             step.found(name.len() + value.len());
-            found.extend(show(name, value));
+            found.extend(show(name, value).into_iter().take(if options.names_only { 1 } else { usize::MAX }));
         }
         ControlFlow::Continue(())
     })?;

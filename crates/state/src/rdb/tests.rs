@@ -21,7 +21,7 @@ fn value() -> impl Strategy<Value = Value> {
         words().prop_map(|m| Value::Hash(m.iter().cloned().zip(m.iter().rev().cloned()).collect())),
         (words(), prop::collection::vec(prop::option::of(1..u64::from(u32::MAX)), 20)).prop_map(|(names, times)| {
             let field = |(name, expire_ms): (Bytes, _)| HashField { value: name.clone(), name, expire_ms };
-            Value::ExpiringHash(names.into_iter().zip(times).map(field).collect())
+            Value::hash(names.into_iter().zip(times).map(field).collect())
         }),
         (words(), any::<i32>()).prop_map(|(m, s)| Value::SortedSet(m.into_iter().map(|m| (f64::from(s), m)).collect())),
     ]

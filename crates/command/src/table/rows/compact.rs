@@ -9,7 +9,7 @@ use crate::table::keyspec::{after, at, span};
 #[rustfmt::skip] // One command a paragraph reads as a table.
 pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("bitcount", Bitmap, -2, "2.6.0").doc("O(N), N bytes of the range.", "How many bits of a string are set.")
-        .syntax("key [start end [BYTE | BIT]]").flags(&[Readonly]).keys(&[at(1, &[Ro, Access])]),
+        .syntax("key [start [end [BYTE | BIT]]]").flags(&[Readonly]).keys(&[at(1, &[Ro, Access])]),
     Spec::new("bitfield", Bitmap, -2, "3.2.0")
         .doc("O(1) for each integer, and O(N) to write, N bytes of the string.", "Reads and changes integers of any width inside a string.")
         .syntax("key [GET type offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET type offset value | INCRBY type offset increment>] ...")

@@ -53,7 +53,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("key [count [WITHVALUES]]").flags(&[Readonly]).keys(&[at(1, &[Ro, Access])]).tips(&["nondeterministic_output"]),
     Spec::new("hscan", Hash, -3, "2.8.0")
         .doc("O(1) for a call, O(N) for a whole iteration.", "Iterates over the fields of a hash.")
-        .syntax("key cursor [MATCH pattern] [COUNT count]").flags(&[Readonly]).keys(&[at(1, &[Ro, Access])])
+        .syntax("key cursor [MATCH pattern] [COUNT count] [NOVALUES]").flags(&[Readonly]).keys(&[at(1, &[Ro, Access])])
         .tips(&["nondeterministic_output"]),
     Spec::new("hset", Hash, -4, "2.0.0").doc("O(N), N fields.", "Sets fields of a hash and counts those that were added.")
         .syntax("key field value [field value ...]").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Update])]),

@@ -111,7 +111,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("key member [WITHSCORE]").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro, Access])]),
     Spec::new("zscan", SortedSet, -3, "2.8.0")
         .doc("O(1) for a call, O(N) for a whole iteration.", "Iterates over the members of a sorted set with their scores.")
-        .syntax("key cursor [MATCH pattern] [COUNT count]").flags(&[Readonly]).keys(&[at(1, &[Ro, Access])])
+        .syntax("key cursor [MATCH pattern] [COUNT count] [NOSCORES]").flags(&[Readonly]).keys(&[at(1, &[Ro, Access])])
         .tips(&["nondeterministic_output"]),
     Spec::new("zscore", SortedSet, 3, "1.2.0").doc("O(1)", "The score of a member.")
         .syntax("key member").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro, Access])]),

@@ -15,6 +15,12 @@ pub fn alike(name: &str, ours: &Reply, theirs: &Reply) -> bool {
         (Reply::Bulk(a), Reply::Bulk(b)) if name == "OBJECT" && (a == "listpack" || a == "intset") => {
             a == b || b == "hashtable" || b == "quicklist"
         }
+        // Redis 7.2 looks at the key before the range, and reads the unit before the end; later releases do not.
+        (Reply::Error(a), _)
+            if matches!(name, "BITCOUNT" | "BITPOS") && (a.contains("syntax") || a.contains("not an integer")) =>
+        {
+            matches!(theirs, Reply::Error(_) | Reply::Integer(-1 | 0))
+        }
         // Ours repeat at most 128 bytes of a word.
         (Reply::Error(a), Reply::Error(b)) if a.len() > 128 => b.starts_with(a.get(..128).unwrap_or(a)),
         (Reply::Error(a), Reply::Error(b)) => {
