@@ -6,7 +6,7 @@ use super::stream::Stream;
 use crate::ctx::Ctx;
 use crate::parse::{ReplyMeter, int_arg, integer, is};
 use crate::records::Type;
-use crate::reply::{Outcome, SYNTAX, fail, fail_with, shown};
+use crate::reply::{Outcome, SYNTAX, fail, fail_with};
 use crate::wait::{Wait, milliseconds};
 use bytes::Bytes;
 use command::{Command, Reply};
@@ -28,7 +28,7 @@ pub(super) struct Request<'w> {
 }
 
 impl<'w> Request<'w> {
-    pub(super) fn parse(ctx: &Ctx<'_>, cmd: &'w Command) -> Outcome<Request<'w>> {
+    pub(super) fn parse(cmd: &'w Command) -> Outcome<Request<'w>> {
         let for_group = cmd.spec.name == "xreadgroup";
         let only_group = |option| {
             fail_with(format!("ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."))
@@ -37,10 +37,6 @@ impl<'w> Request<'w> {
         let mut rest = &cmd.args[1..];
         loop {
             rest = match rest {
-                [word, _, ..] if is(word, "block") && ctx.in_script() => {
-                    let name = shown(&cmd.args[0]);
-                    return fail_with(format!("ERR {name} command is not allowed with BLOCK option from scripts"));
-                }
                 [word, ms, more @ ..] if is(word, "block") => {
                     request.block = Some(timeout(ms)?);
                     more
@@ -96,7 +92,7 @@ fn timeout(word: &[u8]) -> Outcome<Option<Duration>> {
 }
 
 pub(super) fn xread(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let request = Request::parse(ctx, cmd)?;
+    let request = Request::parse(cmd)?;
     let mut after = Vec::with_capacity(request.keys.len());
     for (key, word) in request.keys.iter().zip(request.after) {
         let stream = Stream::read(ctx, key)?;

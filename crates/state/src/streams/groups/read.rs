@@ -39,7 +39,7 @@ struct Delivery<'w> {
 const SPENT_MAX: usize = 10_000;
 
 pub(super) fn xreadgroup(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    let request = Request::parse(ctx, cmd)?;
+    let request = Request::parse(cmd)?;
     let Some((group, consumer)) = request.group else { return fail("ERR Missing GROUP option for XREADGROUP") };
     let mut plan = Vec::with_capacity(request.keys.len());
     for (place, (key, word)) in request.keys.iter().zip(request.after).enumerate() {
