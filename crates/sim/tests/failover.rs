@@ -52,3 +52,22 @@ fn clients_of_surviving_nodes_do_not_notice_a_crash() {
 fn nor_while_shards_split_and_merge() {
     assert_unnoticed(&[Kind::Split, Kind::Merge]);
 }
+
+/// A node that is cut off from a leader can resend only once a split has given its slot to another one. Errors are possible here.
+#[test]
+fn a_write_is_resent_to_the_shard_that_took_its_slot() {
+    for seed in 1..=4 {
+        let (mut plan, mut rng) = (plan(seed, &[]), Rng::new(seed));
+        plan.faults.clear();
+        (plan.rates.delay_one_in, plan.rates.delay_max) = (2, Duration::from_millis(20));
+        for round in 0..12 {
+            let (node, at) = (rng.below(3), Duration::from_millis(2_000 + round * 1_000));
+            let (node, peer) = (NodeId(1 + node), NodeId(1 + (node + 1) % 3));
+            let cut = Fault { at, kind: Kind::OneWayCut, node, peer, lasts: Duration::from_millis(900), dice: 0 };
+            plan.faults.extend([cut, Fault { kind: Kind::Split, dice: rng.next_u64(), ..cut }]);
+        }
+        let outcome = run(&plan);
+        assert_eq!(outcome.failure, None, "seed {seed}");
+        assert!(outcome.counts.of(Kind::Split) > 0 && outcome.counts.of(Kind::Resend) > 0, "seed {seed}");
+    }
+}

@@ -4,7 +4,8 @@
 //! Invariant: the snapshot holds everything evaluated before the read and nothing evaluated after it, and this replica is known to have
 //! led after the read arrived. Until both hold, the shard evaluates nothing, which takes one commit or one read barrier.
 
-use super::{Outcome, Shard, Step};
+use super::evaluate::Outcome;
+use super::{Shard, Step};
 use crate::io::{ConsensusInput, StateOutput, Task};
 use crate::memory::LARGE_BYTES;
 use crate::read::{Attempt, BRIEF_BYTES, SnapshotRead, attempt, is_read_only};

@@ -1,0 +1,209 @@
+//! Evaluating one task on a leader, against applied state or into the entry under construction.
+
+use super::{Shard, Step, told};
+use crate::io::{StateOutput, Task};
+use crate::read::Attempt;
+use crate::shared::Local;
+use cluster::{Control, Freshness, Layout, Work};
+use command::Reply;
+use state::{Env, Evaluated, Leading, ProposalBuilder, Transaction, WatchOutcome, evaluate_read};
+use stdx::{Mono, Rng, WallMs};
+use storage::{EngineError, View};
+
+/// What a task leads to.
+pub(super) enum Outcome {
+    /// A reply from applied state.
+    Read(Reply),
+    /// A reply and effects.
+    Evaluated(Evaluated),
+}
+
+impl<R: Clone> Shard<R> {
+    /// Evaluates a task, and answers it or leaves it with the entry or the wait that its answer depends on.
+    pub(super) fn evaluate(
+        &mut self,
+        task: Task<R>,
+        now: Mono,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Step {
+        if let Some(how) = task.ended() {
+            out.push(StateOutput::Reply(task.to, how.answer()));
+            return Ok(());
+        }
+        if now >= task.deadline {
+            out.push(StateOutput::Reply(task.to, Err(self.lateness(now))));
+            return Ok(());
+        }
+        let Some(task) = self.keep(task, out) else { return Ok(()) };
+        let Some(task) = self.admit_once(task, now, rng, out)? else { return Ok(()) };
+        if let Work::Control(Control::Check(step)) = &task.request.work {
+            self.hear(&step.clone(), task, now, wall, rng, out);
+            return Ok(());
+        }
+        let brief = match self.probe(&task, wall) {
+            Attempt::TooLong => return self.hold_read(task, now, wall, rng, out),
+            Attempt::Done(reply, ..) => Some(reply),
+            Attempt::Pass => None,
+        };
+        match self.outcome(&task, brief, now, wall, rng, out) {
+            // The engine failed, so this replica will be fenced, which gives back whoever waits.
+            Err(error) => {
+                self.waiting.push_front(task);
+                Err(error)
+            }
+            Ok((_, outcome)) if !self.admits_reply(&task, &outcome) => {
+                self.drop_empty_builder();
+                self.hold_read(task, now, wall, rng, out)
+            }
+            Ok((order, Outcome::Read(reply))) => {
+                self.note_reply(&task, &reply, false, now);
+                self.reply_as_leader(order, task, reply, now, out);
+                Ok(())
+            }
+            Ok((order, Outcome::Evaluated(evaluated))) => {
+                self.conclude(order, task, evaluated, now, out);
+                self.seal_if_large(wall, rng, out);
+                // What waits is served behind the command, transaction or script that made it possible.
+                self.serve(now, wall, rng, out)
+            }
+        }
+    }
+
+    /// What a task leads to, and which evaluation that was. `brief` is the reply of applied state, if that was read already.
+    fn outcome(
+        &mut self,
+        task: &Task<R>,
+        brief: Option<Reply>,
+        now: Mono,
+        wall: WallMs,
+        rng: &mut Rng,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Result<(u64, Outcome), EngineError> {
+        if self.wake_due(wall) {
+            // Whoever waited gets what is due, not who comes now.
+            self.serve(now, wall, rng, out)?;
+        }
+        self.evaluations += 1;
+        let order = self.evaluations;
+        let was_probed = brief.is_some();
+        if !was_probed {
+            self.handle.uses().note(order, || task.request.work.scope());
+        }
+        if task.request.work == Work::Control(Control::Ping) {
+            return Ok((order, Outcome::Read(Reply::OK)));
+        }
+        if let Some(reply) = self.hear_of_split(task, now, wall, rng, out)? {
+            return Ok((order, Outcome::Read(reply)));
+        }
+        let env = self.env(task.request.db, task.request.resp, wall);
+        if let Work::Single(command) | Work::Everywhere { command, .. } = &task.request.work
+            && command.spec.is_readonly()
+            && self.pending.is_empty()
+            && self.builder.is_none()
+            && let Some(Local { directory, .. }) = &self.handle.local
+        {
+            let reply = if brief.is_some() {
+                brief
+            } else {
+                evaluate_read(command, &self.replica.read(), directory, env, rng)?
+            };
+            if let Some(reply) = reply {
+                return Ok((order, Outcome::Read(reply)));
+            }
+        } else if let Work::Coordinate(request) = &task.request.work
+            && request.is_read()
+            && !self.is_behind_session(task)
+        {
+            // etcd requests are not pipelined, so a read need not see what is proposed.
+            let base: &dyn View = if self.is_lent { &self.replica.piecemeal() } else { &self.replica.read() };
+            let reply = if brief.is_some() { brief } else { state::coordination::read(base, request)? };
+            if let Some(reply) = reply {
+                return Ok((order, Outcome::Read(reply)));
+            }
+        }
+        self.overlay.repeats_read = was_probed;
+        let evaluated = self.run(task, env, rng);
+        self.overlay.repeats_read = false;
+        Ok((order, Outcome::Evaluated(evaluated?)))
+    }
+
+    /// Whether the task's session may have seen, on a follower, proposals that this leader has not applied yet.
+    fn is_behind_session(&self, task: &Task<R>) -> bool {
+        match task.request.freshness {
+            Freshness::Index(index) => self.applied.index < index && !self.pending.is_empty(),
+            Freshness::Ordered => !self.pending.is_empty(),
+            Freshness::Latest | Freshness::Age(_) | Freshness::Any => false,
+        }
+    }
+
+    pub(super) fn drop_empty_builder(&mut self) {
+        if self.builder.as_ref().is_some_and(|(builder, _)| builder.is_empty()) {
+            self.builder = None;
+        }
+    }
+
+    pub(super) fn run(&mut self, task: &Task<R>, env: Env, rng: &mut Rng) -> Result<Evaluated, EngineError> {
+        let session = task.request.session;
+        if let Work::Transaction { watched: true, .. } = &task.request.work
+            && self.watches.take(session, env.now_ms) != WatchOutcome::Clean
+        {
+            return Ok(Evaluated {
+                reply: Reply::NullArray,
+                effects: false,
+                observed: None,
+                unproven: false,
+                wait: None,
+            });
+        }
+        if let Work::Watch { continues: true, .. } = &task.request.work {
+            self.watches.resume(session);
+        }
+        self.scripts.act_for(task.request.principal.script_user());
+        let (limits, is_system) = (self.limits(), self.handle.layout == Layout::System);
+        let known = if is_system { self.handle.map() } else { None };
+        self.build(rng, |builder, on| {
+            builder.on_behalf_of(session);
+            match &task.request.work {
+                Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
+                    builder.evaluate(on, env, command)
+                }
+                Work::Transaction { commands, .. } => builder.execute(on, env, Transaction { commands }),
+                Work::Watch { keys, .. } => builder.watch(on, env, session, keys),
+                Work::Coordinate(request) => builder.coordinate(on, env, &limits, request),
+                Work::Control(Control::Admin(order)) if is_system => builder.amend_map(on, env, |stored| {
+                    cluster::carry_out(stored, known.as_deref(), order, WallMs(env.now_ms))
+                }),
+                Work::Control(_) => {
+                    builder.amend_map(on, env, |_| Err("ERR admin commands are for the system shard".to_owned()))
+                }
+                Work::Unwatch => {
+                    on.watches.unwatch(session);
+                    Ok(Evaluated { reply: Reply::OK, effects: false, observed: None, unproven: false, wait: None })
+                }
+            }
+        })
+    }
+
+    /// Works on the entry under construction, with everything that evaluating takes; one is begun if there is none.
+    pub(super) fn build<T>(
+        &mut self,
+        rng: &mut Rng,
+        work: impl FnOnce(&mut ProposalBuilder, &mut Leading<'_>) -> T,
+    ) -> T {
+        let (builder, _) =
+            self.builder.get_or_insert_with(|| (told::begin(&self.handle, self.next_sequence), Vec::new()));
+        // While a long task holds the lock, a flush would wait for it, and readers for the flush.
+        let base: &dyn View = if self.is_lent { &self.replica.piecemeal() } else { &self.replica.read() };
+        let on = &mut Leading {
+            base,
+            overlay: &mut self.overlay,
+            watches: &mut self.watches,
+            awaited: &mut self.room.awaited,
+            rng,
+            scripts: &mut self.scripts,
+        };
+        work(builder, on)
+    }
+}
