@@ -39,6 +39,9 @@ use storage::EngineError;
 /// Keys that one command removes at most to make room. When that is not enough it is carried out all the same, and the next one goes on.
 const EVICTED_MAX: usize = 64;
 
+/// The same bound in bytes of effects, which keys with long names reach first.
+const EVICTED_BYTES_MAX: usize = 4 << 20;
+
 /// Records of the expiry index that one command passes by at most because their keys do not expire: hashes stand there for their fields.
 /// The next search goes on behind them. A command that removed a key before is carried out all the same, as beyond `EVICTED_MAX`; any other
 /// is refused, because there may be none to remove.
@@ -166,10 +169,10 @@ fn lacks_room(ctx: &mut Ctx<'_>) -> Outcome<bool> {
 
 /// Removes at most `max` keys while there is too much; whether there is room, or will be when this goes on.
 fn make_room(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
-    let mut left = PASSED_MAX;
+    let (mut left, effects_before) = (PASSED_MAX, ctx.effects_bytes());
     for evicted in 0..max {
         let budget = ctx.txn()?.budget()?.clone();
-        if !budget.is_exceeded() {
+        if !budget.is_exceeded() || ctx.effects_bytes().saturating_sub(effects_before) >= EVICTED_BYTES_MAX {
             return Ok(true);
         }
         let Some((name, record)) = victims::choose(ctx, &budget, &mut left)? else {

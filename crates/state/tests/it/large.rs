@@ -282,3 +282,33 @@ fn chunked_strings_answer_and_notify_as_plain_ones_do() {
         }
     }
 }
+
+#[test]
+fn eviction_of_long_keys_is_bounded_in_bytes() {
+    let mut shard = new();
+    for n in 0..12 {
+        expect(&mut shard, &format!("SET {}{n} v => OK", "k".repeat(MIB)));
+    }
+    shard.applied = Some(Vec::new());
+    expect(&mut shard, "CONFIG SET maxmemory-policy allkeys-random => OK\nCONFIG SET maxmemory 100000 => OK");
+    sweep_and_check(&mut shard);
+    let largest = shard.applied.take().unwrap().iter().map(storage::Batch::size).max().unwrap();
+    assert!(largest < 6 * MIB, "{largest} bytes in one step");
+    expect(&mut shard, "DBSIZE => 0");
+}
+
+#[test]
+fn the_records_of_a_chunked_string_are_stable() {
+    let mut shard = new();
+    expect(&mut shard, "SETRANGE foo 8192 \"p\"*2048 => 10240\nSETRANGE foo 258 c => 10240");
+    let hex = |bytes: &[u8]| bytes.iter().take(24).fold(String::new(), |text, byte| text + &format!("{byte:02x}"));
+    let records: Vec<_> =
+        shard.base.0.iter().filter(|(key, _)| key[0] >= 0x10).map(|(key, value)| [hex(key), hex(value)]).collect();
+    let expected = [
+        ["10 00000000 2f96 53fc2b4c 666f6f", "61 2f96 0000000000000001 8050 ab10 01"],
+        ["20 00000000 2f96 0000000000000001 08 00000002", "000063"],
+        ["20 00000000 2f96 0000000000000001 08 00000040", &"70".repeat(24)],
+    ]
+    .map(|pair| pair.map(|text| text.replace(' ', "")));
+    assert_eq!(records, expected);
+}
