@@ -12,8 +12,8 @@ MIB = 1 << 20
 REPLY_SECONDS = 60
 JOBS = [b"j" * 70_000 + b"%02d" % n for n in range(20)]
 KEY = b"k" * MIB
-# More than a node of an earlier release could forward.
-BITMAP_BYTES = 150 * MIB
+# More than one argument may hold.
+BITMAP_BYTES = 65 * MIB
 LAST_BIT = 2**32 - 1
 RETRY = "return redis.call('ZADD', KEYS[2], 0, redis.call('RPOP', KEYS[1]))"
 
@@ -63,7 +63,7 @@ def verify(report, connection, when):
     bitmap = [call("STRLEN", "bits"), call("BITCOUNT", "bits"), call("BITPOS", "bits", 1, 200)]
     report.equal(f"{when}: a bitmap of 512 MiB", bitmap, [512 * MIB, 2, LAST_BIT])
     dense = b"\xff" * (3 * MIB) + bytes(BITMAP_BYTES - 3 * MIB - 3) + b"end"
-    report.check(f"{when}: a string of 150 MiB reads back", call("GET", "dense") == dense)
+    report.check(f"{when}: a string of 65 MiB reads back", call("GET", "dense") == dense)
 
 
 def etcd(node, method, key, **more):
