@@ -183,15 +183,24 @@ fn a_long_read_runs_from_a_snapshot_at_its_place_in_the_order() {
 fn a_very_large_value_is_read_from_a_snapshot_until_it_is_small_again() {
     let mut bench = Bench::new();
     bench.store.allow_large_writes(16 << 20);
-    bench.ask_for("large", &format!("set k {}", "v".repeat(6 << 20)));
+    bench.ask_for("large", &format!("hset k f {}", "v".repeat(6 << 20)));
     bench.commit();
-    assert!(read_locally(&bench.handle, "get k", BEGIN).is_some(), "its size is not known before it is read");
-    assert_eq!(read_locally(&bench.handle, "get k", BEGIN), None);
-    bench.ask("set k small");
+    assert!(read_locally(&bench.handle, "hget k f", BEGIN).is_some(), "its size is not known before it is read");
+    assert_eq!(read_locally(&bench.handle, "hget k f", BEGIN), None);
+    bench.ask("hset k f small");
     bench.commit();
-    assert_eq!(bench.ask("get k"), "get k=snapshot");
+    assert_eq!(bench.ask("hget k f"), "hget k f=snapshot");
     assert_eq!(bench.long_reads[0].run(&|| true), Ok(Reply::bulk(b"small")));
-    assert_eq!(bench.ask("get k"), "get k=small");
+    assert_eq!(bench.ask("hget k f"), "hget k f=small");
+}
+
+#[test]
+fn the_zeros_of_a_sparse_string_make_a_read_long() {
+    let mut bench = Bench::new();
+    bench.ask("setbit k 80000000 1");
+    bench.commit();
+    assert_eq!(read_locally(&bench.handle, "getbit k 80000000", BEGIN), Some(Reply::Integer(1)));
+    assert_eq!(read_locally(&bench.handle, "get k", BEGIN), None);
 }
 
 #[test]

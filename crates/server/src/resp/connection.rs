@@ -164,6 +164,9 @@ pub struct Connection {
     grace: Option<Pin<Box<tokio::time::Sleep>>>,
     received: u64,
     sent: u64,
+    /// The value of `sent` at the end of the latest reply that is larger than any argument. It is exempt from the limit on unread
+    /// replies, which would otherwise make the longest strings unreadable.
+    oversized_end: u64,
 }
 
 impl Connection {
@@ -203,6 +206,7 @@ impl Connection {
             grace: None,
             received: 0,
             sent: 0,
+            oversized_end: 0,
         }
     }
 
@@ -280,7 +284,7 @@ impl Connection {
             }
             self.account();
             self.publish();
-            let unread = self.unread_bytes();
+            let unread = self.unread_bytes().saturating_sub(self.oversized_end.saturating_sub(self.sent) as usize);
             if unread > self.node.gateway.settings.output_limit() {
                 tracing::info!(
                     client = self.client.id,

@@ -27,7 +27,11 @@ impl Connection {
             return self.run_deferred(reply, deferred, options);
         }
         if !options.mute {
+            let before = self.output.len();
             encode(&reply, options.version, &mut self.output);
+            if self.output.len() - before > command::MAX_VALUE_BYTES {
+                self.oversized_end = self.sent + (self.output.len() - self.written) as u64;
+            }
         }
     }
 
