@@ -67,7 +67,7 @@ fn pages_complete_an_outline_whatever_is_written_meanwhile() {
     let [mut whole, mut outlined] = <[Shard; 2]>::try_from(shards(1)).ok().unwrap();
     let mut draw = Draw { rng: Rng::new(3), revision: 1 };
     let (mut lists, mut overlaid, mut sorted) = (0, 0, 0);
-    for n in 0..12_000 {
+    for n in 0..24_000 {
         let mut request = draw.request();
         match &mut request {
             Coordinate::Put(put) => pad(put),
