@@ -65,13 +65,13 @@ def redis_benchmark(system, test, clients, requests, pipeline=1, sharded=False, 
     return _with_cpu(system, body)
 
 
-def load(system, job, seconds, clients=64, *options):
+def load(system, job, seconds, clients=64, *options, keys=KEYS):
     """The project's closed loop. The CPU of its unmeasured second is paid for by the requests of that second."""
     warmup = 1
 
     def body():
         words = [LOAD, job, "--ports", str(system.port), "--clients", str(clients), "--seconds", str(seconds)]
-        words += ["--warmup", str(warmup), "--keys", str(KEYS), "--value", str(VALUE_BYTES), *options]
+        words += ["--warmup", str(warmup), "--keys", str(keys), "--value", str(VALUE_BYTES), *options]
         result = json.loads(subprocess.run(words, capture_output=True, text=True, timeout=600, check=True).stdout)
         return result["rate"], result["p50_ms"], result["p99_ms"], result["rate"] * (seconds + warmup)
 

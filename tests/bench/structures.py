@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from e2e.harness.resp import Connection, ask
 
-from .generators import KEYS, mean, median, redis_benchmark
+from .generators import KEYS, load, mean, median, redis_benchmark
 from .results import Result, rates
 from .systems import Polder, Redis, cpu_share, quiet
 
@@ -27,6 +27,7 @@ READS_LEAST = 0.8
 # Bytes of the string whose bits are set, and the least share of the rate of SET on the same nodes.
 BITMAP_BYTES = 100_000_000
 SETBIT_LEAST = 0.7
+BITMAP_SECONDS = 5
 # A walk that grew with the key would be a thousand times slower.
 SLOPE_MOST = 2.0
 # Nobody else's request may wait for a deletion.
@@ -105,20 +106,22 @@ def depth(bench):
 
 
 def bitmap(bench):
-    """SETBIT at random offsets of a 100 MB string, beside SET on the same nodes. Half of the bits of the dense string are set already."""
-    size, requests = bench.size(BITMAP_BYTES), bench.size(REQUESTS)
-    with Polder() as ours:
-        with Connection(ours.port, timeout=60) as connection:
-            connection.call("SETBIT", "sparse", 8 * size - 1, 1)
-            for _ in range(100):
-                connection.call("APPEND", "dense", os.urandom(size // 100))
-        for key in ("sparse", "dense"):
+    """SETBIT at random offsets of a 100 MB string, beside SET on the same nodes. redis-benchmark cannot draw the offsets: it pads its
+    numbers with zeros. The dense string has one bit in 256 set, so nearly every SETBIT changes it."""
+    size = bench.size(BITMAP_BYTES)
+    piece = bytes(1 << (byte & 7) if byte < 8 else 0 for byte in os.urandom(size // 100))
+    contents = {"sparse": [("SETBIT", "bitmap", 8 * size - 1, 1)], "dense": [("APPEND", "bitmap", piece)] * 100}
+    for name, commands in contents.items():
+        with Polder() as ours:
+            with Connection(ours.port, timeout=60) as connection:
+                for command in commands:
+                    connection.call(*command)
             samples = [], []
             for _ in range(bench.runs):
-                for found, test, keys in zip(samples, (["SETBIT", key, RANDOM, "1"], "set"), (8 * size, KEYS), strict=True):
+                for found, job, keys in zip(samples, ("redis-setbit", "redis-set"), (8 * size, KEYS), strict=True):
                     ours.settle()
-                    found.append(redis_benchmark(ours, test, CLIENTS, requests, keys=keys))
-            yield rates(f"SETBIT on a {key} string of {size // 10**6} MB, beside Polder's SET", tuple(map(median, samples)), SETBIT_LEAST)
+                    found.append(load(ours, job, BITMAP_SECONDS, CLIENTS, keys=keys))
+        yield rates(f"SETBIT on a {name} string of {size // 10**6} MB, beside Polder's SET", tuple(map(median, samples)), SETBIT_LEAST)
 
 
 def _on_small_key(system, name, requests):

@@ -16,8 +16,12 @@ impl Keys {
 
     /// A key drawn at random.
     pub fn draw(&mut self) -> String {
-        let number = self.next() % self.count;
-        Keys::name(number)
+        Keys::name(self.number())
+    }
+
+    /// The number of a key drawn at random.
+    pub fn number(&mut self) -> u64 {
+        self.next() % self.count
     }
 
     /// The key with a number.

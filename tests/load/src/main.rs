@@ -41,6 +41,8 @@ struct Cli {
 enum Job {
     /// SET over the Redis protocol
     RedisSet(Run),
+    /// SETBIT on the key `bitmap`, at random offsets below `--keys`
+    RedisSetbit(Run),
     /// Put over etcd's gRPC API
     EtcdPut(EtcdRun),
     /// Transactions of a comparison and a put
@@ -203,7 +205,8 @@ fn main() -> ExitCode {
 
 async fn perform(job: Job) -> Result<serde_json::Value, Failure> {
     match job {
-        Job::RedisSet(run) => redis_set(run).await,
+        Job::RedisSet(run) => redis_set(run, false).await,
+        Job::RedisSetbit(run) => redis_set(run, true).await,
         Job::EtcdPut(run) => repeat(run, Operation::Put).await,
         Job::EtcdTxn(run) => repeat(run, Operation::Txn).await,
         Job::EtcdGet(run) => repeat(run, Operation::Get { serializable: false }).await,
@@ -216,11 +219,17 @@ async fn perform(job: Job) -> Result<serde_json::Value, Failure> {
     }
 }
 
-async fn redis_set(run: Run) -> Result<serde_json::Value, Failure> {
+async fn redis_set(run: Run, bits: bool) -> Result<serde_json::Value, Failure> {
     let measured = run.measured();
     let clients = (0..run.clients).map(|client| {
         let (port, keys, measured) = (run.port(client), run.keys(client), measured.clone());
-        spawn(async move { resp::set_until(port, keys, &measured).await })
+        spawn(async move {
+            if bits {
+                resp::set_bits_until(port, keys, &measured).await
+            } else {
+                resp::set_until(port, keys, &measured).await
+            }
+        })
     });
     finish(clients.collect()).await?;
     Ok(measured.result())

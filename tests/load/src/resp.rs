@@ -1,4 +1,4 @@
-//! SET over the Redis protocol.
+//! SET and SETBIT over the Redis protocol.
 
 use crate::keys::Keys;
 use crate::{Failure, Measured};
@@ -44,6 +44,25 @@ pub async fn set_until(port: u16, mut keys: Keys, measured: &Measured) -> Result
         let began = Instant::now();
         stream.write_all(&request).await?;
         read_oks(&mut stream, 1, &mut reply).await?;
+        if !measured.count(began) {
+            return Ok(());
+        }
+    }
+}
+
+/// Sets bits drawn at random, in the string `bitmap`, until the measured time is over.
+pub async fn set_bits_until(port: u16, mut offsets: Keys, measured: &Measured) -> Result<(), Failure> {
+    let mut stream = connect(port).await?;
+    let mut reply = [0; 4];
+    loop {
+        let offset = offsets.number().to_string();
+        let request = format!("*4\r\n$6\r\nSETBIT\r\n$6\r\nbitmap\r\n${}\r\n{offset}\r\n$1\r\n1\r\n", offset.len());
+        let began = Instant::now();
+        stream.write_all(request.as_bytes()).await?;
+        stream.read_exact(&mut reply).await?;
+        if !matches!(&reply, b":0\r\n" | b":1\r\n") {
+            return Err(format!("not a bit: {}", String::from_utf8_lossy(&reply)).into());
+        }
         if !measured.count(began) {
             return Ok(());
         }
