@@ -4,6 +4,7 @@ them. Replies, error texts, keyspace events and the rows of COMMAND INFO must be
 import random
 import subprocess
 import tempfile
+import urllib.request
 from contextlib import contextmanager
 
 from .harness import cluster, conda, proc
@@ -145,6 +146,26 @@ def rows(report, ports, names):
             )
 
 
+def lag_metric(report, system):
+    """The metric of a group that has read to the end of a stream which was trimmed ahead of it."""
+
+    def lags():
+        lines = []
+        for node in system.nodes:
+            with urllib.request.urlopen(f"http://127.0.0.1:{node.http}/metrics", timeout=proc.DEADLINE_SECONDS) as page:
+                lines += page.read().decode().splitlines()
+        return {line.split()[-1] for line in lines if line.startswith("polder_stream_group_lag{") and "trimmed" in line}
+
+    with Connection(system.nodes[1].redis) as client:
+        client.pipeline([("XADD", "trimmed", n, "f", "v") for n in range(1, 5)])
+        client.call("XGROUP", "CREATE", "trimmed", "g", 0)
+        client.call("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", "trimmed", ">")
+        client.call("XTRIM", "trimmed", "MAXLEN", 2)
+        report.becomes("the metric counts the entries that are left", lags, {"2"})
+        client.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "trimmed", ">")
+        report.becomes("the metric is 0 once they are read", lags, {"0"})
+
+
 def body(report):
     """The part."""
     with cluster.start() as system:
@@ -165,6 +186,7 @@ def body(report):
                 (port, theirs),
                 lambda rng: streams(rng, has_references=False),
             )
+        lag_metric(report, system)
         report.equal("stops cleanly", system.stop(), 0)
 
 

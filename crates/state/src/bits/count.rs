@@ -46,7 +46,8 @@ fn range(words: &[Bytes]) -> Outcome<(i64, i64, Unit)> {
         return fail(SYNTAX);
     }
     let number = |at: usize, default| words.get(at).map_or(Ok(default), |word| int_arg(word));
-    Ok((number(0, 0)?, number(1, -1)?, Unit::parse(words.get(2))?))
+    let (start, unit) = (number(0, 0)?, Unit::parse(words.get(2))?);
+    Ok((start, number(1, -1)?, unit))
 }
 
 /// The set bits inside the range, of the bytes that begin at `at`.

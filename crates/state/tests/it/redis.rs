@@ -1,7 +1,7 @@
 //! Odd commands, with words in places where they do not belong, against a running Redis: same replies, same errors, and subscribers
 //! are told the same of the keys.
 //!
-//! `cargo xtask test differential` runs them: POLDER_REDIS_ADDR (such as 127.0.0.1:6379) names a Redis 7 whose data may be deleted.
+//! `cargo xtask test differential` runs them: POLDER_REDIS_ADDR (such as 127.0.0.1:6379) names a Redis 7.2 whose data may be deleted.
 //! POLDER_REDIS_COMMANDS says how many commands, POLDER_REDIS_PREFIX what the names of those that run begin with.
 
 use crate::support::alike::{alike, facts};
@@ -32,6 +32,12 @@ fn redis_says_the_same() {
         let (name, shape) = shapes[rng.below(shapes.len() as u64) as usize];
         let mut words = vec![name.to_owned()];
         words.extend(shape.chars().map(|kind| word(&mut rng, kind)));
+        // Redis 7.2 cuts the index of LSET to 32 bits in a short list.
+        if name == "LSET"
+            && words.get(2).is_some_and(|index| index.parse::<i64>().is_ok() && index.parse::<i32>().is_err())
+        {
+            continue;
+        }
         let theirs = peer.run(&words);
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         shard.env.now_ms = since_epoch.as_millis() as u64;

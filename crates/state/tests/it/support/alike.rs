@@ -15,7 +15,7 @@ pub fn alike(name: &str, ours: &Reply, theirs: &Reply) -> bool {
         (Reply::Bulk(a), Reply::Bulk(b)) if name == "OBJECT" && (a == "listpack" || a == "intset") => {
             a == b || b == "hashtable" || b == "quicklist"
         }
-        // Redis 7.2 looks at the key before the range, and reads the unit before the end; later releases do not.
+        // Redis 7.2 looks at the key before the range; later releases do not.
         (Reply::Error(a), _)
             if matches!(name, "BITCOUNT" | "BITPOS") && (a.contains("syntax") || a.contains("not an integer")) =>
         {
@@ -24,7 +24,10 @@ pub fn alike(name: &str, ours: &Reply, theirs: &Reply) -> bool {
         // Ours repeat at most 128 bytes of a word.
         (Reply::Error(a), Reply::Error(b)) if a.len() > 128 => b.starts_with(a.get(..128).unwrap_or(a)),
         (Reply::Error(a), Reply::Error(b)) => {
-            a == b || a.contains("value must between") || (a.contains("Unbalanced") && b.contains("Unbalanced"))
+            // We escape the line breaks that Redis turns into blanks.
+            a.replace("\\x0d\\x0a", "  ") == *b
+                || a.contains("value must between")
+                || (a.contains("Unbalanced") && b.contains("Unbalanced"))
         }
         // Redis 7.0 lets LPOS have the one rank that has no opposite.
         (Reply::Error(a), _) => a.contains("256 MiB") || a.contains("value must between"),
