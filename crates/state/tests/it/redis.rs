@@ -41,6 +41,13 @@ fn redis_says_the_same() {
         let theirs = peer.run(&words);
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         shard.env.now_ms = since_epoch.as_millis() as u64;
+        // An ID that Redis took from its clock may be a moment older than ours would be.
+        if let ("XADD", Reply::Bulk(id)) = (name, &theirs) {
+            let ms: u64 = String::from_utf8_lossy(id).split('-').next().unwrap().parse().unwrap();
+            if shard.env.now_ms.abs_diff(ms) < 1000 {
+                shard.env.now_ms = ms;
+            }
+        }
         let ours = match command(&words) {
             Ok(cmd) => shard.run(&cmd),
             Err(reply) => reply,
