@@ -120,7 +120,6 @@ impl Fault {
     }
 
     /// What the client may do.
-
     #[must_use]
     pub fn retry(&self) -> Retry {
         match self {

@@ -69,7 +69,6 @@ pub struct Outcome {
     pub unknown: u64,
     /// How often each cluster error was a reply.
     pub fault_replies: BTreeMap<String, u64>,
-
     /// Virtual time.
     pub simulated: Duration,
     /// Virtual time from the last fault until everybody was answered and whole.

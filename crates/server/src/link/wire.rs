@@ -141,10 +141,10 @@ fn for_old_release(message: PeerMessage) -> PeerMessage {
 /// answer. Request limits keep all other messages small enough.
 fn encode(message: &PeerMessage, version: u8, link: Link, buffer: &mut Vec<u8>) {
     let Err(error) = encode_for(buffer, message, version, link) else { return };
-    if let PeerMessage::ForwardReply { id, .. } = message {
-        if encode_for(buffer, &too_large(*id), version, link).is_ok() {
-            return;
-        }
+    if let PeerMessage::ForwardReply { id, .. } = message
+        && encode_for(buffer, &too_large(*id), version, link).is_ok()
+    {
+        return;
     }
     tracing::error!(%error, "a message for a peer cannot be encoded");
 }

@@ -157,7 +157,6 @@ pub struct Connection {
     closing: bool,
     /// No further reply or push is written.
     has_hung_up: bool,
-
     /// The node is shutting down, so commands are refused.
     draining: bool,
     /// The timer that closes a draining connection.

@@ -133,7 +133,6 @@ pub struct SimNode {
     /// See `Shape::proxies`.
     proxies: bool,
     flush_bytes: u64,
-
     flushed_at: Mono,
 }
 

@@ -48,7 +48,6 @@ pub enum Kind {
     Split = 0x09,
     /// Replies to forwarded requests, kept in case those are resent; see [`replies`].
     Replies = 0x0a,
-
     /// A user key: its type, its expiry, and its value or where the value is.
     Meta = 0x10,
     /// A part of a collection or of a fragmented string.

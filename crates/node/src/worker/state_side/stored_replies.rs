@@ -51,7 +51,6 @@ pub struct StoredReplies {
     unwritten_bytes: usize,
     /// When the latest of them was noted.
     noted_at: Mono,
-
     scratch: Vec<u8>,
 }
 
