@@ -47,7 +47,7 @@ def _exit_codes_of_mistakes(system):
     (system.data / "broken.toml").write_text("[listen\n")
     (system.data / "broken.rdb").write_text("not an RDB file")
     # One string, whose key is longer than Polder allows. A checksum of zero is not verified.
-    key = b"\x80" + struct.pack(">I", 70_000) + b"k" * 70_000
+    key = b"\x80" + struct.pack(">I", 5_000_000) + b"k" * 5_000_000
     (system.data / "long-key.rdb").write_bytes(b"REDIS0009\xfe\x00\x00" + key + b"\x01v\xff" + bytes(8))
     for line in [
         "absent",
