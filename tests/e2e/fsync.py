@@ -20,7 +20,7 @@ class HeldNodes(Nodes):
     """Nodes whose syncs a test can block."""
 
     def __init__(self, syncs, nodes):
-        super().__init__({}, nodes=nodes)
+        super().__init__({"when_unavailable": "error"}, nodes=nodes)
         self.syncs = syncs
 
     def launcher(self, index):
