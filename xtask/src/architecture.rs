@@ -22,8 +22,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ("script", &["command", "stdx"]),
     ("state", &["access", "script", "storage", "command", "etcd", "stdx"]),
     ("telemetry", &[]),
+    ("tls", &["stdx"]),
+    ("audit", &["stdx"]),
     // It translates its admin commands into those of the cluster map, for the server and for nodes of an earlier release.
-    ("api", &["cluster"]),
+    ("api", &["cluster", "tls"]),
     ("node", &["access", "cluster", "consensus", "state", "storage", "telemetry", "command", "etcd", "stdx"]),
     ("gateway", &["access", "cluster", "node", "state", "storage", "telemetry", "command", "etcd", "stdx"]),
     (
@@ -31,7 +33,9 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "access",
             "api",
+            "audit",
             "bolt",
+            "tls",
             "gateway",
             "node",
             "platform",

@@ -19,6 +19,7 @@
 mod check;
 mod commands;
 mod describe;
+mod identity;
 mod password;
 mod rules;
 mod scope;
@@ -30,6 +31,7 @@ mod user;
 mod users;
 
 pub use check::Denied;
+pub use identity::{ClientCertificate, Identity, Proof};
 pub use password::Digest;
 pub use rules::InvalidRule;
 pub use scope::is_scope_rule;

@@ -56,6 +56,11 @@ pub enum Feature {
     LargeValues = 15,
     /// DELEX, DELIFEQ, DIGEST, MSETEX, XACKDEL and XDELEX. An earlier release could not decode them when they are forwarded.
     ConditionalCommands = 16,
+    /// Roles, API tokens, slow password hashes, revoked certificates, and cluster users on the etcd port. An earlier release
+    /// could not decode such users or requests.
+    Identity = 17,
+    /// The audit log. An earlier release could not read its records.
+    Audit = 18,
 }
 
 impl Feature {
@@ -83,6 +88,8 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::OneServer, "client lists, subscriber counts and settings span all nodes"),
     (Feature::LargeValues, "keys, members and etcd responses can be long, and large strings are changed in place"),
     (Feature::ConditionalCommands, "DELEX, DELIFEQ, DIGEST, MSETEX, XACKDEL and XDELEX are served"),
+    (Feature::Identity, "users can have roles and API tokens, and log in on every port"),
+    (Feature::Audit, "logins and admin commands are recorded in the audit log"),
 ];
 
 impl Level {

@@ -1,8 +1,10 @@
 //! An accepted connection.
 
+use access::ClientCertificate;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -11,11 +13,17 @@ use tokio::net::TcpStream;
 pub struct Stream {
     socket: TcpStream,
     remote: SocketAddr,
+    certificate: Option<Arc<ClientCertificate>>,
 }
 
 impl Stream {
     pub(super) fn new(socket: TcpStream, remote: SocketAddr) -> Stream {
-        Stream { socket, remote }
+        Stream { socket, remote, certificate: None }
+    }
+
+    /// The verified certificate that the client presented.
+    pub fn client_certificate(&self) -> Option<&Arc<ClientCertificate>> {
+        self.certificate.as_ref()
     }
 
     /// The client's address.

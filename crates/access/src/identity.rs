@@ -1,0 +1,50 @@
+//! What a client presents to log in, and who it is afterwards. Every port uses these types.
+
+use bytes::Bytes;
+use stdx::WallMs;
+
+/// A client certificate whose chain the TLS handshake has verified.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ClientCertificate {
+    /// The subject's common name, which names the user.
+    pub common_name: String,
+    /// The serial number in lower-case hexadecimal, without leading zeros.
+    pub serial: String,
+    /// When it expires.
+    pub expires: WallMs,
+}
+
+/// How a client proved who it is.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Proof {
+    /// Nothing: the user needs no password.
+    Anonymous,
+    /// A password.
+    Password,
+    /// A client certificate.
+    Certificate {
+        /// Its serial number, as in [`ClientCertificate`].
+        serial: String,
+    },
+    /// An API token.
+    Token {
+        /// The token's public identifier.
+        id: String,
+    },
+    /// A JWT from an OIDC provider. The user is not stored in the cluster.
+    Oidc {
+        /// The roles that its groups map to.
+        roles: Vec<String>,
+    },
+}
+
+/// An authenticated client. Its permissions are looked up in the current users, so that a change applies to open connections.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Identity {
+    /// The user's name. That of an OIDC user is `oidc:` followed by the subject.
+    pub name: Bytes,
+    /// How it logged in.
+    pub proof: Proof,
+    /// When the proof expires.
+    pub expires: Option<WallMs>,
+}
