@@ -37,7 +37,7 @@ pub struct WorkerInbox {
     pub raft: Admission,
     /// The state thread's unanswered tasks and proposals.
     pub unanswered: AtomicUsize,
-    /// The monotonic time at which the current log write and sync began; 0 if there is none.
+    /// The monotonic time at which the current log write or sync began, plus an allowance for its size; 0 if there is none.
     pub writing_since: AtomicU64,
     /// The number of completed log syncs.
     pub syncs: AtomicU64,

@@ -21,6 +21,10 @@ const IDLE: Duration = Duration::from_millis(200);
 const RECLAIM_ROUNDS: u64 = 512;
 const RECLAIM_BYTES: usize = 64 * 1024 * 1024;
 const RECLAIM_BYTES_FULL: usize = 8 * 1024 * 1024;
+/// The throughput that a healthy disk has at least. The time that a round takes at this rate does not count as a stall.
+const HEALTHY_BYTES_PER_SECOND: f64 = 20.0 * 1024.0 * 1024.0;
+/// The sync of a larger round measures throughput, and is no sample of the disk's latency.
+const LATENCY_SAMPLE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Pause before a write that found no room is tried again.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
 
@@ -90,8 +94,9 @@ impl<D: Disk> LogThread<D> {
     /// must be, in order, and new proposals are refused meanwhile. Only what frees space goes ahead.
     fn persist(&mut self, mut set: WriteSet, waiting: &mut VecDeque<Batch>, full: &mut bool) -> Result<(), LogError> {
         loop {
-            match self.timed(|writer| writer.append(&set)) {
-                Ok(()) => return self.sync(),
+            let bytes = set.records.iter().map(payload).sum();
+            match self.timed(bytes, |writer| writer.append(&set)) {
+                Ok(()) => return self.sync(bytes),
                 Err(LogError::Full) => {
                     if self.node.is_stopping() {
                         return Err(LogError::Full);
@@ -101,7 +106,7 @@ impl<D: Disk> LogThread<D> {
                     self.queue.take(&mut queued);
                     waiting.extend(batches(&mut queued));
                     let sets = std::iter::once(&mut set).chain(waiting.iter_mut().map(|batch| &mut batch.set));
-                    self.timed(|writer| writer.free_ahead(sets))?;
+                    self.timed(0, |writer| writer.free_ahead(sets))?;
                     self.reclaim()?;
                     std::thread::sleep(FULL_PAUSE);
                 }
@@ -118,20 +123,23 @@ impl<D: Disk> LogThread<D> {
         }
     }
 
-    fn sync(&mut self) -> Result<(), LogError> {
+    fn sync(&mut self, bytes: usize) -> Result<(), LogError> {
         let began = clock::now();
-        let done = self.timed(LogWriter::sync);
+        let done = self.timed(bytes, LogWriter::sync);
         let took = clock::now().since(began);
         self.node.sync_times.add(took);
-        self.inbox().syncs_us.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Relaxed);
-        self.inbox().syncs.fetch_add(1, Relaxed);
+        if bytes <= LATENCY_SAMPLE_BYTES_MAX {
+            self.inbox().syncs_us.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Relaxed);
+            self.inbox().syncs.fetch_add(1, Relaxed);
+        }
         done
     }
 
-    /// Runs what may have to wait for the disk, so that others see for how long it does.
-    fn timed<T>(&mut self, f: impl FnOnce(&mut LogWriter<D>) -> T) -> T {
+    /// Runs a disk operation on `bytes`, and publishes from when on it is overdue.
+    fn timed<T>(&mut self, bytes: usize, f: impl FnOnce(&mut LogWriter<D>) -> T) -> T {
         let since = &self.node.workers[self.worker].writing_since;
-        since.store(clock::now().0, Relaxed);
+        let allowance = Duration::from_secs_f64(bytes as f64 / HEALTHY_BYTES_PER_SECOND);
+        since.store((clock::now() + allowance).0, Relaxed);
         let done = f(&mut self.writer);
         since.store(0, Relaxed);
         done
@@ -143,7 +151,7 @@ impl<D: Disk> LogThread<D> {
     }
 
     fn reclaim(&mut self) -> Result<(), LogError> {
-        match self.timed(LogWriter::reclaim) {
+        match self.timed(0, LogWriter::reclaim) {
             Ok(done) => {
                 for damage in done.damaged {
                     if let Some(shard) = damage.shard {
