@@ -1,6 +1,7 @@
 """The plain port of three nodes and a gateway behaves as one server. Expected replies are those of Valkey 9.1."""
 
 import signal
+import time
 from contextlib import ExitStack
 
 from . import one_server_info, sentinel
@@ -184,10 +185,25 @@ def absent_node(report, system):
     """A node that stands still or is dead is left out, and catches up when it is back."""
     leader = system.leader()
     absent, other = (index for index in STORAGE if index != leader)
-    with Connection(system.nodes[absent].redis) as lost, Connection(system.nodes[other].redis) as admin:
+    with (
+        Connection(system.nodes[absent].redis) as lost,
+        Connection(system.nodes[other].redis) as admin,
+        Connection(system.nodes[other].redis) as eager,
+    ):
         lost_id = lost.call("CLIENT", "ID")
         lost.call("SUBSCRIBE", "lost")
         system.processes[absent].send_signal(signal.SIGSTOP)
+        eager.send(encode("SUBSCRIBE", "first") + encode("SUBSCRIBE", "second"))
+        report.becomes("a subscription takes effect", lambda: admin.call("PUBSUB", "NUMSUB", "first")[1], 1)
+        # The first confirmation waits for the stopped node during about a hundred of these attempts.
+        delivered = any(time.sleep(0.01) or admin.call("PUBLISH", "second", "x") for _ in range(20))
+        report.equal("the next one does not wait for its confirmation", delivered, True)
+        report.equal(
+            "the message follows both confirmations",
+            [eager.read() for _ in range(3)],
+            [[b"subscribe", b"first", 1], [b"subscribe", b"second", 2], [b"message", b"second", b"x"]],
+        )
+        eager.pipeline([("UNSUBSCRIBE", "first"), ("UNSUBSCRIBE", "second")])
         report.equal("CLIENT LIST answers while a node stands still", clients(admin, "ID", lost_id), [])
         report.becomes("its subscribers are not counted", lambda: admin.call("PUBLISH", "lost", "x"), 0)
         report.equal("nor does WAIT count it", admin.pipeline([("SET", "k", "w"), ("WAIT", 2, 100)]), ["OK", 1])

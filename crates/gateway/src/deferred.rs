@@ -38,6 +38,9 @@ pub struct DeferredEffects {
     pub ignores_reply_mode: bool,
     /// A subscription ended. Its queued messages must be written before the replies.
     pub unsubscribed: bool,
+    /// Subscriptions changed. Hold the output from these replies on until the other nodes have the new counts. Later
+    /// commands run meanwhile.
+    pub awaits_counts: bool,
     /// A newer user list was installed. Save it before the replies are written.
     pub users_changed: bool,
     /// Ask all other nodes to report changed keys to this node.
@@ -53,6 +56,7 @@ pub struct DeferredEffects {
 impl DeferredEffects {
     fn record_broadcasts(&mut self, name: &str, state: &ConnectionState, cx: Context<'_>) {
         self.starts_tracking |= name == "client|tracking";
+        self.awaits_counts |= name.ends_with("subscribe") && state.spans_nodes(cx);
         if matches!(name, "client|pause" | "client|unpause") {
             self.pause = state.namespace_state.pauses.latest(cx.now);
         }

@@ -112,7 +112,7 @@ impl ConnectionState {
         let query = match command.spec.name {
             _ if !self.spans_nodes(cx) => return None,
             "config|resetstat" => Query::Command { namespace: self.namespace, args: command.args.to_vec() },
-            name if name == "config|set" || name.ends_with("subscribe") => Query::Barrier,
+            "config|set" => Query::Barrier,
             _ => return None,
         };
         Some(Gather::new(query, Then::Confirm))

@@ -8,6 +8,7 @@
 //! the memory of a client that never reads, until `sweep` closes it.
 
 mod gather;
+mod hold;
 mod memory;
 mod output;
 mod paused;
@@ -23,6 +24,7 @@ use cluster::Unblock;
 use command::{Args, Fault, SessionId};
 use gateway::{Action, Call, Client, ConnectionState, Context, Outcome, Pipeline, Port};
 use gather::{Answers, Gathering, WAIT_NUMBER};
+use hold::Hold;
 use memory::Admission;
 use node::{LARGE_BYTES, Reservation, RouteTable, Task};
 use paused::Paused;
@@ -68,6 +70,8 @@ enum Event {
     Answers,
     /// Other nodes have answered a query.
     Gathered(Answers),
+    /// Other nodes have the subscriber counts.
+    Released,
     /// The mailbox has push messages.
     Pushes,
     /// The paused command is due to be checked again.
@@ -144,6 +148,7 @@ pub struct Connection {
     awaiting_in_flight: Option<Args>,
     /// A reply that waits for other nodes. Later commands stay in the input.
     gathering: Option<Box<Gathering>>,
+    hold: Option<Box<Hold>>,
     memory: Reservation,
     admission: Admission,
     /// The size of the requests in flight.
@@ -163,7 +168,9 @@ pub struct Connection {
     grace: Option<Pin<Box<tokio::time::Sleep>>>,
     received: u64,
     sent: u64,
-    /// The value of `sent` at the end of the latest reply that is larger than any argument. It is exempt from the limit on unread
+    /// The bytes written since the connection was opened.
+    position: u64,
+    /// The position of the end of the latest reply that is larger than any argument. It is exempt from the limit on unread
     /// replies, which would otherwise make the longest strings unreadable.
     oversized_end: u64,
 }
@@ -177,6 +184,7 @@ impl Connection {
             memory: node.memory.budget.reserve(0),
             awaiting_in_flight: None,
             gathering: None,
+            hold: None,
             admission: Admission::Small,
             in_flight_bytes: 0,
             had_large_reply: false,
@@ -205,6 +213,7 @@ impl Connection {
             grace: None,
             received: 0,
             sent: 0,
+            position: 0,
             oversized_end: 0,
         }
     }
@@ -240,6 +249,7 @@ impl Connection {
                 Event::Bytes(n) => self.received += n as u64,
                 Event::Answers => self.take_answers(),
                 Event::Gathered(answers) => self.gathered(answers),
+                Event::Released => self.release_output(),
                 Event::Unblock(number, how) => self.end_wait(Some(number), how),
                 Event::Pushes => self.has_pushes = true,
                 Event::Resumed => self.resume(),
@@ -283,7 +293,7 @@ impl Connection {
             }
             self.account();
             self.publish();
-            let unread = self.unread_bytes().saturating_sub(self.oversized_end.saturating_sub(self.sent) as usize);
+            let unread = self.unread_bytes().saturating_sub(self.oversized_end.saturating_sub(self.position) as usize);
             if unread > self.node.gateway.settings.output_limit() {
                 tracing::info!(
                     client = self.client.id,
@@ -321,6 +331,9 @@ impl Connection {
         if let Some(Poll::Ready(answers)) = self.gathering.as_mut().map(|gathering| gathering.poll(cx)) {
             return Poll::Ready(Ok(Event::Gathered(answers)));
         }
+        if self.hold.as_mut().is_some_and(|hold| hold.poll(cx).is_ready()) {
+            return Poll::Ready(Ok(Event::Released));
+        }
         if self.poll_paused(cx) {
             return Poll::Ready(Ok(Event::Resumed));
         }
@@ -330,7 +343,7 @@ impl Connection {
         if self.grace.as_mut().is_some_and(|grace| grace.as_mut().poll(cx).is_ready()) {
             return Poll::Ready(Ok(Event::GraceOver));
         }
-        if !self.output.is_empty()
+        if self.written < self.writable_end()
             && let Poll::Ready(ready) = self.stream.poll_write_ready(cx)
         {
             return Poll::Ready(ready.map(|()| Event::Writable));

@@ -30,7 +30,7 @@ impl Connection {
             let before = self.output.len();
             encode(&reply, options.version, &mut self.output);
             if self.output.len() - before > command::MAX_VALUE_BYTES {
-                self.oversized_end = self.sent + (self.output.len() - self.written) as u64;
+                self.oversized_end = self.output_end();
             }
         }
     }
@@ -48,6 +48,7 @@ impl Connection {
             replies,
             ignores_reply_mode,
             unsubscribed,
+            awaits_counts,
             users_changed,
             starts_tracking,
             pause,
@@ -70,6 +71,9 @@ impl Connection {
             self.send_push(message);
         }
         let options = ReplyOptions { mute: options.mute && !ignores_reply_mode, ..options };
+        if awaits_counts {
+            self.hold_output();
+        }
         if gathers.is_empty() {
             return self.write_deferred_replies(&replies, &options);
         }
@@ -130,12 +134,14 @@ impl Connection {
 
     /// Writes as much output as the socket takes without waiting.
     pub(super) fn write(&mut self) -> io::Result<()> {
-        while self.written < self.output.len() {
-            match self.stream.try_write(&self.output[self.written..]) {
+        let end = self.writable_end();
+        while self.written < end {
+            match self.stream.try_write(&self.output[self.written..end]) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(n) => {
                     self.written += n;
                     self.sent += n as u64;
+                    self.position += n as u64;
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
