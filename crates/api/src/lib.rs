@@ -37,5 +37,5 @@ pub use operation::{Operation, PREFIX};
 pub use plan::{PastStep, Plan, PlannedStep, StuckShards};
 pub use recovery::{ForceLeaders, LeaderProbe, ReplicaLog, ReplicaLogs};
 pub use request::{BODY_BYTES_MAX, parse_body};
-pub use status::{Evidence, NodeStatus, ShardStatus, Status};
+pub use status::{CertificateStatus, Evidence, NodeStatus, ShardStatus, Status, TlsStatus};
 pub use token::{CreateToken, JoinToken};

@@ -33,6 +33,42 @@ pub struct Status {
     pub nodes: Vec<NodeStatus>,
     /// The shards.
     pub shards: Vec<ShardStatus>,
+    /// The answering node's transport security. Absent in releases without TLS.
+    pub tls: Option<TlsStatus>,
+}
+
+/// The transport security of one node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct TlsStatus {
+    /// The mode of the Redis, etcd and HTTP ports: `off`, `allow`, `prefer` or `require`.
+    pub clients: String,
+    /// The mode of the links between nodes.
+    pub peers: String,
+    /// The certificate that the node presents.
+    pub certificate: Option<CertificateStatus>,
+    /// The CAs that it trusts.
+    pub authorities: Vec<CertificateStatus>,
+    /// The number of certificates in its revocation lists.
+    pub revoked: u64,
+    /// Why changed files were not loaded. The node goes on with their earlier content.
+    pub reload_errors: Vec<String>,
+    /// Certificates that expire soon, are revoked, or lack an announced host, each with its remedy.
+    pub warnings: Vec<String>,
+}
+
+/// A certificate.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct CertificateStatus {
+    /// The subject's common name.
+    pub common_name: String,
+    /// The serial number in hexadecimal.
+    pub serial: String,
+    /// The DNS names and IP addresses that it is valid for.
+    pub hosts: Vec<String>,
+    /// When it expires, in seconds since the Unix epoch.
+    pub expires: u64,
 }
 
 /// A node, as the answering node sees it. Addresses are `host:port`.

@@ -173,9 +173,9 @@ impl Credentials {
                 Err(_) => {}
             }
         }
-        let kept = build(&self.pair, &authorities).ok().filter(|new| {
-            files.peer_names.is_none() || new.validity(self.pair.chain(), now) != Validity::Untrusted
-        });
+        let kept = build(&self.pair, &authorities)
+            .ok()
+            .filter(|new| files.peer_names.is_none() || new.validity(self.pair.chain(), now) != Validity::Untrusted);
         if kept.is_some() {
             return (kept, errors);
         }

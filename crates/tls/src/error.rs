@@ -87,7 +87,9 @@ impl Problem {
             Problem::Damaged(_) => "copy the whole file again",
             Problem::EncryptedKey => "decrypt it with `openssl pkey -in FILE -out NEW`",
             Problem::UnsupportedKey => "use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits",
-            Problem::KeyMismatch(_) => "give the key that the certificate was issued for; in a chain, its CAs come last",
+            Problem::KeyMismatch(_) => {
+                "give the key that the certificate was issued for; in a chain, its CAs come last"
+            }
             Problem::KeyWithoutCertificate => "give both or neither",
             Problem::Expired(_) => "issue a new certificate, for example with `polder cert`",
             Problem::NotYetValid(_) => "check the clocks of this machine and of the one that issued it",

@@ -28,14 +28,15 @@ pub use key_pair::KeyPair;
 pub use verify::NODE_NAME;
 
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{cipher_suite, default_provider};
+use rustls::crypto::ring::cipher_suite;
 use std::sync::{Arc, LazyLock};
 
 /// The crypto provider of every configuration. AES-128 comes first, as it is the fastest on processors with AES instructions.
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-        let mut provider = default_provider();
+        #[allow(deprecated, reason = "ring has no post-quantum key exchange, but builds with nothing but a C compiler")]
+        let mut provider = rustls::crypto::ring::default_provider();
         provider.cipher_suites.sort_by_key(|suite| *suite != cipher_suite::TLS13_AES_128_GCM_SHA256);
         Arc::new(provider)
     });

@@ -56,6 +56,7 @@ pub fn status(node: &Node) -> Status {
         warnings: redundancy::warning(map).into_iter().chain(node.port_errors.lock().clone()).collect(),
         nodes: nodes.collect(),
         shards: shards.collect(),
+        tls: None,
     }
 }
 

@@ -54,6 +54,8 @@ fn derived_value(key: &str, config: &Config) -> Option<Value> {
         "role" => Value::Text(config.advertise.role.to_string()),
         "cluster" => Value::Text(config.cluster.clone()),
         "data_dir" => Value::Text(config.data_dir.to_string_lossy().into_owned()),
+        "tls.clients" => Value::Text(config.tls.clients.name().to_owned()),
+        "tls.peers" => Value::Text(config.tls.peers.name().to_owned()),
         "workers" => Value::Number(config.workers as u64),
         "io_threads" => Value::Number(config.io_threads as u64),
         "placement.split_above" => Value::Number(config.placement.split_above),

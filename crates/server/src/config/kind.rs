@@ -42,6 +42,8 @@ pub(super) enum Kind {
     Address,
     /// A path that is not empty.
     Path,
+    /// The path of a file, or empty.
+    FileOrEmpty,
     /// Lower-case letters, digits, `-`, `_` and `.`; at most 64.
     Name,
     /// As `Name`, or empty.
@@ -58,6 +60,8 @@ pub(super) enum Kind {
     Hosts,
     /// A list of web origins.
     Origins,
+    /// A list of names in certificates.
+    CertificateNames,
 }
 
 /// A value of the right shape.
@@ -119,11 +123,15 @@ impl Kind {
             }
             Kind::Hosts => list(text, allowed::parse_host, "is not a host name"),
             Kind::Origins => list(text, allowed::parse_origin, "is not an origin"),
+            Kind::CertificateNames => list(text, |name| Some(name.to_owned()), ""),
+            // It may be a private key, so it is not repeated.
+            Kind::FileOrEmpty if text.contains("-----BEGIN") => Err("this is a file's content".to_owned()),
             Kind::Path | Kind::Name if text.is_empty() => Err(wrong(&"is empty")),
             Kind::Name | Kind::NameOrEmpty if !is_name(text) => Err(wrong(&"is not a name")),
             // A secret, even if a letter of it is missing.
             Kind::TokenOrEmpty if !text.is_empty() && !is_token(text) => Err("this is no token".to_owned()),
             Kind::Path
+            | Kind::FileOrEmpty
             | Kind::Name
             | Kind::NameOrEmpty
             | Kind::EndpointOrEmpty
@@ -149,6 +157,8 @@ impl Kind {
             }
             Kind::Address => "an IP address and a port, such as \"127.0.0.1:6379\" or \"[::1]:6379\"".into(),
             Kind::Path => "a path".into(),
+            Kind::FileOrEmpty => "the path of a file, or nothing".into(),
+            Kind::CertificateNames => "a list of names, such as [\"node\", \"*.polder.example\"]".into(),
             Kind::Name => format!("1 to {NAME_LEN_MAX} lower-case letters, digits, '-', '_' or '.'"),
             Kind::NameOrEmpty => format!("at most {NAME_LEN_MAX} lower-case letters, digits, '-', '_' or '.'"),
             Kind::OneOf(words) => format!("one of \"{}\"", words.join("\", \"")),
@@ -162,7 +172,7 @@ impl Kind {
 
     /// Whether the value is a list: an array in TOML, or entries between commas.
     pub fn is_list(self) -> bool {
-        matches!(self, Kind::Hosts | Kind::Origins)
+        matches!(self, Kind::Hosts | Kind::Origins | Kind::CertificateNames)
     }
 
     /// A value of this kind as it is written in TOML.

@@ -33,6 +33,7 @@ mod settings;
 mod source;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod typed;
 
 pub use address::{Address, AddressError, Host};
@@ -47,6 +48,8 @@ pub use quantity::{QuantityError, parse_duration, parse_size};
 pub(crate) use record::{check_name, check_record};
 pub use reference::{annotated_default, markdown, plain_default};
 pub use source::Sources;
+pub(crate) use tls::certificate_warnings;
+pub use tls::{TlsMode, TlsSettings};
 pub use typed::default_memory_budget;
 
 use cluster::placement::Rules;
@@ -83,6 +86,8 @@ pub struct Config {
     pub sentinel_mode: bool,
     /// Foreign hosts and origins that the HTTP ports accept in protected mode.
     pub allowed: Allowed,
+    /// Transport security.
+    pub tls: TlsSettings,
     /// Addresses this node listens on; all different.
     pub listen: Listen,
     /// How others reach this node: its own record in `peers`, with its role. The first cluster map is made from `peers`, and has no roles.

@@ -36,6 +36,9 @@ const POLICIES: &[&str] = &[
     "volatile-ttl",
 ];
 
+/// The choices of `tls.clients` and `tls.peers`.
+const TLS_MODES: &[&str] = &["auto", "off", "allow", "prefer", "require"];
+
 const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
@@ -97,6 +100,24 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Names that HTTP requests may have as their Host in protected mode, besides IP addresses, localhost and the names that this node announces. Applies to listen.http and listen.etcd."),
     row("http.allowed_origins", Kind::Origins, "",
         "Origins of web pages that may send requests to listen.http and listen.etcd in protected mode."),
+    row("tls.cert", Kind::FileOrEmpty, "",
+        "This node's certificate in PEM, followed by any intermediate CAs. Setting it turns TLS on. Relative paths are relative to the configuration file. Changed files are loaded without a restart."),
+    row("tls.key", Kind::FileOrEmpty, "",
+        "The certificate's private key, not encrypted. Empty: it is in the file of tls.cert."),
+    row("tls.ca", Kind::FileOrEmpty, "",
+        "The CAs that issue the certificates of nodes and clients. The file may hold several."),
+    row("tls.crl", Kind::FileOrEmpty, "",
+        "Certificate revocation lists. A listed certificate is refused, and its open connections end."),
+    row("tls.clients", Kind::OneOf(TLS_MODES), "auto",
+        "TLS on the Redis, etcd and HTTP ports. allow: TLS and plain text on the same port. prefer: the same, and TLS is announced. require: TLS only. auto: require if tls.cert is set, otherwise off."),
+    row("tls.peers", Kind::OneOf(TLS_MODES), "auto",
+        "Mutual TLS between nodes. allow: accept TLS and plain text, dial in plain text. prefer: accept both, dial with TLS. require: TLS only. auto: require if tls.cert is set, otherwise off."),
+    row("tls.peer_names", Kind::CertificateNames, ::tls::NODE_NAME,
+        "A certificate is a node's only if one of these is its common name, or a DNS name or URI among its alternative names."),
+    row("tls.ca_grace", duration(ms(0), ms(365 * 24 * 3_600_000)), "1h",
+        "How long open connections go on after their CA was removed from tls.ca. New ones are refused at once."),
+    row("tls.ca_key", Kind::FileOrEmpty, "",
+        "The CA's private key. With it, this node signs the certificates of nodes that join with a token."),
     row("namespaces.cluster.shards", Kind::Count { min: 1, max: cluster::SHARDS_MAX as u64 }, "16",
         "Shards of namespace `cluster`, each with a leader of its own. Counts when the cluster is founded, and is the same on every node; later it changes nothing."),
     row("namespaces.cluster.maxmemory", size(0, 1024 * GIB), "0B",

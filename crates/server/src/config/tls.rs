@@ -160,7 +160,8 @@ pub(crate) fn certificate_warnings(
     let certificate = credentials.certificate();
     let uses_tls = |field: &str| (if field == "peer" { peers } else { clients }) != TlsMode::Off;
     let announced = endpoints(own).into_iter().filter(|(field, _)| uses_tls(field));
-    let hosts: BTreeSet<_> = announced.filter_map(|(_, text)| Some(Address::parse(text).ok()?.host?.to_string())).collect();
+    let hosts: BTreeSet<_> =
+        announced.filter_map(|(_, text)| Some(Address::parse(text).ok()?.host?.to_string())).collect();
     let lacks = |host: &String| {
         format!(
             "this node announces {host}, but its certificate is for {}: clients and nodes that dial it will refuse the \

@@ -143,6 +143,7 @@ impl<'a> Typed<'a> {
             closes_when_unavailable: self.text("when_unavailable") == "close",
             sentinel_mode: self.flag("sentinel_mode"),
             allowed: Allowed { hosts: self.list("http.allowed_hosts"), origins: self.list("http.allowed_origins") },
+            tls: self.tls(),
             node: NodeId(node),
             cluster,
             join: Join { address: Some(self.text("join.address")).filter(|address| !address.is_empty()), token },
