@@ -1,6 +1,6 @@
 //! The blocking client. It also steers nodes of releases without `/api/v1`, through their unversioned routes.
 
-use crate::http::{self, HttpError, Response};
+use crate::http::{HttpError, Response, Transport};
 use crate::{
     Command, CreateNamespace, CreateToken, Error, ErrorBody, ErrorCode, ForceLeaders, JoinToken, LeaderProbe,
     NAMESPACE_TIMEOUT, Namespace, NamespaceList, Operation, Plan, ReplicaLogs, Status, UpdateNamespace,
@@ -39,14 +39,39 @@ type Result<T> = std::result::Result<T, ClientError>;
 #[derive(Clone, Debug)]
 pub struct Client {
     address: String,
+    transport: Transport,
     read_timeout: Duration,
 }
 
 impl Client {
-    /// A client of the node whose admin port is at `host:port`.
+    /// A client of the node whose admin port is at `host:port`, over plain HTTP and without credentials.
     #[must_use]
     pub fn new(address: &str) -> Client {
-        Client { address: address.to_owned(), read_timeout: READ_TIMEOUT }
+        Client { address: address.to_owned(), transport: Transport::default(), read_timeout: READ_TIMEOUT }
+    }
+
+    /// Replaces the TLS configuration and the credentials.
+    #[must_use]
+    pub fn with_transport(self, transport: Transport) -> Client {
+        Client { transport, ..self }
+    }
+
+    /// A client of another node of the cluster, with the same TLS configuration and credentials.
+    #[must_use]
+    pub fn at(&self, address: &str) -> Client {
+        Client { address: address.to_owned(), ..self.clone() }
+    }
+
+    /// The node's `host:port`.
+    #[must_use]
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// The TLS configuration and the credentials.
+    #[must_use]
+    pub fn transport(&self) -> &Transport {
+        &self.transport
     }
 
     /// Replaces [`READ_TIMEOUT`].
@@ -64,7 +89,7 @@ impl Client {
     pub fn status_json(&self) -> Result<String> {
         match self.call(Operation::GetStatus, None, "/status", None) {
             Err(ClientError::Api(error)) if error.code.status() == 503 => {
-                let body = http::get(&self.address, "/status", self.read_timeout)?.body;
+                let body = self.transport.get(&self.address, "/status", self.read_timeout)?.body;
                 if Status::parse(&body).is_ok() { Ok(body) } else { Err(error.into()) }
             }
             other => other,
@@ -151,7 +176,8 @@ impl Client {
     fn call(&self, operation: Operation, body: Option<&str>, old_path: &str, old_body: Option<&str>) -> Result<String> {
         let spec = operation.spec();
         let timeout = if spec.method == "GET" { self.read_timeout } else { WRITE_TIMEOUT };
-        let send = |path: &str, body| interpret(http::request(&self.address, spec.method, path, body, timeout)?);
+        let send =
+            |path: &str, body| interpret(self.transport.request(&self.address, spec.method, path, body, timeout)?);
         match send(&spec.path_with(""), body) {
             Err(ClientError::Status(Response { code: 404, .. })) => {
                 send(old_path, old_body).map_err(|error| match error {
@@ -167,7 +193,7 @@ impl Client {
     fn call_namespaces(&self, operation: Operation, name: &str, body: Option<&str>) -> Result<String> {
         let spec = operation.spec();
         let timeout = if spec.method == "GET" { self.read_timeout } else { WRITE_TIMEOUT + NAMESPACE_TIMEOUT };
-        match interpret(http::request(&self.address, spec.method, &spec.path_with(name), body, timeout)?) {
+        match interpret(self.transport.request(&self.address, spec.method, &spec.path_with(name), body, timeout)?) {
             Err(ClientError::Status(Response { code: 404, .. })) if self.map().is_ok() => Err(upgrade_required()),
             other => other,
         }

@@ -1,9 +1,11 @@
 //! What the admin commands share: calls of the admin API, output as text or JSON, and failures with their exit codes.
 
 use crate::cli::{EXIT_FAILED, EXIT_USAGE, print, print_json};
+use crate::connection;
 use api::{Client, ClientError, Command, ErrorCode};
 use serde_json::{Value, json};
 use server::ClusterMap;
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -55,7 +57,13 @@ impl Failure {
         Failure { message, code: EXIT_FAILED, cause: None }
     }
 
-    fn of_call(address: &str, error: ClientError) -> Failure {
+    /// Explains a failed call, with its remedy.
+    pub fn of_call(client: &Client, error: ClientError) -> Failure {
+        let address = client.address();
+        if let Some(message) = connection::diagnose(client, &error) {
+            let cause = if let ClientError::Api(error) = error { Some(error) } else { None };
+            return Failure { cause, ..Failure::failed(message) };
+        }
         let hint = "name the HTTP address of a running node with --http";
         Failure::failed(match error {
             ClientError::Api(error) => return Failure::of_api(address, error),
@@ -115,17 +123,27 @@ pub fn wait_for<T>(
     }
 }
 
-/// Calls the node at an HTTP address.
-pub fn call<T>(address: &str, call: impl FnOnce(&Client) -> Result<T, ClientError>) -> Result<T, Failure> {
-    call(&Client::new(address)).map_err(|error| Failure::of_call(address, error))
+/// Calls a node, and explains a failure.
+pub fn call<T>(client: &Client, call: impl FnOnce(&Client) -> Result<T, ClientError>) -> Result<T, Failure> {
+    call(client).map_err(|error| Failure::of_call(client, error))
 }
 
 /// A node's copy of the cluster map.
-pub fn map(address: &str) -> Result<ClusterMap, Failure> {
-    call(address, Client::map)
+pub fn map(client: &Client) -> Result<ClusterMap, Failure> {
+    call(client, Client::map)
 }
 
 /// Commits an admin command.
-pub fn submit(address: &str, command: &Command) -> Result<(), Failure> {
-    call(address, |client| client.run(command))
+pub fn submit(client: &Client, command: &Command) -> Result<(), Failure> {
+    call(client, |client| client.run(command))
+}
+
+/// Calls every node of the map at the same time.
+pub fn call_all<T: Send>(client: &Client, map: &ClusterMap, call: impl Fn(&Client) -> T + Sync) -> BTreeMap<u64, T> {
+    let call = &call;
+    thread::scope(|scope| {
+        let spawned = map.nodes.iter().map(|(id, node)| (*id, scope.spawn(move || call(&client.at(&node.http)))));
+        let spawned: Vec<_> = spawned.collect();
+        spawned.into_iter().filter_map(|(id, thread)| Some((id, thread.join().ok()?))).collect()
+    })
 }

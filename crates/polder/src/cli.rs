@@ -1,21 +1,25 @@
 //! The command line.
 
 mod cluster;
+mod connection;
 mod namespace;
+mod setup;
 mod values;
 
 pub use cluster::{
     AdmissionMode, ClusterArgs, ClusterCommand, KeyspaceArgs, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs,
 };
+pub use connection::{ConnectionArgs, ConnectionSettings};
 pub use namespace::{NamespaceArgs, NamespaceCommand, join_consistency_bound};
+pub use setup::{CertArgs, CertCommand, IssueArgs, ProfileArgs, ProfileCommand};
 
 use clap::{Args, Parser, Subcommand};
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
-pub use values::redis_address;
-use values::{byte_count, http_address, path, peer_address, seconds};
+pub use values::{HttpAddress, redis_address};
+use values::{byte_count, path, peer_address, seconds};
 
 /// Something failed while running; the message says what.
 pub const EXIT_FAILED: u8 = 1;
@@ -64,6 +68,10 @@ moment · 130 dev: a second Ctrl-C cut the clean stop short; import: Ctrl-C ende
 pub enum Command {
     /// Run a cluster on this machine, one process per node, for development (the default)
     Dev(DevArgs),
+    /// Create a CA, and issue, show and revoke certificates
+    Cert(CertArgs),
+    /// Store the address and the credentials of a cluster under a name, and choose the one to use
+    Profile(ProfileArgs),
     /// Run one node
     Start(StartArgs),
     /// Run one node that joins a cluster, with a token from `polder cluster token`; the same command starts it again later
@@ -181,9 +189,8 @@ pub struct JoinArgs {
 
 #[derive(Args, Debug)]
 pub struct StatusArgs {
-    /// HTTP address of any node
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379", value_parser = http_address)]
-    pub http: String,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
     /// Print the node's JSON as it is
     #[arg(long)]
     pub json: bool,
@@ -238,9 +245,8 @@ pub enum ScaleCommand {
         /// The new one, as JSON; what it leaves out has its default
         #[arg(value_name = "FILE")]
         file: Option<PathBuf>,
-        /// HTTP address of any node
-        #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379", value_parser = http_address)]
-        http: String,
+        #[command(flatten)]
+        connection: ConnectionArgs,
         /// Print JSON
         #[arg(long)]
         json: bool,
@@ -263,16 +269,18 @@ pub enum ScaleCommand {
 
 #[derive(Args, Debug)]
 pub struct ScaleRunArgs {
-    /// HTTP address of any node
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379", value_parser = http_address)]
-    pub http: String,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
     /// A shell command that brings the machines to $SCALE_NODES, because of $SCALE_REASON; $SCALE_REMOVE is the node to
     /// switch off, if one is
     #[arg(long, value_name = "COMMAND", conflicts_with = "hook", required_unless_present_any = ["hook", "dry_run"])]
     pub exec: Option<String>,
-    /// A web hook that does the same, http://host:port/path: it gets {"nodes": 4, "reason": "…", "remove": 5}
+    /// A web hook that does the same, http:// or https://host:port/path: it gets {"nodes": 4, "reason": "…", "remove": 5}
     #[arg(long, value_name = "URL", value_parser = crate::scale::Hook::parse)]
     pub hook: Option<crate::scale::Hook>,
+    /// The CA of an https hook [default: the system's CAs]
+    #[arg(long, value_name = "FILE", requires = "hook", value_parser = path())]
+    pub hook_cacert: Option<PathBuf>,
     /// Only say what would be done, and why
     #[arg(long)]
     pub dry_run: bool,
@@ -417,7 +425,7 @@ mod tests {
     fn scaling_needs_somebody_who_acts() {
         assert!(parse("scale run").unwrap_err().contains("--exec"));
         assert!(parse("scale run --exec x --hook http://ops/").is_err());
-        assert!(parse("scale run --hook https://ops/").is_err());
+        assert!(parse("scale run --hook https://ops/").is_ok() && parse("scale run --hook ftp://ops/").is_err());
         let Ok(Command::Scale(args)) = parse("scale run --dry-run") else { panic!("not scale") };
         assert!(matches!(args.command, ScaleCommand::Run(ScaleRunArgs { dry_run: true, exec: None, .. })));
         assert!(parse("scale simulate --out day.svg").is_ok() && parse("scale policy").is_ok());
@@ -445,6 +453,7 @@ mod tests {
         assert!(matches!(parse("status --http 127.0.0.1:1"), Ok(Command::Status(StatusArgs { .. }))));
         assert!(parse("stauts").is_err());
         let Ok(Command::Cluster(args)) = parse("cluster drain 4 --http 127.0.0.1:1") else { panic!("not cluster") };
-        assert_eq!((args.http.as_str(), format!("{:?}", args.command)), ("127.0.0.1:1", "Drain { node: 4 }".into()));
+        assert_eq!(args.connection.settings.http[0].address, "127.0.0.1:1");
+        assert_eq!(format!("{:?}", args.command), "Drain { node: 4 }");
     }
 }

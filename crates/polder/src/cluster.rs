@@ -15,27 +15,27 @@ const MERGE_LIMIT: Duration = Duration::from_secs(90);
 
 /// Runs the command.
 pub fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
-    let (address, as_json) = (&args.http, args.json);
+    let (client, as_json) = (&args.connection.client()?, args.json);
     let submit = |command| {
-        admin::submit(address, &command)
+        admin::submit(client, &command)
             .map(|()| Output::done("done; `polder cluster plan` shows what follows from it\n"))
     };
     let output = match args.command {
-        ClusterCommand::Upgrade(args) => return upgrade::run(address, &args, as_json),
-        ClusterCommand::Recover(args) => recover::run(address, &args, as_json)?,
+        ClusterCommand::Upgrade(args) => return upgrade::run(client, &args, as_json),
+        ClusterCommand::Recover(args) => recover::run(client, &args, as_json)?,
         ClusterCommand::Plan => {
-            let plan = admin::call(address, Client::plan)?;
+            let plan = admin::call(client, Client::plan)?;
             Output { text: render(&plan), json: json!(plan) }
         }
         ClusterCommand::Check => {
-            admin::call(address, Client::start_check)?;
+            admin::call(client, Client::start_check)?;
             Output::done("replicas are being compared; `polder status` shows which differ\n")
         }
         ClusterCommand::Token { ttl, node, gateways } => {
             let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-            return token(address, &CreateToken { ttl_ms, node, gateways }, as_json);
+            return token(client, &CreateToken { ttl_ms, node, gateways }, as_json);
         }
-        ClusterCommand::Merge { shard } => Output::done(merge(address, shard)?),
+        ClusterCommand::Merge { shard } => Output::done(merge(client, shard)?),
         ClusterCommand::Drain { node } => submit(Command::Drain { node })?,
         ClusterCommand::Keep { node } => submit(Command::Undrain { node })?,
         ClusterCommand::Forget { node } => submit(Command::RemoveNode { node })?,
@@ -53,8 +53,8 @@ pub fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
 }
 
 /// The token alone goes to standard output, for scripts.
-fn token(address: &str, request: &CreateToken, as_json: bool) -> Result<ExitCode, Failure> {
-    let created = admin::call(address, |client| client.create_token(request))?;
+fn token(client: &Client, request: &CreateToken, as_json: bool) -> Result<ExitCode, Failure> {
+    let created = admin::call(client, |client| client.create_token(request))?;
     Output { text: format!("{}\n", created.token), json: json!(created) }.print(as_json);
     if !as_json {
         let admits = if request.gateways {
@@ -68,11 +68,11 @@ fn token(address: &str, request: &CreateToken, as_json: bool) -> Result<ExitCode
 }
 
 /// Orders a merge and waits for its end, because the shard may decline.
-fn merge(address: &str, shard: u32) -> Result<String, Failure> {
-    let before = admin::map(address)?.next_shard;
-    admin::submit(address, &Command::Merge { shard })?;
+fn merge(client: &Client, shard: u32) -> Result<String, Failure> {
+    let before = admin::map(client)?.next_shard;
+    admin::submit(client, &Command::Merge { shard })?;
     let merged = admin::wait_for(MERGE_LIMIT, || {
-        let map = admin::map(address)?;
+        let map = admin::map(client)?;
         let record = map.shards.get(&shard);
         let is_over = map.next_shard > before && record.is_none_or(|record| record.merging.is_none());
         Ok(is_over.then_some(record.is_none()))

@@ -4,7 +4,7 @@ use crate::admin::{self, Failure, Output};
 use crate::cli::{KeyspaceArgs, KeyspaceCommand, RetentionArgs};
 use crate::cluster::names;
 use crate::table::{align, row, span};
-use api::Command;
+use api::{Client, Command};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 use server::ClusterMap;
@@ -16,14 +16,14 @@ const CREATE_LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs the command.
 pub fn run(args: KeyspaceArgs) -> Result<ExitCode, Failure> {
-    let address = &args.http;
-    let submit = |command| admin::submit(address, &command).map(|()| Output::done("done\n"));
+    let client = &args.connection.client()?;
+    let submit = |command| admin::submit(client, &command).map(|()| Output::done("done\n"));
     let output = match args.command {
         KeyspaceCommand::List => {
-            let map = admin::map(address)?;
+            let map = admin::map(client)?;
             Output { text: render(&map), json: to_json(&map) }
         }
-        KeyspaceCommand::Create { name, keeps } => Output::done(create(address, &name, &keeps)?),
+        KeyspaceCommand::Create { name, keeps } => Output::done(create(client, &name, &keeps)?),
         KeyspaceCommand::Limit { name, keeps } => submit(Command::LimitKeyspace {
             name,
             quota_bytes: keeps.quota,
@@ -41,16 +41,16 @@ fn history_ms(args: &RetentionArgs) -> Option<u64> {
 }
 
 /// Comes back when every node that answers serves the keyspace: a client may begin with any of them.
-fn create(address: &str, name: &str, keeps: &RetentionArgs) -> Result<String, Failure> {
-    let before = admin::map(address)?.next_shard;
+fn create(client: &Client, name: &str, keeps: &RetentionArgs) -> Result<String, Failure> {
+    let before = admin::map(client)?.next_shard;
     let (quota_bytes, history_ms, revisions) = (keeps.quota, history_ms(keeps), keeps.revisions);
-    admin::submit(address, &Command::CreateKeyspace { name: name.to_owned(), quota_bytes, history_ms, revisions })?;
+    admin::submit(client, &Command::CreateKeyspace { name: name.to_owned(), quota_bytes, history_ms, revisions })?;
     let serves = |map: &ClusterMap| {
         map.keyspace(name).is_ok_and(|(shard, record)| shard.0 >= before && record.forming.is_none())
     };
     let served = admin::wait_for(CREATE_LIMIT, || {
-        let map = admin::map(address)?;
-        let mut others = map.nodes.values().filter_map(|node| admin::map(&node.http).ok());
+        let map = admin::map(client)?;
+        let mut others = map.nodes.values().filter_map(|node| client.at(&node.http).map().ok());
         Ok((serves(&map) && others.all(|theirs| serves(&theirs))).then_some(()))
     })?;
     served.ok_or_else(|| Failure::failed(format!("not every node serves keyspace {name}; see `polder status`")))?;

@@ -2,6 +2,8 @@
 //!
 //! ```text
 //!   polder            = polder dev: a cluster on this machine, one child process per node
+//!   polder cert       ─▶ tls::issue: a CA, and certificates of nodes and clients
+//!   polder profile    addresses and credentials of clusters, for the commands that ask a node
 //!   polder start      ─▶ server::config ─▶ server::run: one node
 //!   polder join       ─▶ the same, for a node that comes into a cluster with a token
 //!   polder status     ─▶ the cluster as one node sees it
@@ -28,17 +30,20 @@ macro_rules! eprintln {
 }
 
 mod admin;
+mod cert;
 mod cli;
 mod cluster;
+mod connection;
 mod dev;
-
 mod import;
 mod join;
 mod keyspace;
 mod manual;
 mod namespace;
+mod profile;
 mod recover;
 mod scale;
+mod shell;
 mod sim;
 mod start;
 mod status;
@@ -56,6 +61,8 @@ fn main() -> ExitCode {
     let cli = Cli::parse_from(cli::join_consistency_bound(std::env::args_os()));
     match cli.command.unwrap_or_default() {
         Command::Dev(args) => dev::run(&args),
+        Command::Cert(args) => admin::conclude(args.json, cert::run(&args)),
+        Command::Profile(args) => admin::conclude(args.json, profile::run(&args)),
         Command::Start(args) => start::run(&args),
         Command::Join(args) => join::run(&args),
         Command::Status(args) => admin::conclude(args.json, status::run(&args)),

@@ -10,21 +10,21 @@ use std::process::ExitCode;
 
 /// Runs the command.
 pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
-    let address = &args.http;
+    let client = &args.connection.client()?;
     let output = match args.command {
         NamespaceCommand::Create { name, layout, shards, settings } => {
             let (replicas, regions, consistency, port) =
                 (settings.replicas, settings.regions, settings.consistency, settings.port);
             let request = CreateNamespace { name, layout, shards, replicas, regions, consistency, port };
-            let created = call(address, |client| client.create_namespace(&request))?;
+            let created = call(client, |client| client.create_namespace(&request))?;
             let text = format!("Namespace {} is ready.\n{}\n", created.name, connecting(&created).join("\n"));
             Output { text, json: json!(created) }
         }
         NamespaceCommand::List => {
-            let list = call(address, Client::namespaces)?;
+            let list = call(client, Client::namespaces)?;
             Output { text: render_list(&list.namespaces), json: json!(list) }
         }
-        NamespaceCommand::Show { name } => show(&call(address, |client| client.namespace(&name))?),
+        NamespaceCommand::Show { name } => show(&call(client, |client| client.namespace(&name))?),
         NamespaceCommand::Set { name, settings, anywhere } => {
             let regions = Some(settings.regions).filter(|regions| anywhere || !regions.is_empty());
             let request = UpdateNamespace {
@@ -33,10 +33,10 @@ pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
                 consistency: settings.consistency,
                 port: settings.port,
             };
-            show(&call(address, |client| client.update_namespace(&name, &request))?)
+            show(&call(client, |client| client.update_namespace(&name, &request))?)
         }
         NamespaceCommand::Delete { name, .. } => {
-            call(address, |client| client.delete_namespace(&name))?;
+            call(client, |client| client.delete_namespace(&name))?;
             Output::done(format!("Namespace {name} is deleted.\n"))
         }
     };

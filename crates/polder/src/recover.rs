@@ -16,9 +16,9 @@ use std::time::Duration;
 const LEAD_LIMIT: Duration = Duration::from_secs(300);
 
 /// Explains a recovery, and carries it out if data loss is accepted.
-pub fn run(address: &str, args: &RecoverArgs, as_json: bool) -> Result<Output, Failure> {
+pub fn run(client: &Client, args: &RecoverArgs, as_json: bool) -> Result<Output, Failure> {
     let lost: BTreeSet<u64> = args.nodes.iter().copied().collect();
-    let (map, survivors) = survey(address, &lost)?;
+    let (map, survivors) = survey(client, &lost)?;
     let refused = |refusal| Failure::usage(format!("this cannot be recovered, and nothing was changed: {refusal}"));
     let recovery = assess(&map, &survivors).map_err(refused)?;
     if recovery == Recovery::default() {
@@ -39,21 +39,21 @@ pub fn run(address: &str, args: &RecoverArgs, as_json: bool) -> Result<Output, F
     if !args.accept_data_loss {
         return Ok(output("Nothing was changed. To do it, repeat the command with --accept-data-loss.\n"));
     }
-    inherit(&map, &recovery)?;
-    admin::submit(address, &command)?;
+    inherit(client, &map, &recovery)?;
+    admin::submit(client, &command)?;
     Ok(output("Done. Add nodes now: `polder cluster plan` says what is missing.\n"))
 }
 
 /// The newest map that a survivor has, and the logs of all of them. Each has to answer, and none may hear a node that is called lost.
-fn survey(address: &str, lost: &BTreeSet<u64>) -> Result<(ClusterMap, BTreeMap<u64, Logs>), Failure> {
-    let mut map = admin::map(address)?;
+fn survey(client: &Client, lost: &BTreeSet<u64>) -> Result<(ClusterMap, BTreeMap<u64, Logs>), Failure> {
+    let mut map = admin::map(client)?;
     if let Some(stranger) = lost.iter().find(|node| !map.nodes.contains_key(node)) {
         return Err(Failure::usage(format!("there is no node {stranger}")));
     }
     let runs = |node: u64| {
         Failure::usage(format!("n{node} runs, and nothing was changed: only nodes that are gone for good can be lost"))
     };
-    if let Some(node) = lost.iter().find(|node| admin::map(&map.nodes[node].http).is_ok()) {
+    if let Some(node) = lost.iter().find(|node| client.at(&map.nodes[node].http).map().is_ok()) {
         return Err(runs(*node));
     }
     let mut survivors = BTreeMap::new();
@@ -65,12 +65,13 @@ fn survey(address: &str, lost: &BTreeSet<u64>) -> Result<(ClusterMap, BTreeMap<u
                 "n{node} does not answer, and may have the latest writes: start it, or name it as lost, too"
             ))
         };
-        let status = admin::call(&record.http, Client::status).map_err(silent)?;
+        let survivor = client.at(&record.http);
+        let status = admin::call(&survivor, Client::status).map_err(silent)?;
         if let Some(heard) = status.nodes.iter().find(|other| lost.contains(&other.id) && other.alive == Some(true)) {
             return Err(runs(heard.id));
         }
-        survivors.insert(node, admin::call(&record.http, Client::logs)?);
-        let theirs = admin::map(&record.http)?;
+        survivors.insert(node, admin::call(&survivor, Client::logs)?);
+        let theirs = admin::map(&survivor)?;
         if theirs.version > map.version {
             map = theirs;
         }
@@ -104,15 +105,15 @@ fn explain(map: &ClusterMap, lost: &[u64], recovery: &Recovery) -> String {
 }
 
 /// Has every heir decide alone, and waits until each of these shards has a leader.
-fn inherit(map: &ClusterMap, recovery: &Recovery) -> Result<(), Failure> {
+fn inherit(client: &Client, map: &ClusterMap, recovery: &Recovery) -> Result<(), Failure> {
     let mut shards_of: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
     for (shard, (node, _)) in &recovery.heirs {
         shards_of.entry(&map.nodes[node].http).or_default().push(*shard);
     }
     for (address, shards) in &shards_of {
-        admin::call(address, |client| client.force_leaders(shards))?;
+        admin::call(&client.at(address), |client| client.force_leaders(shards))?;
     }
-    let is_led = |address: &str, shard: &u32| Client::new(address).probe_leader(*shard).is_ok();
+    let is_led = |http: &str, shard: &u32| client.at(http).probe_leader(*shard).is_ok();
     for (address, shards) in &mut shards_of {
         let led = admin::wait_for(LEAD_LIMIT, || {
             while shards.pop_if(|shard| is_led(address, shard)).is_some() {}

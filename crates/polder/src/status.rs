@@ -11,9 +11,13 @@ use stdx::{escape, escape_json};
 
 /// Asks one node and prints its view of the cluster.
 pub fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
-    let body = admin::call(&args.http, Client::status_json)?;
+    let client = args.connection.client()?;
+    let body = admin::call(&client, Client::status_json)?;
     let not_a_status = |error| {
-        Failure::failed(format!("the answer of {} is not a status: {error}\n    is it a Polder node?", args.http))
+        Failure::failed(format!(
+            "the answer of {} is not a status: {error}\n    is it a Polder node?",
+            client.address()
+        ))
     };
     let status = Status::parse(&body).map_err(not_a_status)?;
     let text = if args.json { escape_json(&body) } else { render(&status) };

@@ -1,7 +1,7 @@
 //! `polder cluster upgrade`: which node is to be restarted next with a later version, whether now, and the end of the
 //! upgrade. What is decided is `server::upgrade`'s; here the nodes are asked, and people are told.
 
-use crate::admin::{Failure, Output, map, submit};
+use crate::admin::{Failure, Output, call_all, map, submit};
 use crate::cli::{EXIT_NOT_NOW, UpgradeArgs};
 use crate::cluster::names;
 use crate::table::{align, row};
@@ -29,19 +29,19 @@ struct Look {
 }
 
 /// Carries the command out.
-pub fn run(address: &str, args: &UpgradeArgs, as_json: bool) -> Result<ExitCode, Failure> {
+pub fn run(client: &Client, args: &UpgradeArgs, as_json: bool) -> Result<ExitCode, Failure> {
     if !args.finish {
-        return guide(address, args.wait, as_json);
+        return guide(client, args.wait, as_json);
     }
-    finish(address)?.print(as_json);
+    finish(client)?.print(as_json);
     Ok(ExitCode::SUCCESS)
 }
 
 /// Says what to do next; with `wait` not before something can be done.
-fn guide(address: &str, wait: bool, as_json: bool) -> Result<ExitCode, Failure> {
+fn guide(client: &Client, wait: bool, as_json: bool) -> Result<ExitCode, Failure> {
     let mut told = String::new();
     loop {
-        let obstacles = match look(address) {
+        let obstacles = match look(client) {
             Ok(look) => {
                 let newest = newest(&look.found);
                 let advice = advise(&look.map, &look.found, &newest);
@@ -72,9 +72,9 @@ fn newest(found: &BTreeMap<u64, Found>) -> Program {
 }
 
 /// Has the cluster rise to the level that all nodes know, and waits until it is there.
-fn finish(address: &str) -> Result<Output, Failure> {
+fn finish(client: &Client) -> Result<Output, Failure> {
     let reached = |level: Level, text| Output { text, json: json!({ "done": true, "cluster_version": level }) };
-    let Look { map: before, found } = look(address)?;
+    let Look { map: before, found } = look(client)?;
     let level = level_for_all(&before, &found).map_err(Failure::usage)?;
     if level <= before.level {
         return Ok(reached(
@@ -82,10 +82,10 @@ fn finish(address: &str) -> Result<Output, Failure> {
             format!("The cluster is at level {} already: nothing is left to do.\n", before.level),
         ));
     }
-    submit(address, &Command::RaiseVersion { version: level.0 })?;
+    submit(client, &Command::RaiseVersion { version: level.0 })?;
     let end = Instant::now() + RISE_LIMIT;
     loop {
-        let now = map(address)?;
+        let now = map(client)?;
         if now.level >= level {
             return Ok(reached(level, format!("The cluster is at level {level}{}\n", gains(before.level, level))));
         }
@@ -117,16 +117,16 @@ fn level_for_all(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Result<Level
 }
 
 /// Asks every node twice: what one had at first, all have a moment later, unless they are behind.
-fn look(address: &str) -> Result<Look, Failure> {
-    let map = map(address)?;
+fn look(client: &Client) -> Result<Look, Failure> {
+    let map = map(client)?;
     let mut reached: BTreeMap<u32, u64> = BTreeMap::new();
-    for shard in ask_all(&map).values().flat_map(|status| &status.shards) {
+    for shard in ask_all(client, &map).values().flat_map(|status| &status.shards) {
         let applied = reached.entry(shard.id).or_default();
         *applied = shard.applied.max(*applied);
     }
     let mut looks = 0;
     loop {
-        let answers = ask_all(&map);
+        let answers = ask_all(client, &map);
         let found = answers.into_iter().map(|(id, status)| (id, judge(&map, id, &status, &reached)));
         let found: BTreeMap<u64, Found> = found.collect();
         looks += 1;
@@ -138,13 +138,8 @@ fn look(address: &str) -> Result<Look, Failure> {
 }
 
 /// What each node says that answers.
-fn ask_all(map: &ClusterMap) -> BTreeMap<u64, Status> {
-    let ask = |address: &str| Client::new(address).status().ok();
-    thread::scope(|scope| {
-        // All of them are asked before the first answer is waited for.
-        let asked: Vec<_> = map.nodes.iter().map(|(id, node)| (*id, scope.spawn(move || ask(&node.http)))).collect();
-        asked.into_iter().filter_map(|(id, answer)| Some((id, answer.join().ok().flatten()?))).collect()
-    })
+fn ask_all(client: &Client, map: &ClusterMap) -> BTreeMap<u64, Status> {
+    call_all(client, map, Client::status).into_iter().filter_map(|(id, status)| Some((id, status.ok()?))).collect()
 }
 
 fn judge(map: &ClusterMap, id: u64, status: &Status, reached: &BTreeMap<u32, u64>) -> Found {

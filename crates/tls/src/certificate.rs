@@ -11,6 +11,8 @@ use x509_parser::prelude::{ASN1Time, GeneralName, ParsedExtension, X509Extension
 pub struct Certificate {
     /// The subject's common name. Empty if it has none, or several.
     pub common_name: String,
+    /// The issuer's common name, for display.
+    pub issuer_name: String,
     /// The serial number in lower-case hexadecimal, without leading zeros.
     pub serial: String,
     /// The DNS names and IP addresses among the subject alternative names.
@@ -49,6 +51,7 @@ impl Certificate {
         };
         Ok(Certificate {
             common_name: common_name.to_owned(),
+            issuer_name: parsed.issuer().iter_common_name().filter_map(|name| name.as_str().ok()).collect(),
             serial: show_serial(parsed.raw_serial()),
             hosts: alternatives().filter_map(host).collect(),
             uris: alternatives().filter_map(uri).collect(),

@@ -14,6 +14,7 @@ mod certificate;
 mod client;
 mod credentials;
 mod error;
+pub mod issue;
 mod key_pair;
 pub mod pem;
 mod revocation;

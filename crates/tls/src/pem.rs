@@ -34,6 +34,14 @@ pub fn read(path: &Path) -> Result<Vec<u8>, Error> {
     }
 }
 
+/// Reads a file with one of this module's parsers.
+///
+/// # Errors
+/// As for [`read`] and the parser.
+pub fn load<T>(path: &Path, parse: fn(&[u8]) -> Result<T, Problem>) -> Result<T, Error> {
+    parse(&read(path)?).map_err(|problem| problem.of(path))
+}
+
 /// The certificates in a file's bytes: at least one.
 ///
 /// # Errors
@@ -64,7 +72,10 @@ pub fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, Problem> {
 }
 
 /// The revocation lists in a file's bytes: at least one.
-pub(crate) fn revocation_lists(bytes: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, Problem> {
+///
+/// # Errors
+/// There is none, or one is damaged.
+pub fn revocation_lists(bytes: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, Problem> {
     if matches!(parse_x509_crl(bytes), Ok(([], _))) {
         return Ok(vec![bytes.to_vec().into()]);
     }

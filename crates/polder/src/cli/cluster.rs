@@ -1,15 +1,15 @@
 //! The command line of `polder cluster` and `polder keyspace`.
 
-use super::values::{byte_count, duration, http_address};
+use super::ConnectionArgs;
+use super::values::{byte_count, duration};
 use clap::{Args, Subcommand, ValueEnum};
 use server::SLOT_COUNT;
 use std::time::Duration;
 
 #[derive(Args, Debug)]
 pub struct ClusterArgs {
-    /// HTTP address of any node
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379", global = true, value_parser = http_address)]
-    pub http: String,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
     /// Print JSON
     #[arg(long, global = true)]
     pub json: bool,
@@ -127,9 +127,8 @@ pub struct RecoverArgs {
 
 #[derive(Args, Debug)]
 pub struct KeyspaceArgs {
-    /// HTTP address of any node
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379", global = true, value_parser = http_address)]
-    pub http: String,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
     /// Print JSON
     #[arg(long, global = true)]
     pub json: bool,

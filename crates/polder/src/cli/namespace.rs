@@ -1,6 +1,6 @@
 //! The command line of `polder namespace`.
 
-use super::values::http_address;
+use super::ConnectionArgs;
 use api::Layout;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
@@ -9,9 +9,8 @@ use std::ffi::OsString;
 
 #[derive(Args, Debug)]
 pub struct NamespaceArgs {
-    /// HTTP address of any node
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:9379", global = true, value_parser = http_address)]
-    pub http: String,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
     /// Print JSON
     #[arg(long, global = true)]
     pub json: bool,

@@ -29,8 +29,47 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
     text.parse().map(Duration::from_secs).or_else(|_| duration(text))
 }
 
+/// A node's HTTP port, as written in a flag or a profile.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HttpAddress {
+    /// `host:port`.
+    pub address: String,
+    /// Whether it was written with `https://` or with `http://`; `None` with neither.
+    pub tls: Option<bool>,
+}
+
+impl HttpAddress {
+    /// Reads an address with or without a scheme.
+    pub fn parse(text: &str) -> Result<HttpAddress, String> {
+        let (tls, rest) = match text.trim().split_once("://") {
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (Some(true), rest),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (Some(false), rest),
+            _ => (None, text),
+        };
+        Ok(HttpAddress { address: http_address(rest)?, tls })
+    }
+}
+
+impl std::fmt::Display for HttpAddress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let scheme = self.tls.map_or("", |tls| if tls { "https://" } else { "http://" });
+        write!(f, "{scheme}{}", self.address)
+    }
+}
+
+/// A host for a certificate: a name, or an IP address without brackets.
+pub fn certificate_host(text: &str) -> Result<String, String> {
+    if text.trim().starts_with("*.") {
+        return Ok(text.trim().to_owned());
+    }
+    let hint = "write a host name or an IP address, such as db1.example or 10.0.0.1";
+    let address = Address::parse(text).map_err(|why| format!("it {why}; {hint}"))?;
+    let host = address.host.ok_or_else(|| format!("it has no host; {hint}"))?;
+    host.certificate_name().ok_or_else(|| format!("it is the wildcard for listening, not an address; {hint}"))
+}
+
 /// `host:port` of a node's HTTP port.
-pub fn http_address(text: &str) -> Result<String, String> {
+fn http_address(text: &str) -> Result<String, String> {
     // The system's resolver takes the last group of `::1:9379` for the port, and so does this flag.
     let unbracketed = text.rsplit_once(':').and_then(|(ip, port)| ip.parse::<Ipv6Addr>().ok().zip(port.parse().ok()));
     unbracketed.map_or_else(|| endpoint(text, HTTP_PORT), |address| Ok(SocketAddr::from(address).to_string()))
@@ -88,7 +127,7 @@ mod tests {
         }
         assert_eq!(redis_address(":6380").unwrap().to_string(), "127.0.0.1:6380");
         assert_eq!(redis_address("redis://:secret@n1/2").unwrap().password.as_deref(), Some("secret"));
-        assert!(http_address("https://n1").unwrap_err().contains("TLS"));
+        assert_eq!(HttpAddress::parse("HTTPS://n1/").unwrap().to_string(), "https://n1:9379");
     }
 
     #[test]

@@ -177,6 +177,11 @@ impl Layout {
         &self.marker.cluster
     }
 
+    /// A client of the first node.
+    pub fn client(&self) -> Result<api::Client, DevError> {
+        Ok(api::Client::new(&local(NodePlan::new(&self.dir, self.marker.base_port, 0).http)))
+    }
+
     /// Redis port of the first node.
     pub fn base_port(&self) -> u16 {
         self.marker.base_port

@@ -1,7 +1,6 @@
 //! Asks the nodes over HTTP how they are, each from a thread of its own, so that one that hangs delays nobody.
 
-use super::layout::{NodePlan, local};
-use api::{Client, Status, http};
+use api::{Client, Status};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -43,10 +42,10 @@ pub struct Probe(Arc<Mutex<Seen>>);
 
 impl Probe {
     /// Begins to ask. The thread ends with the process.
-    pub fn begin(plan: &NodePlan) -> std::io::Result<Probe> {
+    pub fn begin(id: u64, client: Client) -> std::io::Result<Probe> {
         let probe = Probe::default();
-        let (mine, address) = (probe.clone(), local(plan.http));
-        std::thread::Builder::new().name(format!("probe-n{}", plan.id)).spawn(move || mine.run(&address))?;
+        let (mine, client) = (probe.clone(), client.with_read_timeout(ANSWER_LIMIT));
+        std::thread::Builder::new().name(format!("probe-n{id}")).spawn(move || mine.run(&client))?;
         Ok(probe)
     }
 
@@ -69,13 +68,13 @@ impl Probe {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn run(&self, address: &str) {
+    fn run(&self, client: &Client) {
         loop {
-            let answer = http::get(address, "/readyz", ANSWER_LIMIT).ok();
+            let answer = client.transport().get(client.address(), "/readyz", ANSWER_LIMIT).ok();
             let health = next(self.health(), answer.as_ref().map(|r| r.code));
             let reason = answer.filter(|r| r.code != 200).and_then(|r| r.body.lines().next().map(str::to_owned));
             let status = match health {
-                Health::Ready | Health::NotReady => Client::new(address).with_read_timeout(ANSWER_LIMIT).status().ok(),
+                Health::Ready | Health::NotReady => client.status().ok(),
                 Health::Starting | Health::Silent => None,
             };
 

@@ -4,7 +4,7 @@
 use crate::admin::submit;
 use crate::cli::EXIT_USAGE;
 use crate::scale::{Actuator, Controller, News};
-use api::Command;
+use api::{Client, Command};
 use server::scaling::Policy;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
@@ -14,13 +14,13 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Gives the cluster a policy and follows it. What comes of it is in the receiver. The thread ends with the process.
-pub fn begin(address: String, policy: Policy) -> std::io::Result<Receiver<News>> {
+pub fn begin(client: Client, policy: Policy) -> std::io::Result<Receiver<News>> {
     let (news, heard) = mpsc::channel();
     let steer = move || {
         let wanted = Command::SetScaling(policy.into());
         let mut said = String::new();
         // At first there is no leader yet. What is refused may be possible later, with fewer replicas.
-        while let Err(failure) = submit(&address, &wanted) {
+        while let Err(failure) = submit(&client, &wanted) {
             if failure.code == EXIT_USAGE && failure.message != said {
                 said = failure.message;
                 // Without a supervisor nobody is left to hear it.
@@ -28,7 +28,7 @@ pub fn begin(address: String, policy: Policy) -> std::io::Result<Receiver<News>>
             }
             thread::sleep(INTERVAL);
         }
-        Controller::new(address, Actuator::Dev(news)).run(INTERVAL);
+        Controller::new(client, Actuator::Dev(news)).run(INTERVAL);
     };
     thread::Builder::new().name("scaler".to_owned()).spawn(steer)?;
     Ok(heard)

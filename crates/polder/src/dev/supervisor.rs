@@ -60,6 +60,8 @@ impl Signals {
 /// The nodes and what is shown of them.
 pub struct Supervisor {
     layout: Layout,
+    /// Of the first node, which never leaves.
+    client: api::Client,
     nodes: Vec<Node>,
     probes: Vec<Probe>,
     screen: Screen,
@@ -80,21 +82,24 @@ impl Supervisor {
         let failed = |what: String| move |e: std::io::Error| DevError::failed(format!("{what}: {e}"));
         let signals = Signals::listen().map_err(failed("signals cannot be caught".into()))?;
         let executable = std::env::current_exe().map_err(failed("the own executable is not known".into()))?;
+        let client = layout.client()?;
         let mut nodes = Vec::new();
         let mut probes = Vec::new();
         for plan in &layout.nodes {
             let mut node = Node::new(plan.clone(), executable.clone());
             node.start().map_err(failed(format!("n{} cannot be started", plan.id)))?;
-            probes.push(Probe::begin(plan).map_err(failed("a thread cannot be started".into()))?);
+            probes.push(
+                Probe::begin(plan.id, client.at(&local(plan.http)))
+                    .map_err(failed("a thread cannot be started".into()))?,
+            );
             nodes.push(node);
         }
         let mut screen = Screen::new();
         screen.say(&view::greeting(&layout));
-        // The first node never leaves.
-        let first = layout.nodes.first().map(|node| local(node.http)).unwrap_or_default();
-        let scaler = policy.map(|policy| scaler::begin(first, policy)).transpose();
+        let scaler = policy.map(|policy| scaler::begin(client.clone(), policy)).transpose();
         let supervisor = Supervisor {
             layout,
+            client,
             nodes,
             probes,
             screen,
@@ -188,7 +193,7 @@ impl Supervisor {
                 started.push(format!("n{}", self.nodes[i].plan.id));
             } else {
                 let mut node = Node::new(self.layout.add_node()?, self.executable.clone());
-                let probe = Probe::begin(&node.plan).map_err(failed)?;
+                let probe = Probe::begin(node.plan.id, self.client.at(&local(node.plan.http))).map_err(failed)?;
                 node.start().map_err(failed)?;
                 started.push(format!("n{}", node.plan.id));
                 self.nodes.push(node);

@@ -1,8 +1,10 @@
 //! Who starts and stops machines: a command, a web hook, or the supervisor of a development cluster.
 
+use crate::admin::Failure;
 use crate::cli::print;
-use api::http;
+use api::http::Transport;
 use server::config::Address;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::Sender;
 use std::time::Duration;
@@ -16,18 +18,36 @@ pub struct Hook {
     /// `host:port`.
     address: String,
     path: String,
+    is_https: bool,
 }
 
 impl Hook {
-    /// Reads `http://host:port/path`.
+    /// Reads `http://host:port/path` or `https://host:port/path`.
     pub fn parse(url: &str) -> Result<Hook, String> {
-        let rest = url.strip_prefix("http://").ok_or("write http://host:port/path; https is for --exec with curl")?;
+        let (is_https, rest) = match url.split_once("://") {
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (false, rest),
+            _ => return Err("write http://host:port/path or https://host:port/path".to_owned()),
+        };
         let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
         if host.is_empty() {
             return Err("the host is missing: write http://host:port/path".to_owned());
         }
-        let address = Address::parse(host).map_err(|why| format!("the address {why}"))?.with_default_port(80);
-        Ok(Hook { address, path: format!("/{path}") })
+        let address = Address::parse(host).map_err(|why| format!("the address {why}"))?;
+        Ok(Hook {
+            address: address.with_default_port(if is_https { 443 } else { 80 }),
+            path: format!("/{path}"),
+            is_https,
+        })
+    }
+
+    /// How the hook is reached. It never gets the cluster's credentials.
+    pub fn transport(&self, ca: Option<PathBuf>) -> Result<Transport, Failure> {
+        if ca.is_some() && !self.is_https {
+            return Err(Failure::usage("--hook-cacert needs a hook that begins with https://".to_owned()));
+        }
+        let options = tls::ClientOptions { ca, ..Default::default() };
+        Ok(if self.is_https { Transport::secure(options.config()?) } else { Transport::default() })
     }
 }
 
@@ -59,7 +79,7 @@ pub enum Actuator {
     /// A command for the shell, which finds what is wanted in its environment.
     Exec(String),
     /// A web hook, which gets it as JSON.
-    Http(Hook),
+    Http(Hook, Transport),
     /// The supervisor of a development cluster.
     Dev(Sender<News>),
 }
@@ -73,9 +93,9 @@ impl Actuator {
         match self {
             Actuator::Nobody => Ok(()),
             Actuator::Exec(command) => execute(command, wish),
-            Actuator::Http(hook) => {
+            Actuator::Http(hook, transport) => {
                 let body = serde_json::json!({ "nodes": wish.nodes, "reason": wish.reason, "remove": wish.remove });
-                match http::post(&hook.address, &hook.path, &body.to_string(), HOOK_LIMIT) {
+                match transport.post(&hook.address, &hook.path, &body.to_string(), HOOK_LIMIT) {
                     Ok(response) if (200..300).contains(&response.code) => Ok(()),
                     Ok(response) => Err(format!("the hook answers {}: {}", response.code, response.body.trim_end())),
                     Err(error) => Err(format!("the hook cannot be asked: {error}")),
@@ -120,11 +140,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hooks_are_plain_http() {
+    fn hooks_are_http_or_https() {
         let hook = |url| Hook::parse(url).map(|hook| format!("{} {}", hook.address, hook.path));
         assert_eq!(hook("http://ops:8080/scale?who=polder").unwrap(), "ops:8080 /scale?who=polder");
         assert_eq!(hook("http://ops").unwrap(), "ops:80 /");
-        assert!(hook("https://ops/").is_err() && hook("http:///scale").is_err());
+        assert_eq!(hook("https://ops").unwrap(), "ops:443 /");
+        assert!(hook("ftp://ops/").is_err() && hook("http:///scale").is_err());
     }
 
     #[test]

@@ -11,7 +11,7 @@ use super::lock::Lock;
 use super::meter::Meter;
 use super::{Actuator, Failure, map, submit};
 use crate::cli::{EXIT_USAGE, ScaleRunArgs};
-use api::Command;
+use api::{Client, Command};
 use server::ClusterMap;
 use server::scaling::{Decision, History, decide};
 use std::thread;
@@ -36,9 +36,9 @@ struct Leaver {
 /// Follows the policy in the cluster map.
 #[derive(Debug)]
 pub struct Controller {
-    /// HTTP address of a node that somebody named.
-    named: String,
-    /// Those of all nodes, as the last map had them.
+    /// The node that the user named.
+    named: Client,
+    /// The HTTP addresses of all nodes, as the last map had them.
     known: Vec<String>,
     actuator: Actuator,
     lock: Lock,
@@ -56,17 +56,18 @@ pub struct Controller {
 pub fn run(args: &ScaleRunArgs) -> Result<(), Failure> {
     let actuator = match (&args.exec, &args.hook) {
         (Some(command), _) if !args.dry_run => Actuator::Exec(command.clone()),
-        (_, Some(hook)) if !args.dry_run => Actuator::Http(hook.clone()),
+        (_, Some(hook)) if !args.dry_run => Actuator::Http(hook.clone(), hook.transport(args.hook_cacert.clone())?),
         _ => Actuator::Nobody,
     };
     // A wrong address is worth an error at once; later the cluster may be away for a while.
-    map(&args.http)?;
-    Controller::new(args.http.clone(), actuator).run(INTERVAL)
+    let client = args.connection.client()?;
+    map(&client)?;
+    Controller::new(client, actuator).run(INTERVAL)
 }
 
 impl Controller {
     /// One that has seen nothing yet.
-    pub fn new(named: String, actuator: Actuator) -> Controller {
+    pub fn new(named: Client, actuator: Actuator) -> Controller {
         Controller {
             named,
             known: Vec::new(),
@@ -96,10 +97,10 @@ impl Controller {
         let Some(policy) = map.scaling else {
             return Err("the cluster has no scaling policy; `polder scale policy FILE` gives it one".to_owned());
         };
-        let fleet = self.meter.fleet(&map);
+        let fleet = self.meter.fleet(&self.named, &map);
         let decision = decide(&policy, &mut self.history, &fleet, self.begun.elapsed());
         let acts = !matches!(self.actuator, Actuator::Nobody);
-        if acts && !self.lock.hold(&map)? {
+        if acts && !self.lock.hold(self.named.transport(), &map)? {
             return Err("another controller acts; this one waits until it is gone".to_owned());
         }
         let size = fleet.nodes.len();
@@ -113,16 +114,16 @@ impl Controller {
         if acts { self.act(&map, size, &decision) } else { Ok(()) }
     }
 
-    /// Where nodes may answer.
-    fn addresses(&self) -> Vec<String> {
-        std::iter::once(&self.named).chain(&self.known).cloned().collect()
+    /// A client of each node that may answer.
+    fn clients(&self) -> Vec<Client> {
+        std::iter::once(self.named.clone()).chain(self.known.iter().map(|address| self.named.at(address))).collect()
     }
 
     /// The cluster map of the first node that answers.
     fn map(&mut self) -> Result<ClusterMap, String> {
         let mut why = String::new();
-        for address in self.addresses() {
-            match map(&address) {
+        for client in self.clients() {
+            match map(&client) {
                 Ok(map) => {
                     self.known = map.nodes.values().map(|node| node.http.clone()).collect();
                     return Ok(map);
@@ -187,8 +188,8 @@ impl Controller {
     /// Any node takes a command; one that was removed meanwhile does not answer.
     fn submit(&self, wanted: &Command) -> Result<(), String> {
         let mut why = String::new();
-        for address in self.addresses() {
-            match submit(&address, wanted) {
+        for client in self.clients() {
+            match submit(&client, wanted) {
                 Ok(()) => return Ok(()),
                 // Others would say the same.
                 Err(failure) if failure.code == EXIT_USAGE => return Err(failure.message),

@@ -2,7 +2,7 @@
 //! it is gone, the lease ends and another one takes over.
 
 use crate::admin::ANSWER_LIMIT;
-use api::http;
+use api::http::Transport;
 use serde_json::{Value, json};
 use server::ClusterMap;
 
@@ -24,10 +24,10 @@ impl Lock {
     ///
     /// # Errors
     /// Why that is not known, in words.
-    pub fn hold(&mut self, map: &ClusterMap) -> Result<bool, String> {
+    pub fn hold(&mut self, transport: &Transport, map: &ClusterMap) -> Result<bool, String> {
         let mut why = "no node serves etcd's protocol".to_owned();
         for node in map.nodes.values().filter(|node| !node.etcd.is_empty()) {
-            match self.hold_at(&node.etcd) {
+            match self.hold_at(transport, &node.etcd) {
                 Ok(holds) => return Ok(holds),
                 Err(error) => why = error,
             }
@@ -35,9 +35,9 @@ impl Lock {
         Err(format!("who acts is not known: {why}"))
     }
 
-    fn hold_at(&mut self, address: &str) -> Result<bool, String> {
+    fn hold_at(&mut self, transport: &Transport, address: &str) -> Result<bool, String> {
         if let Some(lease) = &self.lease {
-            let renewed = call(address, "lease/keepalive", &json!({ "ID": lease }))?;
+            let renewed = call(transport, address, "lease/keepalive", &json!({ "ID": lease }))?;
             if !has_time_left(&renewed)? {
                 self.lease = None;
             }
@@ -45,12 +45,12 @@ impl Lock {
         let lease = match &self.lease {
             Some(lease) => lease.clone(),
             None => {
-                let granted = call(address, "lease/grant", &json!({ "TTL": LEASE_SECONDS }))?;
+                let granted = call(transport, address, "lease/grant", &json!({ "TTL": LEASE_SECONDS }))?;
                 granted["ID"].as_str().ok_or("a lease has no number")?.to_owned()
             }
         };
         self.lease = Some(lease.clone());
-        let answer = call(address, "kv/txn", &claim(&lease))?;
+        let answer = call(transport, address, "kv/txn", &claim(&lease))?;
         Ok(is_holder(&answer, &lease))
     }
 }
@@ -79,8 +79,8 @@ fn is_holder(answer: &Value, lease: &str) -> bool {
     answer["succeeded"] == true || holder == lease
 }
 
-fn call(address: &str, method: &str, request: &Value) -> Result<Value, String> {
-    match http::post(address, &format!("/v3/{method}"), &request.to_string(), ANSWER_LIMIT) {
+fn call(transport: &Transport, address: &str, method: &str, request: &Value) -> Result<Value, String> {
+    match transport.post(address, &format!("/v3/{method}"), &request.to_string(), ANSWER_LIMIT) {
         Ok(response) if response.code == 200 => {
             serde_json::from_str(&response.body).map_err(|e| format!("{address} answers no JSON: {e}"))
         }

@@ -1,10 +1,10 @@
 //! The load of each node, from repeated scrapes of its metrics.
 
+use crate::admin::call_all;
 use api::Client;
 use server::ClusterMap;
 use server::scaling::{Fleet, Load};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::thread;
 use std::time::Instant;
 
 /// Rates are taken over so many intervals between readings, so that a moment's work starts no machine.
@@ -55,18 +55,18 @@ impl Reading {
     }
 }
 
-fn ask(address: &str) -> Option<Reading> {
-    Reading::parse(&Client::new(address).metrics().ok()?, Instant::now())
+fn ask(client: &Client) -> Option<Reading> {
+    Reading::parse(&client.metrics().ok()?, Instant::now())
 }
 
 /// Nodes that do not answer here, and are dead for one that does: a controller that is cut off from some replaces nobody.
-fn dead(map: &ClusterMap, answers: &BTreeMap<u64, Option<Reading>>) -> BTreeSet<u64> {
+fn dead(client: &Client, map: &ClusterMap, answers: &BTreeMap<u64, Option<Reading>>) -> BTreeSet<u64> {
     let answered = |id: u64| answers.get(&id).is_some_and(Option::is_some);
     if map.data_nodes().all(answered) {
         return BTreeSet::new();
     }
     let mut witnesses = map.nodes.iter().filter(|(id, _)| answered(**id));
-    let status = witnesses.find_map(|(_, node)| Client::new(&node.http).status().ok()).unwrap_or_default();
+    let status = witnesses.find_map(|(_, node)| client.at(&node.http).status().ok()).unwrap_or_default();
     status.nodes.iter().filter(|node| node.state == "dead" && !answered(node.id)).map(|node| node.id).collect()
 }
 
@@ -78,15 +78,10 @@ pub struct Meter {
 
 impl Meter {
     /// Asks every node. The load of one that does not answer, or did so for the first time, is unknown.
-    pub fn fleet(&mut self, map: &ClusterMap) -> Fleet {
-        let answers: BTreeMap<u64, Option<Reading>> = thread::scope(|scope| {
-            let asked = map.nodes.iter().map(|(id, node)| (*id, scope.spawn(move || ask(&node.http))));
-            // All of them are asked before the first answer is waited for.
-            let asked: Vec<_> = asked.collect();
-            asked.into_iter().map(|(id, answer)| (id, answer.join().ok().flatten())).collect()
-        });
+    pub fn fleet(&mut self, client: &Client, map: &ClusterMap) -> Fleet {
+        let answers = call_all(client, map, ask);
         self.readings.retain(|id, _| map.nodes.contains_key(id));
-        let dead = dead(map, &answers);
+        let dead = dead(client, map, &answers);
         let mut fleet = Fleet { spare: map.first_to_leave(), replicas: map.largest_factor(), ..Fleet::default() };
         for (id, answer) in answers {
             let load = self.add(id, answer);

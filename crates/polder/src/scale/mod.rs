@@ -21,7 +21,7 @@ pub use control::Controller;
 
 use crate::admin::{Failure, Output, conclude, map, submit};
 use crate::cli::{ScaleArgs, ScaleCommand};
-use api::Command;
+use api::{Client, Command};
 use serde_json::json;
 use server::scaling::Policy;
 use std::path::Path;
@@ -30,9 +30,10 @@ use std::process::ExitCode;
 /// Runs the command.
 pub fn run(args: &ScaleArgs) -> ExitCode {
     let (as_json, done) = match &args.command {
-        ScaleCommand::Policy { file, http, json } => {
-            (*json, policy(file.as_deref(), http).map(|output| output.print(*json)))
-        }
+        ScaleCommand::Policy { file, connection, json } => (
+            *json,
+            connection.client().and_then(|client| policy(file.as_deref(), &client)).map(|output| output.print(*json)),
+        ),
         ScaleCommand::Simulate { policy, out, json } => {
             (*json, simulate::run(policy.as_deref(), out.as_deref(), *json))
         }
@@ -42,12 +43,12 @@ pub fn run(args: &ScaleArgs) -> ExitCode {
 }
 
 /// Shows the policy of a cluster, or replaces it by that of a file.
-fn policy(file: Option<&Path>, address: &str) -> Result<Output, Failure> {
+fn policy(file: Option<&Path>, client: &Client) -> Result<Output, Failure> {
     if let Some(file) = file {
-        submit(address, &Command::SetScaling(read_policy(file)?.into()))?;
+        submit(client, &Command::SetScaling(read_policy(file)?.into()))?;
         return Ok(Output::done("done; `polder scale run` follows it\n"));
     }
-    let policy = map(address)?.scaling;
+    let policy = map(client)?.scaling;
     let text = match policy {
         Some(policy) => serde_json::to_string_pretty(&policy).map_err(|e| Failure::failed(e.to_string()))?,
         None => "The cluster has no scaling policy; `polder scale policy FILE` gives it one.".to_owned(),

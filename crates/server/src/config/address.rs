@@ -91,8 +91,15 @@ impl Host {
         }
     }
 
+    /// As a certificate holds it: a name in lower case, or an IP address without brackets. `None` for the wildcard address.
+    #[must_use]
+    pub fn certificate_name(&self) -> Option<String> {
+        (!self.is_unspecified()).then(|| self.ip().map_or_else(|| self.normalized(), |ip| ip.to_string()))
+    }
+
     /// Whether it means this machine wherever it is used.
-    pub(crate) fn is_loopback(&self) -> bool {
+    #[must_use]
+    pub fn is_loopback(&self) -> bool {
         let name = self.normalized();
         self.ip().is_some_and(|ip| ip.is_loopback())
             || LOOPBACK_NAMES.contains(&name.as_str())

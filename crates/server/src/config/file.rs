@@ -14,6 +14,14 @@ pub(super) struct Unreadable {
     pub remedy: &'static str,
 }
 
+/// The text of a small file that a person wrote, read as a configuration file is.
+///
+/// # Errors
+/// The end of a sentence that begins with the path.
+pub fn read_text(path: &Path) -> Result<String, String> {
+    read(path).map_err(|unreadable| unreadable.what)
+}
+
 /// The text of a file in UTF-8 or UTF-16, without a byte-order mark and with `\n` for every kind of line end.
 pub(super) fn read(path: &Path) -> Result<String, Unreadable> {
     let mut bytes = Vec::new();

@@ -43,6 +43,7 @@ pub(crate) use allowed::normalize_origin;
 pub use cluster::{SHARDS_DEFAULT, SHARDS_MAX};
 pub use data_dir::{HomeError, expand_home};
 pub use error::{ConfigError, ConfigErrors, Origin};
+pub use file::read_text;
 pub(crate) use peers::endpoints;
 pub use quantity::{QuantityError, parse_duration, parse_size};
 pub(crate) use record::{check_name, check_record};

@@ -1,0 +1,117 @@
+//! The command lines of `polder cert` and `polder profile`.
+
+use super::ConnectionSettings;
+use super::values::{certificate_host, duration, path};
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[derive(Args, Debug)]
+pub struct CertArgs {
+    /// The folder of the CA, with ca.crt and ca.key
+    #[arg(long, value_name = "DIR", default_value = "certs", global = true, value_parser = path())]
+    pub dir: PathBuf,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
+    #[command(subcommand)]
+    pub command: CertCommand,
+}
+
+#[derive(Subcommand, Debug)]
+pub enum CertCommand {
+    /// Create a CA: ca.crt and ca.key
+    Ca {
+        /// How long it is valid, such as 365d [default: 3650d]
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        lifetime: Option<Duration>,
+        /// Replace a CA that is there; the certificates that it signed stop working wherever ca.crt is replaced
+        #[arg(long)]
+        force: bool,
+    },
+    /// Issue a node's certificate: node.crt and node.key
+    Node {
+        /// Every name and IP address by which clients and other nodes reach the node
+        #[arg(value_name = "HOST", required = true, value_delimiter = ',', value_parser = certificate_host)]
+        hosts: Vec<String>,
+        #[command(flatten)]
+        issue: IssueArgs,
+    },
+    /// Issue a certificate that logs in as a user: client.USER.crt and client.USER.key
+    Client {
+        /// The user; root is the built-in superuser
+        user: String,
+        #[command(flatten)]
+        issue: IssueArgs,
+    },
+    /// Show the names, the issuer and the validity of certificates
+    Show {
+        /// PEM files [default: every *.crt in the CA's folder]
+        #[arg(value_name = "FILE", value_parser = path())]
+        files: Vec<PathBuf>,
+    },
+    /// Add certificates to crl.pem in the CA's folder, the revocation list for the setting tls.crl
+    Revoke {
+        /// The certificates; without any, the list is only created
+        #[arg(value_name = "FILE", value_parser = path())]
+        files: Vec<PathBuf>,
+    },
+}
+
+#[derive(Args, Debug)]
+pub struct IssueArgs {
+    /// Where the certificate and its key go [default: the CA's folder]
+    #[arg(long, value_name = "DIR", value_parser = path())]
+    pub out: Option<PathBuf>,
+    /// How long it is valid, such as 90d [default: 730d for a node, 365d for a client]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub lifetime: Option<Duration>,
+    /// Replace files that are there
+    #[arg(long)]
+    pub force: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct ProfileArgs {
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
+    #[command(subcommand)]
+    pub command: ProfileCommand,
+}
+
+#[derive(Subcommand, Debug)]
+pub enum ProfileCommand {
+    /// Store a profile: a copy of a profile's folder, or what the flags say, or both
+    Add {
+        /// Letters, digits, - and _
+        name: String,
+        /// A profile's folder or file, such as the folder `admin` of `polder init`; its certificates are copied too
+        #[arg(value_name = "FROM", value_parser = path())]
+        from: Option<PathBuf>,
+        /// Also make it the current profile
+        #[arg(long = "use")]
+        make_current: bool,
+        /// Replace a profile of that name
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        settings: Box<ConnectionSettings>,
+    },
+    /// List the stored profiles
+    List,
+    /// Choose the profile that commands use without --profile
+    Use {
+        /// The profile
+        #[arg(required_unless_present = "none")]
+        name: Option<String>,
+        /// Use no profile
+        #[arg(long, conflicts_with = "name")]
+        none: bool,
+    },
+    /// Delete a stored profile, with the certificates that were copied into it
+    Remove {
+        /// The profile
+        name: String,
+    },
+}
