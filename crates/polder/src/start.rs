@@ -113,7 +113,8 @@ fn refuse(errors: &ConfigErrors) -> ExitCode {
 fn keep_files_free(config: &mut Config, open_max: u64) {
     let log = &config.limits.log;
     let segments = config.workers as u64 * (log.max_log_bytes / log.segment_bytes);
-    let kept = FILES_BESIDES_CLIENTS + segments;
+    let handshakes = if config.tls.files.is_some() { server::HANDSHAKES_MAX as u64 } else { 0 };
+    let kept = FILES_BESIDES_CLIENTS + segments + handshakes;
     let room = open_max - kept.min(open_max / 2);
     let wanted = config.limits.max_clients as u64;
     let clients = wanted.min(room - room / ETCD_PART);

@@ -22,6 +22,9 @@ pub enum StartError {
         /// The system's reason.
         error: io::Error,
     },
+    /// Certificates or keys cannot be used.
+    #[error("cannot use the TLS files:{}", .0.iter().map(|error| format!("\n    {error}")).collect::<String>())]
+    Tls(Vec<tls::Error>),
     /// Another process has the data directory open.
     #[error("{} is in use by another process\n    stop that process, or choose another data_dir", .0.display())]
     InUse(PathBuf),

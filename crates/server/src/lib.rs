@@ -43,5 +43,5 @@ pub use cluster::{
 };
 pub use datadir::{create_private_dir, make_private};
 pub use error::StartError;
-pub use net::{ConnectError, connect_blocking};
+pub use net::{ConnectError, HANDSHAKES_MAX, connect_blocking};
 pub use server::{Server, run};

@@ -3,7 +3,7 @@
 use super::{VERSION, reasons};
 use crate::node::{Evidence, Node, NodeState};
 use crate::{clock, redundancy};
-use api::{NodeStatus, ShardStatus, Status};
+use api::{CertificateStatus, NodeStatus, ShardStatus, Status, TlsStatus};
 use stdx::NodeId;
 
 pub fn status(node: &Node) -> Status {
@@ -56,7 +56,27 @@ pub fn status(node: &Node) -> Status {
         warnings: redundancy::warning(map).into_iter().chain(node.port_errors.lock().clone()).collect(),
         nodes: nodes.collect(),
         shards: shards.collect(),
-        tls: None,
+        tls: Some(tls_status(node)),
+    }
+}
+
+fn tls_status(node: &Node) -> TlsStatus {
+    let (clients, peers) = (node.config.tls.clients.name().to_owned(), node.config.tls.peers.name().to_owned());
+    let Some(report) = node.transport.report() else { return TlsStatus { clients, peers, ..TlsStatus::default() } };
+    let describe = |tls::Certificate { common_name, serial, hosts, expires, .. }| CertificateStatus {
+        common_name,
+        serial,
+        hosts,
+        expires: expires.0 / 1000,
+    };
+    TlsStatus {
+        clients,
+        peers,
+        certificate: Some(describe(report.credentials.certificate().clone())),
+        authorities: report.credentials.authorities().into_iter().map(describe).collect(),
+        revoked: report.credentials.revoked_count() as u64,
+        reload_errors: report.reload_errors,
+        warnings: report.warnings,
     }
 }
 

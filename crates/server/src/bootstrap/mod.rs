@@ -30,8 +30,7 @@ use crate::config::{Config, Join};
 use crate::datadir::{Decision, Directories, Joined};
 use crate::error::StartError;
 use crate::link::{LinkError, RetryLog, handshake, read_hello};
-use crate::net::Listener;
-use crate::net::{ConnectError, connect};
+use crate::net::{ConnectError, Listener, Stream, Transport, connect};
 use bytes::BytesMut;
 use cluster::{ClusterMap, Level, NodeRecord, PeerMessage, Refused};
 use parking_lot::Mutex;
@@ -44,7 +43,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use stdx::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 /// The timeout of each step of a query: resolving the name, connecting, and the answer.
@@ -85,7 +83,8 @@ pub async fn decide(
     // A cluster that does not know this node treats the query as an application to join.
     let (applies, token) = (Some(config.advertise.clone()), config.join.token.clone());
     let hello = Hello { applies, token, ..query_hello(config, standing.clone()) };
-    run_rounds(config, &standing, listener, reason, || empty_directory_round(config, &hello)).await
+    run_rounds(config, &standing, listener, reason, || empty_directory_round(config, listener.transport(), &hello))
+        .await
 }
 
 /// The outcome of a round of queries: a result, or the reasons to keep waiting.
@@ -123,17 +122,22 @@ async fn run_rounds<T, E>(
 }
 
 /// One round for an empty data directory. If all directories are empty, it queries a second time to confirm them.
-async fn empty_directory_round(config: &Config, hello: &Hello) -> Round<(Decision, Joined, Level)> {
+async fn empty_directory_round(
+    config: &Config,
+    transport: &Transport,
+    hello: &Hello,
+) -> Round<(Decision, Joined, Level)> {
     let directory = hello.standing.directory;
     if !config.advertise.role.is_all() {
-        let members = roles::query_versions(config, &hello.standing).await;
+        let members = roles::query_versions(config, transport, &hello.standing).await;
         if let Some(why) = roles::obstacle(config, directory, &members) {
             return members.keep_waiting(why);
         }
     }
     let mut before = None;
     loop {
-        let responses = query_all(config, &config.peers, &Hello { wall: clock::wall(), ..hello.clone() }).await;
+        let responses =
+            query_all(config, transport, &config.peers, &Hello { wall: clock::wall(), ..hello.clone() }).await;
         let level = cluster_version(config.knows, &responses.hellos)?;
         let (decision, joined) = match evaluate(config.node.0, config.peers.keys(), directory, &responses.statuses()) {
             Verdict::Decided(Decision::Join(founders)) => match responses.admission(config, &founders) {
@@ -186,7 +190,7 @@ pub async fn confirm_identity(
 ) -> Result<(), StartError> {
     let (hello, begun) = (Hello { asks_only: true, ..hello.clone() }, Instant::now());
     let round = async || {
-        let responses = query_all(config, &config.peers, &hello).await;
+        let responses = query_all(config, listener.transport(), &config.peers, &hello).await;
         match responses.refused() {
             Some(Refused { why, .. }) if begun.elapsed() >= identity_grace(config) => Err(StartError::Refused(why)),
             Some(Refused { why, .. }) => responses.keep_waiting(why),
@@ -206,7 +210,8 @@ pub async fn confirm_identity(
 pub async fn wait_for_intact_peers(config: &Config, standing: Standing, listener: &Listener, reason: &WaitReason) {
     let round = async || -> Round<(), Infallible> {
         // The cluster map was lost with the engine, so it is unknown which peers matter. Require all of them.
-        let responses = query_all(config, &config.peers, &query_hello(config, standing.clone())).await;
+        let responses =
+            query_all(config, listener.transport(), &config.peers, &query_hello(config, standing.clone())).await;
         if responses.intact_nodes().len() + 1 < config.peers.len() {
             return responses.keep_waiting("the engine is damaged; it is rebuilt when enough other nodes are whole");
         }
@@ -216,8 +221,13 @@ pub async fn wait_for_intact_peers(config: &Config, standing: Standing, listener
 }
 
 /// Whether enough peers are intact to rebuild this node's replicas; never in a cluster of one.
-pub async fn enough_peers_intact(config: &Config, map: &ClusterMap, standing: &Standing) -> bool {
-    let responses = query_all(config, &map.nodes, &query_hello(config, standing.clone())).await;
+pub async fn enough_peers_intact(
+    config: &Config,
+    transport: &Transport,
+    map: &ClusterMap,
+    standing: &Standing,
+) -> bool {
+    let responses = query_all(config, transport, &map.nodes, &query_hello(config, standing.clone())).await;
     can_rebuild(config.node.0, map, &responses.intact_nodes())
 }
 
@@ -340,20 +350,28 @@ impl Responses {
 }
 
 /// Queries `nodes`, and the join address if this node is applying, until each has answered or timed out.
-async fn query_all(config: &Config, nodes: &Nodes, hello: &Hello) -> Responses {
-    query_each(config, nodes, config.join.address.as_ref().filter(|_| hello.applies.is_some()), hello).await
+async fn query_all(config: &Config, transport: &Transport, nodes: &Nodes, hello: &Hello) -> Responses {
+    query_each(config, transport, nodes, config.join.address.as_ref().filter(|_| hello.applies.is_some()), hello).await
 }
 
 /// Queries `nodes`, except gateways, and whichever node listens at `join_address`.
-async fn query_each(config: &Config, nodes: &Nodes, join_address: Option<&String>, hello: &Hello) -> Responses {
+async fn query_each(
+    config: &Config,
+    transport: &Transport,
+    nodes: &Nodes,
+    join_address: Option<&String>,
+    hello: &Hello,
+) -> Responses {
     let mut asking = JoinSet::new();
     let others = nodes.iter().filter(|(id, record)| **id != config.node.0 && !record.role.is_gateway());
     let known = others.map(|(id, record)| (Some(NodeId(*id)), record.peer.clone()));
     let told = join_address.map(|address| (None, address.clone()));
     for (node, address) in known.chain(told) {
-        let hello = hello.clone();
+        let (hello, transport) = (hello.clone(), transport.clone());
         asking.spawn(async move {
-            let asked = connect(&address, QUERY_TIMEOUT, |stream| query(stream, &hello, node)).await;
+            let ask =
+                |socket| async { query(transport.dial(socket, &address, QUERY_TIMEOUT).await?, &hello, node).await };
+            let asked = connect(&address, QUERY_TIMEOUT, ask).await;
             asked.map_err(|error| Failure { node, address, error })
         });
     }
@@ -380,7 +398,7 @@ fn query_hello(config: &Config, standing: Standing) -> Hello {
 
 /// Returns a peer's `Hello`, and its cluster map if this node is applying and the peer counts it as a member.
 async fn query(
-    mut stream: TcpStream,
+    mut stream: Stream,
     hello: &Hello,
     expected: Option<NodeId>,
 ) -> Result<(Hello, Option<ClusterMap>), LinkError> {
@@ -395,7 +413,7 @@ async fn query(
 }
 
 /// Reads the map that follows a `Hello`. An older release closes the connection instead.
-async fn read_map(stream: &mut TcpStream, buffer: &mut BytesMut) -> Option<ClusterMap> {
+async fn read_map(stream: &mut Stream, buffer: &mut BytesMut) -> Option<ClusterMap> {
     loop {
         match decode(buffer).ok()? {
             Some(PeerMessage::Map { json }) => return ClusterMap::from_json(&json).ok(),
@@ -409,14 +427,14 @@ async fn read_map(stream: &mut TcpStream, buffer: &mut BytesMut) -> Option<Clust
 /// Answers handshakes on the peer port while the node waits.
 async fn answer_handshakes(config: &Config, standing: Standing, listener: &Listener) -> Infallible {
     let hello = query_hello(config, standing);
-    let connection = |mut stream| {
+    let connection = |mut stream: Stream| {
         let hello = hello.clone();
         async move {
             let mut out = Vec::new();
             let responses = read_hello(&mut stream, &mut BytesMut::new()).await;
             if responses.is_ok() && hello.encode_into(&mut out).is_ok() {
                 // The other node asks again if this is lost.
-                let _ = crate::net::Stream::write_all(&mut stream, &out).await;
+                let _ = stream.write_all(&out).await;
             }
         }
     };

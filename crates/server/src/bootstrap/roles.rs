@@ -5,7 +5,7 @@ use super::{NO_MEMBER, Responses, Round, WaitReason, cluster_version, query_all,
 use crate::clock;
 use crate::config::Config;
 use crate::error::StartError;
-use crate::net::Listener;
+use crate::net::{Listener, Transport};
 use cluster::{ClusterMap, Feature, Refused};
 use protocol::peer::{Hello, Standing};
 use std::ops::ControlFlow;
@@ -21,11 +21,11 @@ pub async fn join_as_gateway(
     reason: &WaitReason,
 ) -> Result<(ClusterMap, Standing), StartError> {
     let standing = Standing { directory, ..Standing::default() };
-    run_rounds(config, &standing, listener, reason, || apply(config, &standing)).await
+    run_rounds(config, &standing, listener, reason, || apply(config, listener.transport(), &standing)).await
 }
 
-async fn apply(config: &Config, standing: &Standing) -> Round<(ClusterMap, Standing)> {
-    let members = query_versions(config, standing).await;
+async fn apply(config: &Config, transport: &Transport, standing: &Standing) -> Round<(ClusterMap, Standing)> {
+    let members = query_versions(config, transport, standing).await;
     let level = cluster_version(config.knows, &members.hellos)?;
     let Some(member) = members.hellos.values().find(|theirs| theirs.standing.founded) else {
         return members.keep_waiting(NO_MEMBER);
@@ -35,7 +35,7 @@ async fn apply(config: &Config, standing: &Standing) -> Round<(ClusterMap, Stand
     }
     let (applies, token) = (Some(config.advertise.clone()), config.join.token.clone());
     let hello = Hello { applies, token, wall: clock::wall(), ..query_hello(config, standing.clone()) };
-    let responses = query_all(config, &config.peers, &hello).await;
+    let responses = query_all(config, transport, &config.peers, &hello).await;
     let listing = responses.maps.iter().filter(|map| map.is_gateway(config.node.0));
     if let Some(map) = listing.max_by_key(|map| map.version) {
         let founders = member.standing.founders.clone();
@@ -51,8 +51,9 @@ async fn apply(config: &Config, standing: &Standing) -> Round<(ClusterMap, Stand
 }
 
 /// Asks the configured peers and the join address for their status, without applying.
-pub(super) async fn query_versions(config: &Config, standing: &Standing) -> Responses {
-    query_each(config, &config.peers, config.join.address.as_ref(), &query_hello(config, standing.clone())).await
+pub(super) async fn query_versions(config: &Config, transport: &Transport, standing: &Standing) -> Responses {
+    query_each(config, transport, &config.peers, config.join.address.as_ref(), &query_hello(config, standing.clone()))
+        .await
 }
 
 /// Why this node cannot apply with its role yet. An initial member need not apply, and the others may be waiting for its vote.

@@ -3,17 +3,17 @@
 //! Names are not resolved, and a proxy or NAT may stand between an announced address and its listener. So a mismatch is an
 //! error only where nothing in the configuration suggests such a setup, and a warning otherwise.
 
-use super::Config;
 use super::address::{Address, Host};
 use super::error::{Origin, Report};
 use super::peers::endpoints;
 use super::typed::Typed;
+use super::{Config, TlsMode};
 
 const KEYS: [&str; 5] = ["listen.redis", "listen.redis_cluster", "listen.peer", "listen.http", "listen.etcd"];
 
 pub(super) fn check(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     check_ports(typed, report);
-    check_protection(typed, report);
+    check_protection(typed, config, report);
     let node = config.node.0;
     let wildcard = KEYS.iter().find(|key| typed.address(key).ip().is_unspecified());
     let has_table = typed.written.peers.contains_key(&node);
@@ -53,25 +53,44 @@ fn check_ports(typed: &Typed<'_>, report: &mut Report) {
     }
 }
 
-fn check_protection(typed: &Typed<'_>, report: &mut Report) {
-    if !typed.usable(&["protected_mode"]) {
+/// The settings that make a listener safe beyond loopback, unless they are in effect.
+fn missing_protection(typed: &Typed<'_>, config: &Config, key: &str) -> Option<&'static str> {
+    match (key, config.tls.clients, typed.flag("auth.required")) {
+        ("listen.peer", ..) => (config.tls.peers != TlsMode::Require).then_some("tls.peers = \"require\""),
+        (_, TlsMode::Require, true) => None,
+        (_, TlsMode::Require, false) => Some("auth.required = true"),
+        (_, _, true) => Some("tls.clients = \"require\""),
+        (_, _, false) => Some("tls.clients = \"require\" and auth.required = true"),
+    }
+}
+
+fn check_protection(typed: &Typed<'_>, config: &Config, report: &mut Report) {
+    if !typed.usable(&["protected_mode", "tls.cert", "tls.clients", "tls.peers", "auth.required"]) {
         return;
     }
-    let open = KEYS.into_iter().filter(|key| typed.usable(&[key]) && !typed.address(key).ip().is_loopback());
+    let remote = KEYS.into_iter().filter(|key| typed.usable(&[key]) && !typed.address(key).ip().is_loopback());
+    let open = remote.filter_map(|key| Some((key, missing_protection(typed, config, key)?)));
     if typed.flag("protected_mode") {
         // Redis' clients have users; who speaks to the other ports need not say who it is.
-        for key in open.filter(|key| !matches!(*key, "listen.redis" | "listen.redis_cluster")) {
-            let what =
-                format!("`{key}` = {} can be reached from other machines, and has no passwords", typed.address(key));
-            let remedy = "listen on 127.0.0.1, or set protected_mode = false if every machine that reaches it may read and write everything";
+        for (key, missing) in open.filter(|(key, _)| !matches!(*key, "listen.redis" | "listen.redis_cluster")) {
+            let lacks = if key != "listen.peer" && typed.flag("auth.required") {
+                "takes passwords in plain text"
+            } else {
+                "has no passwords"
+            };
+            let what = format!("`{key}` = {} can be reached from other machines, and {lacks}", typed.address(key));
+            let remedy = format!(
+                "secure it with {missing} (`polder init` writes such a configuration); or listen on 127.0.0.1, or set protected_mode = false if every machine that reaches it may read and write everything"
+            );
             report.error(&typed.origin(key), what, remedy);
         }
         return;
     }
-    let open: Vec<_> = open.map(|key| typed.address(key).to_string()).collect();
+    let open: Vec<_> = open.map(|(key, _)| typed.address(key).to_string()).collect();
     if !open.is_empty() {
         report.note(format!(
-            "protected mode is off: whoever reaches {} can read, change and delete everything, clients as long as the default user has no password",
+            "protected mode is off: whoever reaches {} can read, change and delete everything, clients as long as the default user has no password; \
+             to secure the cluster, set tls.peers and tls.clients to \"require\" and auth.required = true (docs/tls.md, \"Moving a cluster to TLS\")",
             open.join(", ")
         ));
     }
@@ -133,8 +152,13 @@ fn check_peer_listener(
     if ip.is_loopback() && !own.host.is_loopback() {
         let what = format!("`listen.peer` is {listener}, on loopback, so other machines cannot reach {announced}");
         let remedy = format!(
-            "set protected_mode = false and, in [listen], peer = \"0.0.0.0:{}\" and likewise redis, redis_cluster, http and etcd \
+            "{}in [listen], peer = \"0.0.0.0:{}\" and likewise redis, redis_cluster, http and etcd \
              (behind a local proxy, write peer = \"{listener}\")",
+            if config.tls.peers == TlsMode::Require {
+                "write, "
+            } else {
+                "use `polder init`, or set protected_mode = false and, "
+            },
             listener.port()
         );
         // A name may resolve to loopback, but nodes that share a port do not share a machine.

@@ -2,6 +2,7 @@
 
 use super::call::Call;
 use super::status::{self, not_here};
+use crate::config::TlsMode;
 use cluster::{ClusterMap, Consistency, DEFAULT_KEYSPACE, NodeRecord, Order};
 use command::Coordinate;
 use etcd::Error;
@@ -12,24 +13,25 @@ use tonic::Status;
 /// What to do instead of adding members here.
 const JOIN: &str = "a node joins when it is started with the addresses of others in its configuration";
 
-fn urls(address: &str) -> Vec<String> {
-    if address.is_empty() { Vec::new() } else { vec![format!("http://{address}")] }
+fn urls(mode: TlsMode, address: &str) -> Vec<String> {
+    if address.is_empty() { Vec::new() } else { vec![format!("{}://{address}", mode.scheme())] }
 }
 
 /// Clients that discover their endpoints must stay in their namespace, so a namespace's own port lists only its own ports.
 fn client_urls(call: &Call, map: &ClusterMap, id: u64, record: &NodeRecord) -> Vec<String> {
+    let mode = call.api.node.config.tls.clients;
     if !call.is_on_own_port() {
-        return urls(&record.etcd);
+        return urls(mode, &record.etcd);
     }
     let own = map.namespace_of(call.api.shard).and_then(|namespace| map.namespace_port(namespace, id));
-    own.map_or_else(Vec::new, |(host, port)| urls(&format!("{host}:{port}")))
+    own.map_or_else(Vec::new, |(host, port)| urls(mode, &format!("{host}:{port}")))
 }
 
 fn member(call: &Call, map: &ClusterMap, id: u64, record: &NodeRecord) -> Member {
     Member {
         id,
         name: format!("n{id}"),
-        peer_ur_ls: urls(&record.peer),
+        peer_ur_ls: urls(call.api.node.config.tls.peers, &record.peer),
         client_ur_ls: client_urls(call, map, id, record),
         is_learner: !call.api.votes(NodeId(id)),
     }

@@ -12,6 +12,7 @@ pub use retry_log::RetryLog;
 pub use wire::{WRITE_TIMEOUT, Wire};
 
 use crate::clock;
+use crate::net::{Stream, is_tls_alert};
 use bytes::BytesMut;
 use cluster::{Level, Skew};
 
@@ -20,10 +21,9 @@ use std::io;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 /// How long the other end may take to send its `Hello`.
-const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+pub const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a link failed, during or after its handshake.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +53,9 @@ pub enum LinkError {
     /// The other end sent something other than a `Hello`.
     #[error("the other end does not speak Polder's peer protocol")]
     NotPolder,
+    /// The other end answered plain text with a TLS alert.
+    #[error("the other end requires TLS: give this node a certificate, and set tls.peers to \"prefer\" or \"require\"")]
+    NeedsTls,
     /// The other end closed the connection without sending a `Hello`.
     #[error("closed without a handshake: the other end is stopping, or is not a Polder peer port")]
     NoHello,
@@ -91,14 +94,18 @@ pub enum LinkError {
 impl LinkError {
     /// Whether this is how a node that is merely down appears, rather than a sign of a wrong address.
     pub fn is_node_down(&self) -> bool {
-        matches!(self, LinkError::Io(_) | LinkError::HandshakeTimeout | LinkError::NoHello)
+        match self {
+            // TLS reports a refused certificate as invalid data.
+            LinkError::Io(error) => error.kind() != io::ErrorKind::InvalidData,
+            other => matches!(other, LinkError::HandshakeTimeout | LinkError::NoHello),
+        }
     }
 }
 
 /// Exchanges `Hello`s on a new connection, and checks that the other end belongs to this cluster and is the `expected`
 /// node, if any. Returns its `Hello` and the protocol version to use. Any bytes after the `Hello` stay in `buffer`.
 pub async fn handshake(
-    stream: &mut TcpStream,
+    stream: &mut Stream,
     buffer: &mut BytesMut,
     ours: &Hello,
     expected: Option<stdx::NodeId>,
@@ -106,6 +113,7 @@ pub async fn handshake(
     let mut out = Vec::new();
     ours.encode_into(&mut out)?;
     stream.write_all(&out).await?;
+    stream.flush().await?;
     let theirs = read_hello(stream, buffer).await?;
     let version = ours.agree(&theirs)?;
     if ours.standing.is_foreign_to(&theirs.standing) {
@@ -121,6 +129,9 @@ pub async fn handshake(
 pub async fn read_hello(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut) -> Result<Hello, LinkError> {
     let read = async {
         loop {
+            if is_tls_alert(buffer) {
+                return Err(LinkError::NeedsTls);
+            }
             match Hello::decode(buffer) {
                 Ok(Some(hello)) => return Ok(hello),
                 Ok(None) => {}

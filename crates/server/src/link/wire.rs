@@ -6,13 +6,13 @@
 
 use super::LinkError;
 use crate::clock;
+use crate::net::SharedStream;
 use cluster::{ForwardedReply, PeerMessage};
 use command::Fault;
 use protocol::peer::OLD_MAX_BODY_BYTES;
 use protocol::peer::{Link, encode_for};
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::net::tcp::OwnedWriteHalf;
 
 /// A link whose write makes no progress for this long is reconnected. Elections do not depend on this timeout.
 pub const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,7 +31,7 @@ const REPLY_HEADER_BYTES: usize = 1024;
 /// A connection to a peer, with the bytes that have yet to be written.
 #[derive(Debug)]
 pub struct Wire {
-    writer: OwnedWriteHalf,
+    writer: SharedStream,
     /// The protocol version agreed with the peer.
     version: u8,
     /// Whether the peer accepts frames above `OLD_MAX_BODY_BYTES`.
@@ -44,7 +44,7 @@ pub struct Wire {
 }
 
 impl Wire {
-    pub fn new(writer: OwnedWriteHalf, version: u8, link: Link) -> Wire {
+    pub fn new(writer: SharedStream, version: u8, link: Link) -> Wire {
         Wire { writer, version, takes_large_frames: false, link, buffer: Vec::new(), taken: 0 }
     }
 
@@ -55,10 +55,12 @@ impl Wire {
             let message = if self.takes_large_frames { message } else { for_old_release(message) };
             encode(&message, self.version, self.link, &mut self.buffer);
         }
-        self.taken += self.writer.try_write(&self.buffer[self.taken..]).unwrap_or(0);
-        if self.taken == self.buffer.len() {
-            self.written(Duration::ZERO);
+        // TLS takes a large batch in parts.
+        while self.taken < self.buffer.len() {
+            let Ok(written @ 1..) = self.writer.try_write(&self.buffer[self.taken..]) else { return };
+            self.taken += written;
         }
+        self.written(Duration::ZERO);
     }
 
     /// Whether everything has been written.

@@ -6,9 +6,10 @@
 //! - A page may point its own DNS name at 127.0.0.1 (DNS rebinding) and then read answers too. That name is in `Host`.
 //!
 //! Rebinding needs a name, so an IP address is always accepted as the host: probes and scrapes that go by address need no
-//! setting. A request with neither header is not a browser's.
+//! setting. A request with neither header is not a browser's. Where TLS is required, the browser itself refuses a rebound name,
+//! because the certificate does not hold it, and every host is accepted.
 
-use crate::config::{Address, Allowed, Config, Host, endpoints, normalize_origin};
+use crate::config::{Address, Allowed, Config, Host, TlsMode, endpoints, normalize_origin};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, Version, header};
@@ -46,13 +47,18 @@ struct Rules {
     /// The hosts that this node announces, normalized.
     own_hosts: Vec<String>,
     allowed: Allowed,
+    tls: TlsMode,
 }
 
 impl Guard {
     /// Without protected mode the guard accepts everything.
     pub fn new(config: &Config) -> Guard {
         let hosts = endpoints(&config.advertise).into_iter().filter_map(|(_, text)| Address::parse(text).ok()?.host);
-        let rules = Rules { own_hosts: hosts.map(|host| host.normalized()).collect(), allowed: config.allowed.clone() };
+        let rules = Rules {
+            own_hosts: hosts.map(|host| host.normalized()).collect(),
+            allowed: config.allowed.clone(),
+            tls: config.tls.clients,
+        };
         Guard(config.protected_mode.then(|| Arc::new(rules)))
     }
 
@@ -68,12 +74,16 @@ impl Guard {
     /// Whether a request may be served.
     pub fn check<B>(&self, request: &Request<B>) -> Result<(), Refusal> {
         let Some(rules) = &self.0 else { return Ok(()) };
-        if !is_grpc(request)
+        if rules.tls != TlsMode::Require
+            && !is_grpc(request)
             && let Some(foreign) = authorities(request).find(|authority| !rules.accepts_host(authority))
         {
             return Err(Refusal::Host(shown(foreign)));
         }
-        let is_accepted = |origin: &str| rules.allowed.has_origin(origin) || is_same_origin(request, origin);
+        let is_accepted = |origin: &str| {
+            rules.allowed.has_origin(origin)
+                || rules.schemes().iter().any(|scheme| is_same_origin(request, scheme, origin))
+        };
         let mut origins = request.headers().get_all(header::ORIGIN).iter();
         match origins.find(|origin| !origin.to_str().is_ok_and(is_accepted)) {
             Some(foreign) => Err(Refusal::Origin(shown(foreign.as_bytes()))),
@@ -83,6 +93,14 @@ impl Guard {
 }
 
 impl Rules {
+    fn schemes(&self) -> &[&str] {
+        match self.tls {
+            TlsMode::Off => &["http"],
+            TlsMode::Allow | TlsMode::Prefer => &["http", "https"],
+            TlsMode::Require => &["https"],
+        }
+    }
+
     fn accepts_host(&self, authority: &[u8]) -> bool {
         let address = str::from_utf8(authority).ok().and_then(|text| Address::parse(text).ok());
         // An empty `Host` is how HTTP/1.1 says that there is none.
@@ -104,8 +122,8 @@ fn authorities<B>(request: &Request<B>) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Whether `origin` is that of the server which the request is for.
-fn is_same_origin<B>(request: &Request<B>, origin: &str) -> bool {
-    let own = authorities(request).next().map(|authority| format!("http://{}", String::from_utf8_lossy(authority)));
+fn is_same_origin<B>(request: &Request<B>, scheme: &str, origin: &str) -> bool {
+    let own = authorities(request).next().map(|authority| format!("{scheme}://{}", String::from_utf8_lossy(authority)));
     own.and_then(|own| normalize_origin(&own)).is_some_and(|own| Some(own) == normalize_origin(origin))
 }
 
@@ -209,6 +227,17 @@ mod tests {
         assert!(!check(Version::HTTP_11, &[grpc]));
         assert!(!check(Version::HTTP_2, &[]));
         assert!(!check(Version::HTTP_2, &[grpc, ("origin", "http://page.example")]));
+    }
+
+    #[test]
+    fn with_tls_the_certificate_decides_about_hosts_but_not_about_origins() {
+        let mut config = load(&Sources::default()).unwrap();
+        config.tls.clients = TlsMode::Require;
+        let check = |origin| Guard::new(&config).check(&request("/", &[("host", "lb.example"), ("origin", origin)]));
+        assert_eq!(check("https://lb.example"), Ok(()));
+        for origin in ["http://lb.example", "https://page.example"] {
+            assert_eq!(check(origin), Err(Refusal::Origin(origin.into())));
+        }
     }
 
     #[test]

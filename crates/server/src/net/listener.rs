@@ -1,13 +1,15 @@
 //! Binding a port, and the accept loop.
 
-use super::Stream;
+use super::transport::Acceptor;
+use super::{Stream, Transport};
 use crate::error::StartError;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpSocket};
-use tokio::sync::Semaphore;
+use tls::Service;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// Connections that may wait to be accepted. Clients that reconnect together after a failover must not run into the kernel's retries.
 const BACKLOG: u32 = 4096;
@@ -31,10 +33,10 @@ impl BoundPort {
     }
 
     /// Starts listening. Must be called within a runtime.
-    pub fn listen(self) -> Result<Listener, StartError> {
+    pub fn listen(self, transport: &Transport, service: Service) -> Result<Listener, StartError> {
         let BoundPort { socket, address, purpose } = self;
         let socket = socket.listen(BACKLOG).map_err(|error| StartError::Listen { address, purpose, error })?;
-        Ok(Listener { socket: Arc::new(socket), purpose })
+        Ok(Listener { socket: Arc::new(socket), purpose, transport: transport.clone(), service })
     }
 }
 
@@ -54,11 +56,18 @@ fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
 pub struct Listener {
     socket: Arc<TcpListener>,
     purpose: &'static str,
+    transport: Transport,
+    service: Service,
 }
 
 impl Listener {
     /// A limit for protocols that count and refuse their connections themselves.
     pub const UNLIMITED: usize = Semaphore::MAX_PERMITS;
+
+    /// The transport security of the node that listens here.
+    pub fn transport(&self) -> &Transport {
+        &self.transport
+    }
 
     /// Runs `connection` as a task for each client, until this future is dropped. Clients beyond `limit` wait in the backlog.
     pub async fn serve<F>(&self, limit: usize, mut connection: impl FnMut(Stream) -> F)
@@ -66,20 +75,58 @@ impl Listener {
         F: Future<Output = ()> + Send + 'static,
     {
         let permits = Arc::new(Semaphore::new(limit));
-        while let Ok(permit) = permits.clone().acquire_owned().await {
-            let serving = connection(self.accept().await);
+        let mut spawn = |stream, permit: OwnedSemaphorePermit| {
+            let serving = connection(stream);
             tokio::spawn(async move {
                 serving.await;
                 drop(permit);
             });
+        };
+        let Some(acceptor) = self.transport.acceptor(self.service) else {
+            while let Ok(permit) = permits.clone().acquire_owned().await {
+                let (socket, remote) = self.accept().await;
+                spawn(Stream::plain(socket, remote), permit);
+            }
+            return;
+        };
+        // Each stream in the channel holds a permit.
+        let (sender, mut established) = mpsc::unbounded_channel();
+        let serve_established = async {
+            while let Some((stream, permit)) = established.recv().await {
+                spawn(stream, permit);
+            }
+        };
+        tokio::join!(self.start_handshakes(acceptor, permits, sender), serve_established);
+    }
+
+    /// Runs each handshake as a task. It takes a permit only when it has succeeded, so a stalled one keeps no client out.
+    async fn start_handshakes(
+        &self,
+        acceptor: Acceptor,
+        permits: Arc<Semaphore>,
+        established: mpsc::UnboundedSender<(Stream, OwnedSemaphorePermit)>,
+    ) {
+        while permits.acquire().await.is_ok() {
+            let (socket, remote) = self.accept().await;
+            let mut slot = acceptor.slot().await;
+            let (acceptor, permits, established) = (acceptor.clone(), permits.clone(), established.clone());
+            tokio::spawn(async move {
+                let Some(stream) = acceptor.accept(socket, remote, &mut slot).await else { return };
+                tokio::select! {
+                    biased;
+                    // Sending fails if the port is no longer served, and that closes the connection.
+                    Ok(permit) = permits.acquire_owned() => drop(established.send((stream, permit))),
+                    () = slot.evicted() => {}
+                }
+            });
         }
     }
 
-    async fn accept(&self) -> Stream {
+    async fn accept(&self) -> (TcpStream, SocketAddr) {
         loop {
             match self.socket.accept().await {
                 // Every protocol writes whole messages, so Nagle's algorithm would only delay them.
-                Ok((socket, remote)) if socket.set_nodelay(true).is_ok() => return Stream::new(socket, remote),
+                Ok((socket, remote)) if socket.set_nodelay(true).is_ok() => return (socket, remote),
                 Ok(_) => {}
                 Err(error) => {
                     tracing::warn!(%error, port = self.purpose, "a connection could not be accepted");
@@ -94,7 +141,8 @@ impl Listener {
 impl Listener {
     /// A listener on a free loopback port, and its address.
     pub fn on_free_port() -> (Listener, SocketAddr) {
-        let listener = BoundPort::new(([127, 0, 0, 1], 0).into(), "a test").and_then(BoundPort::listen).unwrap();
+        let listener = BoundPort::new(([127, 0, 0, 1], 0).into(), "a test").unwrap();
+        let listener = listener.listen(&Transport::default(), Service::Http).unwrap();
         let address = listener.socket.local_addr().unwrap();
         (listener, address)
     }

@@ -1,18 +1,21 @@
-//! Sockets: one listener and one stream type for every port, outgoing connections, and the guard of the HTTP ports.
+//! Sockets: one listener and one stream type for every port, outgoing connections, TLS, and the guard of the HTTP ports.
 //!
-//! Invariant: knows no protocol and nothing of the node. Protocols see a [`Stream`], never the socket under it, so transport security
-//! belongs here alone.
+//! Invariant: knows nothing of the node, and of a protocol only how to say that TLS is required. Protocols see a [`Stream`], never the
+//! socket under it, so transport security belongs here alone.
 
 mod connect;
 mod guard;
 mod listener;
+mod session;
 mod stream;
+mod transport;
 
 pub(crate) use connect::connect;
 pub use connect::{ConnectError, connect_blocking};
 pub use guard::{Guard, Refusal as GuardRefusal};
 pub use listener::{BoundPort, Listener};
-pub use stream::Stream;
+pub use stream::{SharedStream, Stream};
+pub use transport::{HANDSHAKES_MAX, Transport, is_tls_alert};
 
 use tokio::sync::watch;
 

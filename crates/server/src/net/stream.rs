@@ -1,29 +1,38 @@
-//! An accepted connection.
+//! A connection, in plain text or with TLS.
 
+use super::session::Session;
 use access::ClientCertificate;
+use parking_lot::Mutex;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+use std::{fmt, future};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// A client's byte stream and address.
+/// The byte stream and address of a client or peer. With TLS, reads and writes fail once the other end's certificate has expired or
+/// is revoked, and `AsyncWrite` needs a flush.
 pub struct Stream {
     socket: TcpStream,
     remote: SocketAddr,
-    certificate: Option<Arc<ClientCertificate>>,
+    session: Option<Box<Session>>,
 }
 
 impl Stream {
-    pub(super) fn new(socket: TcpStream, remote: SocketAddr) -> Stream {
-        Stream { socket, remote, certificate: None }
+    /// A connection without TLS.
+    pub fn plain(socket: TcpStream, remote: SocketAddr) -> Stream {
+        Stream { socket, remote, session: None }
+    }
+
+    pub(super) fn secure(socket: TcpStream, remote: SocketAddr, session: Session) -> Stream {
+        Stream { socket, remote, session: Some(Box::new(session)) }
     }
 
     /// The verified certificate that the client presented.
     pub fn client_certificate(&self) -> Option<&Arc<ClientCertificate>> {
-        self.certificate.as_ref()
+        Some(self.session.as_ref()?.watch.as_ref()?.certificate())
     }
 
     /// The client's address.
@@ -52,45 +61,131 @@ impl Stream {
         };
     }
 
-    /// Writes without waiting. Fails with `WouldBlock` when the socket is full.
+    /// Writes without waiting, and needs no flush. Fails with `WouldBlock` when the socket is full; the next write must then be a
+    /// `try_write` that begins with the same bytes.
     pub fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.socket.try_write(bytes)
+        match &mut self.session {
+            None => self.socket.try_write(bytes),
+            Some(session) => session.try_write(&self.socket, bytes),
+        }
     }
 
     /// Ready when `try_write` can make progress.
     pub fn poll_write_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.socket.poll_write_ready(cx)
+        match &self.session {
+            None => self.socket.poll_write_ready(cx),
+            Some(session) => session.poll_write_ready(&self.socket, cx),
+        }
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        // Without `close_notify`, OpenSSL reports a protocol error instead of the end of the stream.
+        if let Some(session) = &mut self.session {
+            session.close();
+            let _ = session.try_flush(&self.socket);
+        }
     }
 }
 
 impl AsyncRead for Stream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_read(cx, buffer)
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Stream { socket, session, .. } = self.get_mut();
+        match session {
+            None => Pin::new(socket).poll_read(cx, buffer),
+            Some(session) => session.poll_read(socket, cx, buffer),
+        }
     }
 }
 
 impl AsyncWrite for Stream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(cx, bytes)
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let Stream { socket, session, .. } = self.get_mut();
+        match session {
+            None => Pin::new(socket).poll_write(cx, bytes),
+            Some(session) => session.poll_write(socket, cx, &[IoSlice::new(bytes)]),
+        }
     }
 
     fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write_vectored(cx, parts)
+        let Stream { socket, session, .. } = self.get_mut();
+        match session {
+            None => Pin::new(socket).poll_write_vectored(cx, parts),
+            Some(session) => session.poll_write(socket, cx, parts),
+        }
     }
 
     fn is_write_vectored(&self) -> bool {
         self.socket.is_write_vectored()
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(cx)
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Stream { socket, session, .. } = self.get_mut();
+        session.as_mut().map_or(Poll::Ready(Ok(())), |session| session.poll_flush(socket, cx))
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(cx)
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Stream { socket, session, .. } = self.get_mut();
+        if let Some(session) = session {
+            session.close();
+            ready!(session.poll_flush(socket, cx))?;
+        }
+        Pin::new(socket).poll_shutdown(cx)
+    }
+}
+
+/// A stream that one task reads while any thread writes. It closes with the last clone. As an `AsyncWrite` it follows the rules of
+/// [`Stream::try_write`].
+#[derive(Clone)]
+pub struct SharedStream(Arc<Mutex<Stream>>);
+
+impl SharedStream {
+    /// Takes over a stream that has been flushed.
+    pub fn new(stream: Stream) -> SharedStream {
+        SharedStream(Arc::new(Mutex::new(stream)))
+    }
+
+    /// See [`Stream::try_write`].
+    pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().try_write(bytes)
+    }
+
+    /// Reads some bytes; none at the end of the stream.
+    pub async fn read(&self, space: &mut [u8]) -> io::Result<usize> {
+        let mut buffer = ReadBuf::new(space);
+        future::poll_fn(|cx| Pin::new(&mut *self.0.lock()).poll_read(cx, &mut buffer)).await?;
+        Ok(buffer.filled().len())
+    }
+}
+
+impl AsyncWrite for SharedStream {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let mut stream = self.0.lock();
+        loop {
+            ready!(stream.poll_write_ready(cx))?;
+            match stream.try_write(bytes) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                written => return Poll::Ready(written),
+            }
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.0.lock()).poll_shutdown(cx)
+    }
+}
+
+impl fmt::Debug for SharedStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharedStream").finish_non_exhaustive()
     }
 }

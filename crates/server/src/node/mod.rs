@@ -24,6 +24,7 @@ use crate::clock;
 use crate::config::Config;
 use crate::link::Peers;
 use crate::mailbox::{Waiter, Wakes};
+use crate::net::Transport;
 use cluster::{Changes, Fitness, Order, Pause, PeerMessage, Publication};
 use queries::Queries;
 use reads::LongReads;
@@ -50,6 +51,8 @@ pub struct Node {
     pub id: NodeId,
     /// The configuration.
     pub config: Config,
+    /// TLS for its ports and links.
+    pub transport: Transport,
     /// The route table: the cluster map and each shard's leader.
     pub shared: Arc<Shared>,
     /// The state that client connections share.
@@ -130,12 +133,14 @@ impl Node {
         store: Store,
         standing: Standing,
         memory: Memory,
+        transport: Transport,
     ) -> Node {
         // A peer is suspected after an election timeout without a heartbeat.
         let liveness = Liveness::new(shared.clone(), gateway.users.clone(), [], config.raft.election_timeout);
         let node = Node {
             id: config.node,
             memory,
+            transport,
             long_reads: LongReads::new(config.limits.memory.total_bytes),
             map_version: watch::Sender::new(shared.table().map.version),
             unavailable_closes: requests::UnavailableCloses::default(),

@@ -3,9 +3,9 @@
 use crate::bootstrap::identity_grace;
 use crate::clock;
 use crate::link::Outbox;
-use crate::link::{LinkError, RetryLog, handshake};
+use crate::link::{HELLO_TIMEOUT, LinkError, RetryLog, handshake};
 use crate::link::{WRITE_TIMEOUT, Wire};
-use crate::net::{ConnectError, connect};
+use crate::net::{ConnectError, SharedStream, Stream, connect};
 use crate::node::{End, Node};
 use bytes::BytesMut;
 use cluster::NodeRecord;
@@ -16,7 +16,6 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{NodeId, Rng};
-use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
 /// Pause before the first attempt after a failure, and the longest.
@@ -111,7 +110,7 @@ fn address(node: &Node, peer: NodeId, attempt: usize) -> Option<String> {
 
 /// A connection that a peer has accepted as this node's link.
 struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     /// The highest cluster version that the peer supports.
     knows: Level,
     /// The protocol version agreed on.
@@ -131,8 +130,9 @@ enum DialError {
 }
 
 async fn open(node: &Node, peer: NodeId, address: &str, hello: &Hello) -> Result<Connection, DialError> {
-    let greet = |mut stream: TcpStream| async move {
-        platform::set_tcp_user_timeout(&stream, WRITE_TIMEOUT)?;
+    let greet = |socket: TcpStream| async move {
+        platform::set_tcp_user_timeout(&socket, WRITE_TIMEOUT)?;
+        let mut stream = node.transport.dial(socket, address, HELLO_TIMEOUT).await?;
         let ours = Hello { standing: node.standing(), wall: clock::wall(), ..hello.clone() };
         let (theirs, version) = handshake(&mut stream, &mut BytesMut::new(), &ours, Some(peer)).await?;
         Ok((stream, theirs, version))
@@ -154,9 +154,9 @@ async fn open(node: &Node, peer: NodeId, address: &str, hello: &Hello) -> Result
 
 /// Writes batches until the connection breaks. The peer says nothing on it after its introduction, so reading only
 /// notices the end. What is found out about the link stays in `link`, for the next connection.
-async fn carry(stream: TcpStream, version: u8, knows: Level, link: &mut Link, outbox: &Outbox) -> LinkError {
-    let (mut reader, writer) = stream.into_split();
-    let mut wire = Wire::new(writer, version, *link);
+async fn carry(stream: Stream, version: u8, knows: Level, link: &mut Link, outbox: &Outbox) -> LinkError {
+    let reader = SharedStream::new(stream);
+    let mut wire = Wire::new(reader.clone(), version, *link);
     wire.takes_large_frames = knows.allows(Feature::LargeValues);
     let mut messages = Vec::new();
     let mut ignored = [0; 64];

@@ -94,6 +94,7 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
         encode_into(&mut out, &PeerMessage::Map { json: map.to_json() })?;
     }
     stream.write_all(&out).await?;
+    stream.flush().await?;
     hello.agree(&theirs)?;
     if let Some(why) = why {
         return Err(LinkError::Refused(why));

@@ -13,7 +13,7 @@ use crate::etcd;
 use crate::inbox::{Inbox, Outlet};
 use crate::link::Peers;
 use crate::mailbox::Waiter;
-use crate::net::until;
+use crate::net::{Transport, until};
 use crate::node::acknowledge_versions;
 use crate::node::{
     HEADROOM_MIN_BYTES, Memory, Node, Step, WorkerInbox, cache_bytes, count_expiring_keys, large_write_bytes,
@@ -114,7 +114,7 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     }
     let listeners = entrance.listen()?;
     let (inboxes, queues): (Vec<_>, Vec<_>) = (0..config.workers).map(|_| queues(config.limits.worker_queue)).unzip();
-    let node = new_node(config, table, inboxes, &store, standing(&data))?;
+    let node = new_node(config, table, inboxes, &store, standing(&data), listeners.peer.transport())?;
     rebuilt.into_iter().for_each(|(shard, why)| node.quarantine(shard, why));
     let mut preparers = Vec::new();
     let mut workers = Vec::new();
@@ -136,6 +136,7 @@ pub(super) fn new_node(
     inboxes: Vec<WorkerInbox>,
     store: &Store,
     standing: Standing,
+    transport: &Transport,
 ) -> Result<Arc<Node>, StartError> {
     let shared = Arc::new(Shared::new(config.node, table));
     let users = load_users(store)?;
@@ -146,7 +147,17 @@ pub(super) fn new_node(
     let gateway = Arc::new(gateway);
     gateway.users.doubt(gateway.started);
     let peers = Peers::new(config.limits.peer_queue_bytes, memory.budget.clone());
-    let node = Arc::new(Node::new(config, shared, gateway, inboxes, peers, store.clone(), standing, memory));
+    let node = Arc::new(Node::new(
+        config,
+        shared,
+        gateway,
+        inboxes,
+        peers,
+        store.clone(),
+        standing,
+        memory,
+        transport.clone(),
+    ));
     node.knows_users.send_replace(knows_users);
     node.connect_gateway();
     Ok(node)
@@ -166,6 +177,8 @@ pub(super) fn serve(runtime: Runtime, node: Arc<Node>, store: Store, hello: Hell
         http = %node.config.listen.http,
         etcd = %node.config.listen.etcd,
         peer = %node.config.listen.peer,
+        tls_clients = node.config.tls.clients.name(),
+        tls_peers = node.config.tls.peers.name(),
         "listening"
     );
     Server {

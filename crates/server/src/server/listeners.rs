@@ -6,8 +6,9 @@ use crate::admin;
 use crate::bootstrap::WaitReason;
 use crate::config::Config;
 use crate::error::StartError;
-use crate::net::{BoundPort, Listener};
+use crate::net::{BoundPort, Listener, Transport};
 use std::future::Future;
+use tls::Service;
 use tokio::runtime::Runtime;
 
 /// Sockets that are listened on.
@@ -34,8 +35,9 @@ impl<'a> Entrance<'a> {
     /// Binds all ports.
     pub fn open(runtime: &'a Runtime, config: &Config, signals: &'a Signals) -> Result<Entrance<'a>, StartError> {
         let _in_runtime = runtime.enter();
-        let peer = BoundPort::new(config.listen.peer, "peers")?.listen()?;
-        let http = BoundPort::new(config.listen.http, "HTTP")?.listen()?;
+        let transport = Transport::start(config)?;
+        let peer = BoundPort::new(config.listen.peer, "peers")?.listen(&transport, Service::Peer)?;
+        let http = BoundPort::new(config.listen.http, "HTTP")?.listen(&transport, Service::Http)?;
         let clients = [
             BoundPort::new(config.listen.redis, "the Redis protocol")?,
             BoundPort::new(config.listen.redis_cluster, "the Redis Cluster protocol")?,
@@ -59,7 +61,14 @@ impl<'a> Entrance<'a> {
     /// Opens the ports for clients, too.
     pub fn listen(self) -> Result<Listeners, StartError> {
         let _in_runtime = self.runtime.enter();
-        let [redis, redis_cluster, etcd] = self.clients.map(BoundPort::listen);
-        Ok(Listeners { peer: self.peer, redis: redis?, redis_cluster: redis_cluster?, http: self.http, etcd: etcd? })
+        let [redis, redis_cluster, etcd] = self.clients;
+        let transport = self.peer.transport();
+        Ok(Listeners {
+            redis: redis.listen(transport, Service::Redis)?,
+            redis_cluster: redis_cluster.listen(transport, Service::Redis)?,
+            etcd: etcd.listen(transport, Service::Etcd)?,
+            http: self.http,
+            peer: self.peer,
+        })
     }
 }

@@ -106,7 +106,8 @@ async fn watch_engine(node: Arc<Node>, mark: PathBuf) {
 /// whether that is so.
 async fn mark_engine(node: &Node, mark: &Path) -> bool {
     let Some(why) = node.engine_damage() else { return false };
-    if !bootstrap::enough_peers_intact(&node.config, &node.shared.table().map, &node.standing()).await {
+    if !bootstrap::enough_peers_intact(&node.config, &node.transport, &node.shared.table().map, &node.standing()).await
+    {
         return false;
     }
     match write_whole(mark, why.as_bytes()) {

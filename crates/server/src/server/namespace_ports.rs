@@ -12,6 +12,7 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tls::Service;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -68,8 +69,10 @@ fn listen(
     stop: &watch::Receiver<bool>,
 ) -> Result<Accepting, StartError> {
     let is_etcd = map.namespaces.get(&id).is_some_and(|namespace| namespace.layout == Layout::Coordination);
-    let standard = if is_etcd { node.config.listen.etcd } else { node.config.listen.redis };
-    let listener = BoundPort::new(SocketAddr::new(standard.ip(), port), "a namespace")?.listen()?;
+    let (standard, service) =
+        if is_etcd { (node.config.listen.etcd, Service::Etcd) } else { (node.config.listen.redis, Service::Redis) };
+    let listener =
+        BoundPort::new(SocketAddr::new(standard.ip(), port), "a namespace")?.listen(&node.transport, service)?;
     Ok(Accepting(if is_etcd {
         let keyspace = map
             .shards_of(id)

@@ -37,7 +37,7 @@ pub(super) fn start(mut config: Config, runtime: Runtime, signals: &Signals) -> 
         ..Hello::new(config.cluster.clone(), config.node, entropy())
     };
     let listeners = entrance.listen()?;
-    let node = new_node(config, table, Vec::new(), &store, standing)?;
+    let node = new_node(config, table, Vec::new(), &store, standing, listeners.peer.transport())?;
     Ok(serve(runtime, node, store, hello, listeners))
 }
 

@@ -5,6 +5,7 @@
 mod groups;
 mod health;
 mod machine;
+mod tls;
 
 use super::reasons;
 use crate::node::Node;
@@ -17,7 +18,8 @@ use std::sync::{Arc, Weak};
 use telemetry::Registry;
 
 /// The collectors that do not wait.
-const COLLECTORS: &[fn(&Node, &mut Registry)] = &[clients, memory, cluster, health::collect, groups::collect];
+const COLLECTORS: &[fn(&Node, &mut Registry)] =
+    &[clients, memory, cluster, health::collect, groups::collect, tls::collect];
 
 pub(super) async fn page(State(node): State<Arc<Node>>) -> Response {
     let mut metrics = Registry::default();

@@ -1,4 +1,5 @@
 use super::*;
+use crate::net::{SharedStream, Stream};
 use bytes::Bytes;
 use cluster::{Fitness, Request, SnapshotChunk, SnapshotId, Work};
 use command::Reply;
@@ -89,9 +90,11 @@ fn check(limit: usize, mut messages: Vec<PeerMessage>) -> (String, Vec<u64>, u64
 #[tokio::test]
 async fn a_sender_writes_until_the_connection_is_full_and_the_rest_follows_in_order() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (_, writer) = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap().into_split();
+    let address = listener.local_addr().unwrap();
+    let writer = TcpStream::connect(address).await.unwrap();
     let (mut reader, _) = listener.accept().await.unwrap();
     writer.writable().await.unwrap();
+    let writer = SharedStream::new(Stream::plain(writer, address));
     let outbox = Outbox::new(usize::MAX, &Arc::default());
     outbox.set_up(true);
     outbox.return_wire(Wire::new(writer, PROTOCOL_VERSION, Link::Fast));
