@@ -25,9 +25,9 @@ const EDGES: &[(&str, &[&str])] = &[
     ("tls", &["stdx"]),
     ("audit", &["stdx"]),
     // It translates its admin commands into those of the cluster map, for the server and for nodes of an earlier release.
-    ("api", &["cluster", "tls"]),
-    ("node", &["access", "cluster", "consensus", "state", "storage", "telemetry", "command", "etcd", "stdx"]),
-    ("gateway", &["access", "cluster", "node", "state", "storage", "telemetry", "command", "etcd", "stdx"]),
+    ("api", &["audit", "cluster", "tls"]),
+    ("node", &["access", "audit", "cluster", "consensus", "state", "storage", "telemetry", "command", "etcd", "stdx"]),
+    ("gateway", &["access", "audit", "cluster", "node", "state", "storage", "telemetry", "command", "etcd", "stdx"]),
     (
         "server",
         &[
@@ -55,6 +55,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "sim",
         &[
+            "audit",
             "workload",
             "gateway",
             "node",
@@ -71,7 +72,7 @@ const EDGES: &[(&str, &[&str])] = &[
     // A client of Polder: it speaks the protocol and reads Redis' encodings, and knows nothing of a node. It replays an
     // append-only file with the evaluator, over a temporary engine.
     ("import", &["bolt", "protocol", "state", "storage", "command", "etcd", "stdx"]),
-    ("polder", &["api", "platform", "server", "sim", "import", "tls", "stdx"]),
+    ("polder", &["api", "audit", "platform", "server", "sim", "import", "tls", "stdx"]),
     ("nemesis", &["workload", "protocol", "command", "etcd", "stdx"]),
     ("load", &[]),
     ("rust-client", &[]),

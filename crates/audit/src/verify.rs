@@ -217,7 +217,11 @@ fn without_bom(text: &[u8]) -> Result<&[u8], Violation> {
 }
 
 fn check_signature(checkpoint: &Checkpoint, key: &PublicKey) -> Result<(), Violation> {
-    if checkpoint.is_signed_by(key) { Ok(()) } else { Err(Violation::Signature(escape(&checkpoint.origin).to_string())) }
+    if checkpoint.is_signed_by(key) {
+        Ok(())
+    } else {
+        Err(Violation::Signature(escape(&checkpoint.origin).to_string()))
+    }
 }
 
 fn malformed(error: serde_json::Error) -> Violation {

@@ -25,6 +25,18 @@ pub enum Control {
     Load(ShardId, Load),
     /// To the system shard: asks for the view that placement plans by, a `placement::Survey` in JSON.
     Survey,
+    /// To the system shard: appends to the audit log, or reads it.
+    Audit(AuditMessage),
+}
+
+/// An encoded `audit::Message`. It may hold a private key, so `Debug` shows only its size.
+#[derive(Clone, PartialEq, Eq)]
+pub struct AuditMessage(pub Bytes);
+
+impl std::fmt::Debug for AuditMessage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "AuditMessage({} bytes)", self.0.len())
+    }
 }
 
 /// Comparing the replicas of a shard.
@@ -109,6 +121,7 @@ mod tag {
     pub const MERGE: u8 = 21;
     pub const LOAD: u8 = 24;
     pub const SURVEY: u8 = 25;
+    pub const AUDIT: u8 = 32;
     pub const JSON: u8 = b'{';
 }
 
@@ -136,6 +149,7 @@ impl Control {
             Control::Handoff(Handoff::Part { records, .. } | Handoff::Merge(MergePayload { records, .. })) => {
                 records.len()
             }
+            Control::Audit(message) => message.0.len(),
             _ => 0,
         }
     }
@@ -154,6 +168,10 @@ impl Control {
                 serde_json::to_writer(&mut out, &(shard.0, load)).expect("numbers always have a JSON form");
             }
             Control::Survey => out.extend_from_slice(SURVEY),
+            Control::Audit(message) => {
+                out.put_u8(tag::AUDIT);
+                out.extend_from_slice(&message.0);
+            }
         }
         out.into()
     }
@@ -169,6 +187,7 @@ impl Control {
             tag::JSON if bytes == PING => return Ok(Control::Ping),
             tag::JSON => return serde_json::from_slice(bytes).map(Control::Admin).map_err(malformed),
             tag::SURVEY if bytes == SURVEY => return Ok(Control::Survey),
+            tag::AUDIT => return Ok(Control::Audit(AuditMessage(bytes.slice(1..)))),
             tag::LOAD => {
                 let (shard, load) = serde_json::from_slice(&bytes[1..]).map_err(malformed)?;
                 return Ok(Control::Load(ShardId(shard), load));
@@ -270,7 +289,8 @@ mod tests {
         let slots = SlotRange { start: 5, end: 300 };
         let load = Load { slots, size: Measured { amount: 7, half: Some(9) }, rate: Measured::default() };
         let report = b"\x18[2,{\"slots\":{\"start\":5,\"end\":300},\"size\":{\"amount\":7,\"half\":9},\"rate\":{\"amount\":0,\"half\":null}}]";
-        let golden: [(Control, &[u8]); 13] = [
+        let golden: [(Control, &[u8]); 14] = [
+            (Control::Audit(AuditMessage(Bytes::from_static(&[2, 0]))), &[32, 2, 0]),
             (Order::Pause.into(), br#"{"order":"pause"}"#),
             (Control::Ping, b"{}"),
             (Control::Survey, &[25, 1]),

@@ -152,6 +152,7 @@ impl ClusterMap {
             Order::CreateKeyspace { .. } | Order::LimitKeyspace { .. } => Feature::Keyspaces,
             Order::Lose { emptied, .. } if !emptied.is_empty() => Feature::Keyspaces,
             Order::Merge { .. } => Feature::Merges,
+            Order::Audit { .. } => Feature::Audit,
             Order::Reside { .. } => Feature::Residency,
             Order::CreateNamespace { settings, .. } | Order::SetNamespace { settings, .. }
                 if settings.consistency.is_some() =>

@@ -16,6 +16,7 @@
 //! Not here: Raft itself (`consensus`), how frames are encoded (`protocol`), who executes a change (`node`).
 
 mod admission;
+mod audit;
 mod clients;
 mod control;
 mod identity;
@@ -41,9 +42,10 @@ pub mod upgrade;
 pub mod vitals;
 
 pub use admission::{Admission, Applicant, Invitation, TOKEN_SECRET_BYTES, Token};
+pub use audit::{AuditChange, AuditPolicy, AuditRule};
 pub use clients::{ClientMessage, Query, SettingUpdate, SubscriberCount, SubscriptionKind};
 pub use command::{Consistency, SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
-pub use control::{Check, Control, Handoff, MergePayload};
+pub use control::{AuditMessage, Check, Control, Handoff, MergePayload};
 pub use identity::{CLOCKS_APART_MAX, Doubt, Life, Skew, believe};
 pub use keyspace::{DEFAULT_KEYSPACE, Retention, SYSTEM_KEYSPACE};
 pub use level::{Feature, Level, Rise};

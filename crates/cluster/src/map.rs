@@ -1,6 +1,7 @@
 //! The cluster map: nodes, namespaces and shards, as one versioned value held in the system shard.
 
 use crate::admission::{Admission, is_zero};
+use crate::audit::AuditPolicy;
 use crate::keyspace::Retention;
 use crate::level::{Level, Rise};
 use crate::merge::Merging;
@@ -247,6 +248,9 @@ pub struct ClusterMap {
     /// What each node adds to a namespace's port, so that nodes on one host do not collide. Assigned once a namespace has a port.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub port_offsets: BTreeMap<u64, u16>,
+    /// What the audit log records and keeps.
+    #[serde(default, skip_serializing_if = "AuditPolicy::is_default")]
+    pub audit: AuditPolicy,
     /// What a later version wrote and this one has no field for.
     #[serde(skip)]
     pub(crate) unknown: Unknown,

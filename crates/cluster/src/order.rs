@@ -6,6 +6,7 @@ mod refusal;
 pub use refusal::Refusal;
 
 use crate::admission::{Invitation, Token};
+use crate::audit::AuditChange;
 use crate::keyspace::Retention;
 use crate::level::Level;
 use crate::map::{ClusterMap, NodeRecord, ShardRecord};
@@ -211,6 +212,11 @@ pub enum Order {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         policy: Option<Policy>,
     },
+    /// Changes the audit policy.
+    Audit {
+        /// The change.
+        change: AuditChange,
+    },
     /// The cluster shall rise to a level, once every node has promised to know it. One that it has reached ends a rise that is
     /// under way.
     Raise {
@@ -356,6 +362,7 @@ impl ClusterMap {
                 }
                 map.scaling = *policy;
             }
+            Order::Audit { change } => map.change_audit(change)?,
             Order::Raise { level } => map.raise(*level)?,
             Order::Promise { node, level } => {
                 self.known(*node)?;

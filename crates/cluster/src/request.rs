@@ -70,6 +70,8 @@ pub enum Principal {
     Client,
     /// The user whose ACL applies to the commands of the scripts in the work, which the gateway cannot see.
     User(Arc<User>),
+    /// An admin whose command the system shard records in the audit log, together with its effects. Holds the encoded `audit::Event`.
+    Audited(Bytes),
 }
 
 impl Principal {

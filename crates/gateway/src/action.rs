@@ -20,6 +20,8 @@ pub enum Action {
     Paused(PausedCommand),
     /// Submit the command again once `ConnectionState::has_nothing_in_flight`, and no other command before it.
     AwaitInFlight(Args),
+    /// Submit the command again once its audit record is written or has failed, and no other command before it.
+    AwaitAudit(Args, Option<audit::Ticket>),
     /// Run this read from its snapshot; its result is the reply.
     Long(Box<SnapshotRead>),
 }
@@ -34,6 +36,8 @@ pub struct DeferredCommand {
     /// The namespace that it was authorised in. A later login may change the namespace before a deferred `PUBLISH`
     /// runs.
     pub(super) namespace: NamespaceId,
+    /// The audit event of an admin command.
+    pub(super) audit: Option<Box<crate::audit::CallAudit>>,
 }
 
 /// The result of submitting one command: its action, and the connection's other duties.

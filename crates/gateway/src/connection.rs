@@ -1,6 +1,7 @@
 //! The protocol state of one Redis connection, and the dispatch of its commands.
 
 use super::action::{Action, DeferredCommand, Finish, Outcome};
+use super::audit::{Clearance, ConnectionAudit};
 use super::auth::Login;
 use super::clients::Profile;
 use super::commands::Tracking;
@@ -107,6 +108,7 @@ pub struct ConnectionState {
     /// The current command was rejected before it ran.
     pub(super) refused: bool,
     pub(super) batch: TimingBatch,
+    pub(super) audit: ConnectionAudit,
 }
 
 impl ConnectionState {
@@ -142,6 +144,7 @@ impl ConnectionState {
             call: None,
             refused: false,
             batch: TimingBatch::default(),
+            audit: ConnectionAudit::default(),
         }
     }
 
@@ -224,7 +227,7 @@ impl ConnectionState {
         };
         let clock = match &action {
             Action::Reply(reply) => self.record_local_reply(reply, cx),
-            Action::Paused(_) | Action::AwaitInFlight(_) => {
+            Action::Paused(_) | Action::AwaitInFlight(_) | Action::AwaitAudit(..) => {
                 // The command will be submitted again, so undo its effects on the state.
                 self.reply_mode = reply_mode;
                 self.reads.undo_command();
@@ -252,6 +255,7 @@ impl ConnectionState {
         let admitted = admitted.and_then(|()| self.check_min_replicas(spec, cx));
         let admitted = admitted.and_then(|()| crate::versions::check_keys(&command, cx.table.map.level));
         if let Err(reply) = admitted.and_then(|()| crate::versions::check(spec, cx.table.map.level)) {
+            self.audit_rejection(&command, &reply, cx);
             self.reject_call(Some(spec), cx);
             self.fail_transaction();
             return Action::Reply(reply);
@@ -266,6 +270,37 @@ impl ConnectionState {
                 cx.now,
             ));
         }
+        if cx.gateway.audit.is_enabled() {
+            return self.run_audited(command, cx);
+        }
+        self.audit.awaited = None;
+        self.serve(command, cx)
+    }
+
+    fn run_audited(&mut self, command: Command, cx: Context<'_>) -> Action {
+        match self.audit_command(&command, cx) {
+            Clearance::Run(None) => self.serve(command, cx),
+            Clearance::Run(Some(audit)) => {
+                let mut action = self.serve(command, cx);
+                self.follow_audited(audit, &mut action, cx);
+                action
+            }
+            Clearance::Wait(ticket) => Action::AwaitAudit(command.args, ticket),
+            Clearance::Refuse(reply) => {
+                self.reject_call(Some(command.spec), cx);
+                // A refused `EXEC` ends its transaction.
+                if self.queue.take().is_none() {
+                    return Action::Reply(reply);
+                }
+                self.profile_changed = true;
+                self.unwatch_all(reply, cx)
+            }
+        }
+    }
+
+    /// Runs a command that has passed all checks.
+    fn serve(&mut self, command: Command, cx: Context<'_>) -> Action {
+        let spec = command.spec;
         self.begin_call(&command, cx);
         if self.queue.is_some() && !runs_inside_multi(spec.name) {
             return self.enqueue(command, cx);

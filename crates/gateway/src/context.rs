@@ -4,6 +4,7 @@ use super::clients::Clients;
 use super::namespaces::Namespaces;
 use super::observe::{LatencyEvents, Monitors, Stats};
 use super::settings::Settings;
+use crate::audit::{AuditSettings, Auditor};
 use crate::info::ExpiryCounts;
 use crate::peers::PeerLinks;
 use crate::pubsub::Hub;
@@ -74,6 +75,8 @@ pub struct Gateway {
     pub users: Arc<KnownUsers>,
     /// The memory budget for requests and replies. Unlimited until the server sets it.
     pub memory: Arc<MemoryBudget>,
+    /// The queue of audit events. The server sets it up with its settings.
+    pub audit: Arc<Auditor>,
     /// The counters of `INFO`.
     pub stats: Stats,
     /// Pub/sub subscriptions.
@@ -121,6 +124,7 @@ impl Gateway {
             settings,
             users: Arc::new(KnownUsers::new(users)),
             memory: Arc::default(),
+            audit: Arc::new(Auditor::new(node, AuditSettings::default())),
             stats: Stats::default(),
             hub: Hub::new(peers.clone()),
             tracker: Tracker::default(),

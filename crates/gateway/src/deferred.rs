@@ -67,7 +67,7 @@ impl ConnectionState {
     /// Defers a command, and returns a placeholder reply.
     pub(super) fn defer(&mut self, at: Option<usize>, command: Command) -> Action {
         self.state_change_pending |= changes_state(&command);
-        self.deferred.push(DeferredCommand { at, command, namespace: self.namespace });
+        self.deferred.push(DeferredCommand { at, command, namespace: self.namespace, audit: None });
         Action::Reply(Reply::Null)
     }
 
@@ -82,7 +82,8 @@ impl ConnectionState {
         // A command with several replies moves the later ones back.
         let mut shift = 0;
         let aborted = !matches!(reply, Reply::Array(_));
-        for DeferredCommand { at, command, namespace } in deferred {
+        for DeferredCommand { at, command, namespace, audit } in deferred {
+            self.audit.deferred = audit.or(self.audit.deferred.take());
             match at {
                 None if command.spec.name == "reset" => {
                     self.stop_pushes(cx.gateway);

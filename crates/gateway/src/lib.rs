@@ -16,6 +16,7 @@
 
 mod action;
 mod admin;
+pub mod audit;
 mod auth;
 mod clients;
 mod cluster_view;

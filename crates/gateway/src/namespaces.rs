@@ -66,6 +66,7 @@ impl Gateway {
     /// could report the deletion.
     pub fn adopt_map(&self, map: &ClusterMap) {
         self.follow_members(map);
+        self.audit.adopt_map(map);
         let mut states = self.namespaces.states.write();
         let before = states.len();
         states.retain(|id, _| map.namespaces.contains_key(id));

@@ -233,6 +233,12 @@ impl Settings {
         self.values.read().get(name).cloned().unwrap_or_default()
     }
 
+    /// Whether `CONFIG SET` has a parameter of this name.
+    pub(crate) fn is_known(name: &[u8]) -> bool {
+        let is_named = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
+        PARAMETERS.iter().any(|parameter| is_named(parameter.name) || parameter.alias.is_some_and(is_named))
+    }
+
     /// `CONFIG SET`: applies all pairs or none.
     ///
     /// # Errors

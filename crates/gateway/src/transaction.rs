@@ -49,6 +49,11 @@ impl Queue {
         &self.commands
     }
 
+    /// The commands and the database of their data, unless `EXEC` will abort. `selected` is the connection's database.
+    pub(super) fn runnable(&self, selected: u16) -> Option<(&[Command], u16)> {
+        (!self.failed).then(|| (&self.commands[..], self.data_db.unwrap_or(selected)))
+    }
+
     pub(super) fn fail_transaction(&mut self) {
         self.failed = true;
     }

@@ -40,6 +40,7 @@ mod sweep;
 mod txn;
 mod wait;
 
+mod audit;
 mod bits;
 mod dispatch;
 mod eviction;
@@ -61,6 +62,7 @@ mod packed;
 mod parse;
 mod reply;
 
+pub use audit::AuditRecords;
 pub use awaited::Awaited;
 pub use directory::{DATABASES, Directory};
 pub use env::{Env, Layout};

@@ -207,7 +207,8 @@ pub fn read<S: Store>(
     };
     let mut blocks = Vec::with_capacity(found.len());
     for Index { previous, last, newest, .. } in found {
-        let events = store.get(&numbered(EVENTS, last.seq))?.ok_or(DecodeError::Malformed("an audit block is missing"))?;
+        let events =
+            store.get(&numbered(EVENTS, last.seq))?.ok_or(DecodeError::Malformed("an audit block is missing"))?;
         blocks.push(Block { previous, newest, events });
     }
     let signer = sign.map(|offered| signer(store, offered)).transpose()?;

@@ -28,6 +28,15 @@ pub enum Refusal {
     /// A shard needs replicas, each on a node of its own.
     #[error("replicas need different nodes, and at least one")]
     NotDistinct,
+    /// The audit policy would be invalid, for this reason.
+    #[error("{0}")]
+    AuditPolicy(String),
+    /// There is no such audit rule.
+    #[error("there is no audit rule {0}")]
+    NoAuditRule(u64),
+    /// The limit on audit rules is reached.
+    #[error("there can be at most {0} audit rules")]
+    TooManyAuditRules(usize),
     /// There is no such namespace.
     #[error("there is no namespace {0:?}")]
     NoNamespace(String),

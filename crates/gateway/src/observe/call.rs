@@ -3,6 +3,7 @@
 use super::latency::Sample;
 use super::redact::redacted;
 use super::slow_log::{SlowCall, trimmed};
+use crate::audit::CallAudit;
 use crate::connection::ConnectionState;
 use crate::context::Context;
 use crate::{Gateway, Settings};
@@ -25,11 +26,13 @@ pub struct Call {
     inner: Vec<&'static Spec>,
     /// A blocking command. Its duration says nothing about the node, and is recorded as 0.
     may_block: bool,
+    /// The events to record with the reply.
+    pub(crate) audit: Option<Box<CallAudit>>,
 }
 
 impl Call {
     fn new(spec: &'static Spec, since: Mono) -> Call {
-        Call { spec, since, words: None, inner: Vec::new(), may_block: false }
+        Call { spec, since, words: None, inner: Vec::new(), may_block: false, audit: None }
     }
 
     /// Records the commands that an `EXEC` runs.
@@ -105,11 +108,11 @@ impl ConnectionState {
     /// Counts a command that was answered at once. Returns whether it may have been slow enough to read the clock for.
     pub(crate) fn record_local_reply(&mut self, reply: &Reply, cx: Context<'_>) -> bool {
         let refused = std::mem::take(&mut self.refused);
-        let Some(call) = self.call.take() else {
+        let Some(mut call) = self.call.take() else {
             cx.gateway.stats.reply(reply);
             return false;
         };
-        self.count(&call, reply, refused, cx.gateway);
+        self.count(&mut call, reply, refused, cx.gateway);
         if refused {
             return false;
         }
@@ -147,14 +150,14 @@ impl ConnectionState {
     /// ran.
     pub fn finish_call(
         &mut self,
-        call: Call,
+        mut call: Call,
         reply: &Reply,
         refused: bool,
         now: Mono,
         wall: WallMs,
         gateway: &Gateway,
     ) {
-        self.count(&call, reply, refused, gateway);
+        self.count(&mut call, reply, refused, gateway);
         if refused {
             return;
         }
@@ -167,7 +170,10 @@ impl ConnectionState {
         }
     }
 
-    fn count(&mut self, call: &Call, reply: &Reply, refused: bool, gateway: &Gateway) {
+    fn count(&mut self, call: &mut Call, reply: &Reply, refused: bool, gateway: &Gateway) {
+        if let Some(audit) = call.audit.take() {
+            audit.finish(reply, refused);
+        }
         gateway.stats.reply(reply);
         if refused {
             self.local_stats.rejected(call.spec);

@@ -19,5 +19,6 @@ pub use call::Call;
 pub(super) use call::TimingBatch;
 pub use latency::LatencyEvents;
 pub use monitors::Monitors;
+pub(crate) use redact::redacted;
 pub use slow_log::SlowLog;
 pub use stats::{LocalStats, Stats};

@@ -19,6 +19,12 @@ const CONTROL: u8 = 7;
 /// Sent only where a shard was ever split, which needs nodes that know it.
 const EVERYWHERE: u8 = 8;
 
+// The principal of a request.
+const PLAIN: u8 = 0;
+const SCRIPT_USER: u8 = 1;
+/// Needs `Feature::Audit`.
+const AUDITED: u8 = 2;
+
 impl Wire for Request {
     fn put(&self, out: &mut Vec<u8>) {
         self.shard.put(out);
@@ -27,7 +33,11 @@ impl Wire for Request {
         self.resp.put(out);
         self.timeout_ms.put(out);
         self.freshness.put(out);
-        self.principal.script_user().cloned().put(out);
+        match &self.principal {
+            Principal::Node | Principal::Client => out.put_u8(PLAIN),
+            Principal::User(user) => (SCRIPT_USER, user.clone()).put(out),
+            Principal::Audited(event) => (AUDITED, event.clone()).put(out),
+        }
         self.work.put(out);
         self.forwarding.iter().for_each(|forwarding| forwarding.put(out));
     }
@@ -42,7 +52,12 @@ impl Wire for Request {
             resp: u8::read(r)?,
             timeout_ms: u32::read(r)?,
             freshness: Freshness::read(r)?,
-            principal: Option::read(r)?.map_or(without_acl, Principal::User),
+            principal: match r.u8()? {
+                PLAIN => without_acl,
+                SCRIPT_USER => Principal::User(Wire::read(r)?),
+                AUDITED => Principal::Audited(Wire::read(r)?),
+                _ => return Err(DecodeError::Malformed("principal of a request")),
+            },
             work: Work::read(r)?,
             // A request is the end of its frame.
             forwarding: if r.remaining() > 0 { Some(Box::new(Forwarding::read(r)?)) } else { None },

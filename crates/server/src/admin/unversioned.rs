@@ -46,6 +46,9 @@ async fn run_command(State(node): State<Arc<Node>>, Json(mut order): Json<Order>
     if order.is_for_leaders() {
         return Err(refused("only the leader of a shard knows that"));
     }
+    if matches!(order, Order::Audit { .. }) {
+        return Err(refused("the audit policy is changed under /api/v1/audit"));
+    }
     commands::check_names(&order).map_err(|why| (StatusCode::CONFLICT, why + "\n"))?;
     commands::submit(&node, &mut order).await.map_err(unavailable)?.map_err(|refusal| refused(&refusal.why))?;
     Ok("done\n")

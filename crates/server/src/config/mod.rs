@@ -68,6 +68,15 @@ pub const PEER_PORT: u16 = 8379;
 /// The engine's directory within `data_dir`. It exists once the node has run.
 pub(crate) const ENGINE_DIRECTORY: &str = "engine";
 
+/// The `[audit]` settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Audit {
+    /// Those that the gateway applies.
+    pub settings: gateway::audit::AuditSettings,
+    /// How often a checkpoint is logged; zero for never.
+    pub checkpoint_interval: Duration,
+}
+
 /// Everything a node is told from outside, checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
@@ -85,6 +94,8 @@ pub struct Config {
     pub closes_when_unavailable: bool,
     /// Nodes that do not lead a namespace report the role of a replica to its clients.
     pub sentinel_mode: bool,
+    /// The audit log.
+    pub audit: Audit,
     /// Foreign hosts and origins that the HTTP ports accept in protected mode.
     pub allowed: Allowed,
     /// Transport security.

@@ -142,6 +142,13 @@ impl<'a> Typed<'a> {
             protected_mode: self.flag("protected_mode"),
             closes_when_unavailable: self.text("when_unavailable") == "close",
             sentinel_mode: self.flag("sentinel_mode"),
+            audit: super::Audit {
+                settings: gateway::audit::AuditSettings {
+                    required: self.text("audit.enabled") == "true",
+                    refuses: self.text("audit.on_failure") == "refuse",
+                },
+                checkpoint_interval: self.duration("audit.checkpoint_interval"),
+            },
             allowed: Allowed { hosts: self.list("http.allowed_hosts"), origins: self.list("http.allowed_origins") },
             tls: self.tls(),
             node: NodeId(node),

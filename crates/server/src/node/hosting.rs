@@ -178,7 +178,7 @@ impl Node {
         if let Err(refusal) = self.shared.table().map.permits(order) {
             return Ok(Err(refusal.into()));
         }
-        admin_outcome(self.ask_leader(ShardId::SYSTEM, order.clone().into()).await)
+        admin_outcome(self.call_system(self.gateway.control(ShardId::SYSTEM, order.clone().into())).await)
     }
 
     /// Sends a control message to the leader of a shard and waits for the answer.

@@ -1,5 +1,6 @@
 //! Shared node state and routing between threads.
 
+mod audit;
 mod damage;
 mod health;
 mod hosting;
@@ -11,6 +12,7 @@ mod requests;
 mod users;
 mod version;
 
+pub use audit::{log_checkpoints, require_audit_log, system_event, write_audit_log};
 pub use health::{Evidence, LogSampler, NodeState};
 pub use hosting::{AdminOutcome, admin_outcome};
 pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
@@ -77,6 +79,7 @@ pub struct Node {
     pub port_errors: Mutex<Vec<String>>,
     /// Redis connections that were closed in place of an error.
     pub unavailable_closes: requests::UnavailableCloses,
+    audit_writer: audit::AuditWriter,
     dispatcher: Mutex<Dispatcher<Waiter>>,
     liveness: Mutex<Liveness>,
     queries: Queries,
@@ -152,6 +155,7 @@ impl Node {
             gateway,
             workers,
             peers,
+            audit_writer: audit::AuditWriter::default(),
             sync_times: Histogram::default(),
             flush_times: Histogram::default(),
             etcd_metrics: Default::default(),

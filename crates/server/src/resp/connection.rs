@@ -7,6 +7,7 @@
 //! Flow control: a connection is not read while its pending commands or unread replies are at their limits. That bounds
 //! the memory of a client that never reads, until `sweep` closes it.
 
+mod audit;
 mod gather;
 mod hold;
 mod memory;
@@ -76,6 +77,8 @@ enum Event {
     Pushes,
     /// The paused command is due to be checked again.
     Resumed,
+    /// The wait for an audit record has ended.
+    Audited,
     /// `CLIENT UNBLOCK` for the blocking command with this number.
     Unblock(u64, Unblock),
     Writable,
@@ -146,6 +149,8 @@ pub struct Connection {
     paused: Option<Paused>,
     /// A command that waits until no request is in flight. Later commands stay in the input.
     awaiting_in_flight: Option<Args>,
+    /// An admin command that waits for its audit record. Later commands stay in the input.
+    awaiting_audit: Option<audit::AuditWait>,
     /// A reply that waits for other nodes. Later commands stay in the input.
     gathering: Option<Box<Gathering>>,
     hold: Option<Box<Hold>>,
@@ -183,6 +188,7 @@ impl Connection {
         Connection {
             memory: node.memory.budget.reserve(0),
             awaiting_in_flight: None,
+            awaiting_audit: None,
             gathering: None,
             hold: None,
             admission: Admission::Small,
@@ -253,7 +259,7 @@ impl Connection {
                 Event::Unblock(number, how) => self.end_wait(Some(number), how),
                 Event::Pushes => self.has_pushes = true,
                 Event::Resumed => self.resume(),
-                Event::Writable | Event::Admitted(true) => {}
+                Event::Writable | Event::Audited | Event::Admitted(true) => {}
                 Event::Admitted(false) => self.refuse_request(),
                 Event::Drain => {
                     self.draining = true;
@@ -334,6 +340,9 @@ impl Connection {
         if self.hold.as_mut().is_some_and(|hold| hold.poll(cx).is_ready()) {
             return Poll::Ready(Ok(Event::Released));
         }
+        if self.poll_audit(cx) {
+            return Poll::Ready(Ok(Event::Audited));
+        }
         if self.poll_paused(cx) {
             return Poll::Ready(Ok(Event::Resumed));
         }
@@ -382,6 +391,7 @@ impl Connection {
     fn can_run(&self) -> bool {
         !self.closing
             && self.paused.is_none()
+            && self.awaiting_audit.is_none()
             && self.gathering.is_none()
             && (self.pipeline.is_empty() || !self.state.is_state_change_pending())
             && self.pipeline.blocked().is_none()
@@ -504,6 +514,7 @@ impl Connection {
             Action::Reply(reply) => return self.reply(reply, deferred, options),
             Action::Paused(command) => return self.pause(command, now),
             Action::AwaitInFlight(args) => return self.awaiting_in_flight = Some(args),
+            Action::AwaitAudit(args, ticket) => return self.await_audit(args, ticket),
             Action::Long(read) => self.read_long(read, options),
             Action::Dispatch(request, finish) => self.dispatch(request, finish, options, now),
             Action::FanOut(requests, finish) => self.fan_out(requests, finish, options, now),

@@ -144,6 +144,8 @@ pub(super) fn new_node(
     let memory = Memory::new(config.limits.memory);
     let mut gateway = gateway(&config, users.unwrap_or_default(), &standing);
     gateway.memory = memory.budget.clone();
+    gateway.audit = Arc::new(::gateway::audit::Auditor::new(config.node, config.audit.settings));
+    gateway.audit.adopt_map(&shared.table().map);
     let gateway = Arc::new(gateway);
     gateway.users.doubt(gateway.started);
     let peers = Peers::new(config.limits.peer_queue_bytes, memory.budget.clone());
@@ -160,6 +162,7 @@ pub(super) fn new_node(
     ));
     node.knows_users.send_replace(knows_users);
     node.connect_gateway();
+    node.audit(crate::node::system_event("start").with_detail(env!("CARGO_PKG_VERSION")));
     Ok(node)
 }
 
@@ -466,6 +469,9 @@ fn start_tasks(
     ));
     runtime.spawn(etcd.serve(listeners.etcd, None, clients_stopped));
     runtime.spawn(serve_long_reads(node.clone()));
+    runtime.spawn(crate::node::write_audit_log(node.clone()));
+    runtime.spawn(crate::node::require_audit_log(node.clone()));
+    runtime.spawn(crate::node::log_checkpoints(node.clone()));
     runtime.spawn(manage_memory(node.clone()));
     runtime.spawn(resp::sweep(node.clone()));
     runtime.spawn(count_expiring_keys(node.clone()));

@@ -171,6 +171,9 @@ impl Server {
     /// it asks after that, before it is closed: a request without an answer was not carried out.
     pub fn stop(self) {
         let deadline = Instant::now() + self.node.config.timeouts.drain;
+        // While the system shard still has a leader: all nodes may be stopping.
+        self.node.audit(crate::node::system_event("stop"));
+        self.runtime.block_on(self.node.flush_audit());
         self.node.begin_drain();
         self.stop_clients.send_replace(true);
         if self.node.shared.table().map.stateful_nodes().any(|id| id != self.node.id.0) {
@@ -182,6 +185,7 @@ impl Server {
         wait(deadline, || self.node.is_finished());
         self.node.gateway.clients.close_all();
         wait(Instant::now() + CLOSE_LIMIT, || self.node.gateway.clients.is_empty());
+        self.runtime.block_on(self.node.flush_audit());
         if self.node.config.is_gateway() {
             self.runtime.block_on(stateless::leave(&self.node));
         }

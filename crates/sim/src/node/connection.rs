@@ -160,7 +160,7 @@ impl Connection {
         match action {
             Action::Reply(reply) => self.pipeline.ready(reply, deferred, mute),
             Action::Long(read) => self.pipeline.ready(read.run(&|| true).unwrap_or_else(Reply::from), deferred, mute),
-            Action::AwaitInFlight(args) => self.awaiting_in_flight = Some(args),
+            Action::AwaitInFlight(args) | Action::AwaitAudit(args, _) => self.awaiting_in_flight = Some(args),
             Action::Paused(_) => unreachable!("simulated clients pause nobody"),
             Action::Dispatch(request, finish) => {
                 let (path, slot) = self.pipeline.send_one(&request, finish, mute, &mut self.state, cx.table);

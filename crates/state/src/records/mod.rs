@@ -76,6 +76,8 @@ pub enum Kind {
     Role = 0x49,
     /// Which revision a coordination keyspace had when.
     Notes = 0x4a,
+    /// The audit log, in the system shard; see `audit::log`.
+    Audit = 0x50,
 }
 
 /// The second byte of a [`Kind::System`] key. The value is a number, eight bytes, big-endian.

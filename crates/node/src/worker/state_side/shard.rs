@@ -2,6 +2,7 @@
 
 mod answer;
 mod apply;
+mod audit;
 mod check;
 mod coordination;
 mod evaluate;

@@ -11,6 +11,7 @@ use cluster::placement::{Rules, Step, Survey, plan};
 use cluster::{ClusterMap, Control, Feature, Level, NodeRecord, Order, bootstrap, carry_out_all};
 use command::Reply;
 use state::coordination::Document;
+use state::records::coordination::Head;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +47,8 @@ pub struct SystemShard {
     /// The version of the map that was looked at last.
     planned: u64,
     users_version: u64,
+    /// The revision of the system keyspace that was last observed.
+    revision: i64,
     /// New, empty shards that have reported a leader, until the next tick stores them together. Each repeats its report until it sees
     /// the map change, so decoding the map for every report would fall ever further behind once the map is large.
     formed: BTreeSet<u32>,
@@ -68,6 +71,7 @@ impl SystemShard {
             planned_at: Mono(0),
             planned: 0,
             users_version: 0,
+            revision: 0,
             formed: BTreeSet::new(),
         }
     }
@@ -77,6 +81,11 @@ impl SystemShard {
     /// # Errors
     /// When a record cannot be read.
     pub fn observe<R: Clone>(&mut self, shard: &Shard<R>, out: &mut Vec<StateOutput<R>>) -> Result<(), EngineError> {
+        // Entries of the audit log create no revision. Plain records, before the keyspace is opened, do not either.
+        let revision = state::coordination::revision(&shard.replica.read())?;
+        if std::mem::replace(&mut self.revision, revision) == revision && revision > Head::default().revision {
+            return Ok(());
+        }
         self.observe_users(shard, out)?;
         self.observe_map(shard, out)
     }
@@ -164,7 +173,11 @@ impl SystemShard {
             return Ok(false);
         }
         shard.open_system_keyspace(wall, rng)?;
-        shard.tend(now, wall, rng, out)
+        let more = match self.known.as_ref().filter(|known| known.level.allows(Feature::Audit)) {
+            Some(known) => shard.trim_audit_log(&known.audit, wall, rng)?,
+            None => false,
+        };
+        Ok(shard.tend(now, wall, rng, out)? || more)
     }
 
     /// Writes the initial map, and where replicas shall be.
@@ -177,8 +190,10 @@ impl SystemShard {
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) -> Result<(), EngineError> {
-        // What is on its way may change what is wanted.
-        if !shard.pending.is_empty() {
+        // A pending change of the map may change what is wanted. Audit batches do not, and under load some are always pending.
+        let is_audited =
+            self.known.as_ref().is_some_and(|known| known.audit.enabled) && self.revision > Head::default().revision;
+        if !shard.pending.is_empty() && (!is_audited || shard.has_pending_revision()?) {
             return Ok(());
         }
         if self.known.is_none() {
@@ -256,6 +271,7 @@ mod tests {
             planned_at: second(215),
             planned: 1,
             users_version: 0,
+            revision: 0,
             formed: BTreeSet::new(),
         };
         let measured = [216, 220, 225].map(|at| {

@@ -19,7 +19,7 @@ use telemetry::Registry;
 
 /// The collectors that do not wait.
 const COLLECTORS: &[fn(&Node, &mut Registry)] =
-    &[clients, memory, cluster, health::collect, groups::collect, tls::collect];
+    &[clients, memory, cluster, audit, health::collect, groups::collect, tls::collect];
 
 pub(super) async fn page(State(node): State<Arc<Node>>) -> Response {
     let mut metrics = Registry::default();
@@ -69,6 +69,19 @@ fn memory(node: &Node, metrics: &mut Registry) {
     );
     metrics.gauge("polder_memory_cache_limit_bytes", "The current capacity of those caches.", memory.cache_capacity());
     metrics.gauge("polder_long_reads", "Long reads that run or wait for their turn.", node.long_reads.under_way());
+}
+
+fn audit(node: &Node, metrics: &mut Registry) {
+    let auditor = &node.gateway.audit;
+    let counts = auditor.recorder().counts();
+    metrics.gauge("polder_audit_enabled", "Whether this node records audit events.", auditor.is_enabled());
+    metrics.gauge("polder_audit_stalled", "Whether the latest write to the audit log failed.", auditor.is_stalled());
+    metrics.counter("polder_audit_written_total", "Queued audit events that were committed.", counts.written);
+    metrics.counter("polder_audit_dropped_total", "Audit events lost to a full queue.", counts.dropped);
+    let help = "Logins and refusals that were counted instead of recorded.";
+    metrics.counter("polder_audit_rate_limited_total", help, counts.rate_limited);
+    metrics.gauge("polder_audit_queued", "Audit events that wait to be written.", counts.queued);
+    metrics.gauge("polder_audit_queued_bytes", "The size of the audit events that wait.", counts.queued_bytes);
 }
 
 fn cluster(node: &Node, metrics: &mut Registry) {

@@ -86,6 +86,7 @@ impl Connection {
 
     /// Writes the replies of deferred commands, and then the pushes that have waited for them.
     pub(super) fn write_deferred_replies(&mut self, replies: &[Reply], options: &ReplyOptions) {
+        self.state.finish_deferred_audit(replies);
         if !options.mute {
             replies.iter().for_each(|reply| encode(reply, options.version, &mut self.output));
         }

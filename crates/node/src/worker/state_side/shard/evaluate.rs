@@ -4,7 +4,7 @@ use super::{Shard, Step, told};
 use crate::io::{StateOutput, Task};
 use crate::read::Attempt;
 use crate::shared::Local;
-use cluster::{Control, Freshness, Layout, Work};
+use cluster::{Control, Freshness, Layout, Principal, Work};
 use command::Reply;
 use state::{Env, Evaluated, Leading, ProposalBuilder, Transaction, WatchOutcome, evaluate_read};
 use stdx::{Mono, Rng, WallMs};
@@ -162,8 +162,11 @@ impl<R: Clone> Shard<R> {
         }
         self.scripts.act_for(task.request.principal.script_user());
         let (limits, is_system) = (self.limits(), self.handle.layout == Layout::System);
+        if let (true, Work::Control(Control::Audit(message))) = (is_system, &task.request.work) {
+            return self.audit_message(&message.0, env, rng);
+        }
         let known = if is_system { self.handle.map() } else { None };
-        self.build(rng, |builder, on| {
+        let evaluated = self.build(rng, |builder, on| {
             builder.on_behalf_of(session);
             match &task.request.work {
                 Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
@@ -183,7 +186,11 @@ impl<R: Clone> Shard<R> {
                     Ok(Evaluated { reply: Reply::OK, effects: false, observed: None, unproven: false, wait: None })
                 }
             }
-        })
+        })?;
+        match &task.request.principal {
+            Principal::Audited(event) if is_system => self.record_command(event, evaluated, env, rng),
+            _ => Ok(evaluated),
+        }
     }
 
     /// Works on the entry under construction, with everything that evaluating takes; one is begun if there is none.

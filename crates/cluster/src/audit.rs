@@ -1,0 +1,184 @@
+//! The audit policy: whether the audit log is on, which reads and writes it records, and how much it keeps.
+//!
+//! The policy is part of the cluster map, so every node has it, also after a restart and without a replica of the system shard.
+
+use crate::map::ClusterMap;
+use crate::order::Refusal;
+use command::glob;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+/// Every request is compared with each rule of its namespace.
+const RULES_MAX: usize = 64;
+const PATTERN_BYTES_MAX: usize = 256;
+
+const HOUR_MS: u64 = 3_600_000;
+const DEFAULT_AGE_MS: u64 = 365 * 24 * HOUR_MS;
+const DEFAULT_BYTES: u64 = 1 << 30;
+/// The minimums keep the record of a shortened retention in the log for a while.
+const AGE_MS: RangeInclusive<u64> = HOUR_MS..=100 * DEFAULT_AGE_MS;
+/// A new replica of the system shard has to copy the whole log.
+const BYTES: RangeInclusive<u64> = 1 << 20..=64 << 30;
+
+/// What the audit log records and keeps.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AuditPolicy {
+    /// Whether nodes record events.
+    pub enabled: bool,
+    /// The reads and writes to record, by the rule's ID.
+    pub rules: BTreeMap<u64, AuditRule>,
+    /// The ID of the latest rule. None is used twice.
+    pub last_rule: u64,
+    /// Older records are removed.
+    pub max_age_ms: u64,
+    /// The oldest records are removed while the log is larger.
+    pub max_bytes: u64,
+}
+
+/// Selects reads or writes to record.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct AuditRule {
+    /// The namespace, or `None` for all.
+    pub namespace: Option<String>,
+    /// A glob pattern for keys, as in `KEYS`.
+    pub keys: String,
+    /// Whether it selects reads.
+    pub reads: bool,
+    /// Whether it selects writes.
+    pub writes: bool,
+}
+
+/// A change of the audit policy.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum AuditChange {
+    /// Changes the fields that are given.
+    Set {
+        /// See [`AuditPolicy::enabled`].
+        enabled: Option<bool>,
+        /// See [`AuditPolicy::max_age_ms`].
+        max_age_ms: Option<u64>,
+        /// See [`AuditPolicy::max_bytes`].
+        max_bytes: Option<u64>,
+    },
+    /// Adds a rule unless an equal one exists, and turns the log on.
+    AddRule(AuditRule),
+    /// Removes the rule with this ID.
+    RemoveRule(u64),
+}
+
+impl Default for AuditPolicy {
+    fn default() -> AuditPolicy {
+        let (max_age_ms, max_bytes) = (DEFAULT_AGE_MS, DEFAULT_BYTES);
+        AuditPolicy { enabled: false, rules: BTreeMap::new(), last_rule: 0, max_age_ms, max_bytes }
+    }
+}
+
+impl AuditPolicy {
+    /// Whether it was never changed. Such a policy is left out of the map.
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        *self == AuditPolicy::default()
+    }
+
+    /// The rules for a request in a namespace that reads, writes, or does both.
+    pub fn rules_for(&self, namespace: &str, reads: bool, writes: bool) -> impl Iterator<Item = &AuditRule> + Clone {
+        self.rules.values().filter(move |rule| {
+            ((reads && rule.reads) || (writes && rule.writes))
+                && rule.namespace.as_ref().is_none_or(|name| name == namespace)
+        })
+    }
+}
+
+impl AuditRule {
+    /// Whether its pattern matches a key.
+    #[must_use]
+    pub fn matches(&self, key: &[u8]) -> bool {
+        self.keys == "*" || glob::matches(self.keys.as_bytes(), key)
+    }
+
+    /// Whether an etcd range may hold a matching key, judged by the pattern's literal prefix. An empty `end` means the key `start`
+    /// alone, and a zero byte means all keys from `start` on.
+    #[must_use]
+    pub fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
+        if end.is_empty() {
+            return self.matches(start);
+        }
+        let prefix = self.keys.split(['*', '?', '[', '\\']).next().unwrap_or_default().as_bytes();
+        (start <= prefix || start.starts_with(prefix)) && (end == [0] || prefix < end)
+    }
+}
+
+impl ClusterMap {
+    pub(crate) fn change_audit(&mut self, change: &AuditChange) -> Result<(), Refusal> {
+        let invalid = |why: &str| Err(Refusal::AuditPolicy(why.to_owned()));
+        match change {
+            AuditChange::Set { max_age_ms: Some(age), .. } if !AGE_MS.contains(age) => {
+                return invalid("the audit log's maximum age must be between 1 hour and 100 years");
+            }
+            AuditChange::Set { max_bytes: Some(bytes), .. } if !BYTES.contains(bytes) => {
+                return invalid("the audit log's maximum size must be between 1 MiB and 64 GiB");
+            }
+            AuditChange::Set { enabled, max_age_ms, max_bytes } => {
+                let policy = &mut self.audit;
+                policy.enabled = enabled.unwrap_or(policy.enabled);
+                policy.max_age_ms = max_age_ms.unwrap_or(policy.max_age_ms);
+                policy.max_bytes = max_bytes.unwrap_or(policy.max_bytes);
+            }
+            AuditChange::AddRule(rule) if !rule.reads && !rule.writes => {
+                return invalid("an audit rule must select reads, writes or both");
+            }
+            AuditChange::AddRule(rule) if !(1..=PATTERN_BYTES_MAX).contains(&rule.keys.len()) => {
+                return invalid(&format!("a key pattern has 1 to {PATTERN_BYTES_MAX} bytes; * matches every key"));
+            }
+            AuditChange::AddRule(rule) => self.add_audit_rule(rule)?,
+            AuditChange::RemoveRule(id) => drop(self.audit.rules.remove(id).ok_or(Refusal::NoAuditRule(*id))?),
+        }
+        Ok(())
+    }
+
+    fn add_audit_rule(&mut self, rule: &AuditRule) -> Result<(), Refusal> {
+        // A misspelt name would silently record nothing.
+        if let Some(name) = &rule.namespace
+            && self.namespace(name).is_none()
+            && self.keyspace(name).is_err()
+        {
+            return Err(Refusal::NoNamespace(name.clone()));
+        }
+        let policy = &mut self.audit;
+        policy.enabled = true;
+        if policy.rules.values().any(|known| known == rule) {
+            return Ok(());
+        }
+        if policy.rules.len() >= RULES_MAX {
+            return Err(Refusal::TooManyAuditRules(RULES_MAX));
+        }
+        policy.last_rule += 1;
+        policy.rules.insert(policy.last_rule, rule.clone());
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_is_selected_if_it_can_hold_a_matching_key() {
+        let rule = AuditRule { namespace: None, keys: "/secrets/*".into(), reads: true, writes: false };
+        for (start, end, expected) in [
+            ("/secrets/a", "", true),
+            ("/secrets", "", false),
+            ("/", "0", true),
+            ("\0", "\0", true),
+            ("/secrets/a", "/secrets/b", true),
+            ("/pods/", "/pods0", false),
+            ("/a", "/secrets/", false),
+            ("/secrets0", "\0", false),
+        ] {
+            assert_eq!(rule.overlaps(start.as_bytes(), end.as_bytes()), expected, "{start:?}..{end:?}");
+        }
+    }
+}

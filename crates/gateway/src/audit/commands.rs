@@ -1,0 +1,100 @@
+//! Which Redis commands are admin commands, and which of their arguments may be recorded.
+
+use crate::commands::required_password;
+use crate::connection::{ServedBy, served_by};
+use crate::observe::redacted;
+use crate::settings::Settings;
+use audit::Category;
+use bytes::Bytes;
+use command::{Command, Flag, Group};
+
+/// How a command appears in the audit log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Class {
+    /// It changes users, in the system shard.
+    UserChange,
+    /// Any other admin command.
+    Admin,
+    /// It reads data, writes it, or may do both. Recorded by rule.
+    Data { reads: bool, writes: bool },
+    /// Recorded only if it is denied.
+    Other,
+}
+
+impl Class {
+    pub fn of(command: &Command) -> Class {
+        let spec = command.spec;
+        if spec.has_keys() && spec.group != Group::PubSub && !spec.flags.has(Flag::Admin) {
+            return Class::Data { reads: !spec.is_write(), writes: spec.may_write() };
+        }
+        match spec.name {
+            _ if matches!(served_by(spec), ServedBy::System) || required_password(command).is_some() => {
+                Class::UserChange
+            }
+            "flushall" | "flushdb" | "swapdb" | "script|flush" | "script|kill" => Class::Admin,
+            "function|load" | "function|delete" | "function|flush" | "function|restore" | "function|kill" => {
+                Class::Admin
+            }
+            "scan" | "keys" | "randomkey" => Class::Data { reads: true, writes: false },
+            _ if spec.flags.has(Flag::Admin) && !only_reports(command) => Class::Admin,
+            _ => Class::Other,
+        }
+    }
+
+    pub fn category(self, command: &Command) -> Category {
+        match self {
+            Class::UserChange | Class::Admin => Category::Admin,
+            Class::Other if command.spec.flags.has(Flag::Admin) => Category::Admin,
+            Class::Data { .. } | Class::Other if command.spec.may_write() => Category::Write,
+            Class::Data { .. } | Class::Other => Category::Read,
+        }
+    }
+}
+
+/// The admin commands that monitoring tools and client libraries send all the time, and that change nothing for others.
+fn only_reports(command: &Command) -> bool {
+    match command.spec.name {
+        "acl|log" => !command.args.get(2).is_some_and(|word| word.eq_ignore_ascii_case(b"reset")),
+        "acl|list" | "acl|users" | "acl|getuser" | "acl|dryrun" | "client|list" | "client|no-evict" => true,
+        "config|get" | "slowlog|get" | "slowlog|len" | "lastsave" | "role" | "module|list" => true,
+        "latency|reset" | "sentinel|failover" => false,
+        name => name.starts_with("latency|") || name.starts_with("sentinel") || name.ends_with("|help"),
+    }
+}
+
+/// Whether a write also returns what a key holds, as `GETDEL` and `LPOP` do, or copies it elsewhere.
+pub fn reads_while_writing(command: &Command) -> bool {
+    let has_get = || command.args[3..].iter().any(|word| word.eq_ignore_ascii_case(b"get"));
+    match command.spec.name {
+        "set" => has_get(),
+        _ => command.spec.keys.iter().any(|key| key.has(command::KeyFlag::Access)),
+    }
+}
+
+/// The objects of an admin command, and its parameters. Only arguments that are known to hold no secret or value are included.
+pub fn describe_admin(command: &Command) -> (Vec<Bytes>, Vec<u8>) {
+    let (name, args) = (command.spec.name, &command.args);
+    let join = |words: &[Bytes]| words.join(&b' ');
+    match name {
+        "acl|setuser" => (args[2..3].to_vec(), join(&args[3..].iter().map(public_rule).collect::<Vec<_>>())),
+        "acl|deluser" | "function|delete" => (args[2..].to_vec(), Vec::new()),
+        "config|set" => {
+            let is_known = |pair: &&[Bytes]| Settings::is_known(&pair[0]) || required_password(command).is_some();
+            let words = redacted(command.spec, args.clone());
+            let pairs: Vec<_> = words[2..].chunks(2).filter(is_known).collect();
+            (pairs.iter().map(|pair| pair[0].clone()).collect(), join(&pairs.concat()))
+        }
+        "flushall" | "flushdb" | "swapdb" => (Vec::new(), join(&args[1..])),
+        _ if name.starts_with("client|") || name == "sentinel|failover" => (Vec::new(), join(&args[2..])),
+        _ => (Vec::new(), Vec::new()),
+    }
+}
+
+/// An ACL rule without the password or hash that it may hold.
+fn public_rule(rule: &Bytes) -> Bytes {
+    match rule.first() {
+        Some(b'>' | b'#') => Bytes::from_static(b">(redacted)"),
+        Some(b'<' | b'!') => Bytes::from_static(b"<(redacted)"),
+        _ => rule.clone(),
+    }
+}

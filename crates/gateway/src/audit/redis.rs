@@ -1,0 +1,243 @@
+//! Auditing the commands of a Redis connection.
+
+use super::commands::{Class, describe_admin, reads_while_writing};
+use super::{AuditUnavailable, Auditor};
+use crate::action::Action;
+use crate::connection::ConnectionState;
+use crate::context::Context;
+use audit::{Actor, Event, KEYS_MAX, Outcome, Port, Summary, Ticket};
+use bytes::Bytes;
+use cluster::Principal;
+use command::{Command, Reply};
+use smallvec::SmallVec;
+use std::sync::Arc;
+use stdx::ShardId;
+
+/// The audit state of a connection.
+#[derive(Debug, Default)]
+pub(crate) struct ConnectionAudit {
+    caller: Option<Arc<Caller>>,
+    /// The ticket of the `started` record that the next command has waited for. The inner `None` means that it was dropped.
+    pub awaited: Option<Option<Ticket>>,
+    /// The deferred admin command whose reply is being prepared.
+    pub deferred: Option<Box<CallAudit>>,
+}
+
+/// Each connection has its own, so that requests do not contend for a reference count.
+#[derive(Debug)]
+struct Caller {
+    actor: Actor,
+    auditor: Arc<Auditor>,
+}
+
+/// The events of a command in progress. If it is dropped, because the client has gone, they are recorded as `unknown`.
+#[derive(Debug)]
+pub(crate) struct CallAudit {
+    caller: Arc<Caller>,
+    events: SmallVec<[PendingEvent; 1]>,
+    /// The system shard records the command, if it gets there.
+    is_attached: bool,
+}
+
+#[derive(Debug)]
+struct PendingEvent {
+    encoded: Vec<u8>,
+    class: Class,
+    /// The position of its reply in that of `EXEC`.
+    at: Option<usize>,
+}
+
+impl CallAudit {
+    /// Records the events with the outcome that `reply` shows. `refused` means that no shard has run the command.
+    pub fn finish(mut self: Box<Self>, reply: &Reply, refused: bool) {
+        if self.is_attached && !refused && outcome_of(reply) != Outcome::Unknown {
+            return self.events.clear();
+        }
+        self.record(|at| match (at, reply) {
+            (Some(at), Reply::Array(replies)) => replies.get(at).map_or(Outcome::Unknown, outcome_of),
+            // A watched key has changed.
+            (Some(_), Reply::NullArray) => Outcome::Failure,
+            _ => outcome_of(reply),
+        });
+    }
+
+    fn record(&mut self, outcome_at: impl Fn(Option<usize>) -> Outcome) {
+        for PendingEvent { mut encoded, class, at } in self.events.drain(..) {
+            if class == Class::UserChange {
+                // Only rules that the shard has accepted are known to hold no misplaced password.
+                encoded = Event::decode(encoded.into()).map_or(Vec::new(), |event| event.with_detail("").encode());
+            }
+            self.caller.auditor.push(&mut encoded, outcome_at(at), matches!(class, Class::Data { .. }));
+        }
+    }
+}
+
+impl Drop for CallAudit {
+    fn drop(&mut self) {
+        self.record(|_| Outcome::Unknown);
+    }
+}
+
+fn outcome_of(reply: &Reply) -> Outcome {
+    match reply {
+        Reply::Error(line) if line.starts_with("UNKNOWNOUTCOME") => Outcome::Unknown,
+        Reply::Error(line) if line.starts_with("NOPERM") || line.starts_with("NOAUTH") => Outcome::Denied,
+        Reply::Error(_) => Outcome::Failure,
+        _ => Outcome::Success,
+    }
+}
+
+/// What has to happen before a command runs.
+pub(crate) enum Clearance {
+    /// Nothing. These events, if any, are recorded with its reply.
+    Run(Option<Box<CallAudit>>),
+    /// It has to wait until this record is written.
+    Wait(Option<Ticket>),
+    /// It cannot be recorded.
+    Refuse(Reply),
+}
+
+impl ConnectionState {
+    /// Prepares the events of a command that is about to run. Those of a transaction's commands are prepared for its `EXEC`.
+    pub(crate) fn audit_command(&mut self, command: &Command, cx: Context<'_>) -> Clearance {
+        let awaited = self.audit.awaited.take();
+        let is_selected = |class: Class| match class {
+            Class::UserChange | Class::Admin => true,
+            Class::Data { .. } => !cx.table.map.audit.rules.is_empty(),
+            Class::Other => false,
+        };
+        let mut events = SmallVec::new();
+        let class = if self.queue.is_some() { Class::Other } else { Class::of(command) };
+        if is_selected(class) {
+            self.refresh_caller(cx);
+            self.prepare(command, class, None, self.profile.db, cx, &mut events);
+        } else if self.queue.is_some() && command.spec.name == "exec" {
+            self.refresh_caller(cx);
+            if let Some((queue, db)) = self.queue.as_ref().and_then(|queue| queue.runnable(self.profile.db)) {
+                for (at, queued) in queue.iter().enumerate() {
+                    self.prepare(queued, Class::of(queued), Some(at), db, cx, &mut events);
+                }
+            }
+        }
+        let Some(caller) = self.audit.caller.as_ref().filter(|_| !events.is_empty()).cloned() else {
+            return Clearance::Run(None);
+        };
+        let auditor = &cx.gateway.audit;
+        let mut admin = events.iter_mut().filter(|event| event.class == Class::Admin).peekable();
+        let admitted = match (admin.peek(), awaited) {
+            (Some(_), None) => {
+                let tickets: Vec<_> =
+                    admin.map(|event| auditor.push(&mut event.encoded, Outcome::Started, false)).collect();
+                let ticket = tickets.into_iter().collect::<Option<Vec<_>>>().and_then(|mut tickets| tickets.pop());
+                self.audit.awaited = Some(ticket);
+                return Clearance::Wait(ticket);
+            }
+            (Some(_), Some(ticket)) => auditor.admit_written(ticket),
+            (None, _) if class == Class::UserChange => Ok(()),
+            (None, _) => auditor.admit(),
+        };
+        if admitted.is_err() {
+            // Refused reads and writes are not recorded, or they would fill the queue.
+            events.retain(|event| event.class == Class::Admin);
+            CallAudit { caller, events, is_attached: false }.record(|_| Outcome::Failure);
+            return Clearance::Refuse(Reply::Error(format!("TRYAGAIN {AuditUnavailable}").into()));
+        }
+        Clearance::Run(Some(Box::new(CallAudit { caller, events, is_attached: false })))
+    }
+
+    /// Adds the events of one command, if it is an admin command or a rule selects it.
+    fn prepare(
+        &self,
+        command: &Command,
+        class: Class,
+        at: Option<usize>,
+        db: u16,
+        cx: Context<'_>,
+        events: &mut SmallVec<[PendingEvent; 1]>,
+    ) {
+        let Some(caller) = &self.audit.caller else { return };
+        let namespace = self.namespace_state.name.as_str();
+        let summary = Summary {
+            time: cx.wall,
+            node: cx.gateway.node,
+            actor: &caller.actor,
+            category: class.category(command),
+            action: command.spec.name.as_bytes(),
+            namespace: namespace.as_bytes(),
+            db,
+            detail: &[],
+            outcome: Outcome::Success,
+            count: 1,
+        };
+        let mut add = |encoded| events.push(PendingEvent { encoded, class, at });
+        match class {
+            Class::UserChange | Class::Admin => {
+                let (objects, detail) = describe_admin(command);
+                add(Summary { detail: &detail, ..summary }.encode(&objects));
+            }
+            Class::Data { reads, writes } => {
+                let rules = cx.table.map.audit.rules_for(namespace, reads || reads_while_writing(command), writes);
+                let is_selected = |key: &&Bytes| rules.clone().any(|rule| rule.matches(key));
+                let keys: SmallVec<[&Bytes; 4]> = command.keys().filter(is_selected).collect();
+                keys.chunks(KEYS_MAX).for_each(|keys| add(summary.encode(keys)));
+                // A scan, or a script without declared keys, may touch any key.
+                if keys.is_empty() && command.first_key().is_none() && rules.clone().next().is_some() {
+                    add(summary.encode(&keys));
+                }
+            }
+            Class::Other => {}
+        }
+    }
+
+    /// Hands a command's events to whatever learns its outcome: the system shard, the deferred command, or the call.
+    pub(crate) fn follow_audited(&mut self, mut audit: Box<CallAudit>, action: &mut Action, cx: Context<'_>) {
+        match action {
+            Action::Dispatch(request, _) if request.shard == ShardId::SYSTEM => {
+                if let [event] = &audit.events[..]
+                    && cx.table.map.level.allows(cluster::Feature::Audit)
+                {
+                    request.principal = Principal::Audited(Bytes::copy_from_slice(&event.encoded));
+                    audit.is_attached = true;
+                }
+            }
+            Action::Reply(Reply::Null) if !self.deferred.is_empty() => {
+                self.deferred[0].audit = Some(audit);
+                return;
+            }
+            _ => {}
+        }
+        if let Some(call) = &mut self.call {
+            call.audit = Some(audit);
+        }
+    }
+
+    /// Records the outcome of a deferred admin command, whose replies are about to be written.
+    pub fn finish_deferred_audit(&mut self, replies: &[Reply]) {
+        if let Some(audit) = self.audit.deferred.take() {
+            audit.finish(replies.first().unwrap_or(&Reply::OK), false);
+        }
+    }
+
+    /// Records a command that was rejected before it ran, if the reason is a missing login or permission.
+    pub(crate) fn audit_rejection(&mut self, command: &Command, reply: &Reply, cx: Context<'_>) {
+        self.audit.awaited = None;
+        if !cx.gateway.audit.is_enabled() || outcome_of(reply) != Outcome::Denied {
+            return;
+        }
+        let event = Event::new(self.actor(cx), Class::of(command).category(command), command.spec.name);
+        let keys = command.keys().take(KEYS_MAX).cloned().collect();
+        let event = Event { keys, db: self.profile.db, ..event.in_namespace(&self.namespace_state.name) };
+        cx.gateway.audit.record(event.with_outcome(Outcome::Denied), cx.wall);
+    }
+
+    fn refresh_caller(&mut self, cx: Context<'_>) {
+        if self.audit.caller.as_ref().is_none_or(|caller| caller.actor.user != self.user()) {
+            self.audit.caller = Some(Arc::new(Caller { actor: self.actor(cx), auditor: cx.gateway.audit.clone() }));
+        }
+    }
+
+    fn actor(&self, cx: Context<'_>) -> Actor {
+        let source = cx.gateway.clients.get(self.id.client).map_or_else(String::new, |client| client.addr.clone());
+        Actor { user: Bytes::copy_from_slice(self.user()), ..Actor::anonymous(&source, Port::Redis) }
+    }
+}

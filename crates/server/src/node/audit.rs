@@ -1,0 +1,292 @@
+//! Recording audit events, and the task that writes them to the system shard.
+//!
+//! | to record | call |
+//! |---|---|
+//! | A login or a refusal | [`Node::audit`] |
+//! | A read or write | [`Node::audits_range`], then [`Node::audit_access`] |
+//! | An admin command that commits in the system shard | [`Node::audit_change`] around the code that submits it |
+//! | Any other admin command | [`Node::audit_command`] before it runs |
+
+use super::Node;
+use crate::clock;
+use crate::mailbox::{Answer, Wakes};
+use audit::{Actor, Category, Cursor, Event, Message, Outcome, Page, SEED_BYTES, Seed, Ticket};
+use cluster::{AuditChange, Control, Feature, Order, Request};
+use command::{Fault, Reply};
+use gateway::RequestPath;
+use gateway::audit::{AuditUnavailable, Auditor};
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::Duration;
+use stdx::ShardId;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+
+/// How long events are collected into a batch, unless a command waits for one of them.
+const BATCH_INTERVAL: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a shutdown waits for its last events.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a node with `audit.enabled = true` checks that the cluster's policy agrees.
+const ENABLE_INTERVAL: Duration = Duration::from_secs(1);
+
+tokio::task_local! {
+    /// The admin command that the current task is carrying out.
+    static CHANGE: RefCell<Change>;
+}
+
+struct Change {
+    event: Event,
+    /// The system shard has recorded it.
+    is_recorded: bool,
+    /// A request was sent, and its outcome is not known.
+    is_in_doubt: bool,
+}
+
+/// Connects the writer task with those who wait for it.
+#[derive(Debug, Default)]
+pub struct AuditWriter {
+    /// Asks for a batch to be sent at once.
+    hurry: Notify,
+    /// Signalled after each attempt.
+    attempts: watch::Sender<()>,
+}
+
+/// An event whose outcome is still open. If it is dropped, it is recorded as `unknown`.
+#[must_use = "call `finish` with the outcome"]
+pub struct PendingEvent(Option<(Arc<Auditor>, Event)>);
+
+impl PendingEvent {
+    /// Records the event.
+    pub fn finish(mut self, outcome: Outcome) {
+        self.record(outcome);
+    }
+
+    fn record(&mut self, outcome: Outcome) {
+        if let Some((auditor, event)) = self.0.take() {
+            let time = event.time;
+            auditor.record(event.with_outcome(outcome), time);
+        }
+    }
+}
+
+impl Drop for PendingEvent {
+    fn drop(&mut self) {
+        self.record(Outcome::Unknown);
+    }
+}
+
+impl Node {
+    /// Records an event if the audit log is on. It does not wait. Logins and refusals are rate limited.
+    pub fn audit(&self, event: Event) {
+        self.gateway.audit.record(event, clock::wall());
+    }
+
+    /// Whether a rule selects a read or a write of an etcd key range. An empty `end` means the one key.
+    #[must_use]
+    pub fn audits_range(&self, namespace: &str, is_write: bool, key: &[u8], end: &[u8]) -> bool {
+        self.gateway.audit.is_enabled()
+            && (self.shared.table().map.audit.rules_for(namespace, !is_write, is_write))
+                .any(|rule| rule.overlaps(key, end))
+    }
+
+    /// Begins a read or write that a rule selects.
+    ///
+    /// # Errors
+    /// The request must be refused.
+    pub fn audit_access(&self, event: Event) -> Result<PendingEvent, AuditUnavailable> {
+        self.gateway.audit.admit().map(|()| self.pending_event(event))
+    }
+
+    /// Begins an admin command: waits until a record with the outcome `started` is committed, or the attempt has failed.
+    ///
+    /// # Errors
+    /// The command must be refused.
+    pub async fn audit_command(&self, event: Event) -> Result<PendingEvent, AuditUnavailable> {
+        let auditor = &self.gateway.audit;
+        if !auditor.is_enabled() {
+            return Ok(PendingEvent(None));
+        }
+        let ticket = auditor.record(event.clone().with_outcome(Outcome::Started), clock::wall());
+        let pending = self.pending_event(event);
+        self.await_audit(ticket).await;
+        match auditor.admit_written(ticket) {
+            Ok(()) => Ok(pending),
+            Err(unavailable) => {
+                pending.finish(Outcome::Failure);
+                Err(unavailable)
+            }
+        }
+    }
+
+    fn pending_event(&self, event: Event) -> PendingEvent {
+        let auditor = &self.gateway.audit;
+        PendingEvent(Some((auditor.clone(), auditor.stamp(event, clock::wall()))))
+    }
+
+    /// Waits until an event is committed, the log turns out to be stalled, or a request would time out.
+    pub async fn await_audit(&self, ticket: Option<Ticket>) {
+        let (Some(ticket), auditor) = (ticket, &self.gateway.audit) else { return };
+        let mut attempts = self.audit_writer.attempts.subscribe();
+        self.audit_writer.hurry.notify_one();
+        let is_settled = |(): &()| auditor.recorder().is_written(ticket) || auditor.is_stalled();
+        // The caller checks whether the event was written.
+        let _ = timeout(self.config.timeouts.request, attempts.wait_for(is_settled)).await;
+    }
+
+    /// Runs `work`, whose calls of [`Node::call_system`] commit `event` together with their effects. If the system shard has recorded
+    /// nothing by the end, because `work` failed earlier or found no leader, the event is queued instead.
+    pub async fn audit_change<T>(
+        &self,
+        event: Event,
+        work: impl Future<Output = T>,
+        is_ok: impl FnOnce(&T) -> bool,
+    ) -> T {
+        let event = self.gateway.audit.stamp(event, clock::wall());
+        let change = Change { event, is_recorded: false, is_in_doubt: false };
+        let recorded = async {
+            let result = work.await;
+            CHANGE.with(|change| {
+                let Change { event, is_recorded, is_in_doubt } = &*change.borrow();
+                match (is_recorded, is_in_doubt, is_ok(&result)) {
+                    (_, true, _) => self.audit(event.clone().with_detail("").with_outcome(Outcome::Unknown)),
+                    (true, ..) => {}
+                    (false, _, true) => self.audit(event.clone()),
+                    (false, _, false) => self.audit(event.clone().with_detail("").with_outcome(Outcome::Failure)),
+                }
+            });
+            result
+        };
+        CHANGE.scope(RefCell::new(change), recorded).await
+    }
+
+    /// Amends the event of the enclosing [`Node::audit_change`], if there is one.
+    pub fn describe_change(&self, describe: impl FnOnce(Event) -> Event) {
+        let _ = CHANGE.try_with(|change| {
+            let event = describe(change.borrow().event.clone());
+            change.borrow_mut().event = event;
+        });
+    }
+
+    /// Sends a change to the system shard, with the event of the enclosing [`Node::audit_change`].
+    ///
+    /// # Errors
+    /// The faults of any write.
+    pub async fn call_system(&self, mut request: Request) -> Answer {
+        let auditor = &self.gateway.audit;
+        // The command that turns the log on is its first record.
+        let is_policy = matches!(&request.work, cluster::Work::Control(Control::Admin(order)) if matches!(**order, Order::Audit { .. }));
+        let principal = CHANGE.try_with(|change| auditor.principal(&change.borrow().event, &self.shared.table().map));
+        let Some(principal) = principal.ok().flatten().filter(|_| auditor.is_enabled() || is_policy) else {
+            return self.call(request, RequestPath::Dispatched).await.answer;
+        };
+        request.principal = principal;
+        let answer = self.call(request, RequestPath::Dispatched).await.answer;
+        CHANGE.with(|change| {
+            let mut change = change.borrow_mut();
+            change.is_recorded = answer.is_ok();
+            change.is_in_doubt |= answer == Err(Fault::OutcomeUnknown);
+        });
+        answer
+    }
+
+    /// Reads a page of the log from the leader, with a checkpoint if `sign` is set.
+    ///
+    /// # Errors
+    /// Why there is no page.
+    pub async fn read_audit_log(&self, cursor: Option<Cursor>, sign: bool) -> Result<Page, String> {
+        let mut seed = Seed([0; SEED_BYTES]);
+        if sign && !platform::fill_secret(&mut seed.0) {
+            return Err("the system gives no random numbers".to_owned());
+        }
+        let message = Message::Read { cursor, sign: sign.then(|| (seed, self.config.cluster.clone())) };
+        Page::decode(self.ask_audit_log(&message).await?).map_err(|error| error.to_string())
+    }
+
+    async fn ask_audit_log(&self, message: &Message) -> Result<bytes::Bytes, String> {
+        if !self.shared.table().map.level.allows(Feature::Audit) {
+            return Err(cluster::Refusal::NotYet(Feature::Audit).to_string());
+        }
+        match self.ask_leader(ShardId::SYSTEM, Control::Audit(cluster::AuditMessage(message.encode()))).await {
+            Ok(Reply::Bulk(answer)) => Ok(answer),
+            Ok(Reply::Error(why)) => Err(why.to_string()),
+            Ok(_) => Err("the leader's answer is malformed".to_owned()),
+            Err(Fault::OutcomeUnknown) => Err("the leader of the system shard did not answer".to_owned()),
+            Err(fault) => Err(fault.to_string()),
+        }
+    }
+
+    /// Writes what is queued, including the counts of the rate limits. For a shutdown.
+    pub async fn flush_audit(&self) {
+        let ticket = {
+            let mut recorder = self.gateway.audit.recorder();
+            recorder.close_windows();
+            recorder.latest()
+        };
+        let _ = timeout(FLUSH_TIMEOUT, self.await_audit(Some(ticket))).await;
+    }
+}
+
+/// A notice of the node itself.
+pub fn system_event(action: &str) -> Event {
+    Event::new(Actor::NODE, Category::System, action)
+}
+
+/// Sends the queued events to the system shard, one batch at a time, and each until it is committed.
+pub async fn write_audit_log(node: Arc<Node>) {
+    let (auditor, writer) = (&node.gateway.audit, super::first_request());
+    let mut map_version = node.map_version.subscribe();
+    loop {
+        let batch = auditor.recorder().next_batch(writer, clock::wall());
+        let Some(batch) = batch else {
+            tokio::select! {
+                () = sleep(BATCH_INTERVAL), if auditor.is_enabled() => {}
+                _ = map_version.changed() => {}
+                () = node.audit_writer.hurry.notified() => {}
+            }
+            continue;
+        };
+        let number = batch.number;
+        let written = node.ask_audit_log(&Message::Append(batch)).await;
+        match (auditor.batch_answered(number, written.is_ok()), &written) {
+            (true, Ok(_)) => tracing::info!("the audit log is being written again"),
+            (true, Err(why)) => tracing::warn!(why, "the audit log cannot be written; events are queued"),
+            (false, _) => {}
+        }
+        node.audit_writer.attempts.send_replace(());
+        if written.is_err() {
+            sleep(RETRY_INTERVAL).await;
+        } else if !auditor.recorder().has_full_batch() {
+            let _ = timeout(BATCH_INTERVAL, node.audit_writer.hurry.notified()).await;
+        }
+    }
+}
+
+/// Turns the log on for the whole cluster, for as long as this node's settings require it.
+pub async fn require_audit_log(node: Arc<Node>) {
+    while node.config.audit.settings.required {
+        let map = node.shared.table().map.clone();
+        if map.level.allows(Feature::Audit) && !map.audit.enabled {
+            let change = AuditChange::Set { enabled: Some(true), max_age_ms: None, max_bytes: None };
+            let mut wakes = Wakes::default();
+            node.send_admin_command(&Order::Audit { change }, &mut wakes);
+            wakes.finish(&node.peers);
+        }
+        sleep(ENABLE_INTERVAL).await;
+    }
+}
+
+/// Writes a signed checkpoint to the process log at intervals while this node leads the system shard, also when nothing happens.
+pub async fn log_checkpoints(node: Arc<Node>) {
+    let interval = node.config.audit.checkpoint_interval;
+    while !interval.is_zero() {
+        sleep(interval).await;
+        let leads = node.shared.table().shards.get(&ShardId::SYSTEM).and_then(|shard| shard.leader()) == Some(node.id);
+        if leads
+            && node.gateway.audit.is_enabled()
+            && let Ok(Page { signed: Some((checkpoint, _)), .. }) = node.read_audit_log(None, true).await
+        {
+            tracing::info!(checkpoint = checkpoint.to_json(), "audit checkpoint");
+        }
+    }
+}
