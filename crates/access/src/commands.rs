@@ -43,6 +43,11 @@ impl Commands {
         self.allowed == [u64::MAX; WORDS]
     }
 
+    /// Whether no command is allowed.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.allowed == [0; WORDS] && self.first_arguments.is_empty()
+    }
+
     /// Whether the command that `words` spell is allowed.
     pub(crate) fn allow<W: AsRef<[u8]>>(&self, spec: &Spec, words: &[W]) -> bool {
         let at = spec.id.index();

@@ -16,7 +16,7 @@ impl User {
     /// The hashes of its passwords.
     #[must_use]
     pub fn passwords(&self) -> Vec<String> {
-        self.passwords.iter().map(ToString::to_string).collect()
+        self.passwords.iter().map(ToString::to_string).chain(self.slow_hashes.iter().map(ToString::to_string)).collect()
     }
 
     /// What it may do by itself, outside of parentheses.
@@ -42,9 +42,17 @@ impl User {
         let words = |list: Vec<&str>| list.into_iter().map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>();
         let mut rules = words(self.flags());
         rules.extend(self.passwords.iter().map(|hash| format!("#{hash}").into_bytes()));
-        rules.extend(self.root.rules());
-        let selector = |s: &Selector| [b"(".as_slice(), &s.rules().join(&b' '), b")"].concat();
-        rules.extend(self.selectors.iter().map(selector));
+        rules.extend(self.slow_hashes.iter().map(|hash| hash.to_string().into_bytes()));
+        rules.extend(self.tokens().map(|token| token.rule().into_bytes()));
+        rules.extend(self.permission_rules());
+        rules
+    }
+
+    /// Its rules without flags and credentials.
+    #[must_use]
+    pub fn permission_rules(&self) -> Vec<Vec<u8>> {
+        let mut rules = self.root.rules();
+        rules.extend(self.selectors.iter().map(Selector::in_parentheses));
         rules.extend(self.scope_rules().into_iter().map(String::into_bytes));
         rules
     }
@@ -69,7 +77,11 @@ impl Selector {
         self.channel_rules().join(&b' ')
     }
 
-    fn rules(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn in_parentheses(&self) -> Vec<u8> {
+        [b"(".as_slice(), &self.rules().join(&b' '), b")"].concat()
+    }
+
+    pub(crate) fn rules(&self) -> Vec<Vec<u8>> {
         let mut rules = self.key_rules();
         if !self.channels.is_all() {
             rules.push(b"resetchannels".to_vec());

@@ -21,6 +21,8 @@ pub enum Proof {
     Anonymous,
     /// A password.
     Password,
+    /// The password in `auth.root_password_file`. It gives the built-in `root` even if a user of that name is stored.
+    RootPassword,
     /// A client certificate.
     Certificate {
         /// Its serial number, as in [`ClientCertificate`].
@@ -47,4 +49,26 @@ pub struct Identity {
     pub proof: Proof,
     /// When the proof expires.
     pub expires: Option<WallMs>,
+}
+
+impl Proof {
+    /// The method's name in logs and in the admin API.
+    #[must_use]
+    pub fn method(&self) -> &'static str {
+        match self {
+            Proof::Anonymous => "anonymous",
+            Proof::Password | Proof::RootPassword => "password",
+            Proof::Certificate { .. } => "certificate",
+            Proof::Token { .. } => "token",
+            Proof::Oidc { .. } => "oidc",
+        }
+    }
+}
+
+impl Identity {
+    /// A client without credentials: the default user, while that needs no password.
+    #[must_use]
+    pub const fn anonymous() -> Identity {
+        Identity { name: Bytes::from_static(crate::DEFAULT_USER), proof: Proof::Anonymous, expires: None }
+    }
 }

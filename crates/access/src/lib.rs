@@ -1,41 +1,52 @@
-//! Who may do what: users, their passwords, their rules, and the decision about a command.
+//! Who may do what: users, roles, credentials, and the decision about a command.
 //!
 //! ```text
-//! words of ACL SETUSER ─▶ User::apply ─▶ User { passwords, root selector, more selectors }
-//!                                          │
-//!                  Command ─▶ User::check ─┴▶ allowed, or what was denied
+//!   password, API token, certificate ─▶ Users::check_* ─▶ Identity ─▶ Users::resolve ─▶ User, with its roles
+//!                                                                                        │ within(namespace)
+//!                                                             Command ─▶ User::check ◀───┘
 //!
-//! Users: all of them as one versioned value, which the system shard keeps and every node holds
-//! Token: what clients of a coordination keyspace show after they logged in
+//!   Users: users, roles and revoked certificates as one versioned value, which the system shard keeps and every node holds
+//!   Token: the auth token of an etcd client
 //! ```
 //!
 //! The rules are those of Redis 7.2 (redis.io, "ACL"). A user may do what any one of its selectors allows as a whole.
 //!
 //! Invariants: pure data and functions; no clock, no I/O. A user that may do everything is decided on without looking at the
-//! command. A password is kept as its SHA-256 only. `Users` is replaced only by one with a higher version.
+//! command. Passwords and API tokens are kept only as hashes. `Users` is replaced only by one with a higher version.
 //!
-//! Not here: which user a connection is, the log of what was denied (`node`), where users are kept (`state`).
+//! Not here: which user a connection is and the log of denials (`gateway`), throttling (`server`), where users are kept (`state`).
 
+mod api_token;
+mod change;
 mod check;
 mod commands;
 mod describe;
+mod effective;
 mod identity;
+mod login;
 mod password;
+mod role;
 mod rules;
 mod scope;
 mod selector;
+mod slow_hash;
 #[cfg(test)]
 mod tests;
 mod token;
 mod user;
 mod users;
 
+pub use api_token::{API_TOKEN_PREFIX, API_TOKEN_RANDOM_BYTES, ApiToken};
+pub use change::{Change, Refused, check_user_name};
 pub use check::Denied;
 pub use identity::{ClientCertificate, Identity, Proof};
+pub use login::{OIDC_PREFIX, ROOT_USER, Rejection, looks_like_jwt, looks_like_token, normalize_serial};
 pub use password::Digest;
-pub use rules::InvalidRule;
+pub use role::{ADMIN_ROLE, Right, Role};
+pub use rules::{InvalidRule, is_identity_rule};
 pub use scope::is_scope_rule;
 pub use selector::Selector;
+pub use slow_hash::{SALT_BYTES, SlowHash};
 pub use token::{Token, signature};
 pub use user::User;
-pub use users::{DEFAULT_USER, Refused, Users};
+pub use users::{DEFAULT_USER, Users};

@@ -1,11 +1,11 @@
-//! Passwords are known by their SHA-256 alone.
+//! SHA-256 hashes: of passwords set by `ACL SETUSER`, as Redis defines them, and of API tokens.
 
 use sha2::{Digest as _, Sha256};
 use std::fmt;
 use std::hint::black_box;
 
 /// The SHA-256 of a password.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Digest([u8; 32]);
 
 impl Digest {
@@ -44,6 +44,13 @@ impl Digest {
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+/// The hash of a weak password reveals it.
+impl fmt::Debug for Digest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Digest")
     }
 }
 

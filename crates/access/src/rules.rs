@@ -1,10 +1,16 @@
 //! The words of ACL SETUSER.
 
+use crate::api_token::ApiToken;
 use crate::commands::{Commands, Invalid};
 use crate::password::Digest;
+use crate::role::role_name;
 use crate::selector::{KeyPattern, Patterns, Selector, Use};
+use crate::slow_hash::{self, SlowHash};
 use crate::user::User;
 use bytes::Bytes;
+
+/// A failed login tries each Argon2id hash of the user.
+const SLOW_HASHES_MAX: usize = 4;
 
 /// Why a word is no rule. The texts are those of Redis.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -42,6 +48,21 @@ pub enum InvalidRule {
     /// In `consistency=`.
     #[error("{0}")]
     Consistency(command::InvalidConsistency),
+    /// An invalid name of a role.
+    #[error("the name of a role has 1 to 63 letters, digits, -, _ and ., and begins with a letter or digit")]
+    RoleName,
+    /// A malformed or too costly Argon2id hash.
+    #[error("expected $argon2id$v=19$m=KIB,t=PASSES,p=LANES$SALT$HASH with at most 65536 KiB, 10 passes and 8 lanes")]
+    SlowHash,
+    /// One Argon2id hash too many.
+    #[error("a user can have at most {SLOW_HASHES_MAX} Argon2id passwords")]
+    TooManySlowHashes,
+    /// An invalid label of an API token.
+    #[error("the label of a token has at most 64 ASCII characters and no spaces")]
+    TokenLabel,
+    /// An invalid serial number of a certificate.
+    #[error("a serial number has 1 to 128 hexadecimal digits")]
+    Serial,
 }
 
 impl From<Invalid> for InvalidRule {
@@ -78,6 +99,12 @@ pub(crate) fn has_blanks(name: &[u8]) -> bool {
     name.iter().any(|b| b.is_ascii_whitespace() || matches!(b, 0 | 0x0b))
 }
 
+/// Whether a word of `ACL SETUSER` concerns roles, API tokens or Argon2id hashes, valid or not. Earlier releases know none of these.
+#[must_use]
+pub fn is_identity_rule(rule: &[u8]) -> bool {
+    User::new(Bytes::new(), 0).apply_identity_rule(rule) != Ok(false)
+}
+
 impl User {
     /// Changes what `rule` says.
     ///
@@ -95,24 +122,19 @@ impl User {
     fn apply_any(&mut self, rule: &[u8], lenient: bool) -> Result<(), InvalidRule> {
         match rule {
             [] => return Ok(()),
+            _ if self.apply_identity_rule(rule)? => {}
             [b'>', password @ ..] => self.add_password(Digest::of(password)),
             [b'#', hash @ ..] => self.add_password(Digest::parse(hash).ok_or(InvalidRule::Hash)?),
             [b'<', password @ ..] => self.remove_password(Digest::of(password))?,
             [b'!', hash @ ..] => self.remove_password(Digest::parse(hash).ok_or(InvalidRule::Hash)?)?,
-            [b'(', rules @ .., b')'] => {
-                let mut selector = Selector::none();
-                for rule in rules.split(u8::is_ascii_whitespace).filter(|rule| !rule.is_empty()) {
-                    selector.apply(rule, lenient)?;
-                }
-                self.selectors.push(selector);
-            }
+            [b'(', rules @ .., b')'] => self.selectors.push(Selector::parse(rules, lenient)?),
             _ => match rule.to_ascii_lowercase().as_slice() {
                 b"on" => self.enabled = true,
                 b"off" => self.enabled = false,
                 b"sanitize-payload" => self.sanitize = true,
                 b"skip-sanitize-payload" => self.sanitize = false,
-                b"nopass" => (self.no_password, self.passwords) = (true, Vec::new()),
-                b"resetpass" => (self.no_password, self.passwords) = (false, Vec::new()),
+                b"nopass" => self.clear_passwords(true),
+                b"resetpass" => self.clear_passwords(false),
                 b"clearselectors" => self.selectors.clear(),
                 b"reset" => *self = User::new(self.name.clone(), self.created),
                 _ if self.scope.apply(rule)? => {}
@@ -121,6 +143,55 @@ impl User {
         }
         let unrestricted = self.all_selectors().any(Selector::allows_everything);
         self.unrestricted = unrestricted;
+        Ok(())
+    }
+
+    /// Applies a rule about roles, API tokens or Argon2id hashes. Returns `false` if it is none of these.
+    fn apply_identity_rule(&mut self, rule: &[u8]) -> Result<bool, InvalidRule> {
+        let hash = rule.strip_prefix(b"!").unwrap_or(rule);
+        if hash.starts_with(slow_hash::PREFIX.as_bytes()) {
+            let parsed = SlowHash::parse(hash).ok_or(InvalidRule::SlowHash)?;
+            return if hash == rule { self.add_slow_hash(parsed) } else { self.remove_slow_hash(&parsed) }
+                .map(|()| true);
+        }
+        let mut parts = rule.splitn(2, |b| *b == b'=');
+        match (parts.next().unwrap_or_default().to_ascii_lowercase().as_slice(), parts.next()) {
+            (b"roles" | b"role", Some(names)) => {
+                self.role_names = names.split(|b| *b == b',').map(role_name).collect::<Result<_, _>>()?;
+            }
+            (b"+role", Some(name)) => self.role_names.extend([role_name(name)?]),
+            (b"-role", Some(name)) => _ = self.role_names.remove(&role_name(name)?),
+            (b"resetroles", None) => self.role_names.clear(),
+            (b"token", Some(value)) => {
+                let token = ApiToken::parse(value).ok_or(InvalidRule::Syntax)?;
+                self.tokens.insert(token.id.clone(), token);
+            }
+            (b"resettokens", None) => self.tokens.clear(),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn clear_passwords(&mut self, no_password: bool) {
+        self.no_password = no_password;
+        self.passwords.clear();
+        self.slow_hashes.clear();
+    }
+
+    fn add_slow_hash(&mut self, hash: SlowHash) -> Result<(), InvalidRule> {
+        if !self.slow_hashes.contains(&hash) {
+            if self.slow_hashes.len() == SLOW_HASHES_MAX {
+                return Err(InvalidRule::TooManySlowHashes);
+            }
+            self.slow_hashes.push(hash);
+        }
+        self.no_password = false;
+        Ok(())
+    }
+
+    fn remove_slow_hash(&mut self, hash: &SlowHash) -> Result<(), InvalidRule> {
+        let at = self.slow_hashes.iter().position(|known| known == hash).ok_or(InvalidRule::NoSuchPassword)?;
+        self.slow_hashes.remove(at);
         Ok(())
     }
 
@@ -139,7 +210,16 @@ impl User {
 }
 
 impl Selector {
-    fn apply(&mut self, rule: &[u8], lenient: bool) -> Result<(), InvalidRule> {
+    /// Reads the rules between the parentheses of a selector.
+    pub(crate) fn parse(rules: &[u8], lenient: bool) -> Result<Selector, InvalidRule> {
+        let mut selector = Selector::none();
+        for rule in rules.split(u8::is_ascii_whitespace).filter(|rule| !rule.is_empty()) {
+            selector.apply(rule, lenient)?;
+        }
+        Ok(selector)
+    }
+
+    pub(crate) fn apply(&mut self, rule: &[u8], lenient: bool) -> Result<(), InvalidRule> {
         match rule.to_ascii_lowercase().as_slice() {
             b"allkeys" | b"~*" => self.keys = Patterns::All,
             b"resetkeys" => self.keys = Patterns::NONE,

@@ -9,6 +9,7 @@
 //! | `consistency=LEVEL` | the default level of reads; `consistency=default` removes it |
 //!
 //! Without a namespace rule, the user `default` has every namespace and other users have `default` and `cluster`.
+//! A user that has roles and no commands of its own has none.
 
 use crate::rules::InvalidRule;
 use crate::user::User;
@@ -27,11 +28,28 @@ pub(crate) struct Scope {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-enum Grant {
+pub(crate) enum Grant {
     #[default]
     Unset,
     All,
     These(BTreeSet<String>),
+}
+
+impl Grant {
+    /// Reads a list of names with commas between them.
+    pub(crate) fn parse(names: &str) -> Result<Grant, InvalidRule> {
+        names.split(',').map(|name| namespace(name.trim())).collect::<Result<_, _>>().map(Grant::These)
+    }
+
+    pub(crate) fn rule(&self) -> Option<String> {
+        match self {
+            Grant::Unset => None,
+            Grant::All => Some("allnamespaces".to_owned()),
+            Grant::These(names) => {
+                Some(format!("namespaces={}", Vec::from_iter(names.iter().map(String::as_str)).join(",")))
+            }
+        }
+    }
 }
 
 fn namespace(name: &str) -> Result<String, InvalidRule> {
@@ -47,6 +65,10 @@ pub fn is_scope_rule(rule: &[u8]) -> bool {
 }
 
 impl Scope {
+    pub(crate) fn grant_nothing(&mut self) {
+        self.grant = Grant::These(BTreeSet::new());
+    }
+
     /// Applies a rule. Returns `false` if it is none of these.
     pub(crate) fn apply(&mut self, rule: &[u8]) -> Result<bool, InvalidRule> {
         let rule = String::from_utf8_lossy(rule);
@@ -54,10 +76,7 @@ impl Scope {
         match (word.to_ascii_lowercase().as_str(), value) {
             ("allnamespaces", None) => self.grant = Grant::All,
             ("resetnamespaces", None) => (self.grant, self.home) = (Grant::Unset, None),
-            ("namespaces" | "namespace", Some(names)) => {
-                self.grant =
-                    Grant::These(names.split(',').map(|name| namespace(name.trim())).collect::<Result<_, _>>()?);
-            }
+            ("namespaces" | "namespace", Some(names)) => self.grant = Grant::parse(names)?,
             ("home", Some(name)) => self.home = Some(namespace(name)?),
             ("consistency", Some(level)) if level.eq_ignore_ascii_case("default") => self.consistency = None,
             ("consistency", Some(level)) => self.consistency = Some(level.parse().map_err(InvalidRule::Consistency)?),
@@ -68,26 +87,28 @@ impl Scope {
 }
 
 impl User {
-    /// Whether the user may use the namespace with this name.
-    #[must_use]
-    pub fn may_use(&self, namespace: &str) -> bool {
+    /// Whether the user's own rules hold in a namespace.
+    pub(crate) fn own_rules_cover(&self, namespace: &str) -> bool {
         self.home() == Some(namespace)
             || match &self.scope.grant {
                 Grant::All => true,
                 Grant::These(names) => names.contains(namespace),
                 Grant::Unset => {
-                    self.home().is_none() && (self.name == DEFAULT_USER || matches!(namespace, "default" | "cluster"))
+                    self.own_rules_span_namespaces()
+                        && (self.name == DEFAULT_USER || matches!(namespace, "default" | "cluster"))
                 }
             }
     }
 
-    /// Whether the user is a tenant: limited by rule to some namespaces, and so kept from whatever concerns the whole node or cluster.
-    #[must_use]
-    pub fn is_tenant(&self) -> bool {
+    /// Whether the user has rules of its own that no rule limits to some namespaces.
+    pub(crate) fn own_rules_span_namespaces(&self) -> bool {
         match self.scope.grant {
-            Grant::All => false,
-            Grant::These(_) => true,
-            Grant::Unset => self.scope.home.is_some(),
+            Grant::All => true,
+            Grant::These(_) => false,
+            Grant::Unset => {
+                let has_only_roles = self.has_roles() && self.all_selectors().all(|s| s.commands.is_empty());
+                self.scope.home.is_none() && !has_only_roles
+            }
         }
     }
 
@@ -103,18 +124,13 @@ impl User {
         self.scope.consistency
     }
 
-    /// Its namespace and consistency rules.
+    /// Its namespace, consistency and role rules.
     #[must_use]
     pub fn scope_rules(&self) -> Vec<String> {
-        let grant = match &self.scope.grant {
-            Grant::Unset => None,
-            Grant::All => Some("allnamespaces".to_owned()),
-            Grant::These(names) => {
-                Some(format!("namespaces={}", Vec::from_iter(names.iter().map(String::as_str)).join(",")))
-            }
-        };
         let home = self.home().map(|name| format!("home={name}"));
-        [grant, home, self.consistency().map(|level| format!("consistency={level}"))].into_iter().flatten().collect()
+        let consistency = self.consistency().map(|level| format!("consistency={level}"));
+        let roles = self.has_roles().then(|| format!("roles={}", Vec::from_iter(self.role_names()).join(",")));
+        [self.scope.grant.rule(), home, consistency, roles].into_iter().flatten().collect()
     }
 }
 

@@ -1,9 +1,14 @@
 //! One user.
 
+use crate::api_token::ApiToken;
 use crate::password::Digest;
+use crate::role::Role;
 use crate::scope::Scope;
 use crate::selector::Selector;
+use crate::slow_hash::SlowHash;
 use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Who one can be: how to prove it, and what one may do then.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -16,6 +21,12 @@ pub struct User {
     /// Every password is right, and none is needed.
     pub(crate) no_password: bool,
     pub(crate) passwords: Vec<Digest>,
+    pub(crate) slow_hashes: Vec<SlowHash>,
+    /// API tokens by identifier.
+    pub(crate) tokens: BTreeMap<String, ApiToken>,
+    pub(crate) role_names: BTreeSet<String>,
+    /// The definitions of `role_names`, filled in by `Users`.
+    pub(crate) roles: Vec<Arc<Role>>,
     /// RESTORE checks payloads of this user. Here it does so always: the flag is only kept.
     pub(crate) sanitize: bool,
     pub(crate) root: Selector,
@@ -35,6 +46,10 @@ impl User {
             enabled: false,
             no_password: false,
             passwords: Vec::new(),
+            slow_hashes: Vec::new(),
+            tokens: BTreeMap::new(),
+            role_names: BTreeSet::new(),
+            roles: Vec::new(),
             sanitize: true,
             root: Selector::none(),
             selectors: Vec::new(),
@@ -50,7 +65,30 @@ impl User {
         User { enabled: true, no_password: true, root: Selector::all(), unrestricted: true, ..nobody }
     }
 
-    /// Whether it may everything.
+    /// Whether it may log in.
+    #[must_use]
+    pub fn is_enabled(&self) -> bool {
+        self.enabled
+    }
+
+    /// The Argon2id hashes of its passwords.
+    #[must_use]
+    pub fn slow_hashes(&self) -> &[SlowHash] {
+        &self.slow_hashes
+    }
+
+    /// Whether it has a password that is stored as SHA-256.
+    #[must_use]
+    pub fn has_fast_hashes(&self) -> bool {
+        !self.passwords.is_empty()
+    }
+
+    /// Its API tokens.
+    pub fn tokens(&self) -> impl Iterator<Item = &ApiToken> {
+        self.tokens.values()
+    }
+
+    /// Whether its own rules allow everything.
     #[must_use]
     pub fn is_unrestricted(&self) -> bool {
         self.unrestricted
@@ -68,7 +106,7 @@ impl User {
         self.no_password
     }
 
-    /// Whether somebody who knows `password` may be this user.
+    /// Whether somebody who knows `password` may be this user, without looking at its slow hashes.
     #[must_use]
     pub fn admits(&self, password: &[u8]) -> bool {
         if !self.enabled || self.no_password {
@@ -83,7 +121,7 @@ impl User {
     #[must_use]
     pub fn is_proven_like(&self, other: &User) -> bool {
         let proof = |user: &User| (user.enabled, user.no_password);
-        proof(self) == proof(other) && self.passwords == other.passwords
+        proof(self) == proof(other) && self.passwords == other.passwords && self.slow_hashes == other.slow_hashes
     }
 
     /// All of its selectors, the root first.

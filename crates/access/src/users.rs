@@ -1,95 +1,110 @@
-//! All users, as one versioned value.
+//! All users, roles and revoked certificates, as one versioned value.
 //!
 //! ```text
 //!  0        1            9
-//!  ┌────────┬────────────┬──────────────┬─────────────────────────────────────────────────────────────┐
-//!  │format 1│ version u64│ users varint │ user: name bytes │ created u64 │ rules varint │ rule bytes … │ …
-//!  └────────┴────────────┴──────────────┴─────────────────────────────────────────────────────────────┘
+//!  ┌────────┬────────────┬────────────────┬──────────────────────────────────────────────────────────────┐
+//!  │ format │ version u64│ entries varint │ entry: name bytes │ created u64 │ rules varint │ rule bytes … │ …
+//!  └────────┴────────────┴────────────────┴──────────────────────────────────────────────────────────────┘
 //! ```
 //! Integers are little-endian; `bytes` is a varint length and the bytes. A rule is a word of ACL SETUSER, a selector in its
 //! parentheses being one; together they make the user from a new one.
+//!
+//! Format 1 has only users. Format 2 is written only while something needs it: an entry `role NAME`, an entry
+//! `revoked SERIAL`, or a user with roles, API tokens or an Argon2id hash. No user's name contains a space.
 
-use crate::rules::{InvalidRule, has_blanks, merge_selectors};
+use crate::api_token::ApiToken;
+use crate::role::Role;
 use crate::user::User;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use stdx::codec::{DecodeError, Put, Reader};
 
 /// The user that every connection begins as. It always exists.
 pub const DEFAULT_USER: &[u8] = b"default";
 
-/// All users, encoded, in bytes: they travel as one value, and every node holds them. Enough for some 8,000 with a password each.
-const USERS_BYTES_MAX: usize = 1 << 20;
+/// The format that every release reads.
+const FORMAT_PLAIN: u8 = 1;
+/// The format that needs `Feature::Identity`.
+const FORMAT_IDENTITY: u8 = 2;
 
-/// The format written today.
-const FORMAT: u8 = 1;
+const ROLE_ENTRY: &str = "role ";
+const REVOKED_ENTRY: &str = "revoked ";
 
-/// Why users are not changed. The texts are those of Redis where it has one.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Refused {
-    /// A name that could not stand in a line.
-    #[error("ERR Usernames can't contain spaces or null characters")]
-    Name,
-    /// A selector that does not end.
-    #[error("ERR Unmatched parenthesis in acl selector starting at '{0}'.")]
-    Parenthesis(String),
-    /// A word that is no rule.
-    #[error("ERR Error in ACL SETUSER modifier '{0}': {1}")]
-    Rule(String, InvalidRule),
-    /// Who would be left to help?
-    #[error("ERR The 'default' user cannot be removed")]
-    DefaultUser,
-    /// The record would be too large.
-    #[error("ERR all users with their rules exceed Polder's limit of 1 MiB; nothing was changed")]
-    TooMany,
-    /// No node could read them: nobody could change any user from then on.
-    #[error("ERR these rules cannot be written down; nothing was changed")]
-    Unwritable,
-}
-
-/// All users.
+/// All users, roles and revoked certificates.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Users {
-    version: u64,
-    by_name: BTreeMap<Bytes, Arc<User>>,
+    pub(crate) version: u64,
+    pub(crate) by_name: BTreeMap<Bytes, Arc<User>>,
+    /// The roles that are not built in.
+    pub(crate) roles: BTreeMap<String, Arc<Role>>,
+    /// The serial numbers of revoked client certificates.
+    pub(crate) revoked: BTreeSet<String>,
+    /// The owner of each API token, derived by `link`.
+    pub(crate) token_owners: BTreeMap<String, Bytes>,
+    /// Whether any user has an Argon2id hash, derived by `link`.
+    pub(crate) has_slow_hashes: bool,
 }
 
 /// Those of a new cluster: the default user, who may everything without a password.
 impl Default for Users {
     fn default() -> Users {
         let name = Bytes::from_static(DEFAULT_USER);
-        Users { version: 0, by_name: BTreeMap::from([(name.clone(), Arc::new(User::unrestricted(name)))]) }
+        Users {
+            version: 0,
+            by_name: BTreeMap::from([(name.clone(), Arc::new(User::unrestricted(name)))]),
+            roles: BTreeMap::new(),
+            revoked: BTreeSet::new(),
+            token_owners: BTreeMap::new(),
+            has_slow_hashes: false,
+        }
     }
 }
 
-/// A client's word as an error repeats it.
-fn text(word: &[u8]) -> String {
-    /// Characters of it.
-    const SHOWN_MAX: usize = 128;
-    stdx::escape(stdx::escape::prefix(word, SHOWN_MAX)).to_string()
+/// An entry, as drawn above.
+struct Entry {
+    name: Bytes,
+    created: u64,
+    rules: Vec<Bytes>,
+}
+
+impl Entry {
+    fn put(name: &[u8], created: u64, rules: &[Vec<u8>], out: &mut Vec<u8>) {
+        out.put_bytes(name);
+        out.put_u64(created);
+        out.put_varint(rules.len() as u64);
+        rules.iter().for_each(|rule| out.put_bytes(rule));
+    }
+
+    fn read(r: &mut Reader) -> Result<Entry, DecodeError> {
+        let (name, created) = (r.bytes()?, r.u64()?);
+        let rules = (0..r.varint()?).map(|_| r.bytes()).collect::<Result<_, _>>()?;
+        Ok(Entry { name, created, rules })
+    }
+
+    fn name_after(&self, kind: &str) -> Option<String> {
+        self.name.strip_prefix(kind.as_bytes()).map(|name| String::from_utf8_lossy(name).into_owned())
+    }
+
+    fn into_user(self) -> Result<User, DecodeError> {
+        let mut user = User::new(self.name, self.created);
+        let applied = self.rules.iter().try_for_each(|rule| user.restore(rule));
+        applied.map(|()| user).map_err(|_| DecodeError::Malformed("rule of a user"))
+    }
 }
 
 impl User {
     /// Appends the user, as drawn above.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.put_bytes(&self.name);
-        out.put_u64(self.created);
-        let rules = self.rules();
-        out.put_varint(rules.len() as u64);
-        rules.iter().for_each(|rule| out.put_bytes(rule));
+        Entry::put(&self.name, self.created, &self.rules(), out);
     }
 
-    /// Reads what `encode` wrote.
+    /// Reads what `encode` wrote. The roles of the result grant nothing: only [`Users`] knows their definitions.
     ///
     /// # Errors
     /// The bytes are damaged.
     pub fn decode(r: &mut Reader) -> Result<User, DecodeError> {
-        let mut user = User::new(r.bytes()?, r.u64()?);
-        for _ in 0..r.varint()? {
-            user.restore(&r.bytes()?).map_err(|_| DecodeError::Malformed("rule of a user"))?;
-        }
-        Ok(user)
+        Entry::read(r)?.into_user()
     }
 }
 
@@ -100,87 +115,101 @@ impl Users {
         self.version
     }
 
-    /// The user of this name.
+    /// The stored user of this name.
     #[must_use]
     pub fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
         self.by_name.get(name)
     }
 
-    /// All of them by name.
+    /// All stored users, by name.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<User>> {
         self.by_name.values()
     }
 
-    /// ACL SETUSER: changes a user by `rules`, or makes one.
-    ///
-    /// # Errors
-    /// Nothing was changed.
-    pub fn set(&mut self, name: &Bytes, rules: &[Bytes]) -> Result<(), Refused> {
-        if has_blanks(name) {
-            return Err(Refused::Name);
-        }
-        let rules = merge_selectors(rules).map_err(|word| Refused::Parenthesis(text(&word)))?;
-        let version = self.version + 1;
-        let mut user = self.get(name).map_or_else(|| User::new(name.clone(), version), |user| (**user).clone());
-        for rule in &rules {
-            user.apply(rule).map_err(|why| Refused::Rule(text(rule), why))?;
-        }
-        let mut written = Vec::new();
-        user.encode(&mut written);
-        if User::decode(&mut Reader::new(written.into())).as_ref() != Ok(&user) {
-            return Err(Refused::Unwritable);
-        }
-        let mut changed = self.clone();
-        changed.by_name.insert(name.clone(), Arc::new(user));
-        changed.version = version;
-        if changed.encode().len() > USERS_BYTES_MAX {
-            return Err(Refused::TooMany);
-        }
-        *self = changed;
-        Ok(())
+    /// The built-in or stored role of this name.
+    #[must_use]
+    pub fn role(&self, name: &str) -> Option<&Arc<Role>> {
+        self.roles.get(name).or_else(|| Role::built_in().iter().find(|role| role.name == name))
     }
 
-    /// ACL DELUSER: removes users; how many there were.
-    ///
-    /// # Errors
-    /// Nothing was changed.
-    pub fn delete(&mut self, names: &[Bytes]) -> Result<usize, Refused> {
-        if names.iter().any(|name| name == DEFAULT_USER) {
-            return Err(Refused::DefaultUser);
+    /// All roles: the built-in ones, then the others by name.
+    pub fn roles(&self) -> impl Iterator<Item = &Arc<Role>> {
+        Role::built_in().iter().chain(self.roles.values())
+    }
+
+    /// The API token with this identifier, and its owner.
+    #[must_use]
+    pub fn token(&self, id: &str) -> Option<(&Arc<User>, &ApiToken)> {
+        let user = self.get(self.token_owners.get(id)?)?;
+        Some((user, user.tokens.get(id)?))
+    }
+
+    /// Whether the client certificate with this serial number is revoked.
+    #[must_use]
+    pub fn is_revoked(&self, serial: &str) -> bool {
+        self.revoked.contains(if serial.is_empty() { "0" } else { serial })
+    }
+
+    /// The serial numbers of the revoked client certificates.
+    pub fn revoked(&self) -> impl Iterator<Item = &str> {
+        self.revoked.iter().map(String::as_str)
+    }
+
+    /// Whether any user has an Argon2id hash.
+    #[must_use]
+    pub fn has_slow_hashes(&self) -> bool {
+        self.has_slow_hashes
+    }
+
+    /// Gives each user the definitions of its roles, and rebuilds the derived fields.
+    pub(crate) fn link(&mut self) {
+        let mut by_name = std::mem::take(&mut self.by_name);
+        self.token_owners.clear();
+        for user in by_name.values_mut() {
+            let roles: Vec<_> = user.role_names().filter_map(|name| self.role(name)).cloned().collect();
+            if user.roles != roles {
+                Arc::make_mut(user).roles = roles;
+            }
+            self.token_owners.extend(user.tokens.keys().map(|id| (id.clone(), user.name.clone())));
         }
-        let gone = names.iter().filter(|name| self.by_name.remove(*name).is_some()).count();
-        self.version += u64::from(gone > 0);
-        Ok(gone)
+        self.has_slow_hashes = by_name.values().any(|user| !user.slow_hashes.is_empty());
+        self.by_name = by_name;
     }
 
     /// The bytes for the log and for other nodes.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        Users::join(&self.head(), self.parts().map(|(_, user)| user))
+        Users::join(&self.head(), self.parts().map(|(_, entry)| entry))
     }
 
     /// Format and version, encoded.
     #[must_use]
     pub fn head(&self) -> Bytes {
-        let mut out = vec![FORMAT];
+        let is_plain = |user: &Arc<User>| !user.has_roles() && user.tokens.is_empty() && user.slow_hashes.is_empty();
+        let are_plain = self.roles.is_empty() && self.revoked.is_empty() && self.iter().all(is_plain);
+        let mut out = vec![if are_plain { FORMAT_PLAIN } else { FORMAT_IDENTITY }];
         out.put_u64(self.version);
         out.into()
     }
 
-    /// Each user's name, and the user encoded.
-    pub fn parts(&self) -> impl ExactSizeIterator<Item = (&Bytes, Bytes)> {
-        self.by_name.iter().map(|(name, user)| {
+    /// Each entry's name, and the entry encoded.
+    pub fn parts(&self) -> impl ExactSizeIterator<Item = (Bytes, Bytes)> {
+        let users = self.iter().map(|user| (user.name.clone(), user.created, user.rules()));
+        let roles = self.roles.values().map(|role| (format!("{ROLE_ENTRY}{}", role.name).into(), 0, role.rules()));
+        let revoked = self.revoked().map(|serial| (format!("{REVOKED_ENTRY}{serial}").into(), 0, Vec::new()));
+        let encode = |(name, created, rules): (Bytes, u64, Vec<Vec<u8>>)| {
             let mut out = Vec::new();
-            user.encode(&mut out);
-            (name, out.into())
-        })
+            Entry::put(&name, created, &rules, &mut out);
+            (name, Bytes::from(out))
+        };
+        Vec::from_iter(users.chain(roles).chain(revoked).map(encode)).into_iter()
     }
 
-    /// What `encode` gives, from what `head` and `parts` gave.
-    pub fn join(head: &[u8], users: impl ExactSizeIterator<Item: AsRef<[u8]>>) -> Bytes {
+    /// What `encode` gives, from what `head` and `parts` gave. The order of the parts does not matter.
+    pub fn join(head: &[u8], entries: impl ExactSizeIterator<Item: AsRef<[u8]>>) -> Bytes {
         let mut out = head.to_vec();
-        out.put_varint(users.len() as u64);
-        users.for_each(|user| out.extend_from_slice(user.as_ref()));
+        out.put_varint(entries.len() as u64);
+        entries.for_each(|entry| out.extend_from_slice(entry.as_ref()));
         out.into()
     }
 
@@ -190,7 +219,7 @@ impl Users {
     /// As `decode`.
     pub fn peek_version(bytes: &Bytes) -> Result<u64, DecodeError> {
         let mut r = Reader::new(bytes.clone());
-        if r.u8()? != FORMAT {
+        if !matches!(r.u8()?, FORMAT_PLAIN | FORMAT_IDENTITY) {
             return Err(DecodeError::Malformed("format of users"));
         }
         r.u64()
@@ -205,10 +234,20 @@ impl Users {
         let mut r = Reader::new(bytes.slice(9..));
         let mut users = Users { version, ..Users::default() };
         for _ in 0..r.varint()? {
-            let user = User::decode(&mut r)?;
-            users.by_name.insert(user.name.clone(), Arc::new(user));
+            let entry = Entry::read(&mut r)?;
+            if let Some(name) = entry.name_after(ROLE_ENTRY) {
+                let mut role = Role::new(name.clone());
+                let applied = entry.rules.iter().try_for_each(|rule| role.apply(rule, true));
+                applied.map_err(|_| DecodeError::Malformed("rule of a role"))?;
+                users.roles.insert(name, Arc::new(role));
+            } else if let Some(serial) = entry.name_after(REVOKED_ENTRY) {
+                users.revoked.insert(serial);
+            } else {
+                users.by_name.insert(entry.name.clone(), Arc::new(entry.into_user()?));
+            }
         }
         r.finish()?;
+        users.link();
         Ok(users)
     }
 }

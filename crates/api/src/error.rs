@@ -31,6 +31,10 @@ pub enum ErrorCode {
     InvalidJson,
     /// A field is missing, unknown, of the wrong type or out of range.
     InvalidArgument,
+    /// Credentials are missing, wrong, expired or revoked.
+    Unauthenticated,
+    /// The user lacks the right.
+    PermissionDenied,
     /// Protected mode does not accept the `Host` header.
     ForbiddenHost,
     /// Protected mode does not accept the `Origin` header.
@@ -67,6 +71,8 @@ pub enum ErrorCode {
     BodyTooLarge,
     /// The content type is not `application/json`.
     UnsupportedMediaType,
+    /// Too many logins from the same address have failed.
+    TooManyLogins,
     /// The node failed.
     Internal,
     /// The node is waiting for its peers, and has no view of the cluster.
@@ -90,7 +96,8 @@ impl ErrorCode {
         use ErrorCode::*;
         match self {
             InvalidJson | InvalidArgument => 400,
-            ForbiddenHost | ForbiddenOrigin => 403,
+            Unauthenticated => 401,
+            PermissionDenied | ForbiddenHost | ForbiddenOrigin => 403,
             UnknownRoute | NamespaceNotFound | NodeNotFound | ShardNotFound => 404,
             MethodNotAllowed => 405,
             RequestTimeout => 408,
@@ -98,6 +105,7 @@ impl ErrorCode {
             | ChangeInProgress | Conflict => 409,
             BodyTooLarge => 413,
             UnsupportedMediaType => 415,
+            TooManyLogins => 429,
             Internal | Other => 500,
             WaitingForPeers | Unavailable | OutcomeUnknown | NotPropagated => 503,
         }
@@ -105,7 +113,7 @@ impl ErrorCode {
 
     fn is_retryable(self) -> bool {
         use ErrorCode::*;
-        matches!(self, RequestTimeout | ChangeInProgress | WaitingForPeers | Unavailable)
+        matches!(self, RequestTimeout | ChangeInProgress | TooManyLogins | WaitingForPeers | Unavailable)
     }
 }
 

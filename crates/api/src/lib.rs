@@ -13,6 +13,7 @@
 //!
 //! Not here: serving requests (`server`), and what a command does to the cluster map (`cluster`).
 
+mod access;
 mod client;
 mod command;
 mod error;
@@ -26,6 +27,7 @@ mod request;
 mod status;
 mod token;
 
+pub use access::{Access, Right};
 pub use client::{Client, ClientError, READ_TIMEOUT};
 pub use command::{Command, ScalingPolicy};
 pub use error::{Error, ErrorBody, ErrorCode};

@@ -1,13 +1,14 @@
 //! The OpenAPI 3.1 description, generated from the table of operations and the types of their bodies.
 
-use crate::ErrorBody;
 use crate::operation::{Body, NAME, OPERATIONS, PREFIX, Spec};
+use crate::{Access, ErrorBody};
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
 /// Any request can meet the Host and Origin guard, or a node that is waiting for its peers.
 const COMMON_ERRORS: &[u16] = &[403, 503];
+const LOGIN_ERRORS: &[u16] = &[401, 429];
 const BODY_ERRORS: &[u16] = &[400, 408, 413, 415];
 
 /// The description.
@@ -29,12 +30,26 @@ pub fn openapi() -> Value {
         "openapi": "3.1.0",
         "info": { "title": "Polder admin API", "version": env!("CARGO_PKG_VERSION") },
         "paths": paths,
-        "components": { "schemas": schemas },
+        "security": [{ "basic": [] }, { "bearer": [] }, { "certificate": [] }],
+        "components": {
+            "schemas": schemas,
+            "securitySchemes": {
+                "basic": { "type": "http", "scheme": "basic", "description": "A user and password." },
+                "bearer": { "type": "http", "scheme": "bearer", "description": "An API token, or a JWT." },
+                "certificate": { "type": "mutualTLS", "description": "The common name is the user." },
+            },
+        },
     })
 }
 
 fn operation(spec: &Spec, requests: &mut SchemaGenerator, responses: &mut SchemaGenerator) -> Value {
     let mut described = json!({ "operationId": format!("{:?}", spec.operation), "summary": spec.summary });
+    if spec.access == Access::Public {
+        described["security"] = json!([]);
+    }
+    if let Some(right) = spec.access.right() {
+        described["x-polder-right"] = json!(right);
+    }
     if spec.path.ends_with(NAME) {
         let schema = json!({ "type": "string", "minLength": 1 });
         described["parameters"] = json!([{ "name": "name", "in": "path", "required": true, "schema": schema }]);
@@ -52,7 +67,8 @@ fn operation(spec: &Spec, requests: &mut SchemaGenerator, responses: &mut Schema
     described["responses"][spec.status.to_string()] = success;
     let content = json_content(responses.subschema_for::<ErrorBody>().into());
     let body_errors = if spec.request.is_some() { BODY_ERRORS } else { &[] };
-    for status in [COMMON_ERRORS, body_errors, spec.errors].concat() {
+    let login_errors = if spec.access == Access::Public { &[] } else { LOGIN_ERRORS };
+    for status in [COMMON_ERRORS, login_errors, body_errors, spec.errors].concat() {
         described["responses"][status.to_string()] =
             json!({ "description": "Failure: see `error.code`.", "content": content });
     }

@@ -1,6 +1,6 @@
 //! The table of operations, and routing by it.
 
-use crate::{Error, ErrorCode};
+use crate::{Access, Error, ErrorCode, Right};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use schemars::{Schema, SchemaGenerator};
 
@@ -52,62 +52,86 @@ pub enum Operation {
     ProbeLeader,
 }
 
+const VIEW: Access = Access::Cluster(Right::View);
+const OPERATE: Access = Access::Cluster(Right::Operate);
+const ADMIN: Access = Access::Cluster(Right::Admin);
+
 pub(crate) const OPERATIONS: &[Spec] = &[
-    Spec::new(Operation::Describe, "GET", "/openapi.json", 200).summary("This description.").response(Body::Object),
-    Spec::new(Operation::Live, "GET", "/live", 204).summary("Succeeds while the process runs."),
-    Spec::new(Operation::Ready, "GET", "/ready", 204).summary("Succeeds if this node can serve."),
+    Spec::new(Operation::Describe, "GET", "/openapi.json", 200)
+        .access(VIEW)
+        .summary("This description.")
+        .response(Body::Object),
+    Spec::new(Operation::Live, "GET", "/live", 204).access(Access::Public).summary("Succeeds while the process runs."),
+    Spec::new(Operation::Ready, "GET", "/ready", 204)
+        .access(Access::Public)
+        .summary("Succeeds if this node can serve."),
     Spec::new(Operation::GetStatus, "GET", "/status", 200)
+        .access(VIEW)
         .summary("The cluster as this node sees it.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Status>)),
     Spec::new(Operation::GetMetrics, "GET", "/metrics", 200)
+        .access(VIEW)
         .summary("This node's metrics, for Prometheus.")
         .response(Body::Text),
     Spec::new(Operation::ListNamespaces, "GET", "/namespaces", 200)
+        .access(VIEW)
         .summary("Lists the namespaces.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::NamespaceList>)),
     Spec::new(Operation::CreateNamespace, "POST", "/namespaces", 201)
+        .access(OPERATE)
         .summary("Creates a namespace, and answers when every reachable node serves it.")
         .request(SchemaGenerator::subschema_for::<crate::CreateNamespace>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Namespace>))
         .errors(&[409]),
     Spec::new(Operation::GetNamespace, "GET", "/namespaces/{name}", 200)
+        .access(VIEW)
         .summary("Describes a namespace.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Namespace>))
         .errors(&[404]),
     Spec::new(Operation::UpdateNamespace, "PATCH", "/namespaces/{name}", 200)
+        .access(OPERATE)
         .summary("Changes a namespace, and answers when every reachable node has the change.")
         .request(SchemaGenerator::subschema_for::<crate::UpdateNamespace>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Namespace>))
         .errors(&[404, 409]),
     Spec::new(Operation::DeleteNamespace, "DELETE", "/namespaces/{name}", 204)
+        .access(ADMIN)
         .summary("Deletes a namespace with its data, and answers when every reachable node has the change.")
         .errors(&[404, 409]),
     Spec::new(Operation::GetMap, "GET", "/cluster/map", 200)
+        .access(VIEW)
         .summary("This node's copy of the cluster map, in its stored format.")
         .response(Body::Object),
     Spec::new(Operation::GetPlan, "GET", "/cluster/plan", 200)
+        .access(VIEW)
         .summary("Which replicas move, and why.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Plan>)),
     Spec::new(Operation::RunCommand, "POST", "/cluster/commands", 204)
+        .access(OPERATE)
         .summary("Commits a change of the cluster map. Moves that follow from it continue in the background.")
         .request(SchemaGenerator::subschema_for::<crate::Command>)
         .errors(&[404, 409]),
     Spec::new(Operation::CreateToken, "POST", "/cluster/tokens", 201)
+        .access(ADMIN)
         .summary("Creates a join token.")
         .request(SchemaGenerator::subschema_for::<crate::CreateToken>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::JoinToken>))
         .errors(&[404, 409, 500]),
     Spec::new(Operation::StartCheck, "POST", "/cluster/check", 202)
+        .access(OPERATE)
         .summary("Starts comparing the replicas of every shard.")
         .errors(&[409]),
     Spec::new(Operation::GetLogs, "GET", "/recovery/logs", 200)
+        .access(VIEW)
         .summary("Where the logs of this node's replicas end.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::ReplicaLogs>)),
     Spec::new(Operation::ForceLeaders, "POST", "/recovery/force-leaders", 202)
+        .access(ADMIN)
         .summary("Makes this node's replicas the only voters of leaderless shards. Acknowledged writes may be lost.")
         .request(SchemaGenerator::subschema_for::<crate::ForceLeaders>)
         .errors(&[404]),
     Spec::new(Operation::ProbeLeader, "POST", "/recovery/probe-leader", 204)
+        .access(OPERATE)
         .summary("Succeeds if a shard has a leader that a majority follows.")
         .request(SchemaGenerator::subschema_for::<crate::LeaderProbe>)
         .errors(&[404]),
@@ -135,6 +159,12 @@ impl Operation {
     pub fn allowed_methods(path: &str) -> String {
         let matching = OPERATIONS.iter().filter(|spec| spec.name_in(path).is_some());
         matching.map(|spec| spec.method).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Who may call it.
+    #[must_use]
+    pub fn access(self) -> Access {
+        self.spec().access
     }
 
     /// Whether a request needs a JSON body.
@@ -173,6 +203,8 @@ pub(crate) struct Spec {
     /// Without the prefix.
     pub path: &'static str,
     pub status: u16,
+    /// Admins only, unless the row says otherwise.
+    pub access: Access,
     pub summary: &'static str,
     pub request: Option<SchemaOf>,
     pub response: Body,
@@ -182,7 +214,21 @@ pub(crate) struct Spec {
 
 impl Spec {
     const fn new(operation: Operation, method: &'static str, path: &'static str, status: u16) -> Spec {
-        Spec { operation, method, path, status, summary: "", request: None, response: Body::Empty, errors: &[] }
+        Spec {
+            operation,
+            method,
+            path,
+            status,
+            access: Access::Guarded(Right::Admin),
+            summary: "",
+            request: None,
+            response: Body::Empty,
+            errors: &[],
+        }
+    }
+
+    const fn access(self, access: Access) -> Spec {
+        Spec { access, ..self }
     }
 
     const fn summary(self, summary: &'static str) -> Spec {

@@ -1,5 +1,6 @@
 //! The action that a command leads to, and how the shards' answers are combined into one reply.
 
+use super::auth::LoginAttempt;
 use super::observe::Call;
 use super::pause::PausedCommand;
 use bytes::Bytes;
@@ -22,6 +23,8 @@ pub enum Action {
     AwaitInFlight(Args),
     /// Submit the command again once its audit record is written or has failed, and no other command before it.
     AwaitAudit(Args, Option<audit::Ticket>),
+    /// Check these credentials and call `ConnectionState::finish_login`. Submit no other command before that.
+    Authenticate(Box<LoginAttempt>),
     /// Run this read from its snapshot; its result is the reply.
     Long(Box<SnapshotRead>),
 }

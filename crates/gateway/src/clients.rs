@@ -1,7 +1,7 @@
 //! The registry of this node's Redis connections, for `CLIENT LIST`, `CLIENT KILL` and `INFO`.
 
 use crate::pubsub::PushLimits;
-use access::{DEFAULT_USER, User};
+use access::{ClientCertificate, DEFAULT_USER, Identity, User};
 use bytes::Bytes;
 use cluster::{DEFAULT_NAMESPACE, NamespaceId, Unblock};
 use command::Reply;
@@ -11,7 +11,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
-use stdx::Mono;
+use stdx::{Mono, WallMs};
 
 /// Controls a connection from another task. The server implements it by waking the connection's task.
 pub trait ConnectionHandle: Send + Sync {
@@ -19,7 +19,7 @@ pub trait ConnectionHandle: Send + Sync {
     fn close(&self);
     /// The node is shutting down: answer pending commands, refuse new ones, then close.
     fn drain(&self);
-    /// The pause state changed: check a paused command again.
+    /// The pause state or the users changed: check a waiting command again.
     fn resume(&self);
     /// Ends the blocking command with this number, if it is still blocked.
     fn unblock(&self, number: u64, how: Unblock);
@@ -52,6 +52,10 @@ pub struct Profile {
     pub no_touch: bool,
     /// The connection's user; `None` before its first command.
     pub user: Option<Arc<User>>,
+    /// How it became that user.
+    pub identity: Option<Arc<Identity>>,
+    /// The certificate that the client presented, whether or not it logged in with it.
+    pub certificate: Option<Arc<ClientCertificate>>,
     /// CLIENT TRACKING: the client that invalidations are redirected to, or 0; `None` while tracking is off.
     pub redirect: Option<u64>,
     /// CLIENT TRACKING BCAST.
@@ -170,6 +174,30 @@ impl Client {
     /// The connection's user, once it has sent a command.
     pub(super) fn user(&self) -> Option<Arc<User>> {
         self.profile.lock().user.clone()
+    }
+
+    /// The connection's identity and user, once it has sent a command.
+    pub(super) fn login(&self) -> Option<(Arc<Identity>, Arc<User>)> {
+        let profile = self.profile.lock();
+        profile.identity.clone().zip(profile.user.clone())
+    }
+
+    pub(super) fn certificate(&self) -> Option<Arc<ClientCertificate>> {
+        self.profile.lock().certificate.clone()
+    }
+
+    /// When the first of its identity and its certificate expires.
+    pub(super) fn expires(&self) -> Option<WallMs> {
+        let profile = self.profile.lock();
+        let of_identity = profile.identity.as_ref().and_then(|identity| identity.expires);
+        of_identity.into_iter().chain(profile.certificate.as_ref().map(|certificate| certificate.expires)).min()
+    }
+
+    /// Wakes a connection that would not notice a change of its permissions until its next command.
+    pub(super) fn wake_for_review(&self) {
+        if self.is_blocked() || self.is_monitoring() {
+            self.handle.resume();
+        }
     }
 
     /// Closes the connection once its pending commands are answered. `CLIENT LIST` omits it at once.

@@ -2,7 +2,7 @@
 
 use super::action::{Action, DeferredCommand, Finish, Outcome};
 use super::audit::{Clearance, ConnectionAudit};
-use super::auth::Login;
+use super::auth::{BlockedCommand, Login, Verdict};
 use super::clients::Profile;
 use super::commands::Tracking;
 use super::consistency::Reads;
@@ -79,6 +79,9 @@ pub struct ConnectionState {
     pub(super) profile_changed: bool,
     /// `None` before the first command.
     pub(super) login: Option<Login>,
+    /// The verdict on the credentials in the current command.
+    pub(super) verdict: Option<Box<Verdict>>,
+    pub(super) blocked: Option<Box<BlockedCommand>>,
     pub(super) reply_mode: ReplyMode,
     pub(super) queue: Option<Queue>,
     pub(super) watching: Option<Watching>,
@@ -127,6 +130,8 @@ impl ConnectionState {
             profile: Profile { resp: 2, ..Profile::default() },
             profile_changed: true,
             login: None,
+            verdict: None,
+            blocked: None,
             reply_mode: ReplyMode::On,
             queue: None,
             watching: None,
@@ -227,7 +232,7 @@ impl ConnectionState {
         };
         let clock = match &action {
             Action::Reply(reply) => self.record_local_reply(reply, cx),
-            Action::Paused(_) | Action::AwaitInFlight(_) | Action::AwaitAudit(..) => {
+            Action::Paused(_) | Action::AwaitInFlight(_) | Action::AwaitAudit(..) | Action::Authenticate(_) => {
                 // The command will be submitted again, so undo its effects on the state.
                 self.reply_mode = reply_mode;
                 self.reads.undo_command();
@@ -269,6 +274,11 @@ impl ConnectionState {
                 self.namespace_state.pauses.clone(),
                 cx.now,
             ));
+        }
+        if spec.flags.has(Flag::NoAuth)
+            && let Some(attempt) = self.login_attempt(&command, cx)
+        {
+            return Action::Authenticate(attempt);
         }
         if cx.gateway.audit.is_enabled() {
             return self.run_audited(command, cx);
@@ -373,6 +383,9 @@ impl ConnectionState {
             }
             Some(Read::Pass) | None => {
                 self.keep_args_for_slow_log(&request.work, cx);
+                if let Work::Blocking { command, .. } = &request.work {
+                    self.blocked = Some(Box::new(BlockedCommand { command: command.clone(), denial: None }));
+                }
                 return Action::Dispatch(request, Finish::Plain);
             }
         };

@@ -45,6 +45,8 @@ pub struct ProcessInfo {
     pub secret: Option<fn(&mut [u8]) -> bool>,
     /// The setting `sentinel_mode`.
     pub sentinel_mode: bool,
+    /// The setting `auth.required`.
+    pub auth_required: bool,
 }
 
 /// The resource usage of the process, which the server samples periodically.

@@ -250,13 +250,7 @@ impl ConnectionState {
         let replies = names.iter().map(one).collect();
         // The ACL may have changed since the command was admitted. An ACL change checks subscriptions after it is
         // installed, and this checks the ACL after subscribing, so at least one of them sees a forbidden subscription.
-        let users = cx.gateway.users.get();
-        let user = users.get(self.user());
-        if !names.iter().all(|name| {
-            user.is_some_and(|user| {
-                user.may_use(&self.namespace_state.name) && user.may_hear(name, kind == Kind::Pattern)
-            })
-        }) {
+        if !self.may_keep_subscriptions(kind, names, cx) {
             subscriber.client.close_after_replies();
         }
         replies

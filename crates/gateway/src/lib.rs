@@ -45,7 +45,7 @@ mod transaction;
 mod versions;
 
 pub use action::{Action, DeferredCommand, Finish, Outcome};
-
+pub use auth::{LoginAttempt, Review, Verdict};
 pub use clients::{Client, ClientKind, Clients, ConnectionHandle, Filter, Profile};
 pub use context::{Context, Gateway, ProcessInfo, Usage};
 pub use gather::Gather;

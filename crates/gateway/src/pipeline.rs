@@ -354,7 +354,11 @@ impl<M> Pipeline<M> {
                 answer.unwrap_or_else(Reply::from)
             }
             State::Single { sent, finish } => {
-                self.blocked.take_if(|blocked| blocked.slot == slot);
+                let ended =
+                    self.blocked.take_if(|blocked| blocked.slot == slot).and_then(|_| connection.blocked.take());
+                let denial = ended.and_then(|ended| ended.denial).filter(|_| answer == Unblock::Error.answer());
+                refused |= denial.is_some();
+                let answer = denial.map_or(answer, Ok);
                 match (
                     std::mem::replace(finish, Finish::Plain),
                     complete(*sent, answer, index, &mut self.paths, connection),

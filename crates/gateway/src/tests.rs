@@ -144,7 +144,7 @@ impl World {
             .collect();
         let cx = Context { gateway: &self.gateway, table: &self.table, now: self.now, wall: WallMs(1_700_000_000_123) };
         let state = &mut self.states[self.at];
-        let outcome = state.command(args, cx);
+        let outcome = state.command_with_plain_login(args, cx);
         let mut out = match outcome.action {
             Action::Reply(reply) if !outcome.deferred.is_empty() => {
                 let pushes = state.run_deferred(reply, outcome.deferred, cx);
@@ -163,6 +163,7 @@ impl World {
                 }
                 return format!("(after those in flight) {}", self.say(line));
             }
+            Action::Authenticate(_) => unreachable!("logins are checked at once"),
             Action::Long(_) => unreachable!("there are no replicas here"),
             Action::Paused(held) => {
                 let client = self.gateway.clients.get(state.id.client);

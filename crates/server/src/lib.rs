@@ -28,6 +28,8 @@ mod etcd;
 mod inbox;
 mod link;
 mod logging;
+mod login;
+mod login_limits;
 mod mailbox;
 mod net;
 mod node;

@@ -14,7 +14,7 @@ use command::{Command, Reply};
 pub(crate) const ROWS: &[Row] = &[led("acl|setuser", set), led("acl|deluser", delete)];
 
 fn set(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
-    change(ctx, |users| users.set(&cmd.args[2], &cmd.args[3..]).map(|()| Reply::OK))
+    change(ctx, |users| users.execute(&cmd.args[2], &cmd.args[3..]).map(|()| Reply::OK))
 }
 
 fn delete(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {

@@ -1,95 +1,184 @@
-//! Authenticating a connection, and checking its commands against its user's ACL.
+//! Who a connection is: logging in, and following changes of its user.
+//!
+//! The gateway does not check secrets, because that may take a slow hash, a delay or a network request. `AUTH` and `HELLO`
+//! first yield [`Action::Authenticate`], and run once the server has passed the verdict to `finish_login`.
 
-use super::log::Entry;
+use crate::action::{Action, Outcome};
+use crate::commands::login_words;
 use crate::connection::ConnectionState;
 use crate::context::{Context, Gateway};
-use crate::namespaces::DELETED;
-use crate::settings::SHARED;
-use access::{DEFAULT_USER, Denied, User};
-use cluster::Principal;
-use cluster::Work;
-use command::{Command, Consistency, Flag, Group, Reply};
+use access::{ClientCertificate, DEFAULT_USER, Identity, User};
+use bytes::Bytes;
+use command::{Args, Command, Consistency, Reply};
 use std::sync::Arc;
+
+pub(super) const NO_AUTH: Reply = Reply::error("NOAUTH Authentication required.");
+const WRONG_PASSWORD: Reply = Reply::error("WRONGPASS invalid username-password pair or user is disabled.");
 
 /// The user of a connection.
 #[derive(Clone, Debug)]
 pub struct Login {
-    user: Arc<User>,
+    pub(super) identity: Arc<Identity>,
+    /// The user with its roles.
+    pub(super) user: Arc<User>,
+    /// What the user may do in the connection's namespace.
+    pub(super) rules: Arc<User>,
     /// The version of the user list that `user` was read from.
-    seen: u64,
+    pub(super) seen: u64,
     /// Whether the client has authenticated, or needed no password when it was first looked up.
     authenticated: bool,
+    /// Whether the client may act as the user.
+    pub(super) is_valid: bool,
     /// Whether the user is granted the namespace that the connection is in.
-    granted: bool,
+    pub(super) granted: bool,
+    /// Whether every command is allowed, so that none has to be checked.
+    pub(super) unchecked: bool,
 }
 
-const NO_AUTH: Reply = Reply::error("NOAUTH Authentication required.");
+/// An `AUTH` or `HELLO` whose credentials have to be checked.
+pub struct LoginAttempt {
+    /// The user's name, without a namespace.
+    pub user: Bytes,
+    /// The password, API token or JWT.
+    pub secret: Bytes,
+    words: Args,
+}
 
-impl Login {
-    /// Whether the client may act as the user.
-    fn is_valid(&self) -> bool {
-        self.authenticated || self.user.is_open()
+impl std::fmt::Debug for LoginAttempt {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LoginAttempt").finish_non_exhaustive()
+    }
+}
+
+/// The result of checking a [`LoginAttempt`].
+#[derive(Debug)]
+pub enum Verdict {
+    /// The credentials are this identity's.
+    Accepted(Identity),
+    /// The credentials are wrong.
+    Refused,
+    /// They could not be checked. The client gets this reply.
+    Failed(Reply),
+}
+
+/// Splits `NAMESPACE/USER`. A user whose own name contains a slash takes precedence.
+fn split_name<'a>(name: &'a [u8], gateway: &Gateway) -> (Option<&'a [u8]>, &'a [u8]) {
+    match name.iter().position(|byte| *byte == b'/').filter(|_| gateway.users.get().get(name).is_none()) {
+        Some(slash) => (Some(&name[..slash]), &name[slash + 1..]),
+        None => (None, name),
     }
 }
 
 impl ConnectionState {
-    /// Checks that the client may run a command. Unrestricted users cost one atomic load.
-    ///
-    /// # Errors
-    /// The reply to send instead.
-    pub(crate) fn admit(&mut self, command: &Command, cx: Context<'_>) -> Result<(), Reply> {
-        let needs_login = !command.spec.flags.has(Flag::NoAuth);
-        if self.login.as_ref().is_none_or(|login| login.seen != cx.gateway.users.version() || !login.granted) {
-            self.renew_login(needs_login, cx)?;
-        }
-        let Some(login) = &self.login else { return Err(NO_AUTH) };
-        if needs_login && !login.is_valid() {
-            return Err(NO_AUTH);
-        }
-        if needs_login && self.is_deleted {
-            return Err(DELETED);
-        }
-        if login.user.is_unrestricted() && !login.user.is_tenant() {
-            return Ok(());
-        }
-        self.permit(command, self.queue.is_some(), cx).map_err(|denied| {
-            let code = if matches!(denied, Denied::Sort(_)) { "ERR" } else { "NOPERM" };
-            Reply::Error(format!("{code} {}", denied.explain(&login.user, command.spec)).into())
-        })
+    /// Records the client's certificate before its first command, and logs it in if the certificate names a user.
+    pub fn present_certificate(&mut self, certificate: Arc<ClientCertificate>, cx: Context<'_>) {
+        self.profile.certificate = Some(certificate);
+        self.follow_map(cx.table);
+        // A refusal is reported to the first command that needs a login.
+        let _ = self.renew_login(false, cx);
     }
 
-    /// Looks up the connection's user again. The connection is closed if the user was deleted or has lost the
-    /// namespace. A client that has not logged in gets the default user, in the namespace that a login as that user
-    /// leads to.
-    fn renew_login(&mut self, needs_login: bool, cx: Context<'_>) -> Result<(), Reply> {
-        let users = cx.gateway.users.get();
-        let before = self.login.take();
-        let name = before.as_ref().map_or(DEFAULT_USER, |login| &login.user.name);
-        let was_granted = before.as_ref().is_some_and(|login| login.granted);
-        let is_same = |user: &&Arc<User>| before.as_ref().is_none_or(|login| login.user.created == user.created);
-        let Some(user) =
-            users.get(name).filter(is_same).filter(|user| !was_granted || user.may_use(&self.namespace_state.name))
-        else {
-            self.close = true;
-            return Err(NO_AUTH);
-        };
-        let authenticated = before.as_ref().map_or_else(|| user.is_open(), |login| login.authenticated);
-        let mut login = Login { user: user.clone(), seen: users.version(), authenticated, granted: was_granted };
-        let mut outcome = Ok(());
-        if !was_granted {
-            let destination = if login.is_valid() { self.destination(user, None, &cx.table.map) } else { Err(NO_AUTH) };
-            self.enter(*destination.as_ref().unwrap_or(&self.port.namespace()), cx);
-            login.granted = destination.is_ok();
-            outcome = destination.map(drop).or_else(|refusal| if needs_login { Err(refusal) } else { Ok(()) });
+    /// The credentials in a command, if it logs in and they were not checked yet.
+    pub(crate) fn login_attempt(&self, command: &Command, cx: Context<'_>) -> Option<Box<LoginAttempt>> {
+        if self.verdict.is_some() || self.queue.is_some() {
+            return None;
         }
-        self.log_in(login);
+        let (name, secret) = login_words(command, cx.gateway)?;
+        let user = Bytes::copy_from_slice(split_name(name, cx.gateway).1);
+        Some(Box::new(LoginAttempt { user, secret: secret.clone(), words: command.args.clone() }))
+    }
+
+    /// Runs the command of an attempt.
+    pub fn finish_login(&mut self, attempt: LoginAttempt, verdict: Verdict, cx: Context<'_>) -> Outcome {
+        self.verdict = Some(Box::new(verdict));
+        let outcome = self.command(attempt.words, cx);
+        self.verdict = None;
         outcome
     }
 
-    fn log_in(&mut self, login: Login) {
-        self.profile.user = Some(login.user.clone());
+    /// As `command`, for a caller without a clock or threads. It checks a login at once, by SHA-256 and `nopass` only.
+    pub fn command_with_plain_login(&mut self, args: Args, cx: Context<'_>) -> Outcome {
+        match self.command(args, cx) {
+            Outcome { action: Action::Authenticate(attempt), .. } => {
+                let checked = cx.gateway.users.get().check_password(&attempt.user, &attempt.secret);
+                self.finish_login(*attempt, checked.map_or(Verdict::Refused, Verdict::Accepted), cx)
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Logs in according to the verdict. `name` is `USER` or `NAMESPACE/USER`.
+    ///
+    /// # Errors
+    /// The reply to send instead.
+    pub(crate) fn authenticate(&mut self, name: &[u8], cx: Context<'_>) -> Result<(), Reply> {
+        let users = cx.gateway.users.get();
+        let accepted = match self.verdict.take().map(|verdict| *verdict) {
+            Some(Verdict::Accepted(identity)) => users.resolve(&identity, cx.wall).map(|user| (identity, user)),
+            Some(Verdict::Failed(reply)) => return Err(reply),
+            Some(Verdict::Refused) | None => None,
+        };
+        let Some((identity, user)) = accepted else {
+            let shown = if access::looks_like_token(name) { b"(redacted)".as_slice() } else { name };
+            self.log_denial("auth", self.queue.is_some(), b"AUTH", shown, cx);
+            return Err(WRONG_PASSWORD);
+        };
+        let namespace = split_name(name, cx.gateway).0.map(String::from_utf8_lossy);
+        let destination = self.destination(&user, namespace.as_deref(), &cx.table.map)?;
+        self.enter(destination, cx);
+        self.log_in(Login::new(Arc::new(identity), user, users.version(), true, cx.gateway), true, cx.gateway);
+        self.end_forbidden_pushes(cx);
+        Ok(())
+    }
+
+    /// Looks up the connection's user again. The connection is closed if its identity has ended or has lost the namespace.
+    /// A client that has not logged in gets the user of its certificate or else the default user, in the namespace that a
+    /// login as that user leads to.
+    pub(super) fn renew_login(&mut self, needs_login: bool, cx: Context<'_>) -> Result<(), Reply> {
+        let (gateway, users) = (cx.gateway, cx.gateway.users.get());
+        let before = self.login.take();
+        let certificate = self.profile.certificate.as_ref();
+        let certified = certificate.filter(|_| before.is_none()).and_then(|c| users.check_certificate(c, cx.wall).ok());
+        let is_certified = certified.is_some();
+        let first = || Arc::new(certified.unwrap_or(Identity::anonymous()));
+        let identity = before.as_ref().map_or_else(first, |login| login.identity.clone());
+        let was_granted = before.as_ref().is_some_and(|login| login.granted);
+        let Some(user) = gateway.current_user(&users, &identity, cx.wall).filter(|user| {
+            before.as_ref().is_none_or(|login| login.user.created == user.created)
+                && (!was_granted || user.may_use(&self.namespace_state.name))
+                && certificate.is_none_or(|certificate| !users.is_revoked(&certificate.serial))
+        }) else {
+            self.close = true;
+            return Err(NO_AUTH);
+        };
+        let authenticated = before.map_or_else(|| is_certified || gateway.is_open(&user), |login| login.authenticated);
+        let login = Login::new(identity, user, users.version(), authenticated, gateway);
+        if was_granted {
+            self.log_in(login, true, gateway);
+            return Ok(());
+        }
+        let destination =
+            if login.is_valid { self.destination(&login.user, None, &cx.table.map) } else { Err(NO_AUTH) };
+        self.enter(*destination.as_ref().unwrap_or(&self.port.namespace()), cx);
+        self.log_in(login, destination.is_ok(), gateway);
+        destination.map(drop).or_else(|refusal| if needs_login { Err(refusal) } else { Ok(()) })
+    }
+
+    /// Installs a login, once the connection is in its namespace.
+    fn log_in(&mut self, login: Login, granted: bool, gateway: &Gateway) {
+        let user = &login.user;
+        let rules = user.within(&self.namespace_state.name);
+        let may_administer = user.is_admin() || !gateway.process.auth_required;
+        let unchecked = may_administer && rules.is_unrestricted() && user.is_unrestricted_everywhere();
+        (self.profile.user, self.profile.identity) = (Some(user.clone()), Some(login.identity.clone()));
         self.profile_changed = true;
-        self.login = Some(login);
+        self.login = Some(Login { rules, granted, unchecked, ..login });
+    }
+
+    /// Who the client is, if it may run commands.
+    #[must_use]
+    pub fn identity(&self) -> Option<&Arc<Identity>> {
+        self.login.as_ref().filter(|login| login.is_valid).map(|login| &login.identity)
     }
 
     /// Whether the client's user is limited to some namespaces.
@@ -102,97 +191,27 @@ impl ConnectionState {
         self.login.as_ref()?.user.consistency()
     }
 
-    /// Checks a command against the user's ACL, and records a denial in the ACL log.
-    ///
-    /// # Errors
-    /// The part of the command that is denied.
-    pub(crate) fn permit(&self, command: &Command, in_multi: bool, cx: Context<'_>) -> Result<(), Denied> {
-        let Some(login) = &self.login else { return Err(Denied::Command) };
-        let checked = if login.user.is_tenant() && spans_namespaces(command) {
-            Err(Denied::Command)
-        } else {
-            login.user.check(command.spec, &command.args)
-        };
-        checked.inspect_err(|denied| {
-            let (reason, object) = match denied {
-                Denied::Command => ("command", command.spec.name.as_bytes()),
-                Denied::Key(at) => ("key", command.args[*at].as_ref()),
-                Denied::Sort(_) => ("key", command.args[1].as_ref()),
-                Denied::Channel(at) => ("channel", command.args[*at].as_ref()),
-            };
-            self.log_denial(reason, in_multi, object, &login.user.name, cx);
-        })
-    }
-
-    fn log_denial(&self, reason: &'static str, in_multi: bool, object: &[u8], user: &[u8], cx: Context<'_>) {
-        let context = if in_multi { "multi" } else { "toplevel" };
-        let client = cx.gateway.clients.get(self.id.client).map_or_else(String::new, |client| client.line(cx.now));
-        let entry = Entry::new(reason, context, object, user, client, cx.wall);
-        self.namespace_state.access_log.add(entry, cx.gateway.settings.access_log_len());
-    }
-
-    /// Logs in as `USER` or `NAMESPACE/USER`. A user whose own name contains a slash takes precedence.
-    ///
-    /// # Errors
-    /// The reply to send instead.
-    pub(crate) fn authenticate(&mut self, name: &[u8], password: &[u8], cx: Context<'_>) -> Result<(), Reply> {
-        let users = cx.gateway.users.get();
-        let (namespace, user) = match name.iter().position(|byte| *byte == b'/').filter(|_| users.get(name).is_none()) {
-            Some(slash) => (Some(String::from_utf8_lossy(&name[..slash])), &name[slash + 1..]),
-            None => (None, name),
-        };
-        let Some(user) = users.get(user).filter(|user| user.admits(password)) else {
-            self.log_denial("auth", self.queue.is_some(), b"AUTH", name, cx);
-            return Err(Reply::error("WRONGPASS invalid username-password pair or user is disabled."));
-        };
-        let destination = self.destination(user, namespace.as_deref(), &cx.table.map)?;
-        self.enter(destination, cx);
-        self.log_in(Login { user: user.clone(), seen: users.version(), authenticated: true, granted: true });
-        Ok(())
-    }
-
     /// Whether the client has logged in, or needs no password.
     pub(crate) fn is_authenticated(&self) -> bool {
-        self.login.as_ref().is_some_and(Login::is_valid)
+        self.login.as_ref().is_some_and(|login| login.is_valid)
     }
 
     /// Whether the client must log in before it may run other commands. Also valid before its first command.
     #[must_use]
     pub fn is_unauthenticated(&self, gateway: &Gateway) -> bool {
-        self.login.as_ref().map_or_else(|| !gateway.users.are_open(), |login| !login.is_valid())
+        self.login.as_ref().map_or_else(|| !gateway.admits_anonymous(), |login| !login.is_valid)
     }
 
     /// The name of the client's user.
     pub(crate) fn user(&self) -> &[u8] {
         self.login.as_ref().map_or(DEFAULT_USER, |login| &login.user.name)
     }
-
-    /// The principal of a request. Only scripts need the user's ACL: the gateway cannot see the commands that they run.
-    pub(crate) fn principal(&self, work: &Work) -> Principal {
-        let is_script = |command: &Command| command.spec.group == Group::Scripting;
-        let has_script = || match work {
-            Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
-                is_script(command)
-            }
-            Work::Transaction { commands, .. } => commands.iter().any(is_script),
-            _ => false,
-        };
-        match &self.login {
-            Some(login) if !login.user.is_unrestricted() && has_script() => Principal::User(login.user.clone()),
-            _ => Principal::Client,
-        }
-    }
 }
 
-/// Whether a command reads or changes state that all namespaces share: users, and the node's settings and statistics.
-fn spans_namespaces(command: &Command) -> bool {
-    match command.spec.name {
-        "acl|setuser" | "acl|deluser" | "acl|list" | "acl|users" | "acl|getuser" | "acl|dryrun" => true,
-        "config|resetstat" | "config|rewrite" => true,
-        "config|set" => !command.args[2..]
-            .iter()
-            .step_by(2)
-            .all(|name| SHARED.iter().any(|own| name.eq_ignore_ascii_case(own.as_bytes()))),
-        name => name.starts_with("latency|"),
+impl Login {
+    /// A login that is granted no namespace yet.
+    fn new(identity: Arc<Identity>, user: Arc<User>, seen: u64, authenticated: bool, gateway: &Gateway) -> Login {
+        let is_valid = authenticated || gateway.is_open(&user);
+        Login { identity, rules: user.clone(), user, seen, authenticated, is_valid, granted: false, unchecked: false }
     }
 }

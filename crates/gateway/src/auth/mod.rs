@@ -11,9 +11,13 @@
 
 mod log;
 mod login;
+mod permit;
 #[cfg(test)]
 mod tests;
 mod users;
 
 pub use log::AccessLog;
 pub(super) use login::Login;
+pub use login::{LoginAttempt, Verdict};
+pub(super) use users::BlockedCommand;
+pub use users::Review;

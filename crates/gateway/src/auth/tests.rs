@@ -53,7 +53,7 @@ impl Connection {
         let table = Arc::new(RouteTable::new(crate::tests::map(), BTreeMap::new()));
         let cx = Context { gateway, table: &table, now: START, wall: WallMs(0) };
         let args = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let Outcome { action, deferred, .. } = self.state.command(args, cx);
+        let Outcome { action, deferred, .. } = self.state.command_with_plain_login(args, cx);
         let Action::Reply(reply) = action else { panic!("{words:?} is answered here") };
         let client = gateway.clients.get(self.state.id.client).unwrap();
         self.state.changed_profile().into_iter().for_each(|profile| client.publish(profile));

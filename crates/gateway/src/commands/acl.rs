@@ -8,7 +8,7 @@ use crate::context::Context;
 use access::{Digest, Selector, User};
 use bytes::Bytes;
 use cluster::Work;
-use cluster::{Feature, Layout};
+use cluster::{Feature, Layout, Level};
 use command::{Category, Command, Reply, specs};
 
 /// The default count of `ACL LOG`.
@@ -38,7 +38,7 @@ impl ConnectionState {
             "acl|genpass" => password(command, cx),
             "acl|log" => log(command, &self.namespace_state.access_log, cx),
             "acl|dryrun" => match users.get(&args[0]) {
-                Some(user) => dry_run(user, &args[1..]),
+                Some(user) => dry_run(&user.within(&self.namespace_state.name), &args[1..]),
                 None => error(format!("ERR User '{}' not found", word(&args[0]))),
             },
             "acl|load" | "acl|save" => NO_FILE,
@@ -59,12 +59,12 @@ impl ConnectionState {
 
     /// `ACL SETUSER` and `ACL DELUSER`. Passwords are hashed before they leave this node.
     pub(crate) fn change_users(&mut self, mut command: Command, cx: Context<'_>) -> Action {
+        if let Err(reply) = self.permit_user_change(&command, cx) {
+            return Action::Reply(reply);
+        }
         if command.spec.name == "acl|setuser" {
-            let needed = Feature::ReadConsistency;
-            if !cx.table.map.level.allows(needed) && command.args[3..].iter().any(|rule| access::is_scope_rule(rule)) {
-                let why =
-                    format!("need cluster version {}; `polder cluster upgrade` says how to get there", needed as u32);
-                return Action::Reply(error(format!("ERR rules for namespaces and consistency {why}")));
+            if let Err(reply) = check_version(&command.args[3..], cx.table.map.level) {
+                return Action::Reply(reply);
             }
             command.args[3..].iter_mut().for_each(hash_password);
         }
@@ -88,6 +88,19 @@ pub(crate) fn required_password(command: &Command) -> Option<&Bytes> {
     }
 }
 
+/// Refuses rules that a node of the cluster may be unable to decode.
+fn check_version(rules: &[Bytes], level: Level) -> Result<(), Reply> {
+    let check = |needed: Feature, what: &str, is_one: fn(&[u8]) -> bool| {
+        if level.allows(needed) || !rules.iter().any(|rule| is_one(rule)) {
+            return Ok(());
+        }
+        let why = format!("need cluster version {}; `polder cluster upgrade` says how to get there", needed as u32);
+        Err(error(format!("ERR rules for {what} {why}")))
+    };
+    check(Feature::ReadConsistency, "namespaces and consistency", access::is_scope_rule)?;
+    check(Feature::Identity, "roles, API tokens and Argon2id hashes", access::is_identity_rule)
+}
+
 fn hash_password(rule: &mut Bytes) {
     let sign = match rule.first() {
         Some(b'>') => '#',
@@ -105,7 +118,7 @@ fn details(user: &User) -> Reply {
     fields.extend(permissions(user.root()));
     let selectors = user.selectors().iter().map(|selector| Reply::Map(permissions(selector)));
     fields.push((text("selectors"), Reply::Array(selectors.collect())));
-    // Only for users with scope rules, so that other users look as they do in Redis.
+    // Only for users with scope rules or roles, so that other users look as they do in Redis.
     let scope = user.scope_rules();
     fields.extend((!scope.is_empty()).then(|| (text("polder"), text(scope.join(" ")))));
     Reply::Map(fields)

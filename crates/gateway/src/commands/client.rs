@@ -194,6 +194,11 @@ fn client_type(kind: &[u8]) -> Result<ClientKind, Reply> {
     }
 }
 
+/// Whether a name is that of a user who can log in without being stored.
+fn is_unstored(name: &[u8]) -> bool {
+    name == access::ROOT_USER || name.starts_with(access::OIDC_PREFIX)
+}
+
 /// Without `users`, an unknown user is no error: a tenant must not learn which users exist.
 fn kill_filter(args: &[Bytes], caller: u64, users: Option<&Users>) -> Result<Filter, Reply> {
     let mut filter = Filter { except: Some(caller), ..Filter::default() };
@@ -210,7 +215,9 @@ fn kill_filter(args: &[Bytes], caller: u64, users: Option<&Users>) -> Result<Fil
             "type" => filter.kind = Some(client_type(value)?),
             "addr" => filter.addr = Some(word(value)),
             "laddr" => filter.laddr = Some(word(value)),
-            "user" if users.is_none_or(|users| users.get(value).is_some()) => filter.user = Some(value.clone()),
+            "user" if is_unstored(value) || users.is_none_or(|users| users.get(value).is_some()) => {
+                filter.user = Some(value.clone())
+            }
             "user" => return Err(error(format!("ERR No such user '{}'", word(value)))),
             "skipme" if value.eq_ignore_ascii_case(b"yes") => filter.except = Some(caller),
             "skipme" if value.eq_ignore_ascii_case(b"no") => filter.except = None,

@@ -4,7 +4,7 @@ use super::{NOT_AN_INTEGER, error, integer, text, word};
 use crate::action::Action;
 use crate::clients::Profile;
 use crate::connection::{ConnectionState, ReplyMode};
-use crate::context::Context;
+use crate::context::{Context, Gateway};
 use access::DEFAULT_USER;
 use bytes::Bytes;
 use cluster::Layout;
@@ -41,7 +41,10 @@ impl ConnectionState {
             },
             "echo" => Reply::Bulk(args[1].clone()),
             "select" => self.select(&args[1]),
-            "auth" => self.auth(&args[1..], cx).err().unwrap_or(Reply::OK),
+            "auth" => {
+                let login = auth_words(&args[1..], cx.gateway).and_then(|(user, _)| self.authenticate(user, cx));
+                login.err().unwrap_or(Reply::OK)
+            }
             "quit" => {
                 self.close = true;
                 Reply::OK
@@ -76,32 +79,13 @@ impl ConnectionState {
     }
 
     fn hello(&mut self, args: &[Bytes], cx: Context<'_>) -> Reply {
-        let mut resp = self.profile.resp;
-        if let Some(version) = args.first() {
-            resp = match integer(version) {
-                Some(v @ (2 | 3)) => v as u8,
-                Some(_) => return Reply::error("NOPROTO unsupported protocol version"),
-                None => return Reply::error("ERR Protocol version is not an integer or out of range"),
-            };
-        }
-        let (mut name, mut login) = (None, None);
-        let mut rest = args.get(1..).unwrap_or_default();
-        while let Some((option, values)) = rest.split_first() {
-            if option.eq_ignore_ascii_case(b"auth") && values.len() >= 2 {
-                login = Some((&values[0], &values[1]));
-                rest = &values[2..];
-            } else if option.eq_ignore_ascii_case(b"setname") && !values.is_empty() {
-                name = match client_name(&values[0]) {
-                    Ok(name) => Some(name),
-                    Err(refused) => return refused,
-                };
-                rest = &values[1..];
-            } else {
-                return error(format!("ERR Syntax error in HELLO option '{}'", word(option)));
-            }
-        }
-        if let Some((user, password)) = login
-            && let Err(reply) = self.authenticate(user, password, cx)
+        let Hello { resp, name, login } = match Hello::parse(args) {
+            Ok(hello) => hello,
+            Err(refused) => return refused,
+        };
+        let resp = resp.unwrap_or(self.profile.resp);
+        if let Some((user, _)) = login
+            && let Err(reply) = self.authenticate(user, cx)
         {
             return reply;
         }
@@ -142,26 +126,11 @@ impl ConnectionState {
         self.reply_mode = ReplyMode::On;
         self.login = None;
         self.reads.reset();
-        let Profile { lib_name, lib_version, .. } = std::mem::take(&mut self.profile);
-        self.profile = Profile { resp: 2, lib_name, lib_version, ..Profile::default() };
+        let Profile { lib_name, lib_version, certificate, .. } = std::mem::take(&mut self.profile);
+        self.profile = Profile { resp: 2, lib_name, lib_version, certificate, ..Profile::default() };
         self.tracking = None;
         self.profile_changed = true;
         self.unwatch_all(Reply::Simple("RESET".into()), cx)
-    }
-
-    /// `AUTH`. A single argument is the default user's password.
-    fn auth(&mut self, args: &[Bytes], cx: Context<'_>) -> Result<(), Reply> {
-        match args {
-            [_] if cx.gateway.users.get().get(DEFAULT_USER).is_some_and(|user| user.needs_no_password()) => {
-                Err(Reply::error(
-                    "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
-                     configuration is correct?",
-                ))
-            }
-            [password] => self.authenticate(DEFAULT_USER, password, cx),
-            [user, password] => self.authenticate(user, password, cx),
-            _ => Err(super::SYNTAX_ERROR),
-        }
     }
 
     /// CLIENT SETNAME.
@@ -174,6 +143,64 @@ impl ConnectionState {
             }
             Err(refused) => refused,
         }
+    }
+}
+
+/// The arguments of `HELLO`.
+#[derive(Default)]
+struct Hello<'a> {
+    resp: Option<u8>,
+    name: Option<String>,
+    login: Option<(&'a [u8], &'a Bytes)>,
+}
+
+impl<'a> Hello<'a> {
+    fn parse(args: &'a [Bytes]) -> Result<Hello<'a>, Reply> {
+        let mut hello = Hello::default();
+        let Some((version, mut rest)) = args.split_first() else { return Ok(hello) };
+        hello.resp = match integer(version) {
+            Some(v @ (2 | 3)) => Some(v as u8),
+            Some(_) => return Err(Reply::error("NOPROTO unsupported protocol version")),
+            None => return Err(Reply::error("ERR Protocol version is not an integer or out of range")),
+        };
+        while let Some((option, values)) = rest.split_first() {
+            if option.eq_ignore_ascii_case(b"auth") && values.len() >= 2 {
+                hello.login = Some((&values[0], &values[1]));
+                rest = &values[2..];
+            } else if option.eq_ignore_ascii_case(b"setname") && !values.is_empty() {
+                hello.name = Some(client_name(&values[0])?);
+                rest = &values[1..];
+            } else {
+                let shown = if access::looks_like_token(option) { "(redacted)".to_owned() } else { word(option) };
+                return Err(error(format!("ERR Syntax error in HELLO option '{shown}'")));
+            }
+        }
+        Ok(hello)
+    }
+}
+
+/// The name and secret of `AUTH`. A single argument is a token, or the default user's password.
+fn auth_words<'a>(args: &'a [Bytes], gateway: &Gateway) -> Result<(&'a [u8], &'a Bytes), Reply> {
+    let has_no_password = || {
+        !gateway.process.auth_required && gateway.users.get().get(DEFAULT_USER).is_some_and(|u| u.needs_no_password())
+    };
+    match args {
+        [secret] if !access::looks_like_token(secret) && has_no_password() => Err(Reply::error(
+            "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
+             configuration is correct?",
+        )),
+        [secret] => Ok((DEFAULT_USER, secret)),
+        [user, secret] => Ok((user, secret)),
+        _ => Err(super::SYNTAX_ERROR),
+    }
+}
+
+/// The name and secret of a valid `AUTH` or `HELLO` that logs in.
+pub(crate) fn login_words<'a>(command: &'a Command, gateway: &Gateway) -> Option<(&'a [u8], &'a Bytes)> {
+    match command.spec.name {
+        "auth" => auth_words(&command.args[1..], gateway).ok(),
+        "hello" => Hello::parse(&command.args[1..]).ok()?.login,
+        _ => None,
     }
 }
 

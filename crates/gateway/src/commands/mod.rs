@@ -17,7 +17,7 @@ mod wait;
 
 pub(super) use acl::required_password;
 pub(super) use client::answer_client_query;
-pub(super) use connection::REDIS_VERSION;
+pub(super) use connection::{REDIS_VERSION, login_words};
 pub(super) use pause::{RECHECK_INTERVAL, pause};
 pub(super) use tracking::{Tracking, redirect_target};
 pub(super) use wait::{ReplicaWait, progress};

@@ -89,7 +89,7 @@ impl World {
     /// Submits a command without running what it defers.
     fn ask(&self, who: &mut Connection, line: &str) -> Outcome {
         let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let outcome = who.state.command(words, self.cx());
+        let outcome = who.state.command_with_plain_login(words, self.cx());
         if let Some(profile) = who.state.changed_profile() {
             self.gateway.clients.get(who.id).unwrap().publish(profile);
         }

@@ -1,13 +1,14 @@
 //! The admin port: the versioned API, probes and metrics.
 //!
 //! ```text
-//!   /api/...  ─▶ v1: guard, route, read the body, JSON errors ─┐
+//!   /api/...  ─▶ v1: guard, route, authorise, read the body ───┐
 //!                                                              ├─▶ status, placement, commands, tokens, check, recovery
-//!   any other ─▶ guard ─▶ unversioned: errors as text ─────────┘
+//!   any other ─▶ guard, authorise ─▶ unversioned: text errors ─┘
 //! ```
 //!
 //! The operations and their bodies are defined in crate `api`.
 
+mod access;
 mod check;
 mod commands;
 mod metrics;
@@ -24,12 +25,15 @@ use crate::net::{Guard, Listener, Stream};
 
 use crate::bootstrap::WaitReason;
 use crate::node::Node;
-use axum::Router;
+use access::{Caller, Remote};
+use api::{Access, Right};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use hyper::server::conn::http1::Builder;
+use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 
@@ -61,9 +65,9 @@ pub async fn serve(node: Arc<Node>, listener: Listener) {
 }
 
 /// Serves while a node waits for others before it takes part.
-pub async fn serve_waiting(reason: WaitReason, guard: Guard, listener: Listener) {
+pub async fn serve_waiting(reason: WaitReason, guard: Guard, auth_required: bool, listener: Listener) {
     let app = waiting::routes(reason.clone());
-    accept(v1::mount(app, guard, v1::Backend::Waiting(reason)), listener).await;
+    accept(v1::mount(app, guard, v1::Backend::Waiting { reason, auth_required }), listener).await;
 }
 
 /// Accepts connections until it is dropped. They end with it: whoever serves the port next has other answers.
@@ -75,7 +79,13 @@ async fn accept(app: Router, listener: Listener) {
 async fn connection(stream: Stream, app: Router, mut served: watch::Receiver<()>) {
     let mut builder = Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(app)));
+    let remote = Remote { address: stream.remote_addr(), certificate: stream.client_certificate().cloned() };
+    let app = TowerToHyperService::new(app);
+    let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+        request.extensions_mut().insert(remote.clone());
+        app.call(request)
+    });
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         // Nothing is ever sent: the sender is gone.
@@ -121,8 +131,13 @@ fn lines(reasons: &[String]) -> String {
     reasons.iter().map(|reason| format!("{}\n", stdx::escape(reason))).collect()
 }
 
-async fn ready(State(node): State<Arc<Node>>) -> Response {
-    let reasons = reasons(&node);
+/// The reasons as `caller` may see them: they name nodes and addresses.
+fn visible(reasons: Vec<String>, caller: &Caller) -> Vec<String> {
+    if reasons.is_empty() || caller.may(Access::Cluster(Right::View)) { reasons } else { vec!["not ready".to_owned()] }
+}
+
+async fn ready(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Response {
+    let reasons = visible(reasons(&node), &caller);
     if reasons.is_empty() {
         return "ready\n".into_response();
     }
@@ -140,7 +155,7 @@ mod tests {
         let (listener, address) = Listener::on_free_port();
         let mut client = tokio::net::TcpStream::connect(address).await.unwrap();
         let guard = Guard::new(&crate::config::load(&Default::default()).unwrap());
-        let serving = tokio::spawn(serve_waiting(WaitReason::default(), guard, listener));
+        let serving = tokio::spawn(serve_waiting(WaitReason::default(), guard, false, listener));
         client.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
         assert!(client.read(&mut [0; 1024]).await.unwrap() > 0);
         serving.abort();

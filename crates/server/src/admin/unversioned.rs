@@ -1,5 +1,6 @@
 //! The admin routes that predate `/api/v1`. Programs rely on their paths, bodies and statuses. Errors are text.
 
+use super::access::{Caller, access_of};
 use super::tokens::TokenError;
 use super::{check, commands, placement, recovery, status, tokens};
 use crate::node::Node;
@@ -8,7 +9,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use cluster::Order;
 use cluster::recovery::Logs;
 use command::Fault;
@@ -42,7 +43,12 @@ async fn get_plan(State(node): State<Arc<Node>>) -> Json<Plan> {
     Json(placement::current_plan(&node).await)
 }
 
-async fn run_command(State(node): State<Arc<Node>>, Json(mut order): Json<Order>) -> Result<&'static str, TextError> {
+async fn run_command(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Json(mut order): Json<Order>,
+) -> Result<&'static str, TextError> {
+    caller.require(access_of(&order)).map_err(|error| (StatusCode::FORBIDDEN, error.message + "\n"))?;
     if order.is_for_leaders() {
         return Err(refused("only the leader of a shard knows that"));
     }

@@ -1,20 +1,22 @@
 //! Serves `/api/v1`. One handler takes every path under `/api`, so that every error there is JSON.
 
+use super::access::{Caller, Gate, Remote, access_of, operation_of};
 use super::tokens::TokenError;
-use super::{check, commands, metrics, namespaces, placement, reasons, recovery, status, tokens, waiting};
+use super::{check, commands, metrics, namespaces, placement, reasons, recovery, status, tokens, visible, waiting};
 use crate::bootstrap::WaitReason;
 use crate::net::{Guard, GuardRefusal};
 use crate::node::Node;
 use api::{
-    BODY_BYTES_MAX, Command, CreateToken, Error, ErrorBody, ErrorCode, ForceLeaders, LeaderProbe, Operation,
-    ReplicaLogs, parse_body,
+    Access, BODY_BYTES_MAX, Command, CreateToken, Error, ErrorBody, ErrorCode, ForceLeaders, LeaderProbe, Operation,
+    ReplicaLogs, Right, parse_body,
 };
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
+use axum::{Extension, Router};
 use bytes::Bytes;
 use cluster::Refusal;
 use futures_util::StreamExt as _;
@@ -24,24 +26,79 @@ use std::time::Duration;
 
 /// How long a request's body may take to arrive. A stalled client would otherwise keep its connection's place.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What answers the requests.
 #[derive(Clone)]
 pub enum Backend {
     Running(Arc<Node>),
     /// The node is waiting for its peers.
-    Waiting(WaitReason),
+    Waiting {
+        reason: WaitReason,
+        auth_required: bool,
+    },
 }
 
-/// Puts the guard in front of `others`, and adds the API, which applies the guard itself.
+impl Backend {
+    fn gate(&self) -> Gate {
+        match self {
+            Backend::Running(node) => Gate::Running(node.clone()),
+            Backend::Waiting { auth_required, .. } => Gate::Waiting { auth_required: *auth_required },
+        }
+    }
+}
+
+/// Puts the guard and the check of rights in front of `others`, and adds the API, which applies both itself.
 pub fn mount(others: Router, guard: Guard, backend: Backend) -> Router {
+    let others = others.layer(middleware::from_fn_with_state(backend.gate(), authorize_other));
     let api = any(handle).with_state((guard.clone(), backend));
-    guard.protect(others).route("/api", api.clone()).route("/api/", api.clone()).route("/api/{*rest}", api)
+    let app = guard.protect(others).route("/api", api.clone()).route("/api/", api.clone()).route("/api/{*rest}", api);
+    app.layer(middleware::map_response(challenge))
 }
 
-async fn handle(State((guard, backend)): State<(Guard, Backend)>, request: Request) -> Response {
+async fn authorize_other(
+    State(gate): State<Gate>,
+    Extension(remote): Extension<Remote>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let access = operation_of(request.uri().path()).map_or(Access::Cluster(Right::Admin), Operation::access);
+    match gate.admit(&remote, request.headers(), access).await {
+        Ok(caller) => {
+            request.extensions_mut().insert(caller);
+            next.run(request).await
+        }
+        Err(error) => {
+            discard(request).await;
+            (status_code(error.code.status()), error.message + "\n").into_response()
+        }
+    }
+}
+
+/// Names the schemes in a 401. The connection then ends, so that a client that guesses does not keep its place.
+async fn challenge(mut response: Response) -> Response {
+    if response.status() == StatusCode::UNAUTHORIZED {
+        let headers = response.headers_mut();
+        headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(r#"Basic realm="polder", charset="UTF-8""#));
+        headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(r#"Bearer realm="polder""#));
+        headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}
+
+/// Reads the body of a refused request for a moment: unread bytes would reset the connection before the client has the error.
+async fn discard(request: Request) {
+    let mut chunks = request.into_body().into_data_stream();
+    let _ = tokio::time::timeout(DISCARD_TIMEOUT, async { while let Some(Ok(_)) = chunks.next().await {} }).await;
+}
+
+async fn handle(
+    State((guard, backend)): State<(Guard, Backend)>,
+    Extension(remote): Extension<Remote>,
+    request: Request,
+) -> Response {
     let uri = request.uri().clone();
-    let mut response = respond(&guard, &backend, request)
+    let mut response = respond(&guard, &backend, &remote, request)
         .await
         .unwrap_or_else(|error| (status_code(error.code.status()), json(&ErrorBody { error })).into_response());
     if response.status() == StatusCode::METHOD_NOT_ALLOWED
@@ -53,29 +110,45 @@ async fn handle(State((guard, backend)): State<(Guard, Backend)>, request: Reque
     response
 }
 
-async fn respond(guard: &Guard, backend: &Backend, request: Request) -> Result<Response, Error> {
+async fn respond(guard: &Guard, backend: &Backend, remote: &Remote, request: Request) -> Result<Response, Error> {
     guard.check(&request).map_err(|refusal| match refusal {
         GuardRefusal::Host(_) => Error::new(ErrorCode::ForbiddenHost, refusal.to_string()),
         GuardRefusal::Origin(_) => Error::new(ErrorCode::ForbiddenOrigin, refusal.to_string()),
     })?;
-    let (operation, name) = Operation::route(request.method().as_str(), request.uri().path())?;
+    let routed = Operation::route(request.method().as_str(), request.uri().path());
+    // The error for an unknown path reveals as much as the description does.
+    let access = routed.as_ref().map_or(Operation::Describe, |(operation, _)| *operation).access();
+    let caller = match backend.gate().admit(remote, request.headers(), access).await {
+        Ok(caller) => caller,
+        Err(error) => {
+            discard(request).await;
+            return Err(error);
+        }
+    };
+    let (operation, name) = routed?;
     let body = if operation.takes_body() { read_json(request).await? } else { Vec::new() };
     let response = match (backend, operation) {
-        (Backend::Running(node), _) => execute(node, operation, &name, &body).await?,
-        (Backend::Waiting(_), Operation::Describe) => json(&api::openapi()),
-        (Backend::Waiting(_), Operation::Live) => empty(),
-        (Backend::Waiting(reason), _) => {
-            return Err(Error::new(ErrorCode::WaitingForPeers, waiting::reasons(reason).join("\n")));
+        (Backend::Running(node), _) => execute(node, &caller, operation, &name, &body).await?,
+        (Backend::Waiting { .. }, Operation::Describe) => json(&api::openapi()),
+        (Backend::Waiting { .. }, Operation::Live) => empty(),
+        (Backend::Waiting { reason, .. }, _) => {
+            return Err(Error::new(ErrorCode::WaitingForPeers, visible(waiting::reasons(reason), &caller).join("\n")));
         }
     };
     Ok((status_code(operation.success_status()), response).into_response())
 }
 
-async fn execute(node: &Arc<Node>, operation: Operation, name: &str, body: &[u8]) -> Result<Response, Error> {
+async fn execute(
+    node: &Arc<Node>,
+    caller: &Caller,
+    operation: Operation,
+    name: &str,
+    body: &[u8],
+) -> Result<Response, Error> {
     match operation {
         Operation::Describe => Ok(json(&api::openapi())),
         Operation::Live => Ok(empty()),
-        Operation::Ready => match reasons(node).as_slice() {
+        Operation::Ready => match visible(reasons(node), caller).as_slice() {
             [] => Ok(empty()),
             reasons => Err(Error::new(ErrorCode::Unavailable, reasons.join("\n"))),
         },
@@ -88,7 +161,11 @@ async fn execute(node: &Arc<Node>, operation: Operation, name: &str, body: &[u8]
         Operation::DeleteNamespace => namespaces::delete(node, name).await.map(|()| empty()),
         Operation::GetMap => Ok(encoded_json(node.shared.table().map.to_json())),
         Operation::GetPlan => Ok(json(&placement::current_plan(node).await)),
-        Operation::RunCommand => commands::run(node, &parse_body::<Command>(body)?.into()).await.map(|()| empty()),
+        Operation::RunCommand => {
+            let order = parse_body::<Command>(body)?.into();
+            caller.require(access_of(&order))?;
+            commands::run(node, &order).await.map(|()| empty())
+        }
         Operation::CreateToken => create_token(node, &parse_body(body)?).await,
         Operation::StartCheck => check::begin(node).await.map(|()| empty()),
         Operation::GetLogs => Ok(json(&ReplicaLogs::from(recovery::logs(node)))),

@@ -1,11 +1,12 @@
 //! The HTTP answers of a node that waits for its peers before it takes part.
 
-use super::{VERSION, lines};
+use super::access::Caller;
+use super::{VERSION, lines, visible};
 use crate::bootstrap::WaitReason;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use serde::Serialize;
 
 /// The body of `GET /status`. It comes with status 503, so that no client takes it for a view of the cluster.
@@ -33,6 +34,6 @@ async fn status(State(reason): State<WaitReason>) -> (StatusCode, Json<WaitingBo
     (StatusCode::SERVICE_UNAVAILABLE, Json(body))
 }
 
-async fn unavailable(State(reason): State<WaitReason>) -> (StatusCode, String) {
-    (StatusCode::SERVICE_UNAVAILABLE, lines(&reasons(&reason)))
+async fn unavailable(State(reason): State<WaitReason>, Extension(caller): Extension<Caller>) -> (StatusCode, String) {
+    (StatusCode::SERVICE_UNAVAILABLE, lines(&visible(reasons(&reason), &caller)))
 }

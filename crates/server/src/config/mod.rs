@@ -18,6 +18,7 @@
 
 mod address;
 mod allowed;
+mod auth;
 mod check;
 mod data_dir;
 mod effective;
@@ -39,6 +40,7 @@ mod typed;
 pub use address::{Address, AddressError, Host};
 pub use allowed::Allowed;
 pub(crate) use allowed::normalize_origin;
+pub use auth::{AuthSettings, password_in, read_password_file};
 /// How many shards a namespace may have, and has unless told otherwise.
 pub use cluster::{SHARDS_DEFAULT, SHARDS_MAX};
 pub use data_dir::{HomeError, expand_home};
@@ -100,6 +102,8 @@ pub struct Config {
     pub allowed: Allowed,
     /// Transport security.
     pub tls: TlsSettings,
+    /// Who is served.
+    pub auth: AuthSettings,
     /// Addresses this node listens on; all different.
     pub listen: Listen,
     /// How others reach this node: its own record in `peers`, with its role. The first cluster map is made from `peers`, and has no roles.

@@ -151,6 +151,7 @@ impl<'a> Typed<'a> {
             },
             allowed: Allowed { hosts: self.list("http.allowed_hosts"), origins: self.list("http.allowed_origins") },
             tls: self.tls(),
+            auth: super::AuthSettings::default(),
             node: NodeId(node),
             cluster,
             join: Join { address: Some(self.text("join.address")).filter(|address| !address.is_empty()), token },

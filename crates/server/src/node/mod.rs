@@ -25,6 +25,7 @@ pub use version::acknowledge_versions;
 use crate::clock;
 use crate::config::Config;
 use crate::link::Peers;
+use crate::login_limits::LoginLimits;
 use crate::mailbox::{Waiter, Wakes};
 use crate::net::Transport;
 use cluster::{Changes, Fitness, Order, Pause, PeerMessage, Publication};
@@ -105,6 +106,8 @@ pub struct Node {
     stop: tokio::sync::Notify,
     /// Set once this node has a user list of the cluster. The Redis ports accept no client before that.
     pub(crate) knows_users: watch::Sender<bool>,
+    /// Bounds what logins cost.
+    pub(crate) login_limits: LoginLimits,
     /// Held while users are saved.
     saving_users: Mutex<()>,
     /// Notified when a peer becomes unreachable. This node may be the one that is cut off, and miss changes.
@@ -175,6 +178,7 @@ impl Node {
             end: Mutex::default(),
             stop: tokio::sync::Notify::new(),
             knows_users: watch::Sender::new(false),
+            login_limits: LoginLimits::default(),
             saving_users: Mutex::default(),
             peer_unreachable: tokio::sync::Notify::new(),
         };

@@ -10,6 +10,7 @@
 mod audit;
 mod gather;
 mod hold;
+mod login;
 mod memory;
 mod output;
 mod paused;
@@ -23,9 +24,10 @@ use crate::node::Node;
 use bytes::BytesMut;
 use cluster::Unblock;
 use command::{Args, Fault, SessionId};
-use gateway::{Action, Call, Client, ConnectionState, Context, Outcome, Pipeline, Port};
+use gateway::{Action, Call, Client, ConnectionState, Context, Outcome, Pipeline, Port, Verdict};
 use gather::{Answers, Gathering, WAIT_NUMBER};
 use hold::Hold;
+use login::PendingLogin;
 use memory::Admission;
 use node::{LARGE_BYTES, Reservation, RouteTable, Task};
 use paused::Paused;
@@ -79,6 +81,10 @@ enum Event {
     Resumed,
     /// The wait for an audit record has ended.
     Audited,
+    /// The credentials of a login were checked.
+    Verdict(Verdict),
+    /// The users changed.
+    UsersChanged,
     /// `CLIENT UNBLOCK` for the blocking command with this number.
     Unblock(u64, Unblock),
     Writable,
@@ -147,6 +153,8 @@ pub struct Connection {
     last_command: &'static str,
     /// A command that waits for the end of a pause. Later commands stay in the input.
     paused: Option<Paused>,
+    /// A login that is being checked. Later commands stay in the input.
+    login: Option<PendingLogin>,
     /// A command that waits until no request is in flight. Later commands stay in the input.
     awaiting_in_flight: Option<Args>,
     /// An admin command that waits for its audit record. Later commands stay in the input.
@@ -211,6 +219,7 @@ impl Connection {
             dispatched: Vec::new(),
             last_command: "",
             paused: None,
+            login: None,
             has_pushes: false,
             blocked: None,
             closing: false,
@@ -226,6 +235,7 @@ impl Connection {
 
     /// Serves until the connection ends.
     pub async fn serve(mut self) {
+        self.present_certificate();
         let end = self.run().await;
         tracing::debug!(client = self.client.id, ?end, "connection closed");
         self.flush_stats();
@@ -259,6 +269,8 @@ impl Connection {
                 Event::Unblock(number, how) => self.end_wait(Some(number), how),
                 Event::Pushes => self.has_pushes = true,
                 Event::Resumed => self.resume(),
+                Event::Verdict(verdict) => self.finish_login(verdict),
+                Event::UsersChanged => self.review_access(),
                 Event::Writable | Event::Audited | Event::Admitted(true) => {}
                 Event::Admitted(false) => self.refuse_request(),
                 Event::Drain => {
@@ -267,11 +279,7 @@ impl Connection {
                     self.resume();
                     self.grace = Some(Box::pin(tokio::time::sleep(DRAIN_GRACE)));
                 }
-                Event::CloseAfterReplies => {
-                    self.closing = true;
-                    self.end_wait(None, Unblock::Forced);
-                    self.state.close_pushes(&self.node.gateway);
-                }
+                Event::CloseAfterReplies => self.close_after_replies(),
                 Event::GraceOver => {
                     self.grace = None;
                     self.closing = true;
@@ -343,6 +351,12 @@ impl Connection {
         if self.poll_audit(cx) {
             return Poll::Ready(Ok(Event::Audited));
         }
+        if !self.closing && self.state.needs_review(&self.node.gateway) {
+            return Poll::Ready(Ok(Event::UsersChanged));
+        }
+        if let Some(Poll::Ready(verdict)) = self.login.as_mut().map(|login| login.poll(cx)) {
+            return Poll::Ready(Ok(Event::Verdict(verdict)));
+        }
         if self.poll_paused(cx) {
             return Poll::Ready(Ok(Event::Resumed));
         }
@@ -392,6 +406,7 @@ impl Connection {
         !self.closing
             && self.paused.is_none()
             && self.awaiting_audit.is_none()
+            && self.login.is_none()
             && self.gathering.is_none()
             && (self.pipeline.is_empty() || !self.state.is_state_change_pending())
             && self.pipeline.blocked().is_none()
@@ -500,11 +515,12 @@ impl Connection {
                 ReplyOptions { hangs_up, ..ReplyOptions::plain(self.version()) },
             );
         }
-        let node = self.node.clone();
-        let table = self.table.clone();
-        let cx = Context { gateway: &node.gateway, table: &table, now, wall };
+        let outcome = self.state.command(args, Context { gateway: &self.node.gateway, table: &self.table, now, wall });
+        self.carry_out(outcome, now, wall);
+    }
 
-        let Outcome { action, call, clock, deferred, mute, close } = self.state.command(args, cx);
+    fn carry_out(&mut self, outcome: Outcome, now: Mono, wall: WallMs) {
+        let Outcome { action, call, clock, deferred, mute, close } = outcome;
         self.closing |= close;
         if clock {
             self.end_batch(wall);
@@ -515,6 +531,7 @@ impl Connection {
             Action::Paused(command) => return self.pause(command, now),
             Action::AwaitInFlight(args) => return self.awaiting_in_flight = Some(args),
             Action::AwaitAudit(args, ticket) => return self.await_audit(args, ticket),
+            Action::Authenticate(attempt) => return self.begin_login(attempt),
             Action::Long(read) => self.read_long(read, options),
             Action::Dispatch(request, finish) => self.dispatch(request, finish, options, now),
             Action::FanOut(requests, finish) => self.fan_out(requests, finish, options, now),

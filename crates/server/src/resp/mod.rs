@@ -3,6 +3,7 @@
 mod connection;
 
 use crate::clock;
+use crate::login::{self, Credentials};
 use crate::mailbox::{Mailbox, MailboxHandle};
 use crate::node::Node;
 use command::Reply;
@@ -27,6 +28,8 @@ const PROTECTED: Reply = Reply::error(
      Set one there with ACL SETUSER default resetpass >password, or set protected_mode = false if the network is trusted",
 );
 
+const REVOKED: Reply = Reply::error("DENIED the client certificate is revoked");
+
 /// Accepts the connections of one port until the task is dropped.
 pub async fn listen(node: Arc<Node>, listener: Listener, port: Port) {
     // Until the users are known, nothing can be authorised: clients wait in the backlog.
@@ -38,8 +41,17 @@ async fn accept(node: Arc<Node>, stream: Stream, port: Port) {
     let (stats, from) = (&node.gateway.stats, stream.remote_addr());
     stats.connections.fetch_add(1, Relaxed);
     let is_remote = !from.ip().to_canonical().is_loopback();
-    if is_remote && node.gateway.settings.value("protected-mode") == "yes" && node.gateway.users.are_open() {
+    if is_remote && node.gateway.settings.value("protected-mode") == "yes" && node.gateway.admits_anonymous() {
         return refuse(stream, PROTECTED).await;
+    }
+    if let Some(certificate) = stream.client_certificate().cloned() {
+        let is_revoked = node.gateway.users.get().is_revoked(&certificate.serial);
+        // This records the outcome. The connection finds the certificate's user by itself, also after `RESET`.
+        let _ =
+            Box::pin(login::authenticate(&node, Credentials::Certificate(certificate), from, login::Port::Redis)).await;
+        if is_revoked {
+            return refuse(stream, REVOKED).await;
+        }
     }
     stream.set_keepalive(node.gateway.settings.value("tcp-keepalive").parse().unwrap_or(0));
     let here = stream.local_addr().map_or_else(|_| String::new(), |a| a.to_string());
@@ -64,12 +76,14 @@ async fn refuse(mut stream: Stream, reply: Reply) {
     let _ = stream.write_all(&out).await;
 }
 
-/// Closes connections that were idle for too long, if a limit is set, and those that do not read their replies.
+/// Closes connections that were idle for too long, if a limit is set, those that do not read their replies, and those whose
+/// credentials have expired.
 pub async fn sweep(node: Arc<Node>) {
     let mut interval = tokio::time::interval(SWEEP_INTERVAL);
     loop {
         interval.tick().await;
         let settings = &node.gateway.settings;
         node.gateway.clients.sweep(clock::now(), settings.idle_timeout(), WRITE_STALL_MAX);
+        node.gateway.close_expired(clock::wall());
     }
 }

@@ -323,6 +323,7 @@ fn gateway(config: &Config, users: Users, standing: &Standing) -> Gateway {
         token_key: config.cluster.bytes().chain(identity).collect(),
         secret: Some(fill_secret),
         sentinel_mode: config.sentinel_mode,
+        auth_required: config.auth.required,
     };
     let limits = &config.limits;
     let bind = config.listen.redis.ip().to_string();

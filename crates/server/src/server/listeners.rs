@@ -27,6 +27,7 @@ pub(super) struct Entrance<'a> {
     pub peer: Listener,
     http: Listener,
     guard: crate::net::Guard,
+    auth_required: bool,
     clients: [BoundPort; 3],
     signals: &'a Signals,
 }
@@ -43,13 +44,26 @@ impl<'a> Entrance<'a> {
             BoundPort::new(config.listen.redis_cluster, "the Redis Cluster protocol")?,
             BoundPort::new(config.listen.etcd, "etcd's protocol")?,
         ];
-        Ok(Entrance { runtime, peer, http, guard: crate::net::Guard::new(config), clients, signals })
+        Ok(Entrance {
+            runtime,
+            peer,
+            http,
+            guard: crate::net::Guard::new(config),
+            auth_required: config.auth.required,
+            clients,
+            signals,
+        })
     }
 
     /// Runs a wait, which puts into `reason` for what it waits.
     pub fn wait<T>(&self, reason: &WaitReason, work: impl Future<Output = T>) -> Result<T, StartError> {
         self.runtime.block_on(async {
-            let serving = tokio::spawn(admin::serve_waiting(reason.clone(), self.guard.clone(), self.http.clone()));
+            let serving = tokio::spawn(admin::serve_waiting(
+                reason.clone(),
+                self.guard.clone(),
+                self.auth_required,
+                self.http.clone(),
+            ));
             let done = self.signals.unless_stopped(work).await.ok_or(StartError::Stopped);
             serving.abort();
             // It ends by that.

@@ -152,7 +152,7 @@ impl Connection {
             return self.log_in(namespace, cx);
         }
         let command = self.proxies.then(|| Command::parse(args.clone()).ok()).flatten();
-        let Outcome { action, deferred, mute, .. } = self.state.command(args, cx);
+        let Outcome { action, deferred, mute, .. } = self.state.command_with_plain_login(args, cx);
         let action = command.and_then(|command| self.proxied(command, &action, cx)).unwrap_or(action);
         debug_assert!(deferred.is_empty(), "simulated clients neither subscribe nor publish");
         self.state.end_batch(cx.now, cx.wall, cx.gateway);
@@ -161,6 +161,7 @@ impl Connection {
             Action::Reply(reply) => self.pipeline.ready(reply, deferred, mute),
             Action::Long(read) => self.pipeline.ready(read.run(&|| true).unwrap_or_else(Reply::from), deferred, mute),
             Action::AwaitInFlight(args) | Action::AwaitAudit(args, _) => self.awaiting_in_flight = Some(args),
+            Action::Authenticate(_) => unreachable!("logins are checked at once"),
             Action::Paused(_) => unreachable!("simulated clients pause nobody"),
             Action::Dispatch(request, finish) => {
                 let (path, slot) = self.pipeline.send_one(&request, finish, mute, &mut self.state, cx.table);
@@ -201,7 +202,9 @@ impl Connection {
         // `proxied` knows only the namespace `cluster`.
         self.proxies = false;
         let words = ["AUTH".to_owned(), format!("{namespace}/default"), "any".to_owned()];
-        let Action::Reply(reply) = self.state.command(words.into_iter().map(Bytes::from).collect(), cx).action else {
+        let Action::Reply(reply) =
+            self.state.command_with_plain_login(words.into_iter().map(Bytes::from).collect(), cx).action
+        else {
             unreachable!("a login is the first command of its request, so nothing is under way")
         };
         let found = cx.table.map.namespace(namespace).filter(|_| !reply.is_error());

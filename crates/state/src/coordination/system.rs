@@ -107,7 +107,7 @@ impl Document {
             Document::Map => split_json(whole),
             Document::Users => {
                 let users = Users::decode(whole).ok()?;
-                let each = users.parts().map(|(name, user)| (key_of_user(name), user));
+                let each = users.parts().map(|(name, user)| (key_of_user(&name), user));
                 Some(each.chain([(USERS_PREFIX.into(), users.head())]).collect())
             }
         }
