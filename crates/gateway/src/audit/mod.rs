@@ -57,7 +57,7 @@ pub struct Auditor {
 pub fn actor(identity: &Identity, source: &impl Display, port: audit::Port) -> Actor {
     let (method, credential) = match &identity.proof {
         Proof::Anonymous => (Method::None, ""),
-        Proof::Password => (Method::Password, ""),
+        Proof::Password | Proof::RootPassword => (Method::Password, ""),
         Proof::Certificate { serial } => (Method::Certificate, serial.as_str()),
         Proof::Token { id } => (Method::Token, id.as_str()),
         Proof::Oidc { .. } => (Method::Oidc, ""),
