@@ -40,15 +40,17 @@ def encode(*words):
 
 class Connection:
     """One TCP connection. `timeout` in seconds, bounds connecting, and each wait for bytes; `source` is the
-    address to speak from."""
+    address to speak from; `tls` is an `ssl.SSLContext`."""
 
-    def __init__(self, port, host="127.0.0.1", timeout=DEADLINE_SECONDS, source=None):
+    def __init__(self, port, host="127.0.0.1", timeout=DEADLINE_SECONDS, source=None, tls=None):
         try:
             source = source and (source, 0)
             self.sock = socket.create_connection((host, port), timeout=timeout, source_address=source)
+            self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if tls:
+                self.sock = tls.wrap_socket(self.sock, server_hostname=host)
         except OSError as error:
             raise NotSent(str(error)) from error
-        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.buffer = bytearray()
 
     def __enter__(self):
