@@ -71,7 +71,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     // A client of Polder: it speaks the protocol and reads Redis' encodings, and knows nothing of a node. It replays an
     // append-only file with the evaluator, over a temporary engine.
-    ("import", &["bolt", "protocol", "state", "storage", "command", "etcd", "stdx"]),
+    ("import", &["bolt", "protocol", "state", "storage", "tls", "command", "etcd", "stdx"]),
     ("polder", &["api", "audit", "platform", "server", "sim", "import", "tls", "stdx"]),
     ("nemesis", &["workload", "protocol", "command", "etcd", "stdx"]),
     ("load", &[]),

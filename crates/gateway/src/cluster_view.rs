@@ -93,10 +93,11 @@ pub(super) fn slots(namespace: NamespaceId, entry: Port, cx: Context<'_>) -> Rep
 
 /// CLUSTER SHARDS.
 pub(super) fn shards(namespace: NamespaceId, entry: Port, cx: Context<'_>) -> Reply {
+    let announces_tls = cx.gateway.settings.value("tls-port") != "0";
     let node = |id: NodeId, role: &'static str, applied: u64| {
         let (host, port) = bare_endpoint(&cx.table.map, entry, id)?;
         let health = if cx.gateway.alive(id) { "online" } else { "failed" };
-        Some(Reply::Map(vec![
+        let mut fields = vec![
             (bulk("id"), bulk(node_name(id))),
             (bulk("port"), Reply::Integer(port.into())),
             (bulk("ip"), bulk(host)),
@@ -104,7 +105,11 @@ pub(super) fn shards(namespace: NamespaceId, entry: Port, cx: Context<'_>) -> Re
             (bulk("role"), bulk(role)),
             (bulk("replication-offset"), Reply::Integer(i64::try_from(applied).unwrap_or(i64::MAX))),
             (bulk("health"), bulk(health)),
-        ]))
+        ];
+        if announces_tls {
+            fields.insert(2, (bulk("tls-port"), Reply::Integer(port.into())));
+        }
+        Some(Reply::Map(fields))
     };
     let entry = |range: Range<'_>| {
         let applied = range.handle.applied();

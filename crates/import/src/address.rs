@@ -2,13 +2,14 @@
 
 use percent_encoding::percent_decode_str;
 use std::fmt;
+use tls::ClientOptions;
 use url::{Host, Url};
 
 /// The port where none is named.
 const PORT: u16 = 6379;
 
 /// A server, and whom a connection says it is.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub struct Address {
     /// Host name or address.
     pub host: String,
@@ -20,21 +21,22 @@ pub struct Address {
     pub password: Option<String>,
     /// The only database that is asked for.
     pub db: Option<u32>,
+    /// The files for TLS. Without them the connection is plain text.
+    pub tls: Option<ClientOptions>,
+    /// For a server that a cluster has named: the host that the user gave. A certificate for that host is accepted too.
+    pub(crate) given_host: Option<String>,
 }
 
 /// Why text names no server.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvalidAddress {
     /// Neither form.
-    #[error("{0} is neither host:port nor redis://[user:password@]host[:port][/db]")]
+    #[error("{0} is neither host:port nor redis[s]://[user:password@]host[:port][/db]")]
     Form(String),
-    /// TLS is asked for.
-    #[error("TLS is not spoken: let stunnel or `socat` open a plain port on this machine")]
-    Tls,
 }
 
 impl Address {
-    /// Reads `host:port`, or a URL.
+    /// Reads `host:port`, or a URL. `rediss://` and `https://` ask for TLS, with the system's CAs.
     ///
     /// # Errors
     /// It is neither.
@@ -45,11 +47,11 @@ impl Address {
         // A password belongs in no message.
         let invalid = || InvalidAddress::Form(text.rsplit('@').next().unwrap_or_default().to_owned());
         let url = Url::parse(&format!("{scheme}://{server}")).map_err(|_| invalid())?;
-        match url.scheme() {
-            "redis" | "valkey" => {}
-            "rediss" | "valkeys" => return Err(InvalidAddress::Tls),
+        let tls = match url.scheme() {
+            "redis" | "valkey" => None,
+            "rediss" | "valkeys" | "https" => Some(ClientOptions::default()),
             _ => return Err(invalid()),
-        }
+        };
         let db = match url.path().trim_matches('/') {
             "" => None,
             db => Some(db.parse().map_err(|_| invalid())?),
@@ -62,7 +64,15 @@ impl Address {
             |part: &str| (!part.is_empty()).then(|| percent_decode_str(part).decode_utf8_lossy().into_owned());
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let (user, password) = (decoded(user), decoded(password));
-        Ok(Address { host, port: url.port().unwrap_or(PORT), user, password, db })
+        Ok(Address {
+            host,
+            port: url.port_or_known_default().unwrap_or(PORT),
+            user,
+            password,
+            db,
+            tls,
+            given_host: None,
+        })
     }
 
     /// The Polder namespace that a login of the form `NAMESPACE/USER` names.
@@ -86,9 +96,20 @@ impl Address {
     pub(crate) fn at(&self, endpoint: &str) -> Option<Address> {
         let (host, port) = endpoint.rsplit_once(':')?;
         let host = if host.is_empty() { &self.host } else { host.trim_matches(['[', ']']) };
-        Some(Address { host: host.to_owned(), port: port.parse().ok()?, ..self.clone() })
+        let given_host = Some(self.given_host.as_ref().unwrap_or(&self.host).clone());
+        Some(Address { host: host.to_owned(), port: port.parse().ok()?, given_host, ..self.clone() })
     }
 }
+
+/// The same server and login, however the address was learned.
+impl PartialEq for Address {
+    fn eq(&self, other: &Address) -> bool {
+        (&self.host, self.port, &self.user, &self.password, self.db, &self.tls)
+            == (&other.host, other.port, &other.user, &other.password, other.db, &other.tls)
+    }
+}
+
+impl Eq for Address {}
 
 /// Host and port; never the password.
 impl fmt::Display for Address {
@@ -122,6 +143,12 @@ mod tests {
     }
 
     #[test]
+    fn the_scheme_asks_for_tls_also_on_the_other_nodes_of_a_cluster() {
+        let is_secure = |text| Address::parse(text).unwrap().at("10.0.0.2:7000").unwrap().tls.is_some();
+        assert_eq!(["x", "redis://x", "rediss://x", "https://x:2379"].map(is_secure), [false, false, true, true]);
+    }
+
+    #[test]
     fn passwords_need_no_escaping() {
         for password in ["a/b+c==", "/", "12/34", "p@ss:w/rd", "a?b#c", "100%", "a b", "x://y", "[é]"] {
             for user in ["", "ann", "shop/ann"] {
@@ -145,7 +172,6 @@ mod tests {
 
     #[test]
     fn others_are_refused_without_their_password() {
-        assert_eq!(Address::parse("rediss://x"), Err(InvalidAddress::Tls));
         assert!(Address::parse("http://x:1").is_err());
         let refused = Address::parse("redis://:secret@host:port").unwrap_err().to_string();
         assert!(!refused.contains("secret"), "{refused}");

@@ -1,17 +1,14 @@
 //! One connection to a server: commands go out together, and their replies come back in order.
 
 use crate::address::Address;
+use crate::socket::{Socket, tls_error};
 use bytes::{Bytes, BytesMut};
 use command::Reply;
 use protocol::resp::{ReplyDecoder, ReplyError, encode_request};
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-/// How long a server may take to accept a connection.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-
-/// How long it may take to go on with an answer: a busy Redis serves nobody else while it writes out a large value.
+/// How long a server may take to go on with an answer: a busy Redis serves nobody else while it writes out a large value.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
 /// Bytes read at once.
@@ -28,7 +25,7 @@ pub type Words = Vec<Bytes>;
 pub enum ConnectionError {
     /// The network, or the server's end of it.
     #[error("{0}")]
-    Io(#[from] io::Error),
+    Io(io::Error),
     /// The replies are larger than what is taken.
     #[error("the reply is larger than what is taken")]
     TooLarge,
@@ -40,9 +37,19 @@ pub enum ConnectionError {
     Refused(String),
 }
 
+/// Trying again does not help when TLS refuses a certificate.
+impl From<io::Error> for ConnectionError {
+    fn from(error: io::Error) -> ConnectionError {
+        match tls_error(&error) {
+            Some(refusal) => ConnectionError::Refused(format!("TLS: {}", tls::describe(refusal))),
+            None => ConnectionError::Io(error),
+        }
+    }
+}
+
 /// An open connection.
 pub struct Connection {
-    stream: TcpStream,
+    stream: Socket,
     decoder: ReplyDecoder,
     buffer: BytesMut,
     out: Vec<u8>,
@@ -70,20 +77,9 @@ impl Connection {
     /// # Errors
     /// Nobody listens, or the user is refused.
     pub fn open(address: &Address) -> Result<Connection, ConnectionError> {
-        let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-        for to in (address.host.as_str(), address.port).to_socket_addrs()? {
-            match TcpStream::connect_timeout(&to, CONNECT_LIMIT) {
-                Ok(stream) => return Connection::greet(stream, address),
-                Err(error) => failure = error,
-            }
-        }
-        Err(failure.into())
-    }
-
-    fn greet(stream: TcpStream, address: &Address) -> Result<Connection, ConnectionError> {
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWER_LIMIT))?;
-        stream.set_write_timeout(Some(ANSWER_LIMIT))?;
+        let stream = Socket::open(address)?;
+        stream.tcp().set_read_timeout(Some(ANSWER_LIMIT))?;
+        stream.tcp().set_write_timeout(Some(ANSWER_LIMIT))?;
         let (buffer, out) = (BytesMut::new(), Vec::new());
         let mut connection = Connection { stream, decoder: ReplyDecoder::new(), buffer, out, db: 0 };
         if let Some(password) = &address.password {
@@ -128,6 +124,7 @@ impl Connection {
             }
         }
         self.stream.write_all(&self.out)?;
+        self.stream.flush()?;
         self.out.shrink_to(READ_BYTES);
         Ok(())
     }
@@ -161,7 +158,7 @@ impl Connection {
         if let Some(reply) = self.decoder.decode(&mut self.buffer).map_err(|_| ConnectionError::Foreign)? {
             return Ok(Some(reply));
         }
-        self.stream.set_read_timeout(Some(limit))?;
+        self.stream.tcp().set_read_timeout(Some(limit))?;
         match self.fill() {
             Err(ConnectionError::Io(e)) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
                 Ok(None)

@@ -39,6 +39,7 @@ mod origin;
 mod pages;
 mod report;
 mod routes;
+mod socket;
 mod source;
 mod target;
 #[cfg(test)]

@@ -68,7 +68,11 @@ pub fn masters(table: &str, asked: &Address) -> Vec<Address> {
     let master = |line: &str| {
         let fields: Vec<&str> = line.split(' ').collect();
         let is_master = fields.get(2)?.split(',').any(|flag| flag == "master") && fields.len() > 8;
-        asked.at(fields.get(1)?.split('@').next()?).filter(|_| is_master)
+        let (endpoint, bus) = fields.get(1)?.split_once('@').unwrap_or((fields.get(1)?, ""));
+        let address = asked.at(endpoint).filter(|_| is_master)?;
+        // `ip:port@bus,hostname`: a certificate is more likely to hold the name.
+        let name = bus.split(',').nth(1).filter(|name| !name.is_empty() && asked.tls.is_some());
+        Some(Address { host: name.map_or(address.host.clone(), str::to_owned), ..address })
     };
     table.lines().filter_map(master).collect()
 }

@@ -198,7 +198,7 @@ pub struct StatusArgs {
 
 #[derive(Args, Debug)]
 pub struct ImportArgs {
-    /// redis://user:password@host:port/db, of which only the host is needed; or the path of an RDB file, an AOF, an appendonlydir
+    /// redis://user:password@host:port/db, of which only the host is needed, or rediss:// for TLS; or the path of an RDB file, an AOF, an appendonlydir
     /// or an etcd snapshot, which may be packed with gzip or tar; or - for standard input
     #[arg(value_name = "SOURCE")]
     pub source: String,
@@ -230,6 +230,40 @@ pub struct ImportArgs {
     /// Print the report as JSON
     #[arg(long)]
     pub json: bool,
+    #[command(flatten)]
+    pub security: ImportSecurityArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "TLS and logins")]
+pub struct ImportSecurityArgs {
+    /// Take the cluster's CA and the login from this profile
+    #[arg(long, value_name = "PROFILE")]
+    pub profile: Option<String>,
+    /// The cluster's CA; implies TLS [default: the system's CAs]
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    pub cacert: Option<PathBuf>,
+    /// Log in to the cluster with this client certificate; implies TLS
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    pub cert: Option<PathBuf>,
+    /// Its key [default: the certificate's path, ending in .key]
+    #[arg(long, value_name = "FILE", value_parser = path(), requires = "cert")]
+    pub key: Option<PathBuf>,
+    /// The file with the password or API token for the cluster
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    pub password_file: Option<PathBuf>,
+    /// The source's CA; implies TLS [default: the system's CAs]
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    pub source_cacert: Option<PathBuf>,
+    /// The client certificate for the source; implies TLS
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    pub source_cert: Option<PathBuf>,
+    /// Its key [default: the certificate's path, ending in .key]
+    #[arg(long, value_name = "FILE", value_parser = path(), requires = "source_cert")]
+    pub source_key: Option<PathBuf>,
+    /// The file with the password for the source
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    pub source_password_file: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]

@@ -173,7 +173,7 @@ fn from_environment() -> Result<ConnectionSettings, Failure> {
 }
 
 /// The one line of a file, without its line end. Blanks belong to it.
-fn read_secret(file: &Path) -> Result<String, Failure> {
+pub fn read_secret(file: &Path) -> Result<String, Failure> {
     let wrong = |why: &str| Failure::usage(format!("{} {why}", file.display()));
     let text = read_text(file).map_err(|why| wrong(&why))?;
     let mut lines = text.lines().filter(|line| !line.trim().is_empty());

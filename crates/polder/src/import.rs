@@ -1,7 +1,11 @@
 //! `polder import`: draws how far it has come, and takes Ctrl-C.
 
 use crate::admin::{Failure, Output};
-use crate::cli::{EXIT_INCOMPLETE, EXIT_INTERRUPTED, ImportArgs, redis_address};
+use crate::cli::{
+    ConnectionSettings, EXIT_INCOMPLETE, EXIT_INTERRUPTED, ImportArgs, ImportSecurityArgs, redis_address,
+};
+use crate::connection::read_secret;
+use crate::profile;
 use ::import::file::FileError;
 use ::import::{Address, Control, Error, Options, Progress, Report, STANDARD_INPUT};
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
@@ -21,9 +25,9 @@ const TELL_EVERY: Duration = Duration::from_secs(10);
 pub fn run(args: &ImportArgs) -> ExitCode {
     let usage = |text: &str| Failure::usage(text.to_owned()).report(args.json);
     let failed = |text: &str| Failure::failed(text.to_owned()).report(args.json);
-    let (source, target) = match live_source(args).and_then(|source| Ok((source, target(args)?))) {
+    let (source, target) = match source(args).and_then(|source| Ok((source, target(args)?))) {
         Ok(both) => both,
-        Err(mistake) => return usage(&mistake),
+        Err(failure) => return failure.report(args.json),
     };
     if let Some(source) = source.as_ref().filter(|_| !args.dry_run)
         && target.iter().any(|target| are_one(source, target))
@@ -72,6 +76,33 @@ pub fn run(args: &ImportArgs) -> ExitCode {
     }
 }
 
+/// The source with its TLS files and password, or `None` if it is a file or a pipe.
+fn source(args: &ImportArgs) -> Result<Option<Address>, Failure> {
+    let ImportSecurityArgs { source_cacert, source_cert, source_key, source_password_file, .. } = &args.security;
+    let settings = ConnectionSettings {
+        cacert: source_cacert.clone(),
+        cert: source_cert.clone(),
+        key: source_key.clone(),
+        password_file: source_password_file.clone(),
+        ..ConnectionSettings::default()
+    };
+    live_source(args).map_err(Failure::usage)?.map(|address| secure(address, &settings)).transpose()
+}
+
+/// Adds the TLS files and the login of `settings`, and checks the files. A login in the address itself wins.
+fn secure(mut address: Address, settings: &ConnectionSettings) -> Result<Address, Failure> {
+    let has_https = settings.http.iter().any(|http| http.tls == Some(true));
+    if address.tls.is_some() || settings.cacert.is_some() || settings.cert.is_some() || has_https {
+        address.tls.insert(settings.tls_options()).config()?;
+    }
+    let secret = settings.password_file.as_ref().or(settings.token_file.as_ref());
+    if let Some(file) = secret.filter(|_| address.password.is_none()) {
+        address.password = Some(read_secret(file)?);
+        address.user = address.user.or_else(|| settings.login.clone());
+    }
+    Ok(address)
+}
+
 /// The address of the source, or `None` if it is a file or a pipe.
 fn live_source(args: &ImportArgs) -> Result<Option<Address>, String> {
     match args.source.as_str() {
@@ -89,16 +120,27 @@ fn live_source(args: &ImportArgs) -> Result<Option<Address>, String> {
 }
 
 /// The nodes of the target, with the login that selects `--namespace`.
-fn target(args: &ImportArgs) -> Result<Vec<Address>, String> {
+fn target(args: &ImportArgs) -> Result<Vec<Address>, Failure> {
+    let ImportSecurityArgs { profile, cacert, cert, key, password_file, .. } = &args.security;
+    let flags = ConnectionSettings {
+        cacert: cacert.clone(),
+        cert: cert.clone(),
+        key: key.clone(),
+        password_file: password_file.clone(),
+        ..ConnectionSettings::default()
+    };
+    let settings = flags.over(profile.as_deref().map(profile::load).transpose()?.unwrap_or_default());
     // Not parsed by clap, whose message would repeat a password.
     let nodes = args
         .to
         .iter()
-        .map(|text| redis_address(text).map_err(|why| format!("--to: {why}")))
+        .map(|text| secure(redis_address(text).map_err(|why| Failure::usage(format!("--to: {why}")))?, &settings))
         .collect::<Result<Vec<_>, _>>()?;
     let Some(namespace) = &args.namespace else { return Ok(nodes) };
     if namespace.is_empty() || namespace.contains('/') {
-        return Err("--namespace takes the name of a namespace; `polder namespace list` shows them".to_owned());
+        return Err(Failure::usage(
+            "--namespace takes the name of a namespace; `polder namespace list` shows them".to_owned(),
+        ));
     }
     Ok(nodes.iter().map(|node| node.in_namespace(namespace)).collect())
 }

@@ -2,6 +2,7 @@
 
 use crate::address::Address;
 use crate::client::Patience;
+use crate::socket::{http_config, tls_error};
 use crate::{Control, Error};
 use etcd::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use serde::Serialize;
@@ -36,7 +37,8 @@ pub struct Client<'a> {
     addresses: Vec<Address>,
     /// The one that is asked.
     at: usize,
-    agent: Agent,
+    /// An error if the TLS files cannot be used.
+    agent: Result<Agent, Refusal>,
     /// For whom a password was given.
     token: Option<String>,
     control: &'a Control,
@@ -60,7 +62,11 @@ impl<'a> Client<'a> {
     pub fn new(addresses: &[Address], first: usize, control: &'a Control) -> Client<'a> {
         let config = Agent::config_builder().timeout_global(Some(ANSWER_TIMEOUT)).http_status_as_error(false);
         let at = first % addresses.len().max(1);
-        Client { addresses: addresses.to_vec(), at, agent: config.build().into(), token: None, control }
+        let agent = match addresses.iter().find_map(|address| address.tls.as_ref()) {
+            Some(options) => http_config(options).map(|tls| config.tls_config(tls).build().into()).map_err(Refusal),
+            None => Ok(config.build().into()),
+        };
+        Client { addresses: addresses.to_vec(), at, agent, token: None, control }
     }
 
     /// Why the import ends, in the words of the node that was asked.
@@ -116,7 +122,9 @@ impl<'a> Client<'a> {
 
     fn attempt<A: DeserializeOwned>(&self, path: &str, request: &impl Serialize) -> Result<Attempt<A>, Refusal> {
         let body = serde_json::to_vec(request).map_err(|error| Refusal(error.to_string()))?;
-        let mut post = self.agent.post(format!("http://{}/v3/{path}", self.addresses[self.at]));
+        let (agent, address) = (self.agent.as_ref().map_err(Refusal::clone)?, &self.addresses[self.at]);
+        let scheme = if address.tls.is_some() { "https" } else { "http" };
+        let mut post = agent.post(format!("{scheme}://{address}/v3/{path}"));
         if let Some(token) = &self.token {
             post = post.header("authorization", token);
         }
@@ -125,10 +133,16 @@ impl<'a> Client<'a> {
         let (status, body) = match read {
             Ok(read) => read,
             Err(ureq::Error::Protocol(_)) => return Err(other_port()),
+            Err(ureq::Error::Io(error)) if tls_error(&error).is_some() => {
+                return Err(Refusal(format!("TLS: {}", tls::describe_io(&error))));
+            }
             Err(error) => return Ok(Attempt::Failed(error.to_string())),
         };
         if status == 200 {
             return serde_json::from_slice(&body).map(Attempt::Answered).map_err(|_| other_port());
+        }
+        if body.starts_with(b"this port requires TLS") {
+            return Err(Refusal("this port requires TLS: write https:// before the address".to_owned()));
         }
         let Failure { error, code } = serde_json::from_slice(&body).map_err(|_| other_port())?;
         let passes = code == etcd::Code::Unavailable as i32 || error == etcd::Error::TooManyRequests.text();

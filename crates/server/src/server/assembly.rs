@@ -333,6 +333,7 @@ fn gateway(config: &Config, users: Users, standing: &Standing) -> Gateway {
             ("cluster-node-timeout", config.raft.election_timeout.as_millis().to_string()),
             ("io-threads", config.io_threads.to_string()),
             ("loglevel", crate::logging::redis_level(config.log.level).to_owned()),
+            ("tls-port", if config.tls.clients.is_preferred() { process.port } else { 0 }.to_string()),
             ("protected-mode", if config.protected_mode { "yes" } else { "no" }.to_owned()),
         ]);
     let ms = |d: Duration| u32::try_from(d.as_millis()).unwrap_or(u32::MAX);
