@@ -125,6 +125,9 @@ impl Users {
         if self.is_revoked(&certificate.serial) {
             return Err(Rejection::Revoked);
         }
+        if certificate.common_name.is_empty() {
+            return Err(Rejection::UnknownUser);
+        }
         let name = Bytes::from(certificate.common_name.clone());
         let proof = Proof::Certificate { serial: certificate.serial.clone() };
         self.confirm(Identity { name, proof, expires: Some(certificate.expires) }, now)

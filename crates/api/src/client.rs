@@ -1,5 +1,7 @@
 //! The blocking client. It also steers nodes of releases without `/api/v1`, through their unversioned routes.
 
+mod users;
+
 use crate::http::{HttpError, Response, Transport};
 use crate::{
     Command, CreateNamespace, CreateToken, Error, ErrorBody, ErrorCode, ForceLeaders, JoinToken, LeaderProbe,

@@ -47,12 +47,20 @@ pub enum ErrorCode {
     NodeNotFound,
     /// There is no such shard.
     ShardNotFound,
+    /// There is no such user.
+    UserNotFound,
+    /// There is no such role.
+    RoleNotFound,
+    /// There is no such API token or revoked certificate.
+    CredentialNotFound,
     /// The path does not support the method.
     MethodNotAllowed,
     /// The body did not arrive in time.
     RequestTimeout,
     /// The name of the namespace or keyspace is taken.
     NamespaceExists,
+    /// The name of the user or role is taken.
+    NameTaken,
     /// A built-in namespace cannot be deleted.
     BuiltInNamespace,
     /// A node cannot listen on the port.
@@ -99,10 +107,11 @@ impl ErrorCode {
             Unauthenticated => 401,
             PermissionDenied | ForbiddenHost | ForbiddenOrigin => 403,
             UnknownRoute | NamespaceNotFound | NodeNotFound | ShardNotFound => 404,
+            UserNotFound | RoleNotFound | CredentialNotFound => 404,
             MethodNotAllowed => 405,
             RequestTimeout => 408,
             NamespaceExists | BuiltInNamespace | PortInUse | TooFewNodes | LimitExceeded | UpgradeRequired
-            | ChangeInProgress | Conflict => 409,
+            | NameTaken | ChangeInProgress | Conflict => 409,
             BodyTooLarge => 413,
             UnsupportedMediaType => 415,
             TooManyLogins => 429,

@@ -26,6 +26,7 @@ mod recovery;
 mod request;
 mod status;
 mod token;
+mod user;
 
 pub use access::{Access, Right};
 pub use client::{Client, ClientError, READ_TIMEOUT};
@@ -41,3 +42,8 @@ pub use recovery::{ForceLeaders, LeaderProbe, ReplicaLog, ReplicaLogs};
 pub use request::{BODY_BYTES_MAX, parse_body};
 pub use status::{CertificateStatus, Evidence, NodeStatus, ShardStatus, Status, TlsStatus};
 pub use token::{CreateToken, JoinToken};
+pub use user::{
+    ALL_NAMESPACES, ApiToken, ApiTokenList, ChangePassword, CreateApiToken, CreateRole, CreateUser, NewApiToken,
+    PASSWORD_CHARS_MAX, PASSWORD_CHARS_MIN, RevokeCertificate, RevokedCertificates, Role, RoleList, Secret, UpdateRole,
+    UpdateUser, User, UserList, WhoAmI,
+};

@@ -34,6 +34,42 @@ pub enum Operation {
     UpdateNamespace,
     /// `DELETE /namespaces/{name}`
     DeleteNamespace,
+    /// `GET /whoami`
+    WhoAmI,
+    /// `PUT /whoami/password`
+    ChangePassword,
+    /// `GET /users`
+    ListUsers,
+    /// `POST /users`
+    CreateUser,
+    /// `GET /users/{name}`
+    GetUser,
+    /// `PATCH /users/{name}`
+    UpdateUser,
+    /// `DELETE /users/{name}`
+    DeleteUser,
+    /// `GET /roles`
+    ListRoles,
+    /// `POST /roles`
+    CreateRole,
+    /// `GET /roles/{name}`
+    GetRole,
+    /// `PATCH /roles/{name}`
+    UpdateRole,
+    /// `DELETE /roles/{name}`
+    DeleteRole,
+    /// `GET /api-tokens`
+    ListApiTokens,
+    /// `POST /api-tokens`
+    CreateApiToken,
+    /// `DELETE /api-tokens/{name}`
+    RevokeApiToken,
+    /// `GET /revoked-certificates`
+    ListRevokedCertificates,
+    /// `POST /revoked-certificates`
+    RevokeCertificate,
+    /// `DELETE /revoked-certificates/{name}`
+    RestoreCertificate,
     /// `GET /cluster/map`
     GetMap,
     /// `GET /cluster/plan`
@@ -55,6 +91,7 @@ pub enum Operation {
 const VIEW: Access = Access::Cluster(Right::View);
 const OPERATE: Access = Access::Cluster(Right::Operate);
 const ADMIN: Access = Access::Cluster(Right::Admin);
+const USERS: Access = Access::Guarded(Right::Admin);
 
 pub(crate) const OPERATIONS: &[Spec] = &[
     Spec::new(Operation::Describe, "GET", "/openapi.json", 200)
@@ -98,6 +135,92 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .access(ADMIN)
         .summary("Deletes a namespace with its data, and answers when every reachable node has the change.")
         .errors(&[404, 409]),
+    Spec::new(Operation::WhoAmI, "GET", "/whoami", 200)
+        .access(Access::Login)
+        .summary("The caller, its roles and its rights.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::WhoAmI>)),
+    Spec::new(Operation::ChangePassword, "PUT", "/whoami/password", 204)
+        .access(Access::Login)
+        .summary("Replaces the password of a caller that logged in with it.")
+        .request(SchemaGenerator::subschema_for::<crate::ChangePassword>)
+        .errors(&[409]),
+    Spec::new(Operation::ListUsers, "GET", "/users", 200)
+        .access(USERS)
+        .summary("Lists the stored users.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::UserList>)),
+    Spec::new(Operation::CreateUser, "POST", "/users", 201)
+        .access(USERS)
+        .summary("Creates a user.")
+        .request(SchemaGenerator::subschema_for::<crate::CreateUser>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::User>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::GetUser, "GET", "/users/{name}", 200)
+        .access(USERS)
+        .summary("Describes a user.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::User>))
+        .errors(&[404]),
+    Spec::new(Operation::UpdateUser, "PATCH", "/users/{name}", 200)
+        .access(USERS)
+        .summary("Changes a user's roles or password, or enables or disables it.")
+        .request(SchemaGenerator::subschema_for::<crate::UpdateUser>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::User>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::DeleteUser, "DELETE", "/users/{name}", 204)
+        .access(USERS)
+        .summary("Deletes a user with its API tokens, and ends its connections.")
+        .errors(&[404, 409]),
+    Spec::new(Operation::ListRoles, "GET", "/roles", 200)
+        .access(USERS)
+        .summary("Lists the roles.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::RoleList>)),
+    Spec::new(Operation::CreateRole, "POST", "/roles", 201)
+        .access(USERS)
+        .summary("Creates a role.")
+        .request(SchemaGenerator::subschema_for::<crate::CreateRole>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Role>))
+        .errors(&[409]),
+    Spec::new(Operation::GetRole, "GET", "/roles/{name}", 200)
+        .access(USERS)
+        .summary("Describes a role.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Role>))
+        .errors(&[404]),
+    Spec::new(Operation::UpdateRole, "PATCH", "/roles/{name}", 200)
+        .access(USERS)
+        .summary("Changes a role. Open connections follow.")
+        .request(SchemaGenerator::subschema_for::<crate::UpdateRole>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Role>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::DeleteRole, "DELETE", "/roles/{name}", 204)
+        .access(USERS)
+        .summary("Deletes a role, and takes it from its holders.")
+        .errors(&[404, 409]),
+    Spec::new(Operation::ListApiTokens, "GET", "/api-tokens", 200)
+        .access(USERS)
+        .summary("Lists the API tokens, without their secrets.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::ApiTokenList>)),
+    Spec::new(Operation::CreateApiToken, "POST", "/api-tokens", 201)
+        .access(USERS)
+        .summary("Creates an API token. Only this response contains it.")
+        .request(SchemaGenerator::subschema_for::<crate::CreateApiToken>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::NewApiToken>))
+        .errors(&[404, 409, 500]),
+    Spec::new(Operation::RevokeApiToken, "DELETE", "/api-tokens/{name}", 204)
+        .access(USERS)
+        .summary("Revokes the API token with this identifier, and ends its connections.")
+        .errors(&[400, 404, 409]),
+    Spec::new(Operation::ListRevokedCertificates, "GET", "/revoked-certificates", 200)
+        .access(USERS)
+        .summary("Lists the revoked client certificates.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::RevokedCertificates>)),
+    Spec::new(Operation::RevokeCertificate, "POST", "/revoked-certificates", 204)
+        .access(USERS)
+        .summary("Revokes a client certificate, and ends its connections.")
+        .request(SchemaGenerator::subschema_for::<crate::RevokeCertificate>)
+        .errors(&[409]),
+    Spec::new(Operation::RestoreCertificate, "DELETE", "/revoked-certificates/{name}", 204)
+        .access(USERS)
+        .summary("Accepts the certificate with this serial number again.")
+        .errors(&[400, 404, 409]),
     Spec::new(Operation::GetMap, "GET", "/cluster/map", 200)
         .access(VIEW)
         .summary("This node's copy of the cluster map, in its stored format.")

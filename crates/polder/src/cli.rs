@@ -4,6 +4,7 @@ mod cluster;
 mod connection;
 mod namespace;
 mod setup;
+mod user;
 mod values;
 
 pub use cluster::{
@@ -12,6 +13,9 @@ pub use cluster::{
 pub use connection::{ConnectionArgs, ConnectionSettings};
 pub use namespace::{NamespaceArgs, NamespaceCommand, join_consistency_bound};
 pub use setup::{CertArgs, CertCommand, IssueArgs, ProfileArgs, ProfileCommand};
+pub use user::{
+    DataAccess, GrantArgs, PasswordArgs, RoleArgs, RoleCommand, TokenCommand, UserArgs, UserCertCommand, UserCommand,
+};
 
 use clap::{Args, Parser, Subcommand};
 use std::io::Write;
@@ -86,6 +90,10 @@ pub enum Command {
     Namespace(NamespaceArgs),
     /// Create, limit and delete keyspaces for etcd's clients
     Keyspace(KeyspaceArgs),
+    /// Manage users, their passwords and API tokens, and revoke client certificates
+    User(UserArgs),
+    /// Manage roles: named sets of permissions and admin rights
+    Role(RoleArgs),
     /// Let the number of nodes follow the load
     Scale(ScaleArgs),
     /// Run simulated clusters with faults and check what their clients saw

@@ -8,7 +8,7 @@ use crate::cli::{ConnectionArgs, ConnectionSettings, HttpAddress};
 use crate::profile;
 use api::http::{self, Credentials, HttpError, TlsErrorKind, Transport};
 use api::{Client, ClientError, ErrorCode};
-use server::config::{Address, read_text};
+use server::config::{Address, read_password_file};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -172,16 +172,9 @@ fn from_environment() -> Result<ConnectionSettings, Failure> {
     })
 }
 
-/// The one line of a file, without its line end. Blanks belong to it.
+/// The secret in a file, read as the node reads root's password and as `polder user` reads a new one.
 pub fn read_secret(file: &Path) -> Result<String, Failure> {
-    let wrong = |why: &str| Failure::usage(format!("{} {why}", file.display()));
-    let text = read_text(file).map_err(|why| wrong(&why))?;
-    let mut lines = text.lines().filter(|line| !line.trim().is_empty());
-    match (lines.next(), lines.next()) {
-        (Some(secret), None) => Ok(secret.to_owned()),
-        (None, _) => Err(wrong("is empty")),
-        _ => Err(wrong("has several lines; it should hold only the secret")),
-    }
+    read_password_file(file).map_err(|why| Failure::usage(format!("{} {why}", file.display())))
 }
 
 /// The cause and the remedy, if a call failed because of TLS or credentials.

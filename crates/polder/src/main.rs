@@ -11,6 +11,7 @@
 //!   polder cluster    ─▶ where replicas are to be: plan, drain, pause; who may join; rolling upgrades; recovery
 //!   polder namespace  ─▶ tenants: create, list, show, set, delete
 //!   polder keyspace   ─▶ coordination keyspaces, and how much each keeps
+//!   polder user, polder role     who may log in, and what they may do
 //!   polder scale     ─▶ how many nodes there are to be: a controller outside of them, and a day to try a policy on
 //!   polder sim       histories of simulated clusters, by seed
 //!   polder config     check a file · print the annotated defaults
@@ -49,6 +50,7 @@ mod start;
 mod status;
 mod table;
 mod upgrade;
+mod user;
 
 use clap::Parser;
 use cli::{Cli, Command, ConfigCommand};
@@ -70,6 +72,8 @@ fn main() -> ExitCode {
         Command::Cluster(args) => admin::conclude(args.json, cluster::run(args)),
         Command::Namespace(args) => admin::conclude(args.json, namespace::run(args)),
         Command::Keyspace(args) => admin::conclude(args.json, keyspace::run(args)),
+        Command::User(args) => admin::conclude(args.json, user::run(args)),
+        Command::Role(args) => admin::conclude(args.json, user::role::run(args)),
         Command::Scale(args) => scale::run(&args),
         Command::Sim(args) => sim::run_sim(&args),
         Command::Completions { shell } => manual::print_completions(shell),

@@ -71,6 +71,7 @@ pub fn access_of(order: &Order) -> Access {
         Place { .. } | Drain { .. } | Keep { .. } | Forget { .. } | Replicate { .. } | Reside { .. } => {}
         Pause | Resume | Split { .. } | Merge { .. } | Scale { .. } | Raise { .. } => {}
         CreateKeyspace { .. } | LimitKeyspace { .. } | CreateNamespace { .. } | SetNamespace { .. } => {}
+        Audit { .. } => return Access::Guarded(Right::Admin),
         _ => return Access::Cluster(Right::Admin),
     }
     Access::Cluster(Right::Operate)

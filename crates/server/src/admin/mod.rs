@@ -18,6 +18,7 @@ mod recovery;
 mod status;
 mod tokens;
 mod unversioned;
+mod users;
 mod v1;
 mod waiting;
 

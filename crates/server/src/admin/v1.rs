@@ -2,7 +2,9 @@
 
 use super::access::{Caller, Gate, Remote, access_of, operation_of};
 use super::tokens::TokenError;
-use super::{check, commands, metrics, namespaces, placement, reasons, recovery, status, tokens, visible, waiting};
+use super::{
+    check, commands, metrics, namespaces, placement, reasons, recovery, status, tokens, users, visible, waiting,
+};
 use crate::bootstrap::WaitReason;
 use crate::net::{Guard, GuardRefusal};
 use crate::node::Node;
@@ -159,6 +161,26 @@ async fn execute(
         Operation::GetNamespace => Ok(json(&namespaces::get(node, name)?)),
         Operation::UpdateNamespace => Ok(json(&namespaces::update(node, name, parse_body(body)?).await?)),
         Operation::DeleteNamespace => namespaces::delete(node, name).await.map(|()| empty()),
+        Operation::WhoAmI => Ok(json(&users::whoami(caller))),
+        Operation::ChangePassword
+        | Operation::ListUsers
+        | Operation::CreateUser
+        | Operation::GetUser
+        | Operation::UpdateUser
+        | Operation::DeleteUser
+        | Operation::ListRoles
+        | Operation::CreateRole
+        | Operation::GetRole
+        | Operation::UpdateRole
+        | Operation::DeleteRole
+        | Operation::ListApiTokens
+        | Operation::CreateApiToken
+        | Operation::RevokeApiToken
+        | Operation::ListRevokedCertificates
+        | Operation::RevokeCertificate
+        | Operation::RestoreCertificate => {
+            Ok(users::execute(node, caller, operation, name, body).await?.map_or_else(empty, |body| json(&body)))
+        }
         Operation::GetMap => Ok(encoded_json(node.shared.table().map.to_json())),
         Operation::GetPlan => Ok(json(&placement::current_plan(node).await)),
         Operation::RunCommand => {

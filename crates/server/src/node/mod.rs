@@ -19,7 +19,7 @@ pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
 pub use memory::{Memory, cache_bytes, large_write_bytes, manage_memory};
 pub use queries::count_expiring_keys;
 pub use reads::serve_long_reads;
-pub use users::learn_users;
+pub use users::{learn_users, users_in};
 pub use version::acknowledge_versions;
 
 use crate::clock;

@@ -10,8 +10,7 @@ use crate::clock;
 
 use access::Users;
 use bytes::Bytes;
-use cluster::Layout;
-use cluster::Work;
+use cluster::{Layout, PeerMessage, Query, Work};
 use command::{Command, Reply};
 use gateway::RequestPath;
 use std::sync::Arc;
@@ -29,6 +28,21 @@ impl Node {
         if self.gateway.adopt_users(users) {
             self.save_users();
         }
+    }
+
+    /// Fetches and installs the leader's user list; `None` if no leader answers.
+    pub async fn refresh_users(&self) -> Option<Arc<Users>> {
+        let users = Arc::new(fetch_users(self).await?);
+        self.adopt_users(&users);
+        Some(users)
+    }
+
+    /// Installs a list that was just committed and sends it to the reachable nodes, which would otherwise learn of it a
+    /// moment later. Waits for their answer to a query that follows it.
+    pub async fn spread_users(self: &Arc<Self>, users: &Arc<Users>) {
+        self.adopt_users(users);
+        self.peers.send_to_all(&PeerMessage::Users { encoded: users.encode() });
+        self.clone().ask(Query::Barrier, false, true, None).await;
     }
 
     /// Saves the current user list, so that the next start can enforce it before the system shard is available. The
@@ -76,11 +90,12 @@ async fn fetch_users(node: &Node) -> Option<Users> {
     let system = node.shared.table().shards.values().find(|shard| shard.layout == Layout::System)?.id;
     let words = ["acl", "deluser", IMPOSSIBLE_USER].map(|word| Bytes::from_static(word.as_bytes()));
     let request = node.gateway.own_request(system, Work::Single(Command::parse(words.into_iter().collect()).ok()?));
-    match node.call(request, RequestPath::Dispatched).await.answer.ok()? {
-        Reply::Array(parts) => match &parts[..] {
-            [_, Reply::Bulk(encoded)] => Users::decode(encoded).ok(),
-            _ => None,
-        },
-        _ => None,
-    }
+    users_in(&node.call(request, RequestPath::Dispatched).await.answer.ok()?)
+}
+
+/// The user list in the system shard's answer to a change.
+pub fn users_in(answer: &Reply) -> Option<Users> {
+    let Reply::Array(parts) = answer else { return None };
+    let [_, Reply::Bulk(encoded)] = &parts[..] else { return None };
+    Users::decode(encoded).ok()
 }

@@ -1,0 +1,194 @@
+//! `polder user`: users, their passwords and API tokens, and revoked certificates.
+
+mod password;
+pub mod role;
+
+use crate::admin::{Failure, Output, call};
+use crate::cli::{PasswordArgs, TokenCommand, UserArgs, UserCertCommand, UserCommand};
+use crate::table::{align, row};
+use api::{
+    ApiToken, ApiTokenList, ChangePassword, Client, CreateApiToken, CreateUser, Right, UpdateUser, User, WhoAmI,
+};
+use serde_json::json;
+use std::path::Path;
+use std::process::ExitCode;
+use stdx::{WallMs, escape};
+
+/// Runs the command.
+pub fn run(args: UserArgs) -> Result<ExitCode, Failure> {
+    let client = &args.connection.client()?;
+    let update =
+        |name: &str, request| call(client, |client| client.update_user(name, &request)).map(|user| show(&user));
+    let output = match args.command {
+        UserCommand::Create { name, roles, password } => {
+            let request = CreateUser { name, password: password::read(&password)?, roles };
+            show(&call(client, |client| client.create_user(&request))?)
+        }
+        UserCommand::List => {
+            let list = call(client, Client::users)?;
+            Output { text: render_list(&list.users), json: json!(list) }
+        }
+        UserCommand::Show { name } => show(&call(client, |client| client.user(&name))?),
+        UserCommand::Grant { name, roles } => update(&name, UpdateUser { grant: roles, ..UpdateUser::default() })?,
+        UserCommand::Revoke { name, roles } => update(&name, UpdateUser { revoke: roles, ..UpdateUser::default() })?,
+        UserCommand::Password { name, password, add } => set_password(client, name, &password, add)?,
+        UserCommand::Disable { name } => update(&name, UpdateUser { enabled: Some(false), ..UpdateUser::default() })?,
+        UserCommand::Enable { name } => update(&name, UpdateUser { enabled: Some(true), ..UpdateUser::default() })?,
+        UserCommand::Delete { name } => {
+            call(client, |client| client.delete_user(&name))?;
+            Output::done(format!("User {} is deleted.\n", escape(&name)))
+        }
+        UserCommand::Token(command) => token(client, command, args.json)?,
+        UserCommand::Cert(command) => certificate(client, command)?,
+        UserCommand::Whoami => whoami(&call(client, Client::whoami)?),
+    };
+    output.print(args.json);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn set_password(client: &Client, name: Option<String>, source: &PasswordArgs, add: bool) -> Result<Output, Failure> {
+    let me = call(client, Client::whoami)?;
+    let is_own = name.as_ref().is_none_or(|name| *name == me.name && !me.rights.contains(&Right::Admin));
+    let name = name.unwrap_or(me.name);
+    if is_own && (me.method != "password" || source.no_password || add) {
+        let how = "log in with --login and the current password to replace your own, or name a user as an admin";
+        return Err(Failure::usage(how.to_owned()));
+    }
+    match password::read(source)? {
+        Some(password) if is_own => call(client, |client| client.change_password(&ChangePassword { password }))?,
+        password => {
+            let request = UpdateUser { password, keep_passwords: Some(add), ..UpdateUser::default() };
+            call(client, |client| client.update_user(&name, &request))?;
+        }
+    }
+    let done = if source.no_password { "removed" } else { "set" };
+    Ok(Output::done(format!("The password of {} is {done}. Open connections stay logged in.\n", escape(&name))))
+}
+
+fn token(client: &Client, command: TokenCommand, as_json: bool) -> Result<Output, Failure> {
+    match command {
+        TokenCommand::Create { user, label, ttl } => {
+            let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+            let created = call(client, |client| client.create_api_token(&CreateApiToken { user, label, ttl_ms }))?;
+            let ApiToken { id, user, expires_ms, .. } = &created.stored;
+            if !as_json {
+                eprintln!("Token {id} of {user}; expires: {}. It cannot be shown again.", expiry(*expires_ms));
+            }
+            Ok(Output { text: format!("{}\n", escape(&created.token.0)), json: json!(created) })
+        }
+        TokenCommand::List { user } => {
+            let tokens = match user {
+                Some(name) => call(client, |client| client.user(&name))?.tokens,
+                None => call(client, Client::api_tokens)?.tokens,
+            };
+            Ok(Output { text: render_tokens(&tokens), json: json!(ApiTokenList { tokens }) })
+        }
+        TokenCommand::Revoke { id } => {
+            // Only the identifier of a whole token is sent.
+            let id = id.trim().trim_start_matches("polder_api_").split('_').next().unwrap_or_default();
+            call(client, |client| client.revoke_api_token(id))?;
+            Ok(Output::done(format!("Token {} is revoked.\n", escape(id))))
+        }
+    }
+}
+
+fn certificate(client: &Client, command: UserCertCommand) -> Result<Output, Failure> {
+    match command {
+        UserCertCommand::Revoke { certificate } => {
+            let serial = serial_of(&certificate)?;
+            call(client, |client| client.revoke_certificate(&serial))?;
+            Ok(Output::done(format!("The client certificate with serial number {} is revoked.\n", escape(&serial))))
+        }
+        UserCertCommand::Restore { certificate } => {
+            let serial = serial_of(&certificate)?;
+            call(client, |client| client.restore_certificate(&serial))?;
+            Ok(Output::done(format!("The certificate with serial number {} is accepted again.\n", escape(&serial))))
+        }
+        UserCertCommand::List => {
+            let list = call(client, Client::revoked_certificates)?;
+            let rows = std::iter::once(row([&"serial"])).chain(list.serials.iter().map(|serial| row([serial])));
+            Ok(Output { text: table(&Vec::from_iter(rows)), json: json!(list) })
+        }
+    }
+}
+
+/// The serial number of the certificate in a file, or the argument itself if it is one.
+fn serial_of(argument: &str) -> Result<String, Failure> {
+    let (path, text) = (Path::new(argument), argument.trim());
+    let digits = text.trim_start_matches("serial=").trim_start_matches("0x");
+    if !path.exists() && digits.bytes().all(|b| b.is_ascii_hexdigit() || b == b':') {
+        return Ok(text.to_owned());
+    }
+    let first =
+        |bytes: &[u8]| tls::pem::certificates(bytes)?.first().map(|der| tls::Certificate::parse(der)).transpose();
+    match tls::pem::load(path, first)? {
+        Some(certificate) if !certificate.is_authority && certificate.common_name != tls::NODE_NAME => {
+            Ok(certificate.serial)
+        }
+        _ => Err(Failure::usage(format!(
+            "{argument} is not a client's certificate\n    \
+             revoke a node's with `polder cert revoke`, and remove a CA from tls.ca"
+        ))),
+    }
+}
+
+fn whoami(me: &WhoAmI) -> Output {
+    let rows = [
+        row([&"user", &me.name]),
+        row([&"login", &me.method]),
+        row([&"expires", &expiry(me.expires_ms)]),
+        row([&"roles", &list(&me.roles, ",")]),
+        row([&"rights", &rights(&me.rights)]),
+    ];
+    Output { text: table(&rows), json: json!(me) }
+}
+
+fn render_list(users: &[User]) -> String {
+    let mut rows = vec![row([&"user", &"state", &"roles", &"password", &"tokens", &"own rules"])];
+    rows.extend(users.iter().map(|u| {
+        row([&u.name, &state(u), &list(&u.roles, ","), &list(&u.passwords, ","), &u.tokens.len(), &list(&u.rules, " ")])
+    }));
+    table(&rows)
+}
+
+fn show(user: &User) -> Output {
+    let mut text = table(&[
+        row([&"user", &user.name]),
+        row([&"state", &state(user)]),
+        row([&"roles", &list(&user.roles, ",")]),
+        row([&"rights", &rights(&user.rights)]),
+        row([&"password", &list(&user.passwords, ",")]),
+        row([&"own rules", &list(&user.rules, " ")]),
+    ]);
+    if !user.tokens.is_empty() {
+        text = text + "\n" + &render_tokens(&user.tokens);
+    }
+    Output { text, json: json!(user) }
+}
+
+fn render_tokens(tokens: &[ApiToken]) -> String {
+    let mut rows = vec![row([&"token", &"user", &"created", &"expires", &"label"])];
+    let created = |token: &ApiToken| tls::show_time(WallMs(token.created_ms));
+    rows.extend(tokens.iter().map(|t| row([&t.id, &t.user, &created(t), &expiry(t.expires_ms), &t.label])));
+    table(&rows)
+}
+
+fn state(user: &User) -> &'static str {
+    if user.enabled { "enabled" } else { "disabled" }
+}
+
+fn expiry(at_ms: Option<u64>) -> String {
+    at_ms.map_or_else(|| "never".to_owned(), |ms| tls::show_time(WallMs(ms)))
+}
+
+fn rights(rights: &[Right]) -> String {
+    list(&Vec::from_iter(rights.iter().map(|right| format!("{right:?}").to_lowercase())), ",")
+}
+
+fn list(items: &[String], separator: &str) -> String {
+    if items.is_empty() { "-".to_owned() } else { items.join(separator) }
+}
+
+fn table(rows: &[Vec<String>]) -> String {
+    align(rows).join("\n") + "\n"
+}
