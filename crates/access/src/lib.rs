@@ -23,6 +23,8 @@ mod commands;
 mod describe;
 mod effective;
 mod identity;
+#[cfg(test)]
+mod identity_tests;
 mod login;
 mod password;
 mod role;

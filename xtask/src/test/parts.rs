@@ -71,6 +71,8 @@ pub const PARTS: &[Part] = &[
     gate("etcd-protocol", Py("etcd_protocol"), &[Etcd, EtcdClients, Binary], "HTTP/2, JSON, WebSockets and health, beside etcd"),
     gate("etcd-answers", Py("etcd_answers"), &[Etcd, EtcdClients, Binary], "answers of 70 MB on small nodes, beside etcd"),
     gate("access", Py("access"), &[Binary], "users across nodes, kill -9 of all nodes"),
+    gate("identity", Py("identity"), &[Binary], "passwords, tokens, certificates and roles; revocation, floods, lost credentials"),
+    gate("authorization", Py("authorization"), &[Binary], "every command and route is refused to those without the right"),
     gate("gateways", Py("gateways"), &[Etcd, Binary], "gateways killed and added under load; storage and control nodes"),
     gate("namespaces", Py("namespaces"), &[PythonClients, Etcd, Binary], "tenants see nothing of each other; logins, ports, deletion"),
     gate("consistency", Py("consistency"), &[Etcd, Binary], "consistency levels and tokens, also on a node that is cut off"),

@@ -125,9 +125,10 @@ impl ConnectionState {
         };
         let namespace = split_name(name, cx.gateway).0.map(String::from_utf8_lossy);
         let destination = self.destination(&user, namespace.as_deref(), &cx.table.map)?;
+        let before = self.login.take();
         self.enter(destination, cx);
         self.log_in(Login::new(Arc::new(identity), user, users.version(), true, cx.gateway), true, cx.gateway);
-        self.end_forbidden_pushes(cx);
+        self.close |= before.is_some_and(|before| self.inherits_pushes(&before, cx));
         Ok(())
     }
 

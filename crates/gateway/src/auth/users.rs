@@ -3,6 +3,7 @@
 //! The thread that installs a list closes connections whose identity has ended. It wakes blocked and monitoring connections,
 //! which check themselves in `review_access`, as every connection does before it waits.
 
+use super::login::Login;
 use crate::clients::Client;
 use crate::connection::ConnectionState;
 use crate::pubsub::Kind;
@@ -23,6 +24,11 @@ pub enum Review {
     Unblock,
     /// It has to be closed.
     Close,
+}
+
+/// Whether an identity is of a kind that Redis has.
+fn has_password(identity: &Identity) -> bool {
+    matches!(identity.proof, Proof::Anonymous | Proof::Password)
 }
 
 impl Gateway {
@@ -78,8 +84,7 @@ impl Gateway {
             let Some((identity, user)) = client.login().or_else(first) else { continue };
             let namespace = self.namespaces.get(client.namespace());
             let name = namespace.as_ref().map_or("", |state| &state.name);
-            let has_password = matches!(identity.proof, Proof::Anonymous | Proof::Password);
-            let came_in_doubt = has_password && in_doubt.is_some_and(|since| client.since >= since);
+            let came_in_doubt = has_password(&identity) && in_doubt.is_some_and(|since| client.since >= since);
             // Expiry is left to `close_expired`.
             let now = self.current_user(users, &identity, WallMs(0)).filter(|now| {
                 now.created == user.created
@@ -137,17 +142,24 @@ impl ConnectionState {
         review
     }
 
-    pub(super) fn monitors_without_permission(&self, cx: Context<'_>) -> bool {
+    fn monitors_without_permission(&self, cx: Context<'_>) -> bool {
         let is_monitoring = cx.gateway.clients.get(self.id.client).is_some_and(|me| me.is_monitoring());
         let monitor = || Command::parse([Bytes::from_static(b"monitor")].into_iter().collect());
         is_monitoring && !monitor().is_ok_and(|monitor| self.permit(&monitor, false, cx).is_ok())
     }
 
-    /// Ends a `MONITOR` that the user of a new login may not run.
-    pub(super) fn end_forbidden_pushes(&self, cx: Context<'_>) {
-        if self.monitors_without_permission(cx) {
-            cx.gateway.monitors.remove(self.id.client);
+    /// Whether a new login has left the connection with a subscription or `MONITOR` that only the previous one allowed.
+    /// Revoking that one would no longer end it. Redis tolerates this, and so does Polder for the users that follow Redis.
+    pub(super) fn inherits_pushes(&self, before: &Login, cx: Context<'_>) -> bool {
+        if has_password(&before.identity) && cx.gateway.follows_redis(&before.user) {
+            return false;
         }
+        let is_forbidden = |kind| {
+            let names = self.subscriber.as_ref().map(|subscriber| subscriber.names(kind)).unwrap_or_default();
+            !names.is_empty() && !self.may_keep_subscriptions(kind, &names, cx)
+        };
+        self.monitors_without_permission(cx)
+            || [Kind::Channel, Kind::Pattern, Kind::Shard].into_iter().any(is_forbidden)
     }
 
     /// Whether the newest users still allow these subscriptions.

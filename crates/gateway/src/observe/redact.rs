@@ -24,6 +24,7 @@ pub fn redacted(spec: &Spec, mut words: Args) -> Args {
                 }
                 at += 1;
             }
+            words.iter_mut().filter(|word| access::looks_like_token(word)).for_each(|word| *word = REDACTED);
         }
         "acl|setuser" => words[2..].fill(REDACTED),
         "config|set" => {
@@ -59,6 +60,7 @@ mod tests {
         check("AUTH a b", "AUTH (redacted) (redacted)");
         check("hello 3 AUTH a b setname c", "hello 3 AUTH (redacted) (redacted) setname c");
         check("hello 3 setname auth auth a b", "hello 3 setname auth auth (redacted) (redacted)");
+        check("hello 3 eyJ.a.b", "hello 3 (redacted)");
         check("hello auth a b", "hello auth (redacted) (redacted)");
         check("hello 3 setname c d auth a b", "hello 3 setname c d auth (redacted) (redacted)");
         check("config set timeout 0 MasterAuth x", "config set timeout 0 MasterAuth (redacted)");

@@ -57,6 +57,10 @@ fn rules(client: &Client, grants: &GrantArgs) -> Result<Vec<String>, Failure> {
         rules.extend(channels.iter().map(|pattern| format!("&{pattern}")));
         let model = call(client, |client| client.role(model))?;
         rules.extend(model.rules.into_iter().filter(|rule| rule.starts_with(['+', '-'])));
+        if access == DataAccess::Write && !grants.keys.is_empty() {
+            // A function runs with the permissions of its caller, who may have more keys.
+            rules.extend(["load", "delete", "flush", "restore"].map(|name| format!("-function|{name}")));
+        }
     }
     // A selector stays one rule.
     let mut in_selector = false;
