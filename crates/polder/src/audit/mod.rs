@@ -1,0 +1,110 @@
+//! `polder audit`: the audit log's policy, its records, and their verification.
+
+mod records;
+mod verify;
+
+use crate::admin::{Failure, Output, call};
+use crate::cli::{AuditArgs, AuditCommand, RecordFormat, RuleCommand, print};
+use crate::table::{align, row, span};
+use api::{AuditPolicy, AuditQuery, AuditRule, Client, CreateAuditRule, UpdateAuditPolicy};
+use serde_json::json;
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// Runs the command.
+pub fn run(args: AuditArgs) -> Result<ExitCode, Failure> {
+    let AuditArgs { connection, json, command } = args;
+    let client = || connection.client();
+    let listing = if json { RecordFormat::Jsonl } else { RecordFormat::Text };
+    let update = |change: UpdateAuditPolicy| {
+        let policy = call(&client()?, |client| client.update_audit_policy(&change))?;
+        Ok::<_, Failure>(Output { text: align(&policy_rows(&policy)).join("\n") + "\n", json: json!(policy) })
+    };
+    let output = match command {
+        AuditCommand::Status => status(&client()?)?,
+        AuditCommand::Enable => update(UpdateAuditPolicy { enabled: Some(true), ..Default::default() })?,
+        AuditCommand::Disable => update(UpdateAuditPolicy { enabled: Some(false), ..Default::default() })?,
+        AuditCommand::Retention { max_age, max_size } => {
+            let max_age_ms = max_age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+            update(UpdateAuditPolicy { enabled: None, max_age_ms, max_bytes: max_size })?
+        }
+        AuditCommand::Rule(command) => rule(&client()?, command)?,
+        AuditCommand::Key => {
+            let key = call(&client()?, Client::audit_key)?;
+            Output { text: format!("{}\n", key.public_key), json: json!(key) }
+        }
+        AuditCommand::Checkpoint => {
+            print(&(call(&client()?, Client::audit_checkpoint)?.to_json() + "\n"));
+            return Ok(ExitCode::SUCCESS);
+        }
+        AuditCommand::Query { filter, limit, format } => {
+            return records::query(&client()?, filter, limit, format.unwrap_or(listing));
+        }
+        AuditCommand::Tail { filter, lines, follow } => return records::tail(&client()?, filter, lines, follow, listing),
+        AuditCommand::Export { out, format, after } => return records::export(&client()?, out.as_deref(), format, after),
+        AuditCommand::Verify { files, public_key, checkpoints } => {
+            let verifier = verify::verifier(&public_key, &checkpoints)?;
+            if files.is_empty() { verify::cluster(verifier, &client()?)? } else { verify::files(verifier, &files)? }
+        }
+    };
+    output.print(json);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn status(client: &Client) -> Result<Output, Failure> {
+    let policy = call(client, Client::audit_policy)?;
+    let log = call(client, |client| client.query_audit(&AuditQuery { limit: Some(0), ..AuditQuery::default() }))?;
+    let records = match log.head_seq.saturating_sub(log.base_seq) {
+        0 => "none".to_owned(),
+        count => format!("{count} ({} to {}), {}", log.base_seq + 1, log.head_seq, size(log.bytes)),
+    };
+    let mut rows = policy_rows(&policy);
+    rows.push(row([&"records", &records]));
+    let text = format!("{}\n\n{}", align(&rows).join("\n"), render_rules(&policy.rules));
+    Ok(Output {
+        text,
+        json: json!({ "policy": policy, "base_seq": log.base_seq, "head_seq": log.head_seq, "bytes": log.bytes }),
+    })
+}
+
+fn policy_rows(policy: &AuditPolicy) -> Vec<Vec<String>> {
+    let age = span(Duration::from_millis(policy.max_age_ms));
+    vec![
+        row([&"audit log", &if policy.enabled { "on" } else { "off" }]),
+        row([&"retention", &format!("{age}, up to {}", size(policy.max_bytes))]),
+    ]
+}
+
+fn size(bytes: u64) -> String {
+    indicatif::BinaryBytes(bytes).to_string()
+}
+
+fn rule(client: &Client, command: RuleCommand) -> Result<Output, Failure> {
+    Ok(match command {
+        RuleCommand::Add { namespace, keys, reads, writes } => {
+            let rule = call(client, |client| client.add_audit_rule(&CreateAuditRule { namespace, keys, reads, writes }))?;
+            Output { json: json!(rule), text: render_rules(&[rule]) }
+        }
+        RuleCommand::List => {
+            let rules = call(client, Client::audit_policy)?.rules;
+            Output { text: render_rules(&rules), json: json!({ "rules": rules }) }
+        }
+        RuleCommand::Remove { id } => {
+            call(client, |client| client.remove_audit_rule(id))?;
+            Output::done(format!("Rule {id} is removed.\n"))
+        }
+    })
+}
+
+fn render_rules(rules: &[AuditRule]) -> String {
+    if rules.is_empty() {
+        return "No rules: reads and writes are not recorded. See `polder audit rule add`.\n".to_owned();
+    }
+    let mut rows = vec![row([&"rule", &"namespace", &"keys", &"records"])];
+    rows.extend(rules.iter().map(|rule| {
+        let kinds: Vec<_> = [(rule.reads, "reads"), (rule.writes, "writes")].into_iter().filter(|(on, _)| *on).collect();
+        let kinds = kinds.iter().map(|(_, name)| *name).collect::<Vec<_>>().join(", ");
+        row([&rule.id, &rule.namespace.as_deref().unwrap_or("(all)"), &rule.keys, &kinds])
+    }));
+    align(&rows).join("\n") + "\n"
+}
