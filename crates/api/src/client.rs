@@ -174,6 +174,42 @@ impl Client {
         self.call_namespaces(Operation::DeleteNamespace, name, None).map(drop)
     }
 
+    /// What the audit log records and keeps.
+    pub fn audit_policy(&self) -> Result<crate::AuditPolicy> {
+        decode(&self.call_namespaces(Operation::GetAuditPolicy, "", None)?)
+    }
+
+    /// Turns the audit log on or off, or changes its retention.
+    pub fn update_audit_policy(&self, request: &crate::UpdateAuditPolicy) -> Result<crate::AuditPolicy> {
+        decode(&self.call_namespaces(Operation::UpdateAuditPolicy, "", Some(&encode(request)))?)
+    }
+
+    /// Adds an audit rule, and returns when every reachable node applies it.
+    pub fn add_audit_rule(&self, request: &crate::CreateAuditRule) -> Result<crate::AuditRule> {
+        decode(&self.call_namespaces(Operation::AddAuditRule, "", Some(&encode(request)))?)
+    }
+
+    /// Removes an audit rule.
+    pub fn remove_audit_rule(&self, id: u64) -> Result<()> {
+        self.call_namespaces(Operation::RemoveAuditRule, &id.to_string(), None).map(drop)
+    }
+
+    /// A page of the audit log.
+    pub fn query_audit(&self, query: &crate::AuditQuery) -> Result<crate::AuditPage> {
+        decode(&self.call_namespaces(Operation::QueryAudit, "", Some(&encode(query)))?)
+    }
+
+    /// A signed checkpoint of the audit log. The call waits for a leader if there is none.
+    pub fn audit_checkpoint(&self) -> Result<audit::Checkpoint> {
+        let patient = self.clone().with_read_timeout(WRITE_TIMEOUT);
+        decode(&patient.call_namespaces(Operation::GetAuditCheckpoint, "", None)?)
+    }
+
+    /// The public key that verifies checkpoints.
+    pub fn audit_key(&self) -> Result<crate::AuditKey> {
+        decode(&self.clone().with_read_timeout(WRITE_TIMEOUT).call_namespaces(Operation::GetAuditKey, "", None)?)
+    }
+
     /// Calls an operation, or its unversioned route if the node has no `/api/v1`.
     fn call(&self, operation: Operation, body: Option<&str>, old_path: &str, old_body: Option<&str>) -> Result<String> {
         let spec = operation.spec();

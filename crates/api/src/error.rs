@@ -53,6 +53,8 @@ pub enum ErrorCode {
     RoleNotFound,
     /// There is no such API token or revoked certificate.
     CredentialNotFound,
+    /// There is no audit rule with this ID.
+    AuditRuleNotFound,
     /// The path does not support the method.
     MethodNotAllowed,
     /// The body did not arrive in time.
@@ -107,7 +109,7 @@ impl ErrorCode {
             Unauthenticated => 401,
             PermissionDenied | ForbiddenHost | ForbiddenOrigin => 403,
             UnknownRoute | NamespaceNotFound | NodeNotFound | ShardNotFound => 404,
-            UserNotFound | RoleNotFound | CredentialNotFound => 404,
+            UserNotFound | RoleNotFound | CredentialNotFound | AuditRuleNotFound => 404,
             MethodNotAllowed => 405,
             RequestTimeout => 408,
             NamespaceExists | BuiltInNamespace | PortInUse | TooFewNodes | LimitExceeded | UpgradeRequired
@@ -138,6 +140,8 @@ impl From<&Refusal> for Error {
         use Refusal::*;
         let code = match refusal {
             NoNamespace(_) | NoKeyspace(_) => ErrorCode::NamespaceNotFound,
+            NoAuditRule(_) => ErrorCode::AuditRuleNotFound,
+            TooManyAuditRules(_) => ErrorCode::LimitExceeded,
             NoNode(_) => ErrorCode::NodeNotFound,
             NoShard(_) => ErrorCode::ShardNotFound,
             NamespaceName(_)
@@ -148,6 +152,7 @@ impl From<&Refusal> for Error {
             | NotDistinct
             | PortRange(_)
             | Policy(_)
+            | AuditPolicy(_)
             | Slot { .. } => ErrorCode::InvalidArgument,
             NamespaceExists(_) | KeyspaceExists(_) => ErrorCode::NamespaceExists,
             BuiltIn(_) | DefaultKeyspace => ErrorCode::BuiltInNamespace,

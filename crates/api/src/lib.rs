@@ -14,6 +14,7 @@
 //! Not here: serving requests (`server`), and what a command does to the cluster map (`cluster`).
 
 mod access;
+mod audit;
 mod client;
 mod command;
 mod error;
@@ -28,6 +29,9 @@ mod status;
 mod token;
 mod user;
 
+pub use self::audit::{
+    AUDIT_PAGE_MAX, AuditKey, AuditPage, AuditPolicy, AuditQuery, AuditRule, CreateAuditRule, UpdateAuditPolicy,
+};
 pub use access::{Access, Right};
 pub use client::{Client, ClientError, READ_TIMEOUT};
 pub use command::{Command, ScalingPolicy};

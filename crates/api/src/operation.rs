@@ -80,6 +80,20 @@ pub enum Operation {
     CreateToken,
     /// `POST /cluster/check`
     StartCheck,
+    /// `GET /audit`
+    GetAuditPolicy,
+    /// `PATCH /audit`
+    UpdateAuditPolicy,
+    /// `POST /audit/rules`
+    AddAuditRule,
+    /// `DELETE /audit/rules/{name}`
+    RemoveAuditRule,
+    /// `POST /audit/query`
+    QueryAudit,
+    /// `GET /audit/checkpoint`
+    GetAuditCheckpoint,
+    /// `GET /audit/key`
+    GetAuditKey,
     /// `GET /recovery/logs`
     GetLogs,
     /// `POST /recovery/force-leaders`
@@ -244,6 +258,42 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .access(OPERATE)
         .summary("Starts comparing the replicas of every shard.")
         .errors(&[409]),
+    Spec::new(Operation::GetAuditPolicy, "GET", "/audit", 200)
+        .access(Access::Guarded(Right::Audit))
+        .summary("What the audit log records and keeps.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::AuditPolicy>)),
+    Spec::new(Operation::UpdateAuditPolicy, "PATCH", "/audit", 200)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Turns the audit log on or off, or changes its retention.")
+        .request(SchemaGenerator::subschema_for::<crate::UpdateAuditPolicy>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::AuditPolicy>))
+        .errors(&[409]),
+    Spec::new(Operation::AddAuditRule, "POST", "/audit/rules", 201)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Adds an audit rule and turns the log on. Answers when every reachable node applies it.")
+        .request(SchemaGenerator::subschema_for::<crate::CreateAuditRule>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::AuditRule>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::RemoveAuditRule, "DELETE", "/audit/rules/{name}", 204)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Removes the audit rule with this ID.")
+        .errors(&[404, 409]),
+    Spec::new(Operation::QueryAudit, "POST", "/audit/query", 200)
+        .access(Access::Guarded(Right::Audit))
+        .summary("A page of the audit log.")
+        .request(SchemaGenerator::subschema_for::<crate::AuditQuery>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::AuditPage>))
+        .errors(&[409, 500]),
+    Spec::new(Operation::GetAuditCheckpoint, "GET", "/audit/checkpoint", 200)
+        .access(Access::Guarded(Right::Audit))
+        .summary("A signed checkpoint of the audit log, as of now.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<audit::Checkpoint>))
+        .errors(&[409, 500]),
+    Spec::new(Operation::GetAuditKey, "GET", "/audit/key", 200)
+        .access(Access::Guarded(Right::Audit))
+        .summary("The public key that verifies checkpoints.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::AuditKey>))
+        .errors(&[409, 500]),
     Spec::new(Operation::GetLogs, "GET", "/recovery/logs", 200)
         .access(VIEW)
         .summary("Where the logs of this node's replicas end.")
@@ -288,6 +338,23 @@ impl Operation {
     #[must_use]
     pub fn access(self) -> Access {
         self.spec().access
+    }
+
+    /// Whether it changes nothing. Every other operation is recorded in the audit log.
+    #[must_use]
+    pub fn is_read(self) -> bool {
+        self.spec().method == "GET" || matches!(self, Operation::ProbeLeader | Operation::QueryAudit)
+    }
+
+    /// Its name in the audit log, such as `create-namespace`.
+    #[must_use]
+    pub fn action(self) -> String {
+        let mut action = String::new();
+        for letter in format!("{self:?}").chars() {
+            action.extend((letter.is_uppercase() && !action.is_empty()).then_some('-'));
+            action.push(letter.to_ascii_lowercase());
+        }
+        action
     }
 
     /// Whether a request needs a JSON body.

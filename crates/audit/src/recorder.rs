@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn a_flood_of_refusals_is_counted_and_hides_no_other_host() {
         let mut recorder = Recorder::new(NodeId(1));
-        (0..1000).for_each(|port| drop(recorder.record(refusal(&format!("flood:{port}")))));
+        (0..1000).for_each(|port| _ = recorder.record(refusal(&format!("flood:{port}"))));
         assert!(recorder.record(refusal("other:1")).is_some());
         assert_eq!(drain(&mut recorder, 1).len(), 11);
         assert_eq!(drain(&mut recorder, REFUSAL_WINDOW_MS).iter().map(|event| event.count).collect::<Vec<_>>(), [990]);
@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn refusals_from_many_hosts_are_bounded_and_all_counted() {
         let mut recorder = Recorder::new(NodeId(1));
-        (0..5000).for_each(|host| drop(recorder.record(refusal(&format!("{}:1", host % 1000)))));
+        (0..5000).for_each(|host| _ = recorder.record(refusal(&format!("{}:1", host % 1000))));
         let events = drain(&mut recorder, REFUSAL_WINDOW_MS);
         assert_eq!(events.len(), 2 * REFUSALS_MAX + 1);
         assert_eq!(events.iter().map(|event| event.count).sum::<u64>(), 5000);

@@ -1,5 +1,6 @@
 //! The command line.
 
+mod audit;
 mod cluster;
 mod connection;
 mod namespace;
@@ -7,6 +8,7 @@ mod setup;
 mod user;
 mod values;
 
+pub use self::audit::{AuditArgs, AuditCommand, FilterArgs, RecordFormat, RuleCommand};
 pub use cluster::{
     AdmissionMode, ClusterArgs, ClusterCommand, KeyspaceArgs, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs,
 };
@@ -94,6 +96,8 @@ pub enum Command {
     User(UserArgs),
     /// Manage roles: named sets of permissions and admin rights
     Role(RoleArgs),
+    /// Query, export and verify the audit log, and choose what it records
+    Audit(AuditArgs),
     /// Let the number of nodes follow the load
     Scale(ScaleArgs),
     /// Run simulated clusters with faults and check what their clients saw

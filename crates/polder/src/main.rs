@@ -12,6 +12,7 @@
 //!   polder namespace  ─▶ tenants: create, list, show, set, delete
 //!   polder keyspace   ─▶ coordination keyspaces, and how much each keeps
 //!   polder user, polder role     who may log in, and what they may do
+//!   polder audit      ─▶ the audit log: rules, queries, exports, and their verification
 //!   polder scale     ─▶ how many nodes there are to be: a controller outside of them, and a day to try a policy on
 //!   polder sim       histories of simulated clusters, by seed
 //!   polder config     check a file · print the annotated defaults
@@ -31,6 +32,7 @@ macro_rules! eprintln {
 }
 
 mod admin;
+mod audit;
 mod cert;
 mod cli;
 mod cluster;
@@ -71,6 +73,7 @@ fn main() -> ExitCode {
         Command::Import(args) => import::run(&args),
         Command::Cluster(args) => admin::conclude(args.json, cluster::run(args)),
         Command::Namespace(args) => admin::conclude(args.json, namespace::run(args)),
+        Command::Audit(args) => admin::conclude(args.json, audit::run(args)),
         Command::Keyspace(args) => admin::conclude(args.json, keyspace::run(args)),
         Command::User(args) => admin::conclude(args.json, user::run(args)),
         Command::Role(args) => admin::conclude(args.json, user::role::run(args)),

@@ -101,6 +101,8 @@ pub enum Kind {
     Outdated,
     /// The cluster rose to another level.
     Rise,
+    /// An audited admin command was answered.
+    Audit,
     /// A shard was split.
     Split,
     /// A shard was merged into its neighbour.
@@ -137,7 +139,7 @@ pub enum Kind {
 
 impl Kind {
     /// All of them, in the order of reports.
-    pub const ALL: [Kind; 62] = [
+    pub const ALL: [Kind; 63] = [
         Kind::Loss,
         Kind::Delay,
         Kind::Duplication,
@@ -184,6 +186,7 @@ impl Kind {
         Kind::Downgrade,
         Kind::Outdated,
         Kind::Rise,
+        Kind::Audit,
         Kind::Split,
         Kind::Merge,
         Kind::Keyspace,
@@ -252,6 +255,7 @@ impl Kind {
             Kind::Downgrade => "node back at an earlier version",
             Kind::Outdated => "earlier version refused",
             Kind::Rise => "level raised",
+            Kind::Audit => "admin command audited",
             Kind::Split => "shard split",
             Kind::Merge => "shard merged",
             Kind::Keyspace => "keyspace created",

@@ -158,12 +158,13 @@ fn phases(world: &mut World) -> Result<(), Failure> {
     world.stop_clients();
     let open = |w: &World| (w.busy() > 0).then(|| format!("{} requests are not answered", w.busy()));
     wait(world, CONCLUDE_MAX, open)?;
-    wait(world, UPKEEP_MAX, |w| w.undone())?;
+    wait(world, UPKEEP_MAX, |w| w.undone().or_else(|| w.unwritten()))?;
     world.conclude();
     wait(world, CONCLUDE_MAX, open)?;
     wait(world, PLACE_MAX, |w| w.misplaced())?;
     wait(world, CATCH_UP_MAX, |w| w.lagging().or_else(|| w.untold()))?;
     world.checkpoint();
+    world.check_audit_log();
     broken(world)
 }
 

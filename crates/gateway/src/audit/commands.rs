@@ -4,7 +4,7 @@ use crate::commands::required_password;
 use crate::connection::{ServedBy, served_by};
 use crate::observe::redacted;
 use crate::settings::Settings;
-use audit::Category;
+use audit::{Category, Event};
 use bytes::Bytes;
 use command::{Command, Flag, Group};
 
@@ -76,7 +76,11 @@ pub fn describe_admin(command: &Command) -> (Vec<Bytes>, Vec<u8>) {
     let (name, args) = (command.spec.name, &command.args);
     let join = |words: &[Bytes]| words.join(&b' ');
     match name {
-        "acl|setuser" => (args[2..3].to_vec(), join(&args[3..].iter().map(public_rule).collect::<Vec<_>>())),
+        "acl|setuser" => {
+            // A name with a space is no user's. It selects a change of the admin API, whose subject follows.
+            let subject = if args[2].contains(&b' ') && args.len() > 3 { 3 } else { 2 };
+            (vec![args[subject].clone()], join(&args[subject + 1..].iter().map(public_rule).collect::<Vec<_>>()))
+        }
         "acl|deluser" | "function|delete" => (args[2..].to_vec(), Vec::new()),
         "config|set" => {
             let is_known = |pair: &&[Bytes]| Settings::is_known(&pair[0]) || required_password(command).is_some();
@@ -90,11 +94,22 @@ pub fn describe_admin(command: &Command) -> (Vec<Bytes>, Vec<u8>) {
     }
 }
 
+/// Adds the subject and the rules of a change of users that the admin API submits.
+#[must_use]
+pub fn describe_user_change(event: Event, command: &Command) -> Event {
+    let (keys, detail) = describe_admin(command);
+    Event { keys, ..event.with_detail(detail) }
+}
+
 /// An ACL rule without the password or hash that it may hold.
 fn public_rule(rule: &Bytes) -> Bytes {
     match rule.first() {
-        Some(b'>' | b'#') => Bytes::from_static(b">(redacted)"),
+        Some(b'>' | b'#' | b'$') => Bytes::from_static(b">(redacted)"),
         Some(b'<' | b'!') => Bytes::from_static(b"<(redacted)"),
+        // A token's ID precedes its digest.
+        _ if rule.to_ascii_lowercase().starts_with(b"token=") => {
+            rule.slice(..rule.iter().position(|byte| *byte == b':').unwrap_or("token=".len()))
+        }
         _ => rule.clone(),
     }
 }

@@ -9,6 +9,7 @@
 mod commands;
 mod redis;
 
+pub use commands::describe_user_change;
 pub(crate) use redis::{CallAudit, Clearance, ConnectionAudit};
 
 use access::{Identity, Proof};

@@ -5,6 +5,7 @@ use super::{AuditUnavailable, Auditor};
 use crate::action::Action;
 use crate::connection::ConnectionState;
 use crate::context::Context;
+use access::Identity;
 use audit::{Actor, Event, KEYS_MAX, Outcome, Port, Summary, Ticket};
 use bytes::Bytes;
 use cluster::Principal;
@@ -26,6 +27,7 @@ pub(crate) struct ConnectionAudit {
 /// Each connection has its own, so that requests do not contend for a reference count.
 #[derive(Debug)]
 struct Caller {
+    identity: Option<Arc<Identity>>,
     actor: Actor,
     auditor: Arc<Auditor>,
 }
@@ -231,13 +233,23 @@ impl ConnectionState {
     }
 
     fn refresh_caller(&mut self, cx: Context<'_>) {
-        if self.audit.caller.as_ref().is_none_or(|caller| caller.actor.user != self.user()) {
-            self.audit.caller = Some(Arc::new(Caller { actor: self.actor(cx), auditor: cx.gateway.audit.clone() }));
+        if self
+            .audit
+            .caller
+            .as_ref()
+            .is_none_or(|caller| caller.identity.as_ref().map(Arc::as_ptr) != self.identity().map(Arc::as_ptr))
+        {
+            self.audit.caller = Some(Arc::new(Caller {
+                identity: self.identity().cloned(),
+                actor: self.actor(cx),
+                auditor: cx.gateway.audit.clone(),
+            }));
         }
     }
 
     fn actor(&self, cx: Context<'_>) -> Actor {
         let source = cx.gateway.clients.get(self.id.client).map_or_else(String::new, |client| client.addr.clone());
-        Actor { user: Bytes::copy_from_slice(self.user()), ..Actor::anonymous(&source, Port::Redis) }
+        self.identity()
+            .map_or_else(|| Actor::anonymous(&source, Port::Redis), |who| super::actor(who, &source, Port::Redis))
     }
 }

@@ -40,8 +40,12 @@ pub fn run(args: AuditArgs) -> Result<ExitCode, Failure> {
         AuditCommand::Query { filter, limit, format } => {
             return records::query(&client()?, filter, limit, format.unwrap_or(listing));
         }
-        AuditCommand::Tail { filter, lines, follow } => return records::tail(&client()?, filter, lines, follow, listing),
-        AuditCommand::Export { out, format, after } => return records::export(&client()?, out.as_deref(), format, after),
+        AuditCommand::Tail { filter, lines, follow } => {
+            return records::tail(&client()?, filter, lines, follow, listing);
+        }
+        AuditCommand::Export { out, format, after } => {
+            return records::export(&client()?, out.as_deref(), format, after);
+        }
         AuditCommand::Verify { files, public_key, checkpoints } => {
             let verifier = verify::verifier(&public_key, &checkpoints)?;
             if files.is_empty() { verify::cluster(verifier, &client()?)? } else { verify::files(verifier, &files)? }
@@ -82,7 +86,8 @@ fn size(bytes: u64) -> String {
 fn rule(client: &Client, command: RuleCommand) -> Result<Output, Failure> {
     Ok(match command {
         RuleCommand::Add { namespace, keys, reads, writes } => {
-            let rule = call(client, |client| client.add_audit_rule(&CreateAuditRule { namespace, keys, reads, writes }))?;
+            let rule =
+                call(client, |client| client.add_audit_rule(&CreateAuditRule { namespace, keys, reads, writes }))?;
             Output { json: json!(rule), text: render_rules(&[rule]) }
         }
         RuleCommand::List => {
@@ -102,7 +107,8 @@ fn render_rules(rules: &[AuditRule]) -> String {
     }
     let mut rows = vec![row([&"rule", &"namespace", &"keys", &"records"])];
     rows.extend(rules.iter().map(|rule| {
-        let kinds: Vec<_> = [(rule.reads, "reads"), (rule.writes, "writes")].into_iter().filter(|(on, _)| *on).collect();
+        let kinds: Vec<_> =
+            [(rule.reads, "reads"), (rule.writes, "writes")].into_iter().filter(|(on, _)| *on).collect();
         let kinds = kinds.iter().map(|(_, name)| *name).collect::<Vec<_>>().join(", ");
         row([&rule.id, &rule.namespace.as_deref().unwrap_or("(all)"), &rule.keys, &kinds])
     }));

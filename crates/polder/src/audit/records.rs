@@ -42,7 +42,12 @@ fn conclude(printed: Result<(), Stop>) -> Result<ExitCode, Failure> {
     }
 }
 
-pub fn query(client: &Client, filter: FilterArgs, limit: Option<u64>, format: RecordFormat) -> Result<ExitCode, Failure> {
+pub fn query(
+    client: &Client,
+    filter: FilterArgs,
+    limit: Option<u64>,
+    format: RecordFormat,
+) -> Result<ExitCode, Failure> {
     let (mut query, mut out) = (query_of(filter)?, BufWriter::new(io::stdout().lock()));
     let (wanted, mut printed, mut end) = (limit.unwrap_or(u64::MAX), 0, None);
     let mut print_all = || {
@@ -64,7 +69,13 @@ pub fn query(client: &Client, filter: FilterArgs, limit: Option<u64>, format: Re
     Ok(code)
 }
 
-pub fn tail(client: &Client, filter: FilterArgs, lines: u32, follow: bool, format: RecordFormat) -> Result<ExitCode, Failure> {
+pub fn tail(
+    client: &Client,
+    filter: FilterArgs,
+    lines: u32,
+    follow: bool,
+    format: RecordFormat,
+) -> Result<ExitCode, Failure> {
     let mut query = AuditQuery { newest_first: true, ..query_of(filter)? };
     let (mut latest, mut head) = (Vec::new(), None);
     loop {
@@ -101,7 +112,9 @@ fn follow_log(client: &Client, mut query: AuditQuery, out: &mut impl Write, form
                     continue;
                 }
             }
-            Err(ClientError::Api(error)) if !error.retryable => return Err(Failure::of_call(client, error.into()).into()),
+            Err(ClientError::Api(error)) if !error.retryable => {
+                return Err(Failure::of_call(client, error.into()).into());
+            }
             Err(error) if !std::mem::replace(&mut is_failing, true) => eprintln!("polder: {error}; trying again"),
             Err(_) => {}
         }
@@ -109,18 +122,27 @@ fn follow_log(client: &Client, mut query: AuditQuery, out: &mut impl Write, form
     }
 }
 
-pub fn export(client: &Client, path: Option<&Path>, format: Option<RecordFormat>, after: Option<u64>) -> Result<ExitCode, Failure> {
+pub fn export(
+    client: &Client,
+    path: Option<&Path>,
+    format: Option<RecordFormat>,
+    after: Option<u64>,
+) -> Result<ExitCode, Failure> {
     let is_csv = path.and_then(Path::extension).is_some_and(|extension| extension.eq_ignore_ascii_case("csv"));
     let format = format.unwrap_or(if is_csv { RecordFormat::Csv } else { RecordFormat::Jsonl });
     let Some(path) = path.filter(|path| *path != Path::new("-")) else {
         return conclude(write_export(client, &mut BufWriter::new(io::stdout().lock()), format, after).map(drop));
     };
     if path.exists() {
-        return Err(Failure::usage(format!("{} exists, and may hold the only copy of old records; name another file", path.display())));
+        return Err(Failure::usage(format!(
+            "{} exists, and may hold the only copy of old records; name another file",
+            path.display()
+        )));
     }
     // The file appears only when it is complete, readable by its owner alone.
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let unwritable = |error: io::Error| Failure::usage(format!("{} cannot be written: {}", path.display(), error.kind()));
+    let unwritable =
+        |error: io::Error| Failure::usage(format!("{} cannot be written: {}", path.display(), error.kind()));
     let mut file = tempfile::NamedTempFile::new_in(folder).map_err(unwritable)?;
     let written = write_export(client, &mut BufWriter::new(&mut file), format, after);
     let (count, last) = match written {
@@ -134,7 +156,12 @@ pub fn export(client: &Client, path: Option<&Path>, format: Option<RecordFormat>
 }
 
 /// Returns the number of records, and the sequence number of the last one.
-fn write_export(client: &Client, out: &mut impl Write, format: RecordFormat, after: Option<u64>) -> Result<(u64, u64), Stop> {
+fn write_export(
+    client: &Client,
+    out: &mut impl Write,
+    format: RecordFormat,
+    after: Option<u64>,
+) -> Result<(u64, u64), Stop> {
     let mut export = Export::begin(client, after)?;
     write_header(out, format)?;
     if format == RecordFormat::Jsonl {
@@ -164,7 +191,9 @@ impl Export<'_> {
         let checkpoint = page.checkpoint.take().ok_or_else(|| Failure::failed("the node sent no checkpoint".into()))?;
         let (base, head) = (checkpoint.base_seq, checkpoint.head_seq);
         match after.unwrap_or(base) {
-            cursor if cursor > head => Err(Failure::usage(format!("--after {cursor}: the log ends with record {head}"))),
+            cursor if cursor > head => {
+                Err(Failure::usage(format!("--after {cursor}: the log ends with record {head}")))
+            }
             cursor if cursor < base => Err(Failure::failed(format!(
                 "retention has removed the records {} to {base}; export the rest without --after",
                 cursor + 1
@@ -183,7 +212,9 @@ impl Export<'_> {
         let expected = self.cursor + 1;
         if records.is_empty() || records.iter().zip(expected..).any(|(record, seq)| record.seq != seq) {
             let remedy = "if retention removed them, raise it with `polder audit retention` and try again";
-            return Err(Failure::failed(format!("records from {expected} on went missing while the log was read; {remedy}")));
+            return Err(Failure::failed(format!(
+                "records from {expected} on went missing while the log was read; {remedy}"
+            )));
         }
         self.cursor += records.len() as u64;
         Ok(Some(records))
@@ -205,7 +236,10 @@ fn query_of(filter: FilterArgs) -> Result<AuditQuery, Failure> {
 
 fn explain_no_records(client: &Client) {
     let is_off = client.audit_policy().is_ok_and(|policy| !policy.enabled);
-    eprintln!("No record matches.{}", if is_off { " The audit log is off; `polder audit enable` turns it on." } else { "" });
+    eprintln!(
+        "No record matches.{}",
+        if is_off { " The audit log is off; `polder audit enable` turns it on." } else { "" }
+    );
 }
 
 fn write_header(out: &mut impl Write, format: RecordFormat) -> io::Result<()> {

@@ -36,7 +36,9 @@ fn public_key(argument: &str) -> Result<PublicKey, Failure> {
         return Ok(key);
     }
     let wrong = |why: &dyn Display| {
-        Failure::usage(format!("--public-key takes the 64 hex digits that `polder audit key` prints, or a file with them: {why}"))
+        Failure::usage(format!(
+            "--public-key takes the 64 hex digits that `polder audit key` prints, or a file with them: {why}"
+        ))
     };
     let text = server::config::read_text(Path::new(argument)).map_err(|why| wrong(&format!("{argument} {why}")))?;
     let from_json = || serde_json::from_str::<api::AuditKey>(&text).ok().map(|key| key.public_key);
@@ -55,9 +57,14 @@ pub fn files(mut verifier: Verifier, paths: &[PathBuf]) -> Result<Output, Failur
                 break;
             }
             if number == 1 && line.starts_with(b"seq,time,") {
-                return Err(Failure::usage(format!("{} is CSV; only an export in JSON Lines can be verified", path.display())));
+                return Err(Failure::usage(format!(
+                    "{} is CSV; only an export in JSON Lines can be verified",
+                    path.display()
+                )));
             }
-            verifier.line(&line).map_err(|violation| failed(&format!("{}, line {number}", path.display()), &violation))?;
+            verifier
+                .line(&line)
+                .map_err(|violation| failed(&format!("{}, line {number}", path.display()), &violation))?;
         }
     }
     let last = paths.last().map_or(String::new(), |path| path.display().to_string());

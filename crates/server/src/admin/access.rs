@@ -129,16 +129,28 @@ impl Caller {
 }
 
 impl Gate {
-    /// Identifies the caller, and checks that it has `access`.
-    pub async fn admit(&self, remote: &Remote, headers: &HeaderMap, access: Access) -> Result<Caller, Error> {
+    /// Identifies the caller, and checks that it has `access`. A refusal of `operation` is recorded in the audit log.
+    pub async fn admit(
+        &self,
+        remote: &Remote,
+        headers: &HeaderMap,
+        access: Access,
+        operation: Option<Operation>,
+    ) -> Result<Caller, Error> {
         match self {
-            Gate::Running(node) => admit(node, remote, headers, access).await,
+            Gate::Running(node) => admit(node, remote, headers, access, operation).await,
             Gate::Waiting { auth_required } => admit_while_waiting(*auth_required, remote, headers, access),
         }
     }
 }
 
-async fn admit(node: &Node, remote: &Remote, headers: &HeaderMap, access: Access) -> Result<Caller, Error> {
+async fn admit(
+    node: &Node,
+    remote: &Remote,
+    headers: &HeaderMap,
+    access: Access,
+    operation: Option<Operation>,
+) -> Result<Caller, Error> {
     let knows_users = *node.knows_users.borrow();
     let anonymous = Caller::new(node, None, remote.address);
     // Where none are needed, credentials may be meant for a proxy in front of this port, and wrong ones do no harm.
@@ -153,7 +165,7 @@ async fn admit(node: &Node, remote: &Remote, headers: &HeaderMap, access: Access
         return Err(Error::new(ErrorCode::Unavailable, "this node does not know the cluster's users yet"));
     }
     let caller = identity.map_or(anonymous, |identity| Caller::new(node, Some(identity), remote.address));
-    caller.require(access).inspect_err(|error| log_denial(node, &caller, error)).map(|()| caller)
+    caller.require(access).inspect_err(|error| log_denial(node, &caller, operation, error)).map(|()| caller)
 }
 
 /// The `Authorization` header takes precedence over the certificate. A revoked certificate fails with any header.
@@ -221,7 +233,8 @@ fn admit_while_waiting(required: bool, remote: &Remote, headers: &HeaderMap, acc
     Err(Error::new(ErrorCode::WaitingForPeers, why))
 }
 
-fn log_denial(node: &Node, caller: &Caller, error: &Error) {
+fn log_denial(node: &Node, caller: &Caller, operation: Option<Operation>, error: &Error) {
+    super::recording::denied(node, caller, operation);
     if let Some(suppressed) = node.login_limits.log.admit(clock::now()) {
         tracing::warn!(source = %caller.address, reason = %error, suppressed, "admin request refused");
     }

@@ -86,7 +86,8 @@ async fn read(node: &Node, cursor: Option<Cursor>, sign: bool) -> Result<Page, E
 
 pub async fn query(node: &Node, query: &AuditQuery) -> Result<AuditPage, Error> {
     let (filter, limit) = (Filter::new(query)?, query.limit.unwrap_or(DEFAULT_LIMIT) as usize);
-    let cursor = |seq| if query.newest_first { Cursor::Before(seq) } else { Cursor::After { seq, since: filter.since } };
+    let cursor =
+        |seq| if query.newest_first { Cursor::Before(seq) } else { Cursor::After { seq, since: filter.since } };
     let start = query.cursor.unwrap_or(if query.newest_first { u64::MAX } else { 0 });
     let mut page = read(node, (limit > 0).then(|| cursor(start)), query.checkpoint).await?;
     let Page { base_seq, head_seq, bytes, .. } = page;
@@ -170,7 +171,8 @@ impl Filter<'_> {
             list.is_empty() || list.iter().any(is_equal)
         }
         let container = event.action.split(|byte| *byte == b'|').next().unwrap_or_default();
-        let is_action = |name: &String| [&event.action, container].iter().any(|a| a.eq_ignore_ascii_case(name.as_bytes()));
+        let is_action =
+            |name: &String| [&event.action, container].iter().any(|a| a.eq_ignore_ascii_case(name.as_bytes()));
         event.time >= self.since
             && self.query.until_ms.is_none_or(|until| event.time.0 < until)
             && any(&self.users, |user| *user == event.actor.user)

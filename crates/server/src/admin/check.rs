@@ -14,6 +14,7 @@ pub async fn begin(node: &Arc<Node>) -> Result<(), Error> {
         let why = format!("replicas are compared from level {} of the cluster on", Feature::Comparing as u32);
         return Err(Error::new(ErrorCode::UpgradeRequired, why));
     }
+    node.audit_start().await.map_err(|why| Error::new(ErrorCode::Unavailable, why.to_string()))?;
     let mut asked = JoinSet::new();
     for shard in node.shared.table().serving().map(|shard| shard.id) {
         let node = node.clone();

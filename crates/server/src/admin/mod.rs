@@ -9,11 +9,13 @@
 //! The operations and their bodies are defined in crate `api`.
 
 mod access;
+mod audit;
 mod check;
 mod commands;
 mod metrics;
 mod namespaces;
 mod placement;
+mod recording;
 mod recovery;
 mod status;
 mod tokens;

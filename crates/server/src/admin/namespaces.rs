@@ -78,9 +78,7 @@ fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
 /// Commits a change, and returns this node's map from before it.
 async fn commit(node: &Node, name: &str, order: &Order, has_port: bool) -> Result<Arc<ClusterMap>, Error> {
     commands::await_registration(node, order).await;
-    let newest = peer_versions(node).into_iter().max().unwrap_or(0);
-    poll(MAP_LAG_MAX, || (current_map(node).version >= newest).then_some(())).await;
-    let before = current_map(node);
+    let before = catch_up(node).await;
     // Only this node's map can tell which ports to probe, so its refusal is final.
     if has_port && let Some(after) = before.after(order).map_err(|refusal| Error::from(&refusal))? {
         probe_ports(node, name, &before, &after).await?;
@@ -89,16 +87,31 @@ async fn commit(node: &Node, name: &str, order: &Order, has_port: bool) -> Resul
     Ok(before)
 }
 
+/// This node's map, once it is as new as those of its peers.
+pub(super) async fn catch_up(node: &Node) -> Arc<ClusterMap> {
+    let newest = peer_versions(node).into_iter().max().unwrap_or(0);
+    poll(MAP_LAG_MAX, || (current_map(node).version >= newest).then_some(())).await;
+    current_map(node)
+}
+
 /// The map versions that the reachable peers last reported.
 fn peer_versions(node: &Node) -> Vec<u64> {
     let health = node.others().into_iter().map(|id| node.health(id, clock::now()));
     health.filter(|health| health.silent.is_none()).filter_map(|health| health.map_version).collect()
 }
 
-/// Waits until this node has a map that `shows_change`, and every reachable peer has that map or a later one.
 async fn await_everywhere(
     node: &Node,
     name: &str,
+    shows_change: &(dyn Fn(&ClusterMap) -> bool + Sync),
+) -> Result<(), Error> {
+    await_map(node, &format!("namespace {name:?}"), shows_change).await
+}
+
+/// Waits until this node has a map that `shows_change`, and every reachable peer has that map or a later one.
+pub(super) async fn await_map(
+    node: &Node,
+    subject: &str,
     shows_change: &(dyn Fn(&ClusterMap) -> bool + Sync),
 ) -> Result<(), Error> {
     let mut version = None;
@@ -107,9 +120,8 @@ async fn await_everywhere(
         version.filter(|version| peer_versions(node).iter().all(|theirs| theirs >= version))
     };
     poll(NAMESPACE_TIMEOUT, is_everywhere).await.map(drop).ok_or_else(|| {
-        let why = format!(
-            "the change of namespace {name:?} is committed, but not yet in force on every node; see `polder status`"
-        );
+        let why =
+            format!("the change of {subject} is committed, but not yet in force on every node; see `polder status`");
         Error::new(ErrorCode::NotPropagated, why)
     })
 }

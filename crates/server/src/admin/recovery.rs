@@ -16,7 +16,9 @@ pub fn logs(node: &Node) -> Logs {
 }
 
 /// The replicas of these shards make themselves the only voters, unless they find a leader.
-pub fn force_leaders(node: &Node, shards: BTreeSet<u32>) {
+pub async fn force_leaders(node: &Node, shards: BTreeSet<u32>) {
+    // Recovery must be possible without a majority. The record then stays queued until there is a leader.
+    let _ = node.audit_start().await;
     let table = node.shared.table();
     for shard in shards.into_iter().map(ShardId).filter(|shard| table.shards.contains_key(shard)) {
         tracing::warn!(%shard, "by an operator's order this shard goes on without its majority; writes may be lost");

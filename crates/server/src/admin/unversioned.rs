@@ -2,7 +2,7 @@
 
 use super::access::{Caller, access_of};
 use super::tokens::TokenError;
-use super::{check, commands, placement, recovery, status, tokens};
+use super::{check, commands, placement, recording, recovery, status, tokens};
 use crate::node::Node;
 use api::{CreateToken, ErrorCode, JoinToken, Plan, Status};
 use axum::extract::State;
@@ -48,6 +48,7 @@ async fn run_command(
     Extension(caller): Extension<Caller>,
     Json(mut order): Json<Order>,
 ) -> Result<&'static str, TextError> {
+    recording::describe_order(&node, &order);
     caller.require(access_of(&order)).map_err(|error| (StatusCode::FORBIDDEN, error.message + "\n"))?;
     if order.is_for_leaders() {
         return Err(refused("only the leader of a shard knows that"));
@@ -64,6 +65,7 @@ async fn create_token(
     State(node): State<Arc<Node>>,
     Json(request): Json<CreateToken>,
 ) -> Result<Json<JoinToken>, TextError> {
+    recording::describe(&node, serde_json::json!(request));
     tokens::create(&node, &request).await.map(Json).map_err(|error| match error {
         TokenError::Local(error) if error.code == ErrorCode::Internal => {
             (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n"))
@@ -84,7 +86,8 @@ async fn get_logs(State(node): State<Arc<Node>>) -> Json<Logs> {
 }
 
 async fn force_leaders(State(node): State<Arc<Node>>, Json(shards): Json<BTreeSet<u32>>) -> &'static str {
-    recovery::force_leaders(&node, shards);
+    recording::describe(&node, serde_json::json!({ "shards": shards }));
+    recovery::force_leaders(&node, shards).await;
     "begun\n"
 }
 

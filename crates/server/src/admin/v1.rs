@@ -3,7 +3,8 @@
 use super::access::{Caller, Gate, Remote, access_of, operation_of};
 use super::tokens::TokenError;
 use super::{
-    check, commands, metrics, namespaces, placement, reasons, recovery, status, tokens, users, visible, waiting,
+    audit, check, commands, metrics, namespaces, placement, reasons, recording, recovery, status, tokens, users,
+    visible, waiting,
 };
 use crate::bootstrap::WaitReason;
 use crate::net::{Guard, GuardRefusal};
@@ -64,11 +65,14 @@ async fn authorize_other(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let access = operation_of(request.uri().path()).map_or(Access::Cluster(Right::Admin), Operation::access);
-    match gate.admit(&remote, request.headers(), access).await {
+    let operation = operation_of(request.uri().path());
+    let access = operation.map_or(Access::Cluster(Right::Admin), Operation::access);
+    match gate.admit(&remote, request.headers(), access, operation).await {
         Ok(caller) => {
-            request.extensions_mut().insert(caller);
-            next.run(request).await
+            request.extensions_mut().insert(caller.clone());
+            let (Gate::Running(node), Some(operation)) = (&gate, operation) else { return next.run(request).await };
+            let outcome = |response: &Response| recording::outcome_of_status(response.status().as_u16());
+            recording::recorded(node, &caller, (operation, ""), &[], next.run(request), outcome).await
         }
         Err(error) => {
             discard(request).await;
@@ -119,8 +123,9 @@ async fn respond(guard: &Guard, backend: &Backend, remote: &Remote, request: Req
     })?;
     let routed = Operation::route(request.method().as_str(), request.uri().path());
     // The error for an unknown path reveals as much as the description does.
-    let access = routed.as_ref().map_or(Operation::Describe, |(operation, _)| *operation).access();
-    let caller = match backend.gate().admit(remote, request.headers(), access).await {
+    let known = routed.as_ref().ok().map(|(operation, _)| *operation);
+    let access = known.unwrap_or(Operation::Describe).access();
+    let caller = match backend.gate().admit(remote, request.headers(), access, known).await {
         Ok(caller) => caller,
         Err(error) => {
             discard(request).await;
@@ -130,7 +135,10 @@ async fn respond(guard: &Guard, backend: &Backend, remote: &Remote, request: Req
     let (operation, name) = routed?;
     let body = if operation.takes_body() { read_json(request).await? } else { Vec::new() };
     let response = match (backend, operation) {
-        (Backend::Running(node), _) => execute(node, &caller, operation, &name, &body).await?,
+        (Backend::Running(node), _) => {
+            let work = execute(node, &caller, operation, &name, &body);
+            recording::recorded(node, &caller, (operation, &name), &body, work, recording::outcome_of).await?
+        }
         (Backend::Waiting { .. }, Operation::Describe) => json(&api::openapi()),
         (Backend::Waiting { .. }, Operation::Live) => empty(),
         (Backend::Waiting { reason, .. }, _) => {
@@ -190,11 +198,18 @@ async fn execute(
         }
         Operation::CreateToken => create_token(node, &parse_body(body)?).await,
         Operation::StartCheck => check::begin(node).await.map(|()| empty()),
+        Operation::GetAuditPolicy => Ok(json(&audit::policy(node))),
+        Operation::UpdateAuditPolicy => Ok(json(&audit::update(node, parse_body(body)?).await?)),
+        Operation::AddAuditRule => Ok(json(&audit::add_rule(node, parse_body(body)?).await?)),
+        Operation::RemoveAuditRule => audit::remove_rule(node, name).await.map(|()| empty()),
+        Operation::QueryAudit => Ok(json(&audit::query(node, &parse_body(body)?).await?)),
+        Operation::GetAuditCheckpoint => Ok(json(&audit::checkpoint(node).await?)),
+        Operation::GetAuditKey => Ok(json(&audit::key(node).await?)),
         Operation::GetLogs => Ok(json(&ReplicaLogs::from(recovery::logs(node)))),
         Operation::ForceLeaders => {
             let ForceLeaders { shards } = parse_body(body)?;
             shards.iter().try_for_each(|shard| check_shard(node, *shard))?;
-            recovery::force_leaders(node, shards.into_iter().collect());
+            recovery::force_leaders(node, shards.into_iter().collect()).await;
             Ok(empty())
         }
         Operation::ProbeLeader => {

@@ -144,7 +144,10 @@ impl<'a> Typed<'a> {
             sentinel_mode: self.flag("sentinel_mode"),
             audit: super::Audit {
                 settings: gateway::audit::AuditSettings {
-                    required: self.text("audit.enabled") == "true",
+                    required: match self.text("audit.enabled").as_str() {
+                        "auto" => self.flag("auth.required"),
+                        word => word == "true",
+                    },
                     refuses: self.text("audit.on_failure") == "refuse",
                 },
                 checkpoint_interval: self.duration("audit.checkpoint_interval"),

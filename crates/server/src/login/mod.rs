@@ -17,6 +17,7 @@ use crate::node::Node;
 use access::{
     ApiToken, ClientCertificate, Digest, Identity, Proof, ROOT_USER, Rejection, SlowHash, Users, looks_like_jwt,
 };
+use audit::{Actor, Event, Method, Outcome};
 use bytes::Bytes;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -36,6 +37,16 @@ impl Port {
             Port::Redis => "redis",
             Port::Etcd => "etcd",
             Port::Http => "http",
+        }
+    }
+}
+
+impl From<Port> for audit::Port {
+    fn from(port: Port) -> audit::Port {
+        match port {
+            Port::Redis => audit::Port::Redis,
+            Port::Etcd => audit::Port::Etcd,
+            Port::Http => audit::Port::Http,
         }
     }
 }
@@ -94,8 +105,14 @@ pub async fn authenticate(
         Credentials::Password { user, secret } => check_password(node, user, secret, source).await,
     };
     match checked {
-        Ok(identity) => Ok(identity),
+        Ok(identity) => {
+            if node.gateway.audit.is_enabled() {
+                node.audit(Event::login(gateway::audit::actor(&identity, &source, port.into()), Outcome::Success));
+            }
+            Ok(identity)
+        }
         Err(Failure(error, delay)) => {
+            audit_failure(node, &credentials, source, port, &error);
             log_failure(node, &credentials, source, port, &error);
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
@@ -203,6 +220,21 @@ impl Credentials {
             }
         }
     }
+}
+
+fn audit_failure(node: &Node, credentials: &Credentials, source: SocketAddr, port: Port, error: &LoginError) {
+    if !node.gateway.audit.is_enabled() {
+        return;
+    }
+    let (method, user) = credentials.claim(&node.gateway.users.get());
+    let (method, user) = (Method::named(method).unwrap_or(Method::None), audit::unescape(&user));
+    let credential = match credentials {
+        Credentials::Certificate(certificate) => certificate.serial.clone().into(),
+        Credentials::Password { .. } | Credentials::Bearer(_) => Bytes::new(),
+    };
+    let outcome = if matches!(error, LoginError::Unavailable(_)) { Outcome::Failure } else { Outcome::Denied };
+    let actor = Actor { user, method, credential, ..Actor::anonymous(&source, port.into()) };
+    node.audit(Event::login(actor, outcome).with_detail(error.to_string()));
 }
 
 fn log_failure(node: &Node, credentials: &Credentials, source: SocketAddr, port: Port, error: &LoginError) {

@@ -5,13 +5,13 @@
 //! | A login or a refusal | [`Node::audit`] |
 //! | A read or write | [`Node::audits_range`], then [`Node::audit_access`] |
 //! | An admin command that commits in the system shard | [`Node::audit_change`] around the code that submits it |
-//! | Any other admin command | [`Node::audit_command`] before it runs |
+//! | Any other admin command | [`Node::audit_command`] before it runs, or [`Node::audit_start`] within `audit_change` |
 
 use super::Node;
 use crate::clock;
 use crate::mailbox::{Answer, Wakes};
 use audit::{Actor, Category, Cursor, Event, Message, Outcome, Page, SEED_BYTES, Seed, Ticket};
-use cluster::{AuditChange, Control, Feature, Order, Request};
+use cluster::{AuditChange, Control, Feature, Order, Request, Work};
 use command::{Fault, Reply};
 use gateway::RequestPath;
 use gateway::audit::{AuditUnavailable, Auditor};
@@ -37,6 +37,8 @@ tokio::task_local! {
 
 struct Change {
     event: Event,
+    /// A `started` record was queued.
+    has_started: bool,
     /// The system shard has recorded it.
     is_recorded: bool,
     /// A request was sent, and its outcome is not known.
@@ -103,14 +105,11 @@ impl Node {
     /// # Errors
     /// The command must be refused.
     pub async fn audit_command(&self, event: Event) -> Result<PendingEvent, AuditUnavailable> {
-        let auditor = &self.gateway.audit;
-        if !auditor.is_enabled() {
+        if !self.gateway.audit.is_enabled() {
             return Ok(PendingEvent(None));
         }
-        let ticket = auditor.record(event.clone().with_outcome(Outcome::Started), clock::wall());
-        let pending = self.pending_event(event);
-        self.await_audit(ticket).await;
-        match auditor.admit_written(ticket) {
+        let pending = self.pending_event(event.clone());
+        match self.write_ahead(event).await {
             Ok(()) => Ok(pending),
             Err(unavailable) => {
                 pending.finish(Outcome::Failure);
@@ -140,24 +139,52 @@ impl Node {
         &self,
         event: Event,
         work: impl Future<Output = T>,
-        is_ok: impl FnOnce(&T) -> bool,
+        outcome: impl FnOnce(&T) -> Outcome,
     ) -> T {
         let event = self.gateway.audit.stamp(event, clock::wall());
-        let change = Change { event, is_recorded: false, is_in_doubt: false };
+        let change = Change { event, has_started: false, is_recorded: false, is_in_doubt: false };
         let recorded = async {
             let result = work.await;
-            CHANGE.with(|change| {
-                let Change { event, is_recorded, is_in_doubt } = &*change.borrow();
-                match (is_recorded, is_in_doubt, is_ok(&result)) {
-                    (_, true, _) => self.audit(event.clone().with_detail("").with_outcome(Outcome::Unknown)),
-                    (true, ..) => {}
-                    (false, _, true) => self.audit(event.clone()),
-                    (false, _, false) => self.audit(event.clone().with_detail("").with_outcome(Outcome::Failure)),
-                }
-            });
+            let unwritten = CHANGE.with(|change| self.conclude_change(&change.borrow(), outcome(&result)));
+            self.await_audit(unwritten).await;
             result
         };
         CHANGE.scope(RefCell::new(change), recorded).await
+    }
+
+    /// Queues what the system shard has not recorded. Returns the ticket of a success that has no durable record yet.
+    fn conclude_change(&self, change: &Change, outcome: Outcome) -> Option<Ticket> {
+        let event = change.event.clone();
+        let event = match outcome {
+            _ if change.is_in_doubt => event.with_detail("").with_outcome(Outcome::Unknown),
+            _ if change.is_recorded => return None,
+            Outcome::Success => event,
+            // The parameters of a refused command may hold a misplaced secret.
+            _ => event.with_detail("").with_outcome(outcome),
+        };
+        let ticket = self.gateway.audit.record(event, change.event.time);
+        ticket.filter(|_| outcome == Outcome::Success && !change.has_started)
+    }
+
+    /// Writes a `started` record for the enclosing [`Node::audit_change`], whose effects are outside the system shard.
+    ///
+    /// # Errors
+    /// The command must be refused.
+    pub async fn audit_start(&self) -> Result<(), AuditUnavailable> {
+        let started = CHANGE.try_with(|change| {
+            change.borrow_mut().has_started = true;
+            change.borrow().event.clone()
+        });
+        match started {
+            Ok(event) if self.gateway.audit.is_enabled() => self.write_ahead(event).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn write_ahead(&self, event: Event) -> Result<(), AuditUnavailable> {
+        let ticket = self.gateway.audit.record(event.with_outcome(Outcome::Started), clock::wall());
+        self.await_audit(ticket).await;
+        self.gateway.audit.admit_written(ticket)
     }
 
     /// Amends the event of the enclosing [`Node::audit_change`], if there is one.
@@ -174,8 +201,12 @@ impl Node {
     /// The faults of any write.
     pub async fn call_system(&self, mut request: Request) -> Answer {
         let auditor = &self.gateway.audit;
+        if let Work::Single(command) = &request.work {
+            self.describe_change(|event| gateway::audit::describe_user_change(event, command));
+        }
         // The command that turns the log on is its first record.
-        let is_policy = matches!(&request.work, cluster::Work::Control(Control::Admin(order)) if matches!(**order, Order::Audit { .. }));
+        let is_policy =
+            matches!(&request.work, Work::Control(Control::Admin(order)) if matches!(**order, Order::Audit { .. }));
         let principal = CHANGE.try_with(|change| auditor.principal(&change.borrow().event, &self.shared.table().map));
         let Some(principal) = principal.ok().flatten().filter(|_| auditor.is_enabled() || is_policy) else {
             return self.call(request, RequestPath::Dispatched).await.answer;

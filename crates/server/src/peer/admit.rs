@@ -4,7 +4,8 @@
 use crate::bootstrap::QUERY_TIMEOUT;
 use crate::clock;
 use crate::mailbox::Wakes;
-use crate::node::Node;
+use crate::node::{AdminOutcome, Node};
+use audit::Outcome;
 use cluster::{Applicant, Doubt, Life, NodeRecord, Order, Refused, Skew, believe};
 use command::Fault;
 use protocol::peer::Hello;
@@ -46,6 +47,27 @@ pub async fn judge(node: &Node, theirs: &Hello, last: Option<(Life, bool)>) -> V
     }
 }
 
+/// Submits the command that admits a node, and records it in the audit log.
+async fn admit(node: &Node, theirs: &Hello, order: &Order) -> AdminOutcome {
+    let address = theirs.applies.as_ref().map_or("", |record| &record.peer);
+    let method = if theirs.token.is_some() { audit::Method::Token } else { audit::Method::None };
+    let actor = audit::Actor { method, ..audit::Actor::anonymous(&address, audit::Port::Peer) };
+    let event = audit::Event::new(actor, audit::Category::Admin, "join").with_key(theirs.node.0.to_string());
+    if node.shared.table().map.after_at(order, clock::wall()).is_ok() {
+        let outcome =
+            |result: &AdminOutcome| if matches!(result, Ok(Ok(()))) { Outcome::Success } else { Outcome::Failure };
+        return node.audit_change(event, node.run_admin_command(order), outcome).await;
+    }
+    // An applicant can repeat this at will, so its refusal takes the rate-limited path.
+    let result = node.run_admin_command(order).await;
+    match &result {
+        Ok(Ok(())) => node.audit(event),
+        Ok(Err(refused)) => node.audit(event.with_detail(&refused.why).with_outcome(Outcome::Denied)),
+        Err(_) => {}
+    }
+    result
+}
+
 /// A node with an empty data directory wants to take part: a new one, or one that lost what it had.
 async fn apply(node: &Node, theirs: &Hello, record: NodeRecord, known: Option<NodeRecord>) -> Verdict {
     let map = node.shared.table().map.clone();
@@ -72,8 +94,7 @@ async fn apply(node: &Node, theirs: &Hello, record: NodeRecord, known: Option<No
         return Verdict::doubted(false, why);
     }
     // It has to hear something before it gives up: the leader that this waits for may need its vote.
-    match tokio::time::timeout(QUERY_TIMEOUT / 2, node.run_admin_command(&order)).await.unwrap_or(Err(Fault::Deadline))
-    {
+    match tokio::time::timeout(QUERY_TIMEOUT / 2, admit(node, theirs, &order)).await.unwrap_or(Err(Fault::Deadline)) {
         Ok(Ok(())) => Verdict::MEMBER,
         Ok(Err(refused)) => Verdict { member: false, refused: Some(refused) },
         // Without a leader. It says where it is once there is one.

@@ -9,9 +9,11 @@
 //!   barrier, answers ───▶ barriers  a read is confirmed by a majority after it came
 //!   tasks, replies ─────▶ waits     who waited first is served first
 //!   checksums ──────────▶ replicas  equal at an equal index, whether replayed or installed
+//!   the audit log ──────▶ audit     one record for each acknowledged command, and a chain that verifies
 //!   amounts ────────────▶ bounds
 //! ```
 
+pub mod audit;
 mod barriers;
 mod bounds;
 mod leaders;

@@ -1,6 +1,7 @@
 //! One simulated process: the same machines as in the server, joined by queues that this shell steps when it pleases.
 //! It carries out what they want as `server` does (crates/server/src/node, peer/route.rs, worker/).
 
+mod audit;
 mod clients;
 mod connection;
 mod disks;
@@ -12,6 +13,7 @@ mod start;
 mod watching;
 mod worker;
 
+pub use audit::StoredLog;
 pub use disks::Disks;
 pub use identity::Identity;
 pub use start::{Start, record, records};
@@ -59,6 +61,10 @@ pub enum Waiter {
     Peer { node: NodeId, id: u64, client: u64, shard: ShardId },
     /// Whoever gave an order, by the number of that.
     Operator(u64),
+    /// The auditor, by the number of its request.
+    Auditor(u64),
+    /// The audit writer, by the number of its batch.
+    AuditBatch(u64),
     /// The watchers of this node.
     Watching(Ask),
 }
@@ -98,6 +104,8 @@ pub enum NodeEffect {
     Differ(ShardId, String),
     /// What became of the order with this number.
     Ordered(u64, Result<Reply, Fault>),
+    /// The answer to the auditor's request with this number.
+    Audited(u64, Result<Reply, Fault>),
 }
 
 impl NodeEffect {
@@ -126,6 +134,7 @@ pub struct SimNode {
     store: Store,
     connections: BTreeMap<u64, Box<Connection>>,
     watching: Watching,
+    audit: audit::AuditWriter,
     /// Requests of peers under way here, by node and connection there.
     forwarded: BTreeMap<(NodeId, u64), u32>,
     fenced: BTreeSet<ShardId>,
@@ -250,6 +259,7 @@ impl SimNode {
         self.publish_condition(now, out);
         if round.is_multiple_of(STATE_TICKS) {
             self.dispatch(out, |d, o| d.tick(now, o));
+            self.write_audit_log(now, out);
         }
         if round.is_multiple_of(LIVENESS_TICKS) {
             let mut live = Vec::new();
@@ -355,7 +365,7 @@ impl SimNode {
     fn answer(&mut self, to: Waiter, outcome: Result<Reply, Fault>, out: &mut Vec<NodeEffect>) {
         let index = match to {
             Waiter::Client { shard, .. } | Waiter::Peer { shard, .. } => self.table().reply_index(shard),
-            Waiter::Operator(_) | Waiter::Watching(_) => 0,
+            Waiter::Operator(_) | Waiter::Auditor(_) | Waiter::AuditBatch(_) | Waiter::Watching(_) => 0,
         };
         self.answer_at(to, outcome, index, out);
     }
@@ -388,6 +398,8 @@ impl SimNode {
                 out.push(NodeEffect::send(node, PeerMessage::ForwardReply { id, outcome }));
             }
             Waiter::Operator(number) => out.push(NodeEffect::Ordered(number, outcome)),
+            Waiter::Auditor(number) => out.push(NodeEffect::Audited(number, outcome)),
+            Waiter::AuditBatch(number) => self.audit_batch_answered(number, &outcome),
             Waiter::Watching(ask) => out.push(NodeEffect::wake(Duration::ZERO, Wake::Answer(ask, outcome))),
         }
     }

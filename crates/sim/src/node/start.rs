@@ -136,7 +136,9 @@ impl Start {
             workers.push(Worker::new(consensus, state, writer));
         }
         let gateway = gateway(id, now);
+        gateway.audit.adopt_map(&shared.table().map);
         let process = SimNode {
+            audit: Default::default(),
             id,
             record: NodeRecord { joined, engine, ..record(id.0, shape.zones) },
             news: None,

@@ -152,7 +152,11 @@ impl SimNode {
                 }
                 StateOutput::Bounce(task, leader) => match task.to {
                     Waiter::Peer { .. } => self.answer(task.to, Err(Fault::NotLeader { leader }), out),
-                    Waiter::Client { .. } | Waiter::Operator(_) | Waiter::Watching(_) => {
+                    Waiter::Client { .. }
+                    | Waiter::Operator(_)
+                    | Waiter::Auditor(_)
+                    | Waiter::AuditBatch(_)
+                    | Waiter::Watching(_) => {
                         self.dispatch(out, |d, o| d.bounced(task, now, o));
                     }
                 },

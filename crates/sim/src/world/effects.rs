@@ -194,6 +194,7 @@ impl World {
             }
             // Every fault of a disk is one that checksums find: no data changes in silence.
             NodeEffect::Differ(shard, how) => self.break_rule(format!("{id} compared replicas of {shard}: {how}")),
+            NodeEffect::Audited(number, answer) => self.audit_answered(number, answer),
             NodeEffect::Ordered(number, outcome) => self.ordered(number, outcome),
             NodeEffect::SnapshotInstalled(shard) => {
                 self.transfers.0 += 1;

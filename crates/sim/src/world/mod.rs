@@ -1,6 +1,7 @@
 //! The event queue: what happens next, and to whom.
 
 mod agenda;
+mod auditor;
 mod clients;
 mod effects;
 mod faults;
@@ -74,6 +75,8 @@ enum Event {
     Meet(NodeId, NodeId),
     /// Operators see to what they have to do.
     Operate,
+    /// The auditor acts.
+    Audit,
     /// A pause ends.
     Resume(NodeId),
     /// A fault of the plan begins.
@@ -120,6 +123,7 @@ pub struct World {
     network: Network,
     clients: Clients,
     operators: Operators,
+    auditor: Option<auditor::Auditor>,
     invariants: Invariants,
     /// The first rule that was broken.
     pub broken: Option<Broken>,
@@ -160,6 +164,7 @@ impl World {
         let mut world = World {
             clients: Clients::new(&plan, rng.fork()),
             operators: Operators::new(&plan),
+            auditor: None,
             invariants: Invariants::new(members, plan.shape.flush_bytes),
             latest: Arc::new(map.clone()),
             founded: Arc::new(map),
@@ -317,6 +322,7 @@ impl World {
             Event::Link(id, peer, up) => self.with(id, None, |node, now, _, out| node.link(peer, up, now, out)),
             Event::Meet(id, peer) => self.meet(id, peer),
             Event::Operate => self.operate(),
+            Event::Audit => self.audit(),
             Event::Resume(id) => self.resume(id),
             Event::Fault(number) => self.fault(number),
             Event::Silence(number) => self.silence(number),

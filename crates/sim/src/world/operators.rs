@@ -43,6 +43,8 @@ enum State {
     Leaving(NodeId),
     Upgrading(Upgrading),
     Gateway(Phase),
+    /// The auditor has not started.
+    Audit,
     Done,
 }
 
@@ -91,6 +93,7 @@ impl State {
                 State::Joining(Joining { node, token, directories, refused: vec![false; copies], member: None })
             }
             Work::Leave(node) => State::Leaving(node),
+            Work::Audit => State::Audit,
             Work::Gateway => State::Gateway(Phase::draw(&mut rng)),
             Work::Upgrade => {
                 let regrets = (!rng.one_in(3)).then(|| rng.below(6));
@@ -135,6 +138,10 @@ impl World {
                 State::Upgrading(upgrading) => self.upgrade(upgrading),
                 State::Gateway(phase) => {
                     self.tend_gateway(phase, &mut Rng::new(chore.dice)).map_or(State::Done, State::Gateway)
+                }
+                State::Audit => {
+                    self.employ_auditor(chore.dice);
+                    State::Done
                 }
                 State::Done => continue,
             };

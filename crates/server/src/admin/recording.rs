@@ -1,0 +1,108 @@
+//! Audit records of the admin port.
+//!
+//! Invariant: every operation that `Operation::is_read` does not exempt runs inside [`recorded`], so a new one is recorded by default.
+
+use super::access::Caller;
+use crate::clock;
+use crate::node::Node;
+use api::{Error, ErrorCode, Operation};
+use audit::{Actor, Category, Event, Outcome, Port};
+use cluster::Order;
+use serde_json::Value;
+
+/// Fields of commands that hold a join token or its digest.
+const SECRET_FIELDS: [&str; 2] = ["token", "digest"];
+
+/// Runs an operation and records it. `name` is the one in its path.
+pub async fn recorded<T>(
+    node: &Node,
+    caller: &Caller,
+    (operation, name): (Operation, &str),
+    body: &[u8],
+    work: impl Future<Output = T>,
+    outcome: impl FnOnce(&T) -> Outcome,
+) -> T {
+    if operation == Operation::QueryAudit && node.gateway.audit.is_enabled() {
+        let event = node.gateway.audit.stamp(event(caller, Some(operation)), clock::wall());
+        node.gateway.audit.recorder().record_repeated(event);
+    }
+    if operation.is_read() {
+        return work.await;
+    }
+    let mut event = event(caller, Some(operation));
+    if !name.is_empty() {
+        event = event.with_key(name);
+    }
+    if matches!(operation, Operation::UpdateNamespace | Operation::DeleteNamespace) {
+        event = event.in_namespace(name);
+    }
+    if has_public_body(operation)
+        && let Ok(body) = serde_json::from_slice(body)
+    {
+        event = with_parameters(event, body);
+    }
+    node.audit_change(event, work, outcome).await
+}
+
+/// The operations whose bodies are known to hold no secret. Changes of users are described where they are submitted.
+fn has_public_body(operation: Operation) -> bool {
+    use Operation::*;
+    matches!(
+        operation,
+        CreateNamespace | UpdateNamespace | RunCommand | CreateToken | ForceLeaders | UpdateAuditPolicy | AddAuditRule
+    )
+}
+
+/// Adds the fields of a JSON body. The name of a command becomes the action.
+fn with_parameters(mut event: Event, body: Value) -> Event {
+    let Value::Object(mut fields) = body else { return event };
+    fields.retain(|name, value| !value.is_null() && !SECRET_FIELDS.contains(&name.as_str()));
+    if let Some(Value::String(command)) = fields.remove("command").or_else(|| fields.remove("order")) {
+        event.action = command.into();
+    }
+    if let Some(Value::String(namespace)) = fields.get("namespace").or_else(|| fields.get("name")) {
+        event = event.in_namespace(namespace);
+    }
+    if fields.is_empty() { event } else { event.with_detail(Value::Object(fields).to_string()) }
+}
+
+/// Describes a command that came through an unversioned route.
+pub fn describe_order(node: &Node, order: &Order) {
+    describe(node, serde_json::to_value(order).unwrap_or_default());
+}
+
+/// Describes the request to an unversioned route by its parameters.
+pub fn describe(node: &Node, parameters: Value) {
+    node.describe_change(|event| with_parameters(event, parameters));
+}
+
+/// Records a request that was refused for lack of credentials or of a right. `operation` is `None` for an unknown path.
+pub fn denied(node: &Node, caller: &Caller, operation: Option<Operation>) {
+    node.audit(event(caller, operation).with_outcome(Outcome::Denied));
+}
+
+fn event(caller: &Caller, operation: Option<Operation>) -> Event {
+    let actor = match &caller.identity {
+        Some(identity) => gateway::audit::actor(identity, &caller.address, Port::Http),
+        None => Actor::anonymous(&caller.address, Port::Http),
+    };
+    Event::new(actor, Category::Admin, &operation.map_or_else(|| "unknown".to_owned(), Operation::action))
+}
+
+/// The outcome of an operation of the API.
+pub fn outcome_of<T>(result: &Result<T, Error>) -> Outcome {
+    match result {
+        Ok(_) => Outcome::Success,
+        Err(error) if error.code == ErrorCode::OutcomeUnknown => Outcome::Unknown,
+        Err(error) => outcome_of_status(error.code.status()),
+    }
+}
+
+/// The outcome that an HTTP status stands for.
+pub fn outcome_of_status(status: u16) -> Outcome {
+    match status {
+        200..300 => Outcome::Success,
+        401 | 403 => Outcome::Denied,
+        _ => Outcome::Failure,
+    }
+}
