@@ -7,7 +7,7 @@ import time
 
 from e2e.harness import cluster, proc
 
-from . import coordination, generators, hot, moves, reads, structures
+from . import audit, coordination, generators, hot, moves, reads, structures
 from .generators import redis_benchmark
 from .results import Result, rates, rate
 from .systems import Etcd, Polder, Redis, serving
@@ -182,6 +182,7 @@ def _reopen_polder(keys, probe):
 ROWS = {
     "plain": plain,
     "reads": reads.rows,
+    "audit": audit.rows,
     "one": one,
     "sharded": sharded,
     "structures": structures.work,

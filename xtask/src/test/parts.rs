@@ -81,6 +81,8 @@ pub const PARTS: &[Part] = &[
     gate("large", Py("large"), &[Binary], "long keys and members and large strings, also after kill -9"),
     gate("bad-input", Py("bad_input"), &[Binary], "malformed, oversized and foreign input; misbehaving clients"),
     gate("admin-api", Py("admin_api"), &[Binary], "namespaces, JSON errors and --json"),
+    gate("audit", Py("audit"), &[Binary], "what the audit log records; tampering is detected; leader kills lose no record"),
+    gate("audit-limits", Py("audit_limits"), &[Binary], "the audit log's retention, a full queue, and no majority"),
     gate("damage", Py("disks damage"), &[Binary], "a corrupt log, corrupt tables, an emptied data directory"),
     gate("import-aof", Py("import_aof"), &[PythonClients, Redis, Binary], "append-only files import as Redis loads them"),
     gate("tcl-quick", Py("tcl quick"), &[Tcl, ValkeySource, Binary], "Valkey's own tests that do not depend on timing"),
