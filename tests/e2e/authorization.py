@@ -34,10 +34,10 @@ OPERATIONS = {
     "login": "WhoAmI ChangePassword",
     "view": "Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs",
     "operate": "CreateNamespace UpdateNamespace RunCommand StartCheck ProbeLeader",
-    "audit": "",
+    "audit": "GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey",
     "admin": """DeleteNamespace CreateToken ForceLeaders ListUsers CreateUser GetUser UpdateUser DeleteUser ListRoles CreateRole
         GetRole UpdateRole DeleteRole ListApiTokens CreateApiToken RevokeApiToken ListRevokedCertificates RevokeCertificate
-        RestoreCertificate""",
+        RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule""",
 }
 CLUSTER_COMMANDS = {
     "operate": """drain undrain remove-node set-replicas set-regions place pause resume split merge create-keyspace limit-keyspace
