@@ -126,6 +126,21 @@ impl Client {
         decode(&self.call(Operation::CreateToken, Some(&body), "/cluster/tokens", Some(&body))?)
     }
 
+    /// The node's CAs. This needs no credentials.
+    pub fn ca_bundle(&self) -> Result<crate::CaBundle> {
+        decode(&self.call_namespaces(Operation::GetCa, "", None)?)
+    }
+
+    /// Gets a joining node's certificate. The join token is the credential.
+    pub fn request_certificate(&self, request: &crate::CertificateRequest) -> Result<crate::NodeCertificate> {
+        decode(&self.call_namespaces(Operation::IssueCertificate, "", Some(&encode(request)))?)
+    }
+
+    /// What the node finds unsafe or unwise.
+    pub fn findings(&self) -> Result<crate::Findings> {
+        decode(&self.call_namespaces(Operation::GetFindings, "", None)?)
+    }
+
     /// Starts comparing the replicas of every shard.
     pub fn start_check(&self) -> Result<()> {
         self.call(Operation::StartCheck, Some(""), "/cluster/check", Some("")).map(drop)

@@ -39,6 +39,8 @@ pub enum ErrorCode {
     ForbiddenHost,
     /// Protected mode does not accept the `Origin` header.
     ForbiddenOrigin,
+    /// The join token is unknown, expired or used.
+    InvalidJoinToken,
     /// The API has no such path.
     UnknownRoute,
     /// There is no such namespace or keyspace.
@@ -107,7 +109,7 @@ impl ErrorCode {
         match self {
             InvalidJson | InvalidArgument => 400,
             Unauthenticated => 401,
-            PermissionDenied | ForbiddenHost | ForbiddenOrigin => 403,
+            PermissionDenied | ForbiddenHost | ForbiddenOrigin | InvalidJoinToken => 403,
             UnknownRoute | NamespaceNotFound | NodeNotFound | ShardNotFound => 404,
             UserNotFound | RoleNotFound | CredentialNotFound | AuditRuleNotFound => 404,
             MethodNotAllowed => 405,

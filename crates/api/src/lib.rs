@@ -17,8 +17,10 @@ mod access;
 mod audit;
 mod client;
 mod command;
+mod doctor;
 mod error;
 pub mod http;
+mod join;
 mod namespace;
 mod openapi;
 mod operation;
@@ -35,7 +37,9 @@ pub use self::audit::{
 pub use access::{Access, Right};
 pub use client::{Client, ClientError, READ_TIMEOUT};
 pub use command::{Command, ScalingPolicy};
+pub use doctor::{Finding, Findings, Severity};
 pub use error::{Error, ErrorBody, ErrorCode};
+pub use join::{CaBundle, CertificateRequest, NodeCertificate};
 pub use namespace::{
     CreateNamespace, Endpoint, Layout, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceShard, UpdateNamespace,
 };

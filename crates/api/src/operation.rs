@@ -78,6 +78,12 @@ pub enum Operation {
     RunCommand,
     /// `POST /cluster/tokens`
     CreateToken,
+    /// `GET /join/ca`
+    GetCa,
+    /// `POST /join/certificate`
+    IssueCertificate,
+    /// `GET /doctor`
+    GetFindings,
     /// `POST /cluster/check`
     StartCheck,
     /// `GET /audit`
@@ -254,6 +260,21 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .request(SchemaGenerator::subschema_for::<crate::CreateToken>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::JoinToken>))
         .errors(&[404, 409, 500]),
+    Spec::new(Operation::GetCa, "GET", "/join/ca", 200)
+        .access(Access::Public)
+        .summary("The cluster's CAs, for a joining node to compare with the pin in its join token.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::CaBundle>))
+        .errors(&[409, 500]),
+    Spec::new(Operation::IssueCertificate, "POST", "/join/certificate", 201)
+        .access(Access::Public)
+        .summary("Signs the certificate of a joining node. The join token in the body is the credential.")
+        .request(SchemaGenerator::subschema_for::<crate::CertificateRequest>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::NodeCertificate>))
+        .errors(&[409, 500]),
+    Spec::new(Operation::GetFindings, "GET", "/doctor", 200)
+        .access(VIEW)
+        .summary("What this node finds unsafe or unwise, in itself and in the cluster.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Findings>)),
     Spec::new(Operation::StartCheck, "POST", "/cluster/check", 202)
         .access(OPERATE)
         .summary("Starts comparing the replicas of every shard.")

@@ -20,10 +20,13 @@ pub struct CreateToken {
 /// A join token. The cluster keeps only its digest.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct JoinToken {
-    /// The secret.
+    /// The secret. In a cluster with TLS between its nodes, it ends in the fingerprint of the CAs.
     pub token: String,
     /// The node that it admits, or 0 for the token for gateways.
     pub node: u64,
     /// A peer address to join at.
     pub address: String,
+    /// With TLS, the HTTP address at which the new node gets its certificate. Absent if the answering node has no CA key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http: Option<String>,
 }

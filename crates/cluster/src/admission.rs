@@ -136,6 +136,9 @@ pub struct Invitation {
     /// The number of the data directory that it let in; 0 as long as it let nobody in.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub used_by: u64,
+    /// The SHA-256 of the public key that was certified for it, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
 }
 
 pub(crate) fn is_zero<N: PartialEq + Default>(number: &N) -> bool {
@@ -143,6 +146,11 @@ pub(crate) fn is_zero<N: PartialEq + Default>(number: &N) -> bool {
 }
 
 impl Invitation {
+    /// An unused one.
+    pub(crate) fn new(digest: &str, until_ms: u64) -> Invitation {
+        Invitation { digest: digest.to_owned(), until_ms, used_by: 0, key: None }
+    }
+
     /// Whether somebody may still come with it.
     fn is_open(&self, now: WallMs) -> bool {
         self.used_by == 0 && now.0 < self.until_ms
@@ -172,10 +180,25 @@ impl Admission {
         Ok(())
     }
 
-    fn check_gateway_token(&self, token: &Token, now: WallMs) -> Result<(), Refusal> {
-        let known = self.gateways.as_ref().filter(|known| known.digest == token.digest());
+    fn check_gateway_token(&self, digest: &str, now: WallMs) -> Result<(), Refusal> {
+        let known = self.gateways.as_ref().filter(|known| known.digest == digest);
         let is_open = known.ok_or(Refusal::GatewayTokenUnknown)?.is_open(now);
         if is_open { Ok(()) } else { Err(Refusal::GatewayTokenExpired) }
+    }
+
+    /// Allows a certificate for `key`. A node's token allows it for one key, which may ask again until the node has joined.
+    pub(crate) fn certify(&mut self, node: u64, digest: &str, key: &str, now: WallMs) -> Result<(), Refusal> {
+        Digest::parse(key.as_bytes()).ok_or(Refusal::NoDigest)?;
+        if node == 0 {
+            return self.check_gateway_token(digest, now);
+        }
+        let known = self.tokens.get_mut(&node).filter(|known| known.digest == digest);
+        let known = known.ok_or(Refusal::TokenUnknown(node))?;
+        if !known.is_open(now) {
+            return Err(if known.used_by == 0 { Refusal::TokenExpired(node) } else { Refusal::TokenUsed(node) });
+        }
+        let bound = known.key.get_or_insert_with(|| key.to_owned());
+        if bound == key { Ok(()) } else { Err(Refusal::TokenCertified(node)) }
     }
 
     /// Uses a token up for a data directory. `false` if that one has used it before: it did not hear the answer.
@@ -240,7 +263,7 @@ impl ClusterMap {
     /// Replaces the token for gateways.
     pub(crate) fn invite_gateways(&mut self, digest: &str, until_ms: u64) -> Result<(), Refusal> {
         Digest::parse(digest.as_bytes()).ok_or(Refusal::NoDigest)?;
-        self.admission.gateways = Some(Invitation { digest: digest.to_owned(), until_ms, used_by: 0 });
+        self.admission.gateways = Some(Invitation::new(digest, until_ms));
         Ok(())
     }
 
@@ -277,7 +300,7 @@ impl ClusterMap {
             return Err(Refusal::TokenForOtherRole(record.role));
         }
         if token.is_for_gateways() {
-            self.admission.check_gateway_token(token, now)?;
+            self.admission.check_gateway_token(&token.digest(), now)?;
             return self.admit(node, record);
         }
         let is_new = self.admission.redeem(node, token, directory, now)?;
@@ -323,6 +346,24 @@ mod tests {
         for wrong in ["", "4", "4.blue", &text[1..], &text[..text.len() - 1], &text.replace("4.", "0."), "4..ab"] {
             assert_eq!(Token::parse(wrong), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_token_gets_certificates_for_one_key_until_it_is_used() {
+        let certify = |map: &ClusterMap, token: &Token, key: &str, after_ms| {
+            let order = Order::Certify { node: token.node, digest: token.digest(), key: key.repeat(64) };
+            map.after_at(&order, WallMs(NOW.0 + after_ms))
+        };
+        let (right, wrong) = (token(4, 1), token(4, 2));
+        let invited = invite(&map(&["", "", ""]), &right, false).unwrap();
+        assert_eq!(certify(&invited, &wrong, "a", 0), Err(Refusal::TokenUnknown(4)));
+        assert_eq!(certify(&invited, &right, "a", MINUTE_MS), Err(Refusal::TokenExpired(4)));
+        assert_eq!(certify(&invited, &token(0, 1), "a", 0), Err(Refusal::GatewayTokenUnknown));
+        let bound = certify(&invited, &right, "a", 0).unwrap().unwrap();
+        assert_eq!(certify(&bound, &right, "a", 1), Ok(None));
+        assert_eq!(certify(&bound, &right, "b", 1), Err(Refusal::TokenCertified(4)));
+        let joined = join(&bound, &right, 7, 2).unwrap().unwrap();
+        assert_eq!(certify(&joined, &right, "a", 3), Err(Refusal::TokenUsed(4)));
     }
 
     #[test]

@@ -147,6 +147,7 @@ impl ClusterMap {
         let needed = match order {
             Order::Admit { record, .. } | Order::Join { record, .. } if !record.role.is_all() => Feature::Roles,
             Order::InviteGateways { .. } => Feature::Roles,
+            Order::Certify { .. } => Feature::Identity,
             Order::Invite { .. } | Order::Join { .. } | Order::Admission { by_token: true } => Feature::Tokens,
             Order::Split { .. } => Feature::Splits,
             Order::CreateKeyspace { .. } | Order::LimitKeyspace { .. } => Feature::Keyspaces,

@@ -90,6 +90,15 @@ pub enum Order {
         /// For how long it is valid.
         ttl_ms: u64,
     },
+    /// Checks a join token before a certificate is issued for it, and binds a node's token to that key.
+    Certify {
+        /// The node that the token admits; 0 for the token for gateways.
+        node: u64,
+        /// The SHA-256 of the token, in hexadecimal digits.
+        digest: String,
+        /// The SHA-256 of the public key, in hexadecimal digits.
+        key: String,
+    },
     /// Says whether a new node has to show a token.
     Admission {
         /// Whether it has to.
@@ -327,9 +336,10 @@ impl ClusterMap {
             Order::Join { node, record, directory, token } => map.join(*node, record, *directory, token, now)?,
             Order::Invite { node, digest, ttl_ms, renew } => {
                 let until_ms = now.0.saturating_add(*ttl_ms);
-                map.invite(*node, Invitation { digest: digest.clone(), until_ms, used_by: 0 }, *renew, now)?;
+                map.invite(*node, Invitation::new(digest, until_ms), *renew, now)?;
             }
             Order::InviteGateways { digest, ttl_ms } => map.invite_gateways(digest, now.0.saturating_add(*ttl_ms))?,
+            Order::Certify { node, digest, key } => map.admission.certify(*node, digest, key, now)?,
             Order::Admission { by_token } => map.admission.by_token = *by_token,
             Order::Forget { node } => {
                 self.known(*node)?;

@@ -57,6 +57,11 @@ impl Failure {
         Failure { message, code: EXIT_FAILED, cause: None }
     }
 
+    /// The same with another exit code.
+    pub fn with_code(self, code: u8) -> Failure {
+        Failure { code, ..self }
+    }
+
     /// Explains a failed call, with its remedy.
     pub fn of_call(client: &Client, error: ClientError) -> Failure {
         let address = client.address();

@@ -63,6 +63,12 @@ impl From<IssueError> for Failure {
     }
 }
 
+/// The files with which root logs in, as `polder init` and `polder dev` name them.
+pub fn root_options(dir: &Path) -> tls::ClientOptions {
+    let [ca, cert, key] = [CA_CERT, "client.root.crt", "client.root.key"].map(|file| Some(dir.join(file)));
+    tls::ClientOptions { ca, cert, key }
+}
+
 /// Valid from now.
 pub fn validity(lifetime: Duration) -> Result<Validity, Failure> {
     Ok(Validity::from_now(lifetime)?)

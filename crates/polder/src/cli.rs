@@ -14,7 +14,7 @@ pub use cluster::{
 };
 pub use connection::{ConnectionArgs, ConnectionSettings};
 pub use namespace::{NamespaceArgs, NamespaceCommand, join_consistency_bound};
-pub use setup::{CertArgs, CertCommand, IssueArgs, ProfileArgs, ProfileCommand};
+pub use setup::{CertArgs, CertCommand, DoctorArgs, InitArgs, IssueArgs, ProfileArgs, ProfileCommand};
 pub use user::{
     DataAccess, GrantArgs, PasswordArgs, RoleArgs, RoleCommand, TokenCommand, UserArgs, UserCertCommand, UserCommand,
 };
@@ -24,7 +24,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
-pub use values::{HttpAddress, redis_address};
+pub use values::{HttpAddress, certificate_host, redis_address};
 use values::{byte_count, path, peer_address, seconds};
 
 /// Something failed while running; the message says what.
@@ -41,13 +41,15 @@ pub const EXIT_FORGOTTEN: u8 = 5;
 pub const EXIT_REFUSED: u8 = 6;
 /// `cluster upgrade`: no node may be restarted at the moment.
 pub const EXIT_NOT_NOW: u8 = 7;
+/// `doctor`: there are findings of the severity that fails.
+pub const EXIT_FINDINGS: u8 = 9;
 /// `dev`: a second Ctrl-C cut the clean stop short; `import`: Ctrl-C ended it before its end (128 + SIGINT, as shells count).
 pub const EXIT_INTERRUPTED: u8 = 130;
 
 /// Nodes a development cluster may have: their port ranges must not touch.
 pub const DEV_NODES_MAX: u8 = 9;
 /// Highest base port whose ranges still fit below 65,536.
-const BASE_PORT_MAX: i64 = 65_535 - 3_000 - DEV_NODES_MAX as i64;
+pub const BASE_PORT_MAX: i64 = 65_535 - 3_000 - DEV_NODES_MAX as i64;
 
 /// The version, with the commit where the build was told it (`POLDER_GIT_HASH=… cargo build`); a tarball needs no git.
 static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("POLDER_GIT_HASH") {
@@ -68,12 +70,14 @@ const EXIT_CODES: &str = "Without a command: polder dev.
 Exit codes: 0 done, or stopped cleanly · 1 failed while running · 2 mistake in the command line or the configuration, nothing
 was started · 3 status: a shard has no leader · 4 import: something was not moved, or differs · 5 start: the cluster has forgotten
 this node · 6 start, join: the other nodes refuse this one, and say why · 7 cluster upgrade: no node may be restarted at the
-moment · 130 dev: a second Ctrl-C cut the clean stop short; import: Ctrl-C ended it, the same command goes on";
+moment · 9 doctor: there are warnings or critical findings · 130 dev: a second Ctrl-C cut the clean stop short; import: Ctrl-C ended it, the same command goes on";
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
     /// Run a cluster on this machine, one process per node, for development (the default)
     Dev(DevArgs),
+    /// Write the configurations and certificates of a new cluster with TLS and logins: a folder for each machine
+    Init(InitArgs),
     /// Create a CA, and issue, show and revoke certificates
     Cert(CertArgs),
     /// Store the address and the credentials of a cluster under a name, and choose the one to use
@@ -84,6 +88,8 @@ pub enum Command {
     Join(JoinArgs),
     /// Ask a node how the cluster is
     Status(StatusArgs),
+    /// List what is unsafe or unwise in a running cluster, each with its remedy
+    Doctor(DoctorArgs),
     /// Copy data into a cluster from a live Redis or Valkey, from its RDB or AOF files, or from an etcd snapshot
     Import(ImportArgs),
     /// See and order where replicas are, and who may join
@@ -124,6 +130,7 @@ impl Default for Command {
             gateways: 0,
             nodes: None,
             fresh: false,
+            secure: false,
             data: PathBuf::from(DEV_DATA),
             base_port: None,
             shards: None,
@@ -146,6 +153,9 @@ pub struct DevArgs {
     /// Delete the data of an earlier development cluster first
     #[arg(long)]
     pub fresh: bool,
+    /// Require TLS and a login on every port, with certificates in DIR/certs; the data directory remembers this
+    #[arg(long)]
+    pub secure: bool,
     /// Where configuration, data and logs of the nodes go
     #[arg(long, value_name = "DIR", default_value = DEV_DATA, value_parser = path())]
     pub data: PathBuf,
@@ -192,6 +202,9 @@ pub struct JoinArgs {
     /// What `polder cluster token` printed; better in POLDER_JOIN_TOKEN, where `ps` does not show it
     #[arg(long, value_name = "TOKEN")]
     pub token: Option<String>,
+    /// In a cluster with TLS, the HTTP address of the member that signs this node's certificate [default: ADDRESS, 1000 ports higher]
+    #[arg(long, value_name = "ADDR", value_parser = HttpAddress::parse)]
+    pub http: Option<HttpAddress>,
     /// Where the node's data go
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,

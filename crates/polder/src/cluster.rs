@@ -6,7 +6,7 @@ use crate::table::span;
 use crate::{recover, upgrade};
 use api::{Client, Command, CreateToken, PastStep, Plan, StuckShards};
 use serde_json::json;
-
+use server::config::http_beside;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -62,7 +62,16 @@ fn token(client: &Client, request: &CreateToken, as_json: bool) -> Result<ExitCo
         } else {
             format!("node {} in, once", created.node)
         };
-        eprintln!("    lets {admits}: POLDER_JOIN_TOKEN=… polder join {}", created.address);
+        let unusual = created.http.as_ref().filter(|http| Some(*http) != http_beside(&created.address).as_ref());
+        let flag = unusual.map(|http| format!(" --http {http}")).unwrap_or_default();
+        eprintln!("    lets {admits}: POLDER_JOIN_TOKEN=… polder join {}{flag}", created.address);
+        if created.http.is_some() {
+            eprintln!("    It pins the CA and gets a node certificate, with access to all data: keep it secret.");
+        } else if client.transport().tls.is_some() {
+            eprintln!(
+                "    This node signs no certificates: join at one with tls.ca_key, or bring one from `polder cert node`."
+            );
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

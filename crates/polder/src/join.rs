@@ -2,7 +2,7 @@
 //! by the cluster.
 
 use crate::cli::{EXIT_FAILED, EXIT_USAGE, JoinArgs};
-use crate::start::{load, serve};
+use crate::start::{load, serve, with_environment};
 use server::config::{Config, Sources};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
@@ -19,6 +19,7 @@ pub fn run(args: &JoinArgs) -> ExitCode {
     overrides.push(("join.address".to_owned(), member.clone()));
     overrides.extend(args.token.iter().map(|token| ("join.token".to_owned(), token.clone())));
     overrides.extend(args.data_dir.iter().map(|dir| ("data_dir".to_owned(), dir.display().to_string())));
+    overrides.extend(args.http.iter().map(|http| ("join.http".to_owned(), http.address.clone())));
     // Without it others would be told of an address where they do not find this node.
     let assumed = match own_address(&member) {
         Ok(own) => assumed(own),
@@ -27,7 +28,12 @@ pub fn run(args: &JoinArgs) -> ExitCode {
             return EXIT_FAILED.into();
         }
     };
-    let config = match load(Sources { file: args.config.config.clone(), overrides, assumed, ..Sources::default() }) {
+    let mut sources = Sources { file: args.config.config.clone(), overrides, assumed, ..Sources::default() };
+    // Without TLS and logins, protected mode would keep the node from its cluster, whose network was trusted when it was set up.
+    if !sources.assumed.is_empty() && !is_secure(&sources) {
+        sources.assumed.push(("protected_mode", "false".to_owned()));
+    }
+    let config = match load(sources) {
         Ok(config) => config,
         Err(code) => return code,
     };
@@ -36,6 +42,11 @@ pub fn run(args: &JoinArgs) -> ExitCode {
         return EXIT_USAGE.into();
     }
     serve(config)
+}
+
+/// Whether the configuration has TLS and is valid in protected mode.
+fn is_secure(sources: &Sources) -> bool {
+    server::config::load(&with_environment(sources.clone())).is_ok_and(|config| config.tls.files.is_some())
 }
 
 /// This machine's address on the way to a member.
@@ -56,8 +67,7 @@ fn source_address(member: SocketAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-/// Where a node listens whose cluster is on other machines: where these reach it. That the network may be trusted was decided when they
-/// were started.
+/// Where a node listens whose cluster is on other machines: where these reach it.
 fn assumed(own: IpAddr) -> Vec<(&'static str, String)> {
     let Some(Config { listen, .. }) = server::config::load(&Sources::default()).ok().filter(|_| !own.is_loopback())
     else {
@@ -70,8 +80,7 @@ fn assumed(own: IpAddr) -> Vec<(&'static str, String)> {
         ("listen.http", listen.http),
         ("listen.etcd", listen.etcd),
     ];
-    let addresses = listeners.map(|(key, address)| (key, SocketAddr::new(own, address.port()).to_string()));
-    addresses.into_iter().chain([("protected_mode", "false".to_owned())]).collect()
+    listeners.map(|(key, address)| (key, SocketAddr::new(own, address.port()).to_string())).into()
 }
 
 #[cfg(test)]
@@ -83,7 +92,10 @@ mod tests {
         assert_eq!(own_address("127.0.0.1:8379").unwrap(), IpAddr::from([127, 0, 0, 1]));
         assert!(assumed(IpAddr::from([127, 0, 0, 1])).is_empty(), "what is on this machine alone stays so");
         let token = format!("4.orders.{}", "0a".repeat(20));
-        let (assumed, overrides) = (assumed(IpAddr::from([10, 0, 0, 4])), vec![("join.token".to_owned(), token)]);
+        let (assumed, overrides) = (
+            assumed(IpAddr::from([10, 0, 0, 4])),
+            vec![("join.token".to_owned(), token), ("protected_mode".to_owned(), "false".to_owned())],
+        );
         let config = server::config::load(&Sources { assumed, overrides, ..Sources::default() }).unwrap();
         assert_eq!((config.node.0, config.advertise.peer.as_str()), (4, "10.0.0.4:8379"));
         assert_eq!(config.advertise.etcd, "10.0.0.4:2379");

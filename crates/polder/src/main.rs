@@ -2,11 +2,13 @@
 //!
 //! ```text
 //!   polder            = polder dev: a cluster on this machine, one child process per node
+//!   polder init       ─▶ configurations and certificates for a new secure cluster
 //!   polder cert       ─▶ tls::issue: a CA, and certificates of nodes and clients
 //!   polder profile    addresses and credentials of clusters, for the commands that ask a node
 //!   polder start      ─▶ server::config ─▶ server::run: one node
 //!   polder join       ─▶ the same, for a node that comes into a cluster with a token
 //!   polder status     ─▶ the cluster as one node sees it
+//!   polder doctor     ─▶ what every node finds unsafe or unwise
 //!   polder import     ─▶ import: from a Redis or an RDB file into a cluster
 //!   polder cluster    ─▶ where replicas are to be: plan, drain, pause; who may join; rolling upgrades; recovery
 //!   polder namespace  ─▶ tenants: create, list, show, set, delete
@@ -38,11 +40,15 @@ mod cli;
 mod cluster;
 mod connection;
 mod dev;
+mod doctor;
+mod enrol;
 mod import;
+mod init;
 mod join;
 mod keyspace;
 mod manual;
 mod namespace;
+mod ports;
 mod profile;
 mod recover;
 mod scale;
@@ -65,6 +71,8 @@ fn main() -> ExitCode {
     let cli = Cli::parse_from(cli::join_consistency_bound(std::env::args_os()));
     match cli.command.unwrap_or_default() {
         Command::Dev(args) => dev::run(&args),
+        Command::Init(args) => admin::conclude(args.json, init::run(&args)),
+        Command::Doctor(args) => admin::conclude(args.json, doctor::run(&args)),
         Command::Cert(args) => admin::conclude(args.json, cert::run(&args)),
         Command::Profile(args) => admin::conclude(args.json, profile::run(&args)),
         Command::Start(args) => start::run(&args),

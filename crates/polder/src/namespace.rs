@@ -11,20 +11,21 @@ use std::process::ExitCode;
 /// Runs the command.
 pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
     let client = &args.connection.client()?;
+    let is_tls = client.transport().tls.is_some();
     let output = match args.command {
         NamespaceCommand::Create { name, layout, shards, settings } => {
             let (replicas, regions, consistency, port) =
                 (settings.replicas, settings.regions, settings.consistency, settings.port);
             let request = CreateNamespace { name, layout, shards, replicas, regions, consistency, port };
             let created = call(client, |client| client.create_namespace(&request))?;
-            let text = format!("Namespace {} is ready.\n{}\n", created.name, connecting(&created).join("\n"));
+            let text = format!("Namespace {} is ready.\n{}\n", created.name, connecting(&created, is_tls).join("\n"));
             Output { text, json: json!(created) }
         }
         NamespaceCommand::List => {
             let list = call(client, Client::namespaces)?;
             Output { text: render_list(&list.namespaces), json: json!(list) }
         }
-        NamespaceCommand::Show { name } => show(&call(client, |client| client.namespace(&name))?),
+        NamespaceCommand::Show { name } => show(&call(client, |client| client.namespace(&name))?, is_tls),
         NamespaceCommand::Set { name, settings, anywhere } => {
             let regions = Some(settings.regions).filter(|regions| anywhere || !regions.is_empty());
             let request = UpdateNamespace {
@@ -33,7 +34,7 @@ pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
                 consistency: settings.consistency,
                 port: settings.port,
             };
-            show(&call(client, |client| client.update_namespace(&name, &request))?)
+            show(&call(client, |client| client.update_namespace(&name, &request))?, is_tls)
         }
         NamespaceCommand::Delete { name, .. } => {
             call(client, |client| client.delete_namespace(&name))?;
@@ -53,7 +54,7 @@ fn render_list(namespaces: &[Namespace]) -> String {
     align(&rows).join("\n") + "\n"
 }
 
-fn show(namespace: &Namespace) -> Output {
+fn show(namespace: &Namespace, is_tls: bool) -> Output {
     let settings = [
         row([&"namespace", &namespace.name]),
         row([&"state", &state(namespace)]),
@@ -84,7 +85,7 @@ fn show(namespace: &Namespace) -> Output {
                 &endpoint.own_address.as_deref().unwrap_or("-"),
             ]));
         }
-        sections.extend([align(&nodes), connecting(namespace)]);
+        sections.extend([align(&nodes), connecting(namespace, is_tls)]);
     }
     let sections: Vec<_> = sections.iter().map(|lines| lines.join("\n") + "\n").collect();
     Output { text: sections.join("\n"), json: json!(namespace) }
@@ -103,16 +104,20 @@ fn port(namespace: &Namespace) -> String {
 }
 
 /// Command lines that reach the namespace through its first node.
-fn connecting(namespace: &Namespace) -> Vec<String> {
+fn connecting(namespace: &Namespace, is_tls: bool) -> Vec<String> {
     let Some(endpoint) = namespace.endpoints.first() else { return Vec::new() };
     let name = stdx::escape(&namespace.name);
+    let tls = if is_tls { " --tls --cacert ca.crt" } else { "" };
     let client = |address: &str| {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
         let host = stdx::escape(host.trim_matches(['[', ']']));
         match namespace.layout {
+            Layout::Coordination if is_tls => {
+                format!("etcdctl --endpoints https://{} --cacert ca.crt", stdx::escape(address))
+            }
             Layout::Coordination => format!("etcdctl --endpoints {}", stdx::escape(address)),
-            Layout::Sharded => format!("redis-cli -c -h {host} -p {port}"),
-            Layout::Single | Layout::System => format!("redis-cli -h {host} -p {port}"),
+            Layout::Sharded => format!("redis-cli -c -h {host} -p {port}{tls}"),
+            Layout::Single | Layout::System => format!("redis-cli -h {host} -p {port}{tls}"),
         }
     };
     let shared = client(&endpoint.shared_address);

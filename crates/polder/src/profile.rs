@@ -91,8 +91,13 @@ pub fn load_current() -> Result<Option<ConnectionSettings>, Failure> {
     store.current()?.map(|name| read(&store.existing(&name)?)).transpose()
 }
 
-/// Writes a profile into a folder.
-pub fn write(dir: &Path, settings: &ConnectionSettings) -> Result<(), Failure> {
+/// Writes the profile of root into a folder that holds root's certificate and the CA's.
+pub fn write_for_root(dir: &Path, http: Vec<HttpAddress>) -> Result<(), Failure> {
+    let tls::ClientOptions { ca, cert, key } = crate::cert::root_options(Path::new(""));
+    write(dir, &ConnectionSettings { http, cacert: ca, cert, key, ..ConnectionSettings::default() })
+}
+
+fn write(dir: &Path, settings: &ConnectionSettings) -> Result<(), Failure> {
     let ConnectionSettings { http, cacert, cert, key, login, password_file, token_file } = settings.clone();
     let http = Addresses::Many(http.iter().map(HttpAddress::to_string).collect());
     let file = ProfileFile { http, cacert, cert, key, login, login_password_file: password_file, token_file };

@@ -1,6 +1,40 @@
 //! Commands that are printed for pasting into a shell.
 
 use std::ffi::OsStr;
+use std::path::Path;
+
+/// This program as it was called, so that a line can be pasted where `polder` is not on the path.
+pub fn program() -> String {
+    std::env::args_os().next().map_or_else(|| "polder".to_owned(), quote)
+}
+
+/// The flags with which other clients log in as root. redis-cli, etcdctl and curl spell them alike.
+pub struct ClientFiles(String);
+
+impl ClientFiles {
+    /// For the files in this folder.
+    pub fn of_root(dir: &Path) -> ClientFiles {
+        let tls::ClientOptions { ca, cert, key } = crate::cert::root_options(dir);
+        let [ca, cert, key] = [ca, cert, key].map(|path| quote(path.unwrap_or_default()));
+        ClientFiles(format!("--cacert {ca} --cert {cert} --key {key}"))
+    }
+
+    /// Connects to the Redis port at `host:port`.
+    pub fn redis_cli(&self, address: &str) -> String {
+        let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
+        format!("redis-cli -h {} -p {port} --tls {}", host.trim_matches(['[', ']']), self.0)
+    }
+
+    /// Without a subcommand.
+    pub fn etcdctl(&self, address: &str) -> String {
+        format!("etcdctl --endpoints {} {}", quote(format!("https://{address}")), self.0)
+    }
+
+    /// Gets a path.
+    pub fn curl(&self, address: &str, path: &str) -> String {
+        format!("curl {} {}", self.0, quote(format!("https://{address}{path}")))
+    }
+}
 
 /// One word of a POSIX shell, in quotes only if it needs them.
 pub fn quote(word: impl AsRef<OsStr>) -> String {

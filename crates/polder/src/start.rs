@@ -32,6 +32,11 @@ pub fn run(args: &StartArgs) -> ExitCode {
 
 /// Runs one node until it is told to stop.
 pub fn serve(mut config: Config) -> ExitCode {
+    if config.lacks_certificate()
+        && let Err(failure) = crate::enrol::run(&config)
+    {
+        return failure.report(false);
+    }
     if let Some(open_max) = platform::raise_open_files_limit() {
         keep_files_free(&mut config, open_max);
     }
@@ -98,7 +103,8 @@ pub fn load(sources: Sources) -> Result<Config, ExitCode> {
     server::config::load(&with_environment(sources)).map_err(|errors| refuse(&errors))
 }
 
-fn with_environment(sources: Sources) -> Sources {
+/// Adds this process's environment.
+pub fn with_environment(sources: Sources) -> Sources {
     let environment = std::env::vars_os().filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
     Sources { environment: environment.collect(), ..sources }
 }

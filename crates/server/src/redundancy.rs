@@ -59,7 +59,8 @@ fn usable_nodes(map: &ClusterMap) -> usize {
     map.data_nodes().filter(|node| !map.draining.contains(node)).count()
 }
 
-fn remedy(map: &ClusterMap) -> Option<String> {
+/// What brings the under-replicated shards to three replicas, if there are any.
+pub fn remedy(map: &ClusterMap) -> Option<String> {
     let shards = under_replicated(map);
     let namespaces = shards.iter().filter_map(|id| map.namespaces.get(&map.shards.get(id)?.namespace));
     let too_low = namespaces.filter(|namespace| usize::from(namespace.replication_factor) < REPLICAS_SAFE);

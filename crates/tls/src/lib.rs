@@ -5,7 +5,7 @@
 //!                                                         └─▶ ClientOptions: the configuration of a tool
 //! ```
 //!
-//! Invariants: ring is the only crypto provider; nothing turns verification off; an error names its file and never repeats a key.
+//! Invariants: ring is the only crypto provider; no setting turns verification off; an error names its file and never repeats a key.
 //!
 //! Not here: sockets, and when files are read again (`server::net`).
 

@@ -108,6 +108,12 @@ pub enum Refusal {
          needs another one, which `polder cluster token` makes"
     )]
     TokenUsed(u64),
+    /// A token gets certificates for one key.
+    #[error(
+        "this token for node {0} already got a certificate for another key; if that was no earlier attempt of yours, somebody \
+         else has it. `polder cluster token --node {0}` makes a new one"
+    )]
+    TokenCertified(u64),
     /// Nobody came in time.
     #[error("this token for node {0} has expired; `polder cluster token` makes a new one")]
     TokenExpired(u64),
@@ -272,7 +278,7 @@ impl Refusal {
         use Refusal::*;
         matches!(self, TokenNeeded(_) | TokenUnknown(_) | TokenUsed(_) | TokenExpired(_) | NumberTaken(_))
             || matches!(self, GatewayTokenNeeded | GatewayTokenUnknown | GatewayTokenExpired)
-            || matches!(self, TokenForOtherRole(_) | OtherRole { .. })
+            || matches!(self, TokenForOtherRole(_) | OtherRole { .. } | TokenCertified(_))
     }
 }
 

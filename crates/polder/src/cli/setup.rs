@@ -1,10 +1,70 @@
-//! The command lines of `polder cert` and `polder profile`.
+//! The command lines of `polder init`, `cert`, `profile` and `doctor`.
 
-use super::ConnectionSettings;
 use super::values::{certificate_host, duration, path};
+use super::{BASE_PORT_MAX, ConnectionArgs, ConnectionSettings};
+use api::Severity;
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
+
+#[derive(Args, Debug)]
+pub struct InitArgs {
+    /// The machines, one for each node, by the name or IP address that clients and the other nodes use; HOST:PORT sets a node's Redis port
+    #[arg(long, value_name = "HOSTS", required = true, num_args = 1..)]
+    pub hosts: Vec<String>,
+    /// Where the folders go; it must be new or empty
+    #[arg(long, value_name = "DIR", default_value = "polder-cluster", value_parser = path())]
+    pub out: PathBuf,
+    /// The name of the cluster
+    #[arg(long, value_name = "NAME", default_value = "polder", value_parser = NonEmptyStringValueParser::new())]
+    pub cluster: String,
+    /// The zone of each host, in the same order
+    #[arg(long, value_name = "ZONES", num_args = 1..)]
+    pub zones: Vec<String>,
+    /// More names and addresses for every node's certificate, such as a load balancer's
+    #[arg(long, value_name = "HOSTS", num_args = 1..)]
+    pub extra_hosts: Vec<String>,
+    /// The Redis port; the Redis Cluster port is 1000 higher, the peer port 2000, HTTP 3000, and the etcd port 4000 lower
+    #[arg(long, value_name = "PORT", default_value_t = 6379, value_parser = clap::value_parser!(u16).range(1..=BASE_PORT_MAX))]
+    pub base_port: u16,
+    /// Where the data goes on each machine [default: beside the configuration; /var/lib/polder under the systemd service]
+    #[arg(long, value_name = "DIR", value_parser = absolute_path)]
+    pub data_dir: Option<String>,
+    /// How long the certificates of the nodes and of root are valid [default: 730d and 365d]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub lifetime: Option<Duration>,
+    /// Give the CA's key to no node; a node that joins later then needs a certificate from `polder cert node`
+    #[arg(long)]
+    pub offline_ca: bool,
+    /// Print JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+fn absolute_path(text: &str) -> Result<String, &'static str> {
+    let is_absolute = text.starts_with('/') || text.starts_with("~/");
+    is_absolute.then(|| text.to_owned()).ok_or("write a full path: it is used on other machines")
+}
+
+#[derive(Args, Debug)]
+pub struct DoctorArgs {
+    /// The lowest severity that gives exit code 9
+    #[arg(long, value_name = "SEVERITY", default_value = "warning", value_parser = severity())]
+    pub fail_on: Severity,
+    /// Leave out the findings of these checks, such as one-zone
+    #[arg(long, value_name = "CHECK", value_delimiter = ',')]
+    pub ignore: Vec<String>,
+    /// Print JSON
+    #[arg(long)]
+    pub json: bool,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
+
+fn severity() -> impl TypedValueParser<Value = Severity> {
+    PossibleValuesParser::new(["info", "warning", "critical"]).try_map(|name| serde_json::from_value(name.into()))
+}
 
 #[derive(Args, Debug)]
 pub struct CertArgs {

@@ -5,13 +5,16 @@
 //!     .polder-dev     marker: this directory is ours, and how the cluster in it was created
 //!     dev.lock        held while a `polder dev` runs here
 //!     dev.json        endpoints and process numbers, while it runs; for tests and tools
+//!     certs/          with `--secure`: the CA, the certificates and root's profile
 //!     n1/polder.toml  written at every start
 //!     n1/log.txt      standard error of the node; n1/log.1.txt holds what came before
 //!     n1/data/        the node's own; a gateway has none
 //! ```
 
-use super::DevError;
+use super::{DevError, certs};
 use crate::cli::{DEV_NODES_MAX, DevArgs};
+use crate::ports::{PORT_RANGE, etcd_port};
+use api::http::Transport;
 use serde::{Deserialize, Serialize};
 use std::collections::hash_map::RandomState;
 use std::fs::{self, File, TryLockError};
@@ -24,14 +27,10 @@ const ENDPOINTS: &str = "dev.json";
 
 /// Version of the marker's format.
 const MARKER_FORMAT: u32 = 1;
+/// The format of a secure cluster. A release without TLS refuses it, instead of starting the cluster unprotected.
+const MARKER_FORMAT_SECURE: u32 = 2;
 const NODES_DEFAULT: u8 = 3;
 const BASE_PORT_DEFAULT: u16 = 6379;
-/// Distance between the ranges of ports: redis, redis cluster, peers, HTTP.
-const PORT_RANGE: u16 = 1000;
-/// From the Redis port down to the etcd port: between the usual ones, 6379 and 2379.
-const ETCD_BELOW: u16 = 4000;
-/// Ports below this one belong to the system.
-const PORT_MIN: u16 = 1024;
 
 /// How the cluster in a directory was created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,14 +130,6 @@ impl NodePlan {
     }
 }
 
-/// The etcd port of the first node: 4000 below the Redis port, or above the other ranges where there is no room below.
-fn etcd_port(base_port: u16) -> u16 {
-    match base_port.checked_sub(ETCD_BELOW) {
-        Some(port) if port >= PORT_MIN => port,
-        _ => base_port + 4 * PORT_RANGE,
-    }
-}
-
 /// An address on loopback.
 pub fn local(port: u16) -> String {
     format!("127.0.0.1:{port}")
@@ -177,9 +168,19 @@ impl Layout {
         &self.marker.cluster
     }
 
-    /// A client of the first node.
+    /// Whether every port needs TLS and a login.
+    pub fn is_secure(&self) -> bool {
+        self.marker.format == MARKER_FORMAT_SECURE
+    }
+
+    /// A client of the first node; in a secure cluster it logs in as root.
     pub fn client(&self) -> Result<api::Client, DevError> {
-        Ok(api::Client::new(&local(NodePlan::new(&self.dir, self.marker.base_port, 0).http)))
+        let client = api::Client::new(&local(NodePlan::new(&self.dir, self.marker.base_port, 0).http));
+        if !self.is_secure() {
+            return Ok(client);
+        }
+        let config = crate::cert::root_options(&self.dir.join(certs::DIRECTORY)).config();
+        Ok(client.with_transport(Transport::secure(config.map_err(|error| DevError::failed(error.to_string()))?)))
     }
 
     /// Redis port of the first node.
@@ -219,6 +220,10 @@ impl Layout {
             empty(&self.dir).map_err(|e| DevError::failed(format!("{}: cannot be emptied: {e}", self.shown)))?;
         }
         write_json(&self.dir.join(MARKER), &self.marker).map_err(|e| failed(&self.dir, e))?;
+        if self.is_secure() {
+            let ports = self.nodes.iter().filter(|node| !node.is_gateway()).map(|node| node.http);
+            certs::prepare(&self.dir.join(certs::DIRECTORY), ports)?;
+        }
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         for node in &self.nodes {
             let written =
@@ -243,6 +248,7 @@ impl Layout {
             self.marker.shards,
         );
         text.push_str(&endpoints(node));
+        text.extend(self.is_secure().then(certs::settings));
         if node.is_gateway() {
             let first = NodePlan::new(&self.dir, self.marker.base_port, 0);
             text.push_str(&format!("\n[join]\naddress = {:?}\n", local(first.peer)));
@@ -262,7 +268,7 @@ impl Layout {
             })
         });
         let nodes: Vec<_> = nodes.collect();
-        let all = serde_json::json!({ "format": 1, "pid": std::process::id(), "cluster": self.cluster(), "dir": self.dir, "nodes": nodes });
+        let all = serde_json::json!({ "format": 1, "pid": std::process::id(), "cluster": self.cluster(), "dir": self.dir, "secure": self.is_secure(), "nodes": nodes });
         write_json(&self.dir.join(ENDPOINTS), &all)
     }
 
@@ -284,7 +290,7 @@ impl Marker {
         // Not a secret, only different from other clusters on this machine.
         let number = RandomState::new().build_hasher().finish() as u32;
         Marker {
-            format: MARKER_FORMAT,
+            format: if args.secure { MARKER_FORMAT_SECURE } else { MARKER_FORMAT },
             cluster: format!("dev-{number:08x}"),
             nodes: args.nodes.unwrap_or(NODES_DEFAULT),
             base_port: args.base_port.unwrap_or(BASE_PORT_DEFAULT),
@@ -317,7 +323,8 @@ impl Marker {
             return Err(DevError::usage(format!("{what}\n    leave --shards out, or {begin_anew}")));
         }
         // New nodes join the others by themselves.
-        Ok(Marker { nodes: args.nodes.unwrap_or(self.nodes), ..self })
+        let format = if args.secure { MARKER_FORMAT_SECURE } else { self.format };
+        Ok(Marker { format, nodes: args.nodes.unwrap_or(self.nodes), ..self })
     }
 }
 
@@ -354,12 +361,13 @@ fn lock(dir: &Path, shown: &str) -> Result<File, DevError> {
 
 /// Deletes what a development cluster made and nothing else; the marker last, so that an interrupted deletion can be repeated.
 fn empty(dir: &Path) -> std::io::Result<()> {
+    let was_secure = matches!(read_marker(dir, ""), Ok(Some(Marker { format: MARKER_FORMAT_SECURE, .. })));
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name();
         let digits = name.to_str().and_then(|n| n.strip_prefix('n')).unwrap_or_default();
         let is_node = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
-        if is_node && entry.file_type()?.is_dir() {
+        if (is_node || (was_secure && name == certs::DIRECTORY)) && entry.file_type()?.is_dir() {
             fs::remove_dir_all(entry.path())?;
         } else if name == ENDPOINTS {
             fs::remove_file(entry.path())?;
@@ -378,7 +386,7 @@ fn read_marker(dir: &Path, shown: &str) -> Result<Option<Marker>, DevError> {
         Err(error) => return Err(DevError::failed(format!("{shown}: {MARKER} cannot be read: {error}"))),
     };
     match serde_json::from_str::<Marker>(&text) {
-        Ok(marker) if marker.format == MARKER_FORMAT => Ok(Some(marker)),
+        Ok(marker) if matches!(marker.format, MARKER_FORMAT | MARKER_FORMAT_SECURE) => Ok(Some(marker)),
         _ => {
             let what = format!("{shown}: {MARKER} is damaged, or of another version of Polder");
             Err(DevError::usage(format!(
@@ -412,6 +420,7 @@ mod tests {
 
         fn open(&self, nodes: Option<u8>, fresh: bool, base_port: Option<u16>) -> Result<Layout, String> {
             Layout::open(&DevArgs {
+                secure: false,
                 nodes,
                 gateways: 0,
                 fresh,
@@ -516,7 +525,16 @@ mod tests {
     fn gateways_leave_room_for_more_nodes_and_are_not_initial_members() {
         let dir = Dir::new("gateways");
         let data = dir.0.clone();
-        let args = DevArgs { nodes: None, gateways: 2, fresh: false, data, base_port: None, shards: None, scale: None };
+        let args = DevArgs {
+            nodes: None,
+            gateways: 2,
+            fresh: false,
+            secure: false,
+            data,
+            base_port: None,
+            shards: None,
+            scale: None,
+        };
         let mut layout = Layout::open(&args).unwrap();
         assert_eq!(layout.add_node().unwrap().id, 4);
         let load = |node: &NodePlan| {

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   layout ── the directory: whose it is, lock, marker, configuration files, dev.json
+//!   certs  ── with `--secure`: the CA and the certificates
 //!   ports  ── are they free, and if not, who has them
 //!   child  ── one process: start, death, backoff        tail  ── its log file
 //!   probe  ── one thread per node: /readyz and /status
@@ -11,6 +12,7 @@
 //!
 //! Invariant: no node outlives this process. Each asks the kernel to be killed with it (`--die-with-parent`).
 
+mod certs;
 mod child;
 mod layout;
 mod ports;
@@ -46,6 +48,12 @@ impl DevError {
     }
 }
 
+impl From<crate::admin::Failure> for DevError {
+    fn from(failure: crate::admin::Failure) -> DevError {
+        DevError { message: failure.message, code: failure.code }
+    }
+}
+
 impl fmt::Display for DevError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
@@ -64,8 +72,7 @@ pub fn run(args: &DevArgs) -> ExitCode {
 }
 
 fn try_run(args: &DevArgs) -> Result<u8, DevError> {
-    let policy = args.scale.as_deref().map(crate::scale::read_policy).transpose();
-    let policy = policy.map_err(|failure| DevError { message: failure.message, code: failure.code })?;
+    let policy = args.scale.as_deref().map(crate::scale::read_policy).transpose()?;
     let layout = Layout::open(args)?;
     let taken = ports::taken_for_good(&layout.nodes);
     if !taken.is_empty() {

@@ -248,6 +248,9 @@ impl Supervisor {
             self.announced = true;
             self.drawn = None;
             self.screen.say(&format!("Ready after {:.1} s.", elapsed.as_secs_f64()));
+            if let Some(commands) = view::secure_commands(&self.layout) {
+                self.screen.say(&commands);
+            }
             if !self.screen.is_live() {
                 let lines = self.lines();
                 self.screen.say(&lines.join("\n"));

@@ -3,6 +3,7 @@
 use super::child::Node;
 use super::layout::{Layout, local};
 use super::probe::{Health, Seen};
+use crate::shell::{ClientFiles, program, quote};
 use crate::table::{align, row, span};
 use api::Status;
 use std::time::Duration;
@@ -16,7 +17,8 @@ pub fn greeting(layout: &Layout) -> String {
     if gateways > 0 {
         nodes = format!("{} and {nodes}", counted(gateways, "gateway"));
     }
-    format!("Polder {}: starting {nodes} {found} {}", env!("CARGO_PKG_VERSION"), layout.shown)
+    let secure = if layout.is_secure() { "; every port needs TLS and a login" } else { "" };
+    format!("Polder {}: starting {nodes} {found} {}{secure}", env!("CARGO_PKG_VERSION"), layout.shown)
 }
 
 /// The live block: nodes, leaders, commands to paste.
@@ -44,8 +46,10 @@ pub fn block(layout: &Layout, nodes: &[Node], seen: &[Seen], up: Duration) -> Ve
         lines.push(format!("n{} is not ready: {}", node.plan.id, seen.reason));
     }
     lines.push(String::new());
-    lines.extend(commands(layout));
-    lines.push(String::new());
+    if !layout.is_secure() {
+        lines.extend(commands(layout));
+        lines.push(String::new());
+    }
     lines.push(format!(
         "cluster {}, up {}; logs in {}/n*/log.txt; Ctrl-C stops it, the data stays",
         layout.cluster(),
@@ -85,10 +89,24 @@ fn leaders(status: Option<&Status>) -> String {
     }
 }
 
+/// The commands that log in to a secure cluster. They are printed once: the live block would cut off such long lines.
+pub fn secure_commands(layout: &Layout) -> Option<String> {
+    let first = layout.nodes.first().filter(|_| layout.is_secure())?;
+    let dir = std::path::Path::new(&layout.shown).join(super::certs::DIRECTORY);
+    let files = ClientFiles::of_root(&dir);
+    let commands = [
+        files.redis_cli(&local(first.redis)),
+        files.redis_cli(&local(first.redis_cluster)) + " -c",
+        files.etcdctl(&local(first.etcd)) + " get --prefix ''",
+        files.curl(&local(first.http), "/api/v1/status"),
+        format!("{} status --profile {}", program(), quote(&dir)),
+    ];
+    Some(format!("\nLog in as root, with its certificate:\n\n{}", commands.join("\n")))
+}
+
 fn commands(layout: &Layout) -> Vec<String> {
     let Some(first) = layout.nodes.first() else { return Vec::new() };
-    // As it was called here, so that the line can be pasted where `polder` is not on the path.
-    let polder = std::env::args().next().unwrap_or_else(|| "polder".to_owned());
+    let polder = program();
     align(&[
         row([&format!("redis-cli -p {}", first.redis), &"any keys together, on any node"]),
         row([&format!("redis-cli -c -p {}", first.redis_cluster), &"sharded, Redis Cluster protocol"]),

@@ -10,8 +10,10 @@
 
 mod access;
 mod audit;
+mod certificates;
 mod check;
 mod commands;
+mod doctor;
 mod metrics;
 mod namespaces;
 mod placement;

@@ -1,11 +1,14 @@
 //! Join tokens.
 
+use super::certificates;
 use crate::clock;
+use crate::config::{TlsMode, show_token};
 use crate::node::Node;
 use api::{CreateToken, Error, ErrorCode, JoinToken};
 use cluster::{Order, TOKEN_SECRET_BYTES, Token};
 use command::Fault;
 use platform::fill_secret;
+use tls::issue::Pin;
 
 /// How many further node numbers are tried: a concurrent request may have taken the next one.
 const ATTEMPTS: u64 = 5;
@@ -49,10 +52,20 @@ pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, Tok
 
 /// Commits the command that puts a token's digest into the cluster map.
 async fn register(node: &Node, token: &Token, order: Order) -> Result<JoinToken, TokenError> {
+    let (own, tls) = (&node.config.advertise, &node.config.tls);
+    let pin = if tls.peers.is_preferred() {
+        Some(Pin::of_bundle(&certificates::authorities(node).await.map_err(TokenError::Local)?))
+    } else {
+        None
+    };
+    let signs = pin.is_some() && tls.clients != TlsMode::Off && tls.ca_key.is_some();
     match node.run_admin_command(&order).await.map_err(TokenError::Fault)? {
-        Ok(()) => {
-            Ok(JoinToken { token: token.to_string(), node: token.node, address: node.config.advertise.peer.clone() })
-        }
+        Ok(()) => Ok(JoinToken {
+            token: show_token(token, pin),
+            node: token.node,
+            address: own.peer.clone(),
+            http: signs.then(|| own.http.clone()),
+        }),
         Err(refused) => Err(TokenError::Refused(Box::new(order), refused.why)),
     }
 }

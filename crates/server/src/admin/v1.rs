@@ -197,6 +197,9 @@ async fn execute(
             commands::run(node, &order).await.map(|()| empty())
         }
         Operation::CreateToken => create_token(node, &parse_body(body)?).await,
+        Operation::GetCa => Ok(json(&super::certificates::bundle(node).await?)),
+        Operation::IssueCertificate => Ok(json(&super::certificates::issue(node, parse_body(body)?).await?)),
+        Operation::GetFindings => Ok(json(&super::doctor::findings(node).await)),
         Operation::StartCheck => check::begin(node).await.map(|()| empty()),
         Operation::GetAuditPolicy => Ok(json(&audit::policy(node))),
         Operation::UpdateAuditPolicy => Ok(json(&audit::update(node, parse_body(body)?).await?)),

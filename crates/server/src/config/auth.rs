@@ -10,12 +10,14 @@ use std::path::Path;
 const ROOT_PASSWORD_FILE: &str = "auth.root_password_file";
 
 /// The settings of `[auth]`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthSettings {
     /// No port serves a client without credentials.
     pub required: bool,
     /// The hash of the built-in root's password.
     pub root_password: Option<Digest>,
+    /// The file that it was read from.
+    pub root_password_file: Option<std::path::PathBuf>,
 }
 
 /// Reads a file that holds one password. A byte-order mark, and blanks and line ends around it, are not part of it.
@@ -47,11 +49,15 @@ pub(super) fn read(typed: &Typed<'_>, config: &Config, report: &mut Report) -> A
             let remedy = "set auth.root_password_file or turn on TLS, unless a user has the role admin";
             report.warning(&typed.origin("auth.required"), "`auth.required`: root cannot log in on this node", remedy);
         }
-        return AuthSettings { required, root_password: None };
+        return AuthSettings { required, ..AuthSettings::default() };
     };
     let password = read_password_file(&path).inspect_err(|why| {
         let what = format!("`{ROOT_PASSWORD_FILE}`: {path:?} {why}");
         report.error(&typed.origin(ROOT_PASSWORD_FILE), what, "name a file with root's password on one line");
     });
-    AuthSettings { required, root_password: password.ok().map(|password| Digest::of(password.as_bytes())) }
+    AuthSettings {
+        required,
+        root_password: password.ok().map(|password| Digest::of(password.as_bytes())),
+        root_password_file: Some(path),
+    }
 }

@@ -3,7 +3,7 @@
 use super::error::Report;
 use super::quantity::{show_duration, show_size};
 use super::typed::Typed;
-use super::{Config, Listen, auth, data_dir, listeners, peers, tls};
+use super::{Config, Listen, auth, data_dir, join, listeners, peers, tls};
 use cluster::NodeRecord;
 
 /// Checks everything. The result is consistent only if the report has no errors.
@@ -24,6 +24,7 @@ pub(super) fn check(typed: &Typed<'_>, report: &mut Report) -> Config {
         peers::check(typed, &config, report);
         tls::check(typed, &config, report);
         check_token(typed, &config, report);
+        join::check(typed, &config, report);
         check_gateway(typed, &config, report);
         check_times(typed, &config, report);
         check_sizes(typed, &config, report);

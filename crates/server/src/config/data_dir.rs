@@ -27,6 +27,16 @@ pub fn expand_home(path: &Path, home: Option<&Path>) -> Result<PathBuf, HomeErro
     Ok(home.filter(|home| home.is_absolute()).ok_or(HomeError::NoHome)?.join(rest))
 }
 
+/// Replaces a leading `$CONFIG_DIR` in a configuration file with that file's folder.
+pub(super) fn expand_config_dir(path: PathBuf, origin: &Origin) -> PathBuf {
+    match (origin, path.strip_prefix("$CONFIG_DIR")) {
+        (Origin::File(file, _), Ok(rest)) if !path.exists() => {
+            file.with_file_name(".").join(rest).components().collect()
+        }
+        _ => path,
+    }
+}
+
 /// Whether a node has run in this directory: it creates its engine only as a member of a cluster.
 pub(super) fn has_data(path: &Path) -> bool {
     path.join(super::ENGINE_DIRECTORY).is_dir()

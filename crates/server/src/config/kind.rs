@@ -2,8 +2,7 @@
 
 use super::address::{self, AddressError, Host, quoted};
 use super::quantity::{parse_duration, parse_size, show_duration, show_size};
-use super::{PEER_PORT, allowed};
-use cluster::Token;
+use super::{allowed, parse_token};
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -51,7 +50,7 @@ pub(super) enum Kind {
     /// One of these words.
     OneOf(&'static [&'static str]),
     /// The address of another node's peer port, or empty.
-    EndpointOrEmpty,
+    EndpointOrEmpty(u16),
     /// What `polder cluster token` printed, or empty.
     TokenOrEmpty,
     /// A host name or IP address that others can connect to, or empty.
@@ -108,8 +107,8 @@ impl Kind {
                 within(duration, min, max).map(Value::Duration).map_err(|why| wrong(&why))
             }
             Kind::Address => address::parse_listener(text).map(Value::Address).map_err(|why| wrong(&why)),
-            Kind::EndpointOrEmpty if !text.is_empty() => {
-                address::parse_endpoint(text, None, PEER_PORT).map(Value::Text).map_err(|why| wrong(&why))
+            Kind::EndpointOrEmpty(port) if !text.is_empty() => {
+                address::parse_endpoint(text, None, port).map(Value::Text).map_err(|why| wrong(&why))
             }
             Kind::HostOrEmpty if !text.is_empty() => match Host::parse(text).map_err(|why| wrong(&why))? {
                 host if host.is_unspecified() => Err(wrong(&AddressError::Unspecified)),
@@ -129,12 +128,12 @@ impl Kind {
             Kind::Path | Kind::Name if text.is_empty() => Err(wrong(&"is empty")),
             Kind::Name | Kind::NameOrEmpty if !is_name(text) => Err(wrong(&"is not a name")),
             // A secret, even if a letter of it is missing.
-            Kind::TokenOrEmpty if !text.is_empty() && !is_token(text) => Err("this is no token".to_owned()),
+            Kind::TokenOrEmpty if !text.is_empty() && parse_token(text).is_none() => Err("this is no token".to_owned()),
             Kind::Path
             | Kind::FileOrEmpty
             | Kind::Name
             | Kind::NameOrEmpty
-            | Kind::EndpointOrEmpty
+            | Kind::EndpointOrEmpty(_)
             | Kind::TokenOrEmpty
             | Kind::HostOrEmpty => Ok(Value::Text(text.to_owned())),
         }
@@ -162,7 +161,7 @@ impl Kind {
             Kind::Name => format!("1 to {NAME_LEN_MAX} lower-case letters, digits, '-', '_' or '.'"),
             Kind::NameOrEmpty => format!("at most {NAME_LEN_MAX} lower-case letters, digits, '-', '_' or '.'"),
             Kind::OneOf(words) => format!("one of \"{}\"", words.join("\", \"")),
-            Kind::EndpointOrEmpty => "host:port, such as \"10.0.0.1:8379\", or nothing".into(),
+            Kind::EndpointOrEmpty(port) => format!("host:port, such as \"10.0.0.1:{port}\", or nothing"),
             Kind::TokenOrEmpty => "what `polder cluster token` printed, or nothing".into(),
             Kind::HostOrEmpty => "a host name or IP address without a port, such as \"10.0.0.7\", or nothing".into(),
             Kind::Hosts => "a list of host names, such as [\"polder.example\", \"*.svc.cluster.local\"]".into(),
@@ -228,8 +227,4 @@ fn list(text: &str, parse: fn(&str) -> Option<String>, why: &str) -> Result<Valu
 pub(super) fn is_name(text: &str) -> bool {
     text.len() <= NAME_LEN_MAX
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.'))
-}
-
-fn is_token(text: &str) -> bool {
-    Token::parse(text).is_some_and(|token| is_name(&token.cluster))
 }

@@ -24,6 +24,7 @@ mod data_dir;
 mod effective;
 mod error;
 mod file;
+mod join;
 mod kind;
 mod listeners;
 mod peers;
@@ -46,9 +47,12 @@ pub use cluster::{SHARDS_DEFAULT, SHARDS_MAX};
 pub use data_dir::{HomeError, expand_home};
 pub use error::{ConfigError, ConfigErrors, Origin};
 pub use file::read_text;
+pub(crate) use join::{CERTIFICATES_DIRECTORY, parse_token, show_token};
+pub use join::{Join, http_beside};
 pub(crate) use peers::endpoints;
 pub use quantity::{QuantityError, parse_duration, parse_size};
-pub(crate) use record::{check_name, check_record};
+pub use record::check_name;
+pub(crate) use record::check_record;
 pub use reference::{annotated_default, markdown, plain_default};
 pub use source::Sources;
 pub(crate) use tls::certificate_warnings;
@@ -56,7 +60,7 @@ pub use tls::{TlsMode, TlsSettings};
 pub use typed::default_memory_budget;
 
 use cluster::placement::Rules;
-use cluster::{Level, NamespaceId, NodeRecord, Token};
+use cluster::{Level, NamespaceId, NodeRecord};
 use node::Budget;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -66,6 +70,11 @@ use stdx::NodeId;
 
 /// The default port of `listen.peer`.
 pub const PEER_PORT: u16 = 8379;
+
+/// The default port of `listen.http`.
+const HTTP_PORT: u16 = 9379;
+/// The hosts by which a node is reached from its own machine. Certificates that Polder issues by itself hold them.
+pub const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// The engine's directory within `data_dir`. It exists once the node has run.
 pub(crate) const ENGINE_DIRECTORY: &str = "engine";
@@ -149,15 +158,6 @@ impl Config {
     pub fn is_gateway(&self) -> bool {
         self.advertise.role.is_gateway()
     }
-}
-
-/// How a node with an empty data directory comes into a cluster. One that is told anything of this founds none.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Join {
-    /// Where a member listens for other nodes, besides those in `peers`.
-    pub address: Option<String>,
-    /// What lets this node in.
-    pub token: Option<Token>,
 }
 
 /// Addresses a node listens on.
@@ -302,7 +302,8 @@ pub fn load(sources: &Sources) -> Result<Config, ConfigErrors> {
 /// As [`load`], and also returns the effective values: TOML with the origin of each value in a comment, without secrets.
 pub fn explain(sources: &Sources) -> Result<(Config, String), ConfigErrors> {
     let mut report = error::Report::default();
-    let values = source::gather(sources, &mut report);
+    let mut values = source::gather(sources, &mut report);
+    join::assume_secure(&mut values);
     let typed = typed::Typed::new(&values, &mut report);
     let config = check::check(&typed, &mut report);
     let config = Config { warnings: report.finish()?, ..config };

@@ -4,8 +4,11 @@ use super::address::is_endpoint;
 use super::kind::{Kind, is_name};
 use cluster::NodeRecord;
 
-/// Checks the name of a zone or a region. The error names `field`.
-pub(crate) fn check_name(field: &str, name: &str) -> Result<(), String> {
+/// Checks the name of a cluster, a zone or a region.
+///
+/// # Errors
+/// A message that names `field`.
+pub fn check_name(field: &str, name: &str) -> Result<(), String> {
     let wrong = || format!("`{field}`: {name:?} is not a name: write {}", Kind::NameOrEmpty.describe());
     is_name(name).then_some(()).ok_or_else(wrong)
 }

@@ -117,7 +117,7 @@ pub(super) fn check(typed: &Typed<'_>, config: &Config, report: &mut Report) {
         return report.error(&typed.origin(key), format!("`{key}` needs `tls.ca`"), "set that too, or remove it");
     }
     // A joining node gets its certificate with its token.
-    if config.join.token.is_some() && !files.cert.exists() {
+    if config.lacks_certificate() {
         return;
     }
     match Credentials::load(files, &files.read(), clock::wall()) {

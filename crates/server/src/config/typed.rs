@@ -1,13 +1,13 @@
 //! Typed values: each setting parsed on its own, and put together.
 
-use super::data_dir::expand_home;
+use super::data_dir::{self, expand_home};
 use super::error::{Origin, Report};
 use super::kind::{Value, unwrapped};
 use super::settings::{self, SETTINGS};
 use super::source::{Values, Written};
-use super::{Allowed, Config, Join, Limits, Listen, LogLimits, Logging, Memory, Raft, ScriptLimits, Timeouts};
+use super::{Allowed, Config, Limits, Listen, LogLimits, Logging, Memory, Raft, ScriptLimits, Timeouts};
 use cluster::placement::Rules;
-use cluster::{Level, NamespaceId, NodeRecord, Role, Token, gateway_number};
+use cluster::{Level, NamespaceId, NodeRecord, Role, gateway_number};
 use node::{Budget, Policy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -45,6 +45,7 @@ impl<'a> Typed<'a> {
             typed.values.insert(setting.key, value);
         }
         let path = PathBuf::from(typed.text("data_dir"));
+        let path = data_dir::expand_config_dir(path, &typed.origin("data_dir"));
         typed.data_dir = expand_home(&path, written.home.as_deref()).unwrap_or_else(|why| {
             report.error(&typed.origin("data_dir"), format!("`data_dir`: {path:?} {why}"), "write the full path");
             typed.rejected.insert("data_dir");
@@ -115,7 +116,7 @@ impl<'a> Typed<'a> {
 
     pub fn assemble(&self, listen: Listen, mut peers: BTreeMap<u64, NodeRecord>) -> Config {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let token = Token::parse(&self.text("join.token"));
+        let token = self.join().token;
         // Whoever has a token knows by it who he is.
         let told = |key: &str| token.as_ref().filter(|_| !self.is_written(key));
         let role = match told("role") {
@@ -157,7 +158,7 @@ impl<'a> Typed<'a> {
             auth: super::AuthSettings::default(),
             node: NodeId(node),
             cluster,
-            join: Join { address: Some(self.text("join.address")).filter(|address| !address.is_empty()), token },
+            join: self.join(),
             data_dir: self.data_dir.clone(),
             listen,
             advertise: NodeRecord { role, ..advertise },

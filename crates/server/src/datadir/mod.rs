@@ -410,6 +410,7 @@ fn is_own_entry(name: &str) -> bool {
     numbered(LOG)
         || numbered(ENGINE_DAMAGED)
         || ["LOCK", IDENTITY, JOINED, NODES, MAP, ENGINE, ENGINE_MARK].into_iter().any(named)
+        || name == crate::config::CERTIFICATES_DIRECTORY
 }
 
 fn has_entries(directory: &Path) -> bool {

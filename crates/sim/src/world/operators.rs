@@ -8,7 +8,7 @@ use crate::node::{SimNode, record};
 use crate::plan::Plan;
 use crate::upkeep::{Chore, Work};
 use cluster::upgrade::{Found, Program, advise};
-use cluster::{Applicant, Level, NodeRecord, Order, Refused, TOKEN_SECRET_BYTES, Token};
+use cluster::{Applicant, Feature, Level, NodeRecord, Order, Refused, TOKEN_SECRET_BYTES, Token};
 use command::{Fault, Reply};
 use std::time::Duration;
 use stdx::{NodeId, Rng, ShardId};
@@ -21,6 +21,8 @@ const TOKEN_TTL_MS: u64 = 24 * 3600 * 1000;
 const BEHIND_ENTRIES: u64 = 100;
 /// A process that is restarted is away for up to so long, in milliseconds.
 const AWAY_MS_MAX: u64 = 1_500;
+/// Marks the number of a request for a certificate, as opposed to an application.
+const CERTIFY: u64 = 0x80;
 /// Sets their stream of chance apart from others.
 const STREAM: u64 = 0x6f70_7321;
 
@@ -60,6 +62,10 @@ struct Joining {
     refused: Vec<bool>,
     /// The one that was let in.
     member: Option<u64>,
+    /// Whether they still ask for certificates, each for a key of its own, before they apply.
+    enrols: bool,
+    /// The one that was allowed a certificate.
+    certified: Option<u64>,
 }
 
 /// A cluster on its way to a later version.
@@ -90,7 +96,8 @@ impl State {
                 let token = (!rng.one_in(3)).then(|| Token::new(node.0, "sim", secret));
                 let copies = if token.is_some() && rng.one_in(2) { 2 } else { 1 };
                 let directories = (0..copies).map(|_| rng.next_u64() | 1).collect();
-                State::Joining(Joining { node, token, directories, refused: vec![false; copies], member: None })
+                let (refused, enrols) = (vec![false; copies], token.is_some());
+                State::Joining(Joining { node, token, directories, refused, member: None, enrols, certified: None })
             }
             Work::Leave(node) => State::Leaving(node),
             Work::Audit => State::Audit,
@@ -220,25 +227,38 @@ impl World {
         if !self.has_invited(&joining) {
             return;
         }
+        let enrols = joining.enrols && self.map().level.allows(Feature::Identity);
         for place in joining.applies() {
             let Some(by) = self.anybody() else { return };
+            let number = (task as u64) << 8 | place as u64;
+            if let Some(token) = joining.token.as_ref().filter(|_| enrols) {
+                let key = format!("{:064x}", joining.directories[place]);
+                let order = Order::Certify { node: token.node, digest: token.digest(), key };
+                self.with(by, None, |node, now, _, out| node.order(number | CERTIFY, &order, now, out));
+                continue;
+            }
             let asked = self.nodes.get(&by).and_then(|slot| slot.process.as_ref());
             let record = record(joining.node.0, self.plan.shape.zones);
             let Some(order) = asked.and_then(|by| application(by, &joining, record, place)) else { continue };
-            let number = (task as u64) << 8 | place as u64;
             self.with(by, None, |node, now, _, out| node.order(number, &order, now, out));
         }
     }
 
     /// The cluster has answered to an application.
     pub(super) fn ordered(&mut self, number: u64, outcome: Result<Reply, Fault>) {
-        let (task, place) = ((number >> 8) as usize, (number & 0xff) as usize);
+        let (task, place) = ((number >> 8) as usize, (number & (CERTIFY - 1)) as usize);
         let Some(State::Joining(mut joining)) = self.operators.tasks.get(task).map(|task| task.state.clone()) else {
             return;
         };
         let Some(directory) = joining.directories.get(place).copied() else { return };
         let Ok(reply) = outcome else { return };
-        if let Reply::Error(line) = reply {
+        if number & CERTIFY != 0 {
+            joining.enrols = false;
+            let is_allowed = !matches!(reply, Reply::Error(_));
+            if is_allowed && *joining.certified.get_or_insert(directory) != directory {
+                self.break_rule(format!("the token of {} got certificates for two keys", joining.node));
+            }
+        } else if let Reply::Error(line) = reply {
             if joining.applies().any(|other| other == place) && Refused::of_line(&line).is_final {
                 self.counts.hit(Kind::TokenUsed);
                 self.note(format!("a copy of {} is refused", joining.node));

@@ -3,7 +3,7 @@
 //! ```text
 //!   Authority::create ─▶ ca.crt, ca.key ─▶ Authority::load ─┬─ node(hosts)       CN=node, serverAuth + clientAuth, hosts as SANs
 //!                                                           ├─ client(user)      CN=user, clientAuth
-//!                      Request::generate ─▶ a request ──────┼─ sign_node(request, hosts)
+//!                      signing_request(key) ────────────────┼─ sign_node(request, hosts)
 //!                                                           └─ revoke(serials)   a revocation list
 //! ```
 //!
@@ -21,7 +21,7 @@ mod tests;
 pub use files::{Existing, write_file};
 pub use pin::Pin;
 
-use crate::{Error, NODE_NAME, show_time};
+use crate::{Authorities, Error, NODE_NAME, show_time};
 use base64::Engine;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertificateSigningRequestParams,
@@ -72,8 +72,8 @@ pub enum IssueError {
     /// The lifetime is out of range.
     #[error("a lifetime is between 1 second and 100 years")]
     Lifetime,
-    /// The CA's key cannot be used.
-    #[error("the CA key is not an ECDSA, Ed25519 or RSA key in PKCS #8 form; `openssl pkey` converts other forms")]
+    /// A private key cannot be used.
+    #[error("the key is not an ECDSA, Ed25519 or RSA key in PKCS #8 form; `openssl pkey` converts other forms")]
     KeyFormat,
     /// None of the certificates belongs to the key.
     #[error("the CA key belongs to none of the CA certificates")]
@@ -141,25 +141,31 @@ impl fmt::Debug for Issued {
     }
 }
 
-/// A new private key and a signing request for it, both as PEM.
-pub struct Request {
-    /// The PKCS #10 request.
-    pub request: String,
-    /// The key, in PKCS #8 form.
-    pub key: String,
+/// A new private key as PEM, in PKCS #8 form.
+///
+/// # Errors
+/// The system has no random numbers.
+pub fn generate_key() -> Result<String> {
+    Ok(new_key()?.serialize_pem())
 }
 
-impl Request {
-    /// Generates a key.
-    ///
-    /// # Errors
-    /// The system has no random numbers.
-    pub fn generate() -> Result<Request> {
-        let key = new_key()?;
-        let mut params = CertificateParams::default();
-        params.distinguished_name = subject(NODE_NAME);
-        Ok(Request { request: params.serialize_request(&key)?.pem()?, key: key.serialize_pem() })
-    }
+/// A PKCS #10 signing request for a node's key, as PEM.
+///
+/// # Errors
+/// The key cannot be used.
+pub fn signing_request(key: &PrivateKeyDer<'_>) -> Result<String> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = subject(NODE_NAME);
+    Ok(params.serialize_request(&KeyPair::try_from(key).map_err(|_| IssueError::KeyFormat)?)?.pem()?)
+}
+
+/// The fingerprint of the public key in a PEM signing request.
+///
+/// # Errors
+/// The request is malformed, or not signed by that key.
+pub fn request_key(request: &str) -> Result<Pin> {
+    let request = CertificateSigningRequestParams::from_pem(request).map_err(|_| IssueError::Request)?;
+    Ok(Pin::of(&request.public_key.subject_public_key_info()))
 }
 
 /// A CA with its private key.
@@ -322,9 +328,13 @@ impl Authority {
     }
 }
 
-/// A certificate as PEM.
+/// The certificates of CAs as PEM, without whatever else their file holds.
 #[must_use]
-pub fn certificate_pem(certificate: &CertificateDer<'_>) -> String {
+pub fn bundle_pem(authorities: &Authorities) -> String {
+    authorities.certificates().iter().map(certificate_pem).collect()
+}
+
+fn certificate_pem(certificate: &CertificateDer<'_>) -> String {
     pem("CERTIFICATE", certificate)
 }
 

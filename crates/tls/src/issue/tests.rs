@@ -90,6 +90,15 @@ fn revocations_accumulate_and_other_lists_stay() {
 }
 
 #[test]
+fn a_pin_covers_the_whole_bundle() {
+    let [ours, theirs] = [(); 2].map(|()| Authority::create(year()).unwrap().export().certificate);
+    let bundle = |pem: &str| Authorities::parse(pem.as_bytes()).unwrap();
+    let pin = Pin::parse(&Pin::of(&der(&ours)).to_string()).unwrap();
+    assert!(pin.verify(&bundle(&ours)).is_some());
+    assert!(pin.verify(&bundle(&theirs)).is_none() && pin.verify(&bundle(&(ours + &theirs))).is_none());
+}
+
+#[test]
 fn debug_output_has_no_key() {
     let ca = Authority::create(year()).unwrap();
     let issued = ca.export();

@@ -1,0 +1,154 @@
+//! From the hosts that a person typed to the addresses of each node.
+
+use crate::ports::Ports;
+use server::config::{Address, Host};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// As many initial members as a configuration takes.
+const NODES_MAX: usize = 99;
+
+/// An initial member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// From 1, in the order of the list.
+    pub id: usize,
+    /// Its host, in normal form.
+    pub host: Host,
+    /// Its host, as a certificate holds it.
+    pub name: String,
+    /// Its ports.
+    pub ports: Ports,
+}
+
+impl Member {
+    /// The address to listen on. Outside loopback it is the wildcard, because the host's address may be that of a NAT.
+    pub fn listen_ip(&self) -> IpAddr {
+        match self.name.parse::<IpAddr>() {
+            Ok(ip) if ip.is_loopback() => ip,
+            Ok(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
+            _ if self.host.is_loopback() => Ipv4Addr::LOCALHOST.into(),
+            _ => Ipv4Addr::UNSPECIFIED.into(),
+        }
+    }
+
+    fn collides_with(&self, other: &Member) -> Option<u16> {
+        let is_same_host =
+            self.name == other.name || (self.host.is_loopback() && self.listen_ip() == other.listen_ip());
+        self.ports.all().into_iter().find(|port| is_same_host && other.ports.all().contains(port))
+    }
+}
+
+/// The entries of lists that are separated by commas, semicolons or white space.
+pub fn entries(lists: &[String]) -> impl Iterator<Item = &str> {
+    let is_separator = |c: char| matches!(c, ',' | ';' | '\u{feff}') || c.is_whitespace();
+    lists.iter().flat_map(move |list| list.split(is_separator)).filter(|entry| !entry.is_empty())
+}
+
+/// Plans one member for each entry. A port in an entry is the node's Redis port.
+pub fn plan(lists: &[String], base_port: u16) -> Result<Vec<Member>, String> {
+    if !(1..=NODES_MAX).contains(&entries(lists).count()) {
+        return Err(format!("name between 1 and {NODES_MAX} hosts, such as --hosts db1,db2,db3"));
+    }
+    let mut members: Vec<Member> = Vec::new();
+    for entry in entries(lists) {
+        let (host, name, port) = parse(entry)?;
+        let ports_at = |base| Ports::from_base(base).ok_or_else(|| format!("{name}: port {base} is too high"));
+        let mut member =
+            Member { id: members.len() + 1, ports: ports_at(port.unwrap_or(base_port))?, host, name: name.clone() };
+        while let Some((other, shared)) = members.iter().find_map(|other| Some((other, member.collides_with(other)?))) {
+            // On loopback a repeated host is no typing error.
+            if port.is_some() || !member.host.is_loopback() {
+                let (host, base) = (&member.host, other.ports.redis);
+                return Err(format!(
+                    "{host} is listed twice, and nodes {} and {} would both use port {shared}\n    \
+                     remove one, or give each its own port: {host}:{base},{host}:{}",
+                    other.id,
+                    member.id,
+                    base + 1
+                ));
+            }
+            member.ports = ports_at(member.ports.redis + 1)?;
+        }
+        members.push(member);
+    }
+    let find = |is_local| members.iter().find(|member| member.host.is_loopback() == is_local);
+    if let Some((local, remote)) = find(true).zip(find(false)) {
+        let (local, remote) = (&local.host, &remote.host);
+        return Err(format!("{remote} cannot reach {local}\n    name every machine as the others reach it"));
+    }
+    Ok(members)
+}
+
+fn parse(entry: &str) -> Result<(Host, String, Option<u16>), String> {
+    let shown = entry.rsplit('@').next().unwrap_or(entry);
+    let wrong = |why: &str| {
+        format!("{shown:?} {why}\n    write names or IP addresses, such as db1.example, 10.0.0.1 or fd00::1")
+    };
+    let bare = ["https://", "rediss://"].iter().find_map(|scheme| entry.strip_prefix(scheme)).unwrap_or(entry);
+    let Address { host, port } = Address::parse(bare).map_err(|why| wrong(&why.to_string()))?;
+    let host = host.ok_or_else(|| wrong("has no host"))?;
+    let name =
+        host.certificate_name().ok_or_else(|| wrong("is the wildcard for listening, not a machine's address"))?;
+    if matches!(host, Host::Scoped(..)) {
+        return Err(wrong("names an interface, which differs between machines"));
+    }
+    let is_ipv4_like = name.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    if is_ipv4_like && name.parse::<Ipv4Addr>().is_err() {
+        return Err(wrong("is not an IPv4 address of four numbers without leading zeros"));
+    }
+    if !bare.contains('[') && port.is_none() && name.parse::<Ipv6Addr>().is_ok() && name.ends_with(":6379") {
+        return Err(wrong("seems to end in a port: put the IPv6 address in brackets"));
+    }
+    if let Some(port) = port.filter(|port| Ports::DEFAULT.all()[1..].contains(port)) {
+        return Err(format!(
+            "{shown:?}: a port here is the node's Redis port, but {port} is the default of another one\n    \
+             leave it out: the other ports follow from the Redis port"
+        ));
+    }
+    Ok((name.parse().map_or_else(|_| Host::Name(name.clone()), Host::Ip), name, port))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn planned(list: &str) -> Result<String, String> {
+        let show = |member: &Member| format!("{}:{}@{}", member.host, member.ports.redis, member.listen_ip());
+        Ok(plan(&[list.to_owned()], 6379)?.iter().map(show).collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn hosts_as_people_type_them() {
+        for (list, meant) in [
+            (" DB1.example. ,\r\n10.0.0.2,, ", "db1.example:6379@0.0.0.0 10.0.0.2:6379@0.0.0.0"),
+            ("fd00::1 [FD00:0::2]:7000", "[fd00::1]:6379@:: [fd00::2]:7000@::"),
+            ("a:6379;https://a:6380/", "a:6379@0.0.0.0 a:6380@0.0.0.0"),
+            (
+                "localhost,127.0.0.1,127.0.0.2",
+                "localhost:6379@127.0.0.1 127.0.0.1:6380@127.0.0.1 127.0.0.2:6379@127.0.0.2",
+            ),
+        ] {
+            assert_eq!(planned(list).as_deref(), Ok(meant));
+        }
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (list, cause) in [
+            (" , ", "between 1 and"),
+            ("a,b,A.", "listed twice"),
+            ("a:10000,a:11000", "both use port 11000"),
+            ("localhost,b", "b cannot reach localhost"),
+            ("0.0.0.0", "wildcard"),
+            ("3", "has no host"),
+            ("10.0.1", "four numbers"),
+            ("a:8379", "Redis port"),
+            ("a:65000", "too high"),
+            ("fd00::1:6379", "brackets"),
+            ("10.0.0.0/24", "prefix length"),
+        ] {
+            assert!(planned(list).unwrap_err().contains(cause), "{list}: {:?}", planned(list));
+        }
+        assert!(!planned("redis://ada:secret@a").unwrap_err().contains("secret"));
+    }
+}

@@ -1,0 +1,54 @@
+//! A node's five ports, as `polder init` and `polder dev` derive them from its Redis port.
+
+/// The distance between the ranges of the Redis, Redis Cluster, peer and HTTP ports.
+pub const PORT_RANGE: u16 = 1000;
+/// From the Redis port down to the etcd port, as from 6379 to 2379.
+const ETCD_BELOW: u16 = 4000;
+/// Lower ports belong to the system.
+const PORT_MIN: u16 = 1024;
+
+/// The ports of one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ports {
+    pub redis: u16,
+    pub redis_cluster: u16,
+    pub peer: u16,
+    pub http: u16,
+    pub etcd: u16,
+}
+
+impl Ports {
+    /// Those of a node without a `[listen]` table.
+    pub const DEFAULT: Ports = Ports { redis: 6379, redis_cluster: 7379, peer: 8379, http: 9379, etcd: 2379 };
+
+    /// `None` if a port would exceed 65535.
+    pub fn from_base(redis: u16) -> Option<Ports> {
+        let http = redis.checked_add(3 * PORT_RANGE)?;
+        Some(Ports {
+            redis,
+            redis_cluster: redis + PORT_RANGE,
+            peer: redis + 2 * PORT_RANGE,
+            http,
+            etcd: etcd_port(redis),
+        })
+    }
+
+    /// Each with its key in the configuration.
+    pub fn named(self) -> [(&'static str, u16); 5] {
+        let Ports { redis, redis_cluster, peer, http, etcd } = self;
+        [("redis", redis), ("redis_cluster", redis_cluster), ("peer", peer), ("http", http), ("etcd", etcd)]
+    }
+
+    /// The Redis port first.
+    pub fn all(self) -> [u16; 5] {
+        self.named().map(|(_, port)| port)
+    }
+}
+
+/// The etcd port: 4000 below the Redis port, or above the other ranges where there is no room below.
+pub fn etcd_port(redis: u16) -> u16 {
+    match redis.checked_sub(ETCD_BELOW) {
+        Some(port) if port >= PORT_MIN => port,
+        _ => redis + 4 * PORT_RANGE,
+    }
+}

@@ -1,0 +1,79 @@
+//! Certificates for joining nodes. The join token is the only credential of these operations.
+
+use super::commands;
+use crate::config::{TlsSettings, parse_token};
+use crate::node::Node;
+use api::{CaBundle, CertificateRequest, Error, ErrorCode, NodeCertificate};
+use cluster::Order;
+use tls::issue::{Authority, IssueError, NODE_LIFETIME, Validity, bundle_pem, request_key};
+use tls::{Authorities, pem};
+
+/// The CAs in `tls.ca`.
+pub async fn authorities(node: &Node) -> Result<Authorities, Error> {
+    let path = node.config.tls.files.as_ref().and_then(|files| files.ca.clone());
+    let path = path.ok_or_else(|| Error::new(ErrorCode::Conflict, "this node has no CA: `tls.ca` is not set"))?;
+    blocking(move || Authorities::load(&path).map_err(unusable)).await
+}
+
+/// The same, for a joining node to compare with its pin.
+pub async fn bundle(node: &Node) -> Result<CaBundle, Error> {
+    Ok(CaBundle { ca: bundle_pem(&authorities(node).await?) })
+}
+
+/// Signs a joining node's key. The certificate leaves this node only after the cluster has bound the token to that key.
+pub async fn issue(node: &Node, request: CertificateRequest) -> Result<NodeCertificate, Error> {
+    let invalid = |why: String| Error::new(ErrorCode::InvalidJoinToken, why);
+    let (token, _) = parse_token(request.token.trim()).ok_or_else(|| invalid("that is not a join token".to_owned()))?;
+    let key = request_key(&request.request).map_err(explain)?;
+    let order = Order::Certify { node: token.node, digest: token.digest(), key: key.to_string() };
+    node.shared.table().map.permits(&order).map_err(|refusal| Error::from(&refusal))?;
+    // Signing comes first, so that a mistake in the request does not spend the token.
+    let (settings, hosts) = (node.config.tls.clone(), request.hosts.join(","));
+    let issued = blocking(move || sign(&settings, &request)).await?;
+    match node.run_admin_command(&order).await.map_err(commands::unavailable)? {
+        Ok(()) => {
+            tracing::info!(node = token.node, %hosts, %key, "issued a certificate for a join token");
+            Ok(issued)
+        }
+        Err(refused) if refused.is_final => Err(invalid(refused.why)),
+        Err(refused) => Err(Error::new(ErrorCode::Conflict, refused.why)),
+    }
+}
+
+/// Blocks on file I/O. The key is read for each request, so it can be put in place only while nodes join.
+fn sign(settings: &TlsSettings, request: &CertificateRequest) -> Result<NodeCertificate, Error> {
+    let files = settings.files.as_ref();
+    let key = settings.ca_key.as_ref().filter(|key| key.exists());
+    let Some((ca, key)) = files.and_then(|files| files.ca.as_ref()).zip(key) else {
+        return Err(Error::new(
+            ErrorCode::Conflict,
+            "this node has no CA key (`tls.ca_key`): join through a node that has it, or give the new node a certificate \
+             from `polder cert node`",
+        ));
+    };
+    let authority = Authority::load(ca, key).map_err(unusable)?;
+    let validity = Validity::from_now(NODE_LIFETIME).map_err(unusable)?;
+    let certificate = authority.sign_node(&request.request, &request.hosts, validity).map_err(explain)?;
+    let lists = files.and_then(|files| files.crl.as_ref()).map(|path| pem::load(path, pem::revocation_lists));
+    let lists = lists.transpose().map_err(unusable)?.unwrap_or_default();
+    Ok(NodeCertificate { certificate, crl: authority.revoke(&lists, &[]).map_err(unusable)? })
+}
+
+fn explain(error: IssueError) -> Error {
+    match error {
+        IssueError::Host(_) | IssueError::HostCount | IssueError::Request => {
+            Error::new(ErrorCode::InvalidArgument, error.to_string())
+        }
+        _ => unusable(error),
+    }
+}
+
+/// The caller has not logged in, so only the log names files.
+fn unusable(error: impl std::fmt::Display) -> Error {
+    tracing::error!(%error, "the CA cannot be used for joining nodes");
+    Error::new(ErrorCode::Internal, "this node cannot use its CA; its log says why")
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
+    tokio::task::spawn_blocking(work).await.map_err(unusable)?
+}

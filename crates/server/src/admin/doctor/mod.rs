@@ -1,0 +1,50 @@
+//! The checks of `polder doctor`: what this node finds unsafe or unwise in itself and in the cluster. docs/security.md lists them.
+
+mod machine;
+mod security;
+mod topology;
+
+use super::{VERSION, reasons};
+use crate::node::Node;
+use api::Severity::{Critical, Warning};
+use api::{Finding, Findings};
+
+/// Runs every check.
+pub async fn findings(node: &Node) -> Findings {
+    let (config, map) = (node.config.clone(), node.shared.table().map.clone());
+    let mut findings = security::of_settings(&config);
+    findings.extend(security::of_users(node));
+    findings.extend(security::of_certificates(node));
+    findings.extend(security::of_keyspaces(node, &map).await);
+    findings.extend(topology::of_map(&map, config.knows));
+    findings.extend(health(node));
+    findings.extend(tokio::task::spawn_blocking(move || machine::of_machine(&config)).await.unwrap_or_default());
+    Findings { node: node.id.0, version: VERSION.to_owned(), cluster_version_max: node.config.knows.0, findings }
+}
+
+fn health(node: &Node) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if let Some(reason) = reasons(node).first() {
+        let remedy = "`polder status` shows every cause, and `polder cluster plan` what the cluster does about them";
+        findings.push(Finding::of_node(Critical, "not-ready", format!("the node is not ready: {reason}"), remedy));
+    }
+    for (shard, how) in node.differences() {
+        let remedy = "check the disks and the memory of the node that differed; `polder cluster check` compares again";
+        findings.push(Finding::of_cluster(Warning, "replicas-differed", format!("{shard}: {how}"), remedy));
+    }
+    for error in node.port_errors.lock().iter() {
+        let remedy = "free the port, or choose another with `polder namespace set --port`";
+        findings.push(Finding::of_node(Warning, "port-in-use", error, remedy));
+    }
+    findings
+}
+
+/// `a, b, c and 4 more`.
+fn listed(names: &[impl AsRef<str>]) -> String {
+    const SHOWN_MAX: usize = 5;
+    let shown: Vec<_> = names.iter().take(SHOWN_MAX).map(|name| stdx::escape(name.as_ref()).to_string()).collect();
+    match names.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
