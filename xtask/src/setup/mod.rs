@@ -37,6 +37,8 @@ pub enum Need {
     LaterEtcd,
     /// tclsh.
     Tcl,
+    /// curl and openssl.
+    Curl,
     /// UnicodeData.txt.
     UnicodeData,
     /// Python 3.11 or newer, with `venv`.
@@ -108,6 +110,7 @@ fn provide(need: Need) -> Outcome {
         | Need::Etcd
         | Need::Tcl
         | Need::UnicodeData
+        | Need::Curl
         | Need::Python => Ok(()),
         Need::Root => require(is_root(), "it needs root"),
         Need::Namespaces => network_namespace(),

@@ -19,6 +19,7 @@ fn packages_of(need: Need) -> &'static [Package] {
         Need::RedisExporter => &[("prometheus-redis-exporter", "prometheus-redis-exporter")],
         Need::Tcl => &[("tcl", "tclsh")],
         Need::UnicodeData => &[("unicode-data", UNICODE_DATA)],
+        Need::Curl => &[("curl", "curl"), ("openssl", "openssl")],
         Need::Packages => &[("dpkg-dev", "dpkg-shlibdeps")],
         Need::BullMq => &[("nodejs", "node"), ("npm", "npm")],
         Need::JobQueues => &[("ruby-sidekiq", "sidekiq")],

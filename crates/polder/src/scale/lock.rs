@@ -2,7 +2,7 @@
 //! it is gone, the lease ends and another one takes over.
 
 use crate::admin::ANSWER_LIMIT;
-use api::http::Transport;
+use api::http::{Credentials, Transport};
 use serde_json::{Value, json};
 use server::ClusterMap;
 
@@ -17,6 +17,8 @@ const LEASE_SECONDS: u32 = 60;
 pub struct Lock {
     /// Its lease, as etcd's JSON writes numbers.
     lease: Option<String>,
+    /// The auth token that its password got it.
+    token: Option<Credentials>,
 }
 
 impl Lock {
@@ -27,12 +29,24 @@ impl Lock {
     pub fn hold(&mut self, transport: &Transport, map: &ClusterMap) -> Result<bool, String> {
         let mut why = "no node serves etcd's protocol".to_owned();
         for node in map.nodes.values().filter(|node| !node.etcd.is_empty()) {
-            match self.hold_at(transport, &node.etcd) {
+            let transport = self.log_in(transport, &node.etcd);
+            match self.hold_at(&transport, &node.etcd) {
                 Ok(holds) => return Ok(holds),
-                Err(error) => why = error,
+                Err(error) => (why, self.token) = (error, None),
             }
         }
         Err(format!("who acts is not known: {why}"))
+    }
+
+    /// The etcd port takes no password in a header, so it is traded for a token. If that fails, the next call says whether one is needed.
+    fn log_in(&mut self, transport: &Transport, address: &str) -> Transport {
+        let Some(Credentials::Password { user, password }) = &transport.credentials else { return transport.clone() };
+        let anonymous = Transport { credentials: None, ..transport.clone() };
+        if self.token.is_none() {
+            let answer = call(&anonymous, address, "auth/authenticate", &json!({ "name": user, "password": password }));
+            self.token = answer.ok().and_then(|answer| Some(Credentials::Token(answer["token"].as_str()?.to_owned())));
+        }
+        Transport { credentials: self.token.clone(), ..anonymous }
     }
 
     fn hold_at(&mut self, transport: &Transport, address: &str) -> Result<bool, String> {
