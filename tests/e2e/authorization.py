@@ -30,9 +30,10 @@ ADMIN_COMMANDS = {
 
 # What each operation of the admin API needs: nothing, any login, or a right.
 OPERATIONS = {
-    "public": "Live Ready",
+    # IssueCertificate takes a join token in its body; the part secure-setup checks that.
+    "public": "Live Ready GetCa IssueCertificate",
     "login": "WhoAmI ChangePassword",
-    "view": "Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs",
+    "view": "Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings",
     "operate": "CreateNamespace UpdateNamespace RunCommand StartCheck ProbeLeader",
     "audit": "GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey",
     "admin": """DeleteNamespace CreateToken ForceLeaders ListUsers CreateUser GetUser UpdateUser DeleteUser ListRoles CreateRole

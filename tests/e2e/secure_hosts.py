@@ -61,7 +61,9 @@ def write_markers(report, shell, label, admin):
     storage = [f"--etcd-cafile={ca}", f"--etcd-certfile={cert}", f"--etcd-keyfile={key}"] if admin else []
     with ApiServer(endpoints, shell.folder / f"apiserver-{label}", storage) as server:
         api, maps = Api(server.port), Resource("v1", "ConfigMap", "configmaps", {"data": {"a": "marker-kube-value"}})
-        api.ask("POST", "/api/v1/namespaces", {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}})
+        api.ask(
+            "POST", "/api/v1/namespaces", {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}}
+        )
         created = api.ask("POST", maps.path(), maps.object("marker-kube-key", 1))[0]
         found = api.get(maps.path("marker-kube-key"))["data"]
         report.equal(f"{label}: kube-apiserver", (created, found), (201, {"a": "marker-kube-value"}))
@@ -75,7 +77,9 @@ def secure(report, shell, machines):
     with Capture([f"port{machine}" for machine in range(4)]) as capture:
         for machine in range(3):
             folder = shutil.move(shell.folder / f"out/n{machine + 1}", shell.folder / f"host{machine}")
-            shell.start(f"n{machine + 1}", "start", "--config", Path(folder, "polder.toml"), inside=machines.inside(machine))
+            shell.start(
+                f"n{machine + 1}", "start", "--config", Path(folder, "polder.toml"), inside=machines.inside(machine)
+            )
         shell.cli("profile", "add", "test", "out/admin", "--use")
         for name in NAMES:
             shell.wait_ready(name)
@@ -100,7 +104,9 @@ def secure(report, shell, machines):
     report.check("it has traffic of every port", all(sizes.values()), sizes)
     report.note(f"{sum(sizes.values()):,} bytes captured")
     secrets = [*MARKERS, token.split(".")[2]]
-    report.equal("it holds no key, no value and no token", [text for text in secrets if capture.holds(text.encode())], [])
+    report.equal(
+        "it holds no key, no value and no token", [text for text in secrets if capture.holds(text.encode())], []
+    )
     for number in range(1, 5):
         shell.processes[f"n{number}"].kill()
         shell.processes[f"n{number}"].wait()

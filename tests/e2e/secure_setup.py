@@ -4,6 +4,7 @@ import http.client
 import http.server
 import json
 import shutil
+import socket
 import ssl
 import stat
 import threading
@@ -104,13 +105,20 @@ def profiles(report, shell, nodes):
     by_file = shell.cli("status", "--login", "vi", "--login-password-file", "password")
     says(report, "a password from a file", by_file, 0, "each with a leader")
     viewer = {"POLDER_LOGIN": "vi", "POLDER_PASSWORD": "correct horse battery"}
-    says(report, "a login replaces the profile's certificate", shell.cli("cluster", "pause", **viewer), 1, "403", "operate")
+    says(
+        report,
+        "a login replaces the profile's certificate",
+        shell.cli("cluster", "pause", **viewer),
+        1,
+        "403",
+        "operate",
+    )
     wrong = shell.cli("status", POLDER_TOKEN="s3cret-but-wrong")
     report.check("a wrong token is named, not shown", "401" in wrong[1] and "s3cret" not in wrong[1], wrong)
 
 
 @contextmanager
-def impostor(shell):
+def impostor(shell, *flags):
     """An HTTPS server with a certificate of another CA, which offers the CA in `offer`. `requests` has what it received."""
 
     class Handler(http.server.BaseHTTPRequestHandler):
@@ -128,16 +136,48 @@ def impostor(shell):
         def log_message(self, *_):
             pass
 
-    shell.cli("cert", "node", "localhost", "--out", "impostor", "--force")
+    shell.cli("cert", "node", "localhost", "--out", "impostor", "--force", *flags)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(shell.folder / "impostor/node.crt", shell.folder / "impostor/node.key")
     with http.server.HTTPServer(("127.0.0.1", 0), Handler) as server:
-        server.socket, server.requests, server.offer = context.wrap_socket(server.socket, server_side=True), [], "certs/ca.crt"
+        server.socket, server.requests, server.offer = (
+            context.wrap_socket(server.socket, server_side=True),
+            [],
+            "certs/ca.crt",
+        )
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
             yield server
         finally:
             server.shutdown()
+
+
+def handshake_errors(report, shell):
+    """The remaining causes of a failed handshake, each with its remedy."""
+    trusting = ["--cacert", "certs/ca.crt"]
+    with impostor(shell) as server:
+        wrong_name = shell.cli("status", "--http", f"127.0.0.1:{server.server_port}", *trusting)
+        says(report, "a wrong name", wrong_name, 1, "but for localhost", "polder cert node")
+    with impostor(shell, "--lifetime", "1s") as server:
+        ask = lambda: shell.cli("status", "--http", f"localhost:{server.server_port}", *trusting)
+        proc.wait_for("the certificate to expire", lambda: "expired" in ask()[1], every=0.3)
+        says(report, "an expired certificate", ask(), 1, "expired at", "polder cert node --force")
+    with socket.create_server(("127.0.0.1", 0)) as plain:
+        threading.Thread(target=lambda: plain.accept()[0].close(), daemon=True).start()
+        says(
+            report,
+            "TLS against plain",
+            shell.cli("status", "--http", plain.getsockname()[1], *trusting),
+            1,
+            "write http://",
+        )
+    says(
+        report,
+        "a token is not sent in plain text",
+        shell.cli("status", "--http", "db1.invalid", POLDER_TOKEN="t"),
+        USAGE,
+        "unencrypted",
+    )
 
 
 def join_words(nodes, base, index, folder):
@@ -178,12 +218,33 @@ def joining(report, shell, nodes, base):
 
     time.sleep(max(0, made + 1.5 - time.monotonic()))
     guessed = token.replace(token.split(".")[2], "0" * 40)
-    for name, bad, text in (("used", token, "already"), ("expired", brief, "expired"), ("wrong", guessed, "no such token")):
-        says(report, f"a token that is {name}", shell.cli(*join_words(nodes, base, 4, name), POLDER_JOIN_TOKEN=bad), REFUSED, text)
+    for name, bad, text in (
+        ("used", token, "already"),
+        ("expired", brief, "expired"),
+        ("wrong", guessed, "no such token"),
+    ):
+        says(
+            report,
+            f"a token that is {name}",
+            shell.cli(*join_words(nodes, base, 4, name), POLDER_JOIN_TOKEN=bad),
+            REFUSED,
+            text,
+        )
         report.equal("gets no certificate", list((shell.folder / name).rglob("node.crt")), [])
     token = shell.json("cluster", "token")["token"]
     asked = [ask_certificate(shell, node, token, key) for node, key in zip(nodes, ("one.key", "two.key", "one.key"))]
     report.equal("a token certifies one key, on whichever node", asked, [201, 403, 201])
+
+    recorded = lambda: (
+        {
+            (event["outcome"], "serial" in event.get("detail", ""))
+            for event in map(
+                json.loads, shell.cli("audit", "query", "--action", "issue-certificate", "--json")[1].splitlines()
+            )
+        }
+        >= {("success", True), ("denied", False)}
+    )
+    report.becomes("the audit log has the serial numbers, and the refusals", recorded, True)
 
     token = shell.json("cluster", "token", "--gateways")["token"]
     for index in (4, 5):
@@ -236,7 +297,7 @@ def dev(report, shell):
     proc.wait_for("the commands", lambda: "status --profile" in shell.log("dev"))
     report.check("dev --secure has its files", (shell.folder / "polder-data/certs/client.root.key").exists())
     printed = [line for line in shell.log("dev").splitlines() if "polder-data/certs" in line]
-    endings = [(" set k v", "OK"), (" set k v", "OK"), ("", ""), (" -fsS", '"ready":true'), ("", "gateway")]
+    endings = [(" set k kept", "OK"), (" set k kept", "OK"), ("", ""), (" -fsS", '"ready":true'), ("", "gateway")]
     report.equal("it prints five commands", len(printed), len(endings))
     for line, (ending, text) in zip(printed, endings):
         says(report, f"pasted: {line.split()[0].rsplit('/')[-1]}", shell.run("sh", "-c", line + ending), 0, text)
@@ -247,7 +308,7 @@ def dev(report, shell):
     (shell.folder / "policy.json").write_text('{"nodes_min": 4, "nodes_max": 4}')
     shell.start("dev", "dev", "--scale", "policy.json")
     proc.wait_for("the commands", lambda: "status --profile" in shell.log("dev"))
-    says(report, "the directory remembers that it is secure", shell.run("sh", "-c", printed[0] + " get k"), 0, "v")
+    says(report, "the directory remembers that it is secure", shell.run("sh", "-c", printed[0] + " get k"), 0, "kept")
     report.equal("with the same CA", (shell.folder / "polder-data/certs/ca.crt").read_bytes(), ca)
     grown = shell.wait_ready(f"127.0.0.1:{base + 3003}", "--profile", "polder-data/certs")
     report.equal("--scale adds a node with TLS", grown["tls"]["peers"], "require")
@@ -261,6 +322,7 @@ def body(report):
         certificates(report, shell)
         nodes = init(report, shell, base)
         profiles(report, shell, nodes)
+        handshake_errors(report, shell)
         joining(report, shell, nodes, base)
         scaling(report, shell)
         doctor(report, shell)

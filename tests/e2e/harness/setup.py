@@ -27,7 +27,7 @@ class Shell:
         self.processes: dict[str, subprocess.Popen] = {}
         return self
 
-    def __exit__(self, kind: type | None, *_: object) -> None:
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         for name, process in self.processes.items():
             process.kill()
             process.wait()

@@ -43,6 +43,7 @@ struct Plan<'a> {
 pub fn run(args: &InitArgs) -> Result<ExitCode, Failure> {
     let plan = Plan::new(args)?;
     refuse_used(&args.out)?;
+    create_dir(&args.out)?;
     plan.write().map_err(|failure| {
         Failure::failed(format!(
             "{}\n    {} is incomplete: delete it and start again",
@@ -100,7 +101,6 @@ impl<'a> Plan<'a> {
 
     fn write(&self) -> Result<(), Failure> {
         let (out, ca, crl) = (&self.args.out, self.ca.export(), self.ca.revoke(&[], &[])?);
-        create_dir(out)?;
         cert::save(&ca, &out.join("ca"), "ca", Existing::Keep)?;
         write_public(&out.join("ca").join(CRL), &crl)?;
 
@@ -209,7 +209,7 @@ impl<'a> Plan<'a> {
             "Cluster {cluster}: every port needs TLS and a login.\n\n{table}\n\n1. {start}\n\
              2. Check the cluster from here:\n     {polder} profile add {name} {admin} --use\n     {polder} status\n     {polder} doctor\n\n\
              3. Connect as root, and create users with `polder user`:\n     {redis}\n     {etcd} endpoint health\n\n\
-             Keep {out} private: it holds the keys of the CA and of root.\n{key_place}\n",
+             Keep the folder {out} private: it holds the keys of the CA and of root.\n{key_place}\n",
             table = align(&rows).join("\n"),
             admin = quote(&admin),
             redis = files.redis_cli(&address(first, first.ports.redis)),

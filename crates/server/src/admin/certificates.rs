@@ -1,12 +1,14 @@
 //! Certificates for joining nodes. The join token is the only credential of these operations.
 
-use super::commands;
+use super::access::Caller;
+use super::{commands, reasons, recording};
 use crate::config::{TlsSettings, parse_token};
 use crate::node::Node;
-use api::{CaBundle, CertificateRequest, Error, ErrorCode, NodeCertificate};
-use cluster::Order;
+use api::{CaBundle, CertificateRequest, Error, ErrorCode, NodeCertificate, Operation, parse_body};
+use cluster::{Order, Refusal};
+use serde_json::json;
 use tls::issue::{Authority, IssueError, NODE_LIFETIME, Validity, bundle_pem, request_key};
-use tls::{Authorities, pem};
+use tls::{Authorities, Certificate, pem};
 
 /// The CAs in `tls.ca`.
 pub async fn authorities(node: &Node) -> Result<Authorities, Error> {
@@ -20,24 +22,60 @@ pub async fn bundle(node: &Node) -> Result<CaBundle, Error> {
     Ok(CaBundle { ca: bundle_pem(&authorities(node).await?) })
 }
 
+/// Checks the token of a request against this node's cluster map. Anybody can send one, so a wrong token must cost no write to the
+/// system shard or to the audit log, and must reveal nothing about this node's files.
+pub async fn check_token(node: &Node, caller: &Caller, body: &[u8]) -> Result<(), Error> {
+    let checked = async {
+        let order = certify(&parse_body(body)?)?;
+        node.shared.table().map.permits(&order).map_err(|refusal| Error::from(&refusal))?;
+        let mut last = (None, None);
+        // The token may have been made a moment ago on another node.
+        let is_decided = || {
+            let version = Some(node.shared.table().map.version);
+            if last.0 != version {
+                last = (version, commands::local_refusal(node, &order));
+            }
+            (!matches!(last.1, Some(Refusal::TokenUnknown(_) | Refusal::GatewayTokenUnknown))).then_some(())
+        };
+        commands::poll(commands::MAP_LAG_MAX, is_decided).await;
+        match last.1 {
+            None => Ok(()),
+            Some(_) if !reasons(node).is_empty() => Err(Error::new(ErrorCode::Unavailable, "this node is not ready")),
+            Some(refusal) => Err(Error::new(ErrorCode::InvalidJoinToken, refusal.to_string())),
+        }
+    };
+    checked.await.inspect_err(|error| {
+        if error.code == ErrorCode::InvalidJoinToken {
+            recording::denied(node, caller, Some(Operation::IssueCertificate));
+        }
+    })
+}
+
 /// Signs a joining node's key. The certificate leaves this node only after the cluster has bound the token to that key.
 pub async fn issue(node: &Node, request: CertificateRequest) -> Result<NodeCertificate, Error> {
-    let invalid = |why: String| Error::new(ErrorCode::InvalidJoinToken, why);
-    let (token, _) = parse_token(request.token.trim()).ok_or_else(|| invalid("that is not a join token".to_owned()))?;
-    let key = request_key(&request.request).map_err(explain)?;
-    let order = Order::Certify { node: token.node, digest: token.digest(), key: key.to_string() };
-    node.shared.table().map.permits(&order).map_err(|refusal| Error::from(&refusal))?;
-    // Signing comes first, so that a mistake in the request does not spend the token.
+    let order = certify(&request)?;
     let (settings, hosts) = (node.config.tls.clone(), request.hosts.join(","));
+    // Signing comes first, so that a mistake in the request does not spend the token.
     let issued = blocking(move || sign(&settings, &request)).await?;
+    let leaf = pem::certificates(issued.certificate.as_bytes()).and_then(|chain| Certificate::parse(&chain[0]));
+    let serial = leaf.map_err(unusable)?.serial;
+    recording::describe(node, json!({ "hosts": hosts, "serial": serial }));
     match node.run_admin_command(&order).await.map_err(commands::unavailable)? {
         Ok(()) => {
-            tracing::info!(node = token.node, %hosts, %key, "issued a certificate for a join token");
+            tracing::info!(%hosts, %serial, "issued a node certificate for a join token");
             Ok(issued)
         }
-        Err(refused) if refused.is_final => Err(invalid(refused.why)),
+        Err(refused) if refused.is_final => Err(Error::new(ErrorCode::InvalidJoinToken, refused.why)),
         Err(refused) => Err(Error::new(ErrorCode::Conflict, refused.why)),
     }
+}
+
+/// The command that binds the request's token to its key.
+fn certify(request: &CertificateRequest) -> Result<Order, Error> {
+    let malformed = || Error::new(ErrorCode::InvalidJoinToken, "that is not a join token");
+    let (token, _) = parse_token(request.token.trim()).ok_or_else(malformed)?;
+    let key = request_key(&request.request).map_err(explain)?.to_string();
+    Ok(Order::Certify { node: token.node, digest: token.digest(), key })
 }
 
 /// Blocks on file I/O. The key is read for each request, so it can be put in place only while nodes join.

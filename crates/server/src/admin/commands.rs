@@ -69,7 +69,8 @@ pub fn check_names(order: &Order) -> Result<(), String> {
     regions.into_iter().flatten().try_for_each(|region| check_name("regions", region))
 }
 
-fn local_refusal(node: &Node, order: &Order) -> Option<Refusal> {
+/// Why this node's cluster map would refuse a command.
+pub fn local_refusal(node: &Node, order: &Order) -> Option<Refusal> {
     node.shared.table().map.after_at(order, clock::wall()).err()
 }
 

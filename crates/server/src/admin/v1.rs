@@ -136,6 +136,9 @@ async fn respond(guard: &Guard, backend: &Backend, remote: &Remote, request: Req
     let body = if operation.takes_body() { read_json(request).await? } else { Vec::new() };
     let response = match (backend, operation) {
         (Backend::Running(node), _) => {
+            if operation == Operation::IssueCertificate {
+                super::certificates::check_token(node, &caller, &body).await?;
+            }
             let work = execute(node, &caller, operation, &name, &body);
             recording::recorded(node, &caller, (operation, &name), &body, work, recording::outcome_of).await?
         }
