@@ -61,6 +61,8 @@ pub enum Feature {
     Identity = 17,
     /// The audit log. An earlier release could not read its records.
     Audit = 18,
+    /// Large frames between nodes are sent in fragments. An earlier release would close the link.
+    Fragments = 19,
 }
 
 impl Feature {
@@ -90,6 +92,7 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::ConditionalCommands, "DELEX, DELIFEQ, DIGEST, MSETEX, XACKDEL and XDELEX are served"),
     (Feature::Identity, "users can have roles and API tokens, and log in on every port"),
     (Feature::Audit, "logins and admin commands are recorded in the audit log"),
+    (Feature::Fragments, "large writes and replies do not delay heartbeats"),
 ];
 
 impl Level {

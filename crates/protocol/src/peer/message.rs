@@ -39,6 +39,7 @@ mod tag {
     pub(super) const PAUSE: u8 = 21;
     /// Sent only from `Feature::OneServer` on.
     pub(super) const CLIENTS: u8 = 30;
+    // 31 is a fragment.
     /// Sent only for namespaces that need `Feature::Namespaces`.
     pub(super) const PAUSE_NAMESPACE: u8 = 22;
 }

@@ -8,7 +8,7 @@
 //!
 //! ver  version of the protocol between nodes in which the body is encoded; 0 in a Hello, whose layout never changes. 2 adds
 //!      measurements to heartbeats. 3 adds read marks to heartbeats and the log index to replies. Other bodies are those of 1
-//! knd  0 Hello, otherwise the tag of the message
+//! knd  0 Hello, 31 a fragment of other frames, otherwise the tag of the message
 //! flg  bit 0: the body is compressed, as large ones are while the link is slow; all other bits zero
 //! CRC  over bytes 0 to 11 and the body as sent
 //!
@@ -37,6 +37,7 @@
 mod auth;
 mod clients;
 mod coordinate;
+mod fragment;
 mod frame;
 mod hello;
 mod message;
@@ -47,6 +48,7 @@ mod tests;
 mod wire;
 mod work;
 
+pub use fragment::{FRAGMENT_BYTES, decode_fragment, encode_fragment, starts_with_fragment};
 pub use frame::{FrameError, Link, MAX_BODY_BYTES, OLD_MAX_BODY_BYTES, bytes_wanted};
 pub use hello::{Hello, MAX_CLUSTER_ID_BYTES, PROTOCOL_VERSION, Standing};
 pub use message::{decode, encode_for, encode_into};

@@ -132,7 +132,8 @@ impl Queue {
 
     /// Moves a batch into `out`.
     fn take(&mut self, out: &mut Vec<PeerMessage>) {
-        for (lane, share) in LANES {
+        let is_fragmenting = self.wire.as_ref().is_some_and(Wire::is_fragmenting);
+        for (lane, share) in LANES.into_iter().filter(|(lane, _)| !is_fragmenting || *lane == Lane::Control) {
             self.lanes[lane as usize].take(share, out);
         }
         self.account();
@@ -148,8 +149,12 @@ impl Queue {
 
     /// Whether the link's task has to write or to end.
     fn has_work(&self) -> bool {
-        self.wire.as_ref().is_some_and(|wire| self.closed || !wire.is_flushed() || !self.is_empty())
+        self.wire.as_ref().is_some_and(|wire| self.closed || has_unwritten(wire) || !self.is_empty())
     }
+}
+
+fn has_unwritten(wire: &Wire) -> bool {
+    !wire.is_flushed() || wire.is_fragmenting()
 }
 
 /// Unlocks a queue, and wakes the link's task if it has work.
@@ -221,7 +226,7 @@ impl Outbox {
         let mut queue = self.queue.lock();
         if queue.has_work() {
             queue.take(out);
-            return Poll::Ready(queue.wire.take().filter(|wire| !out.is_empty() || !wire.is_flushed()));
+            return Poll::Ready(queue.wire.take().filter(|wire| !out.is_empty() || has_unwritten(wire)));
         }
         match &mut queue.waker {
             Some(waker) => waker.clone_from(cx.waker()),
@@ -365,8 +370,13 @@ impl Messages {
     }
 }
 
+/// Whether a message is in the control lane.
+pub(super) fn is_control(message: &PeerMessage) -> bool {
+    Lane::of(message) == Lane::Control
+}
+
 /// The approximate size of a message.
-fn size(message: &PeerMessage) -> usize {
+pub(super) fn size(message: &PeerMessage) -> usize {
     let payload = match message {
         PeerMessage::Raft { message, .. } | PeerMessage::SnapshotOffer { message, .. } => {
             message.entries.iter().map(|e| e.data.len() + MESSAGE_OVERHEAD).sum()

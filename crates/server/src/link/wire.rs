@@ -3,14 +3,17 @@
 //! Large messages are compressed only while the link is slow, as judged by earlier writes. On a fast network CPU time
 //! is worth more than bytes, since log entries and snapshots would be compressed once per follower. On a slow one,
 //! compressed messages arrive sooner.
+//!
+//! A very large message is written in fragments, one with each batch. Until it is complete, only control messages pass it.
 
 use super::LinkError;
+use super::outbox::{is_control, size};
 use crate::clock;
 use crate::net::SharedStream;
 use cluster::{ForwardedReply, PeerMessage};
 use command::Fault;
 use protocol::peer::OLD_MAX_BODY_BYTES;
-use protocol::peer::{Link, encode_for};
+use protocol::peer::{Link, encode_for, encode_fragment};
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
@@ -25,6 +28,9 @@ const SAMPLE_BYTES_MIN: usize = 64 * 1024;
 /// Capacity that the encoding buffer keeps between batches.
 const BUFFER_KEEP_BYTES: usize = 512 * 1024;
 
+/// A message of this size is fragmented. It takes 35 ms at 1 Gbit/s.
+const FRAGMENTED_BYTES_MIN: usize = 4 * 1024 * 1024;
+
 /// Room for the fields around a forwarded reply.
 const REPLY_HEADER_BYTES: usize = 1024;
 
@@ -36,16 +42,31 @@ pub struct Wire {
     version: u8,
     /// Whether the peer accepts frames above `OLD_MAX_BODY_BYTES`.
     pub takes_large_frames: bool,
+    /// Whether the peer accepts fragments.
+    pub takes_fragments: bool,
     /// Whether the link is fast or slow.
     pub link: Link,
     buffer: Vec<u8>,
     /// The bytes of `buffer` that have been written.
     taken: usize,
+    /// Frames that are being sent in fragments, and how many of their bytes have been.
+    fragmented: Vec<u8>,
+    fragmented_sent: usize,
 }
 
 impl Wire {
     pub fn new(writer: SharedStream, version: u8, link: Link) -> Wire {
-        Wire { writer, version, takes_large_frames: false, link, buffer: Vec::new(), taken: 0 }
+        Wire {
+            writer,
+            version,
+            takes_large_frames: false,
+            takes_fragments: false,
+            link,
+            buffer: Vec::new(),
+            taken: 0,
+            fragmented: Vec::new(),
+            fragmented_sent: 0,
+        }
     }
 
     /// Encodes messages and writes as much as the socket takes without waiting. `flush` writes the rest and reports any
@@ -53,7 +74,20 @@ impl Wire {
     pub fn write(&mut self, messages: impl Iterator<Item = PeerMessage>) {
         for message in messages {
             let message = if self.takes_large_frames { message } else { for_old_release(message) };
-            encode(&message, self.version, self.link, &mut self.buffer);
+            let is_large = || self.takes_fragments && size(&message) >= FRAGMENTED_BYTES_MIN;
+            if (self.is_fragmenting() || is_large()) && !is_control(&message) {
+                // Each fragment is compressed by itself.
+                encode(&message, self.version, Link::Fast, &mut self.fragmented);
+            } else {
+                encode(&message, self.version, self.link, &mut self.buffer);
+            }
+        }
+        if self.is_fragmenting() {
+            self.fragmented_sent +=
+                encode_fragment(&mut self.buffer, &self.fragmented[self.fragmented_sent..], self.link);
+            if self.fragmented_sent == self.fragmented.len() {
+                (self.fragmented, self.fragmented_sent) = (Vec::new(), 0);
+            }
         }
         // TLS takes a large batch in parts.
         while self.taken < self.buffer.len() {
@@ -63,12 +97,17 @@ impl Wire {
         self.written(Duration::ZERO);
     }
 
-    /// Whether everything has been written.
+    /// Whether further fragments wait for the next `write`.
+    pub fn is_fragmenting(&self) -> bool {
+        !self.fragmented.is_empty()
+    }
+
+    /// Whether the latest batch has been written.
     pub fn is_flushed(&self) -> bool {
         self.buffer.is_empty()
     }
 
-    /// Waits until everything has been written.
+    /// Waits until the latest batch has been written.
     ///
     /// # Errors
     /// The connection is broken, or makes no progress for `WRITE_TIMEOUT`.

@@ -158,6 +158,7 @@ async fn carry(stream: Stream, version: u8, knows: Level, link: &mut Link, outbo
     let reader = SharedStream::new(stream);
     let mut wire = Wire::new(reader.clone(), version, *link);
     wire.takes_large_frames = knows.allows(Feature::LargeValues);
+    wire.takes_fragments = knows.allows(Feature::Fragments);
     let mut messages = Vec::new();
     let mut ignored = [0; 64];
     loop {

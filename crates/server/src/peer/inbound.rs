@@ -10,7 +10,7 @@ use crate::node::Node;
 use bytes::BytesMut;
 use cluster::{Life, PeerMessage};
 use parking_lot::Mutex;
-use protocol::peer::{FrameError, Hello, bytes_wanted, decode, encode_into};
+use protocol::peer::{FrameError, Hello, bytes_wanted, decode, decode_fragment, encode_into, starts_with_fragment};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -135,10 +135,10 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
 
 async fn receive(node: &Arc<Node>, mut stream: Stream, from: NodeId, mut buffer: BytesMut) -> LinkError {
     let mut router = Router::new(node.clone(), from);
-    let mut scratch = vec![0; READ_BYTES];
+    let (mut scratch, mut fragments) = (vec![0; READ_BYTES], BytesMut::new());
     loop {
         loop {
-            match next_message(&mut buffer) {
+            match next_whole_message(&mut buffer, &mut fragments) {
                 Ok(Some(message)) => router.take(message),
                 Ok(None) => break,
                 Err(error) => {
@@ -196,6 +196,22 @@ fn append(buffer: &mut BytesMut, received: &[u8]) {
     buffer.extend_from_slice(received);
 }
 
+/// Decodes the next message that is complete, in `buffer` or in the `fragments` that have been taken from it.
+fn next_whole_message(buffer: &mut BytesMut, fragments: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError> {
+    loop {
+        if !fragments.is_empty()
+            && let Some(message) = next_message(fragments)?
+        {
+            return Ok(Some(message));
+        }
+        if !starts_with_fragment(buffer) {
+            return next_message(buffer);
+        }
+        let Some(fragment) = decode_fragment(buffer)? else { return Ok(None) };
+        append(fragments, &fragment);
+    }
+}
+
 /// Decodes a message. Messages share the buffer's allocation, and log entries live long, so what follows a large frame moves to a new one.
 fn next_message(buffer: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError> {
     let before = buffer.len();
@@ -210,6 +226,29 @@ fn next_message(buffer: &mut BytesMut) -> Result<Option<PeerMessage>, FrameError
 mod tests {
     use super::*;
     use bytes::Bytes;
+
+    #[test]
+    fn a_message_passes_the_fragments_of_a_large_one() {
+        use protocol::peer::{FRAGMENT_BYTES, Link, encode_for, encode_fragment};
+        let map = |bytes| PeerMessage::Map { json: Bytes::from(vec![1; bytes]) };
+        let (mut frames, mut stream) = (Vec::new(), Vec::new());
+        for bytes in [3 * FRAGMENT_BYTES, 2] {
+            encode_for(&mut frames, &map(bytes), 1, Link::Fast).unwrap();
+        }
+        let mut sent = encode_fragment(&mut stream, &frames, Link::Fast);
+        encode_into(&mut stream, &map(1)).unwrap();
+        while sent < frames.len() {
+            sent += encode_fragment(&mut stream, &frames[sent..], Link::Slow);
+        }
+        let (mut buffer, mut fragments, mut sizes) = (BytesMut::new(), BytesMut::new(), Vec::new());
+        for received in stream.chunks(3) {
+            append(&mut buffer, received);
+            while let Some(PeerMessage::Map { json }) = next_whole_message(&mut buffer, &mut fragments).unwrap() {
+                sizes.push(json.len());
+            }
+        }
+        assert_eq!(sizes, [1, 3 * FRAGMENT_BYTES, 2]);
+    }
 
     #[test]
     fn a_small_message_does_not_keep_a_large_one_in_memory() {
