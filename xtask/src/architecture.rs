@@ -23,6 +23,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("state", &["access", "script", "storage", "command", "etcd", "stdx"]),
     ("telemetry", &[]),
     ("tls", &["stdx"]),
+    ("oidc", &["stdx"]),
     ("audit", &["stdx"]),
     // It translates its admin commands into those of the cluster map, for the server and for nodes of an earlier release.
     ("api", &["audit", "cluster", "tls"]),
@@ -38,6 +39,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "tls",
             "gateway",
             "node",
+            "oidc",
             "platform",
             "telemetry",
             "protocol",

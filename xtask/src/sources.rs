@@ -12,6 +12,7 @@ const CORE: &[&str] = &[
     "command",
     "access",
     "audit",
+    "oidc",
     "protocol",
     "cluster",
     "consensus",

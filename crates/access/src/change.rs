@@ -82,9 +82,11 @@ pub enum Change {
     RevokeCertificate,
     /// Takes a serial number off that list.
     RestoreCertificate,
+    /// Sets the key that signs auth tokens, given in hexadecimal, unless there is one.
+    CreateTokenKey,
 }
 
-const ACTIONS: [(Change, &str); 9] = [
+const ACTIONS: [(Change, &str); 10] = [
     (Change::CreateUser, "create user"),
     (Change::UpdateUser, "update user"),
     (Change::DeleteUser, "delete user"),
@@ -94,6 +96,7 @@ const ACTIONS: [(Change, &str); 9] = [
     (Change::RevokeToken, "revoke token"),
     (Change::RevokeCertificate, "revoke certificate"),
     (Change::RestoreCertificate, "restore certificate"),
+    (Change::CreateTokenKey, "create token key"),
 ];
 
 impl Change {
@@ -176,6 +179,10 @@ impl Users {
             Change::RevokeCertificate => serial().map(|serial| users.revoked.extend([serial])),
             Change::RestoreCertificate if users.revoked.remove(&serial()?) => Ok(()),
             Change::RestoreCertificate => Err(Refused::NotRevoked(text(subject))),
+            Change::CreateTokenKey => {
+                users.token_key = users.token_key.or(crate::Digest::parse(subject));
+                Ok(())
+            }
         })
     }
 

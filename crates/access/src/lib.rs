@@ -17,6 +17,7 @@
 //! Not here: which user a connection is and the log of denials (`gateway`), throttling (`server`), where users are kept (`state`).
 
 mod api_token;
+mod auth_token;
 mod change;
 mod check;
 mod commands;
@@ -39,6 +40,7 @@ mod user;
 mod users;
 
 pub use api_token::{API_TOKEN_PREFIX, API_TOKEN_RANDOM_BYTES, ApiToken};
+pub use auth_token::is_auth_token;
 pub use change::{Change, Refused, check_user_name};
 pub use check::Denied;
 pub use identity::{ClientCertificate, Identity, Proof};

@@ -50,9 +50,15 @@ impl Token {
     /// When a token was issued, whoever signed it.
     #[must_use]
     pub fn issued_s(text: &[u8]) -> Option<u64> {
+        Token::claims(text).map(|token| token.issued_s)
+    }
+
+    /// What a token says, without checking its signature.
+    #[must_use]
+    pub fn claims(text: &[u8]) -> Option<Token> {
         let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
         let body = bytes.get(..bytes.len().checked_sub(SIGNATURE_BYTES)?)?;
-        read(body).ok().map(|token| token.issued_s)
+        read(body).ok()
     }
 }
 

@@ -10,9 +10,10 @@
 //! parentheses being one; together they make the user from a new one.
 //!
 //! Format 1 has only users. Format 2 is written only while something needs it: an entry `role NAME`, an entry
-//! `revoked SERIAL`, or a user with roles, API tokens or an Argon2id hash. No user's name contains a space.
+//! `revoked SERIAL`, the entry `token key`, or a user with roles, API tokens or an Argon2id hash. No user's name contains a space.
 
 use crate::api_token::ApiToken;
+use crate::password::Digest;
 use crate::role::Role;
 use crate::user::User;
 use bytes::Bytes;
@@ -30,6 +31,7 @@ const FORMAT_IDENTITY: u8 = 2;
 
 const ROLE_ENTRY: &str = "role ";
 const REVOKED_ENTRY: &str = "revoked ";
+const TOKEN_KEY_ENTRY: &str = "token key";
 
 /// All users, roles and revoked certificates.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,6 +42,8 @@ pub struct Users {
     pub(crate) roles: BTreeMap<String, Arc<Role>>,
     /// The serial numbers of revoked client certificates.
     pub(crate) revoked: BTreeSet<String>,
+    /// Signs the auth tokens of logins on the etcd port. The first such login sets it.
+    pub(crate) token_key: Option<Digest>,
     /// The owner of each API token, derived by `link`.
     pub(crate) token_owners: BTreeMap<String, Bytes>,
     /// Whether any user has an Argon2id hash, derived by `link`.
@@ -55,6 +59,7 @@ impl Default for Users {
             by_name: BTreeMap::from([(name.clone(), Arc::new(User::unrestricted(name)))]),
             roles: BTreeMap::new(),
             revoked: BTreeSet::new(),
+            token_key: None,
             token_owners: BTreeMap::new(),
             has_slow_hashes: false,
         }
@@ -186,7 +191,8 @@ impl Users {
     #[must_use]
     pub fn head(&self) -> Bytes {
         let is_plain = |user: &Arc<User>| !user.has_roles() && user.tokens.is_empty() && user.slow_hashes.is_empty();
-        let are_plain = self.roles.is_empty() && self.revoked.is_empty() && self.iter().all(is_plain);
+        let are_plain =
+            self.roles.is_empty() && self.revoked.is_empty() && self.token_key.is_none() && self.iter().all(is_plain);
         let mut out = vec![if are_plain { FORMAT_PLAIN } else { FORMAT_IDENTITY }];
         out.put_u64(self.version);
         out.into()
@@ -197,12 +203,13 @@ impl Users {
         let users = self.iter().map(|user| (user.name.clone(), user.created, user.rules()));
         let roles = self.roles.values().map(|role| (format!("{ROLE_ENTRY}{}", role.name).into(), 0, role.rules()));
         let revoked = self.revoked().map(|serial| (format!("{REVOKED_ENTRY}{serial}").into(), 0, Vec::new()));
+        let key = self.token_key.map(|key| (TOKEN_KEY_ENTRY.into(), 0, vec![key.to_string().into_bytes()]));
         let encode = |(name, created, rules): (Bytes, u64, Vec<Vec<u8>>)| {
             let mut out = Vec::new();
             Entry::put(&name, created, &rules, &mut out);
             (name, Bytes::from(out))
         };
-        Vec::from_iter(users.chain(roles).chain(revoked).map(encode)).into_iter()
+        Vec::from_iter(users.chain(roles).chain(revoked).chain(key).map(encode)).into_iter()
     }
 
     /// What `encode` gives, from what `head` and `parts` gave. The order of the parts does not matter.
@@ -242,6 +249,9 @@ impl Users {
                 users.roles.insert(name, Arc::new(role));
             } else if let Some(serial) = entry.name_after(REVOKED_ENTRY) {
                 users.revoked.insert(serial);
+            } else if entry.name == TOKEN_KEY_ENTRY {
+                let key = entry.rules.first().and_then(|hex| Digest::parse(hex));
+                users.token_key = Some(key.ok_or(DecodeError::Malformed("token key"))?);
             } else {
                 users.by_name.insert(entry.name.clone(), Arc::new(entry.into_user()?));
             }

@@ -3,12 +3,14 @@
 use crate::Auth;
 use crate::listing::PageRequest;
 use bytes::Bytes;
+use etcd::authpb::Permission;
 use etcd::etcdserverpb::request_op::Request;
 use etcd::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, HashKvRequest, LeaseGrantRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, PutRequest, RangeRequest, TxnRequest,
 };
 use prost::Message;
+use std::sync::Arc;
 
 /// One request. The answer is the response message of etcd's API, encoded, as [`Reply::Bulk`](crate::Reply::Bulk), with nothing but the
 /// revision in its header; a refusal is the text of an [`etcd::Error`] as [`Reply::Error`](crate::Reply::Error).
@@ -69,19 +71,37 @@ pub enum Coordinate {
     },
     /// Any of the others on behalf of a user. Without this a client is nobody.
     As {
-        /// What the client shows as the answer to its login.
-        token: Bytes,
+        /// Who asks.
+        caller: Caller,
         /// What it asks; never this again.
         work: Box<Coordinate>,
     },
 }
 
+/// The user behind a request.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Caller {
+    /// A user of the keyspace, with the auth token from its login.
+    Token(Bytes),
+    /// A user of the cluster, whom the gateway has authenticated. Needs cluster version 17.
+    Granted(Arc<Grants>),
+}
+
+/// What a user may do in one keyspace.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Grants {
+    /// It has etcd's role `root`.
+    pub is_root: bool,
+    /// The ranges that it may read or write.
+    pub permissions: Vec<Permission>,
+}
+
 impl Coordinate {
-    /// The token of the one who asks, if there is any, and what is asked.
+    /// The user, if there is one, and what is asked.
     #[must_use]
-    pub fn asked(&self) -> (Option<&Bytes>, &Coordinate) {
+    pub fn asked(&self) -> (Option<&Caller>, &Coordinate) {
         match self {
-            Coordinate::As { token, work } => (Some(token), work.asked().1),
+            Coordinate::As { caller, work } => (Some(caller), work.asked().1),
             Coordinate::Outline { work, .. } => (None, work),
             work => (None, work),
         }

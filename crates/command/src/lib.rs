@@ -34,7 +34,7 @@ mod tests;
 
 pub use auth::{Auth, Right};
 pub use consistency::{Consistency, InvalidConsistency};
-pub use coordinate::Coordinate;
+pub use coordinate::{Caller, Coordinate, Grants};
 pub use error::{Fault, Retry};
 pub use forwarding::{Forwarding, REPLY_RETENTION, RESEND_WINDOW};
 pub use keys::{InvalidKeys, KeyUse, Keys, Positions};

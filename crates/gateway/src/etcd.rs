@@ -1,7 +1,11 @@
 //! Routes an etcd request: it is read from the local replica, or sent to a worker or the dispatcher.
 //!
-//! etcd's users are checked where the request is evaluated, atomically with the data, so the auth token travels inside
-//! the work.
+//! Permissions are checked where the request is evaluated, atomically with the data, so the work carries the auth token
+//! of a keyspace's user, or the grants of a cluster user.
+
+mod grants;
+
+pub use grants::grants;
 
 use crate::consistency::{BadToken, FutureToken, LastRead, Position, Ticket};
 use crate::context::Context;

@@ -2,8 +2,9 @@
 
 use super::wire::Wire;
 use bytes::Bytes;
-use command::{Auth, Coordinate};
+use command::{Auth, Caller, Coordinate, Grants};
 use prost::Message;
+use std::sync::Arc;
 use stdx::codec::{DecodeError, Put, Reader};
 
 const RANGE: u8 = 1;
@@ -24,6 +25,7 @@ const AS: u8 = 15;
 const OUTLINE: u8 = 16;
 const PAGE: u8 = 17;
 const BOUNDED_EVENTS: u8 = 18;
+const GRANTED: u8 = 19;
 
 impl Wire for Coordinate {
     fn put(&self, out: &mut Vec<u8>) {
@@ -61,23 +63,28 @@ impl Wire for Coordinate {
                 inline_bytes.put(out);
                 work.put(out);
             }
-            Coordinate::As { token, work } => {
+            Coordinate::As { caller: Caller::Token(token), work } => {
                 out.put_u8(AS);
                 token.put(out);
+                work.put(out);
+            }
+            Coordinate::As { caller: Caller::Granted(grants), work } => {
+                out.put_u8(GRANTED);
+                grants.is_root.put(out);
+                grants.permissions.put(out);
                 work.put(out);
             }
         }
     }
 
     fn read(r: &mut Reader) -> Result<Coordinate, DecodeError> {
-        match r.u8()? {
-            AS => {
-                let token = r.bytes()?;
-                let kind = r.u8()?;
-                Ok(Coordinate::As { token, work: Box::new(read_outline(kind, r)?) })
-            }
-            kind => read_outline(kind, r),
-        }
+        let caller = match r.u8()? {
+            AS => Caller::Token(r.bytes()?),
+            GRANTED => Caller::Granted(Arc::new(Grants { is_root: Wire::read(r)?, permissions: Wire::read(r)? })),
+            kind => return read_outline(kind, r),
+        };
+        let kind = r.u8()?;
+        Ok(Coordinate::As { caller, work: Box::new(read_outline(kind, r)?) })
     }
 }
 

@@ -208,7 +208,7 @@ fn coordination() -> Vec<Coordinate> {
         Coordinate::Range { request: range, page_bytes: 4096 },
         Coordinate::LeaseRenew(-1),
         Coordinate::Events { after: 5, max_bytes: 1000, wait_ms: 300, inline_bytes: None },
-        Coordinate::As { token: Bytes::from_static(b"t"), work: Box::new(Coordinate::LeaseLeases) },
+        Coordinate::As { caller: command::Caller::Token("t".into()), work: Box::new(Coordinate::LeaseLeases) },
     ];
     all.extend(auth().into_iter().map(Coordinate::Auth));
     all
@@ -268,9 +268,12 @@ fn hex(bytes: &[u8]) -> String {
 fn outlines_and_pages_arrive_as_they_were_sent() {
     let outline = Coordinate::Outline { inline_bytes: 4096, work: Box::new(coordination().swap_remove(1)) };
     let page = Coordinate::Page(Box::new(command::listing::PageRequest { bytes: 4096, ..Default::default() }));
-    let as_user = Coordinate::As { token: Bytes::from_static(b"t"), work: Box::new(outline.clone()) };
+    let as_user = Coordinate::As { caller: command::Caller::Token("t".into()), work: Box::new(outline.clone()) };
     let events = Coordinate::Events { after: 5, max_bytes: 1000, wait_ms: 300, inline_bytes: Some(4096) };
-    for message in [outline, page, as_user, events].map(|request| forward(Work::Coordinate(request))) {
+    let permissions = vec![Permission { perm_type: 2, key: "a".into(), range_end: "b".into() }];
+    let caller = command::Caller::Granted(command::Grants { is_root: true, permissions }.into());
+    let granted = Coordinate::As { caller, work: Box::new(outline.clone()) };
+    for message in [outline, page, as_user, events, granted].map(|request| forward(Work::Coordinate(request))) {
         assert_eq!(text(messages(&frame(&message), 7).unwrap()), text([message]));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::address::{self, AddressError, Host, quoted};
 use super::quantity::{parse_duration, parse_size, show_duration, show_size};
-use super::{allowed, parse_token};
+use super::{allowed, oidc, parse_token};
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -61,6 +61,10 @@ pub(super) enum Kind {
     Origins,
     /// A list of names in certificates.
     CertificateNames,
+    /// Any text on one line, or empty.
+    Text,
+    /// A list of `GROUP=ROLE`.
+    RoleMappings,
 }
 
 /// A value of the right shape.
@@ -122,6 +126,10 @@ impl Kind {
             }
             Kind::Hosts => list(text, allowed::parse_host, "is not a host name"),
             Kind::Origins => list(text, allowed::parse_origin, "is not an origin"),
+            Kind::RoleMappings => {
+                list(text, |entry| oidc::parse_mapping(entry).map(|_| entry.to_owned()), "is not GROUP=ROLE")
+            }
+            Kind::Text if text.contains(char::is_control) => Err(wrong(&"has a control character")),
             Kind::CertificateNames => list(text, |name| Some(name.to_owned()), ""),
             // It may be a private key, so it is not repeated.
             Kind::FileOrEmpty if text.contains("-----BEGIN") => Err("this is a file's content".to_owned()),
@@ -130,6 +138,7 @@ impl Kind {
             // A secret, even if a letter of it is missing.
             Kind::TokenOrEmpty if !text.is_empty() && parse_token(text).is_none() => Err("this is no token".to_owned()),
             Kind::Path
+            | Kind::Text
             | Kind::FileOrEmpty
             | Kind::Name
             | Kind::NameOrEmpty
@@ -156,6 +165,8 @@ impl Kind {
             }
             Kind::Address => "an IP address and a port, such as \"127.0.0.1:6379\" or \"[::1]:6379\"".into(),
             Kind::Path => "a path".into(),
+            Kind::Text => "a text".into(),
+            Kind::RoleMappings => "a list of GROUP=ROLE, such as [\"platform=admin\", \"*=viewer\"]".into(),
             Kind::FileOrEmpty => "the path of a file, or nothing".into(),
             Kind::CertificateNames => "a list of names, such as [\"node\", \"*.polder.example\"]".into(),
             Kind::Name => format!("1 to {NAME_LEN_MAX} lower-case letters, digits, '-', '_' or '.'"),
@@ -171,7 +182,7 @@ impl Kind {
 
     /// Whether the value is a list: an array in TOML, or entries between commas.
     pub fn is_list(self) -> bool {
-        matches!(self, Kind::Hosts | Kind::Origins | Kind::CertificateNames)
+        matches!(self, Kind::Hosts | Kind::Origins | Kind::CertificateNames | Kind::RoleMappings)
     }
 
     /// A value of this kind as it is written in TOML.

@@ -27,6 +27,7 @@ mod file;
 mod join;
 mod kind;
 mod listeners;
+mod oidc;
 mod peers;
 mod quantity;
 mod record;
@@ -49,6 +50,7 @@ pub use error::{ConfigError, ConfigErrors, Origin};
 pub use file::read_text;
 pub(crate) use join::{CERTIFICATES_DIRECTORY, parse_token, show_token};
 pub use join::{Join, http_beside};
+pub use oidc::OidcSettings;
 pub(crate) use peers::endpoints;
 pub use quantity::{QuantityError, parse_duration, parse_size};
 pub use record::check_name;
@@ -113,6 +115,8 @@ pub struct Config {
     pub tls: TlsSettings,
     /// Who is served.
     pub auth: AuthSettings,
+    /// The provider of JWTs, if there is one.
+    pub oidc: Option<OidcSettings>,
     /// Addresses this node listens on; all different.
     pub listen: Listen,
     /// How others reach this node: its own record in `peers`, with its role. The first cluster map is made from `peers`, and has no roles.

@@ -156,6 +156,7 @@ impl<'a> Typed<'a> {
             allowed: Allowed { hosts: self.list("http.allowed_hosts"), origins: self.list("http.allowed_origins") },
             tls: self.tls(),
             auth: super::AuthSettings::default(),
+            oidc: None,
             node: NodeId(node),
             cluster,
             join: self.join(),

@@ -3,8 +3,8 @@
 //! The keyspace decides who may do what. Here is what it has no time or no clock for: passwords are hashed and compared on threads of their
 //! own, and tokens end.
 
+use super::audit::subjects;
 use super::call::Call;
-use super::port::qualified;
 use super::status::{internal, of};
 use crate::clock;
 use base64::Engine as _;
@@ -12,7 +12,6 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use command::{Auth, Coordinate, Right};
 use etcd::Error;
-use etcd::authpb::User;
 use etcd::etcdserverpb::*;
 use platform::fill_secret;
 use prost::Message;
@@ -44,7 +43,7 @@ impl Default for Hashing {
 
 impl Hashing {
     /// Does something that takes a core for a while.
-    async fn run<T: Send + 'static>(
+    pub async fn run<T: Send + 'static>(
         &self,
         call: &Call,
         work: impl FnOnce() -> T + Send + 'static,
@@ -81,8 +80,10 @@ where
     move |call, request| {
         let (right, method) = (right.clone(), method.clone());
         Box::pin(async move {
+            let is_admin_command = right == Right::Root;
             call.check(right).await?;
-            method(call, request).await
+            let answer = method(call.clone(), request);
+            if is_admin_command { call.audit_command(Vec::new(), answer).await } else { answer.await }
         })
     }
 }
@@ -109,8 +110,14 @@ where
     guarded(Right::User, method)
 }
 
-async fn ask<A: Message + Default>(call: &Call, request: Auth) -> Result<A, Status> {
-    call.ask(Coordinate::Auth(request)).await
+/// Asks the keyspace about its users, or changes them.
+pub async fn ask<A: Message + Default>(call: &Call, request: Auth) -> Result<A, Status> {
+    if request.is_read() || !call.api.node.gateway.audit.is_enabled() {
+        return call.ask(Coordinate::Auth(request)).await;
+    }
+    // Refusals are recorded at a bounded rate, unlike commands.
+    call.check(Right::Root).await?;
+    call.audit_command(subjects(&request), call.ask(Coordinate::Auth(request))).await
 }
 
 pub async fn enable(call: Call, _: AuthEnableRequest) -> Result<AuthEnableResponse, Status> {
@@ -122,58 +129,16 @@ pub async fn enable(call: Call, _: AuthEnableRequest) -> Result<AuthEnableRespon
 }
 
 pub async fn disable(call: Call, _: AuthDisableRequest) -> Result<AuthDisableResponse, Status> {
+    // The keyspace's users would have every permission until their calls are refused.
+    if call.api.node.config.auth.required {
+        call.check(Right::Root).await?;
+        return Err(Status::failed_precondition("Polder: authentication stays enabled while `auth.required` is set"));
+    }
     ask(&call, Auth::Disable).await
 }
 
 pub async fn status(call: Call, _: AuthStatusRequest) -> Result<AuthStatusResponse, Status> {
     ask(&call, Auth::Status).await
-}
-
-/// Logs a user in: `KEYSPACE/USER` to that keyspace, with a token that leads there.
-pub async fn authenticate(call: Call, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
-    let AuthenticateRequest { name, password } = request;
-    let Some((keyspace, user)) = name.split_once('/') else { return log_in(call, name, password).await };
-    // Told so, clients go on without a token, and would write to the default keyspace.
-    let is_open = |status: &Status| status.message() == Error::AuthNotEnabled.text();
-    let call = match call.in_keyspace(keyspace) {
-        Ok(call) => call,
-        // The slash may be a part of the name.
-        Err(unknown) => return log_in(call, name, password).await.map_err(|e| if is_open(&e) { unknown } else { e }),
-    };
-    let mut answer = match log_in(call.clone(), user.to_owned(), password).await {
-        Err(status) if is_open(&status) => AuthenticateResponse::default(),
-        answer => answer?,
-    };
-    answer.token = qualified(keyspace, &answer.token);
-    call.api.complete(&mut answer);
-    Ok(answer)
-}
-
-/// Compares the password, then asks for the token: if the password was changed meanwhile, both again.
-async fn log_in(call: Call, name: String, password: String) -> Result<AuthenticateResponse, Status> {
-    let call = call.at_home()?;
-    let AuthStatusResponse { enabled, .. } = ask(&call, Auth::Status).await?;
-    if !enabled {
-        return Err(of(Error::AuthNotEnabled));
-    }
-    let password: Arc<str> = password.into();
-    loop {
-        let known: User = ask(&call, Auth::Credentials(name.clone())).await?;
-        let hash = String::from_utf8(known.password.into()).map_err(|e| internal(&e))?;
-        let compare = {
-            let (password, hash) = (password.clone(), hash.clone());
-            // What is no hash matches nothing.
-            move || bcrypt::verify(&*password, &hash).unwrap_or(false)
-        };
-        if !call.api.port.hashing.run(&call, compare).await? {
-            return Err(of(Error::AuthFailed));
-        }
-        let login = Auth::Login { name: name.clone(), hash, issued_s: clock::wall().0 / 1000 };
-        match ask(&call, login).await {
-            Err(status) if status.message() == Error::AuthOldRevision.text() => {}
-            answer => return answer,
-        }
-    }
 }
 
 /// The hash of a password. A client may send the hash itself instead, in base64. With neither nothing matches.

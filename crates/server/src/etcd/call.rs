@@ -3,12 +3,13 @@
 use super::auth::unexpired;
 use super::consistency::{Choice, Client};
 use super::header::Headed;
+use super::permit::{Need, User};
 use super::port::{Port, addressed};
 use super::status::{internal, is_refusal, no_keyspace, of, of_fault, of_text};
 use super::watch::Watching;
-use crate::clock;
 use crate::mailbox::{Delivery, Mailbox, Waiter, Wakes};
 use crate::node::Node;
+use crate::{clock, login};
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use gateway::Context;
@@ -16,7 +17,7 @@ use gateway::consistency::read_fault;
 use gateway::etcd::Route;
 
 use cluster::{Consistency, DEFAULT_KEYSPACE, Freshness, ShardRecord};
-use command::{Auth, Coordinate, Fault, Reply, Right};
+use command::{Auth, Caller, Coordinate, Fault, Reply, Right};
 use etcd::Error;
 use etcd::etcdserverpb::{
     AuthStatusResponse, RangeRequest, ResponseHeader, TxnRequest, range_request::SortTarget, request_op::Request,
@@ -43,6 +44,8 @@ pub struct Api {
     pub port: Arc<Port>,
     /// The keyspace's name.
     pub name: String,
+    /// The name of its namespace, which differs for the default keyspace.
+    pub namespace: String,
     /// The shard that holds it.
     pub shard: ShardId,
     cluster_id: u64,
@@ -62,8 +65,12 @@ pub struct Call {
     /// The client wants to be told when there is no leader, instead of waiting.
     pub needs_leader: bool,
     /// What it shows as the answer to its login.
-    token: Option<Bytes>,
-    client: Arc<Client>,
+    pub(super) token: Option<Bytes>,
+    pub(super) client: Arc<Client>,
+    /// The gRPC method, what it needs, and who calls it. `admit` sets them.
+    pub(super) method: &'static str,
+    pub(super) need: Need,
+    pub(super) user: User,
     choice: Option<Arc<Choice>>,
 }
 
@@ -75,7 +82,10 @@ impl Api {
             _ if record.created => u64::from(shard.0),
             _ => 0,
         };
+        let map = port.node.shared.table().map.clone();
+        let namespace = map.namespace_of(shard).and_then(|id| map.namespaces.get(&id));
         Api {
+            namespace: namespace.map_or_else(|| name.to_owned(), |record| record.name.clone()),
             cluster_id: xxh3_64_with_seed(port.node.config.cluster.as_bytes(), seed).max(1),
             node: port.node.clone(),
             watching: Watching::default(),
@@ -217,11 +227,26 @@ impl Call {
     pub fn new(port: &Arc<Port>, client: &Arc<Client>, headers: &HeaderMap) -> Result<Call, Status> {
         let needs_leader = headers.get("hasleader").is_some_and(|v| v.as_bytes() == b"true");
         let (keyspace, token) = addressed(headers)?;
-        let token = token.map(|token| unexpired(token.as_bytes(), port.node.config.timeouts.token));
+        let token = token.map(str::as_bytes).map(|token| {
+            if access::is_auth_token(token) || login::has_token_form(&port.node, token) {
+                Bytes::copy_from_slice(token)
+            } else {
+                unexpired(token, port.node.config.timeouts.token)
+            }
+        });
         let api = port.keyspace_for(client, keyspace)?;
         let choice =
             Choice::read(headers, client, &port.node.shared.table(), api.shard, &port.node.gateway.process.token_key)?;
-        Ok(Call { api, needs_leader, token, client: client.clone(), choice })
+        Ok(Call {
+            api,
+            needs_leader,
+            token,
+            client: client.clone(),
+            choice,
+            method: "",
+            need: Need::Root,
+            user: User::Unverified,
+        })
     }
 
     /// Refuses the call if its client asked for a leader and there is none.
@@ -281,10 +306,12 @@ impl Call {
 
     /// A request as the client's own.
     pub fn on_behalf(&self, work: Coordinate) -> Coordinate {
-        match &self.token {
-            Some(token) => Coordinate::As { token: token.clone(), work: Box::new(work) },
-            None => work,
-        }
+        let caller = match (&self.user, &self.token) {
+            (User::Cluster(user), _) => Caller::Granted(user.grants.clone()),
+            (_, Some(token)) => Caller::Token(token.clone()),
+            (_, None) => return work,
+        };
+        Coordinate::As { caller, work: Box::new(work) }
     }
 
     /// The same client before the keyspace that knows its users. The cluster's own has none: it is shown to the root of the default one.
@@ -302,7 +329,10 @@ impl Call {
 
     /// Refuses what the client may not ask of the cluster's own keyspace.
     async fn look_on(&self, work: &Coordinate) -> Result<(), Status> {
-        self.at_home()?.check(Right::Root).await?;
+        // The grants of a cluster user are checked by the keyspace.
+        if !matches!(self.user, User::Cluster(_)) {
+            self.at_home()?.check(Right::Root).await?;
+        }
         if state::coordination::is_for_onlookers(work) { Ok(()) } else { Err(of(Error::PermissionDenied)) }
     }
 
@@ -328,7 +358,7 @@ impl Call {
 
     /// Asks the keyspace, through the leader.
     pub async fn ask<T: Message + Default>(&self, work: Coordinate) -> Result<T, Status> {
-        decode(self.ask_at(work, Consistency::Linearizable).await?)
+        self.read(work, Consistency::Linearizable).await
     }
 
     /// Reads at a level.
@@ -336,8 +366,17 @@ impl Call {
         decode(self.reply(work, level).await?)
     }
 
-    /// The encoded answer at a level. A follower may not know of a permission yet, so the leader has the last word on a refusal.
+    /// The encoded answer at a level.
     pub async fn reply(&self, work: Coordinate, level: Consistency) -> Result<Reply, Status> {
+        if self.api.node.gateway.audit.is_enabled() {
+            // Boxed, so that it takes no room while the log is off.
+            return Box::pin(self.audit_access(&work, self.confirmed(work.clone(), level))).await;
+        }
+        self.confirmed(work, level).await
+    }
+
+    /// A follower may not know of a permission yet, so the leader has the last word on a refusal.
+    async fn confirmed(&self, work: Coordinate, level: Consistency) -> Result<Reply, Status> {
         if level == Consistency::Linearizable {
             return self.ask_at(work, level).await;
         }

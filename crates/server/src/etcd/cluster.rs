@@ -1,6 +1,7 @@
 //! The members of the cluster, as etcd's clients look for them.
 
 use super::call::Call;
+use super::permit::User;
 use super::status::{self, not_here};
 use crate::config::TlsMode;
 use cluster::{ClusterMap, Consistency, DEFAULT_KEYSPACE, NodeRecord, Order};
@@ -59,7 +60,9 @@ pub async fn member_add(_: Call, _: MemberAddRequest) -> Result<MemberAddRespons
 pub async fn member_remove(call: Call, request: MemberRemoveRequest) -> Result<MemberRemoveResponse, Status> {
     let node = &call.api.node;
     // The root of another keyspace is a tenant, and the nodes are everybody's.
-    if call.api.name != DEFAULT_KEYSPACE {
+    // With `auth.required`, that holds for every keyspace.
+    let is_tenant = call.api.name != DEFAULT_KEYSPACE || node.config.auth.required;
+    if is_tenant && !matches!(call.user, User::Cluster(_)) {
         return Err(status::of(Error::PermissionDenied));
     }
     if !node.shared.table().map.nodes.contains_key(&request.id) {

@@ -1,8 +1,9 @@
 //! Connections of the etcd port: HTTP/2 for gRPC, HTTP/1 for JSON.
 
 use super::authority;
+use super::consistency::Client;
 use super::intake::PATIENCE;
-use super::rpc::Service;
+use super::rpc::{Routes, Service};
 use super::streams::Streams;
 use crate::net::{Listener, Stream, until, wait_until_set};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -30,13 +31,15 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// Serves until `stop` is set or the task is dropped. Clients beyond `connections_max` wait to be accepted.
 pub async fn serve(
     listener: Listener,
-    service: Service,
+    routes: Routes,
     keyspace: Option<String>,
     connections_max: usize,
     stop: watch::Receiver<bool>,
 ) {
-    let accepting =
-        listener.serve(connections_max, |stream| connection(stream, service.connect(keyspace.clone()), stop.clone()));
+    let accepting = listener.serve(connections_max, |stream| {
+        let service = Service::new(routes.clone(), Client::new(&stream, keyspace.clone()));
+        connection(stream, service, stop.clone())
+    });
     until(stop.clone(), accepting).await;
 }
 

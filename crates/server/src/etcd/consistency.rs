@@ -6,6 +6,9 @@
 //! | `polder-consistency-token` | a session to continue | the session's token |
 //! | `polder-index` | | a log index that the response is no newer than |
 
+use super::permit::ClusterUser;
+use crate::net::Stream;
+use access::ClientCertificate;
 use axum::http::{Extensions, HeaderMap, HeaderValue};
 use cluster::Consistency;
 use futures_util::future::BoxFuture;
@@ -13,6 +16,7 @@ use gateway::consistency::{LastRead, check_level};
 use gateway::etcd::Session;
 use node::RouteTable;
 use parking_lot::Mutex;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use stdx::ShardId;
 use tonic::Status;
@@ -22,8 +26,13 @@ const TOKEN: &str = "polder-consistency-token";
 const INDEX: &str = "polder-index";
 
 /// What the calls of one connection share.
-#[derive(Default)]
 pub struct Client {
+    /// Where it connects from.
+    pub address: SocketAddr,
+    /// The certificate that it presented.
+    pub certificate: Option<Arc<ClientCertificate>>,
+    /// The cluster user of its latest call that had one.
+    pub user: Mutex<Option<Arc<ClusterUser>>>,
     /// The only keyspace of the port that it came by, if that is a namespace's own.
     pub keyspace: Option<String>,
     /// What it has written and read.
@@ -33,6 +42,18 @@ pub struct Client {
 }
 
 impl Client {
+    /// The client of a new connection. On a namespace's own port it is served only that keyspace.
+    pub fn new(stream: &Stream, keyspace: Option<String>) -> Client {
+        Client {
+            address: stream.remote_addr(),
+            certificate: stream.client_certificate().cloned(),
+            user: Mutex::default(),
+            keyspace,
+            session: Mutex::default(),
+            upgraded: Mutex::default(),
+        }
+    }
+
     /// The client of a request that went through a router.
     pub fn of(extensions: &Extensions) -> Arc<Client> {
         extensions.get::<Arc<Client>>().cloned().expect("the service adds the client to every request that it routes")

@@ -3,12 +3,17 @@
 //! The admin port shows them for the default keyspace. `GET /metrics` on this port shows only these: its clients belong to one
 //! namespace, and the node's other metrics name the streams of all.
 
-use super::call::Api;
+use super::call::{Api, Call};
+use super::consistency::Client;
 use super::http::About;
+use super::json;
+use super::permit::Need;
 use super::port::Port;
+use super::status::of;
 use crate::clock;
 use crate::node::Node;
 use axum::http::header;
+use axum::http::{Extensions, HeaderMap};
 use axum::response::{IntoResponse, Response};
 use cluster::Consistency;
 use cluster::DEFAULT_KEYSPACE;
@@ -18,18 +23,29 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use telemetry::{Collecting, Collector, Registry};
+use tonic::Status;
 
 /// How long the admin port's page waits for the size of the keyspace. It must answer while a worker is stalled.
 const SIZE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// `GET /metrics` on the etcd port.
-pub async fn metrics(About(api): About) -> Response {
+pub async fn metrics(About(api): About, extensions: Extensions, headers: HeaderMap) -> Response {
+    if api.node.config.auth.required
+        && let Err(status) = admit(&api, &extensions, &headers).await
+    {
+        return json::refusal(&status);
+    }
     let mut metrics = Registry::default();
     size(&api.ask(Coordinate::Status, Consistency::Eventual).await.unwrap_or_default(), &mut metrics);
     keyspace(&api, &mut metrics);
     node(&api.node, &mut metrics);
     api.port.meter.collect(&mut metrics);
     ([(header::CONTENT_TYPE, telemetry::CONTENT_TYPE)], metrics.render()).into_response()
+}
+
+async fn admit(api: &Api, extensions: &Extensions, headers: &HeaderMap) -> Result<(), Status> {
+    let call = Call::new(&api.port, &Client::of(extensions), headers)?.admit("metrics", Need::Login).await?;
+    if call.may_view() { Ok(()) } else { Err(of(etcd::Error::PermissionDenied)) }
 }
 
 /// The etcd port's part of the admin port's page.

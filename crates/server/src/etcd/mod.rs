@@ -14,6 +14,7 @@
 //!
 //! Not here: what a request to the keyspace means (`state::coordination`), which watcher gets an event (`node::watch`).
 
+mod audit;
 mod auth;
 mod authority;
 mod call;
@@ -33,9 +34,11 @@ mod lease;
 mod lenient;
 mod line;
 mod lock;
+mod login;
 mod maintenance;
 mod meter;
 mod metrics;
+mod permit;
 mod port;
 mod rpc;
 mod snapshot;
@@ -51,8 +54,9 @@ use crate::node::Node;
 use auth::{root, user};
 use axum::Router;
 use axum::routing::get;
+use permit::Need::{Data, Login, Nothing, Root, Write};
 use port::Port;
-use rpc::{Methods, Service};
+use rpc::{Methods, Routes};
 use std::sync::Arc;
 use tokio::sync::watch::Receiver;
 
@@ -64,7 +68,7 @@ const CLUSTER_VERSION: &str = "3.5.0";
 /// The etcd API of a node, which all its ports with that protocol share.
 #[derive(Clone)]
 pub struct Etcd {
-    service: Service,
+    routes: Routes,
     connections_max: usize,
 }
 
@@ -74,16 +78,16 @@ impl Etcd {
         let connections_max = node.config.limits.max_etcd_clients;
         let port = Arc::new(Port::new(node));
         port.node.etcd_metrics.get_or_init(|| Arc::<Port>::downgrade(&port));
-        Etcd { service: service(&port), connections_max }
+        Etcd { routes: routes(&port), connections_max }
     }
 
     /// Serves a port until `stop` is set, and then what is under way. A namespace's own port serves only its `keyspace`.
     pub async fn serve(self, listener: Listener, keyspace: Option<String>, stop: Receiver<bool>) {
-        connections::serve(listener, self.service, keyspace, self.connections_max, stop).await;
+        connections::serve(listener, self.routes, keyspace, self.connections_max, stop).await;
     }
 }
 
-fn service(port: &Arc<Port>) -> Service {
+fn routes(port: &Arc<Port>) -> Routes {
     let plain = Router::new()
         .route("/version", get(http::version))
         .route("/health", get(http::health))
@@ -93,66 +97,72 @@ fn service(port: &Arc<Port>) -> Service {
         .route("/readyz/{check}", get(http::ready))
         .route("/metrics", get(metrics::metrics))
         .with_state(port.clone());
-    methods(Methods::new(port.clone())).into_service(plain)
+    methods(Methods::new(port.clone())).into_routes(plain)
 }
 
-/// Every method with its name in gRPC and its paths in JSON.
+/// Every method with its name in gRPC, its paths in JSON, and what a caller needs.
 fn methods(methods: Methods) -> Methods {
     methods
-        .unary("etcdserverpb.KV/Range", &["kv/range"], kv::range)
-        .stream("etcdserverpb.KV/RangeStream", &["kv/range/stream"], kv::range_stream)
-        .unary("etcdserverpb.KV/Put", &["kv/put"], kv::put)
-        .unary("etcdserverpb.KV/DeleteRange", &["kv/deleterange"], kv::delete_range)
-        .unary("etcdserverpb.KV/Txn", &["kv/txn"], kv::txn)
-        .unary("etcdserverpb.KV/Compact", &["kv/compaction"], kv::compact)
-        .stream("etcdserverpb.Watch/Watch", &["watch"], watch::watch)
-        .unary("etcdserverpb.Lease/LeaseGrant", &["lease/grant"], lease::grant)
-        .unary("etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], lease::revoke)
-        .stream("etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], lease::keep_alive)
-        .unary("etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], lease::time_to_live)
-        .unary("etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], lease::leases)
-        .unary("etcdserverpb.Cluster/MemberList", &["cluster/member/list"], cluster::member_list)
-        .unary("etcdserverpb.Cluster/MemberAdd", &["cluster/member/add"], root(cluster::member_add))
-        .unary("etcdserverpb.Cluster/MemberRemove", &["cluster/member/remove"], root(cluster::member_remove))
-        .unary("etcdserverpb.Cluster/MemberUpdate", &["cluster/member/update"], root(cluster::member_update))
-        .unary("etcdserverpb.Cluster/MemberPromote", &["cluster/member/promote"], root(cluster::member_promote))
-        .unary("etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], maintenance::alarm)
-        .unary("etcdserverpb.Maintenance/Status", &["maintenance/status"], user(maintenance::status))
-        .unary("etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], root(maintenance::defragment))
-        .unary("etcdserverpb.Maintenance/Hash", &["maintenance/hash"], root(maintenance::hash))
-        .unary("etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], root(maintenance::hash_kv))
-        .stream("etcdserverpb.Maintenance/Snapshot", &["maintenance/snapshot"], root(snapshot::snapshot))
+        .unary("etcdserverpb.KV/Range", &["kv/range"], Data, kv::range)
+        .stream("etcdserverpb.KV/RangeStream", &["kv/range/stream"], Data, kv::range_stream)
+        .unary("etcdserverpb.KV/Put", &["kv/put"], Write, kv::put)
+        .unary("etcdserverpb.KV/DeleteRange", &["kv/deleterange"], Write, kv::delete_range)
+        .unary("etcdserverpb.KV/Txn", &["kv/txn"], Data, kv::txn)
+        .unary("etcdserverpb.KV/Compact", &["kv/compaction"], Write, kv::compact)
+        .stream("etcdserverpb.Watch/Watch", &["watch"], Data, watch::watch)
+        .unary("etcdserverpb.Lease/LeaseGrant", &["lease/grant"], Write, lease::grant)
+        .unary("etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], Write, lease::revoke)
+        .stream("etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], Write, lease::keep_alive)
+        .unary(
+            "etcdserverpb.Lease/LeaseTimeToLive",
+            &["lease/timetolive", "kv/lease/timetolive"],
+            Data,
+            lease::time_to_live,
+        )
+        .unary("etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], Data, lease::leases)
+        .unary("etcdserverpb.Cluster/MemberList", &["cluster/member/list"], Login, cluster::member_list)
+        .unary("etcdserverpb.Cluster/MemberAdd", &["cluster/member/add"], Root, root(cluster::member_add))
+        .unary("etcdserverpb.Cluster/MemberRemove", &["cluster/member/remove"], Root, root(cluster::member_remove))
+        .unary("etcdserverpb.Cluster/MemberUpdate", &["cluster/member/update"], Root, root(cluster::member_update))
+        .unary("etcdserverpb.Cluster/MemberPromote", &["cluster/member/promote"], Root, root(cluster::member_promote))
+        .unary("etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], Login, maintenance::alarm)
+        .unary("etcdserverpb.Maintenance/Status", &["maintenance/status"], Login, user(maintenance::status))
+        .unary("etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], Root, root(maintenance::defragment))
+        .unary("etcdserverpb.Maintenance/Hash", &["maintenance/hash"], Root, root(maintenance::hash))
+        .unary("etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], Root, root(maintenance::hash_kv))
+        .stream("etcdserverpb.Maintenance/Snapshot", &["maintenance/snapshot"], Root, root(snapshot::snapshot))
         .unary(
             "etcdserverpb.Maintenance/MoveLeader",
             &["maintenance/transfer-leadership"],
+            Root,
             root(maintenance::move_leader),
         )
-        .unary("etcdserverpb.Maintenance/Downgrade", &["maintenance/downgrade"], root(maintenance::downgrade))
-        .unary("v3lockpb.Lock/Lock", &["lock/lock"], lock::lock)
-        .unary("v3lockpb.Lock/Unlock", &["lock/unlock"], lock::unlock)
-        .unary("v3electionpb.Election/Campaign", &["election/campaign"], election::campaign)
-        .unary("v3electionpb.Election/Proclaim", &["election/proclaim"], election::proclaim)
-        .unary("v3electionpb.Election/Leader", &["election/leader"], election::leader)
-        .stream("v3electionpb.Election/Observe", &["election/observe"], election::observe)
-        .unary("v3electionpb.Election/Resign", &["election/resign"], election::resign)
-        .unary("etcdserverpb.Auth/AuthEnable", &["auth/enable"], auth::enable)
-        .unary("etcdserverpb.Auth/AuthDisable", &["auth/disable"], auth::disable)
-        .unary("etcdserverpb.Auth/AuthStatus", &["auth/status"], auth::status)
-        .unary("etcdserverpb.Auth/Authenticate", &["auth/authenticate"], auth::authenticate)
-        .unary("etcdserverpb.Auth/UserAdd", &["auth/user/add"], auth::user_add)
-        .unary("etcdserverpb.Auth/UserGet", &["auth/user/get"], auth::user_get)
-        .unary("etcdserverpb.Auth/UserList", &["auth/user/list"], auth::user_list)
-        .unary("etcdserverpb.Auth/UserDelete", &["auth/user/delete"], auth::user_delete)
-        .unary("etcdserverpb.Auth/UserChangePassword", &["auth/user/changepw"], auth::user_change_password)
-        .unary("etcdserverpb.Auth/UserGrantRole", &["auth/user/grant"], auth::user_grant_role)
-        .unary("etcdserverpb.Auth/UserRevokeRole", &["auth/user/revoke"], auth::user_revoke_role)
-        .unary("etcdserverpb.Auth/RoleAdd", &["auth/role/add"], auth::role_add)
-        .unary("etcdserverpb.Auth/RoleGet", &["auth/role/get"], auth::role_get)
-        .unary("etcdserverpb.Auth/RoleList", &["auth/role/list"], auth::role_list)
-        .unary("etcdserverpb.Auth/RoleDelete", &["auth/role/delete"], auth::role_delete)
-        .unary("etcdserverpb.Auth/RoleGrantPermission", &["auth/role/grant"], auth::role_grant_permission)
-        .unary("etcdserverpb.Auth/RoleRevokePermission", &["auth/role/revoke"], auth::role_revoke_permission)
-        .unary("grpc.health.v1.Health/Check", &[], health::check)
-        .unary("grpc.health.v1.Health/List", &[], health::list)
-        .stream("grpc.health.v1.Health/Watch", &[], health::watch)
+        .unary("etcdserverpb.Maintenance/Downgrade", &["maintenance/downgrade"], Root, root(maintenance::downgrade))
+        .unary("v3lockpb.Lock/Lock", &["lock/lock"], Write, lock::lock)
+        .unary("v3lockpb.Lock/Unlock", &["lock/unlock"], Write, lock::unlock)
+        .unary("v3electionpb.Election/Campaign", &["election/campaign"], Write, election::campaign)
+        .unary("v3electionpb.Election/Proclaim", &["election/proclaim"], Write, election::proclaim)
+        .unary("v3electionpb.Election/Leader", &["election/leader"], Data, election::leader)
+        .stream("v3electionpb.Election/Observe", &["election/observe"], Data, election::observe)
+        .unary("v3electionpb.Election/Resign", &["election/resign"], Write, election::resign)
+        .unary("etcdserverpb.Auth/AuthEnable", &["auth/enable"], Root, auth::enable)
+        .unary("etcdserverpb.Auth/AuthDisable", &["auth/disable"], Root, auth::disable)
+        .unary("etcdserverpb.Auth/AuthStatus", &["auth/status"], Login, auth::status)
+        .unary("etcdserverpb.Auth/Authenticate", &["auth/authenticate"], Nothing, login::authenticate)
+        .unary("etcdserverpb.Auth/UserAdd", &["auth/user/add"], Root, auth::user_add)
+        .unary("etcdserverpb.Auth/UserGet", &["auth/user/get"], Login, auth::user_get)
+        .unary("etcdserverpb.Auth/UserList", &["auth/user/list"], Root, auth::user_list)
+        .unary("etcdserverpb.Auth/UserDelete", &["auth/user/delete"], Root, auth::user_delete)
+        .unary("etcdserverpb.Auth/UserChangePassword", &["auth/user/changepw"], Root, auth::user_change_password)
+        .unary("etcdserverpb.Auth/UserGrantRole", &["auth/user/grant"], Root, auth::user_grant_role)
+        .unary("etcdserverpb.Auth/UserRevokeRole", &["auth/user/revoke"], Root, auth::user_revoke_role)
+        .unary("etcdserverpb.Auth/RoleAdd", &["auth/role/add"], Root, auth::role_add)
+        .unary("etcdserverpb.Auth/RoleGet", &["auth/role/get"], Login, auth::role_get)
+        .unary("etcdserverpb.Auth/RoleList", &["auth/role/list"], Root, auth::role_list)
+        .unary("etcdserverpb.Auth/RoleDelete", &["auth/role/delete"], Root, auth::role_delete)
+        .unary("etcdserverpb.Auth/RoleGrantPermission", &["auth/role/grant"], Root, auth::role_grant_permission)
+        .unary("etcdserverpb.Auth/RoleRevokePermission", &["auth/role/revoke"], Root, auth::role_revoke_permission)
+        .unary("grpc.health.v1.Health/Check", &[], Nothing, health::check)
+        .unary("grpc.health.v1.Health/List", &[], Nothing, health::list)
+        .stream("grpc.health.v1.Health/Watch", &[], Nothing, health::watch)
 }

@@ -6,13 +6,14 @@
 //! Most calls are for unary methods over gRPC, and small. They are found by name and served by `unary`; everything else
 //! goes through a router, which costs more than such a call.
 
-use super::call::{Api, Call};
+use super::call::Call;
 use super::codec::{self, Chunks, Tells};
 use super::consistency::Client;
 
 use super::intake::{Intake, Room};
 use super::json;
 use super::meter::Handling;
+use super::permit::Need;
 use super::port::Port;
 use super::status::{internal, of};
 use super::unary::{self, Outgoing};
@@ -91,23 +92,27 @@ fn until_broken<Q: Asks>(mut requests: Requests<Q>, broken: Broken) -> Requests<
     }))
 }
 
-/// The answers of a stream as its client gets them. An error ends them, and so do a request that cannot be read
+/// The answers of a stream as its client gets them. An error ends them, and so do a revocation, a request that cannot be read
 /// and, for a client that asked for one, the loss of the leader.
 fn told<A: Tells>(
     mut answers: Answers<A>,
-    api: Arc<Api>,
-    needs_leader: bool,
+    call: &Call,
     broken: Broken,
     handling: Handling,
-) -> impl Stream<Item = Result<A, Status>> + Send {
-    let mut handling = Some(handling);
-    let mut leader_lost = needs_leader.then(|| Box::pin(api.clone().leader_lost()));
+) -> impl Stream<Item = Result<A, Status>> + Send + use<A> {
+    let (api, mut handling) = (call.api.clone(), Some(handling));
+    let mut revocation = call.revocation(true).map(Box::pin);
+    let mut leader_lost = call.needs_leader.then(|| Box::pin(api.clone().leader_lost()));
     stream::poll_fn(move |cx| {
         if handling.is_none() {
             return Poll::Ready(None);
         }
         // Requests are read while answers are made: nobody has to be woken for one that is broken.
-        let mut next = match (answers.as_mut().poll_next(cx), broken.get()) {
+        let polled = match revocation.as_mut().map(|revocation| revocation.as_mut().poll(cx)) {
+            Some(Poll::Ready(status)) => Poll::Ready(Some(Err(status))),
+            _ => answers.as_mut().poll_next(cx),
+        };
+        let mut next = match (polled, broken.get()) {
             (Poll::Pending | Poll::Ready(None), Some(status)) => Some(Err(Status::clone(status))),
             (Poll::Pending, None) if leader_lost.as_mut().is_some_and(|lost| lost.as_mut().poll(cx).is_ready()) => {
                 Some(Err(of(Error::NoLeader)))
@@ -121,6 +126,25 @@ fn told<A: Tells>(
         }
         Poll::Ready(next)
     })
+}
+
+/// Runs a unary method for an admitted call. A revocation ends one that waits, as for a lock.
+async fn answer<A: Tells, Fut>(call: Call, method: impl FnOnce(Call) -> Fut) -> Result<A, Status>
+where
+    Fut: Future<Output = Result<A, Status>>,
+{
+    let (api, revocation) = (call.api.clone(), call.revocation(false).map(Box::pin));
+    let answering = std::pin::pin!(method(call));
+    let mut answer = match revocation {
+        None => answering.await?,
+        Some(revocation) => tokio::select! {
+            biased;
+            answer = answering => answer?,
+            status = revocation => return Err(status),
+        },
+    };
+    api.complete(&mut answer);
+    Ok(answer)
 }
 
 /// An answer that is being made.
@@ -182,6 +206,7 @@ impl Methods {
         mut self,
         name: &'static str,
         paths: &[&str],
+        need: Need,
         method: impl Fn(Call, Q) -> Fut + Clone + Send + Sync + 'static,
     ) -> Methods
     where
@@ -190,16 +215,13 @@ impl Methods {
         let counted = self.port.meter.method(name, "unary");
         // Both forms run this.
         let run = move |call: Result<Call, Status>, request: Q| {
-            let handling = Handling::begin(&counted);
-            let begun = call.and_then(Call::with_leader).map(|call| (call.api.clone(), method(call, request)));
+            let (handling, method) = (Handling::begin(&counted), method.clone());
             async move {
-                let answer = match begun {
-                    Ok((api, answer)) => answer.await.map(|mut answer| {
-                        api.complete(&mut answer);
-                        answer
-                    }),
-                    Err(status) => Err(status),
+                let run = async move {
+                    let call = call?.with_leader()?.admit(name, need).await?;
+                    answer(call, move |call| method(call, request)).await
                 };
+                let answer = run.await;
                 handling.end(answer.as_ref().err());
                 answer
             }
@@ -232,6 +254,7 @@ impl Methods {
         mut self,
         name: &'static str,
         paths: &[&str],
+        need: Need,
         method: impl Fn(Call, Requests<Q>) -> Fut + Clone + Send + Sync + 'static,
     ) -> Methods
     where
@@ -240,20 +263,19 @@ impl Methods {
         let counted = self.port.meter.method(name, "bidi_stream");
         let run = move |call: Result<Call, Status>, requests: Requests<Q>| {
             let (handling, broken) = (Handling::begin(&counted), Broken::default());
-            let requests = until_broken(requests, broken.clone());
-            let begun = call
-                .and_then(Call::with_leader)
-                .map(|call| (call.api.clone(), call.needs_leader, method(call, requests)));
+            let (requests, method) = (until_broken(requests, broken.clone()), method.clone());
             async move {
-                let refused = match begun {
-                    Ok((api, needs_leader, answers)) => match answers.await {
-                        Ok(answers) => return Ok(told(answers, api, needs_leader, broken, handling)),
-                        Err(status) => status,
-                    },
-                    Err(status) => status,
+                let begin = async move {
+                    let call = call?.with_leader()?.admit(name, need).await?;
+                    Ok((method(call.clone(), requests).await?, call))
                 };
-                handling.end(Some(&refused));
-                Err(refused)
+                match begin.await {
+                    Ok((answers, call)) => Ok(told(answers, &call, broken, handling)),
+                    Err(status) => {
+                        handling.end(Some(&status));
+                        Err(status)
+                    }
+                }
             }
         };
         let (of_grpc, port) = (run.clone(), self.port.clone());
@@ -308,31 +330,31 @@ impl Methods {
     }
 
     /// All of them and what else is served, with an answer to gRPC for what is none.
-    pub fn into_service(self, plain: Router) -> Service {
+    pub fn into_routes(self, plain: Router) -> Routes {
         let router = self.router.fallback(unknown);
         let guard = Guard::new(&self.port.node.config);
-        Service {
-            client: Arc::default(),
-            guard,
-            unary: Arc::new(self.unary),
-            others: TowerToHyperService::new(router.merge(plain)),
-        }
+        Routes { guard, unary: Arc::new(self.unary), others: TowerToHyperService::new(router.merge(plain)) }
     }
 }
 
-/// Takes the requests of connections.
+/// Everything that the port serves.
 #[derive(Clone)]
-pub struct Service {
-    client: Arc<Client>,
+pub struct Routes {
     guard: Guard,
     unary: Arc<HashMap<&'static str, Unary>>,
     others: TowerToHyperService<Router>,
 }
 
+/// Takes the requests of one connection.
+#[derive(Clone)]
+pub struct Service {
+    client: Arc<Client>,
+    routes: Routes,
+}
+
 impl Service {
-    /// The service of a new connection. On a namespace's own port it serves only that keyspace.
-    pub fn connect(&self, keyspace: Option<String>) -> Service {
-        Service { client: Arc::new(Client { keyspace, ..Client::default() }), ..self.clone() }
+    pub fn new(routes: Routes, client: Client) -> Service {
+        Service { client: Arc::new(client), routes }
     }
 
     /// What serves the connection from here on, if it has become a WebSocket.
@@ -353,11 +375,11 @@ impl hyper::service::Service<Request<Incoming>> for Service {
     type Future = Answering;
 
     fn call(&self, mut http: Request<Incoming>) -> Answering {
-        if let Err(refusal) = self.guard.check(&http) {
+        if let Err(refusal) = self.routes.guard.check(&http) {
             let response = json::refusal(&Status::permission_denied(refusal.to_string()));
             return Box::pin(std::future::ready(Ok(response.map(Outgoing::Other))));
         }
-        let method = http.uri().path().strip_prefix('/').and_then(|name| self.unary.get(name));
+        let method = http.uri().path().strip_prefix('/').and_then(|name| self.routes.unary.get(name));
         match method {
             Some(method) if http.method() == Method::POST => method(http, &self.client),
             _ => {
@@ -365,7 +387,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
                 if http.uri().path().starts_with("/v3") {
                     json::adopt_metadata(http.headers_mut());
                 }
-                let answer = self.others.call(http);
+                let answer = self.routes.others.call(http);
                 Box::pin(async move { answer.await.map(|response| response.map(Outgoing::Other)) })
             }
         }

@@ -8,7 +8,7 @@
 use super::Node;
 use crate::clock;
 
-use access::Users;
+use access::{Change, Digest, Users};
 use bytes::Bytes;
 use cluster::{Layout, PeerMessage, Query, Work};
 use command::{Command, Reply};
@@ -43,6 +43,17 @@ impl Node {
         self.adopt_users(users);
         self.peers.send_to_all(&PeerMessage::Users { encoded: users.encode() });
         self.clone().ask(Query::Barrier, false, true, None).await;
+    }
+
+    /// Gives the cluster a key for auth tokens, unless it has one. Without a leader it still has none afterwards.
+    pub async fn create_token_key(self: &Arc<Self>) {
+        let mut random = [0; 32];
+        if !self.gateway.users.get().has_token_key() && platform::fill_secret(&mut random) {
+            let words = Change::CreateTokenKey.words(Digest::of(&random).to_string().into(), Vec::new());
+            if let Some(users) = change_users(self, words).await {
+                self.spread_users(&Arc::new(users)).await;
+            }
+        }
     }
 
     /// Saves the current user list, so that the next start can enforce it before the system shard is available. The
@@ -87,8 +98,12 @@ pub async fn learn_users(node: Arc<Node>) {
 /// The answer to any ACL change contains the whole list. Deleting a user that cannot exist is therefore a query that
 /// leaders of every release understand, which matters during a rolling upgrade.
 async fn fetch_users(node: &Node) -> Option<Users> {
+    change_users(node, ["acl", "deluser", IMPOSSIBLE_USER].map(|word| Bytes::from_static(word.as_bytes()))).await
+}
+
+/// Runs an ACL change as the node itself, and returns the users after it.
+async fn change_users(node: &Node, words: impl IntoIterator<Item = Bytes>) -> Option<Users> {
     let system = node.shared.table().shards.values().find(|shard| shard.layout == Layout::System)?.id;
-    let words = ["acl", "deluser", IMPOSSIBLE_USER].map(|word| Bytes::from_static(word.as_bytes()));
     let request = node.gateway.own_request(system, Work::Single(Command::parse(words.into_iter().collect()).ok()?));
     users_in(&node.call(request, RequestPath::Dispatched).await.answer.ok()?)
 }

@@ -44,7 +44,7 @@ use crate::records::coordination::{Head, Stored};
 use crate::reply::{Outcome, Stop};
 use crate::txn::Txn;
 use bytes::Bytes;
-use command::{Coordinate, Reply};
+use command::{Caller, Coordinate, Reply};
 use etcd::Error;
 use etcd::etcdserverpb::{ResponseHeader, StatusResponse};
 use etcd::mvccpb::KeyValue;
@@ -102,10 +102,10 @@ pub fn read(view: &dyn View, work: &Coordinate) -> Result<Option<Reply>, EngineE
 }
 
 fn answer(view: &dyn View, asked: &Coordinate) -> Outcome<Option<Reply>> {
-    let (token, work) = asked.asked();
+    let (caller, work) = asked.asked();
     let space = || -> Outcome<Keyspace<'_>> {
         let space = Keyspace::open(view)?;
-        auth::permit(&space, token, work)?;
+        auth::permit(&space, caller, work)?;
         Ok(space)
     };
     Ok(Some(match work {
@@ -189,8 +189,8 @@ impl ProposalBuilder {
 }
 
 fn evaluate(ctx: &mut Ctx<'_>, limits: &Limits, asked: &Coordinate) -> Outcome {
-    let (token, work) = asked.asked();
-    let head = check(ctx, limits, token, work)?;
+    let (caller, work) = asked.asked();
+    let head = check(ctx, limits, caller, work)?;
     let mut outline = Outline::new(asked, head.revision);
     match work {
         Coordinate::Put(request) => {
@@ -244,7 +244,7 @@ pub fn validate(work: &Coordinate, limits: &Limits) -> Result<(), Error> {
 }
 
 /// What can be refused before it is looked at what the keyspace holds. Gives the keyspace's numbers.
-fn check(ctx: &mut Ctx<'_>, limits: &Limits, token: Option<&Bytes>, work: &Coordinate) -> Outcome<Head> {
+fn check(ctx: &mut Ctx<'_>, limits: &Limits, caller: Option<&Caller>, work: &Coordinate) -> Outcome<Head> {
     if !ctx.env.large_values {
         lengths::check(work).or_else(refuse)?;
     }
@@ -253,7 +253,7 @@ fn check(ctx: &mut Ctx<'_>, limits: &Limits, token: Option<&Bytes>, work: &Coord
     if work.adds() && space.head.bytes >= limits.quota_bytes {
         return refuse(Error::NoSpace);
     }
-    auth::permit(&space, token, work)?;
+    auth::permit(&space, caller, work)?;
     Ok(space.head)
 }
 

@@ -31,7 +31,7 @@ impl Space {
     /// As `who` asks it, or as nobody if that is empty.
     fn ask(&mut self, who: &str, work: Coordinate) -> Result<bytes::Bytes, String> {
         let work = match self.tokens.get(who) {
-            Some(token) => Coordinate::As { token: b(token), work: Box::new(work) },
+            Some(token) => Coordinate::As { caller: command::Caller::Token(b(token)), work: Box::new(work) },
             None => work,
         };
         match self.shard.coordinate(&work) {
@@ -303,4 +303,30 @@ fn management_is_refused_as_in_etcd() {
     let status = AuthStatusResponse::decode(space.ask("", Coordinate::Auth(Auth::Status)).unwrap()).unwrap();
     assert!(status.enabled);
     space.shard.settle();
+}
+
+#[test]
+fn a_cluster_user_has_its_grants_whether_or_not_authentication_is_enabled() {
+    let granted = |is_root, kind: Type, key, end, work| {
+        let permissions = vec![Permission { perm_type: kind as i32, key: b(key), range_end: b(end) }];
+        let caller = command::Caller::Granted(command::Grants { is_root, permissions }.into());
+        Coordinate::As { caller, work: Box::new(work) }
+    };
+    let compact = || Coordinate::Compact(CompactionRequest { revision: 1, physical: false });
+    let denied = Some(Error::PermissionDenied);
+    for mut space in [Space::new(0), guarded(1)] {
+        for (work, refusal) in [
+            (granted(false, Type::Read, "b", "c", get("b1", "")), None),
+            (granted(false, Type::Read, "b", "c", get("b", "d")), denied),
+            (granted(false, Type::Read, "b", "c", Coordinate::Put(put("b1", 0, false))), denied),
+            (granted(false, Type::Write, "b", "c", Coordinate::Put(put("b1", 0, false))), None),
+            (granted(false, Type::Write, "b", "c", compact()), denied),
+            (granted(false, Type::Write, "\0", "\0", compact()), None),
+            (granted(false, Type::Readwrite, "\0", "\0", Coordinate::Auth(Auth::UserList)), denied),
+            (granted(false, Type::Readwrite, "\0", "\0", Coordinate::Auth(Auth::UserGet(String::new()))), denied),
+            (granted(true, Type::Read, "b", "c", Coordinate::Auth(Auth::UserList)), None),
+        ] {
+            space.check("", &work, refusal);
+        }
+    }
 }

@@ -13,22 +13,41 @@ use crate::records::{Kind, successor};
 use crate::reply::Outcome;
 use access::Token;
 use bytes::Bytes;
-use command::{Auth, Coordinate, Right};
+use command::{Auth, Caller, Coordinate, Right};
 use etcd::Error;
 use etcd::authpb::Permission;
 use etcd::authpb::permission::Type;
 use etcd::etcdserverpb::request_op::Request;
 use etcd::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use std::borrow::Cow;
 use std::ops::ControlFlow;
 use storage::{EngineError, View};
 
-/// Refuses what the one with this token may not do. Without authentication everybody may do everything.
-pub(in super::super) fn permit(space: &Keyspace<'_>, token: Option<&Bytes>, work: &Coordinate) -> Outcome<()> {
-    if !space.head.guarded || is_open(work) {
-        return Ok(());
+/// As a key and as the end of a range, it names all keys.
+static EVERY_KEY: Bytes = Bytes::from_static(b"\0");
+
+/// Refuses what the caller may not do. While authentication is disabled, only users of the cluster are restricted.
+pub(in super::super) fn permit(space: &Keyspace<'_>, caller: Option<&Caller>, work: &Coordinate) -> Outcome<()> {
+    let is_permitted = match caller {
+        _ if is_open(work) => true,
+        Some(Caller::Granted(grants)) => grants.is_root || is_granted(space, &grants.permissions, work)?,
+        _ if !space.head.guarded => true,
+        Some(Caller::Token(token)) => {
+            let asker = Asker::identify(space, token)?;
+            asker.is_root() || asker.may(work)?
+        }
+        None => return refuse(Error::UserEmpty),
+    };
+    if is_permitted { Ok(()) } else { refuse(Error::PermissionDenied) }
+}
+
+/// A user of the cluster who may write every key may also compact, as a Kubernetes API server does.
+fn is_granted(space: &Keyspace<'_>, permissions: &[Permission], work: &Coordinate) -> Result<bool, EngineError> {
+    let asker = Asker { leases: Some(space.view), name: None, roles: Vec::new(), permissions: permissions.into() };
+    match work {
+        Coordinate::Compact(_) => Ok(asker.has(Type::Write, &EVERY_KEY, &EVERY_KEY)),
+        _ => asker.may(work),
     }
-    let asker = Asker::identify(space, token)?;
-    if asker.is_root() || asker.may(work)? { Ok(()) } else { refuse(Error::PermissionDenied) }
 }
 
 /// Whether a client may ask this of the cluster's own keyspace: it reads the cluster map, and nothing else.
@@ -36,7 +55,7 @@ pub(in super::super) fn permit(space: &Keyspace<'_>, token: Option<&Bytes>, work
 pub fn is_for_onlookers(work: &Coordinate) -> bool {
     let (key, range_end) = (MAP_PREFIX.into(), Bytes::copy_from_slice(&successor(MAP_PREFIX.as_bytes())));
     let permissions = vec![Permission { perm_type: Type::Read as i32, key, range_end }];
-    let onlooker = Asker { leases: None, name: String::new(), roles: Vec::new(), permissions };
+    let onlooker = Asker { leases: None, name: None, roles: Vec::new(), permissions: permissions.into() };
     let (_, work) = work.asked();
     work.is_read() && (is_open(work) || onlooker.may(work).unwrap_or(false))
 }
@@ -55,26 +74,26 @@ fn is_open(work: &Coordinate) -> bool {
 struct Asker<'s> {
     /// Where it is read which keys hang on leases; `None` for a keyspace that has none.
     leases: Option<&'s dyn View>,
-    name: String,
+    /// `None` unless it is a user of the keyspace.
+    name: Option<String>,
     roles: Vec<String>,
     /// Of all roles; none for who may do everything.
-    permissions: Vec<Permission>,
+    permissions: Cow<'s, [Permission]>,
 }
 
 impl<'s> Asker<'s> {
     /// A token is valid until its user gets another password, is deleted, or authentication is enabled anew.
-    fn identify(space: &'s Keyspace<'s>, token: Option<&Bytes>) -> Outcome<Asker<'s>> {
-        let Some(token) = token else { return refuse(Error::UserEmpty) };
+    fn identify(space: &'s Keyspace<'s>, token: &Bytes) -> Outcome<Asker<'s>> {
         let Some(token) = Token::open(token, &authority(space.view)?.secret) else {
             return refuse(Error::InvalidAuthToken);
         };
         let user = user(space.view, &token.name)?.filter(|user| user.since <= token.revision);
         let Some(user) = user else { return refuse(Error::InvalidAuthToken) };
         let mut asker =
-            Asker { leases: Some(space.view), name: token.name, roles: user.roles, permissions: Vec::new() };
+            Asker { leases: Some(space.view), name: Some(token.name), roles: user.roles, permissions: Cow::default() };
         if !asker.is_root() {
             for name in &asker.roles {
-                asker.permissions.extend(role(space.view, name)?.unwrap_or_default().permissions);
+                asker.permissions.to_mut().extend(role(space.view, name)?.unwrap_or_default().permissions);
             }
         }
         Ok(asker)
@@ -95,7 +114,7 @@ impl<'s> Asker<'s> {
             Coordinate::LeaseTimeToLive(request) => !request.keys || self.has_attached(Type::Read, Some(request.id))?,
             Coordinate::LeaseLeases => self.has_attached(Type::Read, None)?,
             Coordinate::LeaseGrant(_) => true,
-            Coordinate::Auth(Auth::UserGet(name)) => *name == self.name,
+            Coordinate::Auth(Auth::UserGet(name)) => self.name.as_ref() == Some(name),
             Coordinate::Auth(Auth::RoleGet(name)) => self.roles.contains(name),
             Coordinate::Auth(Auth::Check(Right::User)) => true,
             Coordinate::Auth(Auth::Check(Right::Watch { key, range_end })) => self.has(Type::Read, key, range_end),

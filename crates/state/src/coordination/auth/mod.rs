@@ -8,6 +8,8 @@
 //! Users are part of the keyspace's state. A request is checked on the state that it is evaluated on, so that no change of users can
 //! come between. Until authentication is enabled none of this is looked at but a bit that every request has at hand.
 //!
+//! A user of the cluster brings its permissions along (`Caller::Granted`). They apply whether or not authentication is enabled.
+//!
 //! Not here: comparing passwords, which takes long, and how long a token lasts (crate `server`).
 
 mod asker;
