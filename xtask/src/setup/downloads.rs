@@ -154,17 +154,17 @@ pub fn later_etcd() -> Outcome {
     execute(command(&find_python()?, options).arg(cache().join("etcd-3.5")))
 }
 
-/// BullMQ, as the lock file pins it.
-pub fn bullmq() -> Outcome {
-    let folder = cache().join("bullmq");
+/// The npm packages of a folder in `tests`, as its lock file pins them.
+pub fn npm_packages(name: &str) -> Outcome {
+    let (source, folder) = (root().join("tests").join(name), cache().join(name));
     let failed = |e: std::io::Error| format!("{}: {e}", folder.display());
     fs::create_dir_all(&folder).map_err(failed)?;
-    let lock = fs::read_to_string(root().join("tests/bullmq/package-lock.json")).map_err(failed)?;
+    let lock = fs::read_to_string(source.join("package-lock.json")).map_err(failed)?;
     if fs::read_to_string(folder.join("installed")).is_ok_and(|have| have == lock) {
         return Ok(());
     }
     for file in ["package.json", "package-lock.json"] {
-        fs::copy(root().join("tests/bullmq").join(file), folder.join(file)).map_err(failed)?;
+        fs::copy(source.join(file), folder.join(file)).map_err(failed)?;
     }
     let options = ["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"];
     execute(command("npm", options).current_dir(&folder))?;

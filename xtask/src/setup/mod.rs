@@ -51,6 +51,8 @@ pub enum Need {
     Schemathesis,
     /// Node.js with BullMQ, ioredis and Socket.IO.
     BullMq,
+    /// Node.js with an OpenID Connect provider.
+    OidcProvider,
     /// Sidekiq, and a Python environment with Celery.
     JobQueues,
     /// Prometheus' exporter for Redis.
@@ -121,7 +123,8 @@ fn provide(need: Need) -> Outcome {
         Need::Ruff => downloads::RUFF.create(),
         Need::PythonClients => downloads::CLIENTS.create(),
         Need::Schemathesis => downloads::SCHEMATHESIS.create(),
-        Need::BullMq => downloads::bullmq(),
+        Need::BullMq => downloads::npm_packages("bullmq"),
+        Need::OidcProvider => downloads::npm_packages("oidc"),
         Need::JobQueues => downloads::JOBS.create(),
         Need::Patroni => downloads::PATRONI.create(),
         Need::EtcdClients => downloads::ETCD_CLIENTS.create(),
@@ -194,6 +197,7 @@ pub fn variables() -> Vec<(&'static str, PathBuf)> {
         ("E2E_SUITES", cache().join("suites")),
         ("E2E_SUITES_RUST", cache().join("suites-rust")),
         ("E2E_BULLMQ", cache().join("bullmq")),
+        ("E2E_OIDC", cache().join("oidc")),
         ("E2E_UNICODE_DATA", packages::UNICODE_DATA.into()),
     ]
 }

@@ -21,7 +21,7 @@ fn packages_of(need: Need) -> &'static [Package] {
         Need::UnicodeData => &[("unicode-data", UNICODE_DATA)],
         Need::Curl => &[("curl", "curl"), ("openssl", "openssl")],
         Need::Packages => &[("dpkg-dev", "dpkg-shlibdeps")],
-        Need::BullMq => &[("nodejs", "node"), ("npm", "npm")],
+        Need::BullMq | Need::OidcProvider => &[("nodejs", "node"), ("npm", "npm")],
         Need::JobQueues => &[("ruby-sidekiq", "sidekiq")],
         Need::Patroni => &[("postgresql", "/usr/lib/postgresql")],
         Need::Kubernetes => &[("openssl", "openssl")],

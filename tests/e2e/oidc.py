@@ -1,0 +1,161 @@
+"""Logins with the JWTs of a real OpenID Connect provider, node's oidc-provider, on the Redis, etcd and HTTP ports."""
+
+import base64
+import json
+import os
+import shutil
+import socket
+import subprocess
+import time
+import urllib.request
+from contextlib import contextmanager
+from pathlib import Path
+
+from .harness import proc
+from .harness.cluster import ROOT
+from .harness.report import main
+from .harness.resp import Lost, ReplyError
+from .harness.secure import Authority, SecureNodes, client_context
+
+PACKAGES = Path(os.environ.get("E2E_OIDC", ROOT / ".cache/oidc"))
+
+
+class Provider:
+    """The provider, with a CA of its own."""
+
+    def __init__(self, folder):
+        self.authority = Authority(folder)
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            self.port = free.getsockname()[1]
+        self.issuer = f"https://localhost:{self.port}"
+
+    @contextmanager
+    def running(self, key_id):
+        """Serves with this signing key."""
+        script = shutil.copy(ROOT / "tests/oidc/provider.mjs", PACKAGES)
+        words = [script, str(self.port), key_id, *self.authority.node(), self.authority.folder / "keys.json"]
+        with subprocess.Popen(["node", *words], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+            try:
+                assert b"ready\n" in iter(process.stdout.readline, b""), "the provider starts"
+                yield
+            finally:
+                process.kill()
+
+    def _post(self, path, body, headers):
+        https = urllib.request.HTTPSHandler(context=client_context(self.authority.ca))
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), https)
+        with opener.open(
+            urllib.request.Request(self.issuer + path, body, headers), timeout=proc.DEADLINE_SECONDS
+        ) as answer:
+            return json.load(answer)["access_token"]
+
+    def token(self, client):
+        """An access token by the client credentials grant."""
+        basic = base64.b64encode(f"{client}:secret".encode()).decode()
+        return self._post("/token", b"grant_type=client_credentials", {"Authorization": f"Basic {basic}"})
+
+    def forged(self, header=None, **changes):
+        """An admin's token with some claims replaced; None removes one."""
+        claims = {"iss": self.issuer, "aud": "polder", "sub": "ann", "exp": time.time() + 600, "groups": ["platform"]}
+        claims = {name: value for name, value in (claims | changes).items() if value is not None}
+        return self._post("/forge", json.dumps({"header": header or {}, "claims": claims}).encode(), {})
+
+
+def redis(system, token, *words):
+    """The reply to a command after a login, or the code of the first error."""
+    with system.connect(1, user=None) as connection:
+        replies = connection.pipeline([("AUTH", token), words])
+    return next((reply.code for reply in replies if isinstance(reply, ReplyError)), replies[1])
+
+
+def http(system, token, path="/api/v1/status"):
+    """The status of a GET."""
+    return system.request(2, "GET", path, headers={"Authorization": f"Bearer {token}"}, user=None)[0]
+
+
+def accepted(system, token):
+    """Whether each of the three ports accepts an admin's token."""
+    etcd = system.etcdctl(0, f"--user=any:{token} put k v", None)
+    return [redis(system, token, "SET", "k", "v") == "OK", etcd == "OK", http(system, token) == 200]
+
+
+def roles(report, system, provider):
+    """Groups become roles."""
+    report.equal("an admin logs in on all three ports", accepted(system, provider.token("platform")), [True] * 3)
+    shop = provider.token("shop")
+    report.equal("the user is named by its subject", redis(system, shop, "ACL", "WHOAMI"), b"oidc:shop")
+    report.equal(
+        "Redis: its own keys only", [redis(system, shop, "SET", key, 1) for key in ("shop:1", "k")], ["OK", "NOPERM"]
+    )
+    said = [system.etcdctl(0, f"--user=any:{shop} put {key} 1", None) for key in ("shop:1", "k")]
+    report.equal("etcd: likewise", said, ["OK", "Error: etcdserver: permission denied"])
+    report.equal("HTTP: no admin right", http(system, shop), 403)
+    as_root = provider.forged(sub="root", groups=["shop"])
+    report.equal(
+        "the subject root is not root", [redis(system, as_root, "GET", "k"), http(system, as_root)], ["NOPERM", 403]
+    )
+    many = provider.forged(groups=[f"group-number-{n}" for n in range(400)] + ["platform"])
+    report.equal(f"a token of {len(many)} bytes", accepted(system, many), [True] * 3)
+
+
+def bad_tokens(report, system, provider):
+    """Each is refused on every port, and logged without the token."""
+    valid = provider.forged()
+    tokens = {
+        "alg none": provider.forged({"alg": "none"}).rpartition(".")[0] + ".",
+        "HMAC": provider.forged({"alg": "HS256"}),
+        "another issuer": provider.forged(iss=provider.issuer + "/"),
+        "no audience": provider.forged(aud=None),
+        "another audience": provider.forged(aud="mail"),
+        "an unknown key": provider.forged({"kid": "unknown"}),
+        "expired": provider.forged(exp=time.time() - 1),
+        "another token's signature": valid.rpartition(".")[0] + "." + provider.token("shop").rpartition(".")[2],
+        "no mapped group": provider.token("sales"),
+    }
+    for name, token in tokens.items():
+        report.equal(name, accepted(system, token), [False] * 3)
+    report.equal("valid tokens go on working", accepted(system, valid), [True] * 3)
+    logs = "".join((system.folder(index) / "log.txt").read_text() for index in range(3))
+    report.check("refusals are logged with their cause", "login refused" in logs and "oidc.issuer" in logs)
+    report.equal("no token is logged", [name for name, token in tokens.items() if token.split(".")[1] in logs], [])
+
+
+def expiry(report, system, provider):
+    """An open connection ends with its token."""
+    with system.connect(1, user=None) as connection:
+        connection.call("AUTH", provider.forged(exp=time.time() + 5))
+        try:
+            reply = connection.pipeline([("BLPOP", "nothing", 0)])[0]
+        except Lost as lost:
+            reply = lost
+        report.check("a blocked client is cut off when its token expires", isinstance(reply, Lost | ReplyError), reply)
+        report.check("and not by the test's own timeout", "timed out" not in str(reply), reply)
+
+
+def body(report):
+    system = SecureNodes({"auth.required": "true"})
+    provider = Provider(system.data / "provider")
+    system.settings |= {
+        "oidc.issuer": provider.issuer,
+        "oidc.audience": "polder",
+        "oidc.roles": "platform=admin, shop=shop",
+        "oidc.ca": provider.authority.ca,
+    }
+    with provider.running("first"):
+        early = provider.token("platform")
+    with system.start():
+        system.admin(0, "role", "create", "shop", "--namespace", "*", "--rules", "~shop:* +@all -@admin")
+        report.equal("nodes start while the provider is down, and say so", http(system, early), 503)
+        with provider.running("first"):
+            report.becomes("they fetch its keys when it is back", lambda: accepted(system, early), [True] * 3)
+            for case in (roles, bad_tokens, expiry):
+                report.run(case.__name__, case, report, system, provider)
+        report.equal("known keys work while it is down", accepted(system, early), [True] * 3)
+        with provider.running("second"):
+            rotated = provider.token("platform")
+            report.becomes("a new key is picked up", lambda: accepted(system, rotated), [True] * 3)
+            report.equal("and the withdrawn one is dropped", accepted(system, early), [False] * 3)
+
+
+if __name__ == "__main__":
+    main("oidc", body)
