@@ -35,6 +35,8 @@ CALLERS = {
 }
 # These pass the gate, and the keyspace then refuses them: only root may ask about a user or role that is not its own.
 ABOUT_OTHERS = {"UserGet", "RoleGet"}
+# These would wait if their request were empty. The lease 1 does not exist.
+REQUESTS = {"Watch": {1: {1: b"k"}}, "Observe": {1: b"shop"}, "Lock": {1: b"l", 2: 1}, "Campaign": {1: b"l", 2: 1}}
 DENIED = "etcdserver: permission denied"
 INVALID = "etcdserver: invalid auth token"
 WRONG = "etcdserver: authentication failed, invalid user ID or password"
@@ -114,8 +116,7 @@ def every_method(report, system):
     for user, has in CALLERS.items():
         expected = {name for name, need in needs.items() if need not in has.split()}
         with channel(system, 1, user) as connection:
-            request = lambda method: {1: {1: b"k"}} if method.endswith("Watch/Watch") else {}
-            errors = {short(name): first_error(wire.stream(connection, f"/{name}", [request(name)])) for name in served}
+            errors = {short(name): first_error(wire.stream(connection, f"/{name}", [REQUESTS.get(short(name), {})])) for name in served}
         refused = {name for name, error in errors.items() if error in REFUSALS} - {"Authenticate"}
         report.equal(f"gRPC, {user}", refused ^ (expected | (ABOUT_OTHERS if user != "admin" else set())), set())
         routes = [route for name in served if short(name) in expected for route in served[name]]
