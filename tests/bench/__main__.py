@@ -20,6 +20,7 @@ PAGES = {
     "docs/structure-benchmarks.md": ["structures", "depth", "bitmap", "delete"],
     "docs/placement-benchmarks.md": ["move", "hot", "plan"],
     "docs/etcd-benchmarks.md": ["coordination"],
+    "docs/tls.md": ["tls"],
 }
 PAGES["docs/benchmarks.md"] = [name for name in ROWS if name not in sum(PAGES.values(), [])]
 # What each page says of its load, where a row says nothing else.
@@ -30,6 +31,7 @@ LOADS = {
         f"Rates are medians of {{runs}} alternating runs of redis-benchmark, without pipelining, of {structures.REQUESTS:,} requests "
         f"({structures.WHOLE_REQUESTS:,} of HGETALL) with elements of at most 19 bytes. A key is removed once on each side."
     ),
+    "docs/tls.md": f"{VALUES}\nvalkey-benchmark with 50 connections; beside Polder is Valkey 9.1 with `appendfsync always`.",
     "docs/placement-benchmarks.md": "A move is the median of {runs}; the other rows are measured once.",
     "docs/etcd-benchmarks.md": f"{VALUES}\nThe project's own closed loop (tests/load), for {coordination.SECONDS} s a run, and longer with watchers.",
 }

@@ -48,12 +48,12 @@ def redis_benchmark_words(test, clients, requests, pipeline=1, sharded=False, ke
     return [*words, "-t", test] if isinstance(test, str) else [*words, *test]
 
 
-def redis_benchmark(system, test, clients, requests, pipeline=1, sharded=False, keys=KEYS):
+def redis_benchmark(system, test, clients, requests, pipeline=1, sharded=False, keys=KEYS, program=("redis-benchmark",)):
     """redis-benchmark against a system. An error reply ends it."""
 
     def body():
         port = system.cluster_port if sharded else system.port
-        words = ["redis-benchmark", "-p", str(port), *redis_benchmark_words(test, clients, requests, pipeline, sharded, keys)]
+        words = [*program, "-p", str(port), *redis_benchmark_words(test, clients, requests, pipeline, sharded, keys)]
         done = subprocess.run(words, capture_output=True, text=True, timeout=600, check=False)
         # After the heads of the columns there is one line: the test's name, then its figures.
         lines = [line.split(",") for line in done.stdout.splitlines() if line.startswith('"') and '"test"' not in line]

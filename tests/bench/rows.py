@@ -7,7 +7,7 @@ import time
 
 from e2e.harness import cluster, proc
 
-from . import audit, coordination, generators, hot, moves, reads, structures
+from . import audit, coordination, generators, hot, moves, reads, structures, tls
 from .generators import redis_benchmark
 from .results import Result, rates, rate
 from .systems import Etcd, Polder, Redis, serving
@@ -197,4 +197,5 @@ ROWS = {
     "hot": hot.rows,
     "plan": plan,
     "coordination": coordination.rows,
+    "tls": tls.rows,
 }

@@ -130,6 +130,7 @@ fn describe_certificate(error: &CertificateError) -> String {
     let what = match error {
         E::ExpiredContext { not_after, .. } => format!("expired at {}", show(not_after)),
         E::NotValidYetContext { not_before, .. } => format!("is not valid before {}", show(not_before)),
+        E::Expired => "has expired".to_owned(),
         E::Revoked => "is revoked".to_owned(),
         E::UnknownIssuer | E::BadSignature => "is not signed by a trusted CA".to_owned(),
         E::NotValidForNameContext { expected, presented } => {

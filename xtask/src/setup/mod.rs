@@ -35,6 +35,8 @@ pub enum Need {
     Etcd,
     /// The same in version 3.5; Debian 12 has 3.4.
     LaterEtcd,
+    /// The `openssl` program.
+    OpenSsl,
     /// tclsh.
     Tcl,
     /// curl and openssl.
@@ -110,6 +112,7 @@ fn provide(need: Need) -> Outcome {
         | Need::Redis
         | Need::RedisExporter
         | Need::Etcd
+        | Need::OpenSsl
         | Need::Tcl
         | Need::UnicodeData
         | Need::Curl

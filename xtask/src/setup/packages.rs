@@ -17,6 +17,7 @@ fn packages_of(need: Need) -> &'static [Package] {
         Need::Redis => &[("redis-server", "redis-server"), ("redis-tools", "redis-cli")],
         Need::Etcd => &[("etcd-server", "etcd"), ("etcd-client", "etcdctl")],
         Need::RedisExporter => &[("prometheus-redis-exporter", "prometheus-redis-exporter")],
+        Need::OpenSsl => &[("openssl", "openssl")],
         Need::Tcl => &[("tcl", "tclsh")],
         Need::UnicodeData => &[("unicode-data", UNICODE_DATA)],
         Need::Curl => &[("curl", "curl"), ("openssl", "openssl")],

@@ -19,6 +19,8 @@ pub(super) fn collect(node: &Node, metrics: &mut Registry) {
     metrics.counter("polder_tls_reloads_total", "Reloads of changed TLS files.", report.reloads);
     metrics.gauge("polder_tls_reload_errors", "Changed TLS files that cannot be used.", report.reload_errors.len());
     metrics.counter("polder_tls_handshakes_total", "Completed handshakes on this node's ports.", report.handshakes);
+    let help = "Connections without TLS on ports that accept both.";
+    metrics.counter("polder_tls_plain_connections_total", help, report.plain_connections);
     let mut refusals = metrics.counters("polder_tls_refusals_total", "Connections refused by a TLS port.");
     for (reason, count) in report.refusals {
         refusals.set(&[("reason", reason)], count);

@@ -43,7 +43,10 @@ impl Acceptor {
             Ok(Ok(0) | Err(_)) => None,
             Ok(Ok(_)) if first == [HANDSHAKE_RECORD] => self.handshake(socket, remote, deadline, slot).await,
             // A TLS client speaks at once. A plain one may open its connection long before it needs it.
-            _ if self.allows_plain => Some(Stream::plain(socket, remote)),
+            _ if self.allows_plain => {
+                self.secure.plain_connections.fetch_add(1, Relaxed);
+                Some(Stream::plain(socket, remote))
+            }
             Ok(Ok(_)) => {
                 self.refuse(remote, Reason::PlainText, "plain text on a port that requires TLS");
                 let _ = within(deadline, slot, answer_plain_text(&mut socket, self.service)).await;

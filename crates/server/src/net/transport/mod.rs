@@ -60,6 +60,7 @@ struct Secure {
     pending_peers: Arc<Pending>,
     refusals: Refusals,
     handshakes: AtomicU64,
+    plain_connections: AtomicU64,
 }
 
 /// The credentials of one load.
@@ -82,6 +83,8 @@ pub struct TlsReport {
     pub warnings: Vec<String>,
     /// Completed handshakes on the node's ports.
     pub handshakes: u64,
+    /// Connections without TLS on ports that accept both.
+    pub plain_connections: u64,
     /// Refused connections, by reason.
     pub refusals: Vec<(&'static str, u64)>,
     /// Open connections that were ended because of their certificate.
@@ -106,6 +109,7 @@ impl Transport {
             pending_peers: Pending::new(client_handshakes.min(PEER_HANDSHAKES_MAX)),
             refusals: Refusals::default(),
             handshakes: AtomicU64::new(0),
+            plain_connections: AtomicU64::new(0),
         });
         reload::start(&secure, contents)?;
         Ok(Transport(Some(secure)))
@@ -144,6 +148,7 @@ impl Transport {
             reloads: generation,
             reload_errors: secure.reload_errors.lock().clone(),
             handshakes: secure.handshakes.load(Relaxed),
+            plain_connections: secure.plain_connections.load(Relaxed),
             refusals: secure.refusals.counts(),
             ended: secure.watchlist.ended(),
         })
