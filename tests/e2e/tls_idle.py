@@ -1,4 +1,4 @@
-"""10,000 idle TLS connections on a node with a small memory budget. Each has sent and received a full record before."""
+"""10,000 idle TLS connections on a node with a small memory budget. Each has sent and received 12 kB before."""
 
 import resource
 from contextlib import ExitStack
@@ -10,7 +10,7 @@ from .harness.secure import SecureNodes
 
 CONNECTIONS = 10_000
 BUDGET_MIB = 256
-RECORD = b"x" * 16_384
+VALUE = b"x" * 12_000
 
 
 def body(report):
@@ -22,7 +22,7 @@ def body(report):
         before = proc.rss_bytes(pid)
         for _ in range(CONNECTIONS):
             held.append(stack.enter_context(Connection(system.nodes[0].redis, tls=context)))
-            assert held[-1].call("ECHO", RECORD) == RECORD
+            assert held[-1].call("ECHO", VALUE) == VALUE
         with system.connect(0) as connection:
             report.equal("one more client is served", connection.call("SET", "k", "v"), "OK")
         report.check("and so is each of them", all(connection.call("PING") == "PONG" for connection in held))

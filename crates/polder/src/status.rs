@@ -84,7 +84,8 @@ fn render(status: &Status) -> String {
     }
     lines.extend(status.unready.iter().map(|why| format!("n{} is not ready: {}", status.node, escape(why))));
     lines.extend(status.differences.iter().map(|how| format!("REPLICAS DIFFERED: {}", escape(how))));
-    lines.extend(status.warnings.iter().map(|warning| format!("WARNING: {}", escape(warning))));
+    let tls = status.tls.iter().flat_map(|tls| tls.reload_errors.iter().chain(&tls.warnings));
+    lines.extend(status.warnings.iter().chain(tls).map(|warning| format!("WARNING: {}", escape(warning))));
     if status.level < status.knows {
         let (level, knows) = (status.level, status.knows);
         lines.push(format!("An upgrade is not finished (level {level} of {knows}): see `polder cluster upgrade`."));

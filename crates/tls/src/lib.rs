@@ -18,6 +18,8 @@ pub mod issue;
 mod key_pair;
 pub mod pem;
 mod revocation;
+#[cfg(test)]
+mod tests;
 mod verify;
 
 pub use authorities::Authorities;

@@ -7,6 +7,7 @@ use super::transport::Watch;
 use std::cell::RefCell;
 use std::io::{self, BufRead as _, IoSlice, Write as _};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead as _, ReadBuf};
 use tokio::net::TcpStream;
@@ -30,12 +31,14 @@ pub(super) struct Session {
     has_grown: bool,
     /// Present if the other end presented a certificate.
     pub watch: Option<Watch>,
+    /// Shared by a node's sessions, which its reference count counts.
+    _counted: Arc<()>,
 }
 
 impl Session {
-    pub fn new(mut connection: rustls::Connection, watch: Option<Watch>) -> Session {
+    pub fn new(mut connection: rustls::Connection, watch: Option<Watch>, counted: Arc<()>) -> Session {
         connection.set_buffer_limit(Some(WRITE_BYTES));
-        Session { connection, unreported: 0, has_grown: true, watch }
+        Session { connection, unreported: 0, has_grown: true, watch, _counted: counted }
     }
 
     fn check(&self) -> io::Result<()> {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | the process, tables and the engine's buffers | what they take |
 //! | large writes that wait for their flush | up to a quarter, at most 256 MiB |
+//! | TLS connections | 16 KiB each |
 //! | block cache | fixed at start |
 //! | requests and replies (`node::MemoryBudget`) | up to a quarter; then large ones wait their turn |
 //! | value and range caches | what is left, up to half; they shrink as requests grow |
@@ -133,7 +134,8 @@ pub async fn manage_memory(node: Arc<Node>) {
         let backlog = if node.store.is_backlogged() { node.store.memory_bytes() as usize } else { 0 };
         let wanted = if resident > total { total } else { 2 * (used + backlog) };
         demand = wanted.max(demand - demand / 64);
-        let (capacity, before) = (cache_bytes(&memory.config, demand), memory.cache_capacity());
+        let capacity = cache_bytes(&memory.config, demand + node.transport.memory_bytes());
+        let before = memory.cache_capacity();
         if capacity.abs_diff(before) > before / 8 {
             memory.cache_bytes.store(capacity, Relaxed);
             let store = node.store.clone();

@@ -53,8 +53,10 @@ const READS_IN_FLIGHT_MAX: usize = 64;
 const OUTPUT_PAUSE_BYTES: usize = 256 * 1024;
 /// The input that is buffered while a command is blocked or paused. The socket is read only to notice a disconnect.
 const INPUT_AHEAD_BYTES: usize = 64 * 1024;
-/// Capacity an empty output buffer may keep between bursts.
-const OUTPUT_KEEP_BYTES: usize = 16 * 1024;
+/// Unwritten bytes that a connection may have even while the memory budget is exhausted.
+const OUTPUT_FREE_BYTES: usize = 16 * 1024;
+/// Capacity that an empty input or output buffer may keep between bursts. Every idle connection may hold both.
+const BUFFER_KEEP_BYTES: usize = 4 * 1024;
 /// The most buffer space reserved at once for an incoming argument, so that a claimed length alone takes little memory.
 const RESERVE_BYTES_MAX: usize = 1024 * 1024;
 
@@ -422,7 +424,7 @@ impl Connection {
     fn may_encode(&self) -> bool {
         let unwritten = self.output.len() - self.written;
         let has_room =
-            unwritten < OUTPUT_KEEP_BYTES || (unwritten < OUTPUT_PAUSE_BYTES && !self.memory.budget().is_exhausted());
+            unwritten < OUTPUT_FREE_BYTES || (unwritten < OUTPUT_PAUSE_BYTES && !self.memory.budget().is_exhausted());
         has_room && !self.has_hung_up
     }
 
@@ -468,7 +470,8 @@ impl Connection {
                 }
             }
         }
-        if received - self.input.len() > READ_BYTES {
+        let kept_max = if self.input.is_empty() { BUFFER_KEEP_BYTES } else { READ_BYTES };
+        if received - self.input.len() > kept_max {
             // The rest shares its allocation with a large request, and would keep that in memory.
             self.input = BytesMut::from(&self.input[..]);
         }

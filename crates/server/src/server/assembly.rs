@@ -162,8 +162,24 @@ pub(super) fn new_node(
     ));
     node.knows_users.send_replace(knows_users);
     node.connect_gateway();
+    audit_refused_certificates(&node);
     node.audit(crate::node::system_event("start").with_detail(env!("CARGO_PKG_VERSION")));
     Ok(node)
+}
+
+/// Records a refused certificate as a denied login.
+fn audit_refused_certificates(node: &Node) {
+    let auditor = node.gateway.audit.clone();
+    node.transport.report_refused_certificates(move |service, from, cause| {
+        let port = match service {
+            tls::Service::Redis => audit::Port::Redis,
+            tls::Service::Etcd => audit::Port::Etcd,
+            tls::Service::Http => audit::Port::Http,
+            tls::Service::Peer => audit::Port::Peer,
+        };
+        let actor = audit::Actor { method: audit::Method::Certificate, ..audit::Actor::anonymous(&from, port) };
+        auditor.record(audit::Event::login(actor, audit::Outcome::Denied).with_detail(cause), clock::wall());
+    });
 }
 
 /// Starts serving clients and peers. The result lacks what only a node with a data directory has.

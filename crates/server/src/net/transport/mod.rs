@@ -43,6 +43,9 @@ const PEER_HANDSHAKES_MAX: usize = 256;
 /// The files that handshakes in progress may hold.
 pub const HANDSHAKES_MAX: usize = CLIENT_HANDSHAKES_MAX + PEER_HANDSHAKES_MAX;
 
+/// The memory of an idle connection with TLS: rustls' state and its buffer for records, and the protocol's own state.
+const SESSION_BYTES: usize = 16 * 1024;
+
 /// The transport security of one node. Cheap to clone. The default has no TLS.
 #[derive(Clone, Default)]
 pub struct Transport(Option<Arc<Secure>>);
@@ -59,6 +62,8 @@ struct Secure {
     pending_clients: Arc<Pending>,
     pending_peers: Arc<Pending>,
     refusals: Refusals,
+    /// Every session holds a clone.
+    sessions: Arc<()>,
     handshakes: AtomicU64,
     plain_connections: AtomicU64,
 }
@@ -108,6 +113,7 @@ impl Transport {
             pending_clients: Pending::new(client_handshakes),
             pending_peers: Pending::new(client_handshakes.min(PEER_HANDSHAKES_MAX)),
             refusals: Refusals::default(),
+            sessions: Arc::default(),
             handshakes: AtomicU64::new(0),
             plain_connections: AtomicU64::new(0),
         });
@@ -136,6 +142,18 @@ impl Transport {
         let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "connected, but the TLS handshake timed out");
         let (socket, connection) = handshake.map_err(timed_out)?.map_err(explain_dial)?.into_inner();
         secure.stream(socket, remote, connection.into(), loaded.generation)
+    }
+
+    /// An estimate of the memory that open TLS connections hold.
+    pub fn memory_bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |secure| (Arc::strong_count(&secure.sessions) - 1) * SESSION_BYTES)
+    }
+
+    /// Has `record` called with the port, the address and the cause of each refused certificate that is logged.
+    pub fn report_refused_certificates(&self, record: impl Fn(Service, SocketAddr, &str) + Send + Sync + 'static) {
+        if let Some(secure) = &self.0 {
+            secure.refusals.on_certificate.get_or_init(|| Box::new(record));
+        }
     }
 
     /// `None` without TLS.
@@ -173,7 +191,7 @@ impl Secure {
         generation: u64,
     ) -> io::Result<Stream> {
         let watch = connection.peer_certificates().map(|chain| self.watchlist.watch(chain, generation)).transpose()?;
-        Ok(Stream::secure(socket, remote, Session::new(connection, watch)))
+        Ok(Stream::secure(socket, remote, Session::new(connection, watch, self.sessions.clone())))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tls::Service;
@@ -34,8 +35,12 @@ pub enum Reason {
 /// The label of each reason in the metrics, in the order of [`Reason`].
 const LABELS: [&str; 6] = ["plain_text", "certificate", "protocol", "aborted", "timeout", "overload"];
 
+/// Takes the port, the address and the cause of a refusal.
+type Observer = Box<dyn Fn(Service, SocketAddr, &str) + Send + Sync>;
+
 #[derive(Default)]
 pub struct Refusals {
+    pub on_certificate: OnceLock<Observer>,
     counts: [AtomicU64; LABELS.len()],
     interval: Mutex<Interval>,
 }
@@ -57,6 +62,9 @@ impl Refusals {
                 Service::Peer => "peer",
             };
             tracing::warn!(port, %from, cause, "TLS: a connection was refused");
+            if let Some(observer) = self.on_certificate.get().filter(|_| reason == Reason::Certificate) {
+                observer(service, from, cause);
+            }
         }
     }
 

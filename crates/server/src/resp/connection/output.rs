@@ -1,6 +1,6 @@
 //! A connection's output: replies in command order, and push messages.
 
-use super::{Connection, OUTPUT_KEEP_BYTES, OUTPUT_PAUSE_BYTES, ReplyOptions};
+use super::{BUFFER_KEEP_BYTES, Connection, OUTPUT_PAUSE_BYTES, ReplyOptions};
 use crate::clock;
 use cluster::PeerMessage;
 use command::Reply;
@@ -152,7 +152,7 @@ impl Connection {
         if self.written == self.output.len() {
             self.output.clear();
             self.written = 0;
-            if self.output.capacity() > OUTPUT_KEEP_BYTES {
+            if self.output.capacity() > BUFFER_KEEP_BYTES {
                 self.output = Vec::new();
             }
         } else if self.written > OUTPUT_PAUSE_BYTES.max(self.output.len() / 2) {
