@@ -35,8 +35,9 @@ CALLERS = {
 }
 # These pass the gate, and the keyspace then refuses them: only root may ask about a user or role that is not its own.
 ABOUT_OTHERS = {"UserGet", "RoleGet"}
-# These would wait if their request were empty. The lease 1 does not exist.
+# With an empty request, these would wait or fail for its empty user name. The lease 1 does not exist.
 REQUESTS = {"Watch": {1: {1: b"k"}}, "Observe": {1: b"shop"}, "Lock": {1: b"l", 2: 1}, "Campaign": {1: b"l", 2: 1}}
+REQUESTS["UserAdd"] = {1: b"new", 3: {1: 1}}
 DENIED = "etcdserver: permission denied"
 INVALID = "etcdserver: invalid auth token"
 WRONG = "etcdserver: authentication failed, invalid user ID or password"
