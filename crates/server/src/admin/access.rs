@@ -5,6 +5,7 @@
 
 use crate::clock;
 use crate::login::{self, Credentials, LoginError, Port};
+use crate::net::wait_until_set;
 use crate::node::Node;
 use access::{ClientCertificate, DEFAULT_USER, Identity, Proof, ROOT_USER, User};
 use api::{Access, Error, ErrorCode, Operation, Right};
@@ -15,6 +16,7 @@ use bytes::Bytes;
 use cluster::Order;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use tokio::time::timeout;
 
 /// The other end of a connection. Every request has it as an extension.
 #[derive(Clone)]
@@ -151,6 +153,14 @@ async fn admit(
     access: Access,
     operation: Option<Operation>,
 ) -> Result<Caller, Error> {
+    let needs_users = match access {
+        Access::Public | Access::Cluster(Right::View) => false,
+        Access::Cluster(_) => node.config.auth.required,
+        Access::Login | Access::Guarded(_) => true,
+    };
+    if needs_users {
+        let _ = timeout(node.config.timeouts.leader_wait, wait_until_set(&mut node.knows_users.subscribe())).await;
+    }
     let knows_users = *node.knows_users.borrow();
     let anonymous = Caller::new(node, None, remote.address);
     // Where none are needed, credentials may be meant for a proxy in front of this port, and wrong ones do no harm.
@@ -161,7 +171,7 @@ async fn admit(
     };
     // A node without users cannot tell whether root's certificate is revoked, or whether the default user has a password.
     let is_unverified = identity.as_ref().map_or(anonymous.is_open, |identity| identity.proof != Proof::RootPassword);
-    if !knows_users && is_unverified && matches!(access, Access::Login | Access::Guarded(_)) {
+    if !knows_users && is_unverified && needs_users {
         return Err(Error::new(ErrorCode::Unavailable, "this node does not know the cluster's users yet"));
     }
     let caller = identity.map_or(anonymous, |identity| Caller::new(node, Some(identity), remote.address));

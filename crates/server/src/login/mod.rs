@@ -21,6 +21,7 @@ use audit::{Actor, Event, Method, Outcome};
 use bytes::Bytes;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// The kind of port that a client came to.
@@ -238,8 +239,16 @@ fn audit_failure(node: &Node, credentials: &Credentials, source: SocketAddr, por
 }
 
 fn log_failure(node: &Node, credentials: &Credentials, source: SocketAddr, port: Port, error: &LoginError) {
-    if let Some(suppressed) = node.login_limits.log.admit(clock::now()) {
-        let (method, user) = credentials.claim(&node.gateway.users.get());
-        tracing::warn!(%source, port = port.name(), method, user, reason = %error, suppressed, "login refused");
+    let (limits, port) = (&node.login_limits, port.name());
+    let (method, user) = credentials.claim(&node.gateway.users.get());
+    if matches!(credentials, Credentials::Certificate(_)) && *error == Rejection::UnknownUser.into() {
+        if let Some(suppressed) = limits.certificate_log.admit(clock::now()) {
+            tracing::info!(%source, port, user, suppressed, "a client certificate names no user, and logs nobody in");
+        }
+        return;
+    }
+    limits.refused.fetch_add(1, Relaxed);
+    if let Some(suppressed) = limits.log.admit(clock::now()) {
+        tracing::warn!(%source, port, method, user, reason = %error, suppressed, "login refused");
     }
 }

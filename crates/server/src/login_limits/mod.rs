@@ -10,11 +10,17 @@ pub use log_budget::LogBudget;
 pub use provider_keys::ProviderKeys;
 pub use throttle::Throttle;
 
+use std::sync::atomic::AtomicU64;
+
 /// One node's limits on logins.
 #[derive(Default)]
 pub struct LoginLimits {
     pub throttle: Throttle,
     pub hasher: Hasher,
     pub log: LogBudget,
+    /// For certificates that name no user. Some clients present one on every connection, and must not crowd out real refusals.
+    pub certificate_log: LogBudget,
+    /// Refused logins since the process started.
+    pub refused: AtomicU64,
     pub provider_keys: ProviderKeys,
 }

@@ -43,6 +43,11 @@ fn clients(node: &Node, metrics: &mut Registry) {
         "Redis reads served from the local replica.",
         stats.local_reads.load(Relaxed),
     );
+    metrics.counter(
+        "polder_logins_refused_total",
+        "Refused logins on all ports.",
+        node.login_limits.refused.load(Relaxed),
+    );
     metrics.counter("polder_errors_total", "Error replies.", stats.errors.load(Relaxed));
     metrics.counter("polder_received_bytes_total", "Bytes read from clients.", stats.bytes_in.load(Relaxed));
     metrics.counter("polder_sent_bytes_total", "Bytes written to clients.", stats.bytes_out.load(Relaxed));
