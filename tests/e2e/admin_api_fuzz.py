@@ -41,6 +41,8 @@ def harmless(description):
     description = copy.deepcopy(description)
     schemas = description["components"]["schemas"]
     del description["paths"][f"{PREFIX}/recovery/force-leaders"]
+    # A password for the default user, or switching it off, would refuse all later requests about users.
+    schemas["UpdateUser"]["properties"] = {name: schemas["UpdateUser"]["properties"][name] for name in ("grant", "revoke")}
     commands = schemas["Command"]["oneOf"]
     commands.remove(next(one for one in commands if one["properties"]["command"]["const"] == "remove-lost-nodes"))
     schemas["CreateNamespace"]["properties"]["shards"]["maximum"] = 4
@@ -54,6 +56,8 @@ def body(report):
     """Runs both modes on one cluster."""
     with cluster.start(arguments=["--shards", "2"]) as system:
         description, pids = call(system.nodes[0], "GET", "/openapi.json")[1], sorted(system.pids())
+        # The cluster needs no login. With the schemes, a valid request with a made-up header would count as invalid.
+        del description["security"], description["components"]["securitySchemes"]
         malformed_bodies(report, system)
         before = freeze(system)
         schemathesis(report, system, description, "negative", f"{CHECKS},{REJECTION_CHECKS}")
