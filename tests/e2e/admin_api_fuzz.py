@@ -42,7 +42,9 @@ def harmless(description):
     schemas = description["components"]["schemas"]
     del description["paths"][f"{PREFIX}/recovery/force-leaders"]
     # A password for the default user, or switching it off, would refuse all later requests about users.
-    schemas["UpdateUser"]["properties"] = {name: schemas["UpdateUser"]["properties"][name] for name in ("grant", "revoke")}
+    schemas["UpdateUser"]["properties"] = {
+        name: schemas["UpdateUser"]["properties"][name] for name in ("grant", "revoke")
+    }
     commands = schemas["Command"]["oneOf"]
     commands.remove(next(one for one in commands if one["properties"]["command"]["const"] == "remove-lost-nodes"))
     schemas["CreateNamespace"]["properties"]["shards"]["maximum"] = 4

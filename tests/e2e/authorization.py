@@ -214,7 +214,9 @@ def unversioned(report, system):
         method, body = ("POST", "?") if routes[path] == "post" else ("GET", None)
         check_request(report, system, path, needs[path], method, path, body)
     for order in ({"order": "admission", "by_token": False}, {"order": "delete-keyspace", "name": "absent"}):
-        check_request(report, system, f"the order {order['order']}", "admin", "POST", "/cluster/orders", json.dumps(order))
+        check_request(
+            report, system, f"the order {order['order']}", "admin", "POST", "/cluster/orders", json.dumps(order)
+        )
     for path in ("/", "/new-route", "/livez/", "/livez/../status", "//status", "/%73tatus"):
         check_request(report, system, f"the unknown path {path}", "admin", "GET", path, None)
     check_request(report, system, "an unknown path of the API", "view", "GET", "/api/v2/status", None)

@@ -32,7 +32,15 @@ def basic(user, password):
 def polder(system, line, *more, stdin=None):
     """Runs a command as root on the first node, and returns its JSON. Fails unless it succeeds."""
     node = system.nodes[0]
-    words = [*system.command, *line.split(), *more, "--json", "--http", f"https://{node.host}:{node.http}", *system.flags()]
+    words = [
+        *system.command,
+        *line.split(),
+        *more,
+        "--json",
+        "--http",
+        f"https://{node.host}:{node.http}",
+        *system.flags(),
+    ]
     done = subprocess.run(words, input=stdin or "", capture_output=True, text=True, check=False, timeout=ADMIN_SECONDS)
     assert done.returncode == 0, f"{line}: {done.stderr}"
     return json.loads(done.stdout)
@@ -77,10 +85,22 @@ def credentials(report, system):
     with system.connect(2, user=None) as c:
         replies = c.pipeline([("HELLO", 3, "AUTH", "ann", PASSWORD), ("GET", "cart:1")])
         report.equal("a command behind HELLO waits for the hash", replies[1], b"v")
-    got = [whoami(system, basic("ann", PASSWORD)), whoami(system, {"Authorization": f"Bearer {token}"}), whoami(system, user="ann")]
+    got = [
+        whoami(system, basic("ann", PASSWORD)),
+        whoami(system, {"Authorization": f"Bearer {token}"}),
+        whoami(system, user="ann"),
+    ]
     report.equal("HTTP by all three", got, [("ann", "password"), ("ann", "token"), ("ann", "certificate")])
-    refused = [("ann", WRONG), ("default", "any"), (token[:-1] + "x",), (token, "x"), ("ann", "ey" + "J" * 8000 + ".a.b")]
-    report.equal("wrong ones are refused, and so is nopass", {login(system, *words) for words in refused}, {"WRONGPASS"})
+    refused = [
+        ("ann", WRONG),
+        ("default", "any"),
+        (token[:-1] + "x",),
+        (token, "x"),
+        ("ann", "ey" + "J" * 8000 + ".a.b"),
+    ]
+    report.equal(
+        "wrong ones are refused, and so is nopass", {login(system, *words) for words in refused}, {"WRONGPASS"}
+    )
     report.equal("another namespace is refused", login(system, "default/ann", PASSWORD), "NOPERM")
     got = [whoami(system, headers) for headers in (None, basic("ann", WRONG), {"Authorization": "Basic !"})]
     report.equal("and on HTTP", got, [401] * 3)
@@ -107,7 +127,9 @@ def own_password(report, system, token):
     node, (ours, theirs) = system.nodes[0], pty.openpty()
     words = ["user", "password", "--login", "cy", "--http", f"https://{node.host}:{node.http}", *system.flags(None)]
     environment = {**os.environ, "POLDER_PASSWORD": "first password"}
-    with subprocess.Popen([*system.command, *words], stdin=theirs, stdout=theirs, stderr=theirs, env=environment) as child:
+    with subprocess.Popen(
+        [*system.command, *words], stdin=theirs, stdout=theirs, stderr=theirs, env=environment
+    ) as child:
         os.close(theirs)
         screen = b""
         for prompt in (b"New password: ", b"Repeat it: ", b"is set"):
@@ -137,7 +159,11 @@ def check_ended(report, name, connections, revoke):
     alive = outcome(connections[0], "PING") == "PONG"
     revoke()
     began = time.monotonic()
-    report.equal(f"{name} ends its connections", [alive] + [c.closed_by_peer() for c in connections], [True] * (1 + len(connections)))
+    report.equal(
+        f"{name} ends its connections",
+        [alive] + [c.closed_by_peer() for c in connections],
+        [True] * (1 + len(connections)),
+    )
     report.within(name, time.monotonic() - began, REVOKED_SECONDS)
 
 
@@ -154,7 +180,9 @@ def revocation(report, system):
     certificate = str(system.authority.client("dee")[0])
     by_certificate = busy_connections(lambda: system.connect(2, "dee"))
     by_certificate[0].call("AUTH", "ann", PASSWORD)
-    check_ended(report, "revoking a certificate", by_certificate, lambda: polder(system, "user cert revoke", certificate))
+    check_ended(
+        report, "revoking a certificate", by_certificate, lambda: polder(system, "user cert revoke", certificate)
+    )
     with system.connect(1, "dee") as c:
         got = [outcome(c), whoami(system, basic("ann", PASSWORD), user="dee")]
         report.equal("which is refused even with a password", got, ["DENIED", 401])
@@ -181,9 +209,18 @@ def restriction(report, system):
         got = [outcome(c, "AUTH", "ann", PASSWORD), c.closed_by_peer()]
         report.equal("a new login cannot keep a subscription that it may not have", got, ["OK", True])
     polder(system, "role set wide --rules", "~other:* &* +@all -monitor -subscribe -ssubscribe")
-    got = [outcome(blocked), outcome(blocked, "PING"), outcome(idle, "GET", "cart:1"), outcome(idle, "SET", "other:1", "v")]
-    report.equal("a smaller role ends a blocked command and restricts later ones", got, ["NOPERM", "PONG", "NOPERM", "OK"])
-    report.equal("and ends subscribers and monitors", [subscriber.closed_by_peer(), monitor.closed_by_peer()], [True, True])
+    got = [
+        outcome(blocked),
+        outcome(blocked, "PING"),
+        outcome(idle, "GET", "cart:1"),
+        outcome(idle, "SET", "other:1", "v"),
+    ]
+    report.equal(
+        "a smaller role ends a blocked command and restricts later ones", got, ["NOPERM", "PONG", "NOPERM", "OK"]
+    )
+    report.equal(
+        "and ends subscribers and monitors", [subscriber.closed_by_peer(), monitor.closed_by_peer()], [True, True]
+    )
     check_ended(report, "deleting a role", [idle], lambda: polder(system, "role delete wide"))
 
     pair = system.authority.new_client("ann", "5s")
@@ -215,7 +252,11 @@ def flood(report, system, token):
         thread.start()
     try:
         proc.wait_for("the flood", lambda: len(failures) >= 30)
-        got = [connect("127.0.0.3", "ann", PASSWORD), connect("127.0.0.2", token), connect("127.0.0.2", "ann", PASSWORD)]
+        got = [
+            connect("127.0.0.3", "ann", PASSWORD),
+            connect("127.0.0.2", token),
+            connect("127.0.0.2", "ann", PASSWORD),
+        ]
     finally:
         stop.set()
         for thread in guessers:
@@ -224,7 +265,9 @@ def flood(report, system, token):
     report.equal("other clients log in during a flood", got, [["OK", "v"]] * 3)
     report.equal("every guess is refused", set(failures), {"WRONGPASS"})
     # Ten are free, and then each takes at least 100 ms. Ann's success gives her name a lane of its own.
-    report.check("guesses are slowed", len(failures) <= 2 * (11 + 10.5 * seconds), f"{len(failures)} in {seconds:.1f} s")
+    report.check(
+        "guesses are slowed", len(failures) <= 2 * (11 + 10.5 * seconds), f"{len(failures)} in {seconds:.1f} s"
+    )
     lines = system.log(1)[mark:].count("login refused")
     report.check("and logged at a bounded rate", 0 < lines <= 20 * (seconds // 10 + 2), f"{lines} lines")
 
@@ -247,20 +290,34 @@ def secrets(report, system, token):
     report.equal("no output has a secret", [secret for secret in ("marker", token[-64:]) if secret in text], [])
     stored = b"".join(path.read_bytes() for path in system.data_of(0).rglob("*") if path.is_file())
     needles = [b"$argon2id$", b"marker", token[-64:].encode(), hashlib.sha256(PASSWORD.encode()).hexdigest().encode()]
-    report.equal("the disk has slow hashes and no secret", [needle in stored for needle in needles], [True, False, False, False])
+    report.equal(
+        "the disk has slow hashes and no secret", [needle in stored for needle in needles], [True, False, False, False]
+    )
 
 
 def lost_credentials(report, system):
     """Root's certificate is revoked; an admin with the disk gets back in. Then root recovers from the loss of a majority."""
     polder(system, "user cert revoke", str(system.authority.client("root")[0]))
-    report.equal("root is locked out", [system.get(0, "/status")[0], login(system, "root", ROOT_PASSWORD, index=0)], [401, "WRONGPASS"])
+    report.equal(
+        "root is locked out",
+        [system.get(0, "/status")[0], login(system, "root", ROOT_PASSWORD, index=0)],
+        [401, "WRONGPASS"],
+    )
     file = system.folder(0) / "root-password"
     file.write_bytes(f"\ufeff{ROOT_PASSWORD}\r\n".encode())
     system.stop_node(0)
     system.settings["auth.root_password_file"] = file
     system.start_node(0)
     node = system.nodes[0]
-    words = ["--http", f"https://{node.host}:{node.http}", *system.flags(None), "--login", "root", "--login-password-file", file]
+    words = [
+        "--http",
+        f"https://{node.host}:{node.http}",
+        *system.flags(None),
+        "--login",
+        "root",
+        "--login-password-file",
+        file,
+    ]
 
     def as_root(*line):
         return subprocess.run([*system.command, *line, *words], capture_output=True, text=True, check=False).returncode
@@ -293,8 +350,14 @@ def waiting(report, system):
     proc.wait_for("the waiting node", answers)
     get = lambda path, user: system.request(0, "GET", path, user=user)
     report.equal("a waiting node's /readyz has no details", get("/readyz", None), (503, b"not ready\n"))
-    report.equal("its other routes need credentials", [get(path, None)[0] for path in ("/status", "/api/v1/status")], [401] * 2)
-    report.equal("only root learns why it waits", [b"unready" in get("/status", user)[1] for user in ("ann", "root")], [False, True])
+    report.equal(
+        "its other routes need credentials", [get(path, None)[0] for path in ("/status", "/api/v1/status")], [401] * 2
+    )
+    report.equal(
+        "only root learns why it waits",
+        [b"unready" in get("/status", user)[1] for user in ("ann", "root")],
+        [False, True],
+    )
     for index in (1, 2):
         system.start_node(index)
     system.wait_ready()
@@ -311,12 +374,23 @@ def open_port(report):
                 c.send(f"GET {path} HTTP/1.0\r\n{lines}\r\n".encode())
                 return int(c.sock.recv(1024).split()[1])
 
-        report.equal("an open cluster's users can be managed", system.admin(0, "user", "create", "op", "--role", "operator", "--no-password")[0], 0)
+        report.equal(
+            "an open cluster's users can be managed",
+            system.admin(0, "user", "create", "op", "--role", "operator", "--no-password")[0],
+            0,
+        )
         ask(port, "ACL", "SETUSER", "old", "on", ">secret", "+acl")
         ask(port, "CONFIG", "SET", "requirepass", "secret")
-        got = [status("/status"), status("/status", basic("proxy", "x")), status("/api/v1/status", {"Authorization": "Negotiate x"})]
+        got = [
+            status("/status"),
+            status("/status", basic("proxy", "x")),
+            status("/api/v1/status", {"Authorization": "Negotiate x"}),
+        ]
         report.equal("the port stays open, whatever a proxy sends", got, [200] * 3)
-        got = [status("/api/v1/users", headers) for headers in (None, basic("default", "x"), basic("old", "secret"), basic("default", "secret"))]
+        got = [
+            status("/api/v1/users", headers)
+            for headers in (None, basic("default", "x"), basic("old", "secret"), basic("default", "secret"))
+        ]
         report.equal("its users need the default user's password", got, [401, 401, 403, 200])
         with Connection(port) as c:
             c.call("AUTH", "old", "secret")
