@@ -102,7 +102,7 @@ def command_table(system):
     with system.connect(0) as root:
         rows = root.call("COMMAND")
     table = {}
-    for row in rows + [sub for row in rows for sub in row[9]]:
+    for row in rows + [sub for container in rows for sub in container[9]]:
         name, arity, flags, subcommands = row[0].decode(), row[1], row[2], row[9]
         if not subcommands or arity == -1:
             words = name.split("|")

@@ -8,6 +8,7 @@ import pty
 import subprocess
 import threading
 import time
+from functools import partial
 
 from .harness import proc
 from .harness.cluster import ADMIN_SECONDS
@@ -193,8 +194,8 @@ def revocation(report, system):
     for change in ("user disable {}", "user delete {}", "user revoke {} carts"):
         name = change.split()[1]
         new_user(name)
-        connections = busy_connections(lambda name=name: logged_in(system, 2, name, PASSWORD))
-        check_ended(report, change.format("NAME"), connections, lambda line=change.format(name): polder(system, line))
+        connections = busy_connections(partial(logged_in, system, 2, name, PASSWORD))
+        check_ended(report, change.format("NAME"), connections, partial(polder, system, change.format(name)))
 
 
 def restriction(report, system):
