@@ -5,13 +5,17 @@ The methods come from the .proto files and the server's table. One that is missi
 
 import json
 import re
-from contextlib import contextmanager
+import subprocess
+import threading
+from contextlib import closing, contextmanager
 
 import grpc
 
 from .harness import etcd_wire as wire
 from .harness.cluster import ROOT
+from .harness.nodes import Nodes
 from .harness.report import main
+from .harness.resp import ask
 from .harness.secure import SecureNodes
 
 NEEDS = {
@@ -117,7 +121,10 @@ def every_method(report, system):
     for user, has in CALLERS.items():
         expected = {name for name, need in needs.items() if need not in has.split()}
         with channel(system, 1, user) as connection:
-            errors = {short(name): first_error(wire.stream(connection, f"/{name}", [REQUESTS.get(short(name), {})])) for name in served}
+            errors = {
+                short(name): first_error(wire.stream(connection, f"/{name}", [REQUESTS.get(short(name), {})]))
+                for name in served
+            }
         refused = {name for name, error in errors.items() if error in REFUSALS} - {"Authenticate"}
         report.equal(f"gRPC, {user}", refused ^ (expected | (ABOUT_OTHERS if user != "admin" else set())), set())
         routes = [route for name in served if short(name) in expected for route in served[name]]
@@ -166,6 +173,18 @@ def credentials(report, system):
     report.equal("no secret is logged", [secret for secret in (PASSWORD, token, issued) if secret.encode() in logs], [])
 
 
+class Silence:
+    """Requests of which none comes until it is closed."""
+
+    def __init__(self):
+        self.closed = threading.Event()
+        self.close = self.closed.set
+
+    def __iter__(self):
+        self.closed.wait()
+        yield from ()
+
+
 @contextmanager
 def watching(system, user=None, token=None):
     """A created watcher of shop/a on the last node. Yields a function that waits for the error that ends its stream."""
@@ -196,6 +215,32 @@ def revocation(report, system):
         manage(system, "user cert revoke", str(system.authority.client("writer")[0]))
         report.equal("a revoked certificate ends the wait", first_error(waiting), INVALID)
         report.becomes("and gives up its place", count, 1)
+    said = system.etcdctl(0, f"--user=ann:{PASSWORD}-2 get shop/a", "writer")
+    report.equal("a password does not make up for it", said, f"Error: {WRONG}")
+    with channel(system, 2, "admin") as connection, closing(Silence()) as silence:
+        unasked = wire.stream(connection, wire.RANGE_STREAM, silence)
+        wire.call(connection, wire.RANGE, {1: b"k"})
+        manage(system, "user delete admin")
+        report.check("a stream that has not asked yet ends too", first_error(unasked) in (INVALID, WRONG))
+
+
+def without_required_logins(report):
+    """Whoever has the Redis password can create cluster users, so those do not open a keyspace."""
+    with Nodes({"namespaces.cluster.shards": 1}, nodes=1).start() as system:
+        node = system.nodes[0]
+
+        def etcdctl(line):
+            words = ["etcdctl", f"--endpoints=127.0.0.1:{node.etcd}", "--command-timeout=60s", *line.split()]
+            return subprocess.run(words, capture_output=True, check=False).returncode == 0
+
+        assert all(map(etcdctl, ["user add root:one", "user grant-role root root", "auth enable"]))
+        ask(node.redis, "ACL", "SETUSER", "eve", "on", ">pw", "roles=admin")
+        token = re.search(r"\S*_\S{20,}", system.admin(0, "user", "token", "create", "eve")[1])[0]
+        got = [etcdctl(f"--user={user} get k") for user in ("root:one", "eve:pw", f"eve:{token}")]
+        report.equal("without auth.required only the keyspace's users log in", got, [True, False, False])
+        with wire.channel(f"127.0.0.1:{node.etcd}") as connection:
+            asked = wire.stream(connection, wire.RANGE, [{1: b"k"}], metadata=[("token", token)])
+            report.equal("and an API token is no auth token", first_error(asked), INVALID)
 
 
 def keyspace_users(report, system):
@@ -229,12 +274,14 @@ def records(report, system):
     system.etcdctl(0, "put shop/b a-private-value", "ann")
     system.etcdctl(0, "put unselected 1")
     system.etcdctl(0, "defrag")
+    system.etcdctl(0, "member remove 3")
     expected = {
         ("ann", "KV/Put", "shop/b", "success"),
         ("etcd:bob", "KV/Put", "shop/a", "denied"),
         ("etcd:bob", "login", "", "success"),
         ("root", "Auth/UserGrantRole", "bob shop", "started"),
         ("root", "Auth/UserGrantRole", "bob shop", "success"),
+        ("root", "Cluster/MemberRemove", "3", "failure"),
         ("root", "Maintenance/Defragment", "", "success"),
     }
 
@@ -256,6 +303,7 @@ def body(report):
         set_up(system)
         for case in (credentials, keyspace_users, records, every_method, revocation):
             report.run(case.__name__, case, report, system)
+    report.run("an open node", without_required_logins, report)
 
 
 if __name__ == "__main__":

@@ -273,6 +273,23 @@ def flood(report, system, token):
     report.check("and logged at a bounded rate", 0 < lines <= 20 * (seconds // 10 + 2), f"{lines} lines")
 
 
+def slow_bodies(report, system):
+    """A request whose user is deleted before its body arrives is refused."""
+    for path in ("/api/v1/cluster/tokens", "/cluster/tokens"):
+        polder(system, "user create slow --role admin --password-stdin", stdin=PASSWORD)
+        headers = {"Host": "localhost", "Content-Type": "application/json", "Content-Length": 16}
+        head = "".join(f"{name}: {value}\r\n" for name, value in (headers | basic("slow", PASSWORD)).items())
+        with system.connect(0, user=None, port=system.nodes[0].http) as c:
+            # The node asks for the body once it has admitted the caller.
+            c.send(f"POST {path} HTTP/1.1\r\n{head}Expect: 100-continue\r\n\r\n".encode())
+            assert c.sock.recv(1024).split()[1] == b"100"
+            polder(system, "user delete slow")
+            polder(system, "user create slow --role admin --password-stdin", stdin=PASSWORD)
+            c.send(b'{"ttl_ms":60000}')
+            report.equal(f"{path} by a deleted user", c.sock.recv(1024).split()[1], b"401")
+        polder(system, "user delete slow")
+
+
 def secrets(report, system, token):
     """No secret is shown or stored."""
     with system.connect(2) as monitor, system.connect(2) as root:
@@ -380,6 +397,11 @@ def open_port(report):
             system.admin(0, "user", "create", "op", "--role", "operator", "--no-password")[0],
             0,
         )
+        with Connection(port) as c:
+            ask(port, "ACL", "SETUSER", "np", "on", "nopass", "roles=writer")
+            c.call("AUTH", "np", "any")
+            ask(port, "ACL", "SETUSER", "np", "off")
+            report.check("disabling a user with a role and no password ends its connection", c.closed_by_peer())
         ask(port, "ACL", "SETUSER", "old", "on", ">secret", "+acl")
         ask(port, "CONFIG", "SET", "requirepass", "secret")
         got = [
@@ -410,6 +432,7 @@ def body(report):
         report.run("revocation", revocation, report, system)
         report.run("restriction", restriction, report, system)
         report.run("a flood", flood, report, system, token)
+        report.run("slow bodies", slow_bodies, report, system)
         report.run("secrets", secrets, report, system, token)
         report.run("lost credentials", lost_credentials, report, system)
     report.run("an open port", open_port, report)

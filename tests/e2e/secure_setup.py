@@ -255,6 +255,14 @@ def joining(report, shell, nodes, base):
     for index in (4, 5):
         shell.stop(f"gateway{index}")
 
+    trusted = next((shell.folder / "out").glob("*/certs/ca.crt"))
+    assert shell.cli("cert", "ca", "--dir", "next")[0] == 0
+    before = trusted.read_bytes()
+    trusted.write_bytes(before + (shell.folder / "next/ca.crt").read_bytes())
+    asked = sorted(ask_certificate(shell, node, token, "one.key") for node in nodes)
+    report.equal("a node whose CAs have changed refuses an earlier token", asked, [201, 201, 403])
+    trusted.write_bytes(before)
+
 
 def scaling(report, shell):
     """The controller reads every node, takes its lock on the etcd port, and calls an HTTPS hook."""

@@ -221,7 +221,11 @@ def open_connections(report, system):
 
         def clients(pair):
             context = client_context(authority.ca, pair)
-            idle, blocked = (Connection(system.nodes[GATEWAY].redis, "localhost", tls=context) for _ in range(2))
+            idle, blocked, unread = (
+                Connection(system.nodes[GATEWAY].redis, "localhost", tls=context) for _ in range(3)
+            )
+            # More than the node reads ahead of a blocked command.
+            unread.send(encode("BLPOP", "nothing", 0) + encode("PING") * 6000)
             blocked.send(encode("BLPOP", "nothing", 0))
             watch = Connection(system.nodes[GATEWAY].etcd, "localhost", tls=context)
             body = b'{"create_request": {"key": "aw=="}}'
@@ -229,7 +233,7 @@ def open_connections(report, system):
                 b"POST /v3/watch HTTP/1.1\r\nhost: localhost\r\ncontent-length: %d\r\n\r\n%s" % (len(body), body)
             )
             assert idle.call("PING") == "PONG" and watch.sock.recv(12) == b"HTTP/1.1 200"
-            return [stack.enter_context(connection) for connection in (idle, blocked, watch)]
+            return [stack.enter_context(connection) for connection in (idle, blocked, unread, watch)]
 
         pair, other = authority.new_client("root"), stack.enter_context(system.connect(GATEWAY))
         revoked, expiring = clients(pair), clients(authority.new_client("root", "5s"))

@@ -139,6 +139,9 @@ pub struct Invitation {
     /// The SHA-256 of the public key that was certified for it, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
+    /// The pin of the CAs when it was created. It gets no certificate from others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
 }
 
 pub(crate) fn is_zero<N: PartialEq + Default>(number: &N) -> bool {
@@ -147,8 +150,8 @@ pub(crate) fn is_zero<N: PartialEq + Default>(number: &N) -> bool {
 
 impl Invitation {
     /// An unused one.
-    pub(crate) fn new(digest: &str, until_ms: u64) -> Invitation {
-        Invitation { digest: digest.to_owned(), until_ms, used_by: 0, key: None }
+    pub(crate) fn new(digest: &str, until_ms: u64, ca: &Option<String>) -> Invitation {
+        Invitation { digest: digest.to_owned(), until_ms, used_by: 0, key: None, ca: ca.clone() }
     }
 
     /// Whether somebody may still come with it.
@@ -178,6 +181,13 @@ impl Admission {
         }
         self.tokens.insert(node, invitation);
         Ok(())
+    }
+
+    /// The pin of the CAs under which a token was created. `node` is 0 for the token for gateways.
+    #[must_use]
+    pub fn pin_of(&self, node: u64, digest: &str) -> Option<&str> {
+        let known = if node == 0 { self.gateways.as_ref() } else { self.tokens.get(&node) };
+        known.filter(|known| known.digest == digest)?.ca.as_deref()
     }
 
     fn check_gateway_token(&self, digest: &str, now: WallMs) -> Result<(), Refusal> {
@@ -261,9 +271,9 @@ impl ClusterMap {
     }
 
     /// Replaces the token for gateways.
-    pub(crate) fn invite_gateways(&mut self, digest: &str, until_ms: u64) -> Result<(), Refusal> {
-        Digest::parse(digest.as_bytes()).ok_or(Refusal::NoDigest)?;
-        self.admission.gateways = Some(Invitation::new(digest, until_ms));
+    pub(crate) fn invite_gateways(&mut self, invitation: Invitation) -> Result<(), Refusal> {
+        Digest::parse(invitation.digest.as_bytes()).ok_or(Refusal::NoDigest)?;
+        self.admission.gateways = Some(invitation);
         Ok(())
     }
 
@@ -325,7 +335,7 @@ mod tests {
     }
 
     fn invite(map: &ClusterMap, token: &Token, renew: bool) -> Result<ClusterMap, Refusal> {
-        let order = Order::Invite { node: token.node, digest: token.digest(), ttl_ms: MINUTE_MS, renew };
+        let order = Order::Invite { node: token.node, digest: token.digest(), ttl_ms: MINUTE_MS, renew, ca: None };
         Ok(map.after_at(&order, NOW)?.expect("a token is new"))
     }
 
@@ -427,7 +437,7 @@ mod tests {
         }
         let next = token(1000, 1);
         assert_eq!(invite(&map, &next, false), Err(Refusal::TooManyTokens));
-        let order = Order::Invite { node: 1000, digest: next.digest(), ttl_ms: 1, renew: false };
+        let order = Order::Invite { node: 1000, digest: next.digest(), ttl_ms: 1, renew: false, ca: None };
         let later = map.after_at(&order, WallMs(NOW.0 + MINUTE_MS)).unwrap().unwrap();
         assert_eq!(later.admission.tokens.len(), 1);
     }

@@ -149,6 +149,7 @@ impl ClusterMap {
     pub fn permits(&self, order: &Order) -> Result<(), Refusal> {
         let needed = match order {
             Order::Admit { record, .. } | Order::Join { record, .. } if !record.role.is_all() => Feature::Roles,
+            Order::Invite { ca: Some(_), .. } | Order::InviteGateways { ca: Some(_), .. } => Feature::Identity,
             Order::InviteGateways { .. } => Feature::Roles,
             Order::Certify { .. } => Feature::Identity,
             Order::Invite { .. } | Order::Join { .. } | Order::Admission { by_token: true } => Feature::Tokens,

@@ -82,6 +82,9 @@ pub enum Order {
         /// Whether it takes the place of another token for the same number.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         renew: bool,
+        /// The pin of the CAs whose certificate it gets. Needs `Feature::Identity`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        ca: Option<String>,
     },
     /// Sets the join token that admits any number of gateways. It replaces the previous one.
     InviteGateways {
@@ -89,6 +92,9 @@ pub enum Order {
         digest: String,
         /// For how long it is valid.
         ttl_ms: u64,
+        /// The pin of the CAs whose certificate it gets. Needs `Feature::Identity`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        ca: Option<String>,
     },
     /// Checks a join token before a certificate is issued for it, and binds a node's token to that key.
     Certify {
@@ -334,11 +340,13 @@ impl ClusterMap {
             }
             Order::Admit { node, record } => map.admit(*node, record)?,
             Order::Join { node, record, directory, token } => map.join(*node, record, *directory, token, now)?,
-            Order::Invite { node, digest, ttl_ms, renew } => {
+            Order::Invite { node, digest, ttl_ms, renew, ca } => {
                 let until_ms = now.0.saturating_add(*ttl_ms);
-                map.invite(*node, Invitation::new(digest, until_ms), *renew, now)?;
+                map.invite(*node, Invitation::new(digest, until_ms, ca), *renew, now)?;
             }
-            Order::InviteGateways { digest, ttl_ms } => map.invite_gateways(digest, now.0.saturating_add(*ttl_ms))?,
+            Order::InviteGateways { digest, ttl_ms, ca } => {
+                map.invite_gateways(Invitation::new(digest, now.0.saturating_add(*ttl_ms), ca))?
+            }
             Order::Certify { node, digest, key } => map.admission.certify(*node, digest, key, now)?,
             Order::Admission { by_token } => map.admission.by_token = *by_token,
             Order::Forget { node } => {

@@ -40,9 +40,17 @@ impl ConnectionSettings {
     /// These settings, with what they leave open taken from `lower`.
     pub fn over(self, lower: ConnectionSettings) -> ConnectionSettings {
         let lower = if self.has_credentials() { lower.without_credentials() } else { lower };
-        // An address without a scheme keeps the profile's.
-        let scheme = lower.http.first().and_then(|address| address.tls);
-        let http = self.http.into_iter().map(|own| HttpAddress { tls: own.tls.or(scheme), ..own });
+        // `https://` carries over to any address. `http://` allows plain text only to the address that it was written for.
+        let has_files = self.cacert.is_some() || self.cert.is_some() || self.key.is_some();
+        let scheme = |own: &HttpAddress| match lower
+            .http
+            .iter()
+            .find(|known| known.address.eq_ignore_ascii_case(&own.address))
+        {
+            Some(known) if !has_files => known.tls,
+            _ => lower.http.first().and_then(|address| address.tls).filter(|tls| *tls),
+        };
+        let http = self.http.into_iter().map(|own| HttpAddress { tls: own.tls.or(scheme(&own)), ..own });
         let http: Vec<_> = http.collect();
         ConnectionSettings {
             http: if http.is_empty() { lower.http } else { http },

@@ -171,7 +171,9 @@ fn one_token_admits_gateways_until_it_expires_or_is_replaced() {
     assert!(token(1).to_string().starts_with("gateways.blue.eu.0101"));
     assert_eq!(Token::parse(&token(1).to_string()), Some(token(1)));
     let invite = |map: &ClusterMap, secret| {
-        map.after_at(&Order::InviteGateways { digest: token(secret).digest(), ttl_ms: 10 }, NOW).unwrap().unwrap()
+        map.after_at(&Order::InviteGateways { digest: token(secret).digest(), ttl_ms: 10, ca: None }, NOW)
+            .unwrap()
+            .unwrap()
     };
     let join = |map: &ClusterMap, id, role, after_ms| {
         let order = Order::Join { node: id, record: record(id, role), directory: 7, token: token(1) };

@@ -55,7 +55,10 @@ impl Gateway {
     pub(super) fn current_user(&self, users: &Users, identity: &Identity, now: WallMs) -> Option<Arc<User>> {
         let stored = users.get(&identity.name);
         match identity.proof {
-            Proof::Anonymous => stored.cloned(),
+            // Connections that have not logged in are the default user's, even while it is off.
+            Proof::Anonymous => stored
+                .filter(|user| user.is_enabled() || !user.has_roles() || user.name == access::DEFAULT_USER)
+                .cloned(),
             Proof::Password if stored.is_some_and(|user| self.follows_redis(user)) => stored.cloned(),
             _ => users.resolve(identity, now),
         }

@@ -115,9 +115,15 @@ impl Caller {
         Err(Error::new(ErrorCode::PermissionDenied, why))
     }
 
-    /// The same caller under the node's current users.
+    /// The same caller under the node's current users. It is nobody if its password has changed, or its name is another user's.
     pub fn refreshed(&self, node: &Node) -> Caller {
-        Caller::new(node, self.identity.clone(), self.address)
+        let now = Caller::new(node, self.identity.clone(), self.address);
+        let by_password = self.identity.as_ref().is_some_and(|identity| identity.proof == Proof::Password);
+        let is_same =
+            self.user.as_ref().zip(now.user.as_ref()).is_none_or(|(before, now)| {
+                before.created == now.created && (!by_password || before.is_proven_like(now))
+            });
+        if is_same { now } else { Caller { identity: None, user: None, ..now } }
     }
 
     fn new(node: &Node, identity: Option<Identity>, address: SocketAddr) -> Caller {
@@ -131,6 +137,13 @@ impl Caller {
 }
 
 impl Gate {
+    /// Checks an admitted caller again. A body can take long to arrive, and must not extend a revoked credential.
+    pub fn confirm(&self, caller: Caller, access: Access) -> Result<Caller, Error> {
+        let Gate::Running(node) = self else { return Ok(caller) };
+        let caller = caller.refreshed(node);
+        caller.require(access).map(|()| caller)
+    }
+
     /// Identifies the caller, and checks that it has `access`. A refusal of `operation` is recorded in the audit log.
     pub async fn admit(
         &self,

@@ -7,7 +7,7 @@ use crate::node::Node;
 use api::{CaBundle, CertificateRequest, Error, ErrorCode, NodeCertificate, Operation, parse_body};
 use cluster::{Order, Refusal};
 use serde_json::json;
-use tls::issue::{Authority, IssueError, NODE_LIFETIME, Validity, bundle_pem, request_key};
+use tls::issue::{Authority, IssueError, NODE_LIFETIME, Pin, Validity, bundle_pem, request_key};
 use tls::{Authorities, Certificate, pem};
 
 /// The CAs in `tls.ca`.
@@ -54,6 +54,13 @@ pub async fn check_token(node: &Node, caller: &Caller, body: &[u8]) -> Result<()
 /// Signs a joining node's key. The certificate leaves this node only after the cluster has bound the token to that key.
 pub async fn issue(node: &Node, request: CertificateRequest) -> Result<NodeCertificate, Error> {
     let order = certify(&request)?;
+    // Replacing the CA is the remedy for a break-in, so it must also lock out the tokens that an intruder has seen.
+    let pin = Pin::of_bundle(&authorities(node).await?).to_string();
+    let map = node.shared.table().map.clone();
+    if !matches!(&order, Order::Certify { node, digest, .. } if map.admission.pin_of(*node, digest) == Some(&pin)) {
+        let why = "the token was created before the cluster's CAs changed; create another";
+        return Err(Error::new(ErrorCode::InvalidJoinToken, why));
+    }
     let (settings, hosts) = (node.config.tls.clone(), request.hosts.join(","));
     // Signing comes first, so that a mistake in the request does not spend the token.
     let issued = blocking(move || sign(&settings, &request)).await?;

@@ -31,7 +31,7 @@ pub async fn recorded<T>(
     }
     let mut event = event(caller, Some(operation));
     if !name.is_empty() {
-        event = event.with_key(name);
+        event = event.with_key(if access::looks_like_token(name.as_bytes()) { "(redacted)" } else { name });
     }
     if matches!(operation, Operation::UpdateNamespace | Operation::DeleteNamespace) {
         event = event.in_namespace(name);

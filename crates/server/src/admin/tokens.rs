@@ -36,14 +36,19 @@ pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, Tok
             )));
         }
         let token = Token::for_gateways(&node.config.cluster, secret);
-        return register(node, &token, Order::InviteGateways { digest: token.digest(), ttl_ms: request.ttl_ms }).await;
+        return register(node, &token, |ca| Order::InviteGateways {
+            digest: token.digest(),
+            ttl_ms: request.ttl_ms,
+            ca,
+        })
+        .await;
     }
     let first = request.node.unwrap_or_else(|| node.shared.table().map.next_node(clock::wall()));
     let mut number = first;
     loop {
         let token = Token::new(number, &node.config.cluster, secret);
         let (digest, ttl_ms, renew) = (token.digest(), request.ttl_ms, request.node.is_some());
-        match register(node, &token, Order::Invite { node: number, digest, ttl_ms, renew }).await {
+        match register(node, &token, |ca| Order::Invite { node: number, digest, ttl_ms, renew, ca }).await {
             Err(TokenError::Refused(..)) if request.node.is_none() && number < first + ATTEMPTS => number += 1,
             outcome => return outcome,
         }
@@ -51,13 +56,19 @@ pub async fn create(node: &Node, request: &CreateToken) -> Result<JoinToken, Tok
 }
 
 /// Commits the command that puts a token's digest into the cluster map.
-async fn register(node: &Node, token: &Token, order: Order) -> Result<JoinToken, TokenError> {
+async fn register(
+    node: &Node,
+    token: &Token,
+    order: impl FnOnce(Option<String>) -> Order,
+) -> Result<JoinToken, TokenError> {
     let (own, tls) = (&node.config.advertise, &node.config.tls);
     let pin = if tls.peers.is_preferred() {
         Some(Pin::of_bundle(&certificates::authorities(node).await.map_err(TokenError::Local)?))
     } else {
         None
     };
+    let binds = node.shared.table().map.level.allows(cluster::Feature::Identity);
+    let order = order(pin.filter(|_| binds).map(|pin| pin.to_string()));
     let signs = pin.is_some() && tls.clients != TlsMode::Off && tls.ca_key.is_some();
     match node.run_admin_command(&order).await.map_err(TokenError::Fault)? {
         Ok(()) => Ok(JoinToken {

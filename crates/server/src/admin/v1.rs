@@ -62,22 +62,34 @@ pub fn mount(others: Router, guard: Guard, backend: Backend) -> Router {
 async fn authorize_other(
     State(gate): State<Gate>,
     Extension(remote): Extension<Remote>,
-    mut request: Request,
+    request: Request,
     next: Next,
 ) -> Response {
     let operation = operation_of(request.uri().path());
     let access = operation.map_or(Access::Cluster(Right::Admin), Operation::access);
-    match gate.admit(&remote, request.headers(), access, operation).await {
-        Ok(caller) => {
+    let admitted = async {
+        let (head, body) = request.into_parts();
+        let caller = match gate.admit(&remote, &head.headers, access, operation).await {
+            Ok(caller) => caller,
+            Err(error) => {
+                discard(Request::from_parts(head, body)).await;
+                return Err(error);
+            }
+        };
+        if caller.identity.is_none() {
+            return Ok((caller, Request::from_parts(head, body)));
+        }
+        let body = read_in_time(body).await?;
+        Ok((gate.confirm(caller, access)?, Request::from_parts(head, body.into())))
+    };
+    match admitted.await {
+        Ok((caller, mut request)) => {
             request.extensions_mut().insert(caller.clone());
             let (Gate::Running(node), Some(operation)) = (&gate, operation) else { return next.run(request).await };
             let outcome = |response: &Response| recording::outcome_of_status(response.status().as_u16());
             recording::recorded(node, &caller, (operation, ""), &[], next.run(request), outcome).await
         }
-        Err(error) => {
-            discard(request).await;
-            (status_code(error.code.status()), error.message + "\n").into_response()
-        }
+        Err(error) => (status_code(error.code.status()), error.message + "\n").into_response(),
     }
 }
 
@@ -134,6 +146,7 @@ async fn respond(guard: &Guard, backend: &Backend, remote: &Remote, request: Req
     };
     let (operation, name) = routed?;
     let body = if operation.takes_body() { read_json(request).await? } else { Vec::new() };
+    let caller = backend.gate().confirm(caller, access)?;
     let response = match (backend, operation) {
         (Backend::Running(node), _) => {
             if operation == Operation::IssueCertificate {
@@ -248,14 +261,18 @@ async fn read_json(request: Request) -> Result<Vec<u8>, Error> {
     let is_json = content_type
         .and_then(|text| text.split(';').next())
         .is_some_and(|text| text.trim().eq_ignore_ascii_case("application/json"));
-    let timed_out =
-        |_| Error::new(ErrorCode::RequestTimeout, format!("the body did not arrive within {BODY_TIMEOUT:?}"));
-    let body = tokio::time::timeout(BODY_TIMEOUT, read_body(request.into_body())).await.map_err(timed_out)??;
+    let body = read_in_time(request.into_body()).await?;
     if is_json {
         Ok(body)
     } else {
         Err(Error::new(ErrorCode::UnsupportedMediaType, "send the header Content-Type: application/json"))
     }
+}
+
+async fn read_in_time(body: Body) -> Result<Vec<u8>, Error> {
+    let timed_out =
+        |_| Error::new(ErrorCode::RequestTimeout, format!("the body did not arrive within {BODY_TIMEOUT:?}"));
+    tokio::time::timeout(BODY_TIMEOUT, read_body(body)).await.map_err(timed_out)?
 }
 
 /// An oversized body is read to its end and discarded: unread bytes would reset the connection before the client has the error.

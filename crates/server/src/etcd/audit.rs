@@ -108,14 +108,14 @@ impl Call {
     }
 
     /// The action is the gRPC method without its package, such as `KV/Put`.
-    fn event(&self, category: Category, keys: Vec<Bytes>) -> Event {
+    pub fn event(&self, category: Category, keys: Vec<Bytes>) -> Event {
         let action = self.method.rsplit('.').next().unwrap_or_default();
-        Event { keys, ..Event::new(self.actor(), category, action).in_namespace(&self.api.namespace) }
+        Event { keys, ..Event::new(self.actor(), category, action).in_namespace(&self.api.namespace()) }
     }
 
     /// Records the login of a keyspace's user.
     pub fn audit_login(&self, name: &str, outcome: Outcome) {
-        self.api.node.audit(Event::login(self.keyspace_actor(name), outcome).in_namespace(&self.api.namespace));
+        self.api.node.audit(Event::login(self.keyspace_actor(name), outcome).in_namespace(&self.api.namespace()));
     }
 
     /// Records that the call, or some work of it, was refused for its credentials or permissions.
@@ -152,9 +152,10 @@ impl Call {
         answer: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         let (node, accesses, mut pending) = (&*self.api.node, accesses(work), Vec::new());
+        let namespace = self.api.namespace();
         for (is_write, category) in [(false, Category::Read), (true, Category::Write)] {
             let is_selected = |access: &&Access<'_>| {
-                access.is_write == is_write && node.audits_range(&self.api.namespace, is_write, access.key, access.end)
+                access.is_write == is_write && node.audits_range(&namespace, is_write, access.key, access.end)
             };
             let selected: Vec<_> = accesses.iter().filter(is_selected).map(Access::shown).collect();
             for keys in selected.chunks(KEYS_MAX) {

@@ -44,8 +44,6 @@ pub struct Api {
     pub port: Arc<Port>,
     /// The keyspace's name.
     pub name: String,
-    /// The name of its namespace, which differs for the default keyspace.
-    pub namespace: String,
     /// The shard that holds it.
     pub shard: ShardId,
     cluster_id: u64,
@@ -82,10 +80,7 @@ impl Api {
             _ if record.created => u64::from(shard.0),
             _ => 0,
         };
-        let map = port.node.shared.table().map.clone();
-        let namespace = map.namespace_of(shard).and_then(|id| map.namespaces.get(&id));
         Api {
-            namespace: namespace.map_or_else(|| name.to_owned(), |record| record.name.clone()),
             cluster_id: xxh3_64_with_seed(port.node.config.cluster.as_bytes(), seed).max(1),
             node: port.node.clone(),
             watching: Watching::default(),
@@ -102,6 +97,13 @@ impl Api {
     /// The shard that holds the keyspace.
     pub fn shard<'t>(&self, table: &'t RouteTable) -> Option<&'t Arc<ShardHandle>> {
         table.shards.get(&self.shard)
+    }
+
+    /// The name of its namespace; empty once it is deleted. It changes with the upgrade that gives each keyspace its own.
+    pub fn namespace(&self) -> String {
+        let table = self.node.shared.table();
+        let record = table.map.namespace_of(self.shard).and_then(|id| table.map.namespaces.get(&id));
+        record.map(|record| record.name.clone()).unwrap_or_default()
     }
 
     /// Whether the keyspace was not deleted.
@@ -228,7 +230,9 @@ impl Call {
         let needs_leader = headers.get("hasleader").is_some_and(|v| v.as_bytes() == b"true");
         let (keyspace, token) = addressed(headers)?;
         let token = token.map(str::as_bytes).map(|token| {
-            if access::is_auth_token(token) || login::has_token_form(&port.node, token) {
+            if port.node.config.auth.required
+                && (access::is_auth_token(token) || login::has_token_form(&port.node, token))
+            {
                 Bytes::copy_from_slice(token)
             } else {
                 unexpired(token, port.node.config.timeouts.token)

@@ -4,8 +4,10 @@ use super::call::Call;
 use super::permit::User;
 use super::status::{self, not_here};
 use crate::config::TlsMode;
+use crate::node::AdminOutcome;
+use audit::{Category, Outcome};
 use cluster::{ClusterMap, Consistency, DEFAULT_KEYSPACE, NodeRecord, Order};
-use command::Coordinate;
+use command::{Coordinate, Right};
 use etcd::Error;
 use etcd::etcdserverpb::*;
 use stdx::NodeId;
@@ -58,6 +60,7 @@ pub async fn member_add(_: Call, _: MemberAddRequest) -> Result<MemberAddRespons
 
 /// Forgets a node, which has to be drained or dead: nothing is to be lost by this.
 pub async fn member_remove(call: Call, request: MemberRemoveRequest) -> Result<MemberRemoveResponse, Status> {
+    call.check(Right::Root).await?;
     let node = &call.api.node;
     // The root of another keyspace is a tenant, and the nodes are everybody's.
     // With `auth.required`, that holds for every keyspace.
@@ -68,7 +71,10 @@ pub async fn member_remove(call: Call, request: MemberRemoveRequest) -> Result<M
     if !node.shared.table().map.nodes.contains_key(&request.id) {
         return Err(status::of(Error::MemberNotFound));
     }
-    match node.run_admin_command(&Order::Forget { node: request.id }).await {
+    let event = call.event(Category::Admin, vec![request.id.to_string().into()]);
+    let outcome =
+        |result: &AdminOutcome| if matches!(result, Ok(Ok(()))) { Outcome::Success } else { Outcome::Failure };
+    match node.audit_change(event, node.run_admin_command(&Order::Forget { node: request.id }), outcome).await {
         Ok(Ok(())) => Ok(MemberRemoveResponse { header: None, members: members(&call) }),
         Ok(Err(refused)) => Err(Status::failed_precondition(format!("Polder: {}", refused.why))),
         Err(fault) => Err(status::of_fault(&fault)),

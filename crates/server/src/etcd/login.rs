@@ -4,6 +4,8 @@
 //! |---|---|---|
 //! | An API token or a JWT | The cluster user that it names | The same text |
 //! | Anything else | The keyspace's user of that name, or else the cluster's | A signed token |
+//!
+//! Cluster users need `auth.required`.
 
 use super::auth::ask;
 use super::call::Call;
@@ -12,7 +14,6 @@ use super::port::qualified;
 use super::status::{internal, of};
 use crate::clock;
 use crate::login::{self, Credentials, Port};
-use access::{DEFAULT_USER, ROOT_USER};
 use audit::Outcome;
 use command::Auth;
 use etcd::Error;
@@ -53,16 +54,17 @@ async fn log_in(call: &Call, name: &str, password: &str) -> Result<AuthenticateR
     if !enabled && !required {
         return Err(of(Error::AuthNotEnabled));
     }
-    let is_token = login::has_token_form(node, password.as_bytes());
+    if required {
+        call.check_certificate().map_err(|_| of(Error::AuthFailed))?;
+    }
+    let is_token = required && login::has_token_form(node, password.as_bytes());
     if enabled && !is_token {
         match ask::<User>(&call, Auth::Credentials(name.to_owned())).await {
             Err(status) if is(&status, Error::AuthFailed) => {}
             known => return keyspace_login(&call, name, password, known?).await,
         }
     }
-    // Without `auth.required`, the Redis password does not open a keyspace that has users of its own.
-    let is_user = name.as_bytes() == ROOT_USER || node.gateway.users.get().get(name.as_bytes()).is_some();
-    if !required && !is_token && (!is_user || name.as_bytes() == DEFAULT_USER) {
+    if !required {
         return Err(refuse_unknown(&call).await);
     }
     Ok(AuthenticateResponse { header, token: cluster_login(&call, name, password, is_token).await? })
@@ -102,7 +104,7 @@ async fn keyspace_login(
     mut known: User,
 ) -> Result<AuthenticateResponse, Status> {
     let (throttle, source) = (&call.api.node.login_limits.throttle, call.client.address.ip());
-    let account = format!("{} {name}", call.api.namespace);
+    let account = format!("{} {name}", call.api.namespace());
     loop {
         let lane = throttle.lane(source, Some(account.as_bytes()));
         let turn = lane.turn().await.ok_or_else(|| of(Error::TooManyRequests))?;
@@ -118,7 +120,7 @@ async fn keyspace_login(
             tokio::time::sleep(delay).await;
             return Err(of(Error::AuthFailed));
         }
-        drop(turn);
+        turn.pass();
         throttle.succeeded(source, account.as_bytes());
         match ask(call, Auth::Login { name: name.to_owned(), hash, issued_s: clock::wall().0 / 1000 }).await {
             Err(status) if is(&status, Error::AuthOldRevision) => {}

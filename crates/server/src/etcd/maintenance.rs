@@ -128,8 +128,12 @@ pub async fn downgrade(_: Call, _: DowngradeRequest) -> Result<DowngradeResponse
 
 /// Hands the leadership of the keyspace to another member, and waits until that leads.
 pub async fn move_leader(call: Call, request: MoveLeaderRequest) -> Result<MoveLeaderResponse, Status> {
+    call.check(Right::Root).await?;
+    call.audit_command(vec![request.target_id.to_string().into()], transfer(&call, NodeId(request.target_id))).await
+}
+
+async fn transfer(call: &Call, target: NodeId) -> Result<MoveLeaderResponse, Status> {
     let node = &call.api.node;
-    let target = NodeId(request.target_id);
     let (id, leader, is_member) = {
         let table = node.shared.table();
         let shard = call.api.shard(&table).ok_or_else(|| of(Error::NoLeader))?;

@@ -122,7 +122,7 @@ fn methods(methods: Methods) -> Methods {
         .unary("etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], Data, lease::leases)
         .unary("etcdserverpb.Cluster/MemberList", &["cluster/member/list"], Login, cluster::member_list)
         .unary("etcdserverpb.Cluster/MemberAdd", &["cluster/member/add"], Root, root(cluster::member_add))
-        .unary("etcdserverpb.Cluster/MemberRemove", &["cluster/member/remove"], Root, root(cluster::member_remove))
+        .unary("etcdserverpb.Cluster/MemberRemove", &["cluster/member/remove"], Root, cluster::member_remove)
         .unary("etcdserverpb.Cluster/MemberUpdate", &["cluster/member/update"], Root, root(cluster::member_update))
         .unary("etcdserverpb.Cluster/MemberPromote", &["cluster/member/promote"], Root, root(cluster::member_promote))
         .unary("etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], Login, maintenance::alarm)
@@ -135,7 +135,7 @@ fn methods(methods: Methods) -> Methods {
             "etcdserverpb.Maintenance/MoveLeader",
             &["maintenance/transfer-leadership"],
             Root,
-            root(maintenance::move_leader),
+            maintenance::move_leader,
         )
         .unary("etcdserverpb.Maintenance/Downgrade", &["maintenance/downgrade"], Root, root(maintenance::downgrade))
         .unary("v3lockpb.Lock/Lock", &["lock/lock"], Write, lock::lock)

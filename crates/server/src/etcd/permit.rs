@@ -5,7 +5,10 @@
 //! | An API token, a JWT, or the auth token of a cluster user | That cluster user |
 //! | Another auth token | A user of the keyspace, from etcd's auth API |
 //! | Only a client certificate | The cluster user of its common name |
-//! | Nothing | Nobody; refused with `auth.required` |
+//! | Nothing | Nobody: it is refused |
+//!
+//! That holds with `auth.required`. Without it there are only the keyspace's users, because whoever has the Redis password
+//! can create cluster users.
 //!
 //! Invariant: a method is registered with its [`Need`], and every call passes [`Call::admit`] before the method runs. Key
 //! ranges are checked later, by the keyspace.
@@ -30,7 +33,7 @@ use tonic::Status;
 /// How often the credentials of a stream or a waiting call are checked again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a cluster user needs to call a method. With `auth.required`, all but `Nothing` also need a login.
+/// What a cluster user needs to call a method. A user of the keyspace is checked by the keyspace.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Need {
     /// The method is public.
@@ -113,8 +116,15 @@ impl Call {
     /// Identifies the caller, and checks that it may call the method.
     pub async fn admit(mut self, method: &'static str, need: Need) -> Result<Call, Status> {
         (self.method, self.need) = (method, need);
-        let is_anonymous = self.token.is_none() && self.client.certificate.is_none();
-        if need == Need::Nothing || (is_anonymous && !self.api.node.config.auth.required) {
+        let node = &*self.api.node;
+        if need == Need::Nothing {
+            return Ok(self);
+        }
+        if !node.config.auth.required {
+            // Audit records must not name a user that the token only claims.
+            if self.token.is_some() && node.gateway.audit.is_enabled() {
+                self.user = Box::pin(self.keyspace_user()).await.unwrap_or_default();
+            }
             return Ok(self);
         }
         let admitted = match self.cached_user() {
@@ -133,24 +143,15 @@ impl Call {
 
     async fn identify(&self) -> Result<User, Status> {
         let node = &*self.api.node;
-        let required = node.config.auth.required;
+        self.check_certificate()?;
         let (credentials, refusal) = match (&self.token, &self.client.certificate) {
             (Some(token), _) if access::is_auth_token(token) => return self.cluster_user(None),
             (Some(token), _) if login::has_token_form(node, token) => {
                 (Credentials::Bearer(token.clone()), Error::InvalidAuthToken)
             }
-            (Some(_), _) if required => return self.keyspace_user().await,
-            // Records must not name a user that the token only claims.
-            (Some(_), _) if node.gateway.audit.is_enabled() => {
-                return Ok(self.keyspace_user().await.unwrap_or_default());
-            }
-            (None, Some(certificate))
-                if required || node.gateway.users.get().check_certificate(certificate, clock::wall()).is_ok() =>
-            {
-                (Credentials::Certificate(certificate.clone()), Error::AuthFailed)
-            }
-            _ if required => return Err(of(Error::UserEmpty)),
-            _ => return Ok(User::Unverified),
+            (Some(_), _) => return self.keyspace_user().await,
+            (None, Some(certificate)) => (Credentials::Certificate(certificate.clone()), Error::AuthFailed),
+            (None, None) => return Err(of(Error::UserEmpty)),
         };
         let known = self.client.user.lock().clone().filter(|user| user.token == self.token);
         if let Some(user) = known.and_then(|user| self.cluster_user(Some(&user.identity)).ok()) {
@@ -158,6 +159,14 @@ impl Call {
         }
         let identity = login::authenticate(node, credentials, self.client.address, Port::Etcd).await;
         self.cluster_user(Some(&identity.map_err(|error| login_status(error, refusal))?))
+    }
+
+    /// Refuses a revoked certificate, whatever else the call presents.
+    pub fn check_certificate(&self) -> Result<(), Status> {
+        let users = self.api.node.gateway.users.get();
+        let is_revoked =
+            self.client.certificate.as_ref().is_some_and(|certificate| users.is_revoked(&certificate.serial));
+        if is_revoked { Err(of(Error::InvalidAuthToken)) } else { Ok(()) }
     }
 
     fn cached_user(&self) -> Option<Arc<ClusterUser>> {
@@ -178,6 +187,8 @@ impl Call {
         let opened = || {
             users.open_auth_token(self.token.as_deref()?, node.config.auth.root_password, node.config.timeouts.token)
         };
+        // Checked after the users were read, so that the cached result is no newer than the check.
+        self.check_certificate()?;
         let user = identity.cloned().or_else(opened).and_then(|identity| self.resolve(&users, identity));
         let user = Arc::new(user.ok_or_else(|| of(Error::InvalidAuthToken))?);
         *self.client.user.lock() = Some(user.clone());
@@ -192,13 +203,13 @@ impl Call {
             let everything = Permission { perm_type: Type::Read as i32, key: "\0".into(), range_end: "\0".into() };
             Grants { is_root: false, permissions: may_view.then_some(everything).into_iter().collect() }
         } else {
-            gateway::etcd::grants(&user, &self.api.namespace)
+            gateway::etcd::grants(&user, &self.api.namespace())
         };
         Some(ClusterUser {
             identity,
             grants: Arc::new(grants),
             may_view,
-            may_use: !is_system && user.may_use(&self.api.namespace),
+            may_use: !is_system && user.may_use(&self.api.namespace()),
             token: self.token.clone(),
             shard: self.api.shard,
             users_version: users.version(),
@@ -224,17 +235,13 @@ impl Call {
     /// A future that completes when the call's credentials or permissions have changed, if that ends it. Clients open a stream
     /// again after `Unavailable`, and its watchers are then checked again.
     pub fn revocation(&self, is_stream: bool) -> Option<impl Future<Output = Status> + Send + use<>> {
-        let applies = match self.user {
-            User::Unverified => false,
-            // As in etcd, unless logins are required. The keyspace itself checks each step of a waiting call.
-            User::Keyspace { .. } => is_stream && self.api.node.config.auth.required,
-            User::Cluster(_) => true,
-        };
+        // Without `auth.required`, streams go on as in etcd.
+        let applies = self.api.node.config.auth.required && self.need != Need::Nothing;
         let mut call = applies.then(|| self.clone())?;
         Some(async move {
             loop {
                 tokio::time::sleep(RECHECK_INTERVAL).await;
-                match call.is_unchanged().await {
+                match call.is_unchanged(is_stream).await {
                     Ok(false) => return Status::unavailable("Polder: the user's permissions have changed"),
                     Err(status) if is_refusal(&status) => return status,
                     Ok(true) | Err(_) => {}
@@ -243,7 +250,8 @@ impl Call {
         })
     }
 
-    async fn is_unchanged(&mut self) -> Result<bool, Status> {
+    async fn is_unchanged(&mut self, is_stream: bool) -> Result<bool, Status> {
+        self.check_certificate()?;
         let now = match &self.user {
             User::Cluster(_) if self.token.as_deref().is_some_and(access::is_auth_token) => self.cluster_user(None)?,
             User::Cluster(user) => self.cluster_user(Some(&user.identity))?,
@@ -255,7 +263,10 @@ impl Call {
         };
         Ok(match (&self.user, now) {
             (User::Cluster(before), User::Cluster(now)) => before.grants == now.grants && now.has(Need::Login),
-            (User::Keyspace { revision: before, .. }, User::Keyspace { revision, .. }) => revision <= *before,
+            // The keyspace itself checks each step of a waiting call.
+            (User::Keyspace { revision: before, .. }, User::Keyspace { revision, .. }) => {
+                !is_stream || revision <= *before
+            }
             _ => false,
         })
     }

@@ -128,23 +128,19 @@ fn told<A: Tells>(
     })
 }
 
-/// Runs a unary method for an admitted call. A revocation ends one that waits, as for a lock.
-async fn answer<A: Tells, Fut>(call: Call, method: impl FnOnce(Call) -> Fut) -> Result<A, Status>
-where
-    Fut: Future<Output = Result<A, Status>>,
-{
-    let (api, revocation) = (call.api.clone(), call.revocation(false).map(Box::pin));
-    let answering = std::pin::pin!(method(call));
-    let mut answer = match revocation {
-        None => answering.await?,
-        Some(revocation) => tokio::select! {
-            biased;
-            answer = answering => answer?,
-            status = revocation => return Err(status),
-        },
-    };
-    api.complete(&mut answer);
-    Ok(answer)
+/// Runs a method until it answers, or the call is revoked. It may wait for a lock, or for its client's request.
+async fn unless_revoked<T>(
+    call: &Call,
+    is_stream: bool,
+    method: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let method = std::pin::pin!(method);
+    let Some(revocation) = call.revocation(is_stream).map(Box::pin) else { return method.await };
+    tokio::select! {
+        biased;
+        status = revocation => Err(status),
+        answer = method => answer,
+    }
 }
 
 /// An answer that is being made.
@@ -219,9 +215,11 @@ impl Methods {
             async move {
                 let run = async move {
                     let call = call?.with_leader()?.admit(name, need).await?;
-                    answer(call, move |call| method(call, request)).await
+                    let mut answer = unless_revoked(&call, false, method(call.clone(), request)).await?;
+                    call.api.complete(&mut answer);
+                    Ok(answer)
                 };
-                let answer = run.await;
+                let answer: Result<A, Status> = run.await;
                 handling.end(answer.as_ref().err());
                 answer
             }
@@ -267,7 +265,7 @@ impl Methods {
             async move {
                 let begin = async move {
                     let call = call?.with_leader()?.admit(name, need).await?;
-                    Ok((method(call.clone(), requests).await?, call))
+                    Ok((unless_revoked(&call, true, method(call.clone(), requests)).await?, call))
                 };
                 match begin.await {
                     Ok((answers, call)) => Ok(told(answers, &call, broken, handling)),

@@ -86,6 +86,30 @@ impl From<Rejection> for LoginError {
 /// A failed check, and how long to wait before telling the client.
 struct Failure(LoginError, Duration);
 
+/// A login that is being checked. If its client leaves before the result, it is recorded as refused.
+struct Attempt<'a> {
+    node: &'a Node,
+    credentials: &'a Credentials,
+    source: SocketAddr,
+    port: Port,
+    is_settled: bool,
+}
+
+impl Attempt<'_> {
+    fn record(&self, error: &LoginError) {
+        audit_failure(self.node, self.credentials, self.source, self.port, error);
+        log_failure(self.node, self.credentials, self.source, self.port, error);
+    }
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        if !self.is_settled {
+            self.record(&LoginError::Refused("the client left during the check".to_owned()));
+        }
+    }
+}
+
 /// Checks credentials. A failure may take some seconds. With `auth.required`, the result is never [`Proof::Anonymous`].
 pub async fn authenticate(
     node: &Node,
@@ -93,6 +117,7 @@ pub async fn authenticate(
     source: SocketAddr,
     port: Port,
 ) -> Result<Identity, LoginError> {
+    let mut attempt = Attempt { node, credentials: &credentials, source, port, is_settled: false };
     let checked = match &credentials {
         // It cannot be guessed, and a client may use a password next to a certificate that names no user.
         Credentials::Certificate(certificate) => {
@@ -105,6 +130,7 @@ pub async fn authenticate(
         }
         Credentials::Password { user, secret } => check_password(node, user, secret, source).await,
     };
+    attempt.is_settled = true;
     match checked {
         Ok(identity) => {
             if node.gateway.audit.is_enabled() {
@@ -113,8 +139,7 @@ pub async fn authenticate(
             Ok(identity)
         }
         Err(Failure(error, delay)) => {
-            audit_failure(node, &credentials, source, port, &error);
-            log_failure(node, &credentials, source, port, &error);
+            attempt.record(&error);
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
@@ -152,6 +177,7 @@ async fn check_password(node: &Node, user: &[u8], password: &Bytes, source: Sock
     let turn = lane.turn().await.ok_or(Failure(LoginError::Throttled, Duration::ZERO))?;
     match verify_password(node, user, password).await {
         Ok(identity) => {
+            turn.pass();
             throttle.succeeded(source.ip(), user);
             Ok(identity)
         }

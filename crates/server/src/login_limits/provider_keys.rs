@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::Mono;
+use tokio::sync::OwnedMutexGuard;
 
 /// A login fetches keys of this age again, so that one which the provider has withdrawn stops working.
 const MAX_AGE: Duration = Duration::from_secs(300);
@@ -16,49 +17,50 @@ const FETCH_INTERVAL: Duration = Duration::from_secs(2);
 /// For each of the two requests of a fetch.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
+type Fetched = (Arc<KeySet>, Mono);
+
 #[derive(Default)]
 pub struct ProviderKeys {
     /// The latest keys, and when they arrived.
-    keys: Mutex<Option<(Arc<KeySet>, Mono)>>,
+    keys: Arc<Mutex<Option<Fetched>>>,
     /// When the latest fetch ended, and whether it succeeded. Locked during a fetch.
-    attempt: tokio::sync::Mutex<Option<(Mono, bool)>>,
+    attempt: Arc<tokio::sync::Mutex<Option<(Mono, bool)>>>,
 }
 
 impl ProviderKeys {
     /// The known keys, which may be none. Old ones are fetched again first, unless another login is doing that.
     pub async fn get(&self, settings: &OidcSettings) -> Arc<KeySet> {
         let is_old = self.keys.lock().as_ref().is_some_and(|(_, at)| clock::now().since(*at) > MAX_AGE);
-        if is_old && let Ok(mut attempt) = self.attempt.try_lock() {
-            self.fetch_if_due(settings, &mut attempt).await;
+        if is_old && let Ok(attempt) = self.attempt.clone().try_lock_owned() {
+            self.fetch_if_due(settings, attempt).await;
         }
         self.known()
     }
 
     /// The keys after a fetch, or after a recent one; `None` if that failed.
     pub async fn refresh(&self, settings: &OidcSettings) -> Option<Arc<KeySet>> {
-        self.fetch_if_due(settings, &mut *self.attempt.lock().await).await.then(|| self.known())
+        self.fetch_if_due(settings, self.attempt.clone().lock_owned().await).await.then(|| self.known())
     }
 
     fn known(&self) -> Arc<KeySet> {
         self.keys.lock().as_ref().map(|(keys, _)| keys.clone()).unwrap_or_default()
     }
 
-    async fn fetch_if_due(&self, settings: &OidcSettings, attempt: &mut Option<(Mono, bool)>) -> bool {
+    async fn fetch_if_due(&self, settings: &OidcSettings, mut attempt: OwnedMutexGuard<Option<(Mono, bool)>>) -> bool {
         if let Some((_, succeeded)) = attempt.filter(|(at, _)| clock::now().since(*at) < FETCH_INTERVAL) {
             return succeeded;
         }
-        // This stays if the client goes away meanwhile.
-        *attempt = Some((clock::now(), false));
-        let settings = settings.clone();
-        let fetched =
-            tokio::task::spawn_blocking(move || fetch(&settings)).await.unwrap_or_else(|e| Err(e.to_string()));
-        *attempt = Some((clock::now(), fetched.is_ok()));
-        fetched
-            .map(|keys| *self.keys.lock() = Some((Arc::new(keys), clock::now())))
-            .inspect_err(|error| {
-                tracing::warn!(error, "the OIDC provider's keys cannot be fetched; known ones stay valid")
-            })
-            .is_ok()
+        let (settings, known) = (settings.clone(), self.keys.clone());
+        // The thread stores the result, so that it counts even if this client goes away.
+        let work = move || {
+            let fetched = fetch(&settings).map(|keys| *known.lock() = Some((Arc::new(keys), clock::now())));
+            if let Err(error) = &fetched {
+                tracing::warn!(error, "the OIDC provider's keys cannot be fetched; known ones stay valid");
+            }
+            *attempt = Some((clock::now(), fetched.is_ok()));
+            fetched.is_ok()
+        };
+        tokio::task::spawn_blocking(work).await.unwrap_or(false)
     }
 }
 

@@ -58,10 +58,11 @@ struct Failures {
     since: Option<Instant>,
 }
 
-/// The right to check one password.
+/// The right to check one password. Dropping it counts as a failure: a client that leaves early learns from the silence.
 pub struct Turn<'a> {
     lane: &'a Lane,
     next: MutexGuard<'a, Option<Instant>>,
+    is_settled: bool,
 }
 
 fn source_of(address: IpAddr) -> IpAddr {
@@ -112,7 +113,7 @@ impl Lane {
         if let Some(at) = next.filter(|at| *at > Instant::now()) {
             sleep_until(at).await;
         }
-        Some(Turn { lane: self, next })
+        Some(Turn { lane: self, next, is_settled: false })
     }
 
     /// Counts a failure, and returns the delay of its answer.
@@ -124,9 +125,27 @@ impl Lane {
 impl Turn<'_> {
     /// As [`Lane::fail`], and paces the lane.
     pub fn fail(mut self) -> Duration {
+        self.count_failure()
+    }
+
+    /// Ends the turn of a right password.
+    pub fn pass(mut self) {
+        self.is_settled = true;
+    }
+
+    fn count_failure(&mut self) -> Duration {
+        self.is_settled = true;
         let delay = self.lane.fail();
         *self.next = (!delay.is_zero()).then(|| Instant::now() + PACE);
         delay
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        if !self.is_settled {
+            self.count_failure();
+        }
     }
 }
 

@@ -35,6 +35,12 @@ impl Stream {
         Some(self.session.as_ref()?.watch.as_ref()?.certificate())
     }
 
+    /// Ready once the other end's certificate is no longer valid. For a task that is neither reading nor writing.
+    pub fn poll_ended(&self, cx: &mut Context<'_>) -> Poll<io::Error> {
+        let watch = self.session.as_ref().and_then(|session| session.watch.as_ref());
+        watch.map_or(Poll::Pending, |watch| watch.poll_ended(cx))
+    }
+
     /// The client's address.
     pub fn remote_addr(&self) -> SocketAddr {
         self.remote

@@ -376,7 +376,7 @@ impl Connection {
         if self.may_read() {
             return self.poll_read(cx).map_ok(Event::Bytes);
         }
-        Poll::Pending
+        self.stream.poll_ended(cx).map(Err)
     }
 
     fn poll_read(&mut self, cx: &mut task::Context<'_>) -> Poll<io::Result<usize>> {

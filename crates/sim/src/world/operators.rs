@@ -183,7 +183,7 @@ impl World {
         match &joining.token {
             Some(token) if !self.has_invited(&joining) => {
                 let (node, digest) = (id.0, token.digest());
-                self.suggest(&Order::Invite { node, digest, ttl_ms: TOKEN_TTL_MS, renew: true });
+                self.suggest(&Order::Invite { node, digest, ttl_ms: TOKEN_TTL_MS, renew: true, ca: None });
             }
             None if map.nodes.contains_key(&id.0) => joining.member = joining.directories.first().copied(),
             _ => {}
