@@ -114,7 +114,7 @@ def announced_names(report, system):
         report.equal("CLUSTER SLOTS", {row[2][0] for row in connection.call("CLUSTER", "SLOTS")}, {b"localhost"})
         replies = connection.pipeline([("SET", f"k{n}", n) for n in range(30)])
         hosts = {reply.text.split()[2].split(":")[0] for reply in replies if reply != "OK"}
-        report.check("MOVED", hosts <= {"localhost"}, hosts)
+        report.equal("MOVED", hosts, {"localhost"})
         connection.call("HELLO", 3)
         node = connection.call("CLUSTER", "SHARDS")[0][b"nodes"][0]
         report.equal("CLUSTER SHARDS", (node[b"endpoint"], node[b"tls-port"]), (b"localhost", node[b"port"]))

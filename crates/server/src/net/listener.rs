@@ -3,6 +3,7 @@
 use super::transport::Acceptor;
 use super::{Stream, Transport};
 use crate::error::StartError;
+use futures_util::FutureExt as _;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -76,11 +77,8 @@ impl Listener {
     {
         let permits = Arc::new(Semaphore::new(limit));
         let mut spawn = |stream, permit: OwnedSemaphorePermit| {
-            let serving = connection(stream);
-            tokio::spawn(async move {
-                serving.await;
-                drop(permit);
-            });
+            // An async block would hold the connection's future twice.
+            tokio::spawn(connection(stream).map(move |()| drop(permit)));
         };
         let Some(acceptor) = self.transport.acceptor(self.service) else {
             while let Ok(permit) = permits.clone().acquire_owned().await {

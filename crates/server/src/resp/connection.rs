@@ -235,8 +235,8 @@ impl Connection {
         }
     }
 
-    /// Serves until the connection ends.
-    pub async fn serve(mut self) {
+    /// Serves until the connection ends. It borrows, because a future that owned the connection would hold it twice.
+    pub async fn serve(&mut self) {
         self.present_certificate();
         let end = self.run().await;
         tracing::debug!(client = self.client.id, ?end, "connection closed");
