@@ -152,7 +152,7 @@ fn protected_mode_refuses_the_network() {
         "[listen]\npeer = \"10.1.2.3:8379\"",
         r#"
 polder.toml:2: `listen.peer` = 10.1.2.3:8379 can be reached from other machines, and has no passwords
-    listen on 127.0.0.1, or set protected_mode = false if every machine that reaches it may read and write everything
+    secure it with tls.peers = "require" (`polder init` writes such a configuration); or listen on 127.0.0.1, or set protected_mode = false if every machine that reaches it may read and write everything
 1 configuration error
 "#,
     );
@@ -230,13 +230,13 @@ polder.toml:3: `workers`: "many" is not understood
 #[test]
 fn unknown_tables_and_misplaced_keys() {
     check(
-        "tick = \"50ms\"\n[rafts]\nheartbeat = \"1s\"\n[tls]\ncert = \"x\"",
+        "tick = \"50ms\"\n[rafts]\nheartbeat = \"1s\"\n[kerberos]\ncert = \"x\"",
         r#"
 polder.toml:1: there is no setting `tick`
     did you mean `raft.tick`?
 polder.toml:2: there is no table [rafts]
     did you mean [raft]?
-polder.toml:4: there is no table [tls]
+polder.toml:4: there is no table [kerberos]
     remove it; `polder config print-default` lists every setting
 3 configuration errors
 "#,

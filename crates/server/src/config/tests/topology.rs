@@ -71,7 +71,7 @@ fn loopback_and_other_machines_do_not_mix() {
         &remote,
         r#"
 polder.toml:2: `listen.peer` is 127.0.0.1:8379, on loopback, so other machines cannot reach node 1 (10.0.0.1:8379)
-    set protected_mode = false and, in [listen], peer = "0.0.0.0:8379" and likewise redis, redis_cluster, http and etcd (behind a local proxy, write peer = "127.0.0.1:8379")
+    use `polder init`, or set protected_mode = false and, in [listen], peer = "0.0.0.0:8379" and likewise redis, redis_cluster, http and etcd (behind a local proxy, write peer = "127.0.0.1:8379")
 1 configuration error
 "#,
     );
