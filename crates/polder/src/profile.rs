@@ -12,7 +12,7 @@ use crate::cli::{ConnectionSettings, HttpAddress, ProfileArgs, ProfileCommand};
 use crate::table::{align, row};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use server::config::{expand_home, read_text};
+use server::config::{expand_home, lookalike_remedy, read_text};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -116,7 +116,11 @@ fn read(path: &Path) -> Result<ConnectionSettings, Failure> {
     // The parser's own display quotes the line, which may hold a secret that does not belong there.
     let file: ProfileFile = toml::from_str(&text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        wrong(&format!("line {}: {}", 1 + before.matches('\n').count(), error.message().trim()))
+        let number = before.matches('\n').count();
+        let line = text.lines().nth(number).unwrap_or_default();
+        let fence = || line.starts_with("```").then(|| "remove the Markdown code fence".to_owned());
+        let cause = line.chars().find_map(lookalike_remedy).or_else(fence);
+        wrong(&format!("line {}: {}", number + 1, cause.as_deref().unwrap_or(error.message().trim())))
     })?;
     let addresses = match file.http {
         Addresses::One(list) => list.split(',').map(str::to_owned).collect(),
@@ -125,7 +129,10 @@ fn read(path: &Path) -> Result<ConnectionSettings, Failure> {
     };
     let http = addresses.iter().map(|text| HttpAddress::parse(text)).collect::<Result<_, _>>();
     let dir = path.parent().unwrap_or(Path::new(""));
-    let resolve = |file: Option<PathBuf>| file.map(|file| Ok::<_, Failure>(dir.join(with_home(&file)?))).transpose();
+    let resolve = |file: Option<PathBuf>| match file {
+        Some(file) if file.as_os_str().is_empty() => Err(wrong("a path is empty; name a file, or remove the line")),
+        file => file.map(|file| Ok(dir.join(with_home(&file)?))).transpose(),
+    };
     Ok(ConnectionSettings {
         http: http.map_err(|why| wrong(&format!("`http` is not an address: {why}")))?,
         cacert: resolve(file.cacert)?,

@@ -86,7 +86,8 @@ pub(super) fn syntax_remedy(message: &str, line: &str) -> String {
 }
 
 /// Word processors, chats and web pages put in characters that look like TOML's and are not.
-fn lookalike_remedy(c: char) -> Option<String> {
+#[must_use]
+pub fn lookalike_remedy(c: char) -> Option<String> {
     let code_point = format!("U+{:04X}", u32::from(c));
     match c {
         '“' | '”' | '„' | '‘' | '’' | '‚' | '«' | '»' => {

@@ -47,7 +47,7 @@ pub use auth::{AuthSettings, password_in, read_password_file};
 pub use cluster::{SHARDS_DEFAULT, SHARDS_MAX};
 pub use data_dir::{HomeError, expand_home};
 pub use error::{ConfigError, ConfigErrors, Origin};
-pub use file::read_text;
+pub use file::{lookalike_remedy, read_text};
 pub(crate) use join::{CERTIFICATES_DIRECTORY, parse_token, show_token};
 pub use join::{Join, http_beside};
 pub use oidc::OidcSettings;

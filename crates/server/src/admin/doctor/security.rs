@@ -109,7 +109,8 @@ pub fn of_users(node: &Node) -> Vec<Finding> {
         let message = "the audit log is off: logins and admin commands leave no record";
         findings.push(Finding::of_node(severity, "audit-off", message, "`polder audit enable`"));
     } else if node.gateway.audit.is_stalled() {
-        let remedy = "the system shard needs a leader and free space: see `polder status`";
+        let remedy =
+            "the system shard needs a leader and free space, and an upgrade must be finished: see `polder status`";
         findings.push(Finding::of_node(Critical, "audit-stalled", "the audit log cannot be written", remedy));
     }
     findings
