@@ -122,14 +122,14 @@ mod tests {
     fn a_pin_implies_tls_and_logins() {
         let sources = |more: &[(&str, &str)]| {
             let token = token(Some(Pin::of(b"ca")));
-            let settings = [("join.token", token.as_str()), ("join.address", "db1")];
+            let settings = [("join.token", token.as_str()), ("join.address", "localhost")];
             let overrides = settings.iter().chain(more).map(|(key, value)| (key.to_string(), value.to_string()));
             Sources { overrides: overrides.collect(), ..Sources::default() }
         };
         let config = load(&sources(&[])).unwrap();
         assert_eq!((config.tls.peers, config.tls.clients), (TlsMode::Require, TlsMode::Require));
         assert!(config.auth.required && config.lacks_certificate());
-        assert_eq!(config.join.http.as_deref(), Some("db1:9379"));
+        assert_eq!(config.join.http.as_deref(), Some("localhost:9379"));
         assert!(load(&sources(&[("tls.peers", "allow")])).unwrap_err().to_string().contains("plain text"));
     }
 }
