@@ -51,7 +51,7 @@ struct PendingEvent {
 
 impl CallAudit {
     /// Records the events with the outcome that `reply` shows. `refused` means that no shard has run the command.
-    pub fn finish(mut self: Box<Self>, reply: &Reply, refused: bool) {
+    pub fn finish(mut self, reply: &Reply, refused: bool) {
         if self.is_attached && !refused && outcome_of(reply) != Outcome::Unknown {
             return self.events.clear();
         }

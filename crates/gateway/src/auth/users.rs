@@ -31,6 +31,9 @@ fn has_password(identity: &Identity) -> bool {
     matches!(identity.proof, Proof::Anonymous | Proof::Password)
 }
 
+/// A subscriber's rules in its namespace, its user, and its connection.
+type AffectedSubscriber = (Arc<User>, Arc<User>, Arc<Client>);
+
 impl Gateway {
     /// Installs a newer user list. Returns false if the current list is at least as new.
     ///
@@ -110,7 +113,7 @@ impl Gateway {
     }
 
     /// One pass over all subscriptions checks all affected clients: there may be many of both.
-    fn revoke_subscriptions(&self, subscribers: &BTreeMap<u64, (Arc<User>, Arc<User>, Arc<Client>)>) {
+    fn revoke_subscriptions(&self, subscribers: &BTreeMap<u64, AffectedSubscriber>) {
         if subscribers.is_empty() {
             return;
         }

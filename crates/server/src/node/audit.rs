@@ -295,7 +295,10 @@ pub async fn write_audit_log(node: Arc<Node>) {
 
 /// Turns the log on for the whole cluster, for as long as this node's settings require it.
 pub async fn require_audit_log(node: Arc<Node>) {
-    while node.config.audit.settings.required {
+    if !node.config.audit.settings.required {
+        return;
+    }
+    loop {
         let map = node.shared.table().map.clone();
         if map.level.allows(Feature::Audit) && !map.audit.enabled {
             let change = AuditChange::Set { enabled: Some(true), max_age_ms: None, max_bytes: None };
