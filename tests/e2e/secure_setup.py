@@ -255,7 +255,7 @@ def joining(report, shell, nodes, base):
     for index in (4, 5):
         shell.stop(f"gateway{index}")
 
-    trusted = next((shell.folder / "out").glob("*/certs/ca.crt"))
+    trusted = shell.folder / "moved 1/certs/ca.crt"
     assert shell.cli("cert", "ca", "--dir", "next")[0] == 0
     before = trusted.read_bytes()
     trusted.write_bytes(before + (shell.folder / "next/ca.crt").read_bytes())

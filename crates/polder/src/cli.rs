@@ -476,7 +476,7 @@ mod tests {
         };
         assert_eq!((args.to.len(), args.limit, args.connections), (2, Some(50_000_000), 4));
         assert!(parse("import").is_err());
-        assert!(redis_address("rediss://n1").is_err());
+        assert!(redis_address("rediss://n1").is_ok());
         assert!(parse("import x --limit fast").unwrap_err().contains("50MB"));
     }
 
