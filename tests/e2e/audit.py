@@ -87,6 +87,8 @@ def logins(report, system, token):
         attempts = [["GET", "k"], ["AUTH", "ann", f"wrong-{MARKER}"], ["AUTH", MARKER, "ann"], ["AUTH", token]]
         client.pipeline([*attempts, ["AUTH", "ann", f"ann-{MARKER}-password"]])
         client.pipeline([["CONFIG", "SET", "timeout", "1"]] * 200)
+    with system.connect(1, user=None) as client:
+        client.pipeline([["AUTH", "absent/ann", f"ann-{MARKER}-password"]])
     statuses = [
         system.request(2, "POST", "/api/v1/audit/query", "{}", JSON, user=user)[0] for user in ("eve", "ann", None)
     ]
@@ -100,6 +102,8 @@ def logins(report, system, token):
     ]
     wanted = [("ann", "password", "denied"), ("", "password", "denied"), ("ann", "token", "success")]
     report.equal("logins", fields(seen, "user", "method", "outcome"), [*wanted, ("ann", "password", "success")])
+    elsewhere = [r["detail"] for r in query(system, "--action", "login", "--outcome", "denied") if r["node"] == 2]
+    report.equal("a login that is refused its namespace", elsewhere, ["no access to the namespace"])
     denied = set(fields(query(system, "--outcome", "denied"), "user", "action"))
     wanted = {
         ("", "get"),

@@ -1,4 +1,4 @@
-"""The audit log at its limits: off by default, retention under load, and a system shard without a majority."""
+"""The audit log at its limits: off by default, retention under load, a system shard without a majority, and gateways."""
 
 import json
 from contextlib import closing
@@ -6,6 +6,7 @@ from http.client import HTTPConnection
 
 from .harness import audit_format, cluster, proc
 from .harness.audit_log import audit, flush, metric, query, verify
+from .harness.gateway import GATEWAY, WithGateway
 from .harness.nodes import Nodes, order
 from .harness.report import main
 from .harness.resp import Connection, ReplyError
@@ -135,6 +136,19 @@ def recovery(report, system):
         report.equal("audited requests run again", client.call("SET", "k", "v"), "OK")
 
 
+def gateway(report):
+    """A gateway has no replica of the system shard, and audits like any node."""
+    with WithGateway({"audit.enabled": "true"}).start() as system:
+        audit(system, "rule", "add", "--writes", index=GATEWAY)
+        with Connection(system.nodes[GATEWAY].redis) as client:
+            client.pipeline([["SET", "k", "v"], ["ACL", "SETUSER", "ann"]])
+        flush(system)
+        records = query(system, "--action", "join,set,acl", "--outcome", "success", index=GATEWAY)
+        seen = sorted((r["action"], r["port"], r["keys"]) for r in records)
+        wanted = [("acl|setuser", "redis", ["ann"]), ("join", "peer", [str(GATEWAY + 1)]), ("set", "redis", ["k"])]
+        report.equal("a gateway's admission and its clients' requests are recorded", seen, wanted)
+
+
 def body(report):
     """The part's checks."""
     if cluster.against_redis():
@@ -145,6 +159,7 @@ def body(report):
         without_majority(report, system, "continue")
         without_majority(report, system, "refuse")
         recovery(report, system)
+    gateway(report)
 
 
 if __name__ == "__main__":

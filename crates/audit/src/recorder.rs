@@ -19,6 +19,9 @@ const RESERVE_BYTES: usize = 4 << 20;
 const REFUSAL_WINDOW_MS: u64 = 10_000;
 const REFUSALS_PER_CLIENT: u32 = 10;
 const REFUSALS_MAX: usize = 200;
+/// The keys of a refusal, and the bytes of each name in it. Anybody can cause refusals, and large ones would push other records out.
+const REFUSAL_KEYS_MAX: usize = 4;
+const REFUSAL_NAME_BYTES_MAX: usize = 128;
 /// Successful logins, likewise. On the HTTP and etcd ports each request logs in, so only a client's first one is recorded singly.
 const LOGIN_WINDOW_MS: u64 = 60_000;
 const REDIS_LOGINS_PER_CLIENT: u32 = 20;
@@ -82,7 +85,7 @@ impl Recorder {
                 self.logins.admit(event, REDIS_LOGINS_PER_CLIENT)
             }
             (Category::Login, Outcome::Success) => self.logins.admit(event, 1),
-            (Category::Login, _) | (_, Outcome::Denied) => self.refusals.admit(event, REFUSALS_PER_CLIENT),
+            (Category::Login, _) | (_, Outcome::Denied) => self.refusals.admit(shortened(event), REFUSALS_PER_CLIENT),
             _ => Some(event),
         };
         self.push_admitted(admitted)
@@ -101,8 +104,7 @@ impl Recorder {
 
     fn push_event(&mut self, event: &Event) -> Option<Ticket> {
         let is_data = matches!(event.category, Category::Read | Category::Write) && event.outcome != Outcome::Denied;
-        // A refusal is one event however many keys it names, or it would escape its rate limit.
-        if event.keys.len() <= KEYS_MAX || event.outcome == Outcome::Denied {
+        if event.keys.len() <= KEYS_MAX {
             return self.push(&event.encode(), is_data);
         }
         let tickets: Vec<_> =
@@ -201,6 +203,14 @@ impl Recorder {
     }
 }
 
+fn shortened(mut refusal: Event) -> Event {
+    refusal.keys.truncate(REFUSAL_KEYS_MAX);
+    let names = refusal.keys.iter_mut().chain([&mut refusal.action, &mut refusal.namespace]);
+    names.for_each(|name| name.truncate(REFUSAL_NAME_BYTES_MAX));
+    refusal.detail.truncate(2 * REFUSAL_NAME_BYTES_MAX);
+    refusal
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -241,6 +251,14 @@ mod tests {
         assert!(recorder.record(refusal("other:1")).is_some());
         assert_eq!(drain(&mut recorder, 1).len(), 11);
         assert_eq!(drain(&mut recorder, REFUSAL_WINDOW_MS).iter().map(|event| event.count).collect::<Vec<_>>(), [990]);
+    }
+
+    #[test]
+    fn a_refusal_is_one_small_record() {
+        let mut recorder = Recorder::new(NodeId(1));
+        let keys = vec![Bytes::from(vec![b'k'; 5000]); 200];
+        recorder.record(Event { keys, ..write(b"", 1).with_detail([b'd'; 5000]).with_outcome(Outcome::Denied) });
+        assert!(recorder.counts().queued == 1 && recorder.counts().queued_bytes < 1000);
     }
 
     #[test]

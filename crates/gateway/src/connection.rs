@@ -280,7 +280,9 @@ impl ConnectionState {
         {
             return Action::Authenticate(attempt);
         }
-        if cx.gateway.audit.is_enabled() {
+        // Without rules, only commands without keys and admin commands can be audited.
+        let is_plain_data = || cx.table.map.audit.rules.is_empty() && spec.has_keys() && !spec.flags.has(Flag::Admin);
+        if cx.gateway.audit.is_enabled() && !is_plain_data() {
             return self.run_audited(command, cx);
         }
         self.audit.awaited = None;

@@ -165,8 +165,10 @@ fn append<S: Store>(store: &mut S, events: &Bytes, now: WallMs) -> Result<u64, S
 /// The store cannot be read.
 pub fn trim<S: Store>(store: &mut S, retention: Retention, now: WallMs) -> Result<bool, S::Error> {
     let mut head = Head::load(store)?;
-    let mut bytes = head.bytes;
-    let mut count = 0;
+    if head.base == head.last {
+        return Ok(false);
+    }
+    let (mut bytes, mut count) = (head.bytes, 0);
     let removed = indexes(store, head.base.seq, |index| {
         let is_due = bytes > retention.max_bytes || now.0.saturating_sub(index.appended.0) > retention.max_age_ms;
         (bytes, count) = (bytes.saturating_sub(index.bytes), count + 1);

@@ -8,6 +8,9 @@ use audit::{Category, Event};
 use bytes::Bytes;
 use command::{Command, Flag, Group};
 
+/// More than the valid options of any admin command take.
+const OPTIONS_BYTES_MAX: usize = 256;
+
 /// How a command appears in the audit log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Class {
@@ -75,6 +78,9 @@ pub fn reads_while_writing(command: &Command) -> bool {
 pub fn describe_admin(command: &Command) -> (Vec<Bytes>, Vec<u8>) {
     let (name, args) = (command.spec.name, &command.args);
     let join = |words: &[Bytes]| words.join(&b' ');
+    let options = |words: &[Bytes]| {
+        words.iter().flat_map(|word| b" ".iter().chain(word)).skip(1).take(OPTIONS_BYTES_MAX).copied().collect()
+    };
     match name {
         "acl|setuser" => {
             // A name with a space is no user's. It selects a change of the admin API, whose subject follows.
@@ -88,8 +94,8 @@ pub fn describe_admin(command: &Command) -> (Vec<Bytes>, Vec<u8>) {
             let pairs: Vec<_> = words[2..].chunks(2).filter(is_known).collect();
             (pairs.iter().map(|pair| pair[0].clone()).collect(), join(&pairs.concat()))
         }
-        "flushall" | "flushdb" | "swapdb" => (Vec::new(), join(&args[1..])),
-        _ if name.starts_with("client|") || name == "sentinel|failover" => (Vec::new(), join(&args[2..])),
+        "flushall" | "flushdb" | "swapdb" => (Vec::new(), options(&args[1..])),
+        _ if name.starts_with("client|") || name == "sentinel|failover" => (Vec::new(), options(&args[2..])),
         _ => (Vec::new(), Vec::new()),
     }
 }

@@ -227,9 +227,23 @@ impl ConnectionState {
             return;
         }
         let event = Event::new(self.actor(cx), Class::of(command).category(command), command.spec.name);
-        let keys = command.keys().take(KEYS_MAX).cloned().collect();
+        // Clients that have not logged in put no text of their own into the log.
+        let keys = command.keys().take(if self.is_authenticated() { KEYS_MAX } else { 0 }).cloned().collect();
         let event = Event { keys, db: self.profile.db, ..event.in_namespace(&self.namespace_state.name) };
         cx.gateway.audit.record(event.with_outcome(Outcome::Denied), cx.wall);
+    }
+
+    /// Records a login with valid credentials that was refused its namespace.
+    pub(crate) fn audit_namespace_refusal(&self, identity: &Identity, namespace: Option<&str>, cx: Context<'_>) {
+        if cx.gateway.audit.is_enabled() {
+            let known = namespace.filter(|name| cx.table.map.namespace(name).is_some()).unwrap_or_default();
+            let event = Event::login(super::actor(identity, &self.source(cx), Port::Redis), Outcome::Denied);
+            cx.gateway.audit.record(event.in_namespace(known).with_detail("no access to the namespace"), cx.wall);
+        }
+    }
+
+    fn source(&self, cx: Context<'_>) -> String {
+        cx.gateway.clients.get(self.id.client).map_or_else(String::new, |client| client.addr.clone())
     }
 
     fn refresh_caller(&mut self, cx: Context<'_>) {
@@ -248,7 +262,7 @@ impl ConnectionState {
     }
 
     fn actor(&self, cx: Context<'_>) -> Actor {
-        let source = cx.gateway.clients.get(self.id.client).map_or_else(String::new, |client| client.addr.clone());
+        let source = self.source(cx);
         self.identity()
             .map_or_else(|| Actor::anonymous(&source, Port::Redis), |who| super::actor(who, &source, Port::Redis))
     }

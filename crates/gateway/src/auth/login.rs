@@ -124,7 +124,9 @@ impl ConnectionState {
             return Err(WRONG_PASSWORD);
         };
         let namespace = split_name(name, cx.gateway).0.map(String::from_utf8_lossy);
-        let destination = self.destination(&user, namespace.as_deref(), &cx.table.map)?;
+        let destination = self.destination(&user, namespace.as_deref(), &cx.table.map);
+        let destination =
+            destination.inspect_err(|_| self.audit_namespace_refusal(&identity, namespace.as_deref(), cx))?;
         let before = self.login.take();
         self.enter(destination, cx);
         self.log_in(Login::new(Arc::new(identity), user, users.version(), true, cx.gateway), true, cx.gateway);

@@ -55,8 +55,8 @@ pub fn query(
         while printed < wanted && end.is_none_or(|end| query.cursor < Some(end)) {
             query.limit = Some((wanted - printed).min(AUDIT_PAGE_MAX.into()) as u32);
             let page = fetch(client, &query)?;
-            write_records(&mut out, &page.records, format)?;
             printed += page.records.len() as u64;
+            write_records(&mut out, &page.records, format)?;
             // A busy log would otherwise never end.
             (query.cursor, end) = (Some(page.next), end.or(Some(page.head_seq)));
         }
@@ -141,6 +141,9 @@ pub fn export(
     }
     // The file appears only when it is complete, readable by its owner alone.
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    if !folder.is_dir() {
+        return Err(Failure::usage(format!("the folder {} does not exist", folder.display())));
+    }
     let unwritable =
         |error: io::Error| Failure::usage(format!("{} cannot be written: {}", path.display(), error.kind()));
     let mut file = tempfile::NamedTempFile::new_in(folder).map_err(unwritable)?;

@@ -123,14 +123,21 @@ impl Node {
         PendingEvent(Some((auditor.clone(), auditor.stamp(event, clock::wall()))))
     }
 
-    /// Waits until an event is committed, the log turns out to be stalled, or a request would time out.
+    /// Waits until an event is committed, an attempt to write has failed, or a request would time out.
     pub async fn await_audit(&self, ticket: Option<Ticket>) {
         let (Some(ticket), auditor) = (ticket, &self.gateway.audit) else { return };
         let mut attempts = self.audit_writer.attempts.subscribe();
         self.audit_writer.hurry.notify_one();
-        let is_settled = |(): &()| auditor.recorder().is_written(ticket) || auditor.is_stalled();
+        // An earlier failure does not count: a leader may have been elected since.
+        let settled = async {
+            while !auditor.recorder().is_written(ticket) {
+                if attempts.changed().await.is_err() || auditor.is_stalled() {
+                    break;
+                }
+            }
+        };
         // The caller checks whether the event was written.
-        let _ = timeout(self.config.timeouts.request, attempts.wait_for(is_settled)).await;
+        let _ = timeout(self.config.timeouts.request, settled).await;
     }
 
     /// Runs `work`, whose calls of [`Node::call_system`] commit `event` together with their effects. If the system shard has recorded
