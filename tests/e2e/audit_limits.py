@@ -144,8 +144,9 @@ def gateway(report):
             client.pipeline([["SET", "k", "v"], ["ACL", "SETUSER", "ann"]])
         flush(system)
         records = query(system, "--action", "join,set,acl", "--outcome", "success", index=GATEWAY)
-        seen = sorted((r["action"], r["port"], r["keys"]) for r in records)
-        wanted = [("acl|setuser", "redis", ["ann"]), ("join", "peer", [str(GATEWAY + 1)]), ("set", "redis", ["k"])]
+        # A node applies to several members at once, and each of them may record it.
+        seen = {(r["action"], r["port"], *r["keys"]) for r in records}
+        wanted = {("acl|setuser", "redis", "ann"), ("join", "peer", str(GATEWAY + 1)), ("set", "redis", "k")}
         report.equal("a gateway's admission and its clients' requests are recorded", seen, wanted)
 
 

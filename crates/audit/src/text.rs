@@ -50,7 +50,7 @@ impl<const N: usize> FromStr for Hex<N> {
 
 fn hex_byte(digits: &[u8]) -> Option<u8> {
     let [high, low] = digits else { return None };
-    u8::try_from(char::from(*high).to_digit(16)? << 4 | char::from(*low).to_digit(16)?).ok()
+    u8::try_from((char::from(*high).to_digit(16)? << 4) | char::from(*low).to_digit(16)?).ok()
 }
 
 /// A time that is written in RFC 3339, in UTC and with milliseconds.

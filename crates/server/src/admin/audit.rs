@@ -124,10 +124,11 @@ fn examine(page: &Page, backwards: bool, filter: &Filter, limit: usize, result: 
         }
         for record in records {
             let seq = record.position.seq;
-            if result.records.len() >= limit || seq > result.head_seq && !backwards {
+            if result.records.len() >= limit || (seq > result.head_seq && !backwards) {
                 return Ok(true);
             }
-            if if backwards { seq < result.next } else { seq > result.next } {
+            let is_beyond_cursor = if backwards { seq < result.next } else { seq > result.next };
+            if is_beyond_cursor {
                 result.next = seq;
                 result.records.extend(filter.passes(&record.event).then(|| RecordLine::from(&record)));
             }

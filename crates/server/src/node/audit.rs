@@ -320,7 +320,10 @@ pub async fn require_audit_log(node: Arc<Node>) {
 /// Writes a signed checkpoint to the process log at intervals while this node leads the system shard, also when nothing happens.
 pub async fn log_checkpoints(node: Arc<Node>) {
     let interval = node.config.audit.checkpoint_interval;
-    while !interval.is_zero() {
+    if interval.is_zero() {
+        return;
+    }
+    loop {
         sleep(interval).await;
         let leads = node.shared.table().shards.get(&ShardId::SYSTEM).and_then(|shard| shard.leader()) == Some(node.id);
         if leads

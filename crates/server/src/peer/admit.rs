@@ -53,7 +53,8 @@ async fn admit(node: &Node, theirs: &Hello, order: &Order) -> AdminOutcome {
     let method = if theirs.token.is_some() { audit::Method::Token } else { audit::Method::None };
     let actor = audit::Actor { method, ..audit::Actor::anonymous(&address, audit::Port::Peer) };
     let event = audit::Event::new(actor, audit::Category::Admin, "join").with_key(theirs.node.0.to_string());
-    if node.shared.table().map.after_at(order, clock::wall()).is_ok() {
+    let expected = node.shared.table().map.after_at(order, clock::wall()).map(|after| after.is_some());
+    if expected == Ok(true) {
         let outcome =
             |result: &AdminOutcome| if matches!(result, Ok(Ok(()))) { Outcome::Success } else { Outcome::Failure };
         return node.audit_change(event, node.run_admin_command(order), outcome).await;
@@ -61,6 +62,8 @@ async fn admit(node: &Node, theirs: &Hello, order: &Order) -> AdminOutcome {
     // An applicant can repeat this at will, so its refusal takes the rate-limited path.
     let result = node.run_admin_command(order).await;
     match &result {
+        // It was admitted before.
+        Ok(Ok(())) if expected.is_ok() => {}
         Ok(Ok(())) => node.audit(event),
         Ok(Err(refused)) => node.audit(event.with_detail(&refused.why).with_outcome(Outcome::Denied)),
         Err(_) => {}
