@@ -47,13 +47,22 @@ pub async fn judge(node: &Node, theirs: &Hello, last: Option<(Life, bool)>) -> V
     }
 }
 
+/// The time in which a change of the cluster map normally reaches every node.
+const MAP_LAG: std::time::Duration = std::time::Duration::from_millis(300);
+
 /// Submits the command that admits a node, and records it in the audit log.
 async fn admit(node: &Node, theirs: &Hello, order: &Order) -> AdminOutcome {
     let address = theirs.applies.as_ref().map_or("", |record| &record.peer);
     let method = if theirs.token.is_some() { audit::Method::Token } else { audit::Method::None };
     let actor = audit::Actor { method, ..audit::Actor::anonymous(&address, audit::Port::Peer) };
     let event = audit::Event::new(actor, audit::Category::Admin, "join").with_key(theirs.node.0.to_string());
-    let expected = node.shared.table().map.after_at(order, clock::wall()).map(|after| after.is_some());
+    let expect = || node.shared.table().map.after_at(order, clock::wall()).map(|after| after.is_some());
+    let mut expected = expect();
+    if expected.is_err() && theirs.token.is_some() && node.gateway.audit.is_enabled() {
+        // The token may have been created a moment ago on another node.
+        tokio::time::sleep(MAP_LAG).await;
+        expected = expect();
+    }
     if expected == Ok(true) {
         let outcome =
             |result: &AdminOutcome| if matches!(result, Ok(Ok(()))) { Outcome::Success } else { Outcome::Failure };
