@@ -1,7 +1,7 @@
 """Peer links when packets are dropped: a node changes its address under the same name, and a paused node keeps its links.
 
 The part runs in user, network and mount namespaces of its own, with a private /etc/hosts. It needs `unshare`, `nsenter`,
-`setpriv`, `ip` and `nft`, but no root. Healing times are printed, not judged.
+`setpriv`, `ip`, `tc` and `nft`, but no root. Healing times are printed, not judged.
 """
 
 import json
@@ -23,6 +23,8 @@ DEADLINE_SECONDS = 60
 PAUSE_SECONDS = 7
 # Enough to grow a link's send buffer so far that heartbeats alone need minutes to fill it.
 LOAD_MIB = 32
+LARGE_MIB = 60
+SLOW_LINK = "rate 400mbit burst 256kb latency 20ms"
 NODES = (1, 2, 3)
 PORTS = {"redis": 6379, "redis_cluster": 7379, "peer": 8379, "http": 9379, "etcd": 2379}
 DROP_ALL = """
@@ -41,6 +43,7 @@ class Cluster:
         self.folder = folder
         self.addresses = {node: [machines.addresses[node - 1]] for node in NODES}
         self.processes = {}
+        self.is_patient = False
 
     def on(self, machine, *words):
         """Runs a command on a machine."""
@@ -54,7 +57,9 @@ class Cluster:
 
     def start(self, node, machine):
         """Starts a node without waiting for it."""
-        lines = [f"node = {node}", f'data_dir = "{self.folder}/n{node}"', "protected_mode = false", "[listen]"]
+        lines = [f"node = {node}", f'data_dir = "{self.folder}/n{node}"', "protected_mode = false"]
+        lines += [f'timeouts.request = "{DEADLINE_SECONDS}s"'] if self.is_patient else []
+        lines += ["[listen]"]
         lines += [f'{name} = "0.0.0.0:{port}"' for name, port in PORTS.items()]
         lines += [f'[peers.{peer}]\nhost = "node{peer}"' for peer in NODES]
         config = self.folder / f"n{node}.toml"
@@ -172,6 +177,21 @@ def pauses_with_a_full_receive_window(cluster):
     return seconds
 
 
+def large_write_keeps_the_leader(cluster):
+    """The entry takes several election timeouts to reach the followers, so heartbeats have to pass it."""
+    cluster.is_patient = True
+    cluster.start_all()
+    for machine in range(len(NODES)):
+        cluster.on(machine, "tc", "qdisc", "add", "dev", "eth0", "root", "tbf", *SLOW_LINK.split())
+    shard = lambda: next(shard for shard in cluster.status(1)["shards"] if shard["namespace"] == "default")
+    before = shard()
+    with cluster.connect(before["leader"]) as connection:
+        connection.call("SET", "large", os.urandom(LARGE_MIB << 20))
+    if shard()["term"] != before["term"]:
+        raise AssertionError("there was an election")
+    return cluster.wait_healed()
+
+
 def run_case(results, case, hosts):
     """Runs a case on fresh machines."""
     name = case.__name__.replace("_", " ")
@@ -204,6 +224,7 @@ def body(results):
             changes_address_while_running,
             first_address_drops_packets,
             pauses_with_a_full_receive_window,
+            large_write_keeps_the_leader,
         ):
             run_case(results, case, Path(hosts.name))
 
