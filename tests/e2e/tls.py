@@ -51,6 +51,10 @@ class System(SecureNodes):
         """The number of a node's log lines that have all of these parts."""
         return sum(all(part in line for part in parts) for line in self.log(index).splitlines())
 
+    def await_log(self, *parts, index=0):
+        """Waits for such a line. A client can see a refusal before the node has logged it."""
+        return proc.wait_for(f"a log line with {parts}", lambda: self.logs(*parts, index=index))
+
     def publish_revocations(self):
         for index in EVERY:
             self.install(index, "crl.pem", self.authority.crl)
@@ -154,7 +158,7 @@ def bad_certificates(report, system):
     for pair, alert, cause in cases:
         answers = {name: handshake(port, client_context(authority.ca, pair)) for name, port in system.ports.items()}
         report.check(f"every port refuses: {cause}", all(a.endswith(alert) for a in answers.values()), answers)
-        logged = [system.logs(REFUSAL, cause, f'"{port}"') > 0 for port in ("redis", "etcd", "http", "peer")]
+        logged = [system.await_log(REFUSAL, cause, f'"{port}"') for port in ("redis", "etcd", "http", "peer")]
         report.check("and logs it", all(logged), logged)
     peer = system.ports["peer"]
     report.equal("the peer port takes a node", handshake(peer, client_context(issuer[0], authority.node())), "accepted")
@@ -166,7 +170,7 @@ def bad_certificates(report, system):
     ]
     for pair, cause in impostors:
         answer = handshake(peer, client_context(authority.ca, pair))
-        report.check(f"but nobody else: {cause}", "ALERT" in answer and system.logs(REFUSAL, cause), answer)
+        report.check(f"but nobody else: {cause}", "ALERT" in answer and system.await_log(REFUSAL, cause), answer)
     answer = handshake(system.ports["redis"], system.context(), "elsewhere.example")
     report.equal("a client refuses a name that the certificate lacks", answer, "CERTIFICATE_VERIFY_FAILED")
 
@@ -210,7 +214,9 @@ def stalled_handshakes(report, system):
         report.equal("so is HTTP", system.get(0, "/livez", proc.DEADLINE_SECONDS)[0], 200)
         context = client_context(system.trusted, system.authority.node())
         report.equal("so are peers", handshake(system.ports["peer"], context), "accepted")
-        report.check("because the oldest gave way", system.refusals("overload") and system.logs("too many handshakes"))
+        report.check(
+            "because the oldest gave way", system.await_log("too many handshakes") and system.refusals("overload")
+        )
     return [stall(system, port) for port in system.ports] + [Connection(port) for port in system.ports.values()]
 
 
@@ -243,7 +249,7 @@ def open_connections(report, system):
         report.check("a revocation ends connections and watches", all(c.closed_by_peer() for c in revoked))
         report.within("that", time.monotonic() - began, 3)
         report.check("so does an expiry", all(connection.closed_by_peer() for connection in expiring))
-        report.check("which is logged", system.logs("open connections were ended", "is revoked", index=GATEWAY))
+        report.check("which is logged", system.await_log("open connections were ended", "is revoked", index=GATEWAY))
         report.equal("other clients go on", other.call("PING"), "PONG")
 
 
@@ -276,7 +282,7 @@ def body(report):
         for case in (open_connections, bad_node):
             report.run(case.__name__, case, report, system)
         report.check("stalled and silent handshakes time out", all(c.closed_by_peer() for c in stalled))
-        report.check("which is logged", system.logs(REFUSAL, "timed out"))
+        report.check("which is logged", system.await_log(REFUSAL, "timed out"))
         report.equal("no node has ended", system.dead(), {})
 
 
