@@ -9,6 +9,7 @@ mod memory;
 mod queries;
 mod reads;
 mod requests;
+mod return_paths;
 mod users;
 mod version;
 
@@ -84,6 +85,7 @@ pub struct Node {
     dispatcher: Mutex<Dispatcher<Waiter>>,
     liveness: Mutex<Liveness>,
     queries: Queries,
+    return_paths: return_paths::ReturnPaths,
     /// The forwarded requests in flight here, by peer and client ID.
     forwarded: Mutex<BTreeMap<(NodeId, u64), Forwards>>,
     /// The peers that have tracking clients, and need to know which keys change.
@@ -180,6 +182,7 @@ impl Node {
             knows_users: watch::Sender::new(false),
             login_limits: LoginLimits::default(),
             saving_users: Mutex::default(),
+            return_paths: Default::default(),
             peer_unreachable: tokio::sync::Notify::new(),
         };
         node.sync_peers();
@@ -410,7 +413,7 @@ impl Node {
             self.peers.send(id, PeerMessage::Listen);
         }
         self.liveness(&mut wakes, |liveness, _| liveness.link_up(id));
-        self.dispatch(&mut wakes, |dispatcher, out| dispatcher.link_up(id, clock::now(), out));
+        self.resume_forwarding(id, &mut wakes);
         wakes.finish(&self.peers);
         self.publish_suspects();
     }

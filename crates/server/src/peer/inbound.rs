@@ -111,18 +111,19 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
     let is_new_incarnation = latest.of(theirs.node).is_none_or(|(last, _)| last.boot != boot);
     let (is_replaced, earlier_stood) = latest.replace(theirs.node, theirs.life());
     if earlier_stood {
-        broken(node, theirs.node);
+        node.return_path_down(theirs.node, None);
     }
     if is_new_incarnation {
         node.peers.notify(theirs.node, PeerEvent::Started { boot });
     }
     // What changed while there was no connection was not told here.
     node.invalidate_client_caches();
+    let source = stream.remote_addr();
     let end = tokio::select! {
         end = receive(node, stream, theirs.node, buffer) => end,
         _ = is_replaced => return Ok(()),
     };
-    broken(node, theirs.node);
+    node.return_path_down(theirs.node, Some(source));
     match end {
         LinkError::Io(error) if is_dead_host(&error) => {
             node.peers.notify(theirs.node, PeerEvent::Unreachable { boot });
@@ -136,10 +137,14 @@ async fn serve(node: &Arc<Node>, mut stream: Stream, hello: &Hello, latest: &Lat
 async fn receive(node: &Arc<Node>, mut stream: Stream, from: NodeId, mut buffer: BytesMut) -> LinkError {
     let mut router = Router::new(node.clone(), from);
     let (mut scratch, mut fragments) = (vec![0; READ_BYTES], BytesMut::new());
+    let mut source = Some(stream.remote_addr());
     loop {
         loop {
             match next_whole_message(&mut buffer, &mut fragments) {
-                Ok(Some(message)) => router.take(message),
+                Ok(Some(message)) => {
+                    source.take().into_iter().for_each(|source| node.return_path_up(from, source));
+                    router.take(message);
+                }
                 Ok(None) => break,
                 Err(error) => {
                     router.finish();
@@ -153,14 +158,6 @@ async fn receive(node: &Arc<Node>, mut stream: Stream, from: NodeId, mut buffer:
             Ok(n) => append(&mut buffer, &scratch[..n]),
             Err(error) => return error.into(),
         }
-    }
-}
-
-/// Answers that were on their way here are lost, even if this node's own link to the peer still stands.
-fn broken(node: &Node, peer: NodeId) {
-    node.link_down(peer);
-    if node.peers.is_up(peer) {
-        node.link_up(peer);
     }
 }
 
