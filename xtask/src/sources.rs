@@ -12,6 +12,8 @@ const CORE: &[&str] = &[
     "command",
     "access",
     "audit",
+    "backup",
+    "encryption",
     "oidc",
     "protocol",
     "cluster",

@@ -63,6 +63,10 @@ pub enum Feature {
     Audit = 18,
     /// Large frames between nodes are sent in fragments. An earlier release would close the link.
     Fragments = 19,
+    /// Polder's own table files, and encrypted data directories. An earlier release could not open them.
+    Encryption = 20,
+    /// Backups, restores and exports. An earlier release could not decode their requests.
+    Backups = 21,
 }
 
 impl Feature {
@@ -93,6 +97,8 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Identity, "users can have roles and API tokens, and log in on every port"),
     (Feature::Audit, "logins and admin commands are recorded in the audit log"),
     (Feature::Fragments, "large writes and replies do not delay heartbeats"),
+    (Feature::Encryption, "data directories use the new table format, and can be encrypted"),
+    (Feature::Backups, "data can be backed up, restored and exported"),
 ];
 
 impl Level {

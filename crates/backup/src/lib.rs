@@ -1,0 +1,1 @@
+//! Backups: their format, the job that writes them, and reading them back.

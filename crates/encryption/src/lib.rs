@@ -1,0 +1,14 @@
+//! Encryption at rest: data keys, the ciphers derived from them, and the master keys that wrap them.
+//!
+//! ```text
+//!   master key ── wraps ──▶ data key ── HKDF(salt, purpose) ──▶ cipher ── counter as nonce ──▶ sealed bytes
+//! ```
+//!
+//! Whoever starts to write draws a fresh salt and counts nonces from there. No nonce repeats under one cipher, even if a file is
+//! recycled, cut or copied.
+
+mod cipher;
+mod keys;
+
+pub use cipher::{Cipher, DataKey, KeyId, SECRET_BYTES, Salt, TAG_BYTES, Unauthentic};
+pub use keys::{KeyError, Keys, MasterKey, MemKeys, NoKeys};

@@ -1,0 +1,102 @@
+//! One blocking HTTP client for all services, and its adapter for `object_store`.
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
+use std::future::Future;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use ureq::Agent;
+use ureq::http::{Method, Request, Response};
+use ureq::tls::{Certificate, RootCerts, TlsConfig, TlsProvider};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// No object of a backup is larger.
+const RESPONSE_BYTES_MAX: u64 = 2 << 30;
+
+/// A client with a pool of connections. It follows no redirect and ignores proxies in the environment.
+#[derive(Clone, Debug)]
+pub struct Http(Agent);
+
+impl Http {
+    /// A client that trusts the CAs in the file `ca`, or those of the system. `timeout` bounds each request as a whole.
+    ///
+    /// # Errors
+    /// The file cannot be used.
+    pub fn new(ca: Option<&Path>, timeout: Duration) -> Result<Http, String> {
+        let authorities = match ca {
+            Some(path) => Some(tls::Authorities::load(path).map_err(|error| error.to_string())?),
+            // Plain HTTP works on a machine without CAs.
+            None => tls::Authorities::system().ok(),
+        };
+        let roots = authorities.iter().flat_map(tls::Authorities::certificates);
+        let roots = roots.map(|der| Certificate::from_der(der).to_owned()).collect();
+        let tls = TlsConfig::builder()
+            .provider(TlsProvider::Rustls)
+            .unversioned_rustls_crypto_provider(tls::provider())
+            .root_certs(RootCerts::Specific(Arc::new(roots)));
+        let config = Agent::config_builder()
+            .proxy(None)
+            .http_status_as_error(false)
+            .max_redirects(0)
+            .timeout_connect(Some(CONNECT_TIMEOUT))
+            .timeout_global(Some(timeout))
+            .tls_config(tls.build());
+        Ok(Http(config.build().into()))
+    }
+
+    /// Sends a request and reads the whole response, whatever its status.
+    ///
+    /// # Errors
+    /// There is no complete response.
+    pub fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, ureq::Error> {
+        let (parts, body) = request.into_parts();
+        let response = if body.is_empty() && !matches!(parts.method, Method::PUT | Method::POST) {
+            self.0.run(Request::from_parts(parts, ()))?
+        } else {
+            self.0.run(Request::from_parts(parts, &body[..]))?
+        };
+        let (parts, mut body) = response.into_parts();
+        let bytes = body.with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;
+        Ok(Response::from_parts(parts, bytes.into()))
+    }
+}
+
+/// Runs one of `object_store`'s futures on the calling thread. Its requests block that thread.
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
+    thread_local! {
+        static RUNTIME: tokio::runtime::Runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build()
+            .expect("a runtime without I/O needs no resource");
+    }
+    RUNTIME.with(|runtime| runtime.block_on(future))
+}
+
+impl HttpConnector for Http {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Http {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (parts, body) = request.into_parts();
+        let body = body.collect().await?.to_bytes();
+        let response = self.send(Request::from_parts(parts, body)).map_err(|error| {
+            let kind = match error {
+                ureq::Error::Timeout(_) => HttpErrorKind::Timeout,
+                ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => HttpErrorKind::Connect,
+                ureq::Error::Io(_) => HttpErrorKind::Request,
+                _ => HttpErrorKind::Unknown,
+            };
+            HttpError::new(kind, error)
+        })?;
+        Ok(response.map(Into::into))
+    }
+}
