@@ -15,6 +15,9 @@ pub enum EngineError {
     /// There is no room left to write; nothing changed, and the same call may succeed once space returns.
     #[error("engine has no room: {0}")]
     Full(String),
+    /// A file is intact, but the key that sealed it is missing or wrong. This never starts a rebuild.
+    #[error("engine data cannot be decrypted: {0}")]
+    Key(#[from] encryption::KeyError),
 }
 
 /// Ordered keys and values at one point in time. Keys are relative to one shard, except where an implementation says

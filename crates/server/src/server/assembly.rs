@@ -1,5 +1,6 @@
 //! Bringing the parts of a node together.
 
+use super::engine::open_store;
 use super::listeners::{Entrance, Listeners};
 use super::{Server, Signals, Threads, keep_time, start_flusher, stateless, watch_engine};
 use crate::admin;
@@ -7,7 +8,7 @@ use crate::bootstrap::{WaitReason, confirm_identity, decide, wait_for_intact_pee
 use crate::clock;
 use crate::config::Config;
 use crate::datadir::SharedDisk;
-use crate::datadir::{DataDir, Stage, create_private_dir, engine_number, load_map, load_users, save_map_copy};
+use crate::datadir::{DataDir, Stage, engine_number, load_map, load_users, save_map_copy};
 use crate::error::StartError;
 use crate::etcd;
 use crate::inbox::{Inbox, Outlet};
@@ -15,10 +16,7 @@ use crate::link::Peers;
 use crate::mailbox::Waiter;
 use crate::net::{Transport, until};
 use crate::node::acknowledge_versions;
-use crate::node::{
-    HEADROOM_MIN_BYTES, Memory, Node, Step, WorkerInbox, cache_bytes, count_expiring_keys, large_write_bytes,
-    learn_users, manage_memory, serve_long_reads,
-};
+use crate::node::{Memory, Node, Step, WorkerInbox, count_expiring_keys, learn_users, manage_memory, serve_long_reads};
 use crate::peer;
 use crate::redundancy;
 use crate::resp;
@@ -31,6 +29,7 @@ use ::node::{
     ScriptLimits, Shared, SplitConfig, StateConfig, StateInput, StateSide, TransferConfig, WorkerBoot, boot,
 };
 use access::Users;
+use encryption::{Keys, NoKeys};
 use gateway::{Gateway, Port, ProcessInfo, Settings};
 use platform::fill_secret;
 use protocol::peer::{Hello, Standing};
@@ -41,7 +40,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use stdx::Rng;
 use storage::log::{Log, LogOptions, LogReader, LogWriter, Preparer, Recovered};
-use storage::{EngineError, FjallEngine, FjallOptions, Store, StoreOptions};
+use storage::{EngineError, Store};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
@@ -91,8 +90,9 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     }
     config.advertise.joined = data.joined();
     (hello.joined, hello.life) = (data.joined(), data.begin_life());
+    let keys: Arc<dyn Keys> = Arc::new(NoKeys);
     let (mut logs, recovered) = open_logs(&config, &data)?;
-    let (store, booted) = open_state(&config, &data, &recovered, &entrance)?;
+    let (store, booted) = open_state(&config, &data, &keys, &recovered, &entrance)?;
     // Whole numbers of JSON are exact up to 53 bits.
     config.advertise.engine = engine_number(&store, secret()? >> 11 | 1)?;
     let Boot { table, workers: boots, rebuilt } = booted;
@@ -251,6 +251,7 @@ fn standing(data: &DataDir) -> Standing {
 fn open_state(
     config: &Config,
     data: &DataDir,
+    keys: &Arc<dyn Keys>,
     recovered: &[(LogReader<SharedDisk>, Recovered)],
     entrance: &Entrance<'_>,
 ) -> Result<(Store, Boot), StartError> {
@@ -263,7 +264,7 @@ fn open_state(
             }
             checked => checked?,
         }
-        let (store, boot) = try_open_state(config, data, recovered)?;
+        let (store, boot) = try_open_state(config, data, keys, recovered)?;
         data.check_logs_can_be_rebuilt(config.node, &store, &boot, &logs)?;
         Ok((store, boot))
     };
@@ -283,15 +284,16 @@ fn open_state(
         },
     };
     data.set_aside_engine(&why)?;
-    try_open_state(config, data, recovered)
+    try_open_state(config, data, keys, recovered)
 }
 
 fn try_open_state(
     config: &Config,
     data: &DataDir,
+    keys: &Arc<dyn Keys>,
     recovered: &[(LogReader<SharedDisk>, Recovered)],
 ) -> Result<(Store, Boot), StartError> {
-    let store = open_store(config, data)?;
+    let store = open_store(config, data, keys, entropy())?;
     let map = load_map(&store, config, data)?;
     let origin = match data.stage() {
         Stage::Founding => Origin::Founding,
@@ -299,29 +301,6 @@ fn try_open_state(
     };
     let boot = boot(config.node, map, &store, recovered, origin, clock::now())?;
     Ok((store, boot))
-}
-
-fn open_store(config: &Config, data: &DataDir) -> Result<Store, StartError> {
-    let memory = config.limits.memory;
-    let reserve = config.limits.log.reserve_bytes;
-    let options = FjallOptions {
-        block_cache_bytes: memory.block_cache_bytes as u64,
-        reserve_bytes: reserve / 2,
-        // Before the logs are short of room, and until they have enough again.
-        scarce_bytes: reserve.saturating_add(4 * HEADROOM_MIN_BYTES),
-        ..FjallOptions::default()
-    };
-    let path = data.engine();
-    create_private_dir(&path).map_err(|error| StartError::Directory { path: path.clone(), error })?;
-    let engine = FjallEngine::open(&path, &options)?;
-    let options = StoreOptions {
-        cache_bytes: cache_bytes(&memory, 0) as u64,
-        flush_bytes: memory.active_table_bytes as u64,
-        hash_seed: entropy(),
-    };
-    let store = Store::open(Arc::new(engine), options)?;
-    store.allow_large_writes(large_write_bytes(&memory) as u64);
-    Ok(store)
 }
 
 fn gateway(config: &Config, users: Users, standing: &Standing) -> Gateway {

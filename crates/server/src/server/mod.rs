@@ -1,6 +1,7 @@
 //! Starting a node, running it until it is told to stop, and draining it.
 
 mod assembly;
+mod engine;
 mod listeners;
 mod namespace_ports;
 mod signals;

@@ -41,6 +41,7 @@ use super::value::copied;
 use super::{Change, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
 use crate::{EngineError, View};
 use bytes::Bytes;
+use encryption::KeyId;
 use files::{KEYSPACES, clear_unfinished, remove_tables, restore_dataless};
 use fjall::config::{
     BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
@@ -50,6 +51,7 @@ use large::{Ingested, WAIT_AT_TABLES};
 use merger::Merger;
 use parking_lot::Mutex;
 use rustix::io::Errno;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::ops::{Bound, ControlFlow};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -440,6 +442,10 @@ impl Engine for FjallEngine {
                 .sum::<u64>())
         });
         sum.unwrap_or(0)
+    }
+
+    fn bytes_by_key(&self) -> BTreeMap<KeyId, u64> {
+        BTreeMap::from([(KeyId::PLAINTEXT, self.disk_bytes())])
     }
 
     fn damage(&self) -> Option<String> {

@@ -20,9 +20,11 @@ mod tests;
 use super::{Change, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
 use crate::{EngineError, View};
 use bytes::Bytes;
+use encryption::KeyId;
 use order::Orders;
 use scan::{Scan, Visit};
 use sha2::{Digest as _, Sha256};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -207,6 +209,10 @@ impl Engine for LongKeys<Arc<dyn Engine>> {
         }
         let ranges = Part::ALL.map(|part| part.range(start, end));
         short + ranges.iter().map(|(from, to)| self.inner.approximate_bytes(from, to)).sum::<u64>()
+    }
+
+    fn bytes_by_key(&self) -> BTreeMap<KeyId, u64> {
+        self.inner.bytes_by_key()
     }
 
     fn damage(&self) -> Option<String> {

@@ -5,6 +5,7 @@ use super::value::copied;
 use super::{Change, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
 use crate::{EngineError, View};
 use bytes::Bytes;
+use encryption::KeyId;
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -212,6 +213,10 @@ impl Engine for MemEngine {
             return 0;
         };
         map.range::<[u8], _>(range).map(|(k, v)| (k.len() + v.len()) as u64).sum()
+    }
+
+    fn bytes_by_key(&self) -> BTreeMap<KeyId, u64> {
+        BTreeMap::new()
     }
 
     fn compact(&self) {}

@@ -23,6 +23,8 @@ pub(crate) use long_keys::LongKeys;
 pub use mem::{Fault, MemEngine};
 
 use crate::{EngineError, View};
+use encryption::KeyId;
+use std::collections::BTreeMap;
 
 /// Longest key an engine stores, in bytes, its prefix included (the tables of fjall hold lengths in 16 bits).
 /// A store puts `long_keys` above its engine, so replicas have no such limit.
@@ -88,13 +90,16 @@ pub trait Engine: View + Send + Sync + 'static {
     /// Bytes on disk of `start..end`, roughly: tables that are only partly inside count half.
     fn approximate_bytes(&self, start: &[u8], end: &[u8]) -> u64;
 
+    /// Bytes on disk by the data key that seals them. A key that is not listed is not needed to read any of the engine's files.
+    fn bytes_by_key(&self) -> BTreeMap<KeyId, u64>;
+
     /// What was found damaged since it was opened, if anything: parts of the data cannot be read any more, and reorganization
     /// has to stop at them.
     fn damage(&self) -> Option<String> {
         None
     }
 
-    /// Asks for reorganization in the background. Returns at once.
+    /// Asks for compaction in the background, which also rewrites files that the active key does not seal. Returns at once.
     fn compact(&self);
 
     /// Stops background work and waits for it. Reading still works; the data is durable already.
