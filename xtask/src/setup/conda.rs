@@ -8,9 +8,11 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 pub const KUBERNETES: Package = Package { folder: "kubernetes-1.34", spec: "kubernetes-server==1.34.3" };
+pub const MINIO: Package = Package { folder: "minio-2025", spec: "minio-server==2025.01.20.14.49.07" };
 pub const REDIS_7_2: Package = Package { folder: "redis-7.2", spec: "redis-server==7.2.11" };
 pub const REDIS_8_8: Package = Package { folder: "redis-8.8", spec: "redis-server==8.8.0" };
 pub const VALKEY_9_1: Package = Package { folder: "valkey-9.1", spec: "valkey-server==9.1.0" };
+pub const VAULT: Package = Package { folder: "vault-2.0", spec: "vault==2.0.1" };
 
 /// A conda-forge package at a pinned version.
 pub struct Package {

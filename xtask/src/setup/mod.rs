@@ -31,6 +31,12 @@ pub enum Need {
     Redis88,
     /// Valkey 9.1, from conda-forge.
     Valkey91,
+    /// MinIO, from conda-forge.
+    Minio,
+    /// Vault, from conda-forge.
+    Vault,
+    /// A Python environment with moto, a local AWS KMS.
+    Moto,
     /// etcd and etcdctl.
     Etcd,
     /// The same in version 3.5; Debian 12 has 3.4.
@@ -122,6 +128,9 @@ fn provide(need: Need) -> Outcome {
         Need::Redis72 => conda::REDIS_7_2.install(),
         Need::Redis88 => conda::REDIS_8_8.install(),
         Need::Valkey91 => conda::VALKEY_9_1.install(),
+        Need::Minio => conda::MINIO.install(),
+        Need::Vault => conda::VAULT.install(),
+        Need::Moto => downloads::KMS.create(),
         Need::LaterEtcd => downloads::later_etcd(),
         Need::Ruff => downloads::RUFF.create(),
         Need::PythonClients => downloads::CLIENTS.create(),
@@ -177,6 +186,7 @@ pub fn python(needs: &[Need]) -> OsString {
         (Need::ClientSuites, downloads::SUITES_CLIENTS),
         (Need::JobQueues, downloads::JOBS),
         (Need::Patroni, downloads::PATRONI),
+        (Need::Moto, downloads::KMS),
         (Need::EtcdClients, downloads::ETCD_CLIENTS),
         (Need::Schemathesis, downloads::SCHEMATHESIS),
         (Need::PythonClients, downloads::CLIENTS),

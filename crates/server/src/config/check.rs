@@ -3,7 +3,7 @@
 use super::error::Report;
 use super::quantity::{show_duration, show_size};
 use super::typed::Typed;
-use super::{Config, Listen, auth, data_dir, join, listeners, oidc, peers, tls};
+use super::{Config, Listen, auth, data_dir, encryption, join, listeners, oidc, peers, tls};
 use cluster::NodeRecord;
 
 /// Checks everything. The result is consistent only if the report has no errors.
@@ -23,6 +23,7 @@ pub(super) fn check(typed: &Typed<'_>, report: &mut Report) -> Config {
         listeners::check(typed, &config, report);
         peers::check(typed, &config, report);
         tls::check(typed, &config, report);
+        encryption::check(typed, &config.encryption, report);
         check_token(typed, &config, report);
         join::check(typed, &config, report);
         check_gateway(typed, &config, report);

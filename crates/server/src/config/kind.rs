@@ -65,6 +65,10 @@ pub(super) enum Kind {
     Text,
     /// A list of `GROUP=ROLE`.
     RoleMappings,
+    /// The URL of a master key, or empty.
+    MasterKeyOrEmpty,
+    /// A list of such URLs.
+    MasterKeys,
 }
 
 /// A value of the right shape.
@@ -129,6 +133,15 @@ impl Kind {
             Kind::RoleMappings => {
                 list(text, |entry| oidc::parse_mapping(entry).map(|_| entry.to_owned()), "is not GROUP=ROLE")
             }
+            // These errors do not repeat the text, which may be a secret.
+            Kind::MasterKeyOrEmpty if !text.is_empty() => {
+                remote::master_key::check(text).map(|()| Value::Text(text.to_owned()))
+            }
+            Kind::MasterKeys => {
+                let urls = text.split(',').map(unwrapped).filter(|url| !url.is_empty());
+                let checked = urls.map(|url| remote::master_key::check(url).map(|()| url.to_owned()));
+                checked.collect::<Result<_, _>>().map(Value::List)
+            }
             Kind::Text if text.contains(char::is_control) => Err(wrong(&"has a control character")),
             Kind::CertificateNames => list(text, |name| Some(name.to_owned()), ""),
             // It may be a private key, so it is not repeated.
@@ -144,6 +157,7 @@ impl Kind {
             | Kind::NameOrEmpty
             | Kind::EndpointOrEmpty(_)
             | Kind::TokenOrEmpty
+            | Kind::MasterKeyOrEmpty
             | Kind::HostOrEmpty => Ok(Value::Text(text.to_owned())),
         }
     }
@@ -166,6 +180,10 @@ impl Kind {
             Kind::Address => "an IP address and a port, such as \"127.0.0.1:6379\" or \"[::1]:6379\"".into(),
             Kind::Path => "a path".into(),
             Kind::Text => "a text".into(),
+            Kind::MasterKeyOrEmpty => {
+                "a key file's path, awskms:KEY, vault:https://HOST:8200/MOUNT/KEY, or nothing".into()
+            }
+            Kind::MasterKeys => "a list of master keys, such as [\"old.key\"]".into(),
             Kind::RoleMappings => "a list of GROUP=ROLE, such as [\"platform=admin\", \"*=viewer\"]".into(),
             Kind::FileOrEmpty => "the path of a file, or nothing".into(),
             Kind::CertificateNames => "a list of names, such as [\"node\", \"*.polder.example\"]".into(),
@@ -182,7 +200,7 @@ impl Kind {
 
     /// Whether the value is a list: an array in TOML, or entries between commas.
     pub fn is_list(self) -> bool {
-        matches!(self, Kind::Hosts | Kind::Origins | Kind::CertificateNames | Kind::RoleMappings)
+        matches!(self, Kind::Hosts | Kind::Origins | Kind::CertificateNames | Kind::RoleMappings | Kind::MasterKeys)
     }
 
     /// A value of this kind as it is written in TOML.

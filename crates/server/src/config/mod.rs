@@ -22,6 +22,7 @@ mod auth;
 mod check;
 mod data_dir;
 mod effective;
+mod encryption;
 mod error;
 mod file;
 mod join;
@@ -46,6 +47,7 @@ pub use auth::{AuthSettings, password_in, read_password_file};
 /// How many shards a namespace may have, and has unless told otherwise.
 pub use cluster::{SHARDS_DEFAULT, SHARDS_MAX};
 pub use data_dir::{HomeError, expand_home};
+pub use encryption::EncryptionSettings;
 pub use error::{ConfigError, ConfigErrors, Origin};
 pub use file::{lookalike_remedy, read_text};
 pub(crate) use join::{CERTIFICATES_DIRECTORY, parse_token, show_token};
@@ -115,6 +117,8 @@ pub struct Config {
     pub tls: TlsSettings,
     /// Who is served.
     pub auth: AuthSettings,
+    /// Encryption at rest.
+    pub encryption: EncryptionSettings,
     /// The provider of JWTs, if there is one.
     pub oidc: Option<OidcSettings>,
     /// Addresses this node listens on; all different.

@@ -157,6 +157,7 @@ impl<'a> Typed<'a> {
             tls: self.tls(),
             auth: super::AuthSettings::default(),
             oidc: None,
+            encryption: super::encryption::read(self),
             node: NodeId(node),
             cluster,
             join: self.join(),
