@@ -187,7 +187,7 @@ impl Users {
     }
 
     /// Runs `edit` on the next version, and keeps that if it succeeds and fits.
-    fn commit(&mut self, edit: impl FnOnce(&mut Users) -> Result<(), Refused>) -> Result<(), Refused> {
+    pub(crate) fn commit(&mut self, edit: impl FnOnce(&mut Users) -> Result<(), Refused>) -> Result<(), Refused> {
         let mut next = Users { version: self.version + 1, ..self.clone() };
         edit(&mut next)?;
         if next.encode().len() > USERS_BYTES_MAX {

@@ -26,6 +26,7 @@ mod effective;
 mod identity;
 #[cfg(test)]
 mod identity_tests;
+mod import;
 mod login;
 mod password;
 mod role;
@@ -44,6 +45,7 @@ pub use auth_token::is_auth_token;
 pub use change::{Change, Refused, check_user_name};
 pub use check::Denied;
 pub use identity::{ClientCertificate, Identity, Proof};
+pub use import::{ImportReport, Imported};
 pub use login::{OIDC_PREFIX, ROOT_USER, Rejection, looks_like_jwt, looks_like_token, normalize_serial};
 pub use password::Digest;
 pub use role::{ADMIN_ROLE, Right, Role};

@@ -57,12 +57,16 @@ pub enum ErrorCode {
     CredentialNotFound,
     /// There is no audit rule with this ID.
     AuditRuleNotFound,
+    /// There is no such running restore.
+    RestoreNotFound,
     /// The path does not support the method.
     MethodNotAllowed,
     /// The body did not arrive in time.
     RequestTimeout,
     /// The name of the namespace or keyspace is taken.
     NamespaceExists,
+    /// A restore would overwrite data.
+    NamespaceNotEmpty,
     /// The name of the user or role is taken.
     NameTaken,
     /// A built-in namespace cannot be deleted.
@@ -112,6 +116,8 @@ impl ErrorCode {
             PermissionDenied | ForbiddenHost | ForbiddenOrigin | InvalidJoinToken => 403,
             UnknownRoute | NamespaceNotFound | NodeNotFound | ShardNotFound => 404,
             UserNotFound | RoleNotFound | CredentialNotFound | AuditRuleNotFound => 404,
+            RestoreNotFound => 404,
+            NamespaceNotEmpty => 409,
             MethodNotAllowed => 405,
             RequestTimeout => 408,
             NamespaceExists | BuiltInNamespace | PortInUse | TooFewNodes | LimitExceeded | UpgradeRequired
@@ -144,6 +150,9 @@ impl From<&Refusal> for Error {
             NoNamespace(_) | NoKeyspace(_) => ErrorCode::NamespaceNotFound,
             NoAuditRule(_) => ErrorCode::AuditRuleNotFound,
             TooManyAuditRules(_) => ErrorCode::LimitExceeded,
+            NoRestore(_) => ErrorCode::RestoreNotFound,
+            RestorePlan(_) => ErrorCode::InvalidArgument,
+            Restoring { .. } => ErrorCode::ChangeInProgress,
             NoNode(_) => ErrorCode::NodeNotFound,
             NoShard(_) => ErrorCode::ShardNotFound,
             NamespaceName(_)

@@ -27,6 +27,7 @@ mod operation;
 mod plan;
 mod recovery;
 mod request;
+mod restore;
 mod status;
 mod token;
 mod user;
@@ -48,6 +49,10 @@ pub use operation::{Operation, PREFIX};
 pub use plan::{PastStep, Plan, PlannedStep, StuckShards};
 pub use recovery::{ForceLeaders, LeaderProbe, ReplicaLog, ReplicaLogs};
 pub use request::{BODY_BYTES_MAX, parse_body};
+pub use restore::{
+    AccessChanges, BeginRestore, BegunRestore, LoadedPart, LoadedShard, NameChanges, PART_BYTES_MAX, PublishRestore,
+    RESTORE_BODY_BYTES_MAX, RESTORE_TIMEOUT_MS, Restore, RestoreList, RestoreNamespace, RestoreShard, RestoreUsers,
+};
 pub use status::{CertificateStatus, Evidence, NodeStatus, ShardStatus, Status, TlsStatus};
 pub use token::{CreateToken, JoinToken};
 pub use user::{

@@ -57,6 +57,11 @@ fn operation(spec: &Spec, requests: &mut SchemaGenerator, responses: &mut Schema
     if let Some(schema) = spec.request {
         described["requestBody"] = json!({ "required": true, "content": json_content(schema(requests).into()) });
     }
+    if spec.operation == crate::Operation::LoadRestorePart {
+        let schema = json!({ "type": "string", "format": "binary" });
+        described["requestBody"] =
+            json!({ "required": true, "content": { "application/octet-stream": { "schema": schema } } });
+    }
     let mut success = json!({ "description": "Success." });
     match spec.response {
         Body::Empty => {}

@@ -34,6 +34,18 @@ pub enum Operation {
     UpdateNamespace,
     /// `DELETE /namespaces/{name}`
     DeleteNamespace,
+    /// `GET /restores`
+    ListRestores,
+    /// `POST /restores`
+    BeginRestore,
+    /// `DELETE /restores/{name}`
+    CancelRestore,
+    /// `POST /restores/renew/{name}`
+    RenewRestore,
+    /// `PUT /restores/parts/{name}`
+    LoadRestorePart,
+    /// `POST /restores/publish/{name}`
+    PublishRestore,
     /// `GET /whoami`
     WhoAmI,
     /// `PUT /whoami/password`
@@ -155,6 +167,31 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .access(ADMIN)
         .summary("Deletes a namespace with its data, and answers when every reachable node has the change.")
         .errors(&[404, 409]),
+    Spec::new(Operation::ListRestores, "GET", "/restores", 200)
+        .access(VIEW)
+        .summary("Lists the running restores.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::RestoreList>)),
+    Spec::new(Operation::BeginRestore, "POST", "/restores", 200)
+        .summary("Creates the hidden shards of a restore, or only checks the request.")
+        .request(SchemaGenerator::subschema_for::<crate::BeginRestore>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::BegunRestore>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::CancelRestore, "DELETE", "/restores/{name}", 204)
+        .summary("Aborts the restore with this number, and deletes its hidden shards.")
+        .errors(&[400, 404, 409]),
+    Spec::new(Operation::RenewRestore, "POST", "/restores/renew/{name}", 200)
+        .summary("Keeps the restore with this number from timing out.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Restore>))
+        .errors(&[400, 404]),
+    Spec::new(Operation::LoadRestorePart, "PUT", "/restores/parts/{name}", 200)
+        .summary("Appends a binary part to the hidden shard with this number, if it is the next one.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::LoadedPart>))
+        .errors(&[400, 404, 408, 409, 413, 415]),
+    Spec::new(Operation::PublishRestore, "POST", "/restores/publish/{name}", 200)
+        .summary("Makes the namespaces of a restore visible, and answers when every reachable node serves them.")
+        .request(SchemaGenerator::subschema_for::<crate::PublishRestore>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::AccessChanges>))
+        .errors(&[404, 409, 500]),
     Spec::new(Operation::WhoAmI, "GET", "/whoami", 200)
         .access(Access::Login)
         .summary("The caller, its roles and its rights.")
@@ -365,6 +402,21 @@ impl Operation {
     #[must_use]
     pub fn is_read(self) -> bool {
         self.spec().method == "GET" || matches!(self, Operation::ProbeLeader | Operation::QueryAudit)
+    }
+
+    /// Whether it only continues a restore. The audit log records the beginning and the end of that.
+    #[must_use]
+    pub fn continues_restore(self) -> bool {
+        matches!(self, Operation::RenewRestore | Operation::LoadRestorePart)
+    }
+
+    /// The largest JSON body of a request, in bytes.
+    #[must_use]
+    pub fn body_bytes_max(self) -> usize {
+        match self {
+            Operation::BeginRestore | Operation::PublishRestore => crate::RESTORE_BODY_BYTES_MAX,
+            _ => crate::BODY_BYTES_MAX,
+        }
     }
 
     /// Its name in the audit log, such as `create-namespace`.

@@ -5,6 +5,7 @@
 
 use crate::order::Order;
 use crate::placement::Load;
+use crate::restore::RestoreMessage;
 use bytes::Bytes;
 use command::{Mark, SlotRange, put_slots, read_slots};
 use stdx::codec::{DecodeError, Put, Reader};
@@ -15,6 +16,8 @@ use stdx::{NodeId, ShardId};
 pub enum Control {
     /// To the system shard: change the cluster map.
     Admin(Box<Order>),
+    /// A step of a restore.
+    Restore(Box<RestoreMessage>),
     /// Answered only once the leader has proved that a majority follows it.
     Ping,
     /// A step of comparing the shard's replicas.
@@ -122,6 +125,7 @@ mod tag {
     pub const LOAD: u8 = 24;
     pub const SURVEY: u8 = 25;
     pub const AUDIT: u8 = 32;
+    pub const RESTORE: u8 = 56;
     pub const JSON: u8 = b'{';
 }
 
@@ -146,6 +150,7 @@ impl Control {
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         match self {
+            Control::Restore(message) => message.payload.len(),
             Control::Handoff(Handoff::Part { records, .. } | Handoff::Merge(MergePayload { records, .. })) => {
                 records.len()
             }
@@ -160,6 +165,10 @@ impl Control {
         let mut out = Vec::with_capacity(self.size_bytes() + 64);
         match self {
             Control::Admin(order) => return order.to_json(),
+            Control::Restore(message) => {
+                out.put_u8(tag::RESTORE);
+                message.put(&mut out);
+            }
             Control::Ping => out.extend_from_slice(PING),
             Control::Check(check) => check.put(&mut out),
             Control::Handoff(handoff) => handoff.put(&mut out),
@@ -192,6 +201,7 @@ impl Control {
                 let (shard, load) = serde_json::from_slice(&bytes[1..]).map_err(malformed)?;
                 return Ok(Control::Load(ShardId(shard), load));
             }
+            tag::RESTORE => Control::Restore(Box::new(RestoreMessage::read(&mut r)?)),
             tag::CHECK_BEGIN => Control::Check(Check::Begin),
             tag::CHECK_SPAN => Control::Check(Check::Span { bytes: r.varint()?, after: r.bytes()? }),
             tag::CHECK_SUM => {

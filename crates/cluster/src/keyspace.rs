@@ -40,7 +40,7 @@ impl Retention {
     }
 
     /// This, and `other` where this says nothing.
-    fn or(self, other: Retention) -> Retention {
+    pub(crate) fn or(self, other: Retention) -> Retention {
         Retention {
             quota_bytes: self.quota_bytes.or(other.quota_bytes),
             history_ms: self.history_ms.or(other.history_ms),
@@ -57,7 +57,10 @@ pub(crate) fn is_name(name: &str) -> bool {
 impl ClusterMap {
     /// Every keyspace with its name, the oldest first. Those that are being formed are among them, and serve nobody.
     pub fn keyspaces(&self) -> impl Iterator<Item = (&str, ShardId, &ShardRecord)> {
-        let all = self.shards.iter().filter(|(_, record)| self.has_layout(record, Layout::Coordination));
+        let all = self
+            .shards
+            .iter()
+            .filter(|(_, record)| self.has_layout(record, Layout::Coordination) && !record.is_hidden());
         all.map(|(id, record)| (record.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE), ShardId(*id), record))
     }
 
@@ -90,6 +93,7 @@ impl ClusterMap {
         if self.keyspace(name).is_ok() {
             return Err(Refusal::KeyspaceExists(name.to_owned()));
         }
+        self.check_not_restoring(name)?;
         if self.keyspaces().count() >= KEYSPACES_MAX {
             return Err(Refusal::TooManyKeyspaces);
         }
@@ -121,7 +125,8 @@ impl ClusterMap {
         if name == DEFAULT_KEYSPACE {
             return Err(Refusal::DefaultKeyspace);
         }
-        let (shard, _) = self.keyspace(name)?;
+        let (shard, record) = self.keyspace(name)?;
+        self.namespaces.get(&record.namespace).map_or(Ok(()), |namespace| self.check_not_restoring(&namespace.name))?;
         self.shards.remove(&shard.0);
         Ok(())
     }

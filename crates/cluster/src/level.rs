@@ -164,6 +164,7 @@ impl ClusterMap {
             Order::Lose { emptied, .. } if !emptied.is_empty() => Feature::Keyspaces,
             Order::Merge { .. } => Feature::Merges,
             Order::Audit { .. } => Feature::Audit,
+            Order::Restore { .. } => Feature::Backups,
             Order::Reside { .. } => Feature::Residency,
             Order::CreateNamespace { settings, .. } | Order::SetNamespace { settings, .. }
                 if settings.consistency.is_some() =>

@@ -32,6 +32,7 @@ pub mod placement;
 pub mod recovery;
 mod refused;
 mod request;
+mod restore;
 mod role;
 pub mod scaling;
 mod split;
@@ -58,5 +59,9 @@ pub use namespace::{CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Layout, NamespaceId, N
 pub use order::{NODES_MAX, Order, REPLICAS_MAX, Refusal, carry_out, carry_out_all};
 pub use refused::Refused;
 pub use request::{Freshness, Principal, Request, Work};
+pub use restore::{
+    NamespacePlan, Policies, Publication as RestorePublication, RestoreChange, RestoreMessage, RestorePlan,
+    RestoreRecord, RestoreStep, UserImport,
+};
 pub use role::{Role, gateway_number};
 pub use vitals::Vitals;

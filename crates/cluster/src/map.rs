@@ -7,6 +7,7 @@ use crate::level::{Level, Rise};
 use crate::merge::Merging;
 use crate::namespace::{Layout, NamespaceId, NamespaceRecord};
 use crate::placement::Decided;
+use crate::restore::RestoreRecord;
 use crate::role::Role;
 use crate::scaling::Policy;
 use crate::unknown::Unknown;
@@ -152,6 +153,12 @@ pub struct ShardRecord {
     /// How much it keeps as a coordination keyspace.
     #[serde(default, skip_serializing_if = "Retention::is_unsaid")]
     pub retention: Retention,
+    /// The restore that is loading it. Until that is published, the shard is hidden from clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<u32>,
+    /// If it was restored, a log index at which it is complete. A replica that has applied less serves nothing.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub restored_index: u64,
 }
 
 /// What is remembered of a shard whose slots another one has.
@@ -187,7 +194,15 @@ impl ShardRecord {
             recovered: None,
             keyspace: None,
             retention: Retention::default(),
+            restore: None,
+            restored_index: 0,
         }
+    }
+
+    /// Whether a restore is loading it.
+    #[must_use]
+    pub fn is_hidden(&self) -> bool {
+        self.restore.is_some()
     }
 
     /// The shard that serves its slots while it is being formed.
@@ -251,6 +266,9 @@ pub struct ClusterMap {
     /// What the audit log records and keeps.
     #[serde(default, skip_serializing_if = "AuditPolicy::is_default")]
     pub audit: AuditPolicy,
+    /// The running restores. Their numbers are drawn from those of shards.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub restores: BTreeMap<u32, RestoreRecord>,
     /// What a later version wrote and this one has no field for.
     #[serde(skip)]
     pub(crate) unknown: Unknown,
@@ -276,7 +294,7 @@ impl ClusterMap {
 
     /// Shards that serve a namespace, by number.
     pub fn shards_of(&self, namespace: NamespaceId) -> impl Iterator<Item = (ShardId, &ShardRecord)> {
-        let serves = move |s: &ShardRecord| s.namespace == namespace && s.parent().is_none();
+        let serves = move |s: &ShardRecord| s.namespace == namespace && s.parent().is_none() && !s.is_hidden();
         self.shards.iter().filter(move |(_, s)| serves(s)).map(|(id, s)| (ShardId(*id), s))
     }
 
@@ -350,7 +368,7 @@ impl ClusterMap {
     /// The namespace with this name.
     #[must_use]
     pub fn namespace(&self, name: &str) -> Option<(NamespaceId, &NamespaceRecord)> {
-        self.namespaces.iter().find(|(_, n)| n.name == name).map(|(id, n)| (*id, n))
+        self.namespaces.iter().find(|(_, n)| n.name == name && !n.hidden).map(|(id, n)| (*id, n))
     }
 
     /// Whether `node` holds a replica of `shard`.

@@ -12,6 +12,7 @@ use crate::level::Level;
 use crate::map::{ClusterMap, NodeRecord, ShardRecord};
 use crate::namespace::{DEFAULT_NAMESPACE, Layout, NamespaceRecord, NamespaceSettings};
 use crate::refused::Refused;
+use crate::restore::RestoreChange;
 use crate::scaling::Policy;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -232,6 +233,11 @@ pub enum Order {
         /// The change.
         change: AuditChange,
     },
+    /// Begins or ends a restore.
+    Restore {
+        /// The change.
+        change: RestoreChange,
+    },
     /// The cluster shall rise to a level, once every node has promised to know it. One that it has reached ends a rise that is
     /// under way.
     Raise {
@@ -381,6 +387,7 @@ impl ClusterMap {
                 map.scaling = *policy;
             }
             Order::Audit { change } => map.change_audit(change)?,
+            Order::Restore { change } => map.change_restore(change)?,
             Order::Raise { level } => map.raise(*level)?,
             Order::Promise { node, level } => {
                 self.known(*node)?;

@@ -113,7 +113,10 @@ impl ClusterMap {
             return Err(Refusal::NothingLeft(shard));
         }
         let record = ShardRecord::new(old.namespace, old.slots, replicas);
-        self.form(ShardRecord { keyspace: old.keyspace, retention: old.retention, ..record }, None)?;
+        self.form(
+            ShardRecord { keyspace: old.keyspace, retention: old.retention, restore: old.restore, ..record },
+            None,
+        )?;
         self.retire(shard);
         Ok(())
     }

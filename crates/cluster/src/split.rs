@@ -35,7 +35,7 @@ impl ClusterMap {
         if !self.has_layout(record, Layout::Sharded) {
             return Err(Refusal::NotSharded(shard));
         }
-        if record.forming.is_some() || self.trades_slots(shard) {
+        if record.forming.is_some() || record.is_hidden() || self.trades_slots(shard) {
             return Err(Refusal::Splitting(shard));
         }
         Ok(record)

@@ -53,6 +53,10 @@ impl RouteTable {
                 retention: record.retention,
             };
             handle.describe(extent, record.split_off || record.grown, &map);
+            handle.set_restored_index(if record.is_hidden() { u64::MAX } else { record.restored_index });
+            if record.is_hidden() {
+                continue;
+            }
             if extent.forming || extent.absorbs.is_some() {
                 taking.push(handle.clone());
             }

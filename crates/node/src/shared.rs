@@ -58,6 +58,8 @@ pub struct ShardHandle {
     inherits: AtomicBool,
     /// The cluster version allows `Feature::LargeValues`.
     large_values: AtomicBool,
+    /// See `ShardRecord::restored_index`; the largest number while the shard is hidden.
+    restored_index: AtomicU64,
     uses: Uses,
     safe_time: SafeTime,
     pub(crate) known_long: Arc<KnownLong>,
@@ -190,6 +192,7 @@ impl ShardHandle {
             map: Mutex::default(),
             inherits: AtomicBool::new(false),
             large_values: AtomicBool::new(false),
+            restored_index: AtomicU64::new(0),
             uses: Uses::default(),
             safe_time: SafeTime::default(),
             known_long: Arc::default(),
@@ -209,6 +212,17 @@ impl ShardHandle {
         self.large_values.store(map.level.allows(Feature::LargeValues), Release);
         *self.extent.lock() = extent;
         *self.map.lock() = Some(map.clone());
+    }
+
+    /// Takes over from which log index on the shard's state may be served.
+    pub(crate) fn set_restored_index(&self, index: u64) {
+        self.restored_index.store(index, Release);
+    }
+
+    /// Whether the shard is hidden, or the local replica has yet to apply some of its restored records. Its state may be inconsistent.
+    #[must_use]
+    pub fn is_restoring(&self) -> bool {
+        self.applied() < self.restored_index.load(Acquire)
     }
 
     /// Whether some of its slots come from another shard.
@@ -277,6 +291,7 @@ impl ShardHandle {
     #[must_use]
     pub fn is_fresh(&self, freshness: Freshness, now: Mono) -> bool {
         !self.fenced()
+            && !self.is_restoring()
             && match freshness {
                 Freshness::Latest => self.lease_valid(now),
                 Freshness::Ordered => false,

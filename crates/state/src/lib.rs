@@ -22,6 +22,7 @@ pub mod coordination;
 pub mod merge;
 pub mod rdb;
 pub mod records;
+pub mod restore;
 pub mod split;
 
 mod awaited;

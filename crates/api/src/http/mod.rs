@@ -134,6 +134,18 @@ impl Transport {
         json: Option<&str>,
         timeout: Duration,
     ) -> Result<Response, HttpError> {
+        self.send(address, method, path, json.map(|json| ("application/json", json.as_bytes())), timeout)
+    }
+
+    /// `body` is a content type and the content.
+    pub(crate) fn send(
+        &self,
+        address: &str,
+        method: &str,
+        path: &str,
+        body: Option<(&str, &[u8])>,
+        timeout: Duration,
+    ) -> Result<Response, HttpError> {
         let config = Agent::config_builder().proxy(None).http_status_as_error(false).max_redirects(0);
         let connector = ().chain(TcpConnector::default()).chain(secure::TlsConnector(self.tls.clone()));
         let agent =
@@ -145,8 +157,8 @@ impl Transport {
             if let Some(credentials) = &self.credentials {
                 request = request.header(header::AUTHORIZATION, credentials.header());
             }
-            let mut response = match json {
-                Some(json) => agent.run(request.header(header::CONTENT_TYPE, "application/json").body(json)?)?,
+            let mut response = match body {
+                Some((kind, content)) => agent.run(request.header(header::CONTENT_TYPE, kind).body(content)?)?,
                 None => agent.run(request.body(())?)?,
             };
             let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;

@@ -15,7 +15,7 @@ use crate::map::{ClusterMap, SHARDS_DEFAULT, SHARDS_MAX, ShardRecord, even_slots
 use crate::order::{REPLICAS_MAX, Refusal};
 use command::Consistency;
 use serde::{Deserialize, Serialize};
-use spread::Spread;
+pub(crate) use spread::Spread;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of a namespace.
@@ -92,6 +92,9 @@ pub struct NamespaceRecord {
     /// Rises when a split, merge or recovery begins or ends. Log indexes of different generations cannot be compared.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub generation: u64,
+    /// A restore is creating it. Until that is published, it cannot be found by name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hidden: bool,
 }
 
 impl NamespaceRecord {
@@ -105,6 +108,7 @@ impl NamespaceRecord {
             port: None,
             initial_shards: 0,
             generation: 0,
+            hidden: false,
         }
     }
 
@@ -168,7 +172,7 @@ impl ClusterMap {
     ) -> Result<(), Refusal> {
         let count = self.check_new_namespace(name, layout, shards)?;
         let id = self.peek_number();
-        let factor = self.namespaces.get(&DEFAULT_NAMESPACE).map_or(1, |default| default.replication_factor);
+        let factor = self.default_factor();
         self.namespaces
             .insert(id, NamespaceRecord { initial_shards: count, ..NamespaceRecord::new(name, layout, factor) });
         // Given explicitly, so that too few nodes are refused also for the default.
@@ -187,6 +191,11 @@ impl ClusterMap {
         Ok(())
     }
 
+    /// The replication factor of a new namespace.
+    pub(crate) fn default_factor(&self) -> u8 {
+        self.namespaces.get(&DEFAULT_NAMESPACE).map_or(1, |default| default.replication_factor)
+    }
+
     /// Returns the number of shards.
     fn check_new_namespace(&self, name: &str, layout: Layout, shards: Option<u16>) -> Result<u16, Refusal> {
         if !is_name(name) {
@@ -195,6 +204,7 @@ impl ClusterMap {
         if BUILT_IN.contains(&name) || self.namespace(name).is_some() || self.keyspace(name).is_ok() {
             return Err(Refusal::NamespaceExists(name.to_owned()));
         }
+        self.check_not_restoring(name)?;
         let count = match (layout, shards) {
             (Layout::System, _) => return Err(Refusal::SystemLayout),
             (Layout::Sharded, None) => SHARDS_DEFAULT,
@@ -216,7 +226,7 @@ impl ClusterMap {
         self.configure(id, settings)
     }
 
-    fn configure(&mut self, id: NamespaceId, settings: &NamespaceSettings) -> Result<(), Refusal> {
+    pub(crate) fn configure(&mut self, id: NamespaceId, settings: &NamespaceSettings) -> Result<(), Refusal> {
         let record = self.namespaces.get_mut(&id).expect("the caller has found or inserted the namespace");
         record.replication_factor = settings.replicas.unwrap_or(record.replication_factor);
         record.regions = settings.regions.clone().unwrap_or_else(|| record.regions.clone());
@@ -240,6 +250,7 @@ impl ClusterMap {
     }
 
     pub(crate) fn delete_namespace(&mut self, name: &str) -> Result<(), Refusal> {
+        self.check_not_restoring(name)?;
         let (id, record) = self.namespace(name).ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
         if record.is_built_in() {
             return Err(Refusal::BuiltIn(name.to_owned()));
@@ -255,7 +266,8 @@ impl ClusterMap {
         }
         self.promote_keyspaces();
         let (old, new) = (before.shapes(), self.shapes());
-        self.namespaces.retain(|id, record| record.is_built_in() || new.contains_key(id));
+        let restoring: BTreeSet<_> = self.restores.values().flat_map(|restore| restore.namespaces.keys()).collect();
+        self.namespaces.retain(|id, record| record.is_built_in() || new.contains_key(id) || restoring.contains(id));
         self.retired.retain(|_, shard| self.namespaces.contains_key(&shard.namespace));
         for (id, record) in &mut self.namespaces {
             record.generation += u64::from(old.get(id).is_some_and(|shape| Some(shape) != new.get(id)));
@@ -282,7 +294,7 @@ impl ClusterMap {
     /// For each namespace, everything that decides which log holds a key's history.
     fn shapes(&self) -> BTreeMap<NamespaceId, Vec<impl PartialEq + use<>>> {
         let mut shapes: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (id, shard) in &self.shards {
+        for (id, shard) in self.shards.iter().filter(|(_, shard)| !shard.is_hidden()) {
             shapes.entry(shard.namespace).or_default().push((*id, shard.slots, shard.merging, shard.recovered));
         }
         shapes

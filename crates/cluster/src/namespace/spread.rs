@@ -17,10 +17,10 @@ struct Candidate {
 }
 
 /// Chooses the replicas of one shard after another.
-pub(super) struct Spread(Vec<Candidate>);
+pub(crate) struct Spread(Vec<Candidate>);
 
 impl Spread {
-    pub(super) fn new(map: &ClusterMap, namespace: NamespaceId) -> Spread {
+    pub(crate) fn new(map: &ClusterMap, namespace: NamespaceId) -> Spread {
         let candidate = |node: u64| {
             let held = || map.shards.values().filter(|shard| shard.replicas.contains(&node));
             let in_pool = || held().filter(|shard| map.pool(shard.namespace) == map.pool(namespace));
@@ -39,7 +39,7 @@ impl Spread {
     }
 
     /// The nodes of the next shard, its preferred leader first.
-    pub(super) fn next(&mut self, count: usize) -> Vec<u64> {
+    pub(crate) fn next(&mut self, count: usize) -> Vec<u64> {
         assert!((1..=self.0.len()).contains(&count), "the replication factor was checked against the nodes");
         for at in 0..count {
             let (chosen, rest) = self.0.split_at_mut(at);

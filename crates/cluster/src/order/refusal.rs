@@ -5,7 +5,7 @@ use crate::SlotRange;
 use crate::keyspace::{KEYSPACES_MAX, NAME_BYTES_MAX};
 use crate::level::{Feature, Level};
 use crate::map::SHARDS_MAX;
-use crate::namespace::{CLUSTER_SHARDS_MAX, NAMESPACES_MAX};
+use crate::namespace::{CLUSTER_SHARDS_MAX, Layout, NAMESPACES_MAX};
 use crate::role::Role;
 
 /// Why an order is not carried out. Nothing was changed.
@@ -46,6 +46,30 @@ pub enum Refusal {
     /// The name is taken.
     #[error("there is a namespace {0:?} already")]
     NamespaceExists(String),
+    /// A restore is writing to it.
+    #[error("restore {restore} is writing to namespace {namespace:?}; `polder restore --cancel {restore}` ends it")]
+    Restoring {
+        /// The namespace.
+        namespace: String,
+        /// The restore.
+        restore: u32,
+    },
+    /// It was published or aborted, or never began.
+    #[error("restore {0} is not running: it has finished, was cancelled or has timed out")]
+    NoRestore(u32),
+    /// The request about a restore is invalid, for this reason.
+    #[error("{0}")]
+    RestorePlan(String),
+    /// A restore cannot change a namespace's layout.
+    #[error("namespace {namespace:?} has the layout {}, and the backup has {}; restore it under another name with --as", .has.name(), .wanted.name())]
+    OtherLayout {
+        /// The namespace.
+        namespace: String,
+        /// Its layout.
+        has: Layout,
+        /// The layout in the backup.
+        wanted: Layout,
+    },
     /// The standard ports serve it.
     #[error("namespace {0:?} is built in, and cannot be deleted")]
     BuiltIn(String),

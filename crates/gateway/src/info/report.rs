@@ -71,7 +71,8 @@ impl Report {
     /// here count.
     pub(crate) fn collect(namespace: NamespaceId, keyspace: bool, cx: Context<'_>) -> Report {
         let read = |shard: &ShardHandle| {
-            let local = shard.local.as_ref().filter(|_| !shard.fenced() && !shard.awaits_slots())?;
+            let local =
+                shard.local.as_ref().filter(|_| !shard.fenced() && !shard.awaits_slots() && !shard.is_restoring())?;
             let is_counted = shard.layout != cluster::Layout::Sharded || shard.leader() == Some(cx.gateway.node);
             let expiring = (keyspace && is_counted).then(|| cx.gateway.expiry_counts.get(shard, cx));
             let view = local.replica.read();

@@ -33,7 +33,10 @@ pub async fn run(node: &Node, order: &Order) -> Result<(), Error> {
 
 /// A shard can be added only once every node has registered its engine in the cluster map. A new cluster is ready a moment earlier.
 pub async fn await_registration(node: &Node, order: &Order) {
-    if matches!(order, Order::CreateNamespace { .. } | Order::CreateKeyspace { .. } | Order::Split { .. }) {
+    if matches!(
+        order,
+        Order::CreateNamespace { .. } | Order::CreateKeyspace { .. } | Order::Split { .. } | Order::Restore { .. }
+    ) {
         let are_registered = || {
             let map = node.shared.table().map.clone();
             map.stateful_nodes().all(|id| map.nodes[&id].engine != 0 || !node.alive(NodeId(id))).then_some(())

@@ -19,6 +19,7 @@ mod namespaces;
 mod placement;
 mod recording;
 mod recovery;
+mod restore;
 mod status;
 mod tokens;
 mod unversioned;

@@ -20,7 +20,8 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub fn list(node: &Node) -> NamespaceList {
     let map = current_map(node);
-    NamespaceList { namespaces: map.namespaces.iter().map(|(id, record)| describe(node, &map, *id, record)).collect() }
+    let visible = map.namespaces.iter().filter(|(_, record)| !record.hidden);
+    NamespaceList { namespaces: visible.map(|(id, record)| describe(node, &map, *id, record)).collect() }
 }
 
 pub fn get(node: &Node, name: &str) -> Result<Namespace, Error> {
@@ -65,7 +66,7 @@ fn current_map(node: &Node) -> Arc<ClusterMap> {
     node.shared.table().map.clone()
 }
 
-fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
+pub(super) fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
     let UpdateNamespace { replicas, regions, consistency, port } = request;
     let consistency = consistency.map(|text| text.parse::<Consistency>()).transpose();
     let consistency = consistency.map_err(|why| Error::new(ErrorCode::InvalidArgument, why.to_string()))?;

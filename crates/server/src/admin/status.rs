@@ -29,7 +29,7 @@ pub fn status(node: &Node) -> Status {
         }
     });
     let shards = table.shards.values().filter_map(|s| {
-        let record = map.shards.get(&s.id.0).filter(|record| record.forming.is_none())?;
+        let record = map.shards.get(&s.id.0).filter(|record| record.forming.is_none() && !record.is_hidden())?;
         Some(ShardStatus {
             id: s.id.0,
             namespace: map.namespaces.get(&s.namespace).map_or_else(String::new, |n| n.name.clone()),

@@ -56,6 +56,9 @@ async fn run_command(
     if matches!(order, Order::Audit { .. }) {
         return Err(refused("the audit policy is changed under /api/v1/audit"));
     }
+    if matches!(order, Order::Restore { .. }) {
+        return Err(refused("restores are under /api/v1/restores"));
+    }
     commands::check_names(&order).map_err(|why| (StatusCode::CONFLICT, why + "\n"))?;
     commands::submit(&node, &mut order).await.map_err(unavailable)?.map_err(|refusal| refused(&refusal.why))?;
     Ok("done\n")

@@ -3,8 +3,8 @@
 use super::access::{Caller, Gate, Remote, access_of, operation_of};
 use super::tokens::TokenError;
 use super::{
-    audit, check, commands, metrics, namespaces, placement, reasons, recording, recovery, status, tokens, users,
-    visible, waiting,
+    audit, check, commands, metrics, namespaces, placement, reasons, recording, recovery, restore, status, tokens,
+    users, visible, waiting,
 };
 use crate::bootstrap::WaitReason;
 use crate::net::{Guard, GuardRefusal};
@@ -79,7 +79,7 @@ async fn authorize_other(
         if caller.identity.is_none() {
             return Ok((caller, Request::from_parts(head, body)));
         }
-        let body = read_in_time(body).await?;
+        let body = read_in_time(body, BODY_BYTES_MAX).await?;
         Ok((gate.confirm(caller, access)?, Request::from_parts(head, body.into())))
     };
     match admitted.await {
@@ -145,7 +145,12 @@ async fn respond(guard: &Guard, backend: &Backend, remote: &Remote, request: Req
         }
     };
     let (operation, name) = routed?;
-    let body = if operation.takes_body() { read_json(request).await? } else { Vec::new() };
+    if let (Backend::Running(node), Operation::LoadRestorePart) = (backend, operation) {
+        let part = restore::read_part(node, request).await?;
+        backend.gate().confirm(caller, access)?;
+        return Ok(json(&restore::load_part(node, &name, part).await?));
+    }
+    let body = if operation.takes_body() { read_json(request, operation.body_bytes_max()).await? } else { Vec::new() };
     let caller = backend.gate().confirm(caller, access)?;
     let response = match (backend, operation) {
         (Backend::Running(node), _) => {
@@ -185,6 +190,14 @@ async fn execute(
         Operation::GetNamespace => Ok(json(&namespaces::get(node, name)?)),
         Operation::UpdateNamespace => Ok(json(&namespaces::update(node, name, parse_body(body)?).await?)),
         Operation::DeleteNamespace => namespaces::delete(node, name).await.map(|()| empty()),
+        Operation::ListRestores
+        | Operation::BeginRestore
+        | Operation::CancelRestore
+        | Operation::RenewRestore
+        | Operation::LoadRestorePart
+        | Operation::PublishRestore => {
+            Ok(restore::execute(node, caller, operation, name, body).await?.map_or_else(empty, |body| json(&body)))
+        }
         Operation::WhoAmI => Ok(json(&users::whoami(caller))),
         Operation::ChangePassword
         | Operation::ListUsers
@@ -256,12 +269,12 @@ fn check_shard(node: &Node, shard: u32) -> Result<(), Error> {
 }
 
 /// Reads the body of a request that declares JSON. A web page cannot send that type to another origin without a preflight.
-async fn read_json(request: Request) -> Result<Vec<u8>, Error> {
+async fn read_json(request: Request, bytes_max: usize) -> Result<Vec<u8>, Error> {
     let content_type = request.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let is_json = content_type
         .and_then(|text| text.split(';').next())
         .is_some_and(|text| text.trim().eq_ignore_ascii_case("application/json"));
-    let body = read_in_time(request.into_body()).await?;
+    let body = read_in_time(request.into_body(), bytes_max).await?;
     if is_json {
         Ok(body)
     } else {
@@ -269,24 +282,24 @@ async fn read_json(request: Request) -> Result<Vec<u8>, Error> {
     }
 }
 
-async fn read_in_time(body: Body) -> Result<Vec<u8>, Error> {
+async fn read_in_time(body: Body, bytes_max: usize) -> Result<Vec<u8>, Error> {
     let timed_out =
         |_| Error::new(ErrorCode::RequestTimeout, format!("the body did not arrive within {BODY_TIMEOUT:?}"));
-    tokio::time::timeout(BODY_TIMEOUT, read_body(body)).await.map_err(timed_out)?
+    tokio::time::timeout(BODY_TIMEOUT, read_body(body, bytes_max)).await.map_err(timed_out)?
 }
 
 /// An oversized body is read to its end and discarded: unread bytes would reset the connection before the client has the error.
-async fn read_body(body: Body) -> Result<Vec<u8>, Error> {
+async fn read_body(body: Body, bytes_max: usize) -> Result<Vec<u8>, Error> {
     let (mut chunks, mut kept) = (body.into_data_stream(), Some(Vec::new()));
     while let Some(chunk) = chunks.next().await {
         let chunk =
             chunk.map_err(|error| Error::new(ErrorCode::InvalidJson, format!("the body is incomplete: {error}")))?;
-        kept = kept.filter(|bytes| bytes.len() + chunk.len() <= BODY_BYTES_MAX);
+        kept = kept.filter(|bytes| bytes.len() + chunk.len() <= bytes_max);
         if let Some(bytes) = &mut kept {
             bytes.extend_from_slice(&chunk);
         }
     }
-    kept.ok_or_else(|| Error::new(ErrorCode::BodyTooLarge, format!("the body exceeds {BODY_BYTES_MAX} bytes")))
+    kept.ok_or_else(|| Error::new(ErrorCode::BodyTooLarge, format!("the body exceeds {bytes_max} bytes")))
 }
 
 pub fn status_code(status: u16) -> StatusCode {

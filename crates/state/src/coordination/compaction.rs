@@ -3,7 +3,7 @@
 use super::keyspace::Keyspace;
 use super::revision::size;
 use super::{header, refuse};
-use crate::records::coordination::{Change, HEAD_KEY, deleted_key, former_key, revision_key};
+use crate::records::coordination::{Change, HEAD_KEY, deleted_key, former_key, revision_key, revision_of};
 use crate::records::damaged;
 use crate::reply::Outcome;
 use crate::txn::Txn;
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use etcd::Error;
 use etcd::etcdserverpb::{CompactionRequest, CompactionResponse};
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use storage::EngineError;
 
 /// A key counts as one more record for every so many bytes, which bounds a step in bytes.
@@ -37,11 +38,9 @@ pub(crate) fn collect(txn: &mut Txn<'_>, max: usize) -> Result<bool, EngineError
     let mut deleted = 0;
     let mut passing = passing(txn, head.collected)?;
     while head.collected < head.compacted && deleted < max {
-        let revision = head.collected + 1;
-        let record = txn.get(&revision_key(revision))?;
-        let record = record.ok_or_else(|| damaged("a revision that was not compacted is missing"))?;
+        let (revision, record) = revision_after(txn, head.collected)?;
         let changes = Change::decode_all(&record)?;
-        passing.drain(..).for_each(|key| txn.delete(former_key(&key, revision - 1)));
+        passing.drain(..).for_each(|key| txn.delete(former_key(&key, head.collected)));
         let written: BTreeSet<Bytes> = changes.iter().filter(|c| !c.deleted).map(|c| c.key.clone()).collect();
         for Change { key, deleted: gone, replaced, freed } in changes {
             if replaced == revision {
@@ -63,7 +62,7 @@ pub(crate) fn collect(txn: &mut Txn<'_>, max: usize) -> Result<bool, EngineError
             head.bytes = head.bytes.saturating_sub(freed);
             deleted += 3 + key.len() / KEY_BYTES;
         }
-        let before = revision_key(revision - 1);
+        let before = revision_key(head.collected);
         head.bytes = head.bytes.saturating_sub(size(&before, &record));
         txn.delete(Bytes::copy_from_slice(&before));
         (head.collected, deleted) = (revision, deleted + 1);
@@ -72,6 +71,19 @@ pub(crate) fn collect(txn: &mut Txn<'_>, max: usize) -> Result<bool, EngineError
         txn.put(Bytes::from_static(&HEAD_KEY), head.encode());
     }
     Ok(head.collected < head.compacted)
+}
+
+/// The next revision and its record. A restore skips revisions, and marks the end of the gap with one that has no changes.
+fn revision_after(txn: &Txn<'_>, revision: i64) -> Result<(i64, Bytes), EngineError> {
+    let next = revision_key(revision + 1);
+    let mut found = txn.get(&next)?.map(|record| (revision + 1, record));
+    if found.is_none() {
+        txn.scan(&next, &revision_key(i64::MAX), &mut |key, record| {
+            found = revision_of(key).filter(|_| record.is_empty()).map(|marker| (marker, Bytes::new()));
+            ControlFlow::Break(())
+        })?;
+    }
+    found.ok_or_else(|| damaged("a revision that was not compacted is missing"))
 }
 
 /// The keys that a revision wrote and deleted again.

@@ -350,6 +350,12 @@ pub fn revision_key(revision: i64) -> [u8; 9] {
     numbered(Kind::Revision, revision)
 }
 
+/// The number in the key of a revision.
+#[must_use]
+pub fn revision_of(key: &[u8]) -> Option<i64> {
+    lease_of(key)
+}
+
 /// The key of a lease.
 #[must_use]
 pub fn lease_key(id: i64) -> [u8; 9] {

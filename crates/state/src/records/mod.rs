@@ -48,6 +48,8 @@ pub enum Kind {
     Split = 0x09,
     /// Replies to forwarded requests, kept in case those are resent; see [`replies`].
     Replies = 0x0a,
+    /// How far a restore has loaded the shard, or which one is replacing it; see `crate::restore`.
+    Restore = 0x0c,
     /// A user key: its type, its expiry, and its value or where the value is.
     Meta = 0x10,
     /// A part of a collection or of a fragmented string.

@@ -4,6 +4,7 @@ mod loads;
 mod loan;
 mod pending;
 mod presence;
+mod restore_timeouts;
 mod room;
 mod shard;
 mod stored_replies;

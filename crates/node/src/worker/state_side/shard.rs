@@ -11,6 +11,7 @@ mod long_read;
 mod propose;
 mod queue;
 mod reign;
+mod restore;
 mod split;
 mod sweep;
 mod told;
@@ -130,6 +131,8 @@ pub struct Shard<R> {
     rebuilt: bool,
     check: Check,
     split: Split,
+    /// What the log and this leader's proposals say about restores, once this term has needed it.
+    restore: Option<state::restore::Progress>,
     pub sweep_at: Mono,
     /// The position at which a sweep left nothing to do, and when a key of that state expires, in ms.
     swept: Option<(u64, Option<u64>)>,
@@ -192,6 +195,7 @@ impl<R: Clone> Shard<R> {
             rebuilt: false,
             check: Check::default(),
             split,
+            restore: None,
             sweep_at: Mono(0),
             swept: None,
             told: None,
@@ -259,6 +263,7 @@ impl<R: Clone> Shard<R> {
             out.push(StateOutput::Bounce(task, self.leader));
             return Ok(());
         }
+        let Some(task) = self.bounce_if_restoring(task, out) else { return Ok(()) };
         if matches!(task.request.work, Work::Coordinate(Coordinate::Events { .. })) {
             return self.tail(task, now, out);
         }

@@ -3,12 +3,13 @@
 use super::StateConfig;
 use super::loads::Loads;
 use super::presence::Presence;
+use super::restore_timeouts::RestoreTimeouts;
 use super::shard::Shard;
 use crate::io::StateOutput;
 use access::Users;
 use cluster::Work;
 use cluster::placement::{Rules, Step, Survey, plan};
-use cluster::{ClusterMap, Control, Feature, Level, NodeRecord, Order, bootstrap, carry_out_all};
+use cluster::{ClusterMap, Control, Feature, Level, NodeRecord, Order, RestoreStep, bootstrap, carry_out_all};
 use command::Reply;
 use state::coordination::Document;
 use state::records::coordination::Head;
@@ -52,6 +53,7 @@ pub struct SystemShard {
     /// New, empty shards that have reported a leader, until the next tick stores them together. Each repeats its report until it sees
     /// the map change, so decoding the map for every report would fall ever further behind once the map is large.
     formed: BTreeSet<u32>,
+    restores: RestoreTimeouts,
 }
 
 impl SystemShard {
@@ -73,6 +75,7 @@ impl SystemShard {
             users_version: 0,
             revision: 0,
             formed: BTreeSet::new(),
+            restores: RestoreTimeouts::default(),
         }
     }
 
@@ -126,6 +129,11 @@ impl SystemShard {
                 self.formed.insert(*shard);
                 Some(Reply::OK)
             }
+            Work::Control(Control::Restore(message)) => {
+                let RestoreStep::Renew(restore) = message.step else { return None };
+                self.restores.renew(restore);
+                Some(Reply::OK)
+            }
             Work::Control(Control::Survey) => {
                 let map = self.known.clone()?;
                 serde_json::to_vec(&self.survey(&map, presence, now)).ok().map(|json| Reply::Bulk(json.into()))
@@ -173,6 +181,9 @@ impl SystemShard {
             return Ok(false);
         }
         shard.open_system_keyspace(wall, rng)?;
+        if let Some(restore) = self.known.as_ref().and_then(|known| self.restores.step(known, now)) {
+            shard.abort_restore(restore, wall, rng)?;
+        }
         let more = match self.known.as_ref().filter(|known| known.level.allows(Feature::Audit)) {
             Some(known) => shard.trim_audit_log(&known.audit, wall, rng)?,
             None => false,
@@ -273,6 +284,7 @@ mod tests {
             users_version: 0,
             revision: 0,
             formed: BTreeSet::new(),
+            restores: RestoreTimeouts::default(),
         };
         let measured = [216, 220, 225].map(|at| {
             let answer = system.hear(&Work::Control(Control::Survey), &mut Presence::default(), second(at));

@@ -4,7 +4,7 @@ use super::{Shard, Step, told};
 use crate::io::{StateOutput, Task};
 use crate::read::Attempt;
 use crate::shared::Local;
-use cluster::{Control, Freshness, Layout, Principal, Work};
+use cluster::{Control, Freshness, Layout, Principal, RestoreStep, Work};
 use command::Reply;
 use state::{Env, Evaluated, Leading, ProposalBuilder, Transaction, WatchOutcome, evaluate_read};
 use stdx::{Mono, Rng, WallMs};
@@ -37,6 +37,7 @@ impl<R: Clone> Shard<R> {
             return Ok(());
         }
         let Some(task) = self.keep(task, out) else { return Ok(()) };
+        let Some(task) = self.admit_during_restore(task, now, wall, rng, out)? else { return Ok(()) };
         let Some(task) = self.admit_once(task, now, rng, out)? else { return Ok(()) };
         if let Work::Control(Control::Check(step)) = &task.request.work {
             self.hear(&step.clone(), task, now, wall, rng, out);
@@ -165,6 +166,12 @@ impl<R: Clone> Shard<R> {
         if let (true, Work::Control(Control::Audit(message))) = (is_system, &task.request.work) {
             return self.audit_message(&message.0, env, rng);
         }
+        if let Work::Control(Control::Restore(message)) = &task.request.work
+            && let RestoreStep::Publish { publication, users } = &message.step
+        {
+            let evaluated = self.publish_restore(publication, users.as_ref().zip(Some(&message.payload)), env, rng)?;
+            return self.audited(task, evaluated, env, rng);
+        }
         let known = if is_system { self.handle.map() } else { None };
         let evaluated = self.build(rng, |builder, on| {
             builder.on_behalf_of(session);
@@ -187,6 +194,18 @@ impl<R: Clone> Shard<R> {
                 }
             }
         })?;
+        self.audited(task, evaluated, env, rng)
+    }
+
+    /// Adds the audit record of an admin command to its effects.
+    fn audited(
+        &mut self,
+        task: &Task<R>,
+        evaluated: Evaluated,
+        env: Env,
+        rng: &mut Rng,
+    ) -> Result<Evaluated, EngineError> {
+        let is_system = self.handle.layout == Layout::System;
         match &task.request.principal {
             Principal::Audited(event) if is_system => self.record_command(event, evaluated, env, rng),
             _ => Ok(evaluated),

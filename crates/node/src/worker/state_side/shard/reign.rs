@@ -31,6 +31,7 @@ impl<R: Clone> Shard<R> {
         self.overlay.clear();
         self.stored = None;
         self.unhold_read();
+        self.restore = None;
         let mut back = self.builder.take().map(|(_, waiters)| waiters).unwrap_or_default();
         back.extend(more);
         let held: Vec<Held<R>> =

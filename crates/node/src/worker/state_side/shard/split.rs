@@ -281,6 +281,7 @@ impl<R: Clone> Shard<R> {
         };
         self.handle.layout == Layout::Sharded
             && self.leads()
+            && !self.handle.is_restoring()
             && (self.split.held.is_some()
                 || self.split.pauses()
                 || now >= self.split.measure_at

@@ -15,7 +15,8 @@ impl<R: Clone> Shard<R> {
     /// Whether a sweep could find something: the shard changed since the last one, or a key has expired.
     pub fn may_sweep(&self, wall: WallMs) -> bool {
         let now_ms = self.handle.time_ms(wall, self.applied.stamp_ms);
-        !self.swept.is_some_and(|(at, due)| at == self.applied.index && due.is_none_or(|due| now_ms <= due))
+        !self.handle.is_restoring()
+            && !self.swept.is_some_and(|(at, due)| at == self.applied.index && due.is_none_or(|due| now_ms <= due))
     }
 
     /// Deletes what has expired and what was left behind, in bounded steps, when this replica leads and is not busy.

@@ -1,0 +1,47 @@
+//! The calls of a restore.
+
+use super::{Client, Result, WRITE_TIMEOUT, decode, encode, interpret};
+use crate::{AccessChanges, BeginRestore, BegunRestore, LoadedPart, Operation, PublishRestore, Restore, RestoreList};
+use std::time::Duration;
+
+/// A part waits for memory, for a leader and for the part before it.
+const PART_TIMEOUT: Duration = Duration::from_secs(60);
+/// The slowest link over which a large part arrives in time.
+const BYTES_PER_SECOND_MIN: u64 = 256 << 10;
+
+impl Client {
+    /// The running restores.
+    pub fn restores(&self) -> Result<RestoreList> {
+        decode(&self.call_namespaces(Operation::ListRestores, "", None)?)
+    }
+
+    /// Begins a restore, or checks one.
+    pub fn begin_restore(&self, request: &BeginRestore) -> Result<BegunRestore> {
+        decode(&self.call_namespaces(Operation::BeginRestore, "", Some(&encode(request)))?)
+    }
+
+    /// Keeps a restore from timing out, and describes it.
+    pub fn renew_restore(&self, id: u32, timeout: Duration) -> Result<Restore> {
+        let spec = Operation::RenewRestore.spec();
+        let (path, timeout) = (spec.path_with(&id.to_string()), timeout.min(WRITE_TIMEOUT));
+        decode(&interpret(self.transport.request(&self.address, spec.method, &path, Some(""), timeout)?)?)
+    }
+
+    /// Sends a part to a hidden shard. `body` begins with the header of `cluster::RestoreMessage::frame_part`.
+    pub fn load_restore_part(&self, shard: u32, body: &[u8]) -> Result<LoadedPart> {
+        let spec = Operation::LoadRestorePart.spec();
+        let timeout = PART_TIMEOUT + Duration::from_secs(body.len() as u64 / BYTES_PER_SECOND_MIN);
+        let (path, body) = (spec.path_with(&shard.to_string()), Some(("application/octet-stream", body)));
+        decode(&interpret(self.transport.send(&self.address, spec.method, &path, body, timeout)?)?)
+    }
+
+    /// Publishes a restore, and returns when every reachable node serves its namespaces. It can be repeated.
+    pub fn publish_restore(&self, id: u32, request: &PublishRestore) -> Result<AccessChanges> {
+        decode(&self.call_namespaces(Operation::PublishRestore, &id.to_string(), Some(&encode(request)))?)
+    }
+
+    /// Aborts a restore, and deletes its hidden shards.
+    pub fn cancel_restore(&self, id: u32) -> Result<()> {
+        self.call_namespaces(Operation::CancelRestore, &id.to_string(), None).map(drop)
+    }
+}

@@ -1,0 +1,103 @@
+//! Fits the settings and policies of a backup to the cluster that it is restored into.
+//!
+//! What was set in this cluster wins over the backup. What this cluster cannot follow is left out, with a note.
+
+use super::{NamespacePlan, Policies};
+use crate::audit::{AuditChange, AuditPolicy};
+use crate::map::ClusterMap;
+use crate::namespace::{NamespaceId, NamespaceSettings};
+use crate::order::{REPLICAS_MAX, Refusal};
+
+impl ClusterMap {
+    /// The settings of a namespace that the restore changes.
+    pub(super) fn fit_settings(
+        &self,
+        id: NamespaceId,
+        wanted: &NamespacePlan,
+        notes: &mut Vec<String>,
+    ) -> NamespaceSettings {
+        let (record, backup) = (&self.namespaces[&id], &wanted.settings);
+        let mut note = |text: String| notes.push(format!("namespace {}: {text}", record.name));
+        let in_regions = |node: &u64| backup.regions.iter().flatten().any(|region| *region == self.nodes[node].region);
+        let mut regions = backup.regions.clone().filter(|regions| !regions.is_empty() && record.regions.is_empty());
+        if let Some(absent) = regions.take_if(|_| !self.holders(id).any(|node| in_regions(&node))) {
+            let absent = Vec::from_iter(absent).join(", ");
+            note(format!("no node is in its regions ({absent}), so any node may hold it"));
+        }
+        let nodes = self.holders(id).filter(|node| regions.is_none() || in_regions(node)).count();
+        let is_own = !record.hidden && !record.is_built_in();
+        let factor = backup.replicas.filter(|_| !is_own).unwrap_or(record.replication_factor);
+        let replicas = factor.min(u8::try_from(nodes).unwrap_or(u8::MAX)).clamp(1, REPLICAS_MAX);
+        if replicas < factor {
+            note(format!("its replication factor is {replicas} instead of {factor}, for lack of nodes"));
+        }
+        let mut port = backup.port.filter(|_| record.port.is_none());
+        if let Some(Err(refusal)) = port.map(|port| self.clone().try_port(id, port)) {
+            note(format!("it gets no port of its own: {refusal}"));
+            port = None;
+        }
+        NamespaceSettings {
+            replicas: Some(replicas).filter(|replicas| *replicas != record.replication_factor),
+            regions,
+            consistency: backup.consistency.filter(|_| record.consistency.is_none()),
+            port,
+        }
+    }
+
+    pub(super) fn apply_placement(&mut self, id: NamespaceId, settings: &NamespaceSettings) {
+        let Some(record) = self.namespaces.get_mut(&id) else { return };
+        record.replication_factor = settings.replicas.unwrap_or(record.replication_factor);
+        if let Some(regions) = &settings.regions {
+            record.regions.clone_from(regions);
+        }
+    }
+
+    pub(super) fn publish_namespace(&mut self, id: NamespaceId, settings: &NamespaceSettings) {
+        self.apply_placement(id, settings);
+        let Some(record) = self.namespaces.get_mut(&id) else { return };
+        record.hidden = false;
+        record.consistency = record.consistency.or(settings.consistency);
+        // The port may have been taken meanwhile, which is no reason to give up the data.
+        if let Some(port) = settings.port.filter(|_| record.port.is_none())
+            && self.try_port(id, port).is_err()
+        {
+            self.namespaces.entry(id).and_modify(|record| record.port = None);
+        }
+    }
+
+    fn try_port(&mut self, id: NamespaceId, port: u16) -> Result<(), Refusal> {
+        self.configure(id, &NamespaceSettings { port: Some(port), ..NamespaceSettings::default() })
+    }
+
+    pub(super) fn fit_policies(&self, backup: &Policies, notes: &mut Vec<String>) -> Policies {
+        let mut scaling = backup.scaling.filter(|_| self.scaling.is_none());
+        let errors = scaling.map(|policy| policy.errors(self.largest_factor())).unwrap_or_default();
+        if !errors.is_empty() {
+            notes.push(format!("the scaling policy is left out: {}", errors.join("; ")));
+            scaling = None;
+        }
+        let mut trial = self.clone();
+        trial.namespaces.values_mut().for_each(|namespace| namespace.hidden = false);
+        let refusals = trial.merge_audit_policy(&backup.audit);
+        notes.extend(refusals.iter().map(|refusal| format!("a part of the audit policy is left out: {refusal}")));
+        Policies { audit: backup.audit.clone(), scaling }
+    }
+
+    pub(super) fn apply_policies(&mut self, policies: &Policies) {
+        self.scaling = self.scaling.or(policies.scaling);
+        self.merge_audit_policy(&policies.audit);
+    }
+
+    /// Adds the backup's rules, and takes its retention where this cluster has the default. It never turns the log off.
+    fn merge_audit_policy(&mut self, backup: &AuditPolicy) -> Vec<Refusal> {
+        let (own, default) = (&self.audit, AuditPolicy::default());
+        let set = AuditChange::Set {
+            enabled: Some(own.enabled || backup.enabled),
+            max_age_ms: (own.max_age_ms == default.max_age_ms).then_some(backup.max_age_ms),
+            max_bytes: (own.max_bytes == default.max_bytes).then_some(backup.max_bytes),
+        };
+        // Adding a rule turns the log on, so the switch comes last.
+        let changes = backup.rules.values().cloned().map(AuditChange::AddRule).chain([set]);
+        changes.filter_map(|change| self.change_audit(&change).err()).collect()
+    }
+}

@@ -1,0 +1,215 @@
+//! The records of a restore: loading a hidden shard part by part, making it a shard of this cluster, and sealing the shard that it
+//! replaces.
+//!
+//! Not here: when each of these happens (crate `node`).
+
+use crate::coordination::Document;
+use crate::directory::read_directory;
+use crate::env::Env;
+use crate::proposal::{Evaluated, Leading, ProposalBuilder};
+use crate::records::auth::{AUTH_KEY, Authority};
+use crate::records::coordination::{HEAD_KEY, Head, revision_key};
+use crate::records::{self, Kind, damaged, slot_of_record};
+use crate::split;
+use access::Users;
+use bytes::Bytes;
+use command::{Reply, SlotRange};
+use std::ops::ControlFlow;
+use stdx::codec::{DecodeError, Put, Reader};
+use storage::{Batch, EngineError, Op, View};
+
+/// The key of [`Progress`].
+const PROGRESS_KEY: [u8; 1] = [Kind::Restore as u8];
+
+/// Records that describe the source cluster rather than its data.
+const LEFT_BEHIND: [Kind; 5] = [Kind::Check, Kind::Split, Kind::Replies, Kind::Restore, Kind::Audit];
+
+/// A restored etcd namespace starts at this many revisions for each millisecond since the epoch. No namespace is written that fast,
+/// so none ever overtakes the clock. The result stays below 2^53 until the year 2255.
+const REVISIONS_PER_MS: i64 = 1_000;
+
+/// What a shard's log says about restores.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Progress {
+    /// How many parts were loaded.
+    pub parts: u64,
+    /// Whether the shard is complete. It then takes no more parts.
+    pub is_finished: bool,
+    /// The latest restore that has sealed the shard in order to replace it.
+    pub sealed_by: Option<u32>,
+}
+
+impl Progress {
+    /// Reads the record.
+    ///
+    /// # Errors
+    /// When the engine cannot read, as everywhere here.
+    pub fn read(view: &dyn View) -> Result<Progress, EngineError> {
+        let Some(value) = view.get(&PROGRESS_KEY)? else { return Ok(Progress::default()) };
+        let read = |r: &mut Reader| -> Result<Progress, DecodeError> {
+            let (parts, is_finished, sealed_by) = (r.varint()?, r.u8()? != 0, r.u32()?);
+            Ok(Progress { parts, is_finished, sealed_by: (sealed_by != 0).then_some(sealed_by) })
+        };
+        read(&mut Reader::new(value)).map_err(|_| damaged("the record of a restore does not decode"))
+    }
+
+    /// The change that writes the record.
+    #[must_use]
+    pub fn put(self) -> Op {
+        let mut value = Vec::new();
+        value.put_varint(self.parts);
+        value.put_u8(u8::from(self.is_finished));
+        value.put_u32(self.sealed_by.unwrap_or(0));
+        Op::Put(Bytes::from_static(&PROGRESS_KEY), value.into())
+    }
+}
+
+/// Decodes a part, which is a sequence of encoded batches, without the records that belong to the source cluster.
+///
+/// # Errors
+/// When it is malformed.
+pub fn decode_part(part: Bytes) -> Result<Batch, DecodeError> {
+    let mut r = Reader::new(part);
+    let mut batch = Batch::decode(&mut r)?;
+    while r.remaining() > 0 {
+        batch.ops.append(&mut Batch::decode(&mut r)?.ops);
+    }
+    batch.ops.retain(|op| match op {
+        Op::Put(key, _) | Op::Delete(key) => {
+            key.first().is_some_and(|kind| !LEFT_BEHIND.map(|k| k as u8).contains(kind))
+        }
+        Op::DeleteRange(start, end) => start < end,
+    });
+    Ok(batch)
+}
+
+/// Completes a shard of a sharded namespace. It may still have records of slots that its source had given away.
+#[must_use]
+pub fn finish_sharded(slots: SlotRange) -> Batch {
+    Batch { ops: vec![split::hold(slots)] }
+}
+
+/// What the first revision of a restored etcd namespace depends on.
+#[derive(Clone, Copy, Debug)]
+pub struct RevisionClock {
+    /// The present, in milliseconds since the epoch.
+    pub now_ms: u64,
+    /// The time of the restored state.
+    pub restored_ms: u64,
+    /// The revision of the namespace that is replaced.
+    pub replaced: i64,
+}
+
+impl RevisionClock {
+    /// A revision above every one that the source, or an earlier restore of it, can have reached by now.
+    fn revision_after(self, source: i64) -> i64 {
+        let revisions = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX).saturating_mul(REVISIONS_PER_MS);
+        // A source can be ahead of the clock if it has run on a machine whose clock was.
+        let reachable = source.saturating_add(revisions(self.now_ms.saturating_sub(self.restored_ms)));
+        revisions(self.now_ms.max(self.restored_ms)).max(reachable).max(self.replaced).saturating_add(1)
+    }
+}
+
+/// Completes an etcd namespace: raises its revision, compacts its history, and voids its auth tokens with a new `secret`.
+///
+/// # Errors
+/// As [`Progress::read`].
+pub fn finish_coordination(view: &dyn View, clock: RevisionClock, secret: Bytes) -> Result<Batch, EngineError> {
+    let mut head = view.get(&HEAD_KEY)?.map_or(Ok(Head::default()), |value| Head::decode(&value))?;
+    head.revision = clock.revision_after(head.revision);
+    head.compacted = head.revision;
+    // A revision without changes tells compaction that those before it were skipped.
+    let marker = Bytes::copy_from_slice(&revision_key(head.revision));
+    head.bytes += marker.len() as u64;
+    let mut ops = vec![Op::Put(marker, Bytes::new()), Op::Put(Bytes::from_static(&HEAD_KEY), head.encode())];
+    let authority = view.get(&AUTH_KEY)?.map(|value| Authority::decode(&value)).transpose()?;
+    if let Some(authority) = authority.filter(|authority| !authority.secret.is_empty()) {
+        ops.push(Op::Put(Bytes::from_static(&AUTH_KEY), Authority { secret, ..authority }.encode()));
+    }
+    Ok(Batch { ops })
+}
+
+/// Whether a shard has keys, functions, or etcd leases, users or roles. Cached scripts, settings and history do not count.
+///
+/// # Errors
+/// As [`Progress::read`].
+pub fn holds_data(view: &dyn View) -> Result<bool, EngineError> {
+    let mut found = false;
+    for kind in [Kind::Library, Kind::Current, Kind::Lease, Kind::User, Kind::Role] {
+        view.scan(&[kind as u8], &[kind as u8 + 1], &mut |_, _| {
+            found = true;
+            ControlFlow::Break(())
+        })?;
+    }
+    let held = split::held(view)?;
+    for keyspace in read_directory(view)? {
+        let (start, end) = records::count_range(keyspace);
+        view.scan(&start, &end, &mut |key, count| {
+            let is_held = held.zip(slot_of_record(key)).is_none_or(|(held, slot)| held.contains(slot));
+            found |= is_held && count.iter().any(|byte| *byte != 0);
+            if found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+    }
+    Ok(found)
+}
+
+/// The users in the records of a system shard.
+///
+/// # Errors
+/// The line of an error reply, if a later release wrote them.
+pub fn read_users(view: &dyn View) -> Result<Result<Users, String>, EngineError> {
+    let unreadable = |_| "ERR the users were written by a later release".to_owned();
+    Ok(Document::Users.read(view)?.map_or(Ok(Users::default()), |bytes| Users::decode(&bytes).map_err(unreadable)))
+}
+
+impl ProposalBuilder {
+    /// Changes the cluster map and the users together, or neither. An error of either change is the line of the reply.
+    ///
+    /// # Errors
+    /// As `evaluate`.
+    pub fn amend_map_and_users(
+        &mut self,
+        on: &mut Leading<'_>,
+        env: Env,
+        change_map: impl FnOnce(Option<&[u8]>) -> Result<Option<Bytes>, String>,
+        change_users: impl FnOnce(&mut Users) -> Result<(), String>,
+    ) -> Result<Evaluated, EngineError> {
+        self.run(on, env, |ctx| {
+            let txn = ctx.txn()?;
+            let users = read_users(txn)?.and_then(|mut users| change_users(&mut users).map(|()| users));
+            let (map, users) = match (change_map(Document::Map.read(txn)?.as_deref()), users) {
+                (Ok(map), Ok(users)) => (map, users),
+                (Err(line), _) | (_, Err(line)) => return Ok(Reply::Error(line.into())),
+            };
+            Document::Users.write(txn, users.encode())?;
+            if let Some(map) = map {
+                Document::Map.write(txn, map)?;
+            }
+            Ok(Reply::OK)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_bytes() {
+        let progress = Progress { parts: 300, is_finished: true, sealed_by: Some(7) };
+        assert_eq!(progress.put(), Op::Put("\x0c".into(), Bytes::from_static(b"\xac\x02\x01\x07\0\0\0")));
+    }
+
+    #[test]
+    fn revisions_rise_with_every_restore() {
+        let at = |now_ms, restored_ms| RevisionClock { now_ms, restored_ms, replaced: 0 };
+        let t = 1_800_000_000_000;
+        let first = at(t + 10, t).revision_after(500);
+        assert!(first < 1 << 53);
+        assert!(at(t + 11, t).revision_after(500) > first + 999, "the same backup again");
+        assert!(at(t + 30, t + 20).revision_after(first + 9) > first + 19_999, "a backup of the restored namespace");
+        let ahead = 1 << 60;
+        assert!(at(t + 11, t).revision_after(ahead) > at(t + 10, t).revision_after(ahead) + 999);
+        assert_eq!(RevisionClock { replaced: ahead, ..at(t, t) }.revision_after(5), ahead + 1);
+    }
+}
