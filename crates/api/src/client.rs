@@ -190,6 +190,21 @@ impl Client {
         self.call_namespaces(Operation::DeleteNamespace, name, None).map(drop)
     }
 
+    /// The running and the recently ended backup jobs.
+    pub fn backups(&self) -> Result<crate::BackupList> {
+        decode(&self.call_namespaces(Operation::ListBackups, "", None)?)
+    }
+
+    /// Starts a backup or a schedule.
+    pub fn start_backup(&self, request: &crate::StartBackup) -> Result<crate::BackupJob> {
+        decode(&self.call_namespaces(Operation::StartBackup, "", Some(&encode(request)))?)
+    }
+
+    /// Stops a backup job.
+    pub fn stop_backup(&self, id: u32) -> Result<()> {
+        self.call_namespaces(Operation::StopBackup, &id.to_string(), None).map(drop)
+    }
+
     /// What the audit log records and keeps.
     pub fn audit_policy(&self) -> Result<crate::AuditPolicy> {
         decode(&self.call_namespaces(Operation::GetAuditPolicy, "", None)?)

@@ -57,6 +57,8 @@ pub enum ErrorCode {
     CredentialNotFound,
     /// There is no audit rule with this ID.
     AuditRuleNotFound,
+    /// There is no such backup job.
+    BackupNotFound,
     /// There is no such running restore.
     RestoreNotFound,
     /// The path does not support the method.
@@ -118,6 +120,7 @@ impl ErrorCode {
             UserNotFound | RoleNotFound | CredentialNotFound | AuditRuleNotFound => 404,
             RestoreNotFound => 404,
             NamespaceNotEmpty => 409,
+            BackupNotFound => 404,
             MethodNotAllowed => 405,
             RequestTimeout => 408,
             NamespaceExists | BuiltInNamespace | PortInUse | TooFewNodes | LimitExceeded | UpgradeRequired
@@ -153,6 +156,9 @@ impl From<&Refusal> for Error {
             NoRestore(_) => ErrorCode::RestoreNotFound,
             RestorePlan(_) => ErrorCode::InvalidArgument,
             Restoring { .. } => ErrorCode::ChangeInProgress,
+            NoBackupJob(_) => ErrorCode::BackupNotFound,
+            BackupSpec(_) => ErrorCode::InvalidArgument,
+            BackupRunning(_) => ErrorCode::ChangeInProgress,
             NoNode(_) => ErrorCode::NodeNotFound,
             NoShard(_) => ErrorCode::ShardNotFound,
             NamespaceName(_)

@@ -15,6 +15,7 @@
 
 mod access;
 mod audit;
+mod backup;
 mod client;
 mod command;
 mod doctor;
@@ -36,6 +37,7 @@ pub use self::audit::{
     AUDIT_PAGE_MAX, AuditKey, AuditPage, AuditPolicy, AuditQuery, AuditRule, CreateAuditRule, UpdateAuditPolicy,
 };
 pub use access::{Access, Right};
+pub use backup::{BackupJob, BackupList, BackupSchedule, BackupState, StartBackup};
 pub use client::{Client, ClientError, READ_TIMEOUT};
 pub use command::{Command, ScalingPolicy};
 pub use doctor::{Finding, Findings, Severity};

@@ -112,6 +112,12 @@ pub enum Operation {
     GetAuditCheckpoint,
     /// `GET /audit/key`
     GetAuditKey,
+    /// `GET /backups`
+    ListBackups,
+    /// `POST /backups`
+    StartBackup,
+    /// `DELETE /backups/{name}`
+    StopBackup,
     /// `GET /recovery/logs`
     GetLogs,
     /// `POST /recovery/force-leaders`
@@ -352,6 +358,20 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .summary("The public key that verifies checkpoints.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::AuditKey>))
         .errors(&[409, 500]),
+    Spec::new(Operation::ListBackups, "GET", "/backups", 200)
+        .access(VIEW)
+        .summary("The running and the recently ended backup jobs.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::BackupList>)),
+    Spec::new(Operation::StartBackup, "POST", "/backups", 201)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Starts a backup or a schedule, after checking its destination and key.")
+        .request(SchemaGenerator::subschema_for::<crate::StartBackup>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::BackupJob>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::StopBackup, "DELETE", "/backups/{name}", 204)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Stops the backup job with this ID. What it has written stays.")
+        .errors(&[404, 409]),
     Spec::new(Operation::GetLogs, "GET", "/recovery/logs", 200)
         .access(VIEW)
         .summary("Where the logs of this node's replicas end.")

@@ -1,1 +1,45 @@
 //! Backups: their format, the job that writes them, and reading them back.
+//!
+//! ```text
+//!   Agent on the system shard's leader ── marks ──▶ leaders of all shards        a cut, once a second
+//!        │ tasks                       ── round ──▶ store                        lists objects and cuts; the commit point
+//!        ▼
+//!   Agent on a follower ─▶ Writer ── chunks of records, log entries ──▶ store
+//!
+//!   store ─▶ Archive::plan ─▶ Archive::replay ─▶ batches, for a restore
+//! ```
+//!
+//! A chunk holds a key range of a shard as of whatever entry its replica had applied. Entries are blind writes, so replaying the log from
+//! the oldest chunk to a cut behind the newest gives the exact state at that cut. docs/internals/backups.md has the format.
+//!
+//! Invariants: no clock, randomness or thread; the store and the replicas are behind traits. No object is ever overwritten.
+
+mod agent;
+mod archive;
+mod body;
+mod catalog;
+mod envelope;
+mod error;
+mod job;
+mod layout;
+mod plan;
+mod replay;
+mod retention;
+mod store;
+mod task;
+#[cfg(test)]
+mod tests;
+mod verify;
+mod writer;
+
+pub use agent::{Agent, Assignment, Output, Surroundings, Ticket};
+pub use archive::{Archive, Timeline};
+pub use catalog::{Full, Position, Summary};
+pub use envelope::FORMAT;
+pub use error::{Error, show_time};
+pub use job::Question;
+pub use plan::{Plan, ShardPlan};
+pub use store::{MemStore, Store, StoreError};
+pub use task::{Failure, Lack, Message, Outcome, Progress, Task};
+pub use verify::Verified;
+pub use writer::{Scanned, Source, Writer};

@@ -3,6 +3,7 @@
 //! An admin command is encoded as a JSON object, and every other message as a tag byte and its fields. Tags are never reused, and none
 //! is `{`. [`Check`] messages are also stored in the log.
 
+use crate::backup::CutStep;
 use crate::order::Order;
 use crate::placement::Load;
 use crate::restore::RestoreMessage;
@@ -22,6 +23,8 @@ pub enum Control {
     Ping,
     /// A step of comparing the shard's replicas.
     Check(Check),
+    /// A step of taking a cut for a backup.
+    Cut(CutStep),
     /// A step of a split or a merge.
     Handoff(Handoff),
     /// To the system shard: a leader has measured the load of its shard.
@@ -124,6 +127,7 @@ mod tag {
     pub const MERGE: u8 = 21;
     pub const LOAD: u8 = 24;
     pub const SURVEY: u8 = 25;
+    pub const CUT: u8 = 28;
     pub const AUDIT: u8 = 32;
     pub const RESTORE: u8 = 56;
     pub const JSON: u8 = b'{';
@@ -176,6 +180,10 @@ impl Control {
                 out.put_u8(tag::LOAD);
                 serde_json::to_writer(&mut out, &(shard.0, load)).expect("numbers always have a JSON form");
             }
+            Control::Cut(step) => {
+                out.put_u8(tag::CUT);
+                serde_json::to_writer(&mut out, step).expect("numbers always have a JSON form");
+            }
             Control::Survey => out.extend_from_slice(SURVEY),
             Control::Audit(message) => {
                 out.put_u8(tag::AUDIT);
@@ -197,6 +205,7 @@ impl Control {
             tag::JSON => return serde_json::from_slice(bytes).map(Control::Admin).map_err(malformed),
             tag::SURVEY if bytes == SURVEY => return Ok(Control::Survey),
             tag::AUDIT => return Ok(Control::Audit(AuditMessage(bytes.slice(1..)))),
+            tag::CUT => return serde_json::from_slice(&bytes[1..]).map(Control::Cut).map_err(malformed),
             tag::LOAD => {
                 let (shard, load) = serde_json::from_slice(&bytes[1..]).map_err(malformed)?;
                 return Ok(Control::Load(ShardId(shard), load));

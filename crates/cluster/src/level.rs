@@ -162,6 +162,7 @@ impl ClusterMap {
             Order::Split { .. } => Feature::Splits,
             Order::CreateKeyspace { .. } | Order::LimitKeyspace { .. } => Feature::Keyspaces,
             Order::Lose { emptied, .. } if !emptied.is_empty() => Feature::Keyspaces,
+            Order::Backup { .. } => Feature::Backups,
             Order::Merge { .. } => Feature::Merges,
             Order::Audit { .. } => Feature::Audit,
             Order::Restore { .. } => Feature::Backups,

@@ -17,6 +17,7 @@
 
 mod admission;
 mod audit;
+mod backup;
 mod clients;
 mod control;
 mod identity;
@@ -44,6 +45,7 @@ pub mod vitals;
 
 pub use admission::{Admission, Applicant, Invitation, TOKEN_SECRET_BYTES, Token};
 pub use audit::{AuditChange, AuditPolicy, AuditRule};
+pub use backup::{BackupChange, BackupEnd, BackupJob, BackupKey, BackupSchedule, BackupSpec, Backups, CutStep, Marked};
 pub use clients::{ClientMessage, Query, SettingUpdate, SubscriberCount, SubscriptionKind};
 pub use command::{Consistency, SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
 pub use control::{AuditMessage, Check, Control, Handoff, MergePayload};

@@ -2,6 +2,7 @@
 
 use crate::admission::{Admission, is_zero};
 use crate::audit::AuditPolicy;
+use crate::backup::Backups;
 use crate::keyspace::Retention;
 use crate::level::{Level, Rise};
 use crate::merge::Merging;
@@ -263,6 +264,9 @@ pub struct ClusterMap {
     /// What each node adds to a namespace's port, so that nodes on one host do not collide. Assigned once a namespace has a port.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub port_offsets: BTreeMap<u64, u16>,
+    /// The backup jobs.
+    #[serde(default, skip_serializing_if = "Backups::is_unused")]
+    pub backups: Backups,
     /// What the audit log records and keeps.
     #[serde(default, skip_serializing_if = "AuditPolicy::is_default")]
     pub audit: AuditPolicy,

@@ -227,6 +227,8 @@ pub enum PeerMessage {
     Deaf,
     /// What a node that listens is told.
     Changed(Changes),
+    /// An encoded `backup::Message`.
+    Backup(Bytes),
     /// A message about Redis clients or settings.
     Clients(ClientMessage),
     /// "You fell behind my log: fetch this snapshot." The Raft message is to be stepped once the data is here.

@@ -7,6 +7,7 @@ pub use refusal::Refusal;
 
 use crate::admission::{Invitation, Token};
 use crate::audit::AuditChange;
+use crate::backup::BackupChange;
 use crate::keyspace::Retention;
 use crate::level::Level;
 use crate::map::{ClusterMap, NodeRecord, ShardRecord};
@@ -128,6 +129,11 @@ pub enum Order {
     Pause,
     /// Replicas are placed by the rules again.
     Resume,
+    /// Starts or ends a backup job.
+    Backup {
+        /// The change.
+        change: BackupChange,
+    },
     /// A shard of a sharded namespace gives the slots from `at` on to a new one.
     Split {
         /// The shard.
@@ -378,6 +384,7 @@ impl ClusterMap {
             Order::Reside { namespace, regions } => map.reside(namespace, regions)?,
             Order::Lose { nodes, inherited, emptied } => map.lose(nodes, inherited, emptied)?,
             Order::Pause => map.placement_paused = true,
+            Order::Backup { change } => map.change_backups(change, now)?,
             Order::Resume => map.placement_paused = false,
             Order::Scale { policy } => {
                 let errors = policy.map_or_else(Vec::new, |policy| policy.errors(self.largest_factor()));

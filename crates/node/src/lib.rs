@@ -16,6 +16,7 @@
 //! Not here: sockets, files, threads (`server`), the wire format (`protocol`).
 
 mod backlog;
+mod backup_source;
 mod boot;
 mod dispatch;
 
@@ -35,6 +36,7 @@ mod uses;
 pub mod watch;
 mod worker;
 
+pub use backup_source::{LocalReplicas, is_backed_up};
 pub use boot::{Boot, Origin, WorkerBoot, boot, worker_of};
 pub use dispatch::{DispatchOutput, Dispatcher};
 pub use io::{ConsensusInput, ConsensusOutput, StateEvent, StateInput, StateOutput, Task};

@@ -8,6 +8,7 @@ use cluster::recovery::LogEnd;
 use cluster::{ClusterMap, Feature, Freshness, Layout, Merging, NamespaceId, Retention, SlotRange};
 use parking_lot::Mutex;
 use state::{Directory, Env};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{
@@ -63,6 +64,8 @@ pub struct ShardHandle {
     uses: Uses,
     safe_time: SafeTime,
     pub(crate) known_long: Arc<KnownLong>,
+    /// By backup job, the entry up to which its store has the log.
+    archived: Mutex<BTreeMap<u32, u64>>,
     /// Until when the group must not hibernate while it is led here.
     awake_until: AtomicU64,
 }
@@ -196,6 +199,7 @@ impl ShardHandle {
             uses: Uses::default(),
             safe_time: SafeTime::default(),
             known_long: Arc::default(),
+            archived: Mutex::default(),
             awake_until: AtomicU64::new(0),
         }
     }
@@ -233,6 +237,21 @@ impl ShardHandle {
     /// That map itself.
     pub(crate) fn map(&self) -> Option<Arc<ClusterMap>> {
         self.map.lock().clone()
+    }
+
+    /// Records that a backup job's store has the log up to an entry.
+    pub fn set_archived(&self, job: u32, index: u64) {
+        let Some(map) = self.map() else { return };
+        let mut archived = self.archived.lock();
+        archived.retain(|known, _| map.backups.running().any(|(job, _)| job == *known));
+        archived.insert(job, index);
+    }
+
+    /// The entry after which running backup jobs need the log; `None` if none does. A job that has not reported needs all of it.
+    pub(crate) fn needed_by_backups(&self) -> Option<u64> {
+        let (map, archived) = (self.map()?, self.archived.lock());
+        let jobs = map.backups.running().filter(|(_, spec)| spec.covers(&map, self.namespace));
+        jobs.map(|(job, _)| archived.get(&job).copied().unwrap_or(0)).min()
     }
 
     /// What it is asked here.

@@ -1,6 +1,7 @@
 //! The command line.
 
 mod audit;
+mod backup;
 mod cluster;
 mod connection;
 mod namespace;
@@ -9,6 +10,7 @@ mod user;
 mod values;
 
 pub use self::audit::{AuditArgs, AuditCommand, FilterArgs, RecordFormat, RuleCommand};
+pub use self::backup::{BackupArgs, BackupCommand, JobArgs};
 pub use cluster::{
     AdmissionMode, ClusterArgs, ClusterCommand, KeyspaceArgs, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs,
 };
@@ -104,6 +106,8 @@ pub enum Command {
     Role(RoleArgs),
     /// Query, export and verify the audit log, and choose what it records
     Audit(AuditArgs),
+    /// Back up to a folder or to S3, once or continuously; list and verify backups
+    Backup(BackupArgs),
     /// Let the number of nodes follow the load
     Scale(ScaleArgs),
     /// Run simulated clusters with faults and check what their clients saw

@@ -13,6 +13,7 @@
 //!   polder cluster    ─▶ where replicas are to be: plan, drain, pause; who may join; rolling upgrades; recovery
 //!   polder namespace  ─▶ tenants: create, list, show, set, delete
 //!   polder keyspace   ─▶ coordination keyspaces, and how much each keeps
+//!   polder backup     ─▶ backup jobs of the cluster; list and verify read the store itself
 //!   polder user, polder role     who may log in, and what they may do
 //!   polder audit      ─▶ the audit log: rules, queries, exports, and their verification
 //!   polder scale     ─▶ how many nodes there are to be: a controller outside of them, and a day to try a policy on
@@ -35,6 +36,7 @@ macro_rules! eprintln {
 
 mod admin;
 mod audit;
+mod backup;
 mod cert;
 mod cli;
 mod cluster;
@@ -50,6 +52,7 @@ mod manual;
 mod namespace;
 mod ports;
 mod profile;
+mod progress;
 mod recover;
 mod scale;
 mod shell;
@@ -82,6 +85,7 @@ fn main() -> ExitCode {
         Command::Cluster(args) => admin::conclude(args.json, cluster::run(args)),
         Command::Namespace(args) => admin::conclude(args.json, namespace::run(args)),
         Command::Audit(args) => admin::conclude(args.json, audit::run(args)),
+        Command::Backup(args) => admin::conclude(args.json, backup::run(args)),
         Command::Keyspace(args) => admin::conclude(args.json, keyspace::run(args)),
         Command::User(args) => admin::conclude(args.json, user::run(args)),
         Command::Role(args) => admin::conclude(args.json, user::role::run(args)),

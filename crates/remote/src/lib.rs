@@ -5,3 +5,6 @@
 pub mod aws;
 pub mod http;
 pub mod master_key;
+mod store;
+
+pub use store::{Destination, Patience, open_archive};

@@ -28,6 +28,15 @@ pub enum Refusal {
     /// A shard needs replicas, each on a node of its own.
     #[error("replicas need different nodes, and at least one")]
     NotDistinct,
+    /// A backup cannot be started, for this reason.
+    #[error("{0}")]
+    BackupSpec(String),
+    /// One single backup runs at a time.
+    #[error("backup {0} is still running; wait for it, or stop it with `polder backup stop {0}`")]
+    BackupRunning(u32),
+    /// There is no such backup job.
+    #[error("there is no backup job {0}")]
+    NoBackupJob(u32),
     /// The audit policy would be invalid, for this reason.
     #[error("{0}")]
     AuditPolicy(String),

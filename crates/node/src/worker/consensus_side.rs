@@ -267,12 +267,13 @@ impl<D: Disk + Clone> ConsensusSide<D> {
         let mut numbers = Vec::new();
         let mut faults = Vec::new();
         let bytes_kept = self.config.log_bytes_kept / self.slots.len().max(1) as u64;
+        let limits = (bytes_kept, self.log_bytes_lent, self.config.log_bytes_kept);
         for shard in std::mem::take(&mut self.touched) {
             let Some(slot) = self.slots.get_mut(&shard) else { continue };
             while let Some(ready) = slot.group.ready(now) {
                 slot.take(self.node, ready, &mut set, &mut numbers, now, out);
             }
-            slot.compact(&self.log, bytes_kept, self.log_bytes_lent, self.disk_full, &mut set);
+            slot.compact(&self.log, limits, self.disk_full, &mut set);
             slot.publish(now, out);
             let damage = slot.damage.take().or_else(|| slot.group.fault().map(|fault| fault.to_string()));
             faults.extend(damage.map(|why| (shard, why)));

@@ -50,7 +50,8 @@ pub fn entry_to_log(entry: Entry) -> LogEntry {
     LogEntry { term: entry.term, index: entry.index, kind, data: entry.data }
 }
 
-fn entry_from_log(entry: LogEntry) -> Result<Entry, LogUnavailable> {
+/// The entry as Raft knows it.
+pub fn entry_from_log(entry: LogEntry) -> Result<Entry, LogUnavailable> {
     let kind = match entry.kind {
         NORMAL => EntryKind::Normal,
         MEMBERSHIP => EntryKind::Membership,

@@ -2,8 +2,8 @@
 //! by queues, so that a slow engine never delays a heartbeat.
 
 mod consensus_side;
-mod entry;
-mod log_view;
+pub(crate) mod entry;
+pub(crate) mod log_view;
 mod state_side;
 
 pub use consensus_side::forget_records;

@@ -40,6 +40,8 @@ mod tag {
     /// Sent only from `Feature::OneServer` on.
     pub(super) const CLIENTS: u8 = 30;
     // 31 is a fragment.
+    /// Sent only from `Feature::Backups` on.
+    pub(super) const BACKUP: u8 = 40;
     /// Sent only for namespaces that need `Feature::Namespaces`.
     pub(super) const PAUSE_NAMESPACE: u8 = 22;
 }
@@ -110,6 +112,7 @@ fn kind(message: &PeerMessage) -> u8 {
         PeerMessage::Listen => tag::LISTEN,
         PeerMessage::Deaf => tag::DEAF,
         PeerMessage::Changed(_) => tag::CHANGED,
+        PeerMessage::Backup(_) => tag::BACKUP,
         PeerMessage::Clients(_) => tag::CLIENTS,
         PeerMessage::Pause(Pause { namespace: None, .. }) => tag::PAUSE,
         PeerMessage::Pause(_) => tag::PAUSE_NAMESPACE,
@@ -197,6 +200,7 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             how.put(out);
         }
         PeerMessage::Publish(publication) => publication.put(out),
+        PeerMessage::Backup(message) => message.put(out),
         PeerMessage::Clients(message) => message.put(out),
         PeerMessage::Changed(changes) => {
             changes.namespace.put(out);
@@ -276,6 +280,7 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
         tag::PUBLISH => PeerMessage::Publish(Publication::read(r)?),
         tag::LISTEN => PeerMessage::Listen,
         tag::DEAF => PeerMessage::Deaf,
+        tag::BACKUP => PeerMessage::Backup(Wire::read(r)?),
         tag::CLIENTS => PeerMessage::Clients(Wire::read(r)?),
         tag::CHANGED => PeerMessage::Changed(Changes { namespace: u32::read(r)?, keys: Option::read(r)? }),
         tag::PAUSE | tag::PAUSE_NAMESPACE => {

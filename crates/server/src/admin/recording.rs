@@ -47,10 +47,17 @@ pub async fn recorded<T>(
 /// The operations whose bodies are known to hold no secret. Changes of users are described where they are submitted.
 fn has_public_body(operation: Operation) -> bool {
     use Operation::*;
-    matches!(
-        operation,
-        CreateNamespace | UpdateNamespace | RunCommand | CreateToken | ForceLeaders | UpdateAuditPolicy | AddAuditRule
-    )
+    operation == StartBackup
+        || matches!(
+            operation,
+            CreateNamespace
+                | UpdateNamespace
+                | RunCommand
+                | CreateToken
+                | ForceLeaders
+                | UpdateAuditPolicy
+                | AddAuditRule
+        )
 }
 
 /// Adds the fields of a JSON body. The name of a command becomes the action.

@@ -53,6 +53,9 @@ async fn run_command(
     if order.is_for_leaders() {
         return Err(refused("only the leader of a shard knows that"));
     }
+    if matches!(order, Order::Backup { .. }) {
+        return Err(refused("backups are started and stopped under /api/v1/backups"));
+    }
     if matches!(order, Order::Audit { .. }) {
         return Err(refused("the audit policy is changed under /api/v1/audit"));
     }

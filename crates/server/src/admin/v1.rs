@@ -237,6 +237,9 @@ async fn execute(
         Operation::QueryAudit => Ok(json(&audit::query(node, &parse_body(body)?).await?)),
         Operation::GetAuditCheckpoint => Ok(json(&audit::checkpoint(node).await?)),
         Operation::GetAuditKey => Ok(json(&audit::key(node).await?)),
+        Operation::ListBackups => Ok(json(&super::backups::list(node))),
+        Operation::StartBackup => Ok(json(&super::backups::start(node, parse_body(body)?).await?)),
+        Operation::StopBackup => super::backups::stop(node, name).await.map(|()| empty()),
         Operation::GetLogs => Ok(json(&ReplicaLogs::from(recovery::logs(node)))),
         Operation::ForceLeaders => {
             let ForceLeaders { shards } = parse_body(body)?;

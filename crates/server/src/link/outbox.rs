@@ -86,7 +86,7 @@ impl Lane {
             | PeerMessage::Unblock { .. } => Lane::Requests,
             PeerMessage::Publish(_) => Lane::PubSub,
             PeerMessage::Changed(_) | PeerMessage::Clients(ClientMessage::Invalidate { .. }) => Lane::Invalidations,
-            PeerMessage::Clients(_) => Lane::Requests,
+            PeerMessage::Clients(_) | PeerMessage::Backup(_) => Lane::Requests,
             PeerMessage::SnapshotData { .. } => Lane::Chunks,
         }
     }
@@ -384,7 +384,9 @@ pub(super) fn size(message: &PeerMessage) -> usize {
         PeerMessage::Forward { request, .. } => request.work.size_bytes(),
         PeerMessage::ForwardReply { outcome: ForwardedReply::Done(reply, _), .. } => reply.size_bytes(),
         PeerMessage::SnapshotData { chunk, .. } => chunk.pairs.iter().map(|(k, v)| k.len() + v.len()).sum(),
-        PeerMessage::Map { json: bytes } | PeerMessage::Users { encoded: bytes } => bytes.len(),
+        PeerMessage::Map { json: bytes } | PeerMessage::Users { encoded: bytes } | PeerMessage::Backup(bytes) => {
+            bytes.len()
+        }
         PeerMessage::Publish(publication) => publication.channel.len() + publication.payload.len(),
         PeerMessage::Changed(changes) => changes.keys.iter().flatten().map(|(key, _)| key.len() + 16).sum(),
         PeerMessage::Clients(ClientMessage::Answer { reply, .. } | ClientMessage::Invalidate { keys: reply, .. }) => {

@@ -1,6 +1,7 @@
 //! Shared node state and routing between threads.
 
 mod audit;
+mod backups;
 mod damage;
 mod health;
 mod hosting;
@@ -14,6 +15,7 @@ mod users;
 mod version;
 
 pub use audit::{log_checkpoints, require_audit_log, system_event, write_audit_log};
+pub use backups::run_backups;
 pub use health::{Evidence, LogSampler, NodeState};
 pub use hosting::{AdminOutcome, admin_outcome};
 pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
@@ -81,6 +83,8 @@ pub struct Node {
     pub port_errors: Mutex<Vec<String>>,
     /// Redis connections that were closed in place of an error.
     pub unavailable_closes: requests::UnavailableCloses,
+    /// Its part in backup jobs.
+    pub(crate) backups: backups::Backups,
     audit_writer: audit::AuditWriter,
     dispatcher: Mutex<Dispatcher<Waiter>>,
     liveness: Mutex<Liveness>,
@@ -160,6 +164,7 @@ impl Node {
             gateway,
             workers,
             peers,
+            backups: backups::Backups::new(first_request()),
             audit_writer: audit::AuditWriter::default(),
             sync_times: Histogram::default(),
             flush_times: Histogram::default(),

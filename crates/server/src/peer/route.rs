@@ -79,6 +79,7 @@ impl Router {
             PeerMessage::Publish(publication) => {
                 self.node.gateway.publish(&publication, clock::now());
             }
+            PeerMessage::Backup(message) => self.node.backup_message(self.from, &message),
             PeerMessage::Clients(message) => self.node.client_message(self.from, message),
             PeerMessage::Pause(pause) => self.node.adopt_pause(pause),
             PeerMessage::Listen => self.node.set_tracking_peer(self.from, true),

@@ -116,6 +116,7 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     let (inboxes, queues): (Vec<_>, Vec<_>) = (0..config.workers).map(|_| queues(config.limits.worker_queue)).unzip();
     let node = new_node(config, table, inboxes, &store, standing(&data), listeners.peer.transport())?;
     rebuilt.into_iter().for_each(|(shard, why)| node.quarantine(shard, why));
+    node.backups.logs.get_or_init(|| logs.iter().map(|log| log.reader.clone()).collect());
     let mut preparers = Vec::new();
     let mut workers = Vec::new();
     let (to_aides, aides) = start_aides(&node)?;
@@ -469,6 +470,7 @@ fn start_tasks(
     runtime.spawn(crate::node::write_audit_log(node.clone()));
     runtime.spawn(crate::node::require_audit_log(node.clone()));
     runtime.spawn(crate::node::log_checkpoints(node.clone()));
+    runtime.spawn(crate::node::run_backups(node.clone()));
     runtime.spawn(manage_memory(node.clone()));
     runtime.spawn(resp::sweep(node.clone()));
     runtime.spawn(count_expiring_keys(node.clone()));

@@ -183,6 +183,7 @@ impl SimNode {
             | PeerMessage::Deaf
             | PeerMessage::Changed(_)
             | PeerMessage::Pause(_)
+            | PeerMessage::Backup(_)
             | PeerMessage::Clients(_)
             | PeerMessage::Strange { .. } => {}
             PeerMessage::SnapshotOffer { shard, .. }

@@ -133,12 +133,12 @@ impl<D: Disk + Clone> Slot<D> {
     }
 
     /// Frees log entries that the engine holds and that every follower has, or that exceed what is kept for laggards.
-    /// Beyond that, while the log has at most `bytes_lent`, those stay that followers need behind a snapshot.
+    /// Beyond that, while the log has at most `bytes_lent`, those stay that followers need behind a snapshot. Entries that
+    /// a backup has not archived stay until the worker's whole log exceeds `bytes_max`.
     pub(super) fn compact(
         &mut self,
         log: &LogReader<D>,
-        bytes_kept: u64,
-        bytes_lent: u64,
+        (bytes_kept, bytes_lent, bytes_max): (u64, u64, u64),
         disk_full: bool,
         set: &mut WriteSet,
     ) {
@@ -159,7 +159,9 @@ impl<D: Disk + Clone> Slot<D> {
         } else {
             None
         };
-        let target = flushed.min(needed.unwrap_or(flushed));
+        let unarchived = self.handle.needed_by_backups().filter(|archived| *archived < flushed);
+        let unarchived = unarchived.filter(|_| !disk_full && (!over || log.live_bytes() <= bytes_max));
+        let target = [needed, unarchived].into_iter().flatten().fold(flushed, u64::min);
         if target < self.start + entries_min {
             return;
         }

@@ -1,5 +1,6 @@
 //! The state side of a worker: evaluates commands where it leads, applies what is committed everywhere, and answers.
 
+mod cuts;
 mod loads;
 mod loan;
 mod pending;
@@ -19,7 +20,7 @@ use crate::io::{ConsensusInput, StateEvent, StateInput, StateOutput, Task};
 use crate::memory::MemoryBudget;
 use crate::shared::ShardHandle;
 use cluster::placement::Rules;
-use cluster::{Feature, Layout, Level, NamespaceId, NodeRecord, PeerMessage};
+use cluster::{Control, Feature, Layout, Level, NamespaceId, NodeRecord, PeerMessage, Work};
 use consensus::SnapshotMeta;
 use loan::{Loans, Missed, News};
 use presence::Presence;
@@ -81,6 +82,7 @@ pub struct StateSide<R> {
     transfers: Transfers,
     /// What happened to shards whose replica is being replaced at this moment, in order. Their tasks wait as others do.
     held: BTreeMap<ShardId, Vec<StateEvent>>,
+    holds: cuts::Holds,
     system: SystemShard,
     presence: Presence,
     node: NodeId,
@@ -115,6 +117,7 @@ impl<R: Clone> StateSide<R> {
             loans: Loans::new(),
             touched: BTreeSet::new(),
             held: BTreeMap::new(),
+            holds: cuts::Holds::default(),
             rng,
             draining: false,
             span_at: Mono(0),
@@ -127,6 +130,7 @@ impl<R: Clone> StateSide<R> {
         if self.failed {
             return;
         }
+        let Some(input) = self.hold_for_cut(input, now, wall, out) else { return };
         let Some(input) = self.loans.hold(input, out) else { return };
         match input {
             StateInput::Tasks(tasks) => {
@@ -203,6 +207,9 @@ impl<R: Clone> StateSide<R> {
         };
         if self.transfers.is_installing(id) {
             return shard.wait(task, out);
+        }
+        if let Work::Control(Control::Cut(step)) = task.request.work {
+            return self.cut_step(step, task, now, wall, out);
         }
         if shard.handle.layout == Layout::System
             && shard.leads()

@@ -5,6 +5,7 @@ mod apply;
 mod audit;
 mod check;
 mod coordination;
+mod cut;
 mod evaluate;
 mod exactly_once;
 mod long_read;
@@ -130,6 +131,8 @@ pub struct Shard<R> {
     /// A snapshot was installed since the replica was fenced.
     rebuilt: bool,
     check: Check,
+    /// The latest cuts that this replica held for, each with the term that it led in.
+    held_cuts: VecDeque<(u64, u64)>,
     split: Split,
     /// What the log and this leader's proposals say about restores, once this term has needed it.
     restore: Option<state::restore::Progress>,
@@ -194,6 +197,7 @@ impl<R: Clone> Shard<R> {
             fenced,
             rebuilt: false,
             check: Check::default(),
+            held_cuts: VecDeque::new(),
             split,
             restore: None,
             sweep_at: Mono(0),

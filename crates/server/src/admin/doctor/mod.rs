@@ -18,6 +18,7 @@ pub async fn findings(node: &Node) -> Findings {
     findings.extend(security::of_keyspaces(node, &map).await);
     findings.extend(topology::of_map(&map, config.knows));
     findings.extend(health(node));
+    findings.extend(backups(node));
     findings.extend(tokio::task::spawn_blocking(move || machine::of_machine(&config)).await.unwrap_or_default());
     Findings { node: node.id.0, version: VERSION.to_owned(), cluster_version_max: node.config.knows.0, findings }
 }
@@ -35,6 +36,25 @@ fn health(node: &Node) -> Vec<Finding> {
     for error in node.port_errors.lock().iter() {
         let remedy = "free the port, or choose another with `polder namespace set --port`";
         findings.push(Finding::of_node(Warning, "port-in-use", error, remedy));
+    }
+    findings
+}
+
+fn backups(node: &Node) -> Vec<Finding> {
+    let Some(job) = super::backups::schedule(node) else { return Vec::new() };
+    let mut findings = Vec::new();
+    if let Some(problem) = job.problem {
+        let remedy = "`polder backup status` shows the newest restorable time; the schedule goes on by itself once the cause is gone";
+        findings.push(Finding::of_cluster(
+            Critical,
+            "backup-failing",
+            format!("backups are held up: {problem}"),
+            remedy,
+        ));
+    }
+    if !job.encrypted && !node.master_keys().is_empty() {
+        let (what, remedy) = ("the node is encrypted, but its backups are not", "run `polder backup schedule` again");
+        findings.push(Finding::of_node(Warning, "backup-not-encrypted", what, remedy));
     }
     findings
 }

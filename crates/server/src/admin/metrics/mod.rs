@@ -2,6 +2,7 @@
 //!
 //! A collector is a function that reads current values into the [`Registry`]. A new metric is one line in a collector.
 
+mod backups;
 mod groups;
 mod health;
 mod machine;
@@ -19,7 +20,7 @@ use telemetry::Registry;
 
 /// The collectors that do not wait.
 const COLLECTORS: &[fn(&Node, &mut Registry)] =
-    &[clients, memory, cluster, audit, health::collect, groups::collect, tls::collect];
+    &[clients, memory, cluster, audit, health::collect, backups::collect, groups::collect, tls::collect];
 
 pub(super) async fn page(State(node): State<Arc<Node>>) -> Response {
     let mut metrics = Registry::default();

@@ -95,6 +95,9 @@ impl<R: Clone> Shard<R> {
         if task.request.work == Work::Control(Control::Ping) {
             return Ok((order, Outcome::Read(Reply::OK)));
         }
+        if let Work::Control(Control::Cut(step)) = task.request.work {
+            return Ok((order, Outcome::Read(self.confirm_cut(step))));
+        }
         if let Some(reply) = self.hear_of_split(task, now, wall, rng, out)? {
             return Ok((order, Outcome::Read(reply)));
         }

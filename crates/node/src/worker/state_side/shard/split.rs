@@ -173,6 +173,11 @@ impl Split {
         self.held == Some(SlotRange::NONE)
     }
 
+    /// The slots that the applied state names.
+    pub fn held(&self) -> Option<SlotRange> {
+        self.held
+    }
+
     /// Leadership ended, or began.
     pub fn rest(&mut self) {
         self.merge = Merge::default();

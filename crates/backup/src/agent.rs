@@ -1,0 +1,186 @@
+//! A node's part in backups: it runs the jobs while it leads the system shard, does the tasks that it is sent, and keeps the jobs'
+//! latest reports.
+
+use crate::job::{Job, Question};
+use crate::task::{Content, Failure, Message, Outcome, Progress, Task};
+use cluster::{BackupSpec, ClusterMap, Order};
+use command::Reply;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use stdx::{Mono, NodeId, Rng, ShardId, WallMs};
+
+/// Tasks of other nodes that run here at once. Further ones wait until they are sent again.
+const TASKS_MAX: usize = 8;
+/// How long a result is kept, in case its message was lost.
+const RESULT_LIFETIME: Duration = Duration::from_secs(30);
+
+/// What the node knows at this moment.
+pub struct Surroundings<'a> {
+    /// This node.
+    pub node: NodeId,
+    /// Its monotonic clock.
+    pub now: Mono,
+    /// Its wall clock.
+    pub wall: WallMs,
+    /// Its cluster map.
+    pub map: &'a Arc<ClusterMap>,
+    /// Who leads a shard.
+    pub leader: &'a dyn Fn(ShardId) -> Option<NodeId>,
+    /// Whether a node is reachable. This one is.
+    pub alive: &'a dyn Fn(NodeId) -> bool,
+}
+
+/// Identifies a task on the node that does it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Ticket {
+    from: NodeId,
+    id: u64,
+    /// The job that it belongs to.
+    pub job: u32,
+}
+
+/// A task to run on a thread that may block. Its result goes to [`Agent::finished`].
+#[derive(Debug)]
+pub struct Assignment {
+    /// Comes back with the result.
+    pub ticket: Ticket,
+    /// The job's specification.
+    pub spec: BackupSpec,
+    /// What to do.
+    pub task: Task,
+}
+
+/// What the shell is to do.
+#[derive(Debug)]
+pub enum Output {
+    /// Send a message to another node's agent.
+    Send(NodeId, Message),
+    /// Ask a shard's leader, and pass the answer to [`Agent::answered`].
+    Ask(Question),
+    /// Run a task.
+    Run(Assignment),
+    /// This job no longer needs these shards' entries up to these indexes.
+    Archived(u32, BTreeMap<u32, u64>),
+    /// Submit an admin command. It is repeated until the map shows it.
+    Order(Order),
+    /// Log a warning about this job.
+    Warn(u32, String),
+}
+
+/// A result, and until when it is kept.
+type Kept = (Result<Outcome, Failure>, Mono);
+
+/// See the module.
+#[derive(Debug)]
+pub struct Agent {
+    rng: Rng,
+    chunk_bytes_max: Option<u64>,
+    jobs: BTreeMap<u32, Job>,
+    /// `None` while the task runs.
+    tasks: BTreeMap<Ticket, Option<Kept>>,
+    reports: BTreeMap<u32, (Progress, Mono)>,
+}
+
+impl Agent {
+    /// The generator must differ between processes. `chunk_bytes_max` lets little data span many chunks.
+    #[must_use]
+    pub fn new(rng: Rng, chunk_bytes_max: Option<u64>) -> Agent {
+        Agent { rng, chunk_bytes_max, jobs: BTreeMap::new(), tasks: BTreeMap::new(), reports: BTreeMap::new() }
+    }
+
+    /// A job's latest report, and when it came.
+    #[must_use]
+    pub fn report(&self, job: u32) -> Option<&(Progress, Mono)> {
+        self.reports.get(&job)
+    }
+
+    /// To be called about every 25 ms while a job runs.
+    pub fn tick(&mut self, cx: &Surroundings<'_>) -> Vec<Output> {
+        let leads = (cx.leader)(ShardId::SYSTEM) == Some(cx.node);
+        self.jobs.retain(|id, _| leads && spec_of(cx, *id).is_some());
+        self.reports.retain(|id, _| spec_of(cx, *id).is_some());
+        self.tasks.retain(|_, kept| kept.as_ref().is_none_or(|(_, until)| cx.now < *until));
+        let mut out = Vec::new();
+        for (id, spec) in cx.map.backups.running().filter(|_| leads) {
+            let job = self.jobs.entry(id).or_insert_with(|| Job::new(id, self.chunk_bytes_max, &mut self.rng, cx.now));
+            job.advance(cx, spec, &mut out);
+        }
+        self.deliver(cx, out)
+    }
+
+    /// Takes another node's message.
+    pub fn receive(&mut self, cx: &Surroundings<'_>, from: NodeId, message: Message) -> Vec<Output> {
+        let mut out = Vec::new();
+        self.handle(cx, from, message, &mut out);
+        self.deliver(cx, out)
+    }
+
+    /// Takes the answer to a question, or `None` if there was a fault.
+    pub fn answered(&mut self, cx: &Surroundings<'_>, asked: Question, reply: Option<&Reply>) -> Vec<Output> {
+        let mut out = Vec::new();
+        if let Some((job, spec)) = self.jobs.get_mut(&asked.job).zip(spec_of(cx, asked.job)) {
+            job.answered(cx, spec, asked, reply, &mut out);
+        }
+        self.deliver(cx, out)
+    }
+
+    /// Takes the result of an assignment.
+    pub fn finished(&mut self, cx: &Surroundings<'_>, ticket: Ticket, result: Result<Outcome, Failure>) -> Vec<Output> {
+        if ticket.from != cx.node {
+            self.tasks.insert(ticket, Some((result.clone(), cx.now + RESULT_LIFETIME)));
+        }
+        let message = Message { job: ticket.job, content: Content::Done(ticket.id, result) };
+        self.deliver(cx, vec![Output::Send(ticket.from, message)])
+    }
+
+    fn handle(&mut self, cx: &Surroundings<'_>, from: NodeId, message: Message, out: &mut Vec<Output>) {
+        let Message { job, content } = message;
+        let Some(spec) = spec_of(cx, job) else { return };
+        match content {
+            Content::Run(id, task) => {
+                let ticket = Ticket { from, id, job };
+                match self.tasks.get(&ticket) {
+                    Some(Some((result, _))) => {
+                        return out
+                            .push(Output::Send(from, Message { job, content: Content::Done(id, result.clone()) }));
+                    }
+                    None if from == cx.node => {}
+                    None if self.tasks.values().filter(|kept| kept.is_none()).count() < TASKS_MAX => {
+                        self.tasks.insert(ticket, None);
+                    }
+                    _ => return,
+                }
+                out.push(Output::Run(Assignment { ticket, spec: spec.clone(), task }));
+            }
+            Content::Done(id, result) => {
+                if let Some(running) = self.jobs.get_mut(&job) {
+                    running.done(cx, spec, id, result, out);
+                }
+            }
+            Content::Report(progress, archived) => {
+                self.reports.insert(job, (progress, cx.now));
+                out.push(Output::Archived(job, archived));
+            }
+        }
+    }
+
+    /// Handles the messages to this node itself, and returns the other outputs.
+    fn deliver(&mut self, cx: &Surroundings<'_>, mut pending: Vec<Output>) -> Vec<Output> {
+        let mut out = Vec::new();
+        while !pending.is_empty() {
+            for output in std::mem::take(&mut pending) {
+                match output {
+                    Output::Send(to, message) if to == cx.node => self.handle(cx, to, message, &mut pending),
+                    other => out.push(other),
+                }
+            }
+        }
+        out
+    }
+}
+
+/// `None` unless the job runs.
+fn spec_of<'a>(cx: &Surroundings<'a>, job: u32) -> Option<&'a BackupSpec> {
+    cx.map.backups.running().find(|(id, _)| *id == job).map(|(_, spec)| spec)
+}

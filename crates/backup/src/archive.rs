@@ -1,0 +1,200 @@
+//! A destination: its marker, its timelines and their objects.
+
+use crate::catalog::{Object, Round, Summary};
+use crate::envelope::{FORMAT, Framed, KeyRing};
+use crate::{Error, Store, StoreError, layout};
+use bytes::Bytes;
+use encryption::MasterKey;
+use serde::{Deserialize, Serialize};
+use std::ops::{ControlFlow, RangeInclusive};
+use std::sync::Arc;
+
+/// Objects that are fetched together, and their size at most.
+const FETCH_OBJECTS: usize = 32;
+const FETCH_BYTES: u64 = 32 << 20;
+
+#[derive(Serialize, Deserialize)]
+struct Marker {
+    format: u32,
+    /// Hexadecimal.
+    #[serde(default)]
+    cluster: String,
+}
+
+/// The backups at one destination.
+#[derive(Debug)]
+pub struct Archive {
+    pub(crate) store: Arc<dyn Store>,
+    keys: KeyRing,
+}
+
+/// Full backups that are joined by an unbroken log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Timeline {
+    /// Its folder.
+    pub name: String,
+    /// Its newest intact round.
+    pub head: u64,
+    /// What is wrong with a newer one.
+    pub damage: Option<Error>,
+    /// What that round says.
+    pub summary: Summary,
+}
+
+impl Archive {
+    /// Reads with any of these master keys.
+    #[must_use]
+    pub fn new(store: Arc<dyn Store>, masters: Vec<Arc<dyn MasterKey>>) -> Archive {
+        Archive { store, keys: KeyRing::new(masters) }
+    }
+
+    /// Marks the destination as a cluster's, unless it is marked.
+    ///
+    /// # Errors
+    /// It is another cluster's, or the store fails or cannot create objects conditionally.
+    pub fn claim(&self, source: u64) -> Result<(), Error> {
+        let marker = serde_json::to_vec(&Marker { format: FORMAT, cluster: format!("{source:016x}") });
+        let marker = Bytes::from(marker.expect("a marker has a JSON form"));
+        match self.check_owner(source) {
+            Err(Error::NoBackup) => {}
+            checked => return checked,
+        }
+        // The second attempt must fail: two leaders are kept apart only by conditional writes.
+        for _ in 0..2 {
+            match self.store.create(layout::MARKER, marker.clone()) {
+                Err(StoreError::Exists(_)) => return self.check_owner(source),
+                created => created?,
+            }
+        }
+        self.store.delete(&[layout::MARKER.to_owned()])?;
+        Err(StoreError::Refused("the store ignores conditional writes (If-None-Match), which backups need".into())
+            .into())
+    }
+
+    /// Checks that the destination is marked as a cluster's.
+    ///
+    /// # Errors
+    /// `NoBackup`, `Foreign`, or those of reading.
+    pub fn check_owner(&self, source: u64) -> Result<(), Error> {
+        if self.marker()?.cluster == format!("{source:016x}") { Ok(()) } else { Err(Error::Foreign) }
+    }
+
+    fn marker(&self) -> Result<Marker, Error> {
+        let bytes = match self.store.get(layout::MARKER) {
+            Err(StoreError::NotFound(_)) => return Err(Error::NoBackup),
+            read => read?,
+        };
+        let marker: Marker = serde_json::from_slice(&bytes).map_err(|why| Error::damaged(layout::MARKER, why))?;
+        if marker.format > FORMAT { Err(Error::NewerFormat(marker.format)) } else { Ok(marker) }
+    }
+
+    /// Every timeline, oldest first, or why its newest round cannot be read. This needs no key.
+    ///
+    /// # Errors
+    /// There is no backup, it has a newer format, or the store fails.
+    pub fn timelines(&self) -> Result<Vec<Result<Timeline, Error>>, Error> {
+        let names = self.timeline_names()?;
+        match self.marker() {
+            // Reading does not depend on the marker.
+            Err(Error::NoBackup | Error::Damaged { .. }) if !names.is_empty() => {}
+            marker => drop(marker?),
+        }
+        let mut timelines = Vec::new();
+        for (job, number) in names {
+            match self.timeline(layout::timeline(job, number)) {
+                Err(error @ Error::Store(_)) => return Err(error),
+                read => timelines.extend(read.transpose()),
+            }
+        }
+        Ok(timelines)
+    }
+
+    /// The job and number of every timeline, in order.
+    pub(crate) fn timeline_names(&self) -> Result<Vec<(u32, u32)>, Error> {
+        let mut names: Vec<_> = self.store.list("")?.iter().filter_map(|name| layout::parse_timeline(name)).collect();
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// `None` if it has no round.
+    pub(crate) fn timeline(&self, name: String) -> Result<Option<Timeline>, Error> {
+        let mut damage = None;
+        for group in self.numbers(&format!("{name}/{}", layout::ROUNDS))?.into_iter().rev() {
+            for head in self.numbers(&layout::group(&name, layout::ROUNDS, group))?.into_iter().rev() {
+                let round = layout::round(&name, head);
+                let bytes = match self.store.get(&round) {
+                    // Retention is removing the timeline.
+                    Err(StoreError::NotFound(_)) => continue,
+                    read => read?,
+                };
+                match Framed::check(&round, bytes).and_then(|framed| framed.summary()) {
+                    Ok(summary) => return Ok(Some(Timeline { name, head, damage, summary })),
+                    Err(error @ Error::Damaged { .. }) => damage = damage.or(Some(error)),
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        damage.map_or(Ok(None), Err)
+    }
+
+    /// The numbers of the entries of a folder, in order.
+    pub(crate) fn numbers(&self, folder: &str) -> Result<Vec<u64>, Error> {
+        let mut numbers: Vec<_> = self.store.list(folder)?.iter().filter_map(|name| layout::number(name)).collect();
+        numbers.sort_unstable();
+        Ok(numbers)
+    }
+
+    /// Reads rounds in order, until `visit` breaks.
+    pub(crate) fn rounds(
+        &self,
+        timeline: &Timeline,
+        numbers: RangeInclusive<u64>,
+        mut visit: impl FnMut(u64, Result<Round, Error>) -> Result<ControlFlow<()>, Error>,
+    ) -> Result<(), Error> {
+        let last = *numbers.end();
+        for first in numbers.step_by(FETCH_OBJECTS) {
+            let numbers = (first..=last).take(FETCH_OBJECTS);
+            let names: Vec<_> = numbers.clone().map(|number| layout::round(&timeline.name, number)).collect();
+            for ((number, name), bytes) in numbers.zip(&names).zip(self.store.get_all(&names)) {
+                let round = self
+                    .open(timeline, name, bytes)
+                    .and_then(|body| serde_json::from_slice(&body).map_err(|why| Error::damaged(name, why)));
+                if visit(number, round)?.is_break() {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the bodies of data objects in order, in bounded memory.
+    pub(crate) fn bodies<'a>(
+        &'a self,
+        timeline: &'a Timeline,
+        mut objects: &'a [&'a Object],
+    ) -> impl Iterator<Item = (String, Result<Bytes, Error>)> + 'a {
+        let groups = std::iter::from_fn(move || {
+            let mut bytes = 0u64;
+            let fitting = objects.iter().take(FETCH_OBJECTS).take_while(|object| {
+                bytes = bytes.saturating_add(object.stored_bytes);
+                bytes <= FETCH_BYTES
+            });
+            let (group, rest) = objects.split_at_checked(fitting.count().max(1))?;
+            objects = rest;
+            let names: Vec<_> = group.iter().map(|object| object.name(&timeline.name)).collect();
+            Some(self.store.get_all(&names).into_iter().zip(names))
+        });
+        groups.flatten().map(|(bytes, name)| {
+            let body = self.open(timeline, &name, bytes);
+            (name, body)
+        })
+    }
+
+    fn open(&self, timeline: &Timeline, name: &str, bytes: Result<Bytes, StoreError>) -> Result<Bytes, Error> {
+        let framed = Framed::check(name, bytes?)?;
+        if !framed.is_encrypted() && !timeline.summary.keys().is_empty() {
+            return Err(Error::damaged(name, "it is not encrypted, although its backup is"));
+        }
+        framed.open(&self.keys)
+    }
+}

@@ -1,0 +1,55 @@
+//! Why a backup cannot be written or read.
+
+use crate::StoreError;
+use encryption::KeyError;
+use stdx::escape;
+
+/// Why a backup cannot be written or read. Messages are for people.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Error {
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The master key is wrong, missing or unreachable.
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    /// An object is not what was written.
+    #[error("the object {} is damaged: {why}", escape(object))]
+    Damaged {
+        /// Its name.
+        object: String,
+        /// What is wrong.
+        why: String,
+    },
+    /// A later release wrote it.
+    #[error("the backup has format {0}, and this release reads up to format {max}; use a newer release", max = crate::FORMAT)]
+    NewerFormat(u32),
+    /// The place has no marker.
+    #[error("there is no backup at this URL")]
+    NoBackup,
+    /// Another cluster writes there.
+    #[error("this destination holds the backups of another cluster; choose another folder or prefix")]
+    Foreign,
+    /// What was asked for is not in the backup.
+    #[error("{0}")]
+    NotRestorable(String),
+}
+
+impl Error {
+    pub(crate) fn damaged(object: &str, why: impl ToString) -> Error {
+        Error::Damaged { object: object.to_owned(), why: why.to_string() }
+    }
+
+    /// Whether the same call may succeed later without anybody's help.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Error::Store(StoreError::Unavailable(_)) | Error::Key(KeyError::Unavailable(_)))
+    }
+}
+
+/// A time in RFC 3339, in UTC and with milliseconds.
+#[must_use]
+pub fn show_time(ms: u64) -> String {
+    let time = i64::try_from(ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    time.map_or_else(|| format!("{ms} ms after 1970"), |time| format!("{time:.3}"))
+}

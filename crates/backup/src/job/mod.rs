@@ -1,0 +1,349 @@
+//! One job on the node that leads the system shard.
+//!
+//! All durable progress is in the newest round, so any later leader goes on from there. Rounds are created conditionally: of two
+//! leaders, one finds its round taken and reads the other's.
+
+mod cuts;
+mod ledger;
+mod results;
+mod uploads;
+
+pub use cuts::Question;
+
+use crate::agent::{Output, Surroundings};
+use crate::catalog::{Position, Summary, Track};
+use crate::task::{Content, Message, Place, Progress, Task, Work};
+use cluster::{BackupChange, BackupEnd, BackupSpec, Order};
+use command::Reply;
+use cuts::Cutter;
+use ledger::Ledger;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use stdx::{Mono, NodeId, Rng};
+use uploads::Uploads;
+
+/// How often tasks, reports and the end of a job are sent again.
+const REPEAT: Duration = Duration::from_millis(500);
+/// The least time between two rounds, with and without new objects.
+const ROUND_INTERVAL: Duration = Duration::from_millis(1_200);
+const IDLE_ROUND_INTERVAL: Duration = Duration::from_millis(2_800);
+/// Another replica takes over an upload that takes longer.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
+/// A single backup fails after so long without progress, or after this many timelines.
+const STALL_LIMIT: Duration = Duration::from_secs(600);
+const TIMELINES_MAX: u32 = 3;
+/// How often earlier timelines are checked for expiry, at most.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(3_600);
+/// Cuts may lack a namespace for so long before that is reported.
+const INCOMPLETE_GRACE: Duration = Duration::from_secs(5);
+
+/// A task in flight.
+#[derive(Debug)]
+struct Running {
+    node: NodeId,
+    work: Work,
+    began: Mono,
+    repeat_at: Mono,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Job {
+    id: u32,
+    /// `None` until the newest round is read.
+    ledger: Option<Ledger>,
+    cutter: Cutter,
+    uploads: Uploads,
+    chunk_bytes_max: Option<u64>,
+    running: BTreeMap<u64, Running>,
+    next_task: u64,
+    /// A round that is to be written again.
+    unwritten: Option<Work>,
+    /// What the newest round in the store says.
+    committed: Option<(Summary, BTreeMap<u32, u64>)>,
+    committed_at: Mono,
+    /// Nothing is asked of the store before this; the pause doubles with each failure.
+    backoff: (Mono, Duration),
+    prune_at: Mono,
+    report_at: Mono,
+    advanced_at: Mono,
+    complete_at: Mono,
+    missing: Vec<String>,
+    /// The last failure of the store, until a round is written.
+    problem: Option<String>,
+    end: Option<BackupEnd>,
+}
+
+impl Job {
+    pub fn new(id: u32, chunk_bytes_max: Option<u64>, rng: &mut Rng, now: Mono) -> Job {
+        Job {
+            id,
+            ledger: None,
+            cutter: Cutter::new(id, rng.next_u64()),
+            uploads: Uploads::new(chunk_bytes_max),
+            chunk_bytes_max,
+            running: BTreeMap::new(),
+            next_task: rng.next_u64() >> 1,
+            unwritten: None,
+            committed: None,
+            committed_at: now,
+            backoff: (now, Duration::ZERO),
+            prune_at: now,
+            report_at: now,
+            advanced_at: now,
+            complete_at: now,
+            missing: Vec::new(),
+            problem: None,
+            end: None,
+        }
+    }
+
+    /// Does what is due.
+    pub fn advance(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec, out: &mut Vec<Output>) {
+        if spec.schedule.is_none() && cx.now.since(self.advanced_at) >= STALL_LIMIT {
+            let why = self.progress(cx).problem.unwrap_or_else(|| "no node has answered".to_owned());
+            self.end.get_or_insert(BackupEnd::Failed(format!("no progress for {} s: {why}", STALL_LIMIT.as_secs())));
+        }
+        if self.end.is_none() {
+            if let Some(shard) = self.ledger.as_mut().and_then(|ledger| ledger.follow(spec, cx.map)) {
+                self.break_timeline(cx, spec, format!("shard {shard} was recovered from one replica"), out);
+            }
+            self.take_cuts(cx, spec, out);
+            self.repeat_tasks(cx, out);
+            if cx.now >= self.backoff.0 {
+                self.start_tasks(cx, spec, out);
+            }
+        }
+        if cx.now >= self.report_at {
+            self.report(cx, out);
+        }
+    }
+
+    fn take_cuts(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec, out: &mut Vec<Output>) {
+        let Some(ledger) = &mut self.ledger else { return };
+        let is_unmeasured = |track: &Track| track.next_key.is_some() && track.estimate.is_none();
+        let mut questions = Vec::new();
+        let taken = self.cutter.advance(cx, spec, |s| ledger.tracks.get(&s).is_some_and(is_unmeasured), &mut questions);
+        out.extend(questions.into_iter().map(Output::Ask));
+        let Some(taken) = taken else { return };
+        self.missing = taken.missing.iter().filter_map(|id| Some(taken.map.namespaces.get(id)?.name.clone())).collect();
+        if self.missing.is_empty() {
+            self.complete_at = cx.now;
+        }
+        ledger.add_cut(taken);
+        self.uploads.cut_ended(ledger);
+        if ledger.is_copying() && ledger.has_all_records() {
+            self.uploads.hurry();
+        }
+    }
+
+    /// Takes a leader's answer to a step of a cut.
+    pub fn answered(
+        &mut self,
+        cx: &Surroundings<'_>,
+        spec: &BackupSpec,
+        asked: Question,
+        reply: Option<&Reply>,
+        out: &mut Vec<Output>,
+    ) {
+        let mut questions = Vec::new();
+        let marked = self.cutter.answered(asked, reply, cx.now, &mut questions);
+        out.extend(questions.into_iter().map(Output::Ask));
+        let shard = asked.shard.0;
+        if let Some((marked, track)) = marked.zip(self.ledger.as_mut().and_then(|l| l.tracks.get_mut(&shard))) {
+            let archived = *track.archived.get_or_insert(Position { index: marked.index, term: marked.term });
+            track.estimate = track.estimate.or(marked.bytes.map(|bytes| (bytes, bytes)));
+            let is_rewritten = marked.index <= archived.index && marked.term > archived.term && archived.term > 0;
+            if !self.uploads.marked(shard, &marked) || is_rewritten {
+                self.break_timeline(cx, spec, format!("shard {shard} was recovered from one replica"), out);
+            }
+        }
+        if self.end.is_none() {
+            self.take_cuts(cx, spec, out);
+        }
+    }
+
+    /// Sends unanswered tasks again, and gives up those whose node is away.
+    fn repeat_tasks(&mut self, cx: &Surroundings<'_>, out: &mut Vec<Output>) {
+        let is_upload = |task: &Running| matches!(task.work, Work::Copy { .. } | Work::Archive { .. });
+        let is_lost = |task: &Running| !(cx.alive)(task.node) || cx.now.since(task.began) >= UPLOAD_TIMEOUT;
+        let lost: Vec<_> = self.running.iter().filter(|(_, t)| is_upload(t) && is_lost(t)).map(|(id, _)| *id).collect();
+        for task in lost.iter().filter_map(|id| self.running.remove(id)) {
+            for shard in task.work.shards() {
+                self.uploads.failed(cx, shard, task.node, &crate::Lack::Behind);
+            }
+        }
+        for (id, task) in self.running.iter_mut().filter(|(_, task)| task.node != cx.node && cx.now >= task.repeat_at) {
+            task.repeat_at = cx.now + REPEAT;
+            out.push(Output::Send(
+                task.node,
+                Message { job: self.id, content: Content::Run(*id, Task(task.work.clone())) },
+            ));
+        }
+    }
+
+    fn start_tasks(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec, out: &mut Vec<Output>) {
+        if self.ledger.is_none() {
+            if self.running.is_empty() {
+                self.start(cx, cx.node, Work::Resume, out);
+            }
+            return;
+        }
+        if let Some(work) = self.unwritten.take().or_else(|| self.next_round(cx, spec)) {
+            self.start(cx, cx.node, work, out);
+        }
+        // Data is written only into a timeline that this job has begun.
+        if self.committed.is_none() {
+            return;
+        }
+        if let Some(work) = self.follow_schedule(cx, spec) {
+            self.start(cx, cx.node, work, out);
+        }
+        let Some(ledger) = &self.ledger else { return };
+        let mut copying: Vec<u32> = self.shards_of(|work| matches!(work, Work::Copy { .. }));
+        let archiving: BTreeSet<u32> = self.shards_of(|work| matches!(work, Work::Archive { .. }));
+        let mut due = self.uploads.next_logs(cx, ledger, &archiving);
+        while let Some((node, work)) = self.uploads.next_chunk(cx, spec, ledger, &copying) {
+            copying.extend(work.shards());
+            due.push((node, work));
+        }
+        due.into_iter().for_each(|(node, work)| self.start(cx, node, work, out));
+    }
+
+    fn shards_of<T: FromIterator<u32>>(&self, is_meant: impl Fn(&Work) -> bool) -> T {
+        self.running.values().filter(|task| is_meant(&task.work)).flat_map(|task| task.work.shards()).collect()
+    }
+
+    fn is_running(&self, is_meant: impl Fn(&Work) -> bool) -> bool {
+        self.running.values().any(|task| is_meant(&task.work))
+    }
+
+    fn start(&mut self, cx: &Surroundings<'_>, node: NodeId, work: Work, out: &mut Vec<Output>) {
+        self.next_task += 1;
+        out.push(Output::Send(
+            node,
+            Message { job: self.id, content: Content::Run(self.next_task, Task(work.clone())) },
+        ));
+        self.running.insert(self.next_task, Running { node, work, began: cx.now, repeat_at: cx.now + REPEAT });
+    }
+
+    fn next_round(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec) -> Option<Work> {
+        if self.is_running(|work| matches!(work, Work::Commit { .. })) {
+            return None;
+        }
+        let is_archiving = self.is_running(|work| matches!(work, Work::Archive { .. }));
+        let (ledger, waited) = (self.ledger.as_mut()?, cx.now.since(self.committed_at));
+        let is_due = self.committed.is_none()
+            || ledger.is_completing()
+            || (waited >= ROUND_INTERVAL && ledger.has_uploads() && !is_archiving)
+            || (waited >= IDLE_ROUND_INTERVAL && (ledger.has_uploads() || ledger.ready_cuts() > 0));
+        if !is_due {
+            return None;
+        }
+        if let Some(schedule) = spec.schedule {
+            // The archive's own time counts, so that nothing expires while it does not advance.
+            ledger.summary.expire(ledger.summary.until_ms.saturating_sub(schedule.keep_ms));
+        }
+        let (place, summary, round) = ledger.close_round();
+        Some(Work::Commit { place, summary, round })
+    }
+
+    /// Begins a full backup when one is due. Returns the task of retention when that is.
+    fn follow_schedule(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec) -> Option<Work> {
+        let is_pruning = self.is_running(|work| matches!(work, Work::Prune { .. }));
+        let (schedule, ledger) = spec.schedule.zip(self.ledger.as_mut())?;
+        let started_ms = ledger.summary.fulls.last()?.started_ms;
+        if !ledger.is_copying() && cx.wall.0.saturating_sub(started_ms) >= schedule.full_every_ms {
+            let uploads = self.running.values().filter_map(|task| match &task.work {
+                Work::Archive { place, .. } => Some(place.round),
+                _ => None,
+            });
+            ledger.begin_full(cx.wall.0, uploads.min().unwrap_or(u64::MAX));
+        }
+        let (summary, _) = self.committed.as_ref().filter(|_| cx.now >= self.prune_at && !is_pruning)?;
+        let (_, until_ms) = summary.window()?;
+        self.prune_at = cx.now + PRUNE_INTERVAL.min(Duration::from_millis(schedule.keep_ms));
+        let place = Place { round: summary.fulls.first()?.oldest_object, ..ledger.place };
+        Some(Work::Prune { place, horizon_ms: until_ms.saturating_sub(schedule.keep_ms) })
+    }
+
+    /// Ends the timeline with a gap, and begins the next.
+    fn break_timeline(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec, why: String, out: &mut Vec<Output>) {
+        let timeline = self.ledger.as_ref().map_or(1, |ledger| ledger.place.timeline + 1);
+        self.begin_timeline(cx, spec, timeline, Some(why), out);
+    }
+
+    fn begin_timeline(
+        &mut self,
+        cx: &Surroundings<'_>,
+        spec: &BackupSpec,
+        timeline: u32,
+        gap: Option<String>,
+        out: &mut Vec<Output>,
+    ) {
+        self.forget();
+        match &gap {
+            Some(why) if spec.schedule.is_none() && timeline > TIMELINES_MAX => {
+                self.end = Some(BackupEnd::Failed(why.clone()))
+            }
+            Some(why) => {
+                out.push(Output::Warn(self.id, format!("the archive has a gap, and a full backup begins: {why}")))
+            }
+            None => {}
+        }
+        self.ledger = Some(Ledger::begin(timeline, gap, spec, cx.map, cx.wall.0));
+    }
+
+    /// Drops all that is not in the store.
+    fn forget(&mut self) {
+        (self.ledger, self.unwritten, self.committed) = (None, None, None);
+        self.uploads = Uploads::new(self.chunk_bytes_max);
+        self.running.clear();
+        self.cutter.discard();
+    }
+
+    fn report(&mut self, cx: &Surroundings<'_>, out: &mut Vec<Output>) {
+        self.report_at = cx.now + REPEAT;
+        out.extend(
+            self.end.clone().map(|end| Output::Order(Order::Backup { change: BackupChange::End(self.id, end) })),
+        );
+        let progress = self.progress(cx);
+        for node in cx.map.nodes.keys().map(|node| NodeId(*node)).filter(|node| (cx.alive)(*node)) {
+            let archived = self.committed.iter().flat_map(|(_, archived)| archived);
+            let hosted = archived.filter(|(shard, _)| cx.map.hosts(node, stdx::ShardId(**shard)));
+            let content = Content::Report(progress.clone(), hosted.map(|(shard, index)| (*shard, *index)).collect());
+            out.push(Output::Send(node, Message { job: self.id, content }));
+        }
+    }
+
+    fn progress(&self, cx: &Surroundings<'_>) -> Progress {
+        let is_incomplete = !self.missing.is_empty() && cx.now.since(self.complete_at) >= INCOMPLETE_GRACE;
+        let incomplete = is_incomplete.then(|| {
+            format!(
+                "these namespaces have a shard that is unavailable or too slow for a cut: {}",
+                self.missing.join(", ")
+            )
+        });
+        let summary = self.ledger.as_ref().map(|ledger| &ledger.summary);
+        Progress {
+            node: cx.node.0,
+            copying: self.ledger.as_ref().filter(|ledger| ledger.is_copying()).map(Ledger::share_copied),
+            copied_bytes: summary.and_then(|summary| summary.fulls.last()).map_or(0, |full| full.raw_bytes),
+            stored_bytes: summary.map_or(0, Summary::stored_bytes),
+            window: self.committed.as_ref().and_then(|(summary, _)| summary.window()),
+            problem: self.problem.clone().or(incomplete),
+            gap: summary.and_then(|summary| summary.gap.clone()),
+        }
+    }
+}
+
+impl Work {
+    /// The shards that it uploads from.
+    fn shards(&self) -> Vec<u32> {
+        match self {
+            Work::Copy { shard, .. } => vec![*shard],
+            Work::Archive { shards, .. } => shards.iter().map(|(shard, ..)| *shard).collect(),
+            Work::Resume | Work::Commit { .. } | Work::Prune { .. } => Vec::new(),
+        }
+    }
+}

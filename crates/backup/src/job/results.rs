@@ -1,0 +1,136 @@
+//! What a job makes of the results of its tasks.
+
+use super::ledger::Ledger;
+use super::{Job, Running};
+use crate::agent::{Output, Surroundings};
+use crate::catalog::{Round, Summary};
+use crate::task::{Done, Failure, Lack, Outcome, Place, Work};
+use cluster::{BackupEnd, BackupKey, BackupSpec};
+use std::time::Duration;
+
+/// The pause after a failure of the store doubles from the first to the second.
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+
+impl Job {
+    /// Takes the result of a task.
+    pub fn done(
+        &mut self,
+        cx: &Surroundings<'_>,
+        spec: &BackupSpec,
+        id: u64,
+        result: Result<Outcome, Failure>,
+        out: &mut Vec<Output>,
+    ) {
+        let Some(task) = self.running.remove(&id) else { return };
+        match result {
+            Ok(outcome) => self.succeeded(cx, spec, task, outcome, out),
+            Err(failure) => self.failed(cx, spec, task, failure, out),
+        }
+        self.advance(cx, spec, out);
+    }
+
+    fn succeeded(
+        &mut self,
+        cx: &Surroundings<'_>,
+        spec: &BackupSpec,
+        task: Running,
+        outcome: Outcome,
+        out: &mut Vec<Output>,
+    ) {
+        let Outcome { result, key } = outcome;
+        assert_eq!(key.is_none(), spec.key == BackupKey::None, "a job's objects are all encrypted, or none is");
+        match (task.work, result, &mut self.ledger) {
+            (_, Done::Fresh { timeline, gap }, _) => self.begin_timeline(cx, spec, timeline, gap, out),
+            (_, Done::Resumed { place, summary, round }, _) => {
+                let next = Place { round: place.round + 1, ..place };
+                self.ledger = Some(Ledger::resume(next, summary.clone(), round.tracks.clone()));
+                self.note_round(cx, summary, &round);
+            }
+            (Work::Commit { summary, round, .. }, ..) => {
+                self.note_round(cx, summary, &round);
+                self.backoff.1 = Duration::ZERO;
+            }
+            (Work::Copy { max_bytes, .. }, Done::Copied { chunk, next_key, left_bytes }, Some(ledger)) => {
+                self.uploads.copied(spec, (chunk.object.raw_bytes, max_bytes), task.began, cx.now);
+                ledger.add_chunk(chunk, next_key, left_bytes);
+                if ledger.has_all_records() {
+                    self.cutter.hurry();
+                }
+                self.advanced_at = cx.now;
+            }
+            (Work::Archive { shards: wanted, .. }, Done::Archived { log, shards }, Some(ledger)) => {
+                let reached = |shard: u32| shards.get(&shard)?.as_ref().ok().copied();
+                log.into_iter().for_each(|log| ledger.add_log(log, reached));
+                for (shard, _, last) in wanted {
+                    match shards.get(&shard) {
+                        Some(Err(lack)) => {
+                            if self.uploads.failed(cx, shard, task.node, lack) {
+                                let why = format!("the log of shard {shard} was truncated before it was archived");
+                                return self.break_timeline(cx, spec, why, out);
+                            }
+                            continue;
+                        }
+                        Some(Ok(_)) => self.uploads.archived(shard),
+                        None => {}
+                    }
+                    if reached(shard) != Some(last) {
+                        self.uploads.hurry();
+                    }
+                }
+            }
+            _ => {}
+        }
+        if let Some(ledger) = &mut self.ledger {
+            ledger.add_key(key);
+        }
+    }
+
+    /// The store has this round.
+    fn note_round(&mut self, cx: &Surroundings<'_>, summary: Summary, round: &Round) {
+        let oldest = |summary: &Summary| summary.fulls.first().map(|full| full.first_round);
+        if self.committed.as_ref().is_some_and(|(before, _)| oldest(before) != oldest(&summary)) {
+            self.prune_at = cx.now;
+        }
+        if let Some((time_ms, _)) = summary.window().filter(|_| !summary.scheduled) {
+            self.end = Some(BackupEnd::Done { time_ms, stored_bytes: summary.stored_bytes() });
+        }
+        let archived = round.tracks.iter().filter_map(|(shard, track)| Some((*shard, track.archived?.index))).collect();
+        (self.committed, self.committed_at, self.report_at) = (Some((summary, archived)), cx.now, cx.now);
+        if round.cuts.iter().any(|cut| cut.complete) && cx.now >= self.backoff.0 + BACKOFF_MAX {
+            self.problem = None;
+        }
+    }
+
+    fn failed(
+        &mut self,
+        cx: &Surroundings<'_>,
+        spec: &BackupSpec,
+        task: Running,
+        failure: Failure,
+        out: &mut Vec<Output>,
+    ) {
+        let Running { node, work, .. } = task;
+        for shard in work.shards() {
+            self.uploads.failed(cx, shard, node, &Lack::Behind);
+        }
+        let is_permanent = matches!(failure, Failure::Permanent(_));
+        let why = match failure {
+            Failure::Conflict => return self.forget(),
+            Failure::Replica(Lack::Behind | Lack::Gone) => return,
+            Failure::Replica(Lack::Unreadable(why)) | Failure::Transient(why) | Failure::Permanent(why) => why,
+        };
+        let why = format!("node {}: {why}", node.0);
+        if is_permanent && spec.schedule.is_none() {
+            (self.end, self.report_at) = (Some(BackupEnd::Failed(why.clone())), cx.now);
+        }
+        if self.problem.replace(why.clone()).is_none() {
+            out.push(Output::Warn(self.id, why));
+        }
+        let pause = (self.backoff.1 * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+        self.backoff = (cx.now + pause, pause);
+        if matches!(work, Work::Commit { .. }) {
+            self.unwritten = Some(work);
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Removes what no restorable time needs.
+//!
+//! Invariant: a round stops listing an object before the object goes, so an interrupted removal leaves only garbage.
+
+use crate::{Archive, Error, Summary, layout};
+
+impl Summary {
+    /// Forgets the full backups that no time from `horizon_ms` on needs. The newest complete one always stays.
+    pub(crate) fn expire(&mut self, horizon_ms: u64) {
+        let needed = self.fulls.iter().rposition(|full| full.from_ms.is_some_and(|from| from <= horizon_ms));
+        self.fulls.drain(..needed.unwrap_or(0));
+    }
+}
+
+impl Archive {
+    /// Removes the objects of the `current` timeline from before a round, and the earlier timelines of schedules that end before
+    /// `horizon_ms`. The current timeline must be restorable.
+    pub(crate) fn prune(&self, current: (u32, u32), before_round: u64, horizon_ms: u64) -> Result<(), Error> {
+        self.remove(&layout::timeline(current.0, current.1), before_round)?;
+        for (job, number) in self.timeline_names()?.into_iter().filter(|other| *other < current) {
+            let name = layout::timeline(job, number);
+            let has_data = !self.numbers(&format!("{name}/{}", layout::DATA))?.is_empty();
+            let has_expired = match self.timeline(name.clone()) {
+                Ok(Some(timeline)) => timeline.summary.scheduled && timeline.summary.until_ms < horizon_ms,
+                // The rest of an interrupted removal: a job writes its first round before any data.
+                Ok(None) => has_data,
+                Err(error @ Error::Store(_)) => return Err(error),
+                Err(_) => false,
+            };
+            if has_expired {
+                self.remove(&name, u64::MAX)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Rounds go first, and the newest of them first.
+    fn remove(&self, timeline: &str, before_round: u64) -> Result<(), Error> {
+        for kind in [layout::ROUNDS, layout::DATA] {
+            let groups = self.numbers(&format!("{timeline}/{kind}"))?;
+            for group in groups.into_iter().rev().filter(|group| *group <= before_round / layout::GROUP) {
+                let folder = layout::group(timeline, kind, group);
+                let names = self.store.list(&folder)?.into_iter().rev();
+                let old = names.filter(|name| layout::number(name).is_some_and(|round| round < before_round));
+                self.store.delete(&old.map(|name| format!("{folder}/{name}")).collect::<Vec<_>>())?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! What a job asks of nodes, and what they answer. Messages travel as JSON.
+
+use crate::catalog::{Chunk, LogObject, Position, Round, Summary};
+use crate::{Error, StoreError};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A message between the agents of two nodes. It may be lost or repeated.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Message {
+    pub(crate) job: u32,
+    pub(crate) content: Content,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum Content {
+    /// Repeated until the answer arrives.
+    Run(u64, Task),
+    Done(u64, Result<Outcome, Failure>),
+    /// The job's progress, and by shard the entry up to which the store has the log.
+    Report(Progress, BTreeMap<u32, u64>),
+}
+
+impl Message {
+    /// The bytes between nodes.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).expect("numbers and strings always have a JSON form").into()
+    }
+
+    /// Reads what `encode` wrote; `None` for a message of a later release.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Message> {
+        serde_json::from_slice(bytes).ok()
+    }
+}
+
+/// Work that blocks on the store. [`Writer::execute`](crate::Writer::execute) does it.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Task(pub(crate) Work);
+
+/// Which timeline of the job, and which round of it is open.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Place {
+    pub timeline: u32,
+    pub round: u64,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum Work {
+    /// Finds the job's newest round.
+    Resume,
+    /// Uploads a shard's records from a key on, as of `min_index` or later.
+    Copy { place: Place, shard: u32, key: String, min_index: u64, max_bytes: u64 },
+    /// Uploads, for each shard, the entries after the first position and up to the second.
+    Archive { place: Place, shards: Vec<(u32, Position, Position)> },
+    /// Writes a round, unless it exists.
+    Commit { place: Place, summary: Summary, round: Round },
+    /// Applies retention. `place` has the oldest round to keep.
+    Prune { place: Place, horizon_ms: u64 },
+}
+
+/// The result of a task.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Outcome {
+    pub(crate) result: Done,
+    /// The name of the master key that the node seals with.
+    pub(crate) key: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum Done {
+    /// The job's newest round.
+    Resumed {
+        place: Place,
+        summary: Summary,
+        round: Round,
+    },
+    /// There is no round to go on from. The job begins this timeline.
+    Fresh {
+        timeline: u32,
+        gap: Option<String>,
+    },
+    Copied {
+        chunk: Chunk,
+        next_key: Option<String>,
+        left_bytes: u64,
+    },
+    /// Shards without a result did not fit into the object.
+    Archived {
+        log: Option<LogObject>,
+        shards: BTreeMap<u32, Result<Position, Lack>>,
+    },
+    Finished,
+}
+
+/// Why a replica cannot give what it was asked for.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Lack {
+    /// It is missing, or has not come so far.
+    Behind,
+    /// Its log no longer has the entries.
+    Gone,
+    /// It cannot be read, for this reason.
+    Unreadable(String),
+}
+
+/// Why a task failed.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Failure {
+    /// Another replica may do.
+    Replica(Lack),
+    /// The round exists.
+    Conflict,
+    /// It may pass.
+    Transient(String),
+    /// It needs an operator.
+    Permanent(String),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        match error {
+            Error::Store(StoreError::Exists(_)) => Failure::Conflict,
+            Error::NoBackup => Failure::Permanent(
+                "the destination has no polder-backup.json; a folder must be shared by all nodes, at the same path"
+                    .into(),
+            ),
+            error if error.is_transient() => Failure::Transient(error.to_string()),
+            error => Failure::Permanent(error.to_string()),
+        }
+    }
+}
+
+/// How far a job has come.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub struct Progress {
+    /// The node that runs it.
+    pub node: u64,
+    /// While a full backup is taken: the estimated share that is done, from 0 to 1.
+    pub copying: Option<f64>,
+    /// The records that the newest full backup has read, in bytes.
+    pub copied_bytes: u64,
+    /// The size of the current timeline in the store.
+    pub stored_bytes: u64,
+    /// The first and the last time that the current timeline restores.
+    pub window: Option<(u64, u64)>,
+    /// What holds the job up at present.
+    pub problem: Option<String>,
+    /// Why the previous timeline ended.
+    pub gap: Option<String>,
+}

@@ -1,0 +1,171 @@
+//! Carries out the tasks of a job on one node.
+
+use crate::catalog::{Chunk, LogObject, Object, Position, Round, Summary};
+use crate::envelope::{self, SealingKey};
+use crate::task::{Done, Failure, Lack, Outcome, Place, Task, Work};
+use crate::{Archive, Error, StoreError, body, layout};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use encryption::{MasterKey, SECRET_BYTES, Salt};
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use stdx::ShardId;
+use storage::Batch;
+
+/// A log object is closed at this size; one entry may exceed it.
+const LOG_OBJECT_BYTES: usize = 16 << 20;
+
+/// The replicas of a node.
+pub trait Source {
+    /// Visits about `max_bytes` of a shard's records from the key `from` on, all as of one entry at or after `min_index`.
+    ///
+    /// # Errors
+    /// The replica cannot give them.
+    fn records(
+        &self,
+        shard: ShardId,
+        from: &[u8],
+        min_index: u64,
+        max_bytes: usize,
+        visit: &mut dyn FnMut(&[u8], &[u8]),
+    ) -> Result<Scanned, Lack>;
+
+    /// Visits about `max_bytes` of entries after `after`, up to the committed entry `last`, with their index and time. Returns the
+    /// entry that it came to, which is beyond `after`.
+    ///
+    /// # Errors
+    /// The replica cannot give them, and has visited none.
+    fn entries(
+        &self,
+        shard: ShardId,
+        after: Position,
+        last: Position,
+        max_bytes: usize,
+        visit: &mut dyn FnMut(u64, u64, &Batch),
+    ) -> Result<Position, Lack>;
+}
+
+/// How far a scan of records came.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Scanned {
+    /// The entry as of which they were read.
+    pub index: u64,
+    /// Where to go on; `None` at the end of the shard.
+    pub next_key: Option<Vec<u8>>,
+    /// The estimated size of the rest.
+    pub left_bytes: u64,
+}
+
+/// Writes the objects of one job.
+#[derive(Debug)]
+pub struct Writer {
+    archive: Archive,
+    job: u32,
+    compress: bool,
+    key: Option<SealingKey>,
+}
+
+impl Writer {
+    /// A writer for a job of the cluster `source`. With a master key, objects are sealed with `secret`, which must be random.
+    ///
+    /// # Errors
+    /// The destination is not that cluster's, or the master key does not wrap.
+    pub fn new(
+        archive: Archive,
+        (source, job): (u64, u32),
+        compress: bool,
+        key: Option<(&dyn MasterKey, [u8; SECRET_BYTES])>,
+    ) -> Result<Writer, Error> {
+        archive.check_owner(source)?;
+        let key = key.map(|(master, secret)| SealingKey::new(master, secret)).transpose()?;
+        Ok(Writer { archive, job, compress, key })
+    }
+
+    /// Does a task. `salt` must be random.
+    ///
+    /// # Errors
+    /// What the job has to know about the failure.
+    pub fn execute(&self, task: Task, source: &dyn Source, salt: Salt) -> Result<Outcome, Failure> {
+        let result = match task.0 {
+            Work::Resume => self.resume()?,
+            Work::Copy { place, shard, key, min_index, max_bytes } => {
+                let from = STANDARD.decode(key).map_err(|_| Failure::Permanent("a key does not decode".into()))?;
+                let mut raw = Vec::new();
+                let visit = &mut |key: &[u8], value: &[u8]| body::put_record(&mut raw, key, value);
+                let scanned = source.records(ShardId(shard), &from, min_index, max_bytes as usize, visit);
+                let Scanned { index, next_key, left_bytes } = scanned.map_err(Failure::Replica)?;
+                let chunk = Chunk { shard, index, last: next_key.is_none(), object: self.upload(place, &raw, salt)? };
+                Done::Copied { chunk, next_key: next_key.map(|key| STANDARD.encode(key)), left_bytes }
+            }
+            Work::Archive { place, shards } => self.archive_logs(place, &shards, source, salt)?,
+            Work::Commit { place, summary, round } => self.commit(place, summary, &round, salt)?,
+            Work::Prune { place, horizon_ms } => {
+                self.archive.prune((self.job, place.timeline), place.round, horizon_ms)?;
+                Done::Finished
+            }
+        };
+        Ok(Outcome { result, key: self.key.as_ref().map(|key| key.master_key.clone()) })
+    }
+
+    fn resume(&self) -> Result<Done, Error> {
+        let names = self.archive.timeline_names()?;
+        let Some((_, number)) = names.into_iter().rfind(|(job, _)| *job == self.job) else {
+            return Ok(Done::Fresh { timeline: 1, gap: None });
+        };
+        let read = self.archive.timeline(layout::timeline(self.job, number)).and_then(|timeline| {
+            let Some(timeline) = timeline else { return Ok(None) };
+            timeline.damage.clone().map_or(Ok(()), Err)?;
+            let mut resumed = None;
+            self.archive.rounds(&timeline, timeline.head..=timeline.head, |_, round| {
+                let place = Place { timeline: number, round: timeline.head };
+                resumed = Some(Done::Resumed { place, summary: timeline.summary.clone(), round: round? });
+                Ok(ControlFlow::Break(()))
+            })?;
+            Ok(resumed)
+        });
+        let why = match read {
+            Ok(Some(resumed)) => return Ok(resumed),
+            Ok(None) => "its rounds are missing".to_owned(),
+            Err(error) if error.is_transient() => return Err(error),
+            Err(error @ (Error::NewerFormat(_) | Error::Store(StoreError::Refused(_)))) => return Err(error),
+            Err(error) => error.to_string(),
+        };
+        Ok(Done::Fresh { timeline: number + 1, gap: Some(format!("the archive could not be continued: {why}")) })
+    }
+
+    fn archive_logs(
+        &self,
+        place: Place,
+        wanted: &[(u32, Position, Position)],
+        source: &dyn Source,
+        salt: Salt,
+    ) -> Result<Done, Error> {
+        let (mut raw, mut spans, mut shards) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+        for (shard, after, last) in wanted {
+            let Some(room) = LOG_OBJECT_BYTES.checked_sub(raw.len()) else { break };
+            let visit = &mut |index, stamp_ms, batch: &Batch| body::put_entry(&mut raw, *shard, index, stamp_ms, batch);
+            let reached = source.entries(ShardId(*shard), *after, *last, room, visit);
+            spans.extend(reached.iter().map(|reached| (*shard, (after.index, reached.index))));
+            shards.insert(*shard, reached);
+        }
+        let object = (!spans.is_empty()).then(|| self.upload(place, &raw, salt)).transpose()?;
+        Ok(Done::Archived { log: object.map(|object| LogObject { spans, object }), shards })
+    }
+
+    fn commit(&self, place: Place, summary: Summary, round: &Round, salt: Salt) -> Result<Done, Error> {
+        let name = layout::round(&layout::timeline(self.job, place.timeline), place.round);
+        let json = serde_json::to_vec(round).expect("numbers and strings always have a JSON form");
+        let key = self.key.as_ref().map(|key| (key, salt));
+        self.archive.store.create(&name, envelope::seal(&name, &json, Some(summary), self.compress, key))?;
+        Ok(Done::Finished)
+    }
+
+    fn upload(&self, place: Place, raw: &[u8], salt: Salt) -> Result<Object, Error> {
+        let token = xxhash_rust::xxh3::xxh3_64(&salt.0);
+        let name = layout::data(&layout::timeline(self.job, place.timeline), place.round, token);
+        let bytes = envelope::seal(&name, raw, None, self.compress, self.key.as_ref().map(|key| (key, salt)));
+        let stored_bytes = bytes.len() as u64;
+        self.archive.store.put(&name, bytes)?;
+        Ok(Object { round: place.round, token, stored_bytes, raw_bytes: raw.len() as u64 })
+    }
+}

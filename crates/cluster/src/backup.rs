@@ -1,0 +1,288 @@
+//! Backup jobs as the cluster map records them, and the control messages by which a job takes a cut.
+//!
+//! The map holds what was asked for and how it ended. A job's progress is in its destination (crate `backup`).
+
+use crate::map::ClusterMap;
+use crate::namespace::{Layout, NamespaceId};
+use crate::order::Refusal;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use stdx::WallMs;
+
+/// Ended jobs that the map remembers.
+const ENDED_MAX: usize = 10;
+const TEXT_BYTES_MAX: usize = 2_048;
+const RATE_MIN: u64 = 64 << 10;
+const PERIOD_MS: RangeInclusive<u64> = 1_000..=100 * 365 * 86_400_000;
+
+/// The backup jobs of a cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Backups {
+    /// A random number that marks destinations as this cluster's; 0 before the first backup.
+    pub source: u64,
+    /// The ID of the latest job. None is used twice.
+    pub last_job: u32,
+    /// Running and recently ended jobs, by ID.
+    pub jobs: BTreeMap<u32, BackupJob>,
+}
+
+/// One backup, or one schedule.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct BackupJob {
+    /// What was asked for.
+    pub spec: BackupSpec,
+    /// When it was started.
+    pub started_ms: u64,
+    /// How it ended; `None` while it runs.
+    pub end: Option<BackupEnd>,
+}
+
+/// What to back up, where to, and how.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct BackupSpec {
+    /// The URL of the store. It holds no secret.
+    pub destination: String,
+    /// The namespaces by name. Empty means all, including later ones.
+    pub namespaces: BTreeSet<String>,
+    /// What wraps the keys that encrypt the backup.
+    pub key: BackupKey,
+    /// Whether objects are compressed.
+    pub compress: bool,
+    /// The most bytes per second that a full backup reads.
+    pub rate: Option<u64>,
+    /// `None` for a single backup.
+    pub schedule: Option<BackupSchedule>,
+}
+
+/// The master key of a backup.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BackupKey {
+    /// The backup is not encrypted.
+    None,
+    /// The master key of the node that writes an object.
+    Node,
+    /// The master key at this URL, which every node opens.
+    Url(String),
+}
+
+/// How often a schedule takes a full backup, and how far back it can restore.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct BackupSchedule {
+    /// From the start of one full backup to the start of the next.
+    pub full_every_ms: u64,
+    /// Every time within this span stays restorable.
+    pub keep_ms: u64,
+}
+
+/// How a job ended.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BackupEnd {
+    /// The backup is complete.
+    Done {
+        /// The time that it restores.
+        time_ms: u64,
+        /// Its size in the store.
+        stored_bytes: u64,
+    },
+    /// It failed, for this reason.
+    Failed(String),
+    /// An admin stopped it, or another schedule replaced it.
+    Stopped,
+}
+
+/// A change of the backup jobs.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum BackupChange {
+    /// Sets [`Backups::source`], unless it is set.
+    Identify(u64),
+    /// Starts a job. A schedule replaces the running one, or changes it in place if destination, namespaces and key stay.
+    Start(BackupSpec),
+    /// Ends a job, unless it has ended.
+    End(u32, BackupEnd),
+}
+
+impl Backups {
+    /// Whether no backup was ever started. Such a value is left out of the map.
+    #[must_use]
+    pub fn is_unused(&self) -> bool {
+        *self == Backups::default()
+    }
+
+    /// The running jobs: at most one schedule and one single backup.
+    pub fn running(&self) -> impl Iterator<Item = (u32, &BackupSpec)> {
+        self.jobs.iter().filter(|(_, job)| job.end.is_none()).map(|(id, job)| (*id, &job.spec))
+    }
+
+    /// The running schedule, or the running single backup.
+    #[must_use]
+    pub fn find_running(&self, is_schedule: bool) -> Option<(u32, &BackupSpec)> {
+        self.running().find(|(_, spec)| spec.schedule.is_some() == is_schedule)
+    }
+
+    fn start(&mut self, spec: &BackupSpec, now: WallMs) -> Result<(), Refusal> {
+        match self.find_running(spec.schedule.is_some()) {
+            Some((id, _)) if spec.schedule.is_none() => return Err(Refusal::BackupRunning(id)),
+            Some((id, old)) if old.is_continued_by(spec) => {
+                self.jobs.entry(id).and_modify(|job| job.spec = spec.clone());
+                return Ok(());
+            }
+            Some((id, _)) => self.end(id, &BackupEnd::Stopped)?,
+            None => {}
+        }
+        self.last_job += 1;
+        self.jobs.insert(self.last_job, BackupJob { spec: spec.clone(), started_ms: now.0, end: None });
+        Ok(())
+    }
+
+    fn end(&mut self, id: u32, end: &BackupEnd) -> Result<(), Refusal> {
+        self.jobs.get_mut(&id).ok_or(Refusal::NoBackupJob(id))?.end.get_or_insert_with(|| end.clone());
+        let others = self.jobs.iter().rev().filter(|(other, job)| **other != id && job.end.is_some());
+        let forgotten: Vec<u32> = others.skip(ENDED_MAX - 1).map(|(id, _)| *id).collect();
+        self.jobs.retain(|id, _| !forgotten.contains(id));
+        Ok(())
+    }
+}
+
+impl BackupSpec {
+    /// Whether it includes a namespace. The system namespace, with the users, is always included.
+    #[must_use]
+    pub fn covers(&self, map: &ClusterMap, namespace: NamespaceId) -> bool {
+        map.namespaces.get(&namespace).is_some_and(|record| {
+            self.namespaces.is_empty() || record.layout == Layout::System || self.namespaces.contains(&record.name)
+        })
+    }
+
+    fn is_continued_by(&self, new: &BackupSpec) -> bool {
+        (&self.destination, &self.namespaces, &self.key) == (&new.destination, &new.namespaces, &new.key)
+    }
+
+    fn check(&self, map: &ClusterMap) -> Result<(), Refusal> {
+        let invalid = |why: &str| Err(Refusal::BackupSpec(why.to_owned()));
+        let key_bytes = if let BackupKey::Url(url) = &self.key { url.len() } else { 0 };
+        if self.destination.len().max(key_bytes) > TEXT_BYTES_MAX {
+            return invalid("a URL has at most 2,048 bytes");
+        }
+        if self.rate.is_some_and(|rate| rate < RATE_MIN) {
+            return invalid("the rate is at least 64 KiB per second");
+        }
+        if self.schedule.is_some_and(|s| !PERIOD_MS.contains(&s.full_every_ms) || !PERIOD_MS.contains(&s.keep_ms)) {
+            return invalid("the interval of full backups and the retention are between 1 second and 100 years");
+        }
+        let unknown = self.namespaces.iter().find(|name| map.namespace(name).is_none());
+        unknown.map_or(Ok(()), |name| Err(Refusal::NoNamespace(name.clone())))
+    }
+}
+
+impl ClusterMap {
+    pub(crate) fn change_backups(&mut self, change: &BackupChange, now: WallMs) -> Result<(), Refusal> {
+        match change {
+            BackupChange::Identify(source) if self.backups.source == 0 => self.backups.source = *source,
+            BackupChange::Identify(_) => {}
+            BackupChange::Start(spec) => {
+                spec.check(self)?;
+                self.backups.start(spec, now)?;
+            }
+            BackupChange::End(id, end) => self.backups.end(*id, end)?,
+        }
+        Ok(())
+    }
+}
+
+/// A step of taking a cut, for the leader of each shard.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum CutStep {
+    /// Apply nothing more until the release or the end of `hold_ms`, and answer with [`Marked`].
+    Mark {
+        /// Identifies the cut.
+        cut: u64,
+        /// 0 only asks for the position.
+        hold_ms: u32,
+        /// Whether to estimate the shard's size.
+        measure: bool,
+    },
+    /// Go on. The answer is 1 if this leader has held since the mark and no other has led meanwhile, otherwise 0.
+    Release {
+        /// As in the mark.
+        cut: u64,
+        /// As in its answer.
+        index: u64,
+    },
+}
+
+/// Where a leader stood at a mark.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Marked {
+    /// The last applied entry.
+    pub index: u64,
+    /// Its term.
+    pub term: u64,
+    /// The first and the last slot that the shard owns there, if it owns any.
+    pub slots: Option<(u16, u16)>,
+    /// Roughly how many requests this process has served on the shard.
+    pub requests: u64,
+    /// Its estimated size, if that was asked for.
+    pub bytes: Option<u64>,
+}
+
+impl Marked {
+    /// The answer to a mark.
+    #[must_use]
+    pub fn to_reply(&self) -> command::Reply {
+        command::Reply::Bulk(serde_json::to_vec(self).expect("numbers always have a JSON form").into())
+    }
+
+    /// Reads the answer to a mark.
+    #[must_use]
+    pub fn of_reply(reply: &command::Reply) -> Option<Marked> {
+        if let command::Reply::Bulk(json) = reply { serde_json::from_slice(json).ok() } else { None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Level, Order};
+
+    fn spec(destination: &str, schedule: Option<BackupSchedule>) -> BackupSpec {
+        let (destination, namespaces) = (destination.to_owned(), BTreeSet::new());
+        BackupSpec { destination, namespaces, key: BackupKey::None, compress: true, rate: None, schedule }
+    }
+
+    fn after(map: &ClusterMap, change: BackupChange) -> Result<ClusterMap, Refusal> {
+        Ok(map.after(&Order::Backup { change })?.unwrap_or_else(|| map.clone()))
+    }
+
+    fn cluster() -> ClusterMap {
+        ClusterMap { level: Level::LATEST, ..crate::testing::map(&["", "", ""]) }
+    }
+
+    #[test]
+    fn one_single_backup_runs_at_a_time_and_its_first_end_stands() {
+        let map = after(&cluster(), BackupChange::Start(spec("/a", None))).unwrap();
+        assert_eq!(after(&map, BackupChange::Start(spec("/b", None))), Err(Refusal::BackupRunning(1)));
+        let map = after(&map, BackupChange::End(1, BackupEnd::Stopped)).unwrap();
+        let mut map = after(&map, BackupChange::End(1, BackupEnd::Failed("late".into()))).unwrap();
+        assert_eq!(map.backups.jobs[&1].end, Some(BackupEnd::Stopped));
+        for id in 2..30 {
+            map = after(&map, BackupChange::Start(spec("/a", None))).unwrap();
+            map = after(&map, BackupChange::End(id, BackupEnd::Stopped)).unwrap();
+        }
+        assert_eq!(map.backups.jobs.keys().copied().collect::<Vec<_>>(), (20..30).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_schedule_is_changed_in_place_unless_its_destination_changes() {
+        let every = |full_every_ms| Some(BackupSchedule { full_every_ms, keep_ms: 60_000 });
+        let map = after(&cluster(), BackupChange::Start(spec("/a", every(1_000)))).unwrap();
+        let map = after(&map, BackupChange::Start(spec("/a", every(2_000)))).unwrap();
+        assert_eq!(map.backups.running().collect::<Vec<_>>(), [(1, &spec("/a", every(2_000)))]);
+        let map = after(&map, BackupChange::Start(spec("/b", every(2_000)))).unwrap();
+        assert_eq!(map.backups.running().map(|(id, _)| id).collect::<Vec<_>>(), [2]);
+        assert!(matches!(after(&map, BackupChange::Start(spec("/b", every(0)))), Err(Refusal::BackupSpec(_))));
+    }
+}

@@ -1,0 +1,128 @@
+//! What a backup reads on this node: records from snapshots of replicas, and committed entries from the logs.
+
+use crate::boot::worker_of;
+use crate::routes::RouteTable;
+use crate::worker::entry::Payload;
+use crate::worker::log_view::entry_from_log;
+use backup::{Lack, Position, Scanned, Source};
+use consensus::EntryKind;
+use state::records::Kind;
+use std::ops::ControlFlow;
+use stdx::ShardId;
+use storage::log::{LogError, LogReader};
+use storage::{Batch, Disk, Op, View};
+
+/// The kinds of records that backups leave out, in order. Neither means anything in another cluster.
+const LEFT_OUT: [u8; 2] = [Kind::Replies as u8, Kind::Audit as u8];
+/// No key begins with this byte.
+const END: u8 = u8::MAX;
+
+/// Whether backups hold the record with this key.
+#[must_use]
+pub fn is_backed_up(key: &[u8]) -> bool {
+    key.first().is_none_or(|kind| !LEFT_OUT.contains(kind))
+}
+
+/// The replicas of this node.
+pub struct LocalReplicas<'a, D: Disk> {
+    /// Has their applied state.
+    pub table: &'a RouteTable,
+    /// The log of each worker.
+    pub logs: &'a [LogReader<D>],
+}
+
+fn unreadable(error: impl ToString) -> Lack {
+    Lack::Unreadable(error.to_string())
+}
+
+impl<D: Disk> Source for LocalReplicas<'_, D> {
+    fn records(
+        &self,
+        shard: ShardId,
+        from: &[u8],
+        min_index: u64,
+        max_bytes: usize,
+        visit: &mut dyn FnMut(&[u8], &[u8]),
+    ) -> Result<Scanned, Lack> {
+        let handle = self.table.shards.get(&shard).filter(|handle| !handle.fenced()).ok_or(Lack::Behind)?;
+        let replica = &handle.local.as_ref().ok_or(Lack::Behind)?.replica;
+        let snapshot = replica.snapshot().map_err(unreadable)?;
+        let index = snapshot.applied().index;
+        if index < min_index || handle.fenced() {
+            return Err(Lack::Behind);
+        }
+        let (mut start, mut bytes, mut last, mut next_key) = (from.to_vec(), 0, Vec::new(), None);
+        for end in LEFT_OUT.into_iter().chain([END]).filter(|end| from < &[*end][..]) {
+            let take = &mut |key: &[u8], value: &bytes::Bytes| {
+                if bytes >= max_bytes {
+                    // The shortest key between the two, because keys may be long.
+                    let shared = last.iter().zip(key).take_while(|(a, b)| a == b).count();
+                    next_key = Some(key[..=shared].to_vec());
+                    return ControlFlow::Break(());
+                }
+                visit(key, value);
+                bytes += key.len() + value.len();
+                if bytes >= max_bytes {
+                    last = key.to_vec();
+                }
+                ControlFlow::Continue(())
+            };
+            snapshot.scan(&start, &[end], take).map_err(unreadable)?;
+            if next_key.is_some() {
+                break;
+            }
+            start = vec![end.saturating_add(1)];
+        }
+        let left_bytes = next_key.as_ref().map_or(0, |key| replica.approximate_bytes_between(key, &[END]));
+        Ok(Scanned { index, next_key, left_bytes })
+    }
+
+    fn entries(
+        &self,
+        shard: ShardId,
+        after: Position,
+        last: Position,
+        max_bytes: usize,
+        visit: &mut dyn FnMut(u64, u64, &Batch),
+    ) -> Result<Position, Lack> {
+        let log = self.logs.get(worker_of(shard, self.logs.len())).ok_or(Lack::Behind)?;
+        if log.start(shard).index > after.index {
+            return Err(Lack::Gone);
+        }
+        // A log that has the committed entry `last` has the committed entries before it.
+        let term = |index| log.term(shard, index).map_err(unreadable);
+        let has_last = || Ok(term(last.index)? == Some(last.term));
+        if !has_last()? {
+            return Err(Lack::Behind);
+        }
+        if after.term != 0 && term(after.index)? != Some(after.term) {
+            return Err(Lack::Gone);
+        }
+        let entries =
+            log.entries(shard, after.index + 1, last.index + 1, max_bytes as u64).map_err(|error| match error {
+                LogError::Compacted { .. } => Lack::Gone,
+                other => unreadable(other),
+            })?;
+        // The replica may have been rebuilt meanwhile.
+        let is_intact = has_last()? && entries.first().is_some_and(|first| first.index == after.index + 1);
+        let end = entries.last().filter(|_| is_intact).ok_or(Lack::Behind)?;
+        let reached = Position { index: end.index, term: end.term };
+        let mut payloads = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let entry = entry_from_log(entry).map_err(unreadable)?;
+            if entry.kind == EntryKind::Normal && !entry.data.is_empty() {
+                payloads.push((entry.index, Payload::decode(entry.data).map_err(unreadable)?));
+            }
+        }
+        for (index, Payload { stamp, mut batch, .. }) in payloads {
+            batch.ops.retain(|op| match op {
+                Op::Put(key, _) | Op::Delete(key) => is_backed_up(key),
+                Op::DeleteRange(..) => true,
+            });
+            if !batch.is_empty() {
+                visit(index, stamp.0, &batch);
+            }
+        }
+        Ok(reached)
+    }
+}

@@ -1,0 +1,125 @@
+//! `polder backup list` and `verify`, which read the store and need no cluster.
+
+use super::show_window;
+use crate::admin::{Failure, Output};
+use crate::progress::Progress;
+use crate::table::{align, row};
+use ::backup::{Error, Timeline, show_time};
+use indicatif::{BinaryBytes, HumanCount};
+use serde_json::{Value, json};
+use std::fmt::Write;
+use stdx::escape;
+
+fn failed(error: Error) -> Failure {
+    Failure::failed(error.to_string())
+}
+
+/// The timelines and the gaps between them, and whether all could be read.
+pub fn list(url: &str) -> Result<(Output, bool), Failure> {
+    let (mut timelines, mut problems) = (Vec::new(), Vec::new());
+    for timeline in remote::open_archive(url, &[]).and_then(|archive| archive.timelines()).map_err(failed)? {
+        problems.extend(timeline.as_ref().map_or_else(|error| Some(error.clone()), |t| t.damage.clone()));
+        timelines.extend(timeline);
+    }
+    let mut rows = vec![row([&"TIMELINE", &"RESTORABLE (UTC)", &"NAMESPACES", &"FULL", &"SIZE", &"MASTER KEY"])];
+    for Timeline { name, summary, .. } in &timelines {
+        let or = |names: Vec<&str>, none: &str| if names.is_empty() { none.to_owned() } else { names.join(", ") };
+        let namespaces = or(summary.namespaces.iter().map(String::as_str).collect(), "all");
+        let keys = or(summary.keys().into_iter().collect(), "not encrypted");
+        let window = summary.window().map_or_else(|| "nothing: incomplete".to_owned(), show_window);
+        let fulls = summary.fulls.iter().filter(|full| full.from_ms.is_some()).count();
+        rows.push(row([name, &window, &namespaces, &fulls, &BinaryBytes(summary.stored_bytes()), &keys]));
+    }
+    let mut text =
+        if timelines.is_empty() { "There are no backups yet.".to_owned() } else { align(&rows).join("\n") } + "\n";
+    let gaps = gaps(&timelines);
+    for (from, until, why) in &gaps {
+        let end = until.map_or_else(|| "the next full backup".to_owned(), show_time);
+        let _ = writeln!(text, "GAP from {} to {end}: {}", show_time(*from), escape(why));
+    }
+    text.extend(problems.iter().map(|problem| format!("PROBLEM: {problem}\n")));
+    let json = json!({
+        "timelines": timelines.iter().map(timeline_json).collect::<Vec<_>>(),
+        "gaps": gaps.iter().map(|(from, until, why)| json!({ "from_ms": from, "until_ms": until, "cause": why })).collect::<Vec<_>>(),
+        "problems": problems.iter().map(Error::to_string).collect::<Vec<_>>(),
+    });
+    Ok((Output { text, json }, problems.is_empty()))
+}
+
+/// The spans between the windows of schedules, each with its cause. The last may have no end yet.
+fn gaps(timelines: &[Timeline]) -> Vec<(u64, Option<u64>, String)> {
+    let (mut gaps, mut covered_until) = (Vec::<(u64, Option<u64>, String)>::new(), None);
+    for Timeline { summary, .. } in timelines.iter().filter(|timeline| timeline.summary.scheduled) {
+        if let Some(from) = covered_until.take() {
+            gaps.push((
+                from,
+                None,
+                summary.gap.clone().unwrap_or_else(|| "the schedule was stopped or replaced".into()),
+            ));
+        }
+        if let Some((from, until)) = summary.window() {
+            gaps.last_mut().into_iter().for_each(|(_, end, _)| *end = end.or(Some(from)));
+            covered_until = Some(until);
+        }
+    }
+    gaps
+}
+
+fn timeline_json(Timeline { name, summary, .. }: &Timeline) -> Value {
+    let fulls = summary.fulls.iter().map(
+        |full| json!({ "started_ms": full.started_ms, "restorable_from_ms": full.from_ms, "bytes": full.raw_bytes }),
+    );
+    json!({
+        "name": name,
+        "scheduled": summary.scheduled,
+        "namespaces": summary.namespaces,
+        "restorable_from_ms": summary.window().map(|(from, _)| from),
+        "restorable_until_ms": summary.window().map(|(_, until)| until),
+        "full_backups": fulls.collect::<Vec<_>>(),
+        "stored_bytes": summary.stored_bytes(),
+        "master_keys": summary.keys(),
+    })
+}
+
+/// Checks every timeline. It passes if nothing is wrong and something is restorable.
+pub fn verify(url: &str, keys: &[String]) -> Result<(Output, bool), Failure> {
+    let archive = remote::open_archive(url, keys).map_err(failed)?;
+    let timelines = archive.timelines().map_err(failed)?;
+    let total: u64 = timelines.iter().flatten().map(|timeline| timeline.summary.stored_bytes()).sum();
+    let (mut progress, mut done) = (Progress::new("verifying"), 0);
+    let (mut text, mut results, mut problems) = (String::new(), Vec::new(), Vec::new());
+    for timeline in &timelines {
+        let Ok(timeline) = timeline.as_ref().inspect_err(|error| problems.push(error.to_string())) else { continue };
+        let verified = archive.verify(timeline, &mut |so_far| {
+            let bytes = done + so_far.stored_bytes;
+            progress.show(bytes as f64 / total.max(1) as f64, format!("{} read", BinaryBytes(bytes)));
+        });
+        let ::backup::Verified { objects, stored_bytes, records, entries, problems: found } =
+            verified.map_err(failed)?;
+        done += stored_bytes;
+        let window = timeline.summary.window().map(show_window);
+        let verdict = if found.is_empty() {
+            window.map_or("intact, but incomplete".into(), |w| format!("restores {w}"))
+        } else {
+            "DAMAGED".into()
+        };
+        let counts = [objects, records, entries].map(HumanCount);
+        let _ = writeln!(
+            text,
+            "{}: {verdict} ({} objects, {}, {} records, {} log entries)",
+            timeline.name,
+            counts[0],
+            BinaryBytes(stored_bytes),
+            counts[1],
+            counts[2]
+        );
+        results.push(json!({ "name": timeline.name, "intact": found.is_empty(), "objects": objects, "records": records, "entries": entries }));
+        problems.extend(found.iter().map(Error::to_string));
+    }
+    if problems.is_empty() && timelines.iter().flatten().all(|timeline| timeline.summary.window().is_none()) {
+        problems.push("there is no complete backup".to_owned());
+    }
+    text.extend(problems.iter().map(|problem| format!("PROBLEM: {problem}\n")));
+    let json = json!({ "ok": problems.is_empty(), "timelines": results, "problems": problems });
+    Ok((Output { text, json }, problems.is_empty()))
+}

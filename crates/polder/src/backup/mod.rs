@@ -1,0 +1,162 @@
+//! `polder backup`: starts and watches the cluster's backup jobs, and inspects what they wrote.
+
+mod inspect;
+
+use crate::admin::{Failure, Output, call, call_all};
+use crate::cli::{BackupArgs, BackupCommand, EXIT_FAILED, JobArgs};
+use crate::progress::Progress;
+use crate::table::{align, row, span};
+use ::backup::show_time;
+use api::{BackupJob, BackupSchedule, BackupState, Client, StartBackup};
+use indicatif::BinaryBytes;
+use remote::Destination;
+use serde_json::json;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+use stdx::escape;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a job is watched while no node answers.
+const SILENCE_LIMIT: Duration = Duration::from_secs(60);
+/// How long the first backup of a schedule is waited for while it has a problem.
+const PROBLEM_LIMIT: Duration = Duration::from_secs(30);
+
+/// Runs the command.
+pub fn run(args: BackupArgs) -> Result<ExitCode, Failure> {
+    let BackupArgs { connection, json, command } = args;
+    let source = |from: Option<String>| from.map_or_else(|| latest_destination(&connection.client()?), Ok);
+    let (output, is_well) = match command {
+        BackupCommand::Create(job) => (start(&connection.client()?, job, None)?, true),
+        BackupCommand::Schedule { job, full_every, keep } => {
+            let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+            let schedule = BackupSchedule { full_every_ms: ms(full_every), keep_ms: ms(keep) };
+            (start(&connection.client()?, job, Some(schedule))?, true)
+        }
+        BackupCommand::Status => status(&connection.client()?)?,
+        BackupCommand::Stop { id } => (stop(&connection.client()?, id)?, true),
+        BackupCommand::List { from } => inspect::list(&source(from)?)?,
+        BackupCommand::Verify { from, master_keys } => inspect::verify(&source(from)?, &master_keys)?,
+    };
+    output.print(json);
+    Ok(if is_well { ExitCode::SUCCESS } else { EXIT_FAILED.into() })
+}
+
+/// That of the running schedule, or else of the newest job.
+fn latest_destination(client: &Client) -> Result<String, Failure> {
+    let jobs = call(client, Client::backups)?.jobs.into_iter();
+    let latest = jobs.max_by_key(|job| (job.schedule.is_some() && job.state == BackupState::Running, job.id));
+    let none = || Failure::usage("the cluster has no backup job; name the destination with --from".into());
+    latest.map(|job| job.destination).ok_or_else(none)
+}
+
+fn start(client: &Client, args: JobArgs, schedule: Option<BackupSchedule>) -> Result<Output, Failure> {
+    let destination = Destination::parse(&args.to).map_err(|why| Failure::usage(format!("--to: {why}")))?;
+    let absolute = |path: &std::path::Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let request = StartBackup {
+        destination: destination.to_string(),
+        namespaces: args.namespaces,
+        key: args.master_key.map(|url| remote::master_key::resolve_paths(&url, absolute)),
+        encrypt: args.no_encryption.then_some(false),
+        compress: Some(!args.no_compression),
+        rate: args.rate,
+        schedule,
+    };
+    let started = call(client, |client| client.start_backup(&request))?;
+    let job = if args.detach { started } else { watch(client, started)? };
+    let hint = if args.detach { "`polder backup status` shows its progress.\n" } else { "" };
+    Ok(Output { text: describe(&job) + hint, json: json!(job) })
+}
+
+/// Waits until a job can restore something.
+fn watch(client: &Client, mut job: BackupJob) -> Result<BackupJob, Failure> {
+    let (id, map, mut client) = (job.id, crate::admin::map(client)?, client.clone());
+    let (mut progress, mut heard_at, mut well_at) = (Progress::new("backing up"), Instant::now(), Instant::now());
+    let goes_on = format!("the job goes on; see `polder backup status`, or end it with `polder backup stop {id}`");
+    loop {
+        let problem = job.problem.clone().unwrap_or_default();
+        match job.state {
+            BackupState::Failed => return Err(Failure::failed(format!("backup {id} failed: {problem}"))),
+            BackupState::Stopped => return Err(Failure::failed(format!("backup {id} was stopped"))),
+            BackupState::Done => return Ok(job),
+            BackupState::Running if job.schedule.is_some() && job.restorable_until_ms.is_some() => return Ok(job),
+            BackupState::Running if job.problem.is_none() || job.schedule.is_none() => well_at = Instant::now(),
+            BackupState::Running if well_at.elapsed() < PROBLEM_LIMIT => {}
+            BackupState::Running => return Err(Failure::failed(format!("{problem}\n    {goes_on}"))),
+        }
+        progress.show(job.progress.unwrap_or(0.0), format!("{} read", BinaryBytes(job.copied_bytes)));
+        progress.warn(job.problem.as_ref().map(|problem| format!("retrying: {problem}")));
+        std::thread::sleep(POLL_INTERVAL);
+        match client.backups() {
+            Ok(list) => {
+                (job, heard_at) = (list.jobs.into_iter().find(|job| job.id == id).unwrap_or(job), Instant::now())
+            }
+            Err(error) if heard_at.elapsed() > SILENCE_LIMIT => {
+                return Err(Failure::failed(format!("no node answers: {error}\n    {goes_on}")));
+            }
+            Err(_) => {
+                let answering = call_all(&client, &map, |node| node.backups().is_ok().then(|| node.clone()));
+                client = answering.into_values().flatten().next().unwrap_or(client);
+            }
+        }
+    }
+}
+
+fn status(client: &Client) -> Result<(Output, bool), Failure> {
+    let list = call(client, Client::backups)?;
+    let is_well = list.jobs.iter().all(|job| job.state != BackupState::Running || job.problem.is_none());
+    let text = if list.jobs.is_empty() {
+        "There is no backup job. Start one with `polder backup schedule --to URL`.\n".to_owned()
+    } else {
+        list.jobs.iter().map(describe).collect::<Vec<_>>().join("\n")
+    };
+    Ok((Output { text, json: json!(list) }, is_well))
+}
+
+fn describe(job: &BackupJob) -> String {
+    let state = match (job.state, job.progress) {
+        (BackupState::Running, Some(share)) => format!("taking a full backup, {:.0} %", share * 100.0),
+        (BackupState::Running, None) if job.restorable_until_ms.is_some() => "archiving the log".to_owned(),
+        (BackupState::Running, None) => "starting".to_owned(),
+        (BackupState::Done, _) => "done".to_owned(),
+        (BackupState::Failed, _) => "failed".to_owned(),
+        (BackupState::Stopped, _) => "stopped".to_owned(),
+    };
+    let kind = if job.schedule.is_some() { "schedule" } else { "backup" };
+    let mut rows = vec![row([&format!("{kind} {}", job.id), &state]), row([&"  to", &job.destination])];
+    let namespaces = if job.namespaces.is_empty() { "all".to_owned() } else { job.namespaces.join(", ") };
+    rows.push(row([&"  namespaces", &namespaces]));
+    rows.extend(job.schedule.map(|BackupSchedule { full_every_ms, keep_ms }| {
+        let [every, keep] = [full_every_ms, keep_ms].map(|ms| span(Duration::from_millis(ms)));
+        row([&"  policy", &format!("a full backup every {every}, restorable for {keep}")])
+    }));
+    let window = job.restorable_from_ms.zip(job.restorable_until_ms);
+    rows.extend(window.map(|window| row([&"  restorable", &show_window(window)])));
+    let encryption = if job.encrypted { "encrypted" } else { "not encrypted" };
+    let size = if job.stored_bytes > 0 { format!("{}, ", BinaryBytes(job.stored_bytes)) } else { String::new() };
+    rows.push(row([&"  stored", &format!("{size}{encryption}")]));
+    rows.extend(job.gap.iter().map(|gap| row([&"  gap before", gap])));
+    rows.extend(job.problem.iter().map(|problem| row([&"  problem", problem])));
+    align(&rows).join("\n") + "\n"
+}
+
+fn show_window((from, until): (u64, u64)) -> String {
+    if from == until { show_time(from) } else { format!("{} to {}", show_time(from), show_time(until)) }
+}
+
+fn stop(client: &Client, id: Option<u32>) -> Result<Output, Failure> {
+    let jobs = call(client, Client::backups)?.jobs.into_iter();
+    let running: Vec<_> =
+        jobs.filter(|job| job.state == BackupState::Running && id.is_none_or(|id| id == job.id)).collect();
+    let job = match (running.as_slice(), id) {
+        ([job], _) => job,
+        ([], Some(id)) => return Err(Failure::usage(format!("there is no running backup job {id}"))),
+        ([], None) => return Err(Failure::usage("no backup job is running".into())),
+        _ => {
+            return Err(Failure::usage(
+                "a backup and a schedule are running; name one by its ID from `polder backup status`".into(),
+            ));
+        }
+    };
+    call(client, |client| client.stop_backup(job.id))?;
+    Ok(Output::done(format!("Job {} is stopped. What it has written stays in {}.\n", job.id, escape(&job.destination))))
+}

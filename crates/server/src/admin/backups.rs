@@ -1,0 +1,150 @@
+//! Backup jobs in the admin API.
+
+use super::commands;
+use super::namespaces::{await_map, catch_up};
+use crate::node::Node;
+use api::{BackupJob, BackupList, BackupState, Error, ErrorCode, StartBackup};
+use cluster::{BackupChange, BackupEnd, BackupKey, BackupSchedule, BackupSpec, ClusterMap, Order};
+use remote::Destination;
+use std::sync::Arc;
+use std::time::Duration;
+use stdx::ShardId;
+
+/// How long the first contact with the store and the key service may take.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+/// A running job reports twice a second.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+pub fn list(node: &Node) -> BackupList {
+    BackupList { jobs: node.shared.table().map.backups.jobs.iter().map(|(id, job)| describe(node, *id, job)).collect() }
+}
+
+fn describe(node: &Node, id: u32, job: &cluster::BackupJob) -> BackupJob {
+    let spec = &job.spec;
+    let report = node.backups.report(id).filter(|_| job.end.is_none());
+    let is_silent = report.as_ref().is_some_and(|(_, age)| *age > SILENCE_MAX);
+    let progress = report.map(|(progress, _)| progress).unwrap_or_default();
+    let mut described = BackupJob {
+        id,
+        state: BackupState::Running,
+        destination: spec.destination.clone(),
+        namespaces: spec.namespaces.iter().cloned().collect(),
+        encrypted: spec.key != BackupKey::None,
+        compressed: spec.compress,
+        rate: spec.rate,
+        schedule: spec.schedule.map(|s| api::BackupSchedule { full_every_ms: s.full_every_ms, keep_ms: s.keep_ms }),
+        started_ms: job.started_ms,
+        node: Some(progress.node).filter(|node| *node != 0),
+        progress: progress.copying,
+        copied_bytes: progress.copied_bytes,
+        stored_bytes: progress.stored_bytes,
+        restorable_from_ms: progress.window.map(|(from, _)| from),
+        restorable_until_ms: progress.window.map(|(_, until)| until),
+        problem: is_silent
+            .then(|| "the job does not report; the system shard may have no leader".into())
+            .or(progress.problem),
+        gap: progress.gap,
+    };
+    match &job.end {
+        None => {}
+        Some(BackupEnd::Stopped) => described.state = BackupState::Stopped,
+        Some(BackupEnd::Failed(why)) => (described.state, described.problem) = (BackupState::Failed, Some(why.clone())),
+        Some(BackupEnd::Done { time_ms, stored_bytes }) => {
+            (described.state, described.stored_bytes) = (BackupState::Done, *stored_bytes);
+            (described.restorable_from_ms, described.restorable_until_ms) = (Some(*time_ms), Some(*time_ms));
+        }
+    }
+    described
+}
+
+pub async fn start(node: &Arc<Node>, request: StartBackup) -> Result<BackupJob, Error> {
+    let before = catch_up(node).await;
+    if node.config.is_gateway() {
+        let holder = before.shards.get(&ShardId::SYSTEM.0).and_then(|shard| before.nodes.get(shard.replicas.first()?));
+        let address = holder.map_or("", |record| &record.http);
+        let why = format!("a gateway has no access to stores and keys; ask another node, such as {address}");
+        return Err(Error::new(ErrorCode::Conflict, why));
+    }
+    let spec = spec_of(node, request).map_err(|why| Error::new(ErrorCode::InvalidArgument, why))?;
+    let order = Order::Backup { change: BackupChange::Start(spec.clone()) };
+    commands::local_refusal(node, &order).map_or(Ok(()), |refusal| Err(Error::from(&refusal)))?;
+    identify(node).await?;
+    check_destination(node, &spec).await?;
+    commands::run(node, &order).await?;
+    let is_schedule = spec.schedule.is_some();
+    let find = |map: &ClusterMap| {
+        let is_new =
+            |id: u32, job: &cluster::BackupJob| id > before.backups.last_job || (is_schedule && job.end.is_none());
+        let mut jobs = map.backups.jobs.iter().rev();
+        jobs.find(|(id, job)| job.spec == spec && is_new(**id, job)).map(|(id, job)| describe(node, *id, job))
+    };
+    await_map(node, "the backup jobs", &|map| find(map).is_some()).await?;
+    find(&node.shared.table().map).ok_or_else(|| Error::new(ErrorCode::Conflict, "the job was replaced meanwhile"))
+}
+
+fn spec_of(node: &Node, request: StartBackup) -> Result<BackupSpec, String> {
+    let StartBackup { destination, namespaces, key, encrypt, compress, rate, schedule } = request;
+    if !destination.contains("://") && !destination.trim_start().starts_with('/') {
+        return Err("the destination is an absolute path, or s3://BUCKET/PREFIX".into());
+    }
+    let key = match (key, encrypt) {
+        (Some(_), Some(false)) => return Err("`key` contradicts `encrypt: false`".into()),
+        (Some(url), _) => remote::master_key::check(&url).map(|()| BackupKey::Url(url))?,
+        (None, encrypt) if encrypt.unwrap_or(!node.master_keys().is_empty()) => BackupKey::Node,
+        (None, _) => BackupKey::None,
+    };
+    Ok(BackupSpec {
+        destination: Destination::parse(&destination)?.to_string(),
+        namespaces: namespaces.into_iter().collect(),
+        key,
+        compress: compress.unwrap_or(true),
+        rate,
+        schedule: schedule.map(|s| BackupSchedule { full_every_ms: s.full_every_ms, keep_ms: s.keep_ms }),
+    })
+}
+
+/// Gives the cluster the number that marks its destinations, unless it has one.
+async fn identify(node: &Node) -> Result<(), Error> {
+    if node.shared.table().map.backups.source != 0 {
+        return Ok(());
+    }
+    let mut random = [0; 8];
+    if !platform::fill_secret(&mut random) {
+        return Err(Error::new(ErrorCode::Internal, "the system gives no random numbers"));
+    }
+    // Whole numbers of JSON are exact up to 53 bits.
+    let order = Order::Backup { change: BackupChange::Identify(u64::from_le_bytes(random) >> 11 | 1) };
+    // Not an admin's change, so it is left out of the audit log.
+    let answer = node.ask_leader(ShardId::SYSTEM, order.into()).await;
+    answer.map_err(|fault| Error::new(ErrorCode::Unavailable, fault.to_string()))?;
+    await_map(node, "the backup jobs", &|map| map.backups.source != 0).await
+}
+
+/// Finds a wrong URL, key or permission before the job exists.
+async fn check_destination(node: &Arc<Node>, spec: &BackupSpec) -> Result<(), Error> {
+    let (checker, spec, (sender, receiver)) = (node.clone(), spec.clone(), tokio::sync::oneshot::channel());
+    let check = move || sender.send(checker.open_writer(0, &spec, true).map(drop));
+    let started = std::thread::Builder::new().name("backup".into()).spawn(check);
+    started.map_err(|error| Error::new(ErrorCode::Unavailable, format!("no thread can be started: {error}")))?;
+    let Ok(Ok(checked)) = tokio::time::timeout(CHECK_TIMEOUT, receiver).await else {
+        let why = format!("the store or the key service did not answer node {} within {CHECK_TIMEOUT:?}", node.id.0);
+        return Err(Error::new(ErrorCode::Unavailable, why));
+    };
+    checked.map_err(|error| {
+        let code = if error.is_transient() { ErrorCode::Unavailable } else { ErrorCode::InvalidArgument };
+        Error::new(code, format!("on node {}: {error}", node.id.0))
+    })
+}
+
+pub async fn stop(node: &Node, id: &str) -> Result<(), Error> {
+    let unknown = |_| Error::new(ErrorCode::BackupNotFound, format!("there is no backup job {id:?}"));
+    let id = id.parse().map_err(unknown)?;
+    commands::run(node, &Order::Backup { change: BackupChange::End(id, BackupEnd::Stopped) }).await?;
+    let has_ended = |map: &ClusterMap| map.backups.last_job >= id && map.backups.running().all(|(job, _)| job != id);
+    await_map(node, "the backup jobs", &has_ended).await
+}
+
+/// The running schedule.
+pub fn schedule(node: &Node) -> Option<BackupJob> {
+    list(node).jobs.into_iter().find(|job| job.schedule.is_some() && job.state == BackupState::Running)
+}

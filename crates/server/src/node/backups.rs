@@ -1,0 +1,190 @@
+//! Drives this node's `backup::Agent`, and runs its tasks on threads of their own.
+
+use super::Node;
+use crate::clock;
+use crate::datadir::SharedDisk;
+use crate::mailbox::Wakes;
+use backup::{Agent, Archive, Assignment, Error, Failure, Message, Outcome, Output, Progress, StoreError};
+use backup::{Surroundings, Writer};
+use cluster::{BackupKey, BackupSpec, Control, PeerMessage};
+use encryption::{KeyError, MasterKey, Salt};
+use node::LocalReplicas;
+use parking_lot::Mutex;
+use remote::{Destination, Patience};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use stdx::{Mono, NodeId, Rng, ShardId};
+use storage::log::LogReader;
+use tokio::runtime::Handle;
+
+const TICK: Duration = Duration::from_millis(25);
+/// A writer is replaced after so long, and with it its data key.
+const WRITER_LIFETIME: Duration = Duration::from_secs(86_400);
+
+/// What a node keeps for backups.
+pub struct Backups {
+    agent: Mutex<Agent>,
+    /// The log of each worker. A gateway has none.
+    pub logs: OnceLock<Vec<LogReader<SharedDisk>>>,
+    writers: Mutex<BTreeMap<u32, OpenWriter>>,
+}
+
+/// A writer, and what it was opened for.
+struct OpenWriter {
+    spec: BackupSpec,
+    node_key: Option<String>,
+    until: Mono,
+    writer: Arc<Writer>,
+}
+
+impl Backups {
+    pub(super) fn new(seed: u64) -> Backups {
+        Backups {
+            agent: Mutex::new(Agent::new(Rng::new(seed), None)),
+            logs: OnceLock::new(),
+            writers: Mutex::default(),
+        }
+    }
+
+    /// A running job's latest report, and its age.
+    pub fn report(&self, job: u32) -> Option<(Progress, Duration)> {
+        self.agent.lock().report(job).map(|(progress, at)| (progress.clone(), clock::now().since(*at)))
+    }
+}
+
+/// Ticks the agent while a job runs.
+pub async fn run_backups(node: Arc<Node>) {
+    let mut map_version = node.map_version.subscribe();
+    loop {
+        node.with_agent(Agent::tick);
+        let map = node.shared.table().map.clone();
+        node.backups.writers.lock().retain(|id, _| map.backups.running().any(|(job, _)| job == *id));
+        if map.backups.running().next().is_some() {
+            tokio::time::sleep(TICK).await;
+        } else if map_version.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+impl Node {
+    pub fn master_keys(&self) -> Vec<Arc<dyn MasterKey>> {
+        Vec::new() // Remove this method when the key ring lands, which has the real one.
+    }
+
+    /// Takes a message from another node's agent.
+    pub fn backup_message(self: &Arc<Self>, from: NodeId, encoded: &[u8]) {
+        if let Some(message) = Message::decode(encoded) {
+            self.with_agent(|agent, cx| agent.receive(cx, from, message));
+        }
+    }
+
+    /// Runs the agent and carries out its outputs. Needs the runtime's context.
+    fn with_agent(self: &Arc<Self>, step: impl FnOnce(&mut Agent, &Surroundings<'_>) -> Vec<Output>) {
+        if self.is_stopping() {
+            return;
+        }
+        let mut agent = self.backups.agent.lock();
+        // Read under the lock, so that the agent never sees the map or the time go back.
+        let (table, now, wall) = (self.shared.table(), clock::now(), clock::wall());
+        let leader = |shard: ShardId| table.shards.get(&shard)?.leader();
+        let alive = |node: NodeId| node == self.id || self.gateway.alive(node);
+        let outputs = step(
+            &mut agent,
+            &Surroundings { node: self.id, now, wall, map: &table.map, leader: &leader, alive: &alive },
+        );
+        drop(agent);
+        let mut wakes = Wakes::default();
+        for output in outputs {
+            match output {
+                Output::Send(to, message) => wakes.send(to, PeerMessage::Backup(message.encode())),
+                Output::Order(order) => self.send_admin_command(&order, &mut wakes),
+                Output::Warn(job, why) => tracing::warn!(job, why, "a backup has a problem"),
+                Output::Run(assignment) => self.start_assignment(assignment),
+                Output::Archived(job, shards) => {
+                    let handles =
+                        shards.iter().filter_map(|(id, index)| Some((table.shards.get(&ShardId(*id))?, *index)));
+                    handles.for_each(|(handle, index)| handle.set_archived(job, index));
+                }
+                Output::Ask(question) => {
+                    let node = self.clone();
+                    tokio::spawn(async move {
+                        let answer = node.ask_leader(question.shard, Control::Cut(question.step)).await;
+                        node.with_agent(|agent, cx| agent.answered(cx, question, answer.as_ref().ok()));
+                    });
+                }
+            }
+        }
+        wakes.finish(&self.peers);
+    }
+
+    /// A shutdown does not wait for the thread, which may be stuck on the store.
+    fn start_assignment(self: &Arc<Self>, assignment: Assignment) {
+        let (node, runtime, ticket) = (Arc::downgrade(self), Handle::current(), assignment.ticket);
+        let run = move || {
+            let Some(node) = node.upgrade() else { return };
+            let result = node.run_assignment(assignment);
+            if matches!(result, Err(Failure::Transient(_) | Failure::Permanent(_))) {
+                // The next task reads the credentials and finds the folder anew.
+                node.backups.writers.lock().remove(&ticket.job);
+            }
+            runtime.spawn(async move { node.with_agent(|agent, cx| agent.finished(cx, ticket, result)) });
+        };
+        if let Err(error) = std::thread::Builder::new().name("backup".into()).spawn(run) {
+            let failure = Failure::Transient(format!("no thread can be started: {error}"));
+            self.with_agent(|agent, cx| agent.finished(cx, ticket, Err(failure)));
+        }
+    }
+
+    fn run_assignment(&self, Assignment { ticket, spec, task }: Assignment) -> Result<Outcome, Failure> {
+        let writer = self.writer(ticket.job, &spec)?;
+        let logs = self.backups.logs.get().map_or(&[][..], Vec::as_slice);
+        writer.execute(task, &LocalReplicas { table: &self.shared.table(), logs }, Salt(random()?))
+    }
+
+    fn writer(&self, job: u32, spec: &BackupSpec) -> Result<Arc<Writer>, Error> {
+        let (node_key, now) = (self.master_keys().first().map(|key| key.name()), clock::now());
+        let is_current = |open: &&OpenWriter| open.spec == *spec && open.node_key == node_key && now < open.until;
+        if let Some(open) = self.backups.writers.lock().get(&job).filter(is_current) {
+            return Ok(open.writer.clone());
+        }
+        let writer = Arc::new(self.open_writer(job, spec, false)?);
+        let open = OpenWriter { spec: spec.clone(), node_key, until: now + WRITER_LIFETIME, writer: writer.clone() };
+        self.backups.writers.lock().insert(job, open);
+        Ok(writer)
+    }
+
+    /// Opens a job's master key and destination, which is first made this cluster's if `claim` is set. Blocks.
+    ///
+    /// # Errors
+    /// Either cannot be used.
+    pub fn open_writer(&self, job: u32, spec: &BackupSpec, claim: bool) -> Result<Writer, Error> {
+        let masters: Vec<Arc<dyn MasterKey>> = match &spec.key {
+            BackupKey::None => Vec::new(),
+            BackupKey::Url(url) => vec![remote::master_key::open(url)?],
+            BackupKey::Node => Some(self.master_keys()).filter(|keys| !keys.is_empty()).ok_or_else(|| {
+                KeyError::Wrong(
+                    "the backup is to be encrypted, but this node has no encryption.key; use --master-key".into(),
+                )
+            })?,
+        };
+        let destination = Destination::parse(&spec.destination).map_err(StoreError::Refused)?;
+        if claim {
+            destination.prepare()?;
+        }
+        let archive = Archive::new(destination.open(Patience::Brief)?, masters.clone());
+        let source = self.shared.table().map.backups.source;
+        if claim {
+            archive.claim(source)?;
+        }
+        let secret = random()?;
+        Writer::new(archive, (source, job), spec.compress, masters.first().map(|master| (master.as_ref(), secret)))
+    }
+}
+
+fn random<const N: usize>() -> Result<[u8; N], Error> {
+    let mut bytes = [0; N];
+    let none = || KeyError::Unavailable("the system gives no random numbers".into()).into();
+    platform::fill_secret(&mut bytes).then_some(bytes).ok_or_else(none)
+}
