@@ -137,6 +137,16 @@ impl Client {
         decode(&self.call_namespaces(Operation::IssueCertificate, "", Some(&encode(request)))?)
     }
 
+    /// The node's keys for encryption at rest.
+    pub fn encryption(&self) -> Result<crate::EncryptionStatus> {
+        decode(&self.call_namespaces(Operation::GetEncryption, "", None)?)
+    }
+
+    /// Rotates the node's keys.
+    pub fn rotate_keys(&self, request: crate::RotateKeys) -> Result<crate::EncryptionStatus> {
+        decode(&self.call_namespaces(Operation::RotateKeys, "", Some(&encode(&request)))?)
+    }
+
     /// What the node finds unsafe or unwise.
     pub fn findings(&self) -> Result<crate::Findings> {
         decode(&self.call_namespaces(Operation::GetFindings, "", None)?)

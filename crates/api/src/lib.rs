@@ -19,6 +19,7 @@ mod backup;
 mod client;
 mod command;
 mod doctor;
+mod encryption;
 mod error;
 pub mod http;
 mod join;
@@ -41,6 +42,7 @@ pub use backup::{BackupJob, BackupList, BackupSchedule, BackupState, StartBackup
 pub use client::{Client, ClientError, READ_TIMEOUT};
 pub use command::{Command, ScalingPolicy};
 pub use doctor::{Finding, Findings, Severity};
+pub use encryption::{DataKeyStatus, EncryptionStatus, RotateKeys};
 pub use error::{Error, ErrorBody, ErrorCode};
 pub use join::{CaBundle, CertificateRequest, NodeCertificate};
 pub use namespace::{

@@ -94,6 +94,10 @@ pub enum Operation {
     GetCa,
     /// `POST /join/certificate`
     IssueCertificate,
+    /// `GET /encryption`
+    GetEncryption,
+    /// `POST /encryption/rotate`
+    RotateKeys,
     /// `GET /doctor`
     GetFindings,
     /// `POST /cluster/check`
@@ -313,6 +317,16 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .summary("Signs the certificate of a joining node. The join token in the body is the credential.")
         .request(SchemaGenerator::subschema_for::<crate::CertificateRequest>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::NodeCertificate>))
+        .errors(&[409, 500]),
+    Spec::new(Operation::GetEncryption, "GET", "/encryption", 200)
+        .access(VIEW)
+        .summary("This node's keys for encryption at rest, and the bytes under each.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::EncryptionStatus>)),
+    Spec::new(Operation::RotateKeys, "POST", "/encryption/rotate", 200)
+        .access(ADMIN)
+        .summary("Rotates this node's master key, its data key, or both. Files are rewritten in the background.")
+        .request(SchemaGenerator::subschema_for::<crate::RotateKeys>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::EncryptionStatus>))
         .errors(&[409, 500]),
     Spec::new(Operation::GetFindings, "GET", "/doctor", 200)
         .access(VIEW)

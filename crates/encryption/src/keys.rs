@@ -3,6 +3,7 @@
 use crate::{DataKey, KeyId, SECRET_BYTES, Salt};
 use parking_lot::Mutex;
 use std::fmt::Debug;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use stdx::Rng;
 
 /// Why a key cannot be used. It never means that data is damaged.
@@ -67,6 +68,40 @@ impl Keys for NoKeys {
 
     fn salt(&self) -> Salt {
         unreachable!("nothing is sealed without an active key")
+    }
+}
+
+/// A key for temporary files. It exists only in memory, so nothing that it seals can be read once it is gone.
+#[derive(Debug)]
+pub struct ThrowawayKey {
+    key: DataKey,
+    salts: AtomicU64,
+}
+
+impl ThrowawayKey {
+    /// A key of fresh random bytes.
+    #[must_use]
+    pub fn new(secret: [u8; SECRET_BYTES]) -> ThrowawayKey {
+        ThrowawayKey { key: DataKey::new(KeyId(1), secret), salts: AtomicU64::new(0) }
+    }
+
+    pub(crate) fn key(&self) -> &DataKey {
+        &self.key
+    }
+}
+
+impl Keys for ThrowawayKey {
+    fn active(&self) -> Option<DataKey> {
+        Some(self.key.clone())
+    }
+
+    fn get(&self, id: KeyId) -> Result<DataKey, KeyError> {
+        self.active().filter(|key| key.id == id).ok_or(KeyError::Missing(id))
+    }
+
+    /// Counting is enough, because no other process has the key.
+    fn salt(&self) -> Salt {
+        Salt(u128::from(self.salts.fetch_add(1, Relaxed)).to_le_bytes())
     }
 }
 

@@ -8,7 +8,11 @@
 //! recycled, cut or copied.
 
 mod cipher;
+mod file;
+mod key_ring;
 mod keys;
 
 pub use cipher::{Cipher, DataKey, KeyId, SECRET_BYTES, Salt, TAG_BYTES, Unauthentic};
-pub use keys::{KeyError, Keys, MasterKey, MemKeys, NoKeys};
+pub use file::SealedFile;
+pub use key_ring::{KeyRing, StoredRing};
+pub use keys::{KeyError, Keys, MasterKey, MemKeys, NoKeys, ThrowawayKey};

@@ -42,6 +42,7 @@ mod routes;
 mod socket;
 mod source;
 mod target;
+mod temporary;
 #[cfg(test)]
 mod tests;
 

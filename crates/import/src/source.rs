@@ -6,13 +6,14 @@
 
 use crate::aof::manifest;
 use crate::file::FileError;
+use crate::temporary::{self, Input};
 use crate::{Control, Error};
 use flate2::read::MultiGzDecoder;
 use state::rdb::crc64;
 use std::fs::{self, File, Permissions};
 use std::io::{self, BufReader, Read, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::time::UNIX_EPOCH;
 use tempfile::TempDir;
 
@@ -70,7 +71,7 @@ impl Source {
         control.begin("receiving", 0);
         let folder = temporary_folder()?;
         let path = folder.path().join("input");
-        let mut copy = File::create(&path).map_err(FileError::Temporary)?;
+        let mut copy = temporary::create(&path).map_err(FileError::Temporary)?;
         let (mut buffer, mut bytes, mut checksum) = (vec![0; PIPE_BYTES], 0, 0);
         loop {
             control.check_stopped()?;
@@ -83,6 +84,7 @@ impl Source {
             copy.write_all(chunk).map_err(FileError::Temporary)?;
             (bytes, checksum) = (bytes + chunk.len(), crc64(checksum, chunk));
         }
+        copy.flush().map_err(FileError::Temporary)?;
         let mut source = Source::stored(&path)?;
         source.piped = Some(format!("a pipe ({bytes} bytes, checksum {checksum:016x})"));
         source.unpacked.push(folder);
@@ -141,7 +143,7 @@ pub fn temporary_folder() -> Result<TempDir, FileError> {
 /// The first bytes of a file: enough to tell its format.
 pub fn head(path: &Path) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
-    File::open(path)?.take((TAR_SIGNATURE.0 + TAR_SIGNATURE.1.len()) as u64).read_to_end(&mut head)?;
+    Input::open(path)?.take((TAR_SIGNATURE.0 + TAR_SIGNATURE.1.len()) as u64).read_to_end(&mut head)?;
     Ok(head)
 }
 
@@ -170,18 +172,27 @@ fn gunzip(path: &Path, folder: &Path) -> io::Result<PathBuf> {
     let name =
         if path.extension().is_some_and(|extension| extension == "gz") { path.file_stem() } else { path.file_name() };
     let inner = folder.join(name.unwrap_or_default());
-    io::copy(&mut MultiGzDecoder::new(File::open(path)?), &mut File::create(&inner)?)?;
+    temporary::write(&inner, &mut MultiGzDecoder::new(Input::open(path)?))?;
     Ok(inner)
 }
 
 fn untar(path: &Path, folder: &Path) -> io::Result<PathBuf> {
-    let mut archive = tar::Archive::new(BufReader::new(File::open(path)?));
+    let mut archive = tar::Archive::new(BufReader::new(Input::open(path)?));
     for entry in archive.entries()? {
         let mut entry = entry?;
         let kind = entry.header().entry_type();
-        // Links could lead out of the folder. `unpack_in` skips names that do.
-        if kind.is_file() || kind.is_gnu_sparse() {
-            entry.unpack_in(folder)?;
+        let name = entry.path()?.into_owned();
+        // Links and `..` could lead out of the folder. Old archives mark a folder only by a trailing slash.
+        let is_file = (kind.is_file() || kind.is_gnu_sparse()) && !entry.path_bytes().ends_with(b"/");
+        if is_file && name.file_name().is_some() && !name.components().any(|part| part == Component::ParentDir) {
+            let mut target = folder.to_owned();
+            target.extend(name.components().filter(|part| matches!(part, Component::Normal(_))));
+            fs::create_dir_all(target.parent().unwrap_or(folder))?;
+            let size = entry.size();
+            temporary::write(&target, &mut entry)?;
+            if Input::open(&target)?.length()? < size {
+                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the archive ends within a file"));
+            }
         }
     }
     let mut inner = folder.to_owned();

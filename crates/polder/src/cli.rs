@@ -4,6 +4,7 @@ mod audit;
 mod backup;
 mod cluster;
 mod connection;
+mod encryption;
 mod namespace;
 mod setup;
 mod user;
@@ -11,6 +12,7 @@ mod values;
 
 pub use self::audit::{AuditArgs, AuditCommand, FilterArgs, RecordFormat, RuleCommand};
 pub use self::backup::{BackupArgs, BackupCommand, JobArgs};
+pub use self::encryption::{EncryptionArgs, EncryptionCommand, EncryptionScope};
 pub use cluster::{
     AdmissionMode, ClusterArgs, ClusterCommand, KeyspaceArgs, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs,
 };
@@ -108,6 +110,8 @@ pub enum Command {
     Audit(AuditArgs),
     /// Back up to a folder or to S3, once or continuously; list and verify backups
     Backup(BackupArgs),
+    /// Show and rotate the keys for encryption at rest, and make a master key
+    Encryption(EncryptionArgs),
     /// Let the number of nodes follow the load
     Scale(ScaleArgs),
     /// Run simulated clusters with faults and check what their clients saw
@@ -157,7 +161,7 @@ pub struct DevArgs {
     /// Delete the data of an earlier development cluster first
     #[arg(long)]
     pub fresh: bool,
-    /// Require TLS and a login on every port, with certificates in DIR/certs; the data directory remembers this
+    /// Require TLS and a login on every port, with certificates in DIR/certs, and encrypt the data with DIR/master.key; the data directory remembers this
     #[arg(long)]
     pub secure: bool,
     /// Where configuration, data and logs of the nodes go

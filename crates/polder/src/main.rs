@@ -16,6 +16,7 @@
 //!   polder backup     ─▶ backup jobs of the cluster; list and verify read the store itself
 //!   polder user, polder role     who may log in, and what they may do
 //!   polder audit      ─▶ the audit log: rules, queries, exports, and their verification
+//!   polder encryption ─▶ every node's keys for encryption at rest: status, rotation
 //!   polder scale     ─▶ how many nodes there are to be: a controller outside of them, and a day to try a policy on
 //!   polder sim       histories of simulated clusters, by seed
 //!   polder config     check a file · print the annotated defaults
@@ -43,6 +44,7 @@ mod cluster;
 mod connection;
 mod dev;
 mod doctor;
+mod encryption;
 mod enrol;
 mod import;
 mod init;
@@ -86,6 +88,7 @@ fn main() -> ExitCode {
         Command::Namespace(args) => admin::conclude(args.json, namespace::run(args)),
         Command::Audit(args) => admin::conclude(args.json, audit::run(args)),
         Command::Backup(args) => admin::conclude(args.json, backup::run(args)),
+        Command::Encryption(args) => admin::conclude(args.json, encryption::run(&args)),
         Command::Keyspace(args) => admin::conclude(args.json, keyspace::run(args)),
         Command::User(args) => admin::conclude(args.json, user::run(args)),
         Command::Role(args) => admin::conclude(args.json, user::role::run(args)),

@@ -100,7 +100,10 @@ fn sources(args: &ConfigArgs) -> Sources {
 
 /// The configuration from these sources and the environment. Its mistakes are printed.
 pub fn load(sources: Sources) -> Result<Config, ExitCode> {
-    server::config::load(&with_environment(sources)).map_err(|errors| refuse(&errors))
+    let sources = with_environment(sources);
+    let mut config = server::config::load(&sources).map_err(|errors| refuse(&errors))?;
+    config.encryption.sources = Some(sources);
+    Ok(config)
 }
 
 /// Adds this process's environment.

@@ -89,6 +89,14 @@ pub enum StartError {
         "{0}\n    no other node has a replica of this data: restore the file or the whole data directory from a backup, or empty the data directory to start without its data"
     )]
     DataLost(String),
+    /// The keys for encryption at rest cannot be had. This never counts as damage.
+    #[error("{what}\n    no data was changed; {remedy}")]
+    Encryption {
+        /// What is wrong.
+        what: String,
+        /// What to do.
+        remedy: &'static str,
+    },
     /// It was removed.
     #[error("the cluster has forgotten this node\n    give it an empty data_dir to let it join again")]
     Forgotten,

@@ -26,6 +26,7 @@ mod error;
 mod etcd;
 
 mod inbox;
+mod keys;
 mod link;
 mod logging;
 mod login;
@@ -43,7 +44,7 @@ mod worker;
 pub use cluster::{
     ClusterMap, Consistency, Level, Order, Role, SLOT_COUNT, placement::MERGE_BYTES_MAX, recovery, scaling, upgrade,
 };
-pub use datadir::{create_private_dir, make_private};
+pub use datadir::{KEY_RING, allows_encryption, create_private_dir, make_private};
 pub use error::StartError;
 pub use net::{ConnectError, HANDSHAKES_MAX, connect_blocking};
 pub use server::{Server, run};

@@ -122,6 +122,8 @@ pub struct Shape {
     /// Whether nodes forward single commands of cluster clients instead of redirecting them. A real node does so only around elections and
     /// splits, which would leave stored replies in sharded namespaces almost untested.
     pub proxies: bool,
+    /// A node makes a new data key after so many rounds of a log, and the first one turns encryption on; 0: nothing is encrypted.
+    pub key_rounds: u64,
 }
 
 /// Chance.
@@ -285,6 +287,7 @@ impl Shape {
             merge_cold: false,
             zones: 0,
             proxies: false,
+            key_rounds: 0,
         }
     }
 
@@ -312,6 +315,7 @@ impl Shape {
             merge_cold: false,
             zones: 0,
             proxies: false,
+            key_rounds: pick(rng, &[0, 0, 0, 0, 50, 400]),
         }
     }
 }

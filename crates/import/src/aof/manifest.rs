@@ -8,10 +8,12 @@
 
 use crate::file::FileError;
 use crate::source::{head, name};
+use crate::temporary::Input;
 use bytes::Bytes;
 use protocol::resp::split_words;
 use std::ffi::OsStr;
 use std::fs;
+use std::io::Read as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
@@ -63,10 +65,11 @@ fn manifests_in(folder: &Path) -> Result<Vec<PathBuf>, FileError> {
 /// It cannot be read, is malformed, or lists no file.
 pub fn files(manifest: &Path) -> Result<Vec<PathBuf>, FileError> {
     let malformed = |line: usize, why| FileError::Manifest { name: name(manifest), line, why };
-    if manifest.metadata()?.len() > MANIFEST_BYTES_MAX {
+    let (mut input, mut text) = (Input::open(manifest)?, Vec::new());
+    if input.length()? > MANIFEST_BYTES_MAX {
         return Err(malformed(1, "the file is too large for a manifest"));
     }
-    let text = fs::read(manifest)?;
+    input.read_to_end(&mut text)?;
     let line_end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
     let (mut base, mut increments) = (None, Vec::new());
     for (number, line) in (1..).zip(text.split(|byte| *byte == line_end).map(<[u8]>::trim_ascii)) {

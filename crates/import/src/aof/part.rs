@@ -2,8 +2,8 @@
 
 use super::log::Log;
 use crate::file::{Damage, FileError, Reader};
+use crate::temporary::Input;
 use crate::{Control, Error};
-use std::fs::File;
 use std::io::{BufRead as _, BufReader, Seek as _, SeekFrom};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -46,8 +46,8 @@ pub enum Tail {
 }
 
 /// The file, from `offset` on.
-pub fn open_at(path: &Path, offset: u64) -> Result<BufReader<File>, FileError> {
-    let mut file = File::open(path)?;
+pub fn open_at(path: &Path, offset: u64) -> Result<BufReader<Input>, FileError> {
+    let mut file = Input::open(path)?;
     file.seek(SeekFrom::Start(offset))?;
     Ok(BufReader::with_capacity(READ_BYTES, file))
 }
@@ -64,7 +64,7 @@ impl Part {
     /// It is neither an RDB file nor an append-only file.
     pub fn open(path: &Path) -> Result<Part, FileError> {
         let mut input = open_at(path, 0)?;
-        let bytes = input.get_ref().metadata()?.len();
+        let bytes = input.get_ref().length()?;
         let has_rdb = bytes > 0 && !begins_command(input.fill_buf()?);
         if has_rdb {
             Reader::open(input)?;

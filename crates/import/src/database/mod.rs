@@ -14,6 +14,7 @@ use crate::checkpoint::{Checkpoints, Place};
 use crate::file::Position;
 use crate::lanes::Lanes;
 use crate::report::Reason;
+use crate::temporary::Input;
 use crate::{Control, Error, Options, Report};
 use bolt::Reader;
 use bolt::schema::{self, Lease, Version};
@@ -28,7 +29,6 @@ use etcd::mvccpb::KeyValue;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, HashSet};
-use std::fs::File;
 use std::io::{BufReader, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 use users::Users;
@@ -64,8 +64,8 @@ struct Held {
 }
 
 /// Opens a file if it is a database of etcd.
-pub fn open(path: &Path) -> Option<Reader<BufReader<File>>> {
-    Reader::open(BufReader::with_capacity(READ_BYTES, File::open(path).ok()?)).ok()
+pub fn open(path: &Path) -> Option<Reader<BufReader<Input>>> {
+    Reader::open(BufReader::with_capacity(READ_BYTES, Input::open(path).ok()?)).ok()
 }
 
 /// Imports a file that [`open`] has opened.
@@ -74,7 +74,7 @@ pub fn open(path: &Path) -> Option<Reader<BufReader<File>>> {
 /// The file is damaged, the target does not serve, or the import was asked to end. The same import begins again then, over what it wrote.
 pub fn load(
     path: &Path,
-    mut reader: Reader<BufReader<File>>,
+    mut reader: Reader<BufReader<Input>>,
     checkpoints: &Checkpoints,
     options: &Options,
     control: &Control,
@@ -120,7 +120,7 @@ pub fn load(
 }
 
 /// Refuses a bbolt file of another program, of which nothing would be imported.
-fn check_buckets(reader: &mut Reader<BufReader<File>>) -> Result<(), Error> {
+fn check_buckets(reader: &mut Reader<BufReader<Input>>) -> Result<(), Error> {
     for bucket in [schema::META, schema::AUTH, schema::KEY, schema::LEASE].into_iter().chain(schema::OTHERS) {
         // The first pair ends the search.
         match reader.pairs(bucket, |_, _| Err(Error::Stopped)) {
@@ -134,8 +134,8 @@ fn check_buckets(reader: &mut Reader<BufReader<File>>) -> Result<(), Error> {
 /// Compares the digest at the end of the file, if it has one: a copy of etcd's own database file has none.
 fn check(path: &Path, control: &Control) -> Result<(), Error> {
     let failed = |error| Error::Database(bolt::Error::Io(error));
-    let mut file = File::open(path).map_err(failed)?;
-    let len = file.metadata().map_err(failed)?.len();
+    let mut file = Input::open(path).map_err(failed)?;
+    let len = file.length().map_err(failed)?;
     let bytes = match len % SECTOR_BYTES {
         DIGEST_BYTES => len - DIGEST_BYTES,
         0 => {
@@ -176,7 +176,7 @@ fn count_keys(target: &mut Client<'_>) -> Result<u64, Error> {
 
 /// Gives the leases to the lanes, and their numbers back.
 fn give_leases(
-    reader: &mut Reader<BufReader<File>>,
+    reader: &mut Reader<BufReader<Input>>,
     lanes: &Lanes<Job>,
     options: &Options,
 ) -> Result<HashSet<i64>, Error> {
@@ -197,7 +197,7 @@ fn give_leases(
 
 /// Gives each key to its lane, as it was last.
 fn give_keys(
-    reader: &mut Reader<BufReader<File>>,
+    reader: &mut Reader<BufReader<Input>>,
     leases: &HashSet<i64>,
     lanes: &Lanes<Job>,
     options: &Options,

@@ -37,6 +37,9 @@ pub struct InitArgs {
     /// Give the CA's key to no node; a node that joins later then needs a certificate from `polder cert node`
     #[arg(long)]
     pub offline_ca: bool,
+    /// Encrypt the nodes' data with this master key: the path of a key file on each machine, awskms:KEY, or vault:URL
+    #[arg(long, value_name = "KEY")]
+    pub encryption_key: Option<String>,
     /// Print JSON
     #[arg(long)]
     pub json: bool,

@@ -6,6 +6,7 @@
 //!     dev.lock        held while a `polder dev` runs here
 //!     dev.json        endpoints and process numbers, while it runs; for tests and tools
 //!     certs/          with `--secure`: the CA, the certificates and root's profile
+//!     master.key      with `--secure`: the key that encrypts the nodes' data
 //!     n1/polder.toml  written at every start
 //!     n1/log.txt      standard error of the node; n1/log.1.txt holds what came before
 //!     n1/data/        the node's own; a gateway has none
@@ -24,6 +25,7 @@ use std::path::{Path, PathBuf};
 const MARKER: &str = ".polder-dev";
 const LOCK: &str = "dev.lock";
 const ENDPOINTS: &str = "dev.json";
+const MASTER_KEY: &str = "master.key";
 
 /// Version of the marker's format.
 const MARKER_FORMAT: u32 = 1;
@@ -223,6 +225,7 @@ impl Layout {
         if self.is_secure() {
             let ports = self.nodes.iter().filter(|node| !node.is_gateway()).map(|node| node.http);
             certs::prepare(&self.dir.join(certs::DIRECTORY), ports)?;
+            self.prepare_master_key()?;
         }
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         for node in &self.nodes {
@@ -231,6 +234,23 @@ impl Layout {
             written.map_err(|e| failed(&node.dir, e))?;
         }
         Ok(())
+    }
+
+    /// Makes the key, unless the nodes have used one or their cluster version is too low for it.
+    fn prepare_master_key(&self) -> Result<(), DevError> {
+        let path = self.dir.join(MASTER_KEY);
+        if path.exists() {
+            return Ok(());
+        }
+        if self.nodes.iter().any(|node| node.data().join(server::KEY_RING).exists()) {
+            let what = format!("{}: {MASTER_KEY} is missing, and the data is encrypted with it", self.shown);
+            return Err(DevError::usage(format!("{what}\n    put the file back, or delete the data with --fresh")));
+        }
+        if !self.nodes.iter().all(|node| server::allows_encryption(&node.data())) {
+            eprintln!("warning: the data is encrypted only after `polder cluster upgrade --finish` and a restart");
+            return Ok(());
+        }
+        remote::master_key::create_file(&path).map(drop).map_err(DevError::failed)
     }
 
     fn config_of(&self, node: &NodePlan, cores: usize) -> String {
@@ -249,6 +269,9 @@ impl Layout {
         );
         text.push_str(&endpoints(node));
         text.extend(self.is_secure().then(certs::settings));
+        if self.is_secure() && self.dir.join(MASTER_KEY).exists() {
+            text.push_str(&format!("\n[encryption]\nkey = \"../{MASTER_KEY}\"\n"));
+        }
         if node.is_gateway() {
             let first = NodePlan::new(&self.dir, self.marker.base_port, 0);
             text.push_str(&format!("\n[join]\naddress = {:?}\n", local(first.peer)));
@@ -369,7 +392,7 @@ fn empty(dir: &Path) -> std::io::Result<()> {
         let is_node = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
         if (is_node || (was_secure && name == certs::DIRECTORY)) && entry.file_type()?.is_dir() {
             fs::remove_dir_all(entry.path())?;
-        } else if name == ENDPOINTS {
+        } else if name == ENDPOINTS || (was_secure && name == MASTER_KEY) {
             fs::remove_file(entry.path())?;
         }
     }

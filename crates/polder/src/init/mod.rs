@@ -72,6 +72,16 @@ fn refuse_used(out: &Path) -> Result<(), Failure> {
     }
 }
 
+/// The key is used on other machines, so only its form can be checked.
+fn check_master_key(url: &str) -> Result<(), Failure> {
+    let refusal = |why: &str| Failure::usage(format!("--encryption-key: {why}"));
+    remote::master_key::check(url).map_err(|why| refusal(&why))?;
+    match remote::master_key::file_path(url) {
+        Some(path) if !path.is_absolute() => Err(refusal("write the full path that the file has on each machine")),
+        _ => Ok(()),
+    }
+}
+
 impl<'a> Plan<'a> {
     fn new(args: &'a InitArgs) -> Result<Plan<'a>, Failure> {
         let members = hosts::plan(&args.hosts, args.base_port).map_err(Failure::usage)?;
@@ -84,6 +94,7 @@ impl<'a> Plan<'a> {
         }
         let mut names = zones.iter().map(|zone| ("--zones", *zone)).chain([("--cluster", args.cluster.as_str())]);
         names.try_for_each(|(flag, name)| check_name(flag, name)).map_err(Failure::usage)?;
+        args.encryption_key.as_deref().map_or(Ok(()), check_master_key)?;
         let extra = hosts::entries(&args.extra_hosts)
             .map(|entry| certificate_host(entry).map_err(|why| Failure::usage(format!("--extra-hosts: {why}"))));
         let mut shared = extra.collect::<Result<Vec<_>, _>>()?;
@@ -151,6 +162,9 @@ impl<'a> Plan<'a> {
         // Writing to a String cannot fail.
         for (key, port) in member.ports.named() {
             let _ = writeln!(text, "{key} = \"{}\"", SocketAddr::new(member.listen_ip(), port));
+        }
+        if let Some(url) = &self.args.encryption_key {
+            let _ = writeln!(text, "\n[encryption]\nkey = {}", toml::Value::from(url.as_str()));
         }
         text.push_str("\n# The initial members. Later nodes join with a token, and are not listed here.\n");
         let has_same_ports = self.members.iter().all(|other| other.ports == member.ports);

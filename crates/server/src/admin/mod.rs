@@ -15,6 +15,7 @@ mod certificates;
 mod check;
 mod commands;
 mod doctor;
+mod encryption;
 mod metrics;
 mod namespaces;
 mod placement;

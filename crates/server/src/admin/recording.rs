@@ -36,6 +36,10 @@ pub async fn recorded<T>(
     if matches!(operation, Operation::UpdateNamespace | Operation::DeleteNamespace) {
         event = event.in_namespace(name);
     }
+    // Parsed first, so that a key sent in a field of its own stays out of the record.
+    if let (Operation::RotateKeys, Ok(request)) = (operation, api::parse_body::<api::RotateKeys>(body)) {
+        event = with_parameters(event, serde_json::json!(request));
+    }
     if has_public_body(operation)
         && let Ok(body) = serde_json::from_slice(body)
     {

@@ -228,6 +228,8 @@ async fn execute(
         Operation::CreateToken => create_token(node, &parse_body(body)?).await,
         Operation::GetCa => Ok(json(&super::certificates::bundle(node).await?)),
         Operation::IssueCertificate => Ok(json(&super::certificates::issue(node, parse_body(body)?).await?)),
+        Operation::GetEncryption => Ok(json(&super::encryption::status(node))),
+        Operation::RotateKeys => Ok(json(&super::encryption::rotate(node, parse_body(body)?).await?)),
         Operation::GetFindings => Ok(json(&super::doctor::findings(node).await)),
         Operation::StartCheck => check::begin(node).await.map(|()| empty()),
         Operation::GetAuditPolicy => Ok(json(&audit::policy(node))),

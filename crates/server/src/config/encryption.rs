@@ -2,6 +2,7 @@
 
 use super::data_dir::expand_home;
 use super::error::{Origin, Report};
+use super::source::Sources;
 use super::typed::Typed;
 use remote::master_key;
 use std::os::unix::fs::PermissionsExt;
@@ -17,6 +18,26 @@ pub struct EncryptionSettings {
     pub key: Option<String>,
     /// Keys that only unwrap.
     pub previous_keys: Vec<String>,
+    /// Where the configuration came from, for a rotation of the master key. Set by whoever starts the node.
+    pub sources: Option<Sources>,
+}
+
+impl EncryptionSettings {
+    /// The settings that an encrypted node would have if it were started again now.
+    ///
+    /// # Errors
+    /// It would not start.
+    pub fn reload(&self) -> Result<EncryptionSettings, String> {
+        let Some(sources) = &self.sources else { return Ok(self.clone()) };
+        let config = super::load(sources).map_err(|errors| {
+            let errors: Vec<_> = errors.as_slice().iter().map(|e| format!("{}: {}", e.origin, e.what)).collect();
+            format!("the configuration has errors: {}", errors.join("; "))
+        })?;
+        match config.encryption.key {
+            Some(_) => Ok(EncryptionSettings { sources: Some(sources.clone()), ..config.encryption }),
+            None => Err(format!("the configuration has no {KEY}")),
+        }
+    }
 }
 
 /// Relative paths in a configuration file are relative to that file.
@@ -33,6 +54,7 @@ pub(super) fn read(typed: &Typed<'_>) -> EncryptionSettings {
     EncryptionSettings {
         key: Some(typed.text(KEY)).filter(|url| !url.is_empty()).map(|url| resolved(KEY, &url)),
         previous_keys: typed.list(PREVIOUS_KEYS).iter().map(|url| resolved(PREVIOUS_KEYS, url)).collect(),
+        sources: None,
     }
 }
 

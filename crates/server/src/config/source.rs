@@ -9,7 +9,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 /// Where configuration comes from.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Sources {
     /// The TOML file, if any.
     pub file: Option<PathBuf>,
@@ -19,6 +19,13 @@ pub struct Sources {
     pub overrides: Vec<(String, String)>,
     /// Settings that hold where nothing of the above says otherwise, in place of the defaults.
     pub assumed: Vec<(&'static str, String)>,
+}
+
+/// The environment and the overrides may hold secrets.
+impl std::fmt::Debug for Sources {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Sources").field("file", &self.file).finish_non_exhaustive()
+    }
 }
 
 /// A value as it was written.

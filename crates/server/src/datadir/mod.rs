@@ -8,6 +8,7 @@
 //!     joined.json     the cluster map with which the node joined, if it did: for when the engine holds none
 //!     nodes.json      the nodes of the cluster as they were last known, without gateways: also for when the engine is damaged
 //!     map.json        a copy of the last cluster map, which takes precedence over joined.json
+//!     keyring.json    with encryption: the data keys, wrapped by the master key
 //!     log-0/ …        a worker's log
 //!     engine/         applied state
 //!     engine.rebuild  why the engine is to be set aside at the next start, if it is
@@ -15,11 +16,13 @@
 //! ```
 
 mod disk;
+mod encryption;
 mod losses;
 mod permissions;
 #[cfg(test)]
 mod tests;
 
+pub use self::encryption::{KEY_RING, allows_encryption, damaged_engines};
 pub use disk::SharedDisk;
 pub use permissions::{create_private_dir, make_private};
 
@@ -107,6 +110,9 @@ struct Identity {
     /// How many processes have taken part in the cluster with it.
     #[serde(default)]
     lives: u64,
+    /// The ID of the key ring, if the directory is encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key_ring: Option<String>,
 }
 
 /// The identity as it is written, with what this version does not know.
@@ -171,6 +177,7 @@ impl DataDir {
                     founders: Directories::new(),
                     joined: 0,
                     lives: 0,
+                    key_ring: None,
                 };
                 write(&path, &identity).map_err(|error| StartError::Directory { path: path.clone(), error })?;
                 identity
@@ -409,7 +416,7 @@ fn is_own_entry(name: &str) -> bool {
     let named = |own: &str| name == own || Path::new(own).with_extension(UNFINISHED) == Path::new(name);
     numbered(LOG)
         || numbered(ENGINE_DAMAGED)
-        || ["LOCK", IDENTITY, JOINED, NODES, MAP, ENGINE, ENGINE_MARK].into_iter().any(named)
+        || ["LOCK", IDENTITY, JOINED, NODES, MAP, KEY_RING, ENGINE, ENGINE_MARK].into_iter().any(named)
         || name == crate::config::CERTIFICATES_DIRECTORY
 }
 

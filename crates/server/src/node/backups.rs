@@ -69,10 +69,6 @@ pub async fn run_backups(node: Arc<Node>) {
 }
 
 impl Node {
-    pub fn master_keys(&self) -> Vec<Arc<dyn MasterKey>> {
-        Vec::new() // Remove this method when the key ring lands, which has the real one.
-    }
-
     /// Takes a message from another node's agent.
     pub fn backup_message(self: &Arc<Self>, from: NodeId, encoded: &[u8]) {
         if let Some(message) = Message::decode(encoded) {

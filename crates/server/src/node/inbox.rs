@@ -45,6 +45,8 @@ pub struct WorkerInbox {
     pub syncs_us: AtomicU64,
     /// The log's free space for entries.
     pub log_free_bytes: AtomicU64,
+    /// Bytes of the log's files by data key. Empty until the log thread has started.
+    pub log_bytes_by_key: parking_lot::Mutex<std::collections::BTreeMap<encryption::KeyId, u64>>,
     /// Whether to sync the log even while idle, to measure the disk.
     pub probe: AtomicBool,
     /// Whether the log's disk is full.
@@ -68,6 +70,7 @@ impl WorkerInbox {
             syncs: AtomicU64::new(0),
             syncs_us: AtomicU64::new(0),
             log_free_bytes: AtomicU64::new(u64::MAX),
+            log_bytes_by_key: Default::default(),
             probe: AtomicBool::new(false),
             full: AtomicBool::new(false),
             stalled: AtomicBool::new(false),

@@ -11,6 +11,7 @@ mod queries;
 mod reads;
 mod requests;
 mod return_paths;
+mod rewriting;
 mod users;
 mod version;
 
@@ -22,11 +23,13 @@ pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
 pub use memory::{Memory, cache_bytes, large_write_bytes, manage_memory};
 pub use queries::count_expiring_keys;
 pub use reads::serve_long_reads;
+pub use rewriting::finish_rewrites;
 pub use users::{learn_users, users_in};
 pub use version::acknowledge_versions;
 
 use crate::clock;
 use crate::config::Config;
+use crate::keys::NodeKeys;
 use crate::link::Peers;
 use crate::login_limits::LoginLimits;
 use crate::mailbox::{Waiter, Wakes};
@@ -59,6 +62,8 @@ pub struct Node {
     pub config: Config,
     /// TLS for its ports and links.
     pub transport: Transport,
+    /// The keys for encryption at rest.
+    pub keys: Arc<NodeKeys>,
     /// The route table: the cluster map and each shard's leader.
     pub shared: Arc<Shared>,
     /// The state that client connections share.
@@ -146,6 +151,7 @@ impl Node {
         standing: Standing,
         memory: Memory,
         transport: Transport,
+        keys: Arc<NodeKeys>,
     ) -> Node {
         // A peer is suspected after an election timeout without a heartbeat.
         let liveness = Liveness::new(shared.clone(), gateway.users.clone(), [], config.raft.election_timeout);
@@ -153,6 +159,7 @@ impl Node {
             id: config.node,
             memory,
             transport,
+            keys,
             long_reads: LongReads::new(config.limits.memory.total_bytes),
             map_version: watch::Sender::new(shared.table().map.version),
             unavailable_closes: requests::UnavailableCloses::default(),

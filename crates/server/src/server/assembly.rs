@@ -12,6 +12,7 @@ use crate::datadir::{DataDir, Stage, engine_number, load_map, load_users, save_m
 use crate::error::StartError;
 use crate::etcd;
 use crate::inbox::{Inbox, Outlet};
+use crate::keys::{NodeKeys, Unlocked};
 use crate::link::Peers;
 use crate::mailbox::Waiter;
 use crate::net::{Transport, until};
@@ -29,7 +30,7 @@ use ::node::{
     ScriptLimits, Shared, SplitConfig, StateConfig, StateInput, StateSide, TransferConfig, WorkerBoot, boot,
 };
 use access::Users;
-use encryption::{Keys, NoKeys};
+use encryption::Keys;
 use gateway::{Gateway, Port, ProcessInfo, Settings};
 use platform::fill_secret;
 use protocol::peer::{Hello, Standing};
@@ -74,6 +75,7 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     }
     let entrance = Entrance::open(&runtime, &config, signals)?;
     let mut data = DataDir::open(&config, entropy() >> 1, secret()?)?;
+    let unlocked = Unlocked::open(&config, &data)?;
     config.workers = data.workers;
     config.peers = data.members(&config.peers)?;
     let mut hello = Hello { knows: config.knows, ..Hello::new(config.cluster.clone(), config.node, entropy()) };
@@ -88,10 +90,11 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
         (hello.standing, hello.joined, hello.life) = (standing(&data), data.joined(), data.life());
         entrance.wait(&reason, confirm_identity(&config, &hello, &entrance.peer, &reason))??;
     }
+    let node_keys = unlocked.activate(&mut data)?;
     config.advertise.joined = data.joined();
     (hello.joined, hello.life) = (data.joined(), data.begin_life());
-    let keys: Arc<dyn Keys> = Arc::new(NoKeys);
-    let (mut logs, recovered) = open_logs(&config, &data)?;
+    let keys: Arc<dyn Keys> = node_keys.clone();
+    let (mut logs, recovered) = open_logs(&config, &data, &keys)?;
     let (store, booted) = open_state(&config, &data, &keys, &recovered, &entrance)?;
     // Whole numbers of JSON are exact up to 53 bits.
     config.advertise.engine = engine_number(&store, secret()? >> 11 | 1)?;
@@ -114,7 +117,7 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     }
     let listeners = entrance.listen()?;
     let (inboxes, queues): (Vec<_>, Vec<_>) = (0..config.workers).map(|_| queues(config.limits.worker_queue)).unzip();
-    let node = new_node(config, table, inboxes, &store, standing(&data), listeners.peer.transport())?;
+    let node = new_node(config, table, inboxes, &store, standing(&data), listeners.peer.transport(), node_keys)?;
     rebuilt.into_iter().for_each(|(shard, why)| node.quarantine(shard, why));
     node.backups.logs.get_or_init(|| logs.iter().map(|log| log.reader.clone()).collect());
     let mut preparers = Vec::new();
@@ -138,6 +141,7 @@ pub(super) fn new_node(
     store: &Store,
     standing: Standing,
     transport: &Transport,
+    keys: Arc<NodeKeys>,
 ) -> Result<Arc<Node>, StartError> {
     let shared = Arc::new(Shared::new(config.node, table));
     let users = load_users(store)?;
@@ -160,6 +164,7 @@ pub(super) fn new_node(
         standing,
         memory,
         transport.clone(),
+        keys,
     ));
     node.knows_users.send_replace(knows_users);
     node.connect_gateway();
@@ -217,7 +222,11 @@ pub(super) fn serve(runtime: Runtime, node: Arc<Node>, store: Store, hello: Hell
 /// A log as `boot` wants it: to be read, and what opening it found.
 type Found = (LogReader<SharedDisk>, Recovered);
 
-fn open_logs(config: &Config, data: &DataDir) -> Result<(Vec<WorkerLog>, Vec<Found>), StartError> {
+fn open_logs(
+    config: &Config,
+    data: &DataDir,
+    keys: &Arc<dyn Keys>,
+) -> Result<(Vec<WorkerLog>, Vec<Found>), StartError> {
     let mut logs = Vec::new();
     let mut all = Vec::new();
     for worker in 0..data.workers {
@@ -230,7 +239,7 @@ fn open_logs(config: &Config, data: &DataDir) -> Result<(Vec<WorkerLog>, Vec<Fou
             ..LogOptions::default()
         };
         let (writer, reader, recovered) =
-            Log::open(disk, options).map_err(|error| StartError::Log { worker, error })?;
+            Log::open_with_keys(disk, options, keys.clone()).map_err(|error| StartError::Log { worker, error })?;
         for note in &recovered.notes {
             tracing::info!(worker, "{note}");
         }
@@ -471,6 +480,7 @@ fn start_tasks(
     runtime.spawn(crate::node::require_audit_log(node.clone()));
     runtime.spawn(crate::node::log_checkpoints(node.clone()));
     runtime.spawn(crate::node::run_backups(node.clone()));
+    runtime.spawn(crate::node::finish_rewrites(node.clone()));
     runtime.spawn(manage_memory(node.clone()));
     runtime.spawn(resp::sweep(node.clone()));
     runtime.spawn(count_expiring_keys(node.clone()));

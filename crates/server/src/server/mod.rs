@@ -40,7 +40,7 @@ const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// When it cannot start, or cannot go on.
-pub fn run(config: Config) -> Result<(), StartError> {
+pub fn run(mut config: Config) -> Result<(), StartError> {
     logging::init(&config.log);
     for warning in &config.warnings {
         tracing::warn!("{warning}");
@@ -84,7 +84,10 @@ pub fn run(config: Config) -> Result<(), StartError> {
             }
             Some(End::EngineDamaged) => {
                 tracing::warn!("draining, to begin again without the damaged engine");
+                let keys = server.node.keys.clone();
                 server.stop();
+                // The master key may have been rotated.
+                config.encryption = keys.settings();
             }
         }
     }
@@ -191,6 +194,7 @@ impl Server {
             self.runtime.block_on(stateless::leave(&self.node));
         }
         self.node.begin_stop();
+        self.node.keys.close();
         for (worker, threads) in self.node.workers.iter().zip(self.workers) {
             worker.state.stop();
             // A thread that panicked has ended the process.

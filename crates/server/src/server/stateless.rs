@@ -9,6 +9,7 @@ use crate::clock;
 use crate::config::Config;
 use crate::datadir::SharedDisk;
 use crate::error::StartError;
+use crate::keys::NodeKeys;
 use crate::node::Node;
 use ::node::{Origin, boot};
 use cluster::Order;
@@ -24,6 +25,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Joins the cluster and starts serving. Signals end the wait for admission.
 pub(super) fn start(mut config: Config, runtime: Runtime, signals: &Signals) -> Result<Server, StartError> {
     config.workers = 0;
+    let keys = NodeKeys::without_ring(&config.encryption).map_err(|error| StartError::Failed(error.to_string()))?;
     let entrance = Entrance::open(&runtime, &config, signals)?;
     let reason = WaitReason::default();
     let (map, standing) =
@@ -37,7 +39,7 @@ pub(super) fn start(mut config: Config, runtime: Runtime, signals: &Signals) -> 
         ..Hello::new(config.cluster.clone(), config.node, entropy())
     };
     let listeners = entrance.listen()?;
-    let node = new_node(config, table, Vec::new(), &store, standing, listeners.peer.transport())?;
+    let node = new_node(config, table, Vec::new(), &store, standing, listeners.peer.transport(), Arc::new(keys))?;
     Ok(serve(runtime, node, store, hello, listeners))
 }
 

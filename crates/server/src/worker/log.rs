@@ -8,7 +8,7 @@ use node::ConsensusInput;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use stdx::ShardId;
 use storage::Disk;
 use storage::log::{Damage, LogError, LogWriter, Record, WriteSet};
@@ -21,6 +21,8 @@ const IDLE: Duration = Duration::from_millis(200);
 const RECLAIM_ROUNDS: u64 = 512;
 const RECLAIM_BYTES: usize = 64 * 1024 * 1024;
 const RECLAIM_BYTES_FULL: usize = 8 * 1024 * 1024;
+/// And at least so often, or a trickle of writes would hold up the retirement of a key.
+const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 /// The throughput that a healthy disk has at least. The time that a round takes at this rate does not count as a stall.
 const HEALTHY_BYTES_PER_SECOND: f64 = 20.0 * 1024.0 * 1024.0;
 /// The sync of a larger round measures throughput, and is no sample of the disk's latency.
@@ -51,8 +53,9 @@ impl<D: Disk> LogThread<D> {
     fn write_all(&mut self) -> Result<(), LogError> {
         let mut full = false;
         // Since segments to free were looked for.
-        let (mut rounds, mut written) = (0, 0);
+        let (mut rounds, mut written, mut reclaimed_at) = (0, 0, Instant::now());
         let mut marked = true;
+        self.report_keys();
         let mut queued = Vec::new();
         let mut waiting: VecDeque<Batch> = VecDeque::new();
         loop {
@@ -75,9 +78,10 @@ impl<D: Disk> LogThread<D> {
                 self.persist(WriteSet::default(), &mut waiting, &mut full)?;
             }
             let bytes_max = if full { RECLAIM_BYTES_FULL } else { RECLAIM_BYTES };
-            if idle || rounds >= RECLAIM_ROUNDS || written >= bytes_max {
-                (rounds, written) = (0, 0);
+            if idle || rounds >= RECLAIM_ROUNDS || written >= bytes_max || reclaimed_at.elapsed() > RECLAIM_INTERVAL {
+                (rounds, written, reclaimed_at) = (0, 0, Instant::now());
                 self.reclaim()?;
+                self.report_keys();
             }
             self.watch_room(&mut full);
             if stop {
@@ -164,6 +168,10 @@ impl<D: Disk> LogThread<D> {
             Err(LogError::Full) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    fn report_keys(&self) {
+        *self.inbox().log_bytes_by_key.lock() = self.writer.bytes_by_key();
     }
 
     fn watch_room(&mut self, full: &mut bool) {

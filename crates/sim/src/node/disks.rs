@@ -1,8 +1,10 @@
 //! What survives a process: the disks of its logs and of its engine, and what was done to them.
 
 use super::Identity;
+use encryption::MemKeys;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use stdx::Rng;
 use storage::{Disk, EngineError, Fault, MemDisk, MemEngine, SECTOR_BYTES, View};
 
@@ -15,6 +17,8 @@ pub struct Disks {
     pub logs: Vec<MemDisk>,
     /// The engine.
     pub engine: MemEngine,
+    /// The data keys of the logs.
+    pub keys: Arc<MemKeys>,
     /// Whose they are; `None` as long as they are empty.
     pub identity: Option<Identity>,
     /// What is wrong with the engine, by the number of the fault that did it.
@@ -27,6 +31,7 @@ impl Disks {
         Disks {
             logs: (0..workers).map(|_| MemDisk::new()).collect(),
             engine: MemEngine::new(),
+            keys: Arc::new(MemKeys::new(0)),
             identity: None,
             wrong: BTreeMap::new(),
         }

@@ -141,6 +141,9 @@ pub struct SimNode {
     condition: Fitness,
     /// See `Shape::proxies`.
     proxies: bool,
+    keys: Arc<encryption::MemKeys>,
+    /// See `Shape::key_rounds`.
+    key_rounds: u64,
     flush_bytes: u64,
     flushed_at: Mono,
 }

@@ -98,7 +98,8 @@ impl Start {
                 max_recycled: RECYCLED,
                 reserve_bytes: 0,
             };
-            let (writer, reader, found) = Log::open(disk.clone(), options).map_err(|e| e.to_string())?;
+            let (writer, reader, found) =
+                Log::open_with_keys(disk.clone(), options, disks.keys.clone()).map_err(|e| e.to_string())?;
             recovered.push((reader.clone(), found));
             logs.push((writer, reader));
         }
@@ -155,6 +156,8 @@ impl Start {
             fenced: rebuilt.iter().map(|(shard, _)| *shard).collect(),
             condition: Fitness::Fit,
             proxies: shape.proxies,
+            keys: disks.keys.clone(),
+            key_rounds: shape.key_rounds,
             flush_bytes: shape.flush_bytes,
             flushed_at: now,
         };

@@ -238,6 +238,9 @@ impl SimNode {
             out.push(NodeEffect::Seen(Seen::Durable(ahead)));
         }
         w.rounds += 1;
+        if w.rounds.checked_rem(self.key_rounds) == Some(0) {
+            self.keys.rotate();
+        }
         if w.full || w.rounds.is_multiple_of(RECLAIM_ROUNDS) {
             self.reclaim(worker, out)?;
         }

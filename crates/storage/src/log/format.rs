@@ -3,13 +3,17 @@
 //! Every number is little-endian. Every checksum is CRC-32C and starts from a seed made of the format version, the log's
 //! identity and the segment's sequence number, so that bytes left over in a recycled file never pass.
 
+use super::seal::{Context, Sealer};
 use super::{HardState, Position};
+use encryption::KeyId;
 use stdx::ShardId;
 use stdx::codec::Put;
 use stdx::crc::{crc32c, crc32c_append};
 
-/// The version this code writes; it refuses a larger one.
-pub(crate) const FORMAT_VERSION: u32 = 1;
+/// The version of a segment without encryption. The seeds of all segments use it.
+const FORMAT_VERSION: u32 = 1;
+/// The version of a segment whose header names a key. A larger one is refused.
+pub(crate) const FORMAT_ENCRYPTED: u32 = 2;
 /// The first bytes of a segment.
 pub(crate) const MAGIC: [u8; 8] = *b"POLDRLOG";
 /// Bytes before the first record: a page of its own, so that appending never rewrites the header's sectors.
@@ -83,6 +87,8 @@ pub(crate) struct RecordHeader {
     pub index: u64,
     pub tag: Tag,
     pub kind: u8,
+    /// Whether the payload is encrypted.
+    pub sealed: bool,
 }
 
 impl RecordHeader {
@@ -93,7 +99,7 @@ impl RecordHeader {
         }
         // Cheap refusals first: a search looks at every eighth byte of a segment.
         let tag = Tag::from_u8(b[32])?;
-        if b[34] != 0 || b[35] != 0 {
+        if b[34] > 1 || b[35] != 0 {
             return None;
         }
         let checksum = u32_at(b, 0);
@@ -109,6 +115,7 @@ impl RecordHeader {
             index: u64_at(b, 24),
             tag,
             kind: b[33],
+            sealed: b[34] == 1,
         })
     }
 
@@ -231,6 +238,8 @@ impl Body {
 /// Builds one round in a buffer that is used again and again.
 #[derive(Default)]
 pub(crate) struct Encoder {
+    /// Encrypts entries, if they are to be encrypted.
+    pub sealer: Option<Sealer>,
     buffer: Vec<u8>,
     seed: u32,
     digest: u32,
@@ -309,7 +318,14 @@ impl Encoder {
 
     fn put_record(&mut self, tag: Tag, shard: ShardId, term: u64, index: u64, kind: u8, payload: &[u8]) -> (u32, u32) {
         let at = self.buffer.len();
-        let mut h = [0u8; RECORD_HEADER_BYTES];
+        self.buffer.extend_from_slice(&[0; RECORD_HEADER_BYTES]);
+        let sealer = self.sealer.as_mut().filter(|_| matches!(tag, Tag::Entry | Tag::Moved));
+        let sealed = sealer.is_some();
+        match sealer {
+            Some(sealer) => sealer.seal(Context { shard, term, index, kind }, payload, &mut self.buffer),
+            None => self.buffer.extend_from_slice(payload),
+        }
+        let (h, payload) = self.buffer[at..].split_at_mut(RECORD_HEADER_BYTES);
         h[4..8].copy_from_slice(&crc32c_append(self.seed, payload).to_le_bytes());
         h[8..12].copy_from_slice(&(payload.len() as u32).to_le_bytes());
         h[12..16].copy_from_slice(&shard.0.to_le_bytes());
@@ -317,10 +333,9 @@ impl Encoder {
         h[24..32].copy_from_slice(&index.to_le_bytes());
         h[32] = tag as u8;
         h[33] = kind;
+        h[34] = u8::from(sealed);
         let checksum = crc32c_append(self.seed, &h[4..]);
         h[..4].copy_from_slice(&checksum.to_le_bytes());
-        self.buffer.extend_from_slice(&h);
-        self.buffer.extend_from_slice(payload);
         self.buffer.resize(self.buffer.len().next_multiple_of(RECORD_ALIGN as usize), 0);
         (at as u32, checksum)
     }
@@ -337,6 +352,8 @@ pub(crate) struct SegmentHeader {
     pub length: u32,
     /// Where the segment before it ends; 0 for the first.
     pub previous_end: u32,
+    /// The key that was active when the segment was started.
+    pub key: KeyId,
 }
 
 /// What the first bytes of a file turned out to be.
@@ -355,11 +372,12 @@ impl SegmentHeader {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(SEGMENT_HEADER_BYTES as usize);
         out.extend_from_slice(&MAGIC);
-        out.put_u32(FORMAT_VERSION);
+        out.put_u32(if self.key == KeyId::PLAINTEXT { FORMAT_VERSION } else { FORMAT_ENCRYPTED });
         out.put_u32(self.sequence);
         out.put_u64(self.identity);
         out.put_u32(self.length);
         out.put_u32(self.previous_end);
+        out.put_u32(self.key.0);
         out.resize(SEGMENT_HEADER_USED - 4, 0);
         out.put_u32(crc32c(&out));
         out.resize(SEGMENT_HEADER_BYTES as usize, 0);
@@ -373,13 +391,14 @@ impl SegmentHeader {
             return HeaderRead::Damaged;
         }
         match u32_at(b, 8) {
-            FORMAT_VERSION => HeaderRead::Valid(SegmentHeader {
+            FORMAT_VERSION | FORMAT_ENCRYPTED => HeaderRead::Valid(SegmentHeader {
                 sequence: u32_at(b, 12),
                 identity: u64_at(b, 16),
                 length: u32_at(b, 24),
                 previous_end: u32_at(b, 28),
+                key: KeyId(u32_at(b, 32)),
             }),
-            version if version > FORMAT_VERSION => HeaderRead::Newer(version),
+            version if version > FORMAT_ENCRYPTED => HeaderRead::Newer(version),
             _ => HeaderRead::Damaged,
         }
     }

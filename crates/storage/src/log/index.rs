@@ -3,6 +3,7 @@
 use super::format;
 use super::{Damage, HardState, LogError, Position};
 use crate::disk::DiskFile;
+use encryption::{KeyId, Keys};
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ pub(crate) struct Location {
     pub term: u64,
     pub segment: u32,
     pub offset: u32,
-    /// Bytes of the payload.
+    /// Bytes of the payload as it is stored.
     pub length: u32,
 }
 
@@ -102,6 +103,8 @@ pub(crate) struct Segment<F> {
     pub length: u64,
     /// Bytes of live entries in it.
     pub live: u64,
+    /// The key in its header; `PLAINTEXT` also when the header is damaged.
+    pub key: KeyId,
 }
 
 /// A written change that waits for its sync.
@@ -151,6 +154,7 @@ pub(crate) enum Change {
 pub(crate) struct Index<F> {
     pub groups: BTreeMap<ShardId, Group>,
     pub segments: BTreeMap<u32, Segment<F>>,
+    pub keys: Arc<dyn Keys>,
 }
 
 /// The index as writer and readers share it.
@@ -206,6 +210,8 @@ impl<F: DiskFile> Index<F> {
         let Some(at) = index.checked_sub(group.start.index + 1) else { return };
         let Some(place) = group.entries.get_mut(at as usize) else { return };
         let from = std::mem::replace(place, to);
+        // A copy grows when it is encrypted for the first time.
+        group.bytes = group.bytes - from.size() + to.size();
         if let Some(segment) = self.segments.get_mut(&to.segment) {
             segment.live += to.size();
         }

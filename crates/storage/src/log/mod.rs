@@ -14,6 +14,8 @@
 //! - A file is called `NNNNNNNN.log` only after its header is durable, and no longer before it is overwritten.
 //! - Before a round counts as synced, the head marker names its segment: losing the newest segment is damage, not a shorter log.
 //! - Bytes are verified whenever they are read; what was synced and does not verify is damage, never a torn tail.
+//! - New entries are encrypted with the active key. A file holds nothing under an older key than the one in its header, so it is
+//!   recycled only while that key is active. A key that is missing or wrong is never reported as damage.
 //!
 //! Not here: what an entry means, when to compact, threads.
 
@@ -28,6 +30,7 @@ mod recover;
 mod replay;
 mod runs;
 mod scan;
+mod seal;
 mod writer;
 
 #[cfg(test)]
@@ -40,9 +43,11 @@ pub use writer::LogWriter;
 
 use crate::disk::Disk;
 use bytes::Bytes;
+use encryption::{KeyError, Keys, NoKeys};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
+use std::sync::Arc;
 use stdx::ShardId;
 
 /// The door: opening a log.
@@ -56,7 +61,19 @@ impl Log {
     /// `Newer` and `Foreign` when a segment is not ours to read; `Full` when there is no room for the first segment; `Io`.
     /// Damage is not an error here but part of `Recovered`: groups that it does not touch go on.
     pub fn open<D: Disk>(disk: D, options: LogOptions) -> Result<(LogWriter<D>, LogReader<D>, Recovered), LogError> {
-        recover::open(disk, options)
+        Log::open_with_keys(disk, options, Arc::new(NoKeys))
+    }
+
+    /// As [`Log::open`], for a log whose entries are encrypted while `keys` has an active key.
+    ///
+    /// # Errors
+    /// As `open`, and `Key` when a segment needs a key that is missing.
+    pub fn open_with_keys<D: Disk>(
+        disk: D,
+        options: LogOptions,
+        keys: Arc<dyn Keys>,
+    ) -> Result<(LogWriter<D>, LogReader<D>, Recovered), LogError> {
+        recover::open(disk, options, keys)
     }
 }
 
@@ -229,8 +246,11 @@ pub enum LogError {
     /// The shard's log is not what was synced. The replica must be fenced and rebuilt: `Remove`, then a snapshot.
     #[error("damaged {0}")]
     Damaged(Damage),
+    /// Intact entries cannot be decrypted. Rebuilding the replica would destroy them, so this process must stop.
+    #[error("the log cannot be decrypted: {0}")]
+    Key(#[from] KeyError),
     /// Written by a later version of this software.
-    #[error("log segment {segment} has format {version}, this version reads up to {FORMAT}", FORMAT = format::FORMAT_VERSION)]
+    #[error("log segment {segment} has format {version}, this version reads up to {FORMAT}", FORMAT = format::FORMAT_ENCRYPTED)]
     Newer {
         /// The segment.
         segment: u32,

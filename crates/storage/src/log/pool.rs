@@ -1,8 +1,9 @@
 //! Segment files: their names, making them durable before they are used, keeping freed ones for later.
 
-use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::format::{HeaderRead, SEGMENT_HEADER_BYTES, SEGMENT_HEADER_USED, SegmentHeader};
 use super::{LogError, LogOptions, LogReader, ROUND_BYTES_MAX, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 use crate::disk::{Disk, DiskFile};
+use encryption::KeyId;
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
@@ -56,8 +57,28 @@ impl Name {
 /// Files that wait to become segments, and the next number for one.
 #[derive(Default)]
 struct Pool {
-    spare: Vec<String>,
+    spare: Vec<Spare>,
     next: u64,
+}
+
+/// A file that waits to become a segment.
+struct Spare {
+    name: String,
+    /// The key of what its earlier lives left in it; `None` while it holds only zeros.
+    key: Option<KeyId>,
+}
+
+impl Spare {
+    fn suits(&self, key: KeyId) -> bool {
+        self.key.is_none_or(|own| own == key)
+    }
+}
+
+/// A segment that is no longer needed.
+pub(crate) struct Freed {
+    pub sequence: u32,
+    pub length: u64,
+    pub key: KeyId,
 }
 
 /// Makes and frees segment files.
@@ -90,11 +111,12 @@ impl<D: Disk> Files<D> {
         Ok(Files { disk, options, pool: Arc::default() })
     }
 
-    /// Takes over what an earlier process left: spare files are kept when `keep` and in good shape, unfinished ones removed.
+    /// Takes over what an earlier process left: spare files are kept when `keep`, in good shape and under `key`; unfinished
+    /// ones are removed.
     ///
     /// # Errors
     /// `Io`.
-    pub(crate) fn adopt(&self, names: &[Name], keep: bool) -> Result<(), LogError> {
+    pub(crate) fn adopt(&self, names: &[Name], keep: bool, key: KeyId) -> Result<(), LogError> {
         for name in names {
             let (number, spare) = match *name {
                 Name::Segment(_) | Name::Head(_) => continue,
@@ -104,8 +126,9 @@ impl<D: Disk> Files<D> {
             let text = name.text();
             let mut pool = self.pool.lock();
             pool.next = pool.next.max(number.saturating_add(1));
-            if keep && spare && pool.spare.len() < self.options.max_recycled && self.is_whole(&text) {
-                pool.spare.push(text);
+            let has_room = pool.spare.len() < self.options.max_recycled;
+            if keep && spare && has_room && self.is_whole(&text) && self.is_under(&text, key) {
+                pool.spare.push(Spare { name: text, key: Some(key) });
             } else {
                 self.disk.remove(&text).map_err(LogError::io("remove a spare segment"))?;
             }
@@ -116,6 +139,39 @@ impl<D: Disk> Files<D> {
     fn is_whole(&self, name: &str) -> bool {
         let length = self.disk.open(name, false).and_then(|file| file.len());
         matches!(length, Ok(n) if n == u64::from(self.options.segment_bytes))
+    }
+
+    /// Whether a file may be reused under `key`. One without a header may hold plaintext.
+    fn is_under(&self, name: &str, key: KeyId) -> bool {
+        let mut bytes = [0; SEGMENT_HEADER_USED];
+        key == KeyId::PLAINTEXT
+            || (self.disk.open(name, false).and_then(|file| file.read_at(0, &mut bytes)).is_ok()
+                && matches!(SegmentHeader::decode(&bytes), HeaderRead::Valid(header) if header.key == key))
+    }
+
+    /// Removes the spare files that hold data under another key than `key`.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn remove_stale_spares(&self, key: KeyId) -> Result<(), LogError> {
+        let mut pool = self.pool.lock();
+        while let Some(at) = pool.spare.iter().position(|spare| !spare.suits(key)) {
+            self.disk.remove(&pool.spare[at].name).map_err(LogError::io("remove a spare segment"))?;
+            pool.spare.remove(at);
+        }
+        Ok(())
+    }
+
+    /// The key and the length of each spare file that holds data.
+    pub(crate) fn used_spares(&self) -> Vec<(KeyId, u64)> {
+        let length = u64::from(self.options.segment_bytes);
+        self.pool.lock().spare.iter().filter_map(|spare| Some((spare.key?, length))).collect()
+    }
+
+    fn take_spare(&self, key: KeyId) -> Option<String> {
+        let mut pool = self.pool.lock();
+        let at = pool.spare.iter().rposition(|spare| spare.suits(key))?;
+        Some(pool.spare.remove(at).name)
     }
 
     /// Whether a segment of ordinary size can be had without touching the reserve.
@@ -141,11 +197,12 @@ impl<D: Disk> Files<D> {
         previous_end: u32,
         bytes: u64,
         keep_reserve: bool,
+        key: KeyId,
     ) -> Result<NewSegment<D::File>, LogError> {
         let needed = (u64::from(SEGMENT_HEADER_BYTES) + bytes).next_multiple_of(LENGTH_ALIGN);
         let length = needed.max(u64::from(self.options.segment_bytes));
         let ordinary = length == u64::from(self.options.segment_bytes);
-        let spare = if ordinary { self.pool.lock().spare.pop() } else { None };
+        let spare = if ordinary { self.take_spare(key) } else { None };
         let (name, file) = match spare {
             Some(name) => {
                 let file = self.disk.open(&name, false).map_err(LogError::io("open a spare segment"))?;
@@ -158,6 +215,7 @@ impl<D: Disk> Files<D> {
             identity: self.options.identity,
             length: u32::try_from(length).map_err(|_| LogError::Invalid("a round exceeds ROUND_BYTES_MAX"))?,
             previous_end,
+            key,
         };
         if let Err(e) = file.write_at(0, &header.encode()) {
             // Removing is best effort: opening the log removes or reuses what is left.
@@ -171,19 +229,19 @@ impl<D: Disk> Files<D> {
         Ok(NewSegment { file, length: header.length })
     }
 
-    /// Takes the files of freed segments out of use. They may become segments again.
+    /// Takes the files of freed segments out of use. Those under the `active` key may become segments again.
     ///
     /// # Errors
     /// `Io`: the files stay and the next opening frees them; `Poisoned` when the directory could not be synced.
-    pub(crate) fn free(&self, segments: &[(u32, u64)]) -> Result<(), LogError> {
+    pub(crate) fn free(&self, segments: &[Freed], active: KeyId) -> Result<(), LogError> {
         let mut recycled = Vec::new();
-        for (sequence, length) in segments {
+        for Freed { sequence, length, key } in segments {
             let name = Name::Segment(*sequence).text();
             let kept = self.pool.lock().spare.len() + recycled.len();
-            if *length == u64::from(self.options.segment_bytes) && kept < self.options.max_recycled {
+            if *length == u64::from(self.options.segment_bytes) && kept < self.options.max_recycled && *key == active {
                 let spare = Name::Spare(self.number()).text();
                 self.disk.rename(&name, &spare).map_err(LogError::io("recycle a segment"))?;
-                recycled.push(spare);
+                recycled.push(Spare { name: spare, key: Some(active) });
             } else {
                 self.disk.remove(&name).map_err(LogError::io("remove a segment"))?;
             }
@@ -241,7 +299,7 @@ impl<D: Disk> Preparer<D> {
             let _ = files.disk.remove(&name);
             return Err(full_or(e, "make a spare segment"));
         }
-        files.pool.lock().spare.push(spare);
+        files.pool.lock().spare.push(Spare { name: spare, key: None });
         Ok(true)
     }
 

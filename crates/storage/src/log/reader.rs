@@ -2,6 +2,7 @@
 
 use super::format::{RECORD_HEADER_BYTES, RecordHeader, Tag};
 use super::index::{Location, Shared};
+use super::seal::{Context, Opener};
 use super::{Damage, LogEntry, LogError, Position};
 use crate::disk::{Disk, DiskFile};
 use bytes::Bytes;
@@ -46,11 +47,13 @@ impl<D: Disk> LogReader<D> {
     /// at least one if there is one.
     ///
     /// # Errors
-    /// `Compacted` when `low` is not above the log's start, `Damaged` when the group is fenced or an entry does not verify, `Io`.
+    /// `Compacted` when `low` is not above the log's start, `Damaged` when the group is fenced or an entry does not verify, `Key`,
+    /// `Io`.
     pub fn entries(&self, shard: ShardId, low: u64, high: u64, max_bytes: u64) -> Result<Vec<LogEntry>, LogError> {
+        let keys = self.0.read().keys.clone();
         for _ in 0..ATTEMPTS_MAX {
             let pieces = self.locate(shard, low, high, max_bytes)?;
-            match read_pieces(shard, &pieces) {
+            match read_pieces(shard, &pieces, &mut Opener::new(&*keys)) {
                 Ok(entries) => return Ok(entries),
                 Err((index, location, e)) => {
                     // A segment may have been recycled between looking up and reading.
@@ -156,7 +159,11 @@ impl<D: Disk> LogReader<D> {
 }
 
 /// Reads and verifies all pieces; on failure also says which entry it was.
-fn read_pieces<F: DiskFile>(shard: ShardId, pieces: &[Piece<F>]) -> Result<Vec<LogEntry>, (u64, Location, LogError)> {
+fn read_pieces<F: DiskFile>(
+    shard: ShardId,
+    pieces: &[Piece<F>],
+    opener: &mut Opener<'_>,
+) -> Result<Vec<LogEntry>, (u64, Location, LogError)> {
     let mut entries = Vec::with_capacity(pieces.iter().map(|p| p.locations.len()).sum());
     for piece in pieces {
         let range = piece.range();
@@ -169,10 +176,8 @@ fn read_pieces<F: DiskFile>(shard: ShardId, pieces: &[Piece<F>]) -> Result<Vec<L
         for (location, index) in piece.locations.iter().zip(piece.first..) {
             let at = (u64::from(location.offset) - range.start) as usize;
             let record = bytes.slice(at..at + location.size() as usize);
-            match decode(&record, piece.seed, shard, index, location) {
-                Some(entry) => entries.push(entry),
-                None => return Err((index, *location, LogError::Damaged(damage(shard, location)))),
-            }
+            let entry = decode(&record, piece.seed, shard, index, location, opener);
+            entries.push(entry.map_err(|error| (index, *location, error))?);
         }
     }
     Ok(entries)
@@ -181,18 +186,19 @@ fn read_pieces<F: DiskFile>(shard: ShardId, pieces: &[Piece<F>]) -> Result<Vec<L
 /// Reads one entry.
 ///
 /// # Errors
-/// `Damaged` when it does not verify, `Io`.
+/// `Damaged` when it does not verify, `Key`, `Io`.
 pub(crate) fn read_entry<F: DiskFile>(
     file: &F,
     seed: u32,
     shard: ShardId,
     index: u64,
     location: &Location,
+    opener: &mut Opener<'_>,
 ) -> Result<LogEntry, LogError> {
     let lost = || LogError::Damaged(damage(shard, location));
     let range = u64::from(location.offset)..location.end();
     let bytes = read_range(file, &range).map_err(|e| e.unwrap_or_else(lost))?;
-    decode(&bytes, seed, shard, index, location).ok_or_else(lost)
+    decode(&bytes, seed, shard, index, location, opener)
 }
 
 fn damage(shard: ShardId, location: &Location) -> Damage {
@@ -210,8 +216,16 @@ fn read_range<F: DiskFile>(file: &F, range: &Range<u64>) -> Result<Bytes, Option
 }
 
 /// The entry, if these bytes are the one that the index speaks of.
-fn decode(record: &Bytes, seed: u32, shard: ShardId, index: u64, location: &Location) -> Option<LogEntry> {
-    let header = RecordHeader::parse(record, seed)?;
+fn decode(
+    record: &Bytes,
+    seed: u32,
+    shard: ShardId,
+    index: u64,
+    location: &Location,
+    opener: &mut Opener<'_>,
+) -> Result<LogEntry, LogError> {
+    let lost = || LogError::Damaged(damage(shard, location));
+    let header = RecordHeader::parse(record, seed).ok_or_else(lost)?;
     let expected = matches!(header.tag, Tag::Entry | Tag::Moved)
         && header.shard == shard
         && header.index == index
@@ -219,5 +233,10 @@ fn decode(record: &Bytes, seed: u32, shard: ShardId, index: u64, location: &Loca
         && header.length == location.length;
     let data = record.slice(RECORD_HEADER_BYTES..RECORD_HEADER_BYTES + location.length as usize);
     let intact = expected && crc32c_append(seed, &data) == header.payload_crc;
-    intact.then_some(LogEntry { term: header.term, index, kind: header.kind, data })
+    if !intact {
+        return Err(lost());
+    }
+    let RecordHeader { term, kind, sealed, .. } = header;
+    let data = if sealed { opener.open(Context { shard, term, index, kind }, &data)? } else { data };
+    Ok(LogEntry { term, index, kind, data })
 }

@@ -1,8 +1,11 @@
-//! Freeing segments from the oldest on, copying forward what little of them still lives.
+//! Freeing segments from the oldest on, copying forward what little of them still lives. Segments under another key than the
+//! active one are freed however much of them lives.
 
 use super::format::{self, Tag};
 use super::index::{Change, Location};
+use super::pool::Freed;
 use super::reader::read_entry;
+use super::seal::Opener;
 use super::writer::{LogWriter, Need};
 use super::{Damage, HardState, LogError, Position};
 use crate::disk::Disk;
@@ -54,6 +57,10 @@ impl<D: Disk> LogWriter<D> {
     /// it was. `Poisoned` is final.
     pub fn reclaim(&mut self) -> Result<Reclaimed, LogError> {
         self.sync()?;
+        self.follow_active_key()?;
+        if self.current.key != self.key() && self.files.can_create() {
+            self.ensure_room(format::commit_size(0), Need::Control)?;
+        }
         let plan = self.plan();
         let mut done = Reclaimed { more: plan.more, ..Reclaimed::default() };
         if plan.base == self.base && plan.entries.is_empty() {
@@ -77,10 +84,13 @@ impl<D: Disk> LogWriter<D> {
         let old = log.segments.range(..self.current.sequence);
         let (total, live) = old.clone().fold((0, 0), |(t, l), (_, s)| (t + s.length, l + s.live));
         let wasteful = live * WASTE < total;
+        let last_stale = old.clone().rfind(|(_, segment)| segment.key != self.key()).map(|(sequence, _)| *sequence);
+        // Retiring a key frees no space, so it waits while the disk is short of it.
+        let retired = last_stale.filter(|_| self.files.can_create());
         let mut budget = COPY_BYTES_MAX;
         let mut partly = None;
         for (sequence, segment) in old {
-            if segment.live * SMALL_REST > segment.length && !wasteful {
+            if segment.live * SMALL_REST > segment.length && !wasteful && retired.is_none_or(|last| *sequence > last) {
                 break;
             }
             if segment.live > budget {
@@ -145,7 +155,10 @@ impl<D: Disk> LogWriter<D> {
     }
 
     fn copy_entries(&mut self, round: &[(ShardId, u64, Location)], done: &mut Reclaimed) -> Result<(), LogError> {
-        let bytes = round.iter().map(|(_, _, l)| l.size() + format::group_size()).sum::<u64>();
+        let (keys, seal_bytes) = (self.keys.clone(), self.seal_bytes());
+        let mut opener = Opener::new(&*keys);
+        let size = |from: &Location| format::record_size(from.length as usize + seal_bytes);
+        let bytes = round.iter().map(|(_, _, from)| size(from) + format::group_size()).sum::<u64>();
         self.ensure_room(bytes + format::commit_size(round.len()), Need::Control)?;
         let mark = self.begin();
         for (shard, index, from) in round {
@@ -155,14 +168,14 @@ impl<D: Disk> LogWriter<D> {
             let source = self.shared.read().segments.get(&from.segment).map(|s| (Arc::clone(&s.file), s.seed));
             let lost = Damage { shard: Some(*shard), segment: from.segment, offset: from.offset };
             let read = match source {
-                Some((file, seed)) => read_entry(&*file, seed, *shard, *index, from),
+                Some((file, seed)) => read_entry(&*file, seed, *shard, *index, from, &mut opener),
                 None => Err(LogError::Damaged(lost)),
             };
             match read {
                 Ok(entry) => {
                     let at = self.encoder.entry(Tag::Moved, *shard, entry.term, *index, entry.kind, &entry.data);
                     let (segment, offset) = (self.current.sequence, self.current.tail + at);
-                    let to = Location { segment, offset, ..*from };
+                    let to = Location { segment, offset, length: (entry.data.len() + seal_bytes) as u32, ..*from };
                     self.pending.push(Change::Moved { shard: *shard, index: *index, to });
                     done.copied_bytes += to.size();
                 }
@@ -215,9 +228,10 @@ impl<D: Disk> LogWriter<D> {
             let kept = log.segments.split_off(&self.base);
             std::mem::replace(&mut log.segments, kept)
         };
-        let freed = freed.into_iter().map(|(sequence, segment)| (sequence, segment.length)).collect::<Vec<_>>();
+        let freed = freed.into_iter().map(|(sequence, old)| Freed { sequence, length: old.length, key: old.key });
+        let freed: Vec<_> = freed.collect();
         done.segments = freed.len() as u32;
-        done.bytes = freed.iter().map(|(_, length)| length).sum();
-        self.files.free(&freed).map_err(|e| if e == LogError::Poisoned { self.poison() } else { e })
+        done.bytes = freed.iter().map(|segment| segment.length).sum();
+        self.files.free(&freed, self.key()).map_err(|e| if e == LogError::Poisoned { self.poison() } else { e })
     }
 }

@@ -3,12 +3,13 @@
 use super::format::{self, HeaderRead, SEGMENT_HEADER_BYTES, SEGMENT_HEADER_USED, SegmentHeader};
 use super::head::Head;
 use super::index::{Group, Index, Location, Segment};
-use super::pool::{Files, Name};
+use super::pool::{Files, Freed, Name};
 use super::replay::{Extent, Replay};
 use super::scan::{Scanner, Survey};
 use super::writer::Current;
 use super::{LogError, LogOptions, LogReader, LogWriter, Note, Recovered, RecoveredGroup, WriteSet};
 use crate::disk::{Disk, DiskFile};
+use encryption::{KeyId, Keys};
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +32,11 @@ impl<F: DiskFile> Found<F> {
         Scanner::new(&*self.file, self.seed, self.length)
     }
 
+    /// The key in its header. Without a header it may hold anything.
+    fn key(&self) -> KeyId {
+        self.header.map_or(KeyId::PLAINTEXT, |header| header.key)
+    }
+
     /// Whether the file is shorter than it was made.
     fn is_cut(&self) -> bool {
         self.length < u64::from(self.header.map_or(SEGMENT_HEADER_BYTES, |header| header.length))
@@ -42,17 +48,18 @@ type Segments<F> = BTreeMap<u32, Found<F>>;
 pub(crate) type Opened<D> = (LogWriter<D>, LogReader<D>, Recovered);
 
 /// See `Log::open`.
-pub(crate) fn open<D: Disk>(disk: D, options: LogOptions) -> Result<Opened<D>, LogError> {
+pub(crate) fn open<D: Disk>(disk: D, options: LogOptions, keys: Arc<dyn Keys>) -> Result<Opened<D>, LogError> {
+    let active = keys.active().map_or(KeyId::PLAINTEXT, |key| key.id);
     let files = Files::new(Arc::new(disk), options)?;
     let listed = files.disk.list().map_err(LogError::io("list the log's directory"))?;
     let mut names = listed.iter().filter_map(|n| Name::parse(n)).collect::<Vec<_>>();
     names.sort_unstable_by_key(|n| n.text());
     let mut segments = load(&files, &names)?;
     // Without segments the numbers begin again, and a spare file might hold records of an earlier life under the same number.
-    files.adopt(&names, !segments.is_empty())?;
+    files.adopt(&names, !segments.is_empty(), active)?;
     let head = Head::find(&*files.disk, &names);
     if segments.is_empty() && head.sequence().is_none() {
-        return begin(files, head);
+        return begin(files, head, keys, active);
     }
     let mut replay = Replay::default();
     let (mut last, mut survey) = last_written(&segments)?;
@@ -63,6 +70,9 @@ pub(crate) fn open<D: Disk>(disk: D, options: LogOptions) -> Result<Opened<D>, L
         (last, survey) = (sequence, Survey::default());
     }
     let base = find_base(&segments, last, &survey)?;
+    for key in segments.range(base..=last).map(|(_, found)| found.key()).filter(|key| *key != KeyId::PLAINTEXT) {
+        keys.get(key)?;
+    }
     let tail = replay_all(&segments, base, last, &survey, &mut replay)?;
     let is_cut = segments[&last].is_cut();
     let is_end_lost = lost.is_some() || (is_cut && !segments[&last].scanner().is_unused(tail)?);
@@ -76,7 +86,7 @@ pub(crate) fn open<D: Disk>(disk: D, options: LogOptions) -> Result<Opened<D>, L
     let newest = &segments[&last];
     write_again(&*newest.file, survey.synced.max(SEGMENT_HEADER_BYTES), tail)?;
     newest.file.sync().map_err(|_| LogError::Poisoned)?;
-    tidy(&files, &mut segments, base, last, &mut replay)?;
+    tidy(&files, &mut segments, base, last, active, &mut replay)?;
 
     let newest = &segments[&last];
     let tail = if is_end_lost { END_LOST } else { tail };
@@ -88,9 +98,10 @@ pub(crate) fn open<D: Disk>(disk: D, options: LogOptions) -> Result<Opened<D>, L
         tail,
         synced: tail,
         closed: is_end_lost || is_cut || replay.wrecked == Some(last),
+        key: newest.key(),
     };
     let epoch = survey.epoch.max(replay.epoch).saturating_add(1);
-    let mut opened = assemble(files, segments, current, head, epoch, base, replay);
+    let mut opened = assemble(files, segments, current, head, (epoch, base), replay, keys);
     settle_epoch(&mut opened.0)?;
     Ok(opened)
 }
@@ -211,6 +222,7 @@ fn tidy<D: Disk>(
     segments: &mut Segments<D::File>,
     base: u32,
     last: u32,
+    active: KeyId,
     replay: &mut Replay,
 ) -> Result<(), LogError> {
     let unused = segments.keys().copied().filter(|sequence| *sequence > last).collect::<Vec<_>>();
@@ -223,20 +235,31 @@ fn tidy<D: Disk>(
     let kept = segments.split_off(&base);
     let freed = std::mem::replace(segments, kept);
     replay.notes.extend(freed.keys().map(|segment| Note::Freed { segment: *segment }));
-    files.free(&freed.into_iter().map(|(sequence, found)| (sequence, found.length)).collect::<Vec<_>>())
+    let freed = freed.into_iter().map(|(sequence, found)| Freed { sequence, length: found.length, key: found.key() });
+    files.free(&freed.collect::<Vec<_>>(), active)
 }
 
 /// A log that never was.
-fn begin<D: Disk>(files: Files<D>, head: Head) -> Result<Opened<D>, LogError> {
+fn begin<D: Disk>(files: Files<D>, head: Head, keys: Arc<dyn Keys>, key: KeyId) -> Result<Opened<D>, LogError> {
     const FIRST: u32 = 1;
-    let made = files.create(FIRST, 0, 0, true)?;
+    let made = files.create(FIRST, 0, 0, true, key)?;
     let file = Arc::new(made.file);
     let seed = format::seed(files.options.identity, FIRST);
     let tail = SEGMENT_HEADER_BYTES;
-    let current =
-        Current { sequence: FIRST, file: file.clone(), seed, length: made.length, tail, synced: tail, closed: false };
-    let found = Found { file, length: u64::from(made.length), header: None, seed };
-    Ok(assemble(files, BTreeMap::from([(FIRST, found)]), current, head, 1, FIRST, Replay::default()))
+    let current = Current {
+        sequence: FIRST,
+        file: file.clone(),
+        seed,
+        length: made.length,
+        tail,
+        synced: tail,
+        closed: false,
+        key,
+    };
+    let header =
+        SegmentHeader { sequence: FIRST, identity: files.options.identity, length: made.length, previous_end: 0, key };
+    let found = Found { file, length: u64::from(made.length), header: Some(header), seed };
+    Ok(assemble(files, BTreeMap::from([(FIRST, found)]), current, head, (1, FIRST), Replay::default(), keys))
 }
 
 fn assemble<D: Disk>(
@@ -244,16 +267,16 @@ fn assemble<D: Disk>(
     segments: Segments<D::File>,
     current: Current<D::File>,
     head: Head,
-    epoch: u32,
-    base: u32,
+    (epoch, base): (u32, u32),
     mut replay: Replay,
+    keys: Arc<dyn Keys>,
 ) -> Opened<D> {
     let notes = std::mem::take(&mut replay.notes);
     let (groups, damaged) = replay.finish();
     let segments = segments.into_iter().map(|(sequence, found)| {
-        (sequence, Segment { file: found.file, seed: found.seed, length: found.length, live: 0 })
+        (sequence, Segment { key: found.key(), file: found.file, seed: found.seed, length: found.length, live: 0 })
     });
-    let mut index = Index { groups, segments: segments.collect() };
+    let mut index = Index { groups, segments: segments.collect(), keys };
     for location in index.groups.values().flat_map(|g| g.entries.iter()) {
         if let Some(segment) = index.segments.get_mut(&location.segment) {
             segment.live += Location::size(location);

@@ -4,8 +4,10 @@ use super::format::{self, Encoder, INDEX_LIMIT, SEGMENT_HEADER_BYTES, Tag};
 use super::head::Head;
 use super::index::{Change, Group, Location, Segment, Shared};
 use super::pool::{Files, NewSegment, Preparer, full_or};
+use super::seal::{SEAL_BYTES, Sealer};
 use super::{Damage, ENTRY_BYTES_MAX, LogEntry, LogError, LogReader, Position, ROUND_BYTES_MAX, Record, WriteSet};
 use crate::disk::{Disk, DiskFile};
+use encryption::{KeyId, Keys};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use stdx::ShardId;
@@ -41,6 +43,8 @@ pub(crate) struct Current<F> {
     pub synced: u32,
     /// Nothing is written to a segment with damage in it: what lies behind may be all that tells of it.
     pub closed: bool,
+    /// The key in its header.
+    pub key: KeyId,
 }
 
 impl<F> Current<F> {
@@ -70,6 +74,7 @@ pub struct LogWriter<D: Disk> {
     pub(crate) pending: Vec<Change>,
     pub(crate) locations: Vec<Location>,
     pub(crate) encoder: Encoder,
+    pub(crate) keys: Arc<dyn Keys>,
     /// Tails as they were before the round being encoded.
     undo: Vec<(ShardId, Option<Tail>)>,
     poisoned: bool,
@@ -91,7 +96,9 @@ impl<D: Disk> LogWriter<D> {
         base: u32,
     ) -> LogWriter<D> {
         let tails = shared.read().groups.iter().map(|(shard, group)| (*shard, Tail::of(group))).collect();
+        let keys = shared.read().keys.clone();
         LogWriter {
+            keys,
             files,
             shared,
             current,
@@ -114,7 +121,8 @@ impl<D: Disk> LogWriter<D> {
     /// `Poisoned` is final.
     pub fn append(&mut self, set: &WriteSet) -> Result<(), LogError> {
         self.check()?;
-        let bytes = measure(set)?;
+        self.follow_active_key()?;
+        let bytes = measure(set, self.seal_bytes())?;
         let entries = set.records.iter().any(|r| matches!(r, Record::Entries { .. }));
         self.ensure_room(bytes, if entries { Need::Entries } else { Need::Control })?;
         let mark = self.begin();
@@ -163,6 +171,39 @@ impl<D: Disk> LogWriter<D> {
         Preparer { files: self.files.clone(), reader: LogReader(self.shared.clone()) }
     }
 
+    /// Bytes of the log's files by the oldest key that they may need. Spare files count unless they hold only zeros.
+    #[must_use]
+    pub fn bytes_by_key(&self) -> BTreeMap<KeyId, u64> {
+        let mut files = self.files.used_spares();
+        files.extend(self.shared.read().segments.values().map(|segment| (segment.key, segment.length)));
+        let mut bytes = BTreeMap::new();
+        for (key, length) in files {
+            *bytes.entry(key).or_default() += length;
+        }
+        bytes
+    }
+
+    /// The key of new entries.
+    pub(crate) fn key(&self) -> KeyId {
+        self.encoder.sealer.as_ref().map_or(KeyId::PLAINTEXT, |sealer| sealer.key.id)
+    }
+
+    /// Bytes that encryption adds to each new entry.
+    pub(crate) fn seal_bytes(&self) -> usize {
+        if self.encoder.sealer.is_some() { SEAL_BYTES } else { 0 }
+    }
+
+    /// Makes the active key that of new entries.
+    pub(crate) fn follow_active_key(&mut self) -> Result<(), LogError> {
+        let active = self.keys.active();
+        let id = active.as_ref().map_or(KeyId::PLAINTEXT, |key| key.id);
+        if id != self.key() {
+            self.files.remove_stale_spares(id)?;
+            self.encoder.sealer = active.map(|key| Sealer::new(key, &*self.keys));
+        }
+        Ok(())
+    }
+
     pub(crate) fn check(&self) -> Result<(), LogError> {
         if self.poisoned { Err(LogError::Poisoned) } else { Ok(()) }
     }
@@ -182,13 +223,21 @@ impl<D: Disk> LogWriter<D> {
         if bytes > room {
             return self.rotate(bytes, need);
         }
+        if self.current.key != self.key() {
+            // Without room for a segment under the new key, its entries go into this one, which is retired later.
+            match self.rotate(bytes, Need::Entries) {
+                Err(LogError::Full) => {}
+                rotated => return rotated,
+            }
+        }
         let spacious = need == Need::Control || bytes + self.control_bytes() <= room;
         if spacious || self.files.can_create() { Ok(()) } else { Err(LogError::Full) }
     }
 
     fn rotate(&mut self, bytes: u64, need: Need) -> Result<(), LogError> {
         let sequence = self.current.sequence.checked_add(1).ok_or(LogError::Invalid("segment numbers are used up"))?;
-        let made = self.files.create(sequence, self.current.tail, bytes, need == Need::Entries);
+        let key = self.key();
+        let made = self.files.create(sequence, self.current.tail, bytes, need == Need::Entries, key);
         let NewSegment { file, length } = made.map_err(|e| if e == LogError::Poisoned { self.poison() } else { e })?;
         // The next segment's first commit proves to recovery that this one is whole.
         if self.current.synced < self.current.tail {
@@ -196,10 +245,11 @@ impl<D: Disk> LogWriter<D> {
         }
         let file = Arc::new(file);
         let seed = format::seed(self.files.options.identity, sequence);
-        let segment = Segment { file: file.clone(), seed, length: u64::from(length), live: 0 };
+        let segment = Segment { file: file.clone(), seed, length: u64::from(length), live: 0, key };
         self.shared.write().segments.insert(sequence, segment);
         let tail = SEGMENT_HEADER_BYTES;
-        self.current = Current { sequence, file, seed, length, tail, synced: tail, closed: false };
+        self.current = Current { sequence, file, seed, length, tail, synced: tail, closed: false, key };
+        self.encoder.sealer = self.encoder.sealer.take().map(|sealer| Sealer::new(sealer.key, &*self.keys));
         Ok(())
     }
 
@@ -286,7 +336,7 @@ impl<D: Disk> LogWriter<D> {
                 return Err(LogError::Invalid("entries are not consecutive"));
             }
             let at = self.encoder.entry(Tag::Entry, shard, entry.term, index, entry.kind, &entry.data);
-            let length = entry.data.len() as u32;
+            let length = (entry.data.len() + self.seal_bytes()) as u32;
             self.locations.push(Location { term: entry.term, segment, offset: base + at, length });
         }
         self.pending.push(Change::Entries { shard, first, from, count: entries.len() });
@@ -357,7 +407,7 @@ impl<D: Disk> LogWriter<D> {
 }
 
 /// An upper bound of a write set's bytes.
-fn measure(set: &WriteSet) -> Result<u64, LogError> {
+fn measure(set: &WriteSet, seal_bytes: usize) -> Result<u64, LogError> {
     let mut bytes = format::commit_size(set.records.len());
     for record in &set.records {
         // A shard's first record may be preceded by a removal.
@@ -367,7 +417,7 @@ fn measure(set: &WriteSet) -> Result<u64, LogError> {
                 if entries.iter().any(|e| e.data.len() > ENTRY_BYTES_MAX) {
                     return Err(LogError::Invalid("an entry exceeds ENTRY_BYTES_MAX"));
                 }
-                entries.iter().map(|e| format::record_size(e.data.len())).sum()
+                entries.iter().map(|e| format::record_size(e.data.len() + seal_bytes)).sum()
             }
             Record::HardState { .. } => format::hard_state_size(),
             Record::Start { .. } | Record::Remove { .. } => format::record_size(0),

@@ -16,6 +16,7 @@ pub async fn findings(node: &Node) -> Findings {
     findings.extend(security::of_users(node));
     findings.extend(security::of_certificates(node));
     findings.extend(security::of_keyspaces(node, &map).await);
+    findings.extend(super::encryption::findings(node).await);
     findings.extend(topology::of_map(&map, config.knows));
     findings.extend(health(node));
     findings.extend(backups(node));

@@ -19,8 +19,17 @@ use std::sync::{Arc, Weak};
 use telemetry::Registry;
 
 /// The collectors that do not wait.
-const COLLECTORS: &[fn(&Node, &mut Registry)] =
-    &[clients, memory, cluster, audit, health::collect, backups::collect, groups::collect, tls::collect];
+const COLLECTORS: &[fn(&Node, &mut Registry)] = &[
+    clients,
+    memory,
+    cluster,
+    audit,
+    health::collect,
+    backups::collect,
+    groups::collect,
+    tls::collect,
+    super::encryption::collect,
+];
 
 pub(super) async fn page(State(node): State<Arc<Node>>) -> Response {
     let mut metrics = Registry::default();

@@ -9,6 +9,7 @@ use super::users;
 use bolt::schema::{self, Lease, Place, Version};
 use bolt::{Bucket, Sorter, Writer};
 use command::Coordinate;
+use encryption::SealedFile;
 use etcd::Error;
 use etcd::etcdserverpb::{RangeRequest, RangeResponse, StatusResponse, WatchResponse};
 use etcd::mvccpb::KeyValue;
@@ -42,7 +43,7 @@ struct Extent {
 ///
 /// # Errors
 /// Nobody waits for it, there is no room, or the keyspace cannot be read.
-pub fn build(source: &Source, room: &Room, goes_on: &dyn Fn() -> bool) -> Result<(File, u64), Status> {
+pub fn build(source: &Source, room: &Room, goes_on: &dyn Fn() -> bool) -> Result<(SealedFile<File>, u64), Status> {
     let io = |error| refusal(&error);
     let status: StatusResponse = source.ask(Coordinate::Status)?;
     room.check(u64::try_from(status.db_size).unwrap_or(0)).map_err(io)?;

@@ -20,9 +20,9 @@ use etcd::Error;
 use etcd::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use sha2::{Digest as _, Sha256};
 use source::Source;
+use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc::{self, Sender};
 use tonic::{Code, Status};
 
@@ -68,7 +68,7 @@ pub async fn snapshot(call: Call, _: Requests<SnapshotRequest>) -> Result<Answer
     let ((file, bytes), turn) = tokio::task::spawn_blocking(build).await.map_err(|e| internal(&e))??;
     let (send, answers) = mpsc::channel(READ_BYTES / BLOB_BYTES);
     tokio::spawn(async move {
-        if let Err(status) = send_all(tokio::fs::File::from_std(file), bytes, &send).await {
+        if let Err(status) = send_all(file, bytes, &send).await {
             // Who is gone hears nothing of it.
             let _ = send.try_send(Err(status));
         }
@@ -79,14 +79,15 @@ pub async fn snapshot(call: Call, _: Requests<SnapshotRequest>) -> Result<Answer
 
 /// Sends the file in blobs, and its digest as the last one.
 async fn send_all(
-    mut file: tokio::fs::File,
+    mut file: impl Read + Send + 'static,
     mut left: u64,
     to: &Sender<Result<SnapshotResponse, Status>>,
 ) -> Result<(), Status> {
     let mut digest = Sha256::new();
     while left > 0 {
         let mut read = vec![0; usize::try_from(left).map_or(READ_BYTES, |left| left.min(READ_BYTES))];
-        file.read_exact(&mut read).await.map_err(|e| internal(&e))?;
+        let filled = tokio::task::spawn_blocking(move || file.read_exact(&mut read).map(|()| (file, read))).await;
+        (file, read) = filled.map_err(|e| internal(&e))?.map_err(|e| internal(&e))?;
         digest.update(&read);
         let mut read = Bytes::from(read);
         while !read.is_empty() {

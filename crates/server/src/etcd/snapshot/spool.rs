@@ -1,7 +1,9 @@
-//! Files that exist only while they are open, and leave room on the disk for everything else.
+//! Files that exist only while they are open, and leave room on the disk for everything else. Each is encrypted with a key
+//! of its own that is never stored.
 
 use super::super::status::internal;
 use crate::config::Config;
+use encryption::{SealedFile, ThrowawayKey};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::PathBuf;
@@ -23,7 +25,7 @@ pub struct Room {
 /// A file without a name.
 #[derive(Debug)]
 pub struct Spool {
-    file: File,
+    file: SealedFile<File>,
     room: Room,
     /// Bytes that may be written before the next look.
     allowed: u64,
@@ -60,7 +62,9 @@ impl Room {
     /// # Errors
     /// Of the file system.
     pub fn spool(&self) -> io::Result<Spool> {
-        Ok(Spool { file: tempfile::tempfile_in(&self.directory)?, room: self.clone(), allowed: 0 })
+        let key = ThrowawayKey::new(crate::keys::random()?);
+        let file = SealedFile::create(tempfile::tempfile_in(&self.directory)?, &key)?;
+        Ok(Spool { file, room: self.clone(), allowed: 0 })
     }
 }
 
@@ -69,7 +73,8 @@ impl Spool {
     ///
     /// # Errors
     /// Of the file system.
-    pub fn into_file(mut self) -> io::Result<File> {
+    pub fn into_file(mut self) -> io::Result<SealedFile<File>> {
+        self.file.flush()?;
         self.file.seek(SeekFrom::Start(0))?;
         Ok(self.file)
     }

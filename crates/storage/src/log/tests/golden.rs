@@ -4,6 +4,7 @@ use super::super::format::{Encoder, HeaderRead, SegmentHeader, Tag, seed};
 use super::super::{HardState, LogError, Position};
 use super::{Log, SEGMENT, entries, hard_state, open, options, shard, write};
 use crate::memdisk::MemDisk;
+use encryption::KeyId;
 use stdx::crc::crc32c;
 
 fn hex(bytes: &[u8]) -> String {
@@ -13,7 +14,13 @@ fn hex(bytes: &[u8]) -> String {
 /// The checksum fields of the expectations are those of an independent bitwise CRC-32C, see `checksums_are_crc32c`.
 #[test]
 fn header() {
-    let header = SegmentHeader { sequence: 7, identity: 0x0102_0304_0506_0708, length: 0x4000, previous_end: 0x3f00 };
+    let header = SegmentHeader {
+        sequence: 7,
+        identity: 0x0102_0304_0506_0708,
+        length: 0x4000,
+        previous_end: 0x3f00,
+        key: KeyId::PLAINTEXT,
+    };
     let bytes = header.encode();
     assert_eq!(bytes.len(), 4096);
     assert_eq!(
@@ -97,11 +104,11 @@ fn a_later_format_is_refused() {
     let disk = MemDisk::new();
     write(&mut open(&disk).0, vec![entries(1, 1, 1, 3, 10), hard_state(1, 1, 1, 3)]).unwrap();
     let mut bytes = disk.contents("00000001.log").unwrap();
-    bytes[8] = 2;
+    bytes[8] = 3;
     let sum = crc32c(&bytes[..60]);
     bytes[60..64].copy_from_slice(&sum.to_le_bytes());
     disk.set_contents("00000001.log", bytes);
-    assert_eq!(Log::open(disk, options()).err(), Some(LogError::Newer { segment: 1, version: 2 }));
+    assert_eq!(Log::open(disk, options()).err(), Some(LogError::Newer { segment: 1, version: 3 }));
 }
 
 #[test]

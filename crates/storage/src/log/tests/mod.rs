@@ -1,6 +1,7 @@
 //! Tests of the log, on a simulated disk.
 
 mod damage;
+mod encrypted;
 mod files;
 mod golden;
 mod model;

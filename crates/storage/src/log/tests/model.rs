@@ -3,9 +3,11 @@
 //! append not before the last completed sync; and none of it may be taken for damage.
 
 use super::super::{LogError, LogOptions, LogReader, LogWriter, Note, Record, WriteSet};
-use super::{Log, Model, SEGMENT, check_accounts, entries, hard_state, options, shard, start};
+use super::{Log, Model, Open, SEGMENT, check_accounts, entries, hard_state, options, shard, start};
 use crate::memdisk::MemDisk;
+use encryption::MemKeys;
 use proptest::prelude::*;
+use std::sync::Arc;
 use stdx::Rng;
 
 const SHARDS: u32 = 4;
@@ -24,6 +26,8 @@ enum Step {
     Kill,
     /// Bytes of room, from now on.
     Capacity(Option<u64>),
+    /// A new key becomes active. The first one turns encryption on.
+    RotateKey,
 }
 
 #[derive(Clone, Debug)]
@@ -79,6 +83,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 struct Life {
     disk: MemDisk,
+    keys: Arc<MemKeys>,
     log: Option<(LogWriter<MemDisk>, LogReader<MemDisk>)>,
     /// As of the last completed sync.
     durable: Model,
@@ -94,6 +99,7 @@ impl Life {
     fn new() -> Life {
         let mut life = Life {
             disk: MemDisk::new(),
+            keys: Arc::new(MemKeys::new(1)),
             log: None,
             durable: Model::default(),
             since: Vec::new(),
@@ -186,6 +192,9 @@ impl Life {
                 self.reopen();
             }
             Step::Capacity(bytes) => self.disk.set_capacity(*bytes),
+            Step::RotateKey => {
+                self.keys.rotate();
+            }
         }
     }
 
@@ -212,25 +221,26 @@ impl Life {
         // Recovery itself is cut short now and then.
         while rng.one_in(3) {
             self.disk.halt_after(rng.below(6));
-            drop(Log::open(self.disk.clone(), Self::options()));
+            drop(self.open());
             self.disk.crash(&mut rng);
         }
         self.power_cut = None;
         self.reopen();
     }
 
-    fn options() -> LogOptions {
-        LogOptions { reserve_bytes: u64::from(SEGMENT), ..options() }
+    fn open(&self) -> Result<Open, LogError> {
+        let options = LogOptions { reserve_bytes: u64::from(SEGMENT), ..options() };
+        Log::open_with_keys(self.disk.clone(), options, self.keys.clone())
     }
 
     fn reopen(&mut self) {
         // Opening the first time needs room for a segment.
         self.log = None;
-        let opened = Log::open(self.disk.clone(), Self::options());
+        let opened = self.open();
         let (writer, reader, recovered) = match opened {
             Err(LogError::Full) => {
                 self.disk.set_capacity(None);
-                Log::open(self.disk.clone(), Self::options()).expect("there is room")
+                self.open().expect("there is room")
             }
             opened => opened.expect("opens"),
         };
@@ -260,5 +270,21 @@ proptest! {
             life.step(step);
         }
         life.crash(1);
+    }
+
+    #[test]
+    fn nothing_synced_is_lost_while_keys_change(
+        steps in prop::collection::vec(prop_oneof![12 => step(), 1 => Just(Step::RotateKey)], 1..120),
+    ) {
+        let mut life = Life::new();
+        for step in &steps {
+            life.step(step);
+        }
+        let active = life.keys.rotate();
+        life.crash(1);
+        life.disk.set_capacity(None);
+        life.step(&Step::Reclaim);
+        super::encrypted::check_only_key(&life.disk, &life.log.as_ref().expect("open").0, active);
+        life.crash(2);
     }
 }
