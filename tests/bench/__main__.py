@@ -21,6 +21,7 @@ PAGES = {
     "docs/placement-benchmarks.md": ["move", "hot", "plan"],
     "docs/etcd-benchmarks.md": ["coordination"],
     "docs/tls.md": ["tls"],
+    "docs/encryption.md": ["encryption"],
 }
 PAGES["docs/benchmarks.md"] = [name for name in ROWS if name not in sum(PAGES.values(), [])]
 # What each page says of its load, where a row says nothing else.
@@ -32,6 +33,7 @@ LOADS = {
         f"({structures.WHOLE_REQUESTS:,} of HGETALL) with elements of at most 19 bytes. A key is removed once on each side."
     ),
     "docs/tls.md": f"{VALUES}\nvalkey-benchmark with 50 connections; beside Polder is Valkey 9.1 with `appendfsync always`.",
+    "docs/encryption.md": f"{VALUES}\nvalkey-benchmark with 50 connections; beside three encrypted nodes are three plain ones.",
     "docs/placement-benchmarks.md": "A move is the median of {runs}; the other rows are measured once.",
     "docs/etcd-benchmarks.md": f"{VALUES}\nThe project's own closed loop (tests/load), for {coordination.SECONDS} s a run, and longer with watchers.",
 }

@@ -7,7 +7,7 @@ import time
 
 from e2e.harness import cluster, proc
 
-from . import audit, coordination, generators, hot, moves, reads, structures, tls
+from . import audit, coordination, encryption, generators, hot, moves, reads, structures, tls
 from .generators import redis_benchmark
 from .results import Result, rates, rate
 from .systems import Etcd, Polder, Redis, serving
@@ -198,4 +198,5 @@ ROWS = {
     "plan": plan,
     "coordination": coordination.rows,
     "tls": tls.rows,
+    "encryption": encryption.rows,
 }

@@ -33,10 +33,10 @@ OPERATIONS = {
     # IssueCertificate takes a join token in its body; the part secure-setup checks that.
     "public": "Live Ready GetCa IssueCertificate",
     "login": "WhoAmI ChangePassword",
-    "view": "Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings",
+    "view": "Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings GetEncryption",
     "operate": "CreateNamespace UpdateNamespace RunCommand StartCheck ProbeLeader",
     "audit": "GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey",
-    "admin": """DeleteNamespace CreateToken ForceLeaders ListUsers CreateUser GetUser UpdateUser DeleteUser ListRoles CreateRole
+    "admin": """DeleteNamespace RotateKeys CreateToken ForceLeaders ListUsers CreateUser GetUser UpdateUser DeleteUser ListRoles CreateRole
         GetRole UpdateRole DeleteRole ListApiTokens CreateApiToken RevokeApiToken ListRevokedCertificates RevokeCertificate
         RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule""",
 }

@@ -309,6 +309,8 @@ def dev(report, shell):
     report.equal("it prints five commands", len(printed), len(endings))
     for line, (ending, text) in zip(printed, endings):
         says(report, f"pasted: {line.split()[0].rsplit('/')[-1]}", shell.run("sh", "-c", line + ending), 0, text)
+    nodes = shell.json("encryption", "status", "--profile", "polder-data/certs")["nodes"]
+    report.equal("its nodes are encrypted", [node["enabled"] for node in nodes], [True] * 3)
     anonymous = shell.run("redis-cli", "-p", base, "--tls", "--cacert", "polder-data/certs/ca.crt", "get", "k")
     report.check("without a login nothing is served", "NOAUTH" in anonymous[1], anonymous)
     report.equal("it stops cleanly", shell.stop("dev"), 0)
