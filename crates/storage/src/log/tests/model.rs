@@ -283,8 +283,10 @@ proptest! {
         let active = life.keys.rotate();
         life.crash(1);
         life.disk.set_capacity(None);
-        life.step(&Step::Reclaim);
-        super::encrypted::check_only_key(&life.disk, &life.log.as_ref().expect("open").0, active);
+        let (writer, _) = life.log.as_mut().expect("open");
+        while writer.reclaim().expect("there is room").more {}
+        super::encrypted::check_only_key(&life.disk, writer, active);
+        life.synced();
         life.crash(2);
     }
 }
