@@ -103,6 +103,8 @@ pub enum Kind {
     Rise,
     /// An audited admin command was answered.
     Audit,
+    /// A restore loaded all its parts.
+    Restore,
     /// A shard was split.
     Split,
     /// A shard was merged into its neighbour.
@@ -139,7 +141,7 @@ pub enum Kind {
 
 impl Kind {
     /// All of them, in the order of reports.
-    pub const ALL: [Kind; 63] = [
+    pub const ALL: [Kind; 64] = [
         Kind::Loss,
         Kind::Delay,
         Kind::Duplication,
@@ -187,6 +189,7 @@ impl Kind {
         Kind::Outdated,
         Kind::Rise,
         Kind::Audit,
+        Kind::Restore,
         Kind::Split,
         Kind::Merge,
         Kind::Keyspace,
@@ -256,6 +259,7 @@ impl Kind {
             Kind::Outdated => "earlier version refused",
             Kind::Rise => "level raised",
             Kind::Audit => "admin command audited",
+            Kind::Restore => "restore loaded",
             Kind::Split => "shard split",
             Kind::Merge => "shard merged",
             Kind::Keyspace => "keyspace created",

@@ -32,6 +32,11 @@ const GATEWAY_STREAM: u64 = 0x0067_6174_6577_6179;
 /// The faults of a gateway, which has no disk.
 const GATEWAY_TROUBLES: [Kind; 5] = [Kind::Kill, Kind::KillAtEffect, Kind::Pause, Kind::OneWayCut, Kind::Partition];
 
+/// One seed in so many has a client that restores namespaces.
+const RESTORE_ONE_IN: u64 = 10;
+/// Separates the restorer's random stream from that of the other chores.
+const RESTORE_STREAM: u64 = 0x0072_6573_746f_7265;
+
 /// One seed in so many has an auditor.
 const AUDIT_ONE_IN: u64 = 8;
 /// Separates the auditor's random stream from that of the other chores.
@@ -68,6 +73,8 @@ pub enum Work {
     Upgrade,
     /// A gateway joins, serves clients for a while, and is killed for good.
     Gateway,
+    /// Namespaces are restored, one after another.
+    Restore,
     /// The audit log is turned on and used.
     Audit,
 }
@@ -86,6 +93,10 @@ impl Upkeep {
         if rng.one_in(GATEWAY_ONE_IN) {
             let at = Duration::from_millis(CALM_MS + rng.below(CALM_MS));
             upkeep.chores.push(Chore { at, work: Work::Gateway, dice: rng.next_u64() });
+        }
+        let mut rng = Rng::new(seed ^ RESTORE_STREAM);
+        if rng.one_in(RESTORE_ONE_IN) {
+            upkeep.chores.push(Chore { at: Duration::from_millis(CALM_MS), work: Work::Restore, dice: rng.next_u64() });
         }
         let mut rng = Rng::new(seed ^ AUDIT_STREAM);
         if rng.one_in(AUDIT_ONE_IN) {
@@ -120,7 +131,7 @@ impl Upkeep {
         let joins = self.chores.iter().filter(|chore| matches!(chore.work, Work::Join(_))).count() as u64;
         let mut spare = (nodes + joins).saturating_sub(nodes.min(REPLICAS));
         self.chores.retain(|chore| match chore.work {
-            Work::Join(_) | Work::Upgrade | Work::Gateway | Work::Audit => true,
+            Work::Join(_) | Work::Upgrade | Work::Gateway | Work::Restore | Work::Audit => true,
             Work::Leave(node) => {
                 let is_possible = node.0 <= nodes && spare > 0;
                 spare -= u64::from(is_possible);
@@ -140,7 +151,7 @@ impl Upkeep {
             let (node, kinds, peers): (_, &[Kind], _) = match chore.work {
                 Work::Join(node) => (node, &TROUBLES, node.0 - 1),
                 Work::Gateway => (GATEWAY, &GATEWAY_TROUBLES, 1),
-                Work::Leave(_) | Work::Upgrade | Work::Audit => continue,
+                Work::Leave(_) | Work::Upgrade | Work::Restore | Work::Audit => continue,
             };
             let left = faulty.saturating_sub(chore.at).as_millis() as u64;
             for _ in 0..rng.below(TROUBLES_MAX + 1) {
@@ -173,6 +184,7 @@ impl fmt::Display for Work {
         match self {
             Work::Join(node) => write!(f, "{node} joins"),
             Work::Leave(node) => write!(f, "{node} is drained and forgotten"),
+            Work::Restore => write!(f, "namespaces are restored"),
             Work::Audit => write!(f, "an auditor starts"),
             Work::Upgrade => write!(f, "all nodes are upgraded"),
             Work::Gateway => write!(f, "gateway {GATEWAY} joins, is killed for good, and is removed"),
@@ -203,7 +215,10 @@ mod tests {
         let all: Vec<Upkeep> = (0..200).map(|seed| Upkeep::draw(seed, 3, Duration::from_secs(10))).collect();
         let some = |is: fn(&Work) -> bool| all.iter().filter(|u| u.chores.iter().any(|c| is(&c.work))).count();
         assert!(some(|w| matches!(w, Work::Join(_))) > 10 && some(|w| matches!(w, Work::Leave(_))) > 10);
-        assert!(some(|w| matches!(w, Work::Upgrade)) > 10 && some(|w| !matches!(w, Work::Gateway | Work::Audit)) < 100);
+        assert!(
+            some(|w| matches!(w, Work::Upgrade)) > 10
+                && some(|w| !matches!(w, Work::Gateway | Work::Restore | Work::Audit)) < 100
+        );
         assert!(some(|w| *w == Work::Gateway) > 10 && some(|w| *w == Work::Audit) > 10);
     }
 }

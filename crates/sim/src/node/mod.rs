@@ -9,6 +9,7 @@ mod etcd_session;
 mod identity;
 mod orders;
 mod peers;
+mod restore;
 mod start;
 mod watching;
 mod worker;
@@ -65,6 +66,8 @@ pub enum Waiter {
     Auditor(u64),
     /// The audit writer, by the number of its batch.
     AuditBatch(u64),
+    /// The restorer, by the number of its request.
+    Restorer(u64),
     /// The watchers of this node.
     Watching(Ask),
 }
@@ -104,6 +107,8 @@ pub enum NodeEffect {
     Differ(ShardId, String),
     /// What became of the order with this number.
     Ordered(u64, Result<Reply, Fault>),
+    /// The answer to the restorer's request with this number.
+    RestorerAnswered(u64, Result<Reply, Fault>),
     /// The answer to the auditor's request with this number.
     Audited(u64, Result<Reply, Fault>),
 }
@@ -369,6 +374,7 @@ impl SimNode {
     fn answer(&mut self, to: Waiter, outcome: Result<Reply, Fault>, out: &mut Vec<NodeEffect>) {
         let index = match to {
             Waiter::Client { shard, .. } | Waiter::Peer { shard, .. } => self.table().reply_index(shard),
+            Waiter::Restorer(_) => 0,
             Waiter::Operator(_) | Waiter::Auditor(_) | Waiter::AuditBatch(_) | Waiter::Watching(_) => 0,
         };
         self.answer_at(to, outcome, index, out);
@@ -401,6 +407,7 @@ impl SimNode {
                 };
                 out.push(NodeEffect::send(node, PeerMessage::ForwardReply { id, outcome }));
             }
+            Waiter::Restorer(number) => out.push(NodeEffect::RestorerAnswered(number, outcome)),
             Waiter::Operator(number) => out.push(NodeEffect::Ordered(number, outcome)),
             Waiter::Auditor(number) => out.push(NodeEffect::Audited(number, outcome)),
             Waiter::AuditBatch(number) => self.audit_batch_answered(number, &outcome),

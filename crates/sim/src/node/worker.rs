@@ -156,6 +156,7 @@ impl SimNode {
                     | Waiter::Operator(_)
                     | Waiter::Auditor(_)
                     | Waiter::AuditBatch(_)
+                    | Waiter::Restorer(_)
                     | Waiter::Watching(_) => {
                         self.dispatch(out, |d, o| d.bounced(task, now, o));
                     }

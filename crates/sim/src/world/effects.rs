@@ -196,6 +196,7 @@ impl World {
             NodeEffect::Differ(shard, how) => self.break_rule(format!("{id} compared replicas of {shard}: {how}")),
             NodeEffect::Audited(number, answer) => self.audit_answered(number, answer),
             NodeEffect::Ordered(number, outcome) => self.ordered(number, outcome),
+            NodeEffect::RestorerAnswered(number, answer) => self.restore_answered(number, answer),
             NodeEffect::SnapshotInstalled(shard) => {
                 self.transfers.0 += 1;
                 self.note(format!("{id} installed a snapshot of {shard}"));

@@ -9,6 +9,7 @@ mod gateway_node;
 mod membership;
 mod operators;
 mod reshape;
+mod restorer;
 mod slot;
 #[cfg(test)]
 mod tests;
@@ -77,6 +78,8 @@ enum Event {
     Operate,
     /// The auditor acts.
     Audit,
+    /// The restorer acts.
+    Restore,
     /// A pause ends.
     Resume(NodeId),
     /// A fault of the plan begins.
@@ -125,6 +128,7 @@ pub struct World {
     operators: Operators,
     auditor: Option<auditor::Auditor>,
     invariants: Invariants,
+    restorer: Option<restorer::Restorer>,
     /// The first rule that was broken.
     pub broken: Option<Broken>,
     counts: Counts,
@@ -166,6 +170,7 @@ impl World {
             operators: Operators::new(&plan),
             auditor: None,
             invariants: Invariants::new(members, plan.shape.flush_bytes),
+            restorer: None,
             latest: Arc::new(map.clone()),
             founded: Arc::new(map),
             now: BEGIN,
@@ -324,6 +329,7 @@ impl World {
             Event::Operate => self.operate(),
             Event::Audit => self.audit(),
             Event::Resume(id) => self.resume(id),
+            Event::Restore => self.restore(),
             Event::Fault(number) => self.fault(number),
             Event::Silence(number) => self.silence(number),
             Event::End(number) => self.end_fault(number),

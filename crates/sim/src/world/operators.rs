@@ -45,6 +45,8 @@ enum State {
     Leaving(NodeId),
     Upgrading(Upgrading),
     Gateway(Phase),
+    /// The restorer has not ended.
+    Restore,
     /// The auditor has not started.
     Audit,
     Done,
@@ -100,6 +102,7 @@ impl State {
                 State::Joining(Joining { node, token, directories, refused, member: None, enrols, certified: None })
             }
             Work::Leave(node) => State::Leaving(node),
+            Work::Restore => State::Restore,
             Work::Audit => State::Audit,
             Work::Gateway => State::Gateway(Phase::draw(&mut rng)),
             Work::Upgrade => {
@@ -146,6 +149,8 @@ impl World {
                 State::Gateway(phase) => {
                     self.tend_gateway(phase, &mut Rng::new(chore.dice)).map_or(State::Done, State::Gateway)
                 }
+                State::Restore if self.employ_restorer(chore.dice) => State::Done,
+                State::Restore => State::Restore,
                 State::Audit => {
                     self.employ_auditor(chore.dice);
                     State::Done

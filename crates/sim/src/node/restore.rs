@@ -1,0 +1,31 @@
+//! What the restorer asks of a simulated node.
+
+use super::{NodeEffect, SimNode, Waiter};
+use bytes::Bytes;
+use cluster::{Freshness, Work};
+use node::Task;
+use state::records::successor;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use stdx::{Mono, ShardId};
+use storage::View;
+
+impl SimNode {
+    /// Sends a request to a shard's leader. The answer comes under `number`.
+    pub fn ask_as_restorer(&mut self, number: u64, shard: ShardId, work: Work, now: Mono, out: &mut Vec<NodeEffect>) {
+        let task = Task::new(self.gateway.own_request(shard, work), now, Waiter::Restorer(number));
+        self.dispatch(out, |dispatcher, out| dispatcher.submit(task, now, out));
+    }
+
+    /// The records with a prefix that an eventual read would see here; `None` if this node would not serve one.
+    pub fn served_records(&self, shard: ShardId, prefix: &[u8]) -> Option<BTreeMap<Bytes, Bytes>> {
+        let table = self.table();
+        let handle = table.shards.get(&shard).filter(|handle| handle.is_fresh(Freshness::Any, Mono(0)))?;
+        let mut records = BTreeMap::new();
+        let scanned = handle.local.as_ref()?.replica.read().scan(prefix, &successor(prefix), &mut |key, value| {
+            records.insert(Bytes::copy_from_slice(key), value.clone());
+            ControlFlow::Continue(())
+        });
+        scanned.ok().map(|()| records)
+    }
+}
