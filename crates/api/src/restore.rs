@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 /// The largest part, in bytes. A part holds at least one record, and no log entry is larger than 240 MiB.
 pub const PART_BYTES_MAX: usize = 241 << 20;
 /// The largest JSON body of a restore, in bytes: all users in base64, and all namespaces.
-pub const RESTORE_BODY_BYTES_MAX: usize = 4 << 20;
+pub const RESTORE_BODY_BYTES_MAX: usize = 2_000_000;
 /// The timeouts that a restore can have, in milliseconds.
 pub const RESTORE_TIMEOUT_MS: RangeInclusive<u64> = 1_000..=3_600_000;
 

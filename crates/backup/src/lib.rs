@@ -26,6 +26,7 @@ mod plan;
 mod replay;
 mod retention;
 mod store;
+mod subplan;
 mod task;
 #[cfg(test)]
 mod tests;

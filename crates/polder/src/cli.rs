@@ -6,13 +6,16 @@ mod cluster;
 mod connection;
 mod encryption;
 mod namespace;
+mod restore;
 mod setup;
+mod time;
 mod user;
 mod values;
 
 pub use self::audit::{AuditArgs, AuditCommand, FilterArgs, RecordFormat, RuleCommand};
 pub use self::backup::{BackupArgs, BackupCommand, JobArgs};
 pub use self::encryption::{EncryptionArgs, EncryptionCommand, EncryptionScope};
+pub use self::restore::RestoreArgs;
 pub use cluster::{
     AdmissionMode, ClusterArgs, ClusterCommand, KeyspaceArgs, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs,
 };
@@ -74,7 +77,7 @@ const EXIT_CODES: &str = "Without a command: polder dev.
 Exit codes: 0 done, or stopped cleanly · 1 failed while running · 2 mistake in the command line or the configuration, nothing
 was started · 3 status: a shard has no leader · 4 import: something was not moved, or differs · 5 start: the cluster has forgotten
 this node · 6 start, join: the other nodes refuse this one, and say why · 7 cluster upgrade: no node may be restarted at the
-moment · 9 doctor: there are warnings or critical findings · 130 dev: a second Ctrl-C cut the clean stop short; import: Ctrl-C ended it, the same command goes on";
+moment · 9 doctor: there are warnings or critical findings · 130 dev: a second Ctrl-C cut the clean stop short; import: Ctrl-C ended it, the same command goes on; restore: Ctrl-C cancelled it";
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
@@ -96,6 +99,8 @@ pub enum Command {
     Doctor(DoctorArgs),
     /// Copy data into a cluster from a live Redis or Valkey, from its RDB or AOF files, or from an etcd snapshot
     Import(ImportArgs),
+    /// Restore a backup to a point in time, into a new cluster or into a new namespace
+    Restore(RestoreArgs),
     /// See and order where replicas are, and who may join
     Cluster(ClusterArgs),
     /// Create, inspect, change and delete namespaces: the tenants of a cluster

@@ -10,6 +10,7 @@
 //!   polder status     ─▶ the cluster as one node sees it
 //!   polder doctor     ─▶ what every node finds unsafe or unwise
 //!   polder import     ─▶ import: from a Redis or an RDB file into a cluster
+//!   polder restore    ─▶ restore: from a backup into a cluster
 //!   polder cluster    ─▶ where replicas are to be: plan, drain, pause; who may join; rolling upgrades; recovery
 //!   polder namespace  ─▶ tenants: create, list, show, set, delete
 //!   polder keyspace   ─▶ coordination keyspaces, and how much each keeps
@@ -56,6 +57,7 @@ mod ports;
 mod profile;
 mod progress;
 mod recover;
+mod restore;
 mod scale;
 mod shell;
 mod sim;
@@ -84,6 +86,7 @@ fn main() -> ExitCode {
         Command::Join(args) => join::run(&args),
         Command::Status(args) => admin::conclude(args.json, status::run(&args)),
         Command::Import(args) => import::run(&args),
+        Command::Restore(args) => admin::conclude(args.json, restore::run(&args)),
         Command::Cluster(args) => admin::conclude(args.json, cluster::run(args)),
         Command::Namespace(args) => admin::conclude(args.json, namespace::run(args)),
         Command::Audit(args) => admin::conclude(args.json, audit::run(args)),

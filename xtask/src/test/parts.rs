@@ -90,6 +90,7 @@ pub const PARTS: &[Part] = &[
     gate("audit", Py("audit"), &[Binary], "what the audit log records; tampering is detected; leader kills lose no record"),
     gate("audit-limits", Py("audit_limits"), &[Binary], "the audit log's retention, a full queue, and no majority"),
     gate("damage", Py("disks damage"), &[Binary], "a corrupt log, corrupt tables, an emptied data directory"),
+    gate("restore", Py("restore"), &[PythonClients, Binary], "restores into a namespace and a new cluster; refusals, kills, revisions"),
     gate("import-aof", Py("import_aof"), &[PythonClients, Redis, Binary], "append-only files import as Redis loads them"),
     gate("tcl-quick", Py("tcl quick"), &[Tcl, ValkeySource, Binary], "Valkey's own tests that do not depend on timing"),
 

@@ -1,12 +1,11 @@
 //! The command line of `polder audit`.
 
 use super::ConnectionArgs;
+use super::time::time;
 use super::values::{byte_count, duration, path};
 use audit::{Category, Outcome};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
-use jiff::civil::{DateTime, Time};
-use jiff::{Span, Timestamp, Zoned};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -166,57 +165,4 @@ fn one_of<T: Clone + Send + Sync + 'static>(
     named: fn(&str) -> Option<T>,
 ) -> impl TypedValueParser<Value = T> {
     PossibleValuesParser::new(names).try_map(move |name| named(&name.to_lowercase()).ok_or("no such value"))
-}
-
-/// A time in milliseconds since 1970.
-fn time(text: &str) -> Result<u64, String> {
-    let hint = "write a time such as 2h, \"3 days ago\", yesterday, 14:30, 2026-01-31 or 2026-01-31T14:30:00Z";
-    let parsed = time_at(text.trim(), &Zoned::now()).ok_or(hint)?;
-    Ok(u64::try_from(parsed.as_millisecond()).unwrap_or(0))
-}
-
-/// A time without a zone is in that of `now`, and a duration counts back from it.
-fn time_at(text: &str, now: &Zoned) -> Option<Timestamp> {
-    let lower = text.to_lowercase();
-    let local = |time: DateTime| time.to_zoned(now.time_zone().clone()).ok();
-    if let Some(utc) = lower.strip_suffix("utc") {
-        return time_at(utc.trim_end(), &now.with_time_zone(jiff::tz::TimeZone::UTC));
-    }
-    let zoned = match lower.as_str() {
-        "now" => Some(now.clone()),
-        "today" => now.start_of_day().ok(),
-        "yesterday" => now.yesterday().and_then(|day| day.start_of_day()).ok(),
-        _ => (text.parse().ok().map(|time: Timestamp| time.to_zoned(now.time_zone().clone())))
-            .or_else(|| local(text.parse().ok()?))
-            .or_else(|| now.checked_sub(lower.parse::<Span>().ok()?.abs()).ok())
-            .or_else(|| local(now.date().to_datetime(Time::strptime("%H:%M", text).ok()?)))
-            .or_else(|| local(now.date().to_datetime(Time::strptime("%H:%M:%S", text).ok()?))),
-    };
-    zoned.map(|time| time.timestamp())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_are_read_as_people_write_them() {
-        let now: Zoned = "2026-03-10T12:00:00+02:00[+02:00]".parse().unwrap();
-        for (text, meant) in [
-            ("2h", "2026-03-10T08:00:00Z"),
-            ("-90m", "2026-03-10T08:30:00Z"),
-            ("3 days ago", "2026-03-07T10:00:00Z"),
-            ("Yesterday", "2026-03-08T22:00:00Z"),
-            ("9:30", "2026-03-10T07:30:00Z"),
-            ("09:30", "2026-03-10T07:30:00Z"),
-            ("2026-01-31", "2026-01-30T22:00:00Z"),
-            ("2026-01-31 14:30", "2026-01-31T12:30:00Z"),
-            ("2026-01-31 14:30 UTC", "2026-01-31T14:30:00Z"),
-            ("2026-01-31T14:30:00.000Z", "2026-01-31T14:30:00Z"),
-            ("2026-01-31T14:30-05:00", "2026-01-31T19:30:00Z"),
-        ] {
-            assert_eq!(time_at(text, &now), meant.parse().ok(), "{text}");
-        }
-        assert_eq!(["", "5", "31.01.2026", "2026-02-30"].map(|text| time_at(text, &now)), [None; 4]);
-    }
 }

@@ -15,5 +15,6 @@ mod model;
 mod redis;
 mod reference;
 mod replies;
+mod restore;
 mod scripts;
 mod split;

@@ -1,0 +1,247 @@
+//! `polder restore`: runs a restore, shows its progress and its result, and passes Ctrl-C on to it.
+
+use crate::admin::{Failure, Output, call};
+use crate::cli::{EXIT_INTERRUPTED, RestoreArgs};
+use crate::table::{align, row};
+use ::restore::{Control, Error, Options, Progress, Report, UserMode};
+use api::{AccessChanges, Client, NameChanges};
+use backup::show_time;
+use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use stdx::{WallMs, escape};
+use tokio::signal::unix::{SignalKind, signal};
+
+const DRAW_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a line reports the progress where there is no terminal.
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
+/// A failover ends sooner than this, and is not worth a line.
+const QUIET_WAIT: Duration = Duration::from_secs(2);
+/// Names of users or roles in one line of text. JSON has all of them.
+const NAMES_SHOWN_MAX: usize = 20;
+
+/// Runs the command.
+pub fn run(args: &RestoreArgs) -> Result<ExitCode, Failure> {
+    let client = args.connection.client()?;
+    let output = match (&args.from, args.cancel) {
+        (Some(url), _) => restore(args, url, &client)?,
+        (None, Some(id)) => {
+            call(&client, |client| client.cancel_restore(id))?;
+            Output::done(format!("Restore {id} is cancelled.\n"))
+        }
+        (None, None) => list(&client)?,
+    };
+    output.print(args.json);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn list(client: &Client) -> Result<Output, Failure> {
+    let list = call(client, Client::restores)?;
+    let mut rows = vec![row([&"restore", &"as of", &"namespaces"])];
+    for restore in &list.restores {
+        let names: BTreeSet<_> = restore.shards.iter().map(|shard| shard.namespace.as_str()).collect();
+        rows.push(row([&restore.id, &show_time(restore.time_ms), &Vec::from_iter(names).join(",")]));
+    }
+    let text = if list.restores.is_empty() { "No restore is running.".to_owned() } else { align(&rows).join("\n") };
+    Ok(Output { text: text + "\n", json: json!(list) })
+}
+
+fn restore(args: &RestoreArgs, url: &str, client: &Client) -> Result<Output, Failure> {
+    let options = options(args)?;
+    let at = options.at;
+    let archive = remote::open_archive(url, &args.master_keys).map_err(|error| Failure::usage(error.to_string()))?;
+    let control = Arc::new(Control::default());
+    let (worker_client, worker_control) = (client.clone(), control.clone());
+    let work = move || ::restore::run(&archive, &worker_client, &options, &worker_control);
+    let mut screen = Screen::new(at, !args.dry_run);
+    let result = watch(work, &control, &mut screen);
+    screen.clear();
+    let report = result?.map_err(|error| failure(client, error))?;
+    let mut json = json!(report);
+    json["time"] = show_time(report.time_ms).into();
+    json["requested_time"] = at.map(|at| show_time(at.0)).into();
+    Ok(Output { text: render(&report, at), json })
+}
+
+fn options(args: &RestoreArgs) -> Result<Options, Failure> {
+    let mut random = [0; 8];
+    if !platform::fill_secret(&mut random[..6]) {
+        return Err(Failure::failed("the system gives no random numbers".to_owned()));
+    }
+    let namespaces = args.namespaces.0.clone();
+    let users = match () {
+        () if args.replace_users => UserMode::Replace,
+        () if args.users || (namespaces.is_empty() && !args.no_users) => UserMode::Add,
+        () => UserMode::Skip,
+    };
+    Ok(Options {
+        at: args.at.and_then(|at| at.0).map(WallMs),
+        namespaces,
+        replace: args.replace,
+        users,
+        dry_run: args.dry_run,
+        timeout: args.timeout,
+        // 48 bits, which every reader of JSON keeps exactly.
+        request_id: u64::from_le_bytes(random),
+    })
+}
+
+fn failure(client: &Client, error: Error) -> Failure {
+    let nothing = |error: &dyn std::fmt::Display| format!("{error}; nothing was restored");
+    match error {
+        Error::Usage(why) => Failure::usage(why),
+        Error::Backup(error @ (backup::Error::NotRestorable(_) | backup::Error::NoBackup)) => {
+            Failure::usage(error.to_string())
+        }
+        Error::Backup(error @ backup::Error::Key(_)) if !error.is_transient() => Failure::usage(format!(
+            "{error}\n    name the master key that the backup was written with: --master-key URL"
+        )),
+        Error::Cluster(api::ClientError::Api(error)) if error.code == api::ErrorCode::RestoreNotFound => {
+            let message = nothing(&error);
+            let mut failure = Failure::of_call(client, error.into()).with_code(crate::cli::EXIT_FAILED);
+            failure.message = message;
+            failure
+        }
+        Error::Cluster(error) => Failure::of_call(client, error),
+        Error::Interrupted => Failure::failed(nothing(&error)).with_code(EXIT_INTERRUPTED),
+        Error::OutcomeUnknown(_) => {
+            Failure::failed(format!("{error}\n    `polder namespace list` and the data tell which"))
+        }
+        Error::Backup(_) | Error::Failed(_) => Failure::failed(nothing(&error)),
+    }
+}
+
+/// Runs the restore on a thread and draws its progress. The first signal cancels it, and a second one leaves that to the cluster.
+fn watch<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+    control: &Control,
+    screen: &mut Screen,
+) -> Result<T, Failure> {
+    let failed = |error: &dyn std::fmt::Display| Failure::failed(error.to_string());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| failed(&error))?;
+    runtime.block_on(async {
+        let listen = |kind| signal(kind).map_err(|error| failed(&error));
+        let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+        let (sender, mut result) = tokio::sync::oneshot::channel();
+        std::thread::spawn(move || sender.send(work()).is_ok());
+        let mut is_stopping = false;
+        loop {
+            tokio::select! {
+                result = &mut result => return result.map_err(|_| failed(&"the restore ended unexpectedly")),
+                _ = async { tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} } } => {
+                    if std::mem::replace(&mut is_stopping, true) {
+                        let why = "interrupted; unless the restore was just being published, the cluster deletes it after its timeout";
+                        return Err(failed(&why).with_code(EXIT_INTERRUPTED));
+                    }
+                    control.stop();
+                }
+                () = tokio::time::sleep(DRAW_INTERVAL) => screen.draw(&control.progress()),
+            }
+        }
+    })
+}
+
+/// A bar on a terminal, and lines elsewhere.
+struct Screen {
+    bar: Option<ProgressBar>,
+    requested: Option<WallMs>,
+    /// Whether the restored time has yet to be shown.
+    owes_time: bool,
+    last_line: Option<(&'static str, Instant)>,
+    /// Since when calls are being repeated, and whether that was reported.
+    waiting: Option<(Instant, bool)>,
+}
+
+impl Screen {
+    fn new(requested: Option<WallMs>, owes_time: bool) -> Screen {
+        let style = ProgressStyle::with_template(
+            "{prefix} {bar:30} {percent:>3} %  {bytes} of {total_bytes}  {bytes_per_sec}  {eta} left",
+        );
+        let bar =
+            style.ok().filter(|_| std::io::stderr().is_terminal()).map(|style| ProgressBar::new(1).with_style(style));
+        Screen { bar, requested, owes_time, last_line: None, waiting: None }
+    }
+
+    fn draw(&mut self, now: &Progress) {
+        if let Some(time) = now.time.filter(|_| self.owes_time) {
+            self.owes_time = false;
+            self.print(&format!("Restoring the state of {}.", moment(time.0, self.requested)));
+        }
+        self.waiting = now.waiting_for.as_ref().map(|_| self.waiting.unwrap_or((Instant::now(), false)));
+        if let (Some(why), Some((since, false))) = (&now.waiting_for, self.waiting)
+            && since.elapsed() > QUIET_WAIT
+        {
+            self.waiting = Some((since, true));
+            self.print(&format!("Waiting: {why}"));
+        }
+        if let Some(bar) = &self.bar {
+            bar.set_length(now.total.max(1));
+            bar.set_position(now.done.min(now.total));
+            bar.set_prefix(now.phase);
+        } else if self.last_line.is_none_or(|(phase, at)| phase != now.phase || at.elapsed() > LINE_INTERVAL) {
+            self.last_line = Some((now.phase, Instant::now()));
+            eprintln!("{}: {} of {}", now.phase, HumanBytes(now.done), HumanBytes(now.total));
+        }
+    }
+
+    fn print(&self, line: &str) {
+        let print = || eprintln!("{line}");
+        self.bar.as_ref().map_or_else(print, |bar| bar.suspend(print));
+    }
+
+    fn clear(&self) {
+        self.bar.iter().for_each(ProgressBar::finish_and_clear);
+    }
+}
+
+/// The restored time in UTC, and the one that was asked for if that differs.
+fn moment(time_ms: u64, requested: Option<WallMs>) -> String {
+    match requested {
+        Some(at) if at.0 == time_ms => show_time(time_ms),
+        Some(at) => format!("{}, the last restore point by {}", show_time(time_ms), show_time(at.0)),
+        None => format!("{}, the latest in the backup", show_time(time_ms)),
+    }
+}
+
+fn render(report: &Report, requested: Option<WallMs>) -> String {
+    let verb = if report.dry_run { "Would restore" } else { "Restored" };
+    let mut lines = vec![format!("{verb} {} as of {}.", HumanBytes(report.bytes), moment(report.time_ms, requested))];
+    let mut rows = vec![row([&"namespace", &"from", &"layout", &"shards", &""])];
+    rows.extend(report.namespaces.iter().map(|namespace| {
+        let fate = if namespace.replaced { "replaces its data" } else { "" };
+        row([&namespace.name, &namespace.source, &namespace.layout, &namespace.shards, &fate])
+    }));
+    lines.extend(align(&rows));
+    lines.extend(report.access.iter().flat_map(render_access));
+    lines.extend(report.notes.iter().map(|note| format!("Note: {}.", escape(note))));
+    lines.join("\n") + "\n"
+}
+
+fn render_access(access: &AccessChanges) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (kind, NameChanges { added, replaced, kept }) in [("Users", &access.users), ("Roles", &access.roles)] {
+        for (fate, names) in [("added", added), ("replaced", replaced), ("kept, although the backup's differ", kept)] {
+            let mut shown: Vec<_> = names.iter().take(NAMES_SHOWN_MAX).map(|name| escape(name).to_string()).collect();
+            shown
+                .extend((names.len() > NAMES_SHOWN_MAX).then(|| format!("and {} more", names.len() - NAMES_SHOWN_MAX)));
+            lines.extend((!names.is_empty()).then(|| format!("{kind} {fate}: {}", shown.join(", "))));
+        }
+    }
+    if access.users.replaced.iter().any(|name| name == "default") {
+        lines.push(
+            "Note: clients that do not log in now have the rules and the password of the backup's default user."
+                .to_owned(),
+        );
+    }
+    if access.users.kept.iter().any(|name| name == "default") {
+        lines.push(
+            "Warning: the default user is this cluster's, not the backup's; check it with `polder user show default`."
+                .to_owned(),
+        );
+    }
+    lines
+}

@@ -1,0 +1,170 @@
+//! Calls to the cluster: choosing a node, retrying through failovers, and keeping the restore from timing out.
+
+use crate::{Control, Error};
+use api::http::HttpError;
+use api::{BeginRestore, BegunRestore, Client, ClientError, ErrorCode, Restore};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The longest time between two renewals, which also refresh the shards' leaders.
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+/// A restore is renewed at least this often within its timeout.
+const RENEWALS_PER_TIMEOUT: u32 = 5;
+/// How long a new restore waits, beyond the timeout, for one that was killed just before.
+const TIMEOUT_SLACK: Duration = Duration::from_secs(5);
+
+/// The nodes of the target cluster.
+pub struct Connection<'a> {
+    /// The node that the user named.
+    entry: &'a Client,
+    /// The addresses in the cluster map, by node.
+    advertised: BTreeMap<u64, String>,
+    /// Those of them at which this very restore was seen. From here, an address may be unreachable or lead to another cluster.
+    verified: Mutex<BTreeMap<u64, Client>>,
+    /// Which node takes the calls that are for no leader: 0 is `entry`, and the others follow.
+    turn: AtomicUsize,
+    leaders: Mutex<BTreeMap<u32, u64>>,
+    is_cancelled: Mutex<bool>,
+    timeout: Duration,
+    control: &'a Control,
+}
+
+/// Whether the same call may succeed later, or on another node.
+fn is_transient(error: &ClientError) -> bool {
+    match error {
+        ClientError::Api(error) => error.retryable || error.code.status() == 503,
+        ClientError::Http(error) => matches!(error, HttpError::Timeout | HttpError::Connection(_)),
+        // A proxy in front of the nodes.
+        ClientError::Status(response) => (502..=504).contains(&response.code),
+        ClientError::Body(_) => false,
+    }
+}
+
+impl<'a> Connection<'a> {
+    /// Fails at once if the node cannot be asked.
+    pub fn open(entry: &'a Client, timeout: Duration, control: &'a Control) -> Result<Connection<'a>, Error> {
+        let advertised = entry.map()?.nodes.into_iter().map(|(id, node)| (id, node.http)).collect();
+        let (verified, leaders, is_cancelled) = Default::default();
+        Ok(Connection {
+            entry,
+            advertised,
+            verified,
+            turn: AtomicUsize::new(0),
+            leaders,
+            is_cancelled,
+            timeout,
+            control,
+        })
+    }
+
+    /// Calls the leader of `shard` if that is known, or else any node, until the call succeeds or the timeout has passed.
+    pub fn call<T>(&self, shard: Option<u32>, call: impl Fn(&Client) -> Result<T, ClientError>) -> Result<T, Error> {
+        self.call_within(self.timeout, shard, call)
+    }
+
+    fn call_within<T>(
+        &self,
+        limit: Duration,
+        shard: Option<u32>,
+        call: impl Fn(&Client) -> Result<T, ClientError>,
+    ) -> Result<T, Error> {
+        let mut failing_since = None;
+        loop {
+            self.control.check()?;
+            match self.attempt(shard.filter(|_| failing_since.is_none()), &call) {
+                Err(error)
+                    if is_transient(&error) && failing_since.get_or_insert_with(Instant::now).elapsed() < limit =>
+                {
+                    self.control.set_waiting_for(Some(error.to_string()));
+                    thread::sleep(RETRY_PAUSE);
+                }
+                result => {
+                    if failing_since.is_some() {
+                        self.control.set_waiting_for(None);
+                    }
+                    return Ok(result?);
+                }
+            }
+        }
+    }
+
+    fn attempt<T>(
+        &self,
+        shard: Option<u32>,
+        call: impl Fn(&Client) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let leader = shard.and_then(|shard| self.leaders.lock().get(&shard).copied());
+        if let Some(client) = leader.and_then(|node| self.verified.lock().get(&node).cloned()) {
+            return call(&client);
+        }
+        let turn = self.turn.load(Relaxed);
+        let other = {
+            let verified = self.verified.lock();
+            (turn % (verified.len() + 1)).checked_sub(1).and_then(|at| verified.values().nth(at).cloned())
+        };
+        call(other.as_ref().unwrap_or(self.entry)).inspect_err(|_| self.turn.store(turn + 1, Relaxed))
+    }
+
+    /// Begins the restore. It waits for another one that has one of its namespaces, because that may have been killed.
+    pub fn begin(&self, request: &BeginRestore) -> Result<BegunRestore, Error> {
+        self.call_within(self.timeout + TIMEOUT_SLACK, None, |client| client.begin_restore(request))
+    }
+
+    /// Waits until the hidden shards can be loaded, and finds the nodes that can be reached.
+    pub fn await_shards(&self, begun: &Restore) -> Result<Restore, Error> {
+        let restore = self.call(None, |client| match client.renew_restore(begun.id, self.timeout)? {
+            restore if restore.ready => Ok(restore),
+            _ => Err(api::Error::new(ErrorCode::Unavailable, "the new shards have no leaders yet").into()),
+        })?;
+        self.note_leaders(&restore);
+        thread::scope(|scope| {
+            for (node, address) in &self.advertised {
+                scope.spawn(|| {
+                    let client = self.entry.at(address);
+                    let is_ours = |running: &Restore| running.request_id == begun.request_id;
+                    if client.restores().is_ok_and(|list| list.restores.iter().any(is_ours)) {
+                        self.verified.lock().insert(*node, client);
+                    }
+                });
+            }
+        });
+        Ok(restore)
+    }
+
+    /// Renews the restore until the sender of `ended` is dropped. If it has ended on the cluster, the next part finds out.
+    ///
+    /// An interrupted restore is cancelled from here, because its own thread may be waiting for the store.
+    pub fn keep_alive(&self, id: u32, ended: &Receiver<()>) {
+        let (patience, mut renewed_at) = (self.timeout / RENEWALS_PER_TIMEOUT, Instant::now());
+        while ended.recv_timeout(RETRY_PAUSE) == Err(RecvTimeoutError::Timeout) {
+            if self.control.check().is_err() {
+                self.cancel(id);
+                return;
+            }
+            if renewed_at.elapsed() >= RENEW_INTERVAL.min(patience)
+                && let Ok(restore) = self.attempt(None, |client| client.renew_restore(id, patience))
+            {
+                renewed_at = Instant::now();
+                self.note_leaders(&restore);
+            }
+        }
+    }
+
+    fn note_leaders(&self, restore: &Restore) {
+        *self.leaders.lock() = restore.shards.iter().filter_map(|shard| Some((shard.id, shard.leader?))).collect();
+    }
+
+    /// Cancels the restore, with one more attempt in case a node is down. Returns whether the cluster has confirmed that.
+    pub fn cancel(&self, id: u32) -> bool {
+        let mut is_cancelled = self.is_cancelled.lock();
+        let attempt = || self.attempt(None, |client| client.cancel_restore(id));
+        let with_retry = || attempt().or_else(|error| if is_transient(&error) { attempt() } else { Err(error) });
+        *is_cancelled = *is_cancelled || with_retry().is_ok();
+        *is_cancelled
+    }
+}

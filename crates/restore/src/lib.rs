@@ -1,0 +1,238 @@
+//! Restores a backup into a cluster, through its admin API.
+//!
+//! ```text
+//!   Archive::replay ─▶ Loader: parts of 2 MiB ─▶ senders ═══▶ hidden shards ─▶ publish
+//!          └─ the system shard's batches ─▶ users ───────────────────────────────┘
+//! ```
+//!
+//! Invariants: memory does not grow with the data. Every call to the cluster can be repeated. Nothing is visible before all of the
+//! backup has been read and checked, and a restore that fails is cancelled, or else times out on the cluster.
+//!
+//! Not here: the format of backups (`backup`), what the cluster does with the parts (`node`), and the command line (`polder`).
+
+mod connection;
+mod control;
+mod load;
+mod request;
+mod users;
+
+pub use control::{Control, Progress};
+
+use api::{AccessChanges, BegunRestore, Client, ClientError, ErrorCode, PublishRestore, Restore, RestoreUsers};
+use backup::{Archive, Plan};
+use connection::Connection;
+use load::Loader;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+use stdx::{ShardId, WallMs};
+use users::SystemRecords;
+
+/// What to restore, and how.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The time to restore; `None` for the latest.
+    pub at: Option<WallMs>,
+    /// The namespaces; empty for all of them, and the cluster's policies.
+    pub namespaces: Vec<Selection>,
+    /// Whether namespaces that hold data are replaced.
+    pub replace: bool,
+    /// What becomes of the backup's users.
+    pub users: UserMode,
+    /// Only check, and report what would be done.
+    pub dry_run: bool,
+    /// How long the cluster may be unavailable, and how long it waits for this client.
+    pub timeout: Duration,
+    /// A random number that identifies this restore.
+    pub request_id: u64,
+}
+
+/// A namespace of the backup, and the name that it gets.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Selection {
+    /// Its name in the backup.
+    pub source: String,
+    /// Its name in the cluster.
+    pub target: String,
+}
+
+/// What becomes of the backup's users and roles.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum UserMode {
+    /// They are left out.
+    Skip,
+    /// Those that the cluster lacks are added.
+    Add,
+    /// They also replace those of the same name.
+    Replace,
+}
+
+/// What was restored, or would be.
+#[derive(Clone, Debug, Serialize)]
+pub struct Report {
+    /// Whether nothing was changed.
+    pub dry_run: bool,
+    /// The time of the restored state, in milliseconds since the epoch.
+    pub time_ms: u64,
+    /// The size of what is read from the backup, before compression.
+    pub bytes: u64,
+    /// The namespaces.
+    pub namespaces: Vec<RestoredNamespace>,
+    /// Users and roles; `None` if they are left out.
+    pub access: Option<AccessChanges>,
+    /// The settings of the backup that do not fit the cluster.
+    pub notes: Vec<String>,
+}
+
+/// One namespace of a [`Report`].
+#[derive(Clone, Debug, Serialize)]
+pub struct RestoredNamespace {
+    /// Its name in the cluster.
+    pub name: String,
+    /// Its name in the backup.
+    pub source: String,
+    /// Its layout.
+    pub layout: api::Layout,
+    /// The number of its shards.
+    pub shards: usize,
+    /// Whether it held data when the restore began.
+    pub replaced: bool,
+}
+
+/// Why a restore failed. Nothing was restored, unless the outcome is unknown.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The backup cannot be read, or lacks what was asked for.
+    #[error(transparent)]
+    Backup(#[from] backup::Error),
+    /// The cluster refused, or was unavailable for too long.
+    #[error(transparent)]
+    Cluster(#[from] ClientError),
+    /// The options do not fit the backup.
+    #[error("{0}")]
+    Usage(String),
+    /// The restore cannot go on, for this reason.
+    #[error("{0}")]
+    Failed(String),
+    /// [`Control::stop`] was called.
+    #[error("interrupted")]
+    Interrupted,
+    /// The cluster did not confirm the last step. It has published everything or nothing.
+    #[error("the cluster did not confirm the last step, so either everything or nothing was restored: {0}")]
+    OutcomeUnknown(Box<Error>),
+}
+
+/// Runs a restore to its end.
+///
+/// # Errors
+/// See [`Error`].
+pub fn run(archive: &Archive, client: &Client, options: &Options, control: &Control) -> Result<Report, Error> {
+    control.set_phase("Reading the catalog");
+    let sources: Vec<String> = options.namespaces.iter().map(|selection| selection.source.clone()).collect();
+    let plan = archive.plan(options.at, &sources)?;
+    control.set_plan(plan.time, plan.bytes);
+    let selections = request::selections(&plan, options)?;
+    let mut request = request::begin(&plan, &selections, options);
+    let connection = Connection::open(client, options.timeout, control)?;
+
+    let (begun, access) = if options.dry_run {
+        request.users = read_users(archive, &plan, options.users, control)?;
+        let begun = client.begin_restore(&request)?;
+        let access = begun.access.clone();
+        (begun, access)
+    } else {
+        control.set_phase("Creating shards");
+        let begun = connection.begin(&request)?;
+        let job = Job { archive, plan: &plan, selections: &selections, users: options.users, connection: &connection };
+        let access = job.run(&begun.restore, control)?;
+        (begun, access)
+    };
+    let BegunRestore { restore, replaces, .. } = begun;
+    let describe = |(selection, wanted): (Selection, api::RestoreNamespace)| RestoredNamespace {
+        replaced: replaces.contains(&selection.target),
+        name: selection.target,
+        source: selection.source,
+        layout: wanted.layout,
+        shards: wanted.first_slots.len(),
+    };
+    Ok(Report {
+        dry_run: options.dry_run,
+        time_ms: plan.time.0,
+        bytes: plan.bytes,
+        namespaces: selections.into_iter().zip(request.namespaces).map(describe).collect(),
+        access: Some(access).filter(|_| options.users != UserMode::Skip),
+        notes: restore.notes,
+    })
+}
+
+/// Reads only the system shard, for its users.
+fn read_users(
+    archive: &Archive,
+    plan: &Plan,
+    mode: UserMode,
+    control: &Control,
+) -> Result<Option<RestoreUsers>, Error> {
+    let mut system = SystemRecords::new(mode);
+    if mode != UserMode::Skip {
+        archive.replay(&plan.only(ShardId::SYSTEM), &mut |_, batch, _| {
+            system.apply(batch);
+            control.check()
+        })?;
+    }
+    system.into_users()
+}
+
+/// A restore that has begun.
+struct Job<'a> {
+    archive: &'a Archive,
+    plan: &'a Plan,
+    selections: &'a [Selection],
+    users: UserMode,
+    connection: &'a Connection<'a>,
+}
+
+impl Job<'_> {
+    /// Loads and publishes the restore while another thread renews it, or cancels it.
+    fn run(&self, restore: &Restore, control: &Control) -> Result<AccessChanges, Error> {
+        thread::scope(|scope| {
+            let (_running, ended) = mpsc::channel::<()>();
+            let connection = self.connection;
+            scope.spawn(move || connection.keep_alive(restore.id, &ended));
+            let loaded = connection.await_shards(restore).and_then(|restore| self.load(&restore, control));
+            // After an interruption, the error of a part is only its consequence.
+            let request = control.check().and(loaded).inspect_err(|_| _ = connection.cancel(restore.id))?;
+            control.set_phase("Publishing");
+            self.publish(restore.id, &request)
+        })
+    }
+
+    fn load(&self, restore: &Restore, control: &Control) -> Result<PublishRestore, Error> {
+        control.set_phase("Loading");
+        let targets: BTreeMap<ShardId, u32> = request::targets(self.plan, self.selections, restore)?;
+        let mut system = SystemRecords::new(self.users);
+        let shards = Loader::run(self.connection, targets.values().copied(), |loader| {
+            self.archive.replay(self.plan, &mut |source, batch, done| {
+                control.set_done(done);
+                match targets.get(&source) {
+                    Some(shard) => loader.add(*shard, batch)?,
+                    None => system.apply(batch),
+                }
+                control.check()
+            })
+        })?;
+        Ok(PublishRestore { shards, users: system.into_users()? })
+    }
+
+    fn publish(&self, id: u32, request: &PublishRestore) -> Result<AccessChanges, Error> {
+        let error = match self.connection.call(None, |client| client.publish_restore(id, request)) {
+            Ok(access) => return Ok(access),
+            Err(error) => error,
+        };
+        // These answers are final. After any other, only a cancellation proves that no attempt has published the restore.
+        let is_refused = matches!(&error, Error::Cluster(ClientError::Api(error))
+            if matches!(error.code, ErrorCode::NamespaceNotEmpty | ErrorCode::RestoreNotFound));
+        Err(if self.connection.cancel(id) || is_refused { error } else { Error::OutcomeUnknown(Box::new(error)) })
+    }
+}

@@ -1,0 +1,93 @@
+//! Translates the plan of a backup into the request that begins its restore.
+
+use crate::{Error, Options, Selection};
+use api::{BeginRestore, Restore, RestoreNamespace, UpdateNamespace};
+use backup::{Plan, ShardPlan};
+use cluster::{Layout, NamespaceRecord, Policies};
+use std::collections::{BTreeMap, BTreeSet};
+use stdx::{ShardId, escape};
+
+/// The replication factor of a new cluster that has enough nodes.
+const USUAL_REPLICAS: u8 = 3;
+
+/// The namespaces to restore: those that were named, or all that the plan has.
+pub fn selections(plan: &Plan, options: &Options) -> Result<Vec<Selection>, Error> {
+    let ids: BTreeSet<_> = plan.shards.iter().map(|shard| shard.namespace).collect();
+    let records = ids.iter().filter_map(|id| plan.map.namespaces.get(id));
+    let names: Vec<&String> =
+        records.filter(|record| record.layout != Layout::System).map(|record| &record.name).collect();
+    if options.namespaces.is_empty() {
+        return Ok(names.into_iter().map(|name| Selection { source: name.clone(), target: name.clone() }).collect());
+    }
+    match options.namespaces.iter().find(|selection| !names.contains(&&selection.source)) {
+        Some(Selection { source, .. }) => Err(Error::Usage(format!(
+            "namespace {} holds the cluster's own records and cannot be restored; --users restores its users",
+            escape(source)
+        ))),
+        None => Ok(options.namespaces.clone()),
+    }
+}
+
+/// The record of a selected namespace, and its shards in the order of their slots.
+fn source<'a>(
+    plan: &'a Plan,
+    selection: &Selection,
+) -> (&'a NamespaceRecord, impl Iterator<Item = &'a ShardPlan> + use<'a>) {
+    let (id, record) = plan.map.namespace(&selection.source).expect("selections are namespaces of the plan");
+    (record, plan.shards.iter().filter(move |shard| shard.namespace == id))
+}
+
+pub fn begin(plan: &Plan, selections: &[Selection], options: &Options) -> BeginRestore {
+    let policies = Policies { audit: plan.map.audit.clone(), scaling: plan.map.scaling };
+    BeginRestore {
+        request_id: options.request_id,
+        time_ms: plan.time.0,
+        timeout_ms: u64::try_from(options.timeout.as_millis()).unwrap_or(u64::MAX),
+        replace: options.replace,
+        dry_run: options.dry_run,
+        namespaces: selections.iter().map(|selection| namespace(plan, selection)).collect(),
+        policies: options.namespaces.is_empty().then_some(policies),
+        users: None,
+    }
+}
+
+fn namespace(plan: &Plan, selection: &Selection) -> RestoreNamespace {
+    let (record, shards) = source(plan, selection);
+    let shards: Vec<_> = shards.collect();
+    let first = shards.first().and_then(|shard| plan.map.shards.get(&shard.id.0));
+    let retention = first.map(|shard| shard.retention).unwrap_or_default();
+    // A factor that only reflects the size of the source gives way to the target's default.
+    let system = plan.map.namespace("system").map(|(_, system)| system.replication_factor.min(USUAL_REPLICAS));
+    let settings = UpdateNamespace {
+        replicas: Some(record.replication_factor).filter(|factor| Some(*factor) != system),
+        regions: Some(record.regions.iter().cloned().collect()),
+        consistency: record.consistency.map(|level| level.to_string()),
+        port: record.port.filter(|_| selection.source == selection.target),
+    };
+    let count = u16::try_from(shards.len()).unwrap_or(u16::MAX);
+    RestoreNamespace {
+        name: selection.target.clone(),
+        layout: record.layout.into(),
+        first_slots: shards.iter().map(|shard| shard.slots.start).collect(),
+        settings,
+        initial_shards: if record.is_built_in() { count } else { record.initial_shards },
+        quota_bytes: retention.quota_bytes,
+        history_ms: retention.history_ms,
+        revisions: retention.revisions,
+    }
+}
+
+/// The hidden shard that each shard of the backup goes to.
+pub fn targets(plan: &Plan, selections: &[Selection], restore: &Restore) -> Result<BTreeMap<ShardId, u32>, Error> {
+    let hidden: BTreeMap<_, _> =
+        restore.shards.iter().map(|shard| ((shard.namespace.as_str(), shard.first_slot), shard.id)).collect();
+    let mut targets = BTreeMap::new();
+    for selection in selections {
+        for shard in source(plan, selection).1 {
+            let missing =
+                || Error::Failed(format!("the cluster has not created all shards of {}", escape(&selection.target)));
+            targets.insert(shard.id, *hidden.get(&(selection.target.as_str(), shard.slots.start)).ok_or_else(missing)?);
+        }
+    }
+    Ok(targets)
+}
