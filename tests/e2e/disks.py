@@ -383,7 +383,7 @@ def damaged_tables(report, system, models, name, where, least):
     victim = 2
     system.kill_node(victim)
     _wait_for_leaders(system, victim)
-    tables = [path for path in system.data_of(victim).glob("engine/keyspaces/*/tables/*") if path.stat().st_size >= least]
+    tables = [path for path in system.data_of(victim).glob("engine/*.table") if path.stat().st_size >= least]
     offsets = [(path, where(path.stat().st_size)) for path in tables]
     report.check(f"{name}: there are tables to damage", bool(tables))
     for path, offset in offsets:

@@ -46,8 +46,10 @@ const FORBIDDEN: &[(&str, &str)] = &[
 /// Files that are the real world's side of a seam.
 const EXEMPT: &[(&str, &str)] = &[
     ("crates/storage/src/disk", "the real disk behind the Disk trait"),
-    ("crates/storage/src/engine/fjall", "the real engine behind the Engine trait"),
-    ("crates/storage/src/engine/compactor", "its background thread"),
+    ("crates/storage/src/engine/fjall", "a real engine behind the Engine trait"),
+    ("crates/storage/src/engine/compactor", "the background thread of both real engines"),
+    ("crates/storage/src/engine/directory", "finds and opens a real engine"),
+    ("crates/storage/src/engine/migration", "converts one real engine's directory into the other's"),
 ];
 
 /// Reads every source file of the core.

@@ -114,6 +114,16 @@ pub enum StartError {
     /// The engine cannot be opened or read.
     #[error("cannot open the engine: {0}")]
     Engine(#[from] EngineError),
+    /// Encryption is on, and the engine has a format that cannot be encrypted.
+    #[error(
+        "encryption is on, but the engine must first be migrated to the format that supports it: {why}\n    {remedy}"
+    )]
+    EngineNotMigrated {
+        /// What prevents that.
+        why: String,
+        /// What the operator can do about it.
+        remedy: &'static str,
+    },
     /// A signal ended the process before it took part.
     #[error("stopped before the node took part in the cluster")]
     Stopped,

@@ -1,5 +1,5 @@
 //! Measures the applied-state store on a real disk:
-//! `cargo run --release -p storage --example engine_bench -- [directory] [keys] [part]`.
+//! `cargo run --release -p storage --example engine_bench -- [directory] [keys] [tables|encrypted|fjall] [part]`.
 //!
 //! Each part runs in a process of its own, so that its memory is its own. Times of single calls are CPU time of the thread.
 //!
@@ -7,13 +7,15 @@
 //! compress. The figures in docs/internals/engine.md come from here.
 
 use bytes::Bytes;
+use encryption::MemKeys;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use stdx::{Rng, ShardId};
 use storage::{
-    Applied, Batch, Change, Engine, FjallEngine, FjallOptions, Op, Purpose, Replica, Store, StoreOptions, View,
+    Applied, Batch, Change, Engine, FjallEngine, FjallOptions, Op, Purpose, Replica, Store, StoreOptions, TableEngine,
+    TableOptions, View,
 };
 
 #[global_allocator]
@@ -24,27 +26,30 @@ const LOOKUPS: u64 = 200_000;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
-const PARTS: [&str; 6] = ["sorted", "load", "reads", "fill", "reopen", "small"];
+const PARTS: [&str; 7] = ["sorted", "load", "reads", "fill", "reopen", "small", "queue"];
 
 fn main() -> Outcome<()> {
     let mut args = std::env::args().skip(1);
     let name = args.next().unwrap_or_else(|| "target/engine-bench".into());
     let keys: u64 = args.next().map_or(Ok(1_000_000), |n| n.parse())?;
+    let kind = args.next().unwrap_or_else(|| "tables".into());
     let dir = Path::new(&name);
+    let open = |part: &str| Opened::new(&kind, &dir.join(part));
     match args.next().as_deref() {
-        Some("sorted") => sorted_ingest(&dir.join("sorted"), keys),
-        Some("load") => replica_load(&dir.join("replica"), keys),
-        Some("reads") => replica_reads(&dir.join("replica"), keys),
-        Some("fill") => fill(&dir.join("large"), keys * 5),
-        Some("reopen") => reopen(&dir.join("large"), keys * 5),
-        Some("small") => small_ingests(&dir.join("small")),
+        Some("sorted") => sorted_ingest(&open("sorted")?, keys),
+        Some("load") => replica_load(&open("replica")?, keys),
+        Some("reads") => replica_reads(|| open("replica"), keys),
+        Some("fill") => fill(&open("large")?, keys * 5),
+        Some("reopen") => reopen(|| open("large"), keys * 5),
+        Some("small") => small_ingests(&open("small")?),
+        Some("queue") => queue(&open("queue")?, keys),
         Some(other) => Err(format!("no part is called {other}").into()),
         None => {
             let _ = std::fs::remove_dir_all(dir);
-            println!("{keys} keys of 35 bytes, values of {VALUE_BYTES} random bytes");
+            println!("{kind}: {keys} keys of 35 bytes, values of {VALUE_BYTES} random bytes");
             for part in PARTS {
                 let keys = keys.to_string();
-                std::process::Command::new(std::env::current_exe()?).args([&name, &keys, part]).status()?;
+                std::process::Command::new(std::env::current_exe()?).args([&name, &keys, &kind, part]).status()?;
             }
             Ok(std::fs::remove_dir_all(dir)?)
         }
@@ -64,33 +69,76 @@ fn value(rng: &mut Rng) -> Bytes {
     (0..VALUE_BYTES / 8).flat_map(|_| rng.next_u64().to_le_bytes()).collect::<Vec<u8>>().into()
 }
 
-fn engine(dir: &Path) -> Outcome<Arc<FjallEngine>> {
-    std::fs::create_dir_all(dir)?;
-    Ok(Arc::new(FjallEngine::open(dir, &FjallOptions::default())?))
+/// An engine, and a function that gives the runs in its first level and its bytes on disk.
+struct Opened {
+    engine: Arc<dyn Engine>,
+    shape: Box<dyn Fn() -> (usize, u64)>,
 }
 
-fn sorted_ingest(dir: &Path, keys: u64) -> Outcome<()> {
-    let engine = engine(dir)?;
+impl Opened {
+    fn new(kind: &str, dir: &Path) -> Outcome<Opened> {
+        std::fs::create_dir_all(dir)?;
+        let keys = Arc::new(MemKeys::new(1));
+        match kind {
+            "fjall" => {
+                let engine = Arc::new(FjallEngine::open(dir, &FjallOptions::default())?);
+                return Ok(Opened {
+                    engine: engine.clone(),
+                    shape: Box::new(move || (engine.first_level_tables(), engine.disk_bytes())),
+                });
+            }
+            "encrypted" => drop(keys.rotate()),
+            "tables" => {}
+            other => return Err(format!("no engine is called {other}").into()),
+        }
+        // Only the keys of a store have the prefix by which tables are grouped.
+        let group_bytes =
+            if dir.ends_with("sorted") || dir.ends_with("small") { 0 } else { TableOptions::STORE_GROUP_BYTES };
+        let engine = Arc::new(TableEngine::open(dir, &TableOptions { group_bytes, ..TableOptions::default() }, keys)?);
+        Ok(Opened { engine: engine.clone(), shape: Box::new(move || (engine.first_level_runs(), engine.disk_bytes())) })
+    }
+
+    fn store(&self) -> Outcome<Store> {
+        Ok(Store::open(self.engine.clone(), StoreOptions::default())?)
+    }
+
+    fn first_level_runs(&self) -> usize {
+        (self.shape)().0
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        (self.shape)().1
+    }
+
+    /// Waits until compaction has caught up, and ends it.
+    fn settle(&self) -> Outcome<()> {
+        while self.first_level_runs() >= 4 {
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        Ok(self.engine.close()?)
+    }
+}
+
+fn sorted_ingest(engine: &Opened, keys: u64) -> Outcome<()> {
     let mut all: Vec<Bytes> = (0..keys).map(key).collect();
     all.sort();
     let mut rng = Rng::new(1);
     let pairs: Vec<_> = all.into_iter().map(|k| (k, value(&mut rng))).collect();
-    let start = Instant::now();
-    engine.ingest(Purpose::State, &mut pairs.iter().map(|(k, v)| Change::put(k, v)))?;
-    let took = start.elapsed();
-    println!("sorted ingest of all at once: {took:.2?}, disk {}", mib(engine.disk_bytes()));
+    let (start, cpu) = (Instant::now(), cpu_ns());
+    engine.engine.ingest(Purpose::State, &mut pairs.iter().map(|(k, v)| Change::put(k, v)))?;
+    let (took, cpu) = (start.elapsed(), Duration::from_nanos(cpu_ns() - cpu));
+    println!("sorted ingest of all at once: {took:.2?}, CPU {cpu:.2?}, disk {}", mib(engine.disk_bytes()));
     Ok(())
 }
 
 /// Applies all keys in random order, eight to a batch, while another thread flushes.
-fn replica_load(dir: &Path, keys: u64) -> Outcome<()> {
-    let engine = engine(dir)?;
-    let store = Store::open(engine.clone(), StoreOptions::default())?;
+fn replica_load(engine: &Opened, keys: u64) -> Outcome<()> {
+    let store = engine.store()?;
     let replica = store.create_replica(ShardId(1), Applied::default())?;
     let written = io_bytes();
     let mut applying = 0;
     let mut peak = 0;
-    let mut most_tables = 0;
+    let mut most_runs = 0;
     let done = AtomicBool::new(false);
     let start = Instant::now();
     std::thread::scope(|scope| -> Outcome<()> {
@@ -114,7 +162,7 @@ fn replica_load(dir: &Path, keys: u64) -> Outcome<()> {
             applying += cpu_ns() - begin;
             if first % 8192 == 0 {
                 peak = peak.max(rss());
-                most_tables = most_tables.max(engine.first_level_tables());
+                most_runs = most_runs.max(engine.first_level_runs());
             }
             while store.must_wait() {
                 std::thread::sleep(Duration::from_millis(1));
@@ -125,10 +173,7 @@ fn replica_load(dir: &Path, keys: u64) -> Outcome<()> {
         Ok(())
     })?;
     let took = start.elapsed();
-    while engine.first_level_tables() >= 4 {
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    engine.close()?;
+    engine.settle()?;
     let user_bytes = keys * (35 + VALUE_BYTES as u64);
     println!(
         "applied through a replica: {took:.2?}, {:.0} ns per put applying, memory peak {} now {} ({:?})",
@@ -138,7 +183,8 @@ fn replica_load(dir: &Path, keys: u64) -> Outcome<()> {
         store.memory(),
     );
     println!(
-        "  write amplification {:.2}, disk {} for {} of data, at most {most_tables} tables in the first level",
+        "  CPU {:.2?}, write amplification {:.2}, disk {} for {} of data, at most {most_runs} runs in the first level",
+        process_cpu(),
         (io_bytes() - written) as f64 / user_bytes as f64,
         mib(engine.disk_bytes()),
         mib(user_bytes),
@@ -146,10 +192,9 @@ fn replica_load(dir: &Path, keys: u64) -> Outcome<()> {
     Ok(())
 }
 
-fn replica_reads(dir: &Path, keys: u64) -> Outcome<()> {
+fn replica_reads(open: impl Fn() -> Outcome<Opened>, keys: u64) -> Outcome<()> {
     let start = Instant::now();
-    let engine = engine(dir)?;
-    let store = Store::open(engine.clone(), StoreOptions::default())?;
+    let store = open()?.store()?;
     let opened = start.elapsed();
     let replica = store.replica(ShardId(1)).ok_or("no replica")?;
     let mut rng = Rng::new(3);
@@ -178,7 +223,7 @@ fn replica_reads(dir: &Path, keys: u64) -> Outcome<()> {
     lookups("get, one key in the active table", &replica, &vec![active[0].clone(); LOOKUPS as usize])?;
     lookups("get, 10,000 keys, cached, beside that table", &replica, &cold[50_000..60_000])?;
     lookups("get, the same again", &replica, &cold[50_000..60_000])?;
-    let start = Instant::now();
+    let start = cpu_ns();
     let mut seen = 0u64;
     for first in (0..keys).step_by(keys as usize / 1000) {
         let from = key(first);
@@ -187,7 +232,7 @@ fn replica_reads(dir: &Path, keys: u64) -> Outcome<()> {
             if seen.is_multiple_of(10) { std::ops::ControlFlow::Break(()) } else { std::ops::ControlFlow::Continue(()) }
         })?;
     }
-    println!("scan of 10 pairs: {:.1?}", start.elapsed() / 1000);
+    println!("scan of 10 pairs: {:.1?}", Duration::from_nanos(cpu_ns() - start) / 1000);
     let start = Instant::now();
     let checksum = replica.snapshot()?.checksum()?;
     println!("checksum of everything: {:.2?} ({checksum:x}), memory {}", start.elapsed(), mib(rss()));
@@ -232,9 +277,8 @@ fn lookups(what: &str, replica: &Replica, keys: &[Bytes]) -> Outcome<()> {
     Ok(())
 }
 
-fn fill(dir: &Path, keys: u64) -> Outcome<()> {
-    let engine = engine(dir)?;
-    let store = Store::open(engine.clone(), StoreOptions::default())?;
+fn fill(engine: &Opened, keys: u64) -> Outcome<()> {
+    let store = engine.store()?;
     let replica = store.create_replica(ShardId(1), Applied::default())?;
     let mut rng = Rng::new(5);
     let mut peak = 0;
@@ -247,15 +291,21 @@ fn fill(dir: &Path, keys: u64) -> Outcome<()> {
         }
     }
     store.flush()?;
-    let (disk, tables) = (mib(engine.disk_bytes()), engine.first_level_tables());
-    println!("{keys} keys: disk {disk}, {tables} tables in the first level, memory peak {}", mib(peak));
+    engine.settle()?;
+    let (disk, amplification) =
+        (mib(engine.disk_bytes()), io_bytes() as f64 / (keys * (35 + VALUE_BYTES as u64)) as f64);
+    println!(
+        "{keys} keys: CPU {:.2?}, write amplification {amplification:.2}, disk {disk}, memory peak {}",
+        process_cpu(),
+        mib(peak)
+    );
     Ok(())
 }
 
-fn reopen(dir: &Path, keys: u64) -> Outcome<()> {
+fn reopen(open: impl Fn() -> Outcome<Opened>, keys: u64) -> Outcome<()> {
     let before = rss();
     let start = Instant::now();
-    let store = Store::open(engine(dir)?, StoreOptions::default())?;
+    let store = open()?.store()?;
     let opened = start.elapsed();
     let replica = store.replica(ShardId(1)).ok_or("no replica")?;
     replica.read().get(&key(7))?.ok_or("a key is missing")?;
@@ -267,8 +317,7 @@ fn reopen(dir: &Path, keys: u64) -> Outcome<()> {
     Ok(())
 }
 
-fn small_ingests(dir: &Path) -> Outcome<()> {
-    let engine = engine(dir)?;
+fn small_ingests(engine: &Opened) -> Outcome<()> {
     let (rounds, mut most) = (1000u64, 0);
     let mut rng = Rng::new(6);
     let start = Instant::now();
@@ -276,13 +325,38 @@ fn small_ingests(dir: &Path) -> Outcome<()> {
         let mut keys: Vec<Bytes> = (0..100).map(|n| key((round * 100 + n) % 20_000)).collect();
         keys.sort();
         let pairs: Vec<_> = keys.into_iter().map(|k| (k, value(&mut rng))).collect();
-        engine.ingest(Purpose::State, &mut pairs.iter().map(|(k, v)| Change::put(k, v)))?;
-        most = most.max(engine.first_level_tables());
+        engine.engine.ingest(Purpose::State, &mut pairs.iter().map(|(k, v)| Change::put(k, v)))?;
+        most = most.max(engine.first_level_runs());
     }
     println!(
-        "{rounds} ingestions of 100 keys: {:.1?} each, at most {most} tables in the first level",
+        "{rounds} ingestions of 100 keys: {:.1?} each, at most {most} runs in the first level",
         start.elapsed() / rounds as u32
     );
+    Ok(())
+}
+
+/// A queue beside idle data: each flush appends jobs, of which it also removes most, and removes those left by the flush before.
+fn queue(engine: &Opened, keys: u64) -> Outcome<()> {
+    let (rounds, jobs, mut rng) = (100, 40_000, Rng::new(7));
+    let record = |shard: u8, n: u64| [&[0, 0, 0, shard, 0, 0, 0, 1, 0x20][..], &n.to_be_bytes()].concat();
+    let ingest = |changes: Vec<(Vec<u8>, Option<Bytes>)>| {
+        let mut changes = changes.iter().map(|(key, value)| Change { prefix: &[], key, value: value.as_deref() });
+        engine.engine.ingest(Purpose::State, &mut changes)
+    };
+    let (idle, ends) = (keys / 4, |round: u64| [1, 4].map(|shard| (record(shard, 0), Some(round.to_string().into()))));
+    for part in 0..10 {
+        ingest((part..idle).step_by(10).map(|n| (record(2, n), Some(value(&mut rng)))).collect())?;
+    }
+    let (written, cpu) = (io_bytes(), process_cpu());
+    for round in 1..=rounds {
+        let ([first, last], end) = (ends(round), (round + 1) * jobs);
+        let waiting = end - jobs / 4;
+        let changes = (waiting - jobs..end).map(|n| (record(3, n), (n >= waiting).then(|| value(&mut rng))));
+        ingest([first].into_iter().chain(changes).chain([last]).collect())?;
+    }
+    engine.settle()?;
+    let (cpu, written, disk) = (process_cpu() - cpu, mib(io_bytes() - written), mib(engine.disk_bytes()));
+    println!("{} jobs beside {idle} idle keys: CPU {cpu:.2?}, written {written}, disk {disk}", rounds * jobs);
     Ok(())
 }
 
@@ -295,6 +369,11 @@ fn scatter(n: u64, keys: u64) -> u64 {
 fn cpu_ns() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
+}
+
+/// CPU time of all threads.
+fn process_cpu() -> Duration {
+    rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
 fn mib(bytes: u64) -> String {

@@ -21,7 +21,10 @@ mod view;
 pub use batch::{Batch, Op};
 pub use disk::{Disk, DiskFile};
 pub use disk_real::{RealDisk, RealFile};
-pub use engine::{Change, Engine, Fault, FjallEngine, FjallOptions, MAX_ENGINE_KEY_BYTES, MemEngine, Purpose};
+pub use engine::{
+    Change, Engine, EngineFormat, Fault, FjallEngine, FjallOptions, MAX_ENGINE_KEY_BYTES, MIGRATION_EXTENSIONS,
+    MemEngine, Migration, MigrationStep, Purpose, TableEngine, TableOptions,
+};
 pub use memdisk::{DiskStats, MemDisk, MemFile, SECTOR_BYTES};
 pub use replica::{
     Applied, Checksum, Chunk, FlushReport, GarbageReport, Install, MemoryUse, ReadGuard, Replica, ReplicaSnapshot,

@@ -418,8 +418,10 @@ impl Disk for MemDisk {
         state.change()?;
         state.stalled += state.sync_delay;
         let before = std::mem::replace(&mut state.durable_names, state.names.clone());
-        state.directory_changes.clear();
-        for id in before.into_values() {
+        let changed = std::mem::take(&mut state.directory_changes).into_iter().map(|change| match change {
+            DirectoryChange::Link(_, id) | DirectoryChange::Unlink(_, id) | DirectoryChange::Rename(_, _, id) => id,
+        });
+        for id in before.into_values().chain(changed) {
             state.collect(id);
         }
         Ok(())

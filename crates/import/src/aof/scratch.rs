@@ -1,4 +1,4 @@
-//! A private store in a temporary folder that evaluates commands as a shard does, except that nothing in it ever expires.
+//! A private, encrypted store in a temporary folder that evaluates commands as a shard does, except that nothing in it ever expires.
 //!
 //! Redis loads an AOF that way, too: a key whose expiry time has passed may get a later one further down in the file, and
 //! where a key did expire, Redis logged a `DEL`. So the clock stands at 0, and the expiry times go to the target as they are.
@@ -18,7 +18,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::time::{SystemTime, UNIX_EPOCH};
 use stdx::Rng;
-use storage::{Change, Engine as _, EngineError, FjallEngine, FjallOptions, Op, Purpose, View as _};
+use storage::{Change, Engine as _, EngineError, Op, Purpose, TableEngine, TableOptions, View as _};
 use tempfile::TempDir;
 
 /// Bytes of changes that are kept in memory before they go to disk.
@@ -30,7 +30,7 @@ const CHANGE_BYTES: usize = 256;
 pub struct Scratch(RefCell<Store>);
 
 struct Store {
-    engine: FjallEngine,
+    engine: TableEngine,
     /// Changes that the engine does not have yet, as the evaluator reads them.
     overlay: Overlay,
     /// The same changes, for the engine.
@@ -54,7 +54,8 @@ impl Scratch {
     /// Its folder cannot be made or used.
     pub fn new() -> Result<Scratch, FileError> {
         let folder = temporary_folder()?;
-        let engine = FjallEngine::open(&folder.path().join("engine"), &FjallOptions::default()).map_err(failed)?;
+        let key = crate::temporary::key().map_err(FileError::Temporary)?;
+        let engine = TableEngine::open(&folder.path().join("engine"), &TableOptions::default(), key).map_err(failed)?;
         Ok(Scratch(RefCell::new(Store {
             engine,
             overlay: Overlay::new(),

@@ -82,9 +82,25 @@ fn every_file(count: usize, signals: &[Signal]) {
         }
     }
     cluster.check();
-    assert!(done.len() > 60, "{done:?}");
+    for role in [
+        "identity.json (last)",
+        "engine (last)",
+        "engine/MANIFEST (last)",
+        "engine/N.table (last)",
+        "log-0/N.log (first)",
+    ] {
+        assert!(
+            [Fault::Missing, Fault::Emptied].iter().all(|fault| done.contains(&(role.to_owned(), *fault))),
+            "{role}: {done:?}"
+        );
+    }
     if count == 1 {
-        assert!(refused.contains("log-0/N.log (last)") && !refused.contains("engine/0.jnl (last)"), "{refused:?}");
+        assert!(
+            refused.contains("log-0/N.log (last)")
+                && refused.contains("engine/MANIFEST (last)")
+                && !refused.contains("engine/LOCK (last)"),
+            "{refused:?}"
+        );
     } else {
         assert_eq!(Vec::from_iter(refused), ["identity.json (last)"], "everything else is rebuilt");
     }

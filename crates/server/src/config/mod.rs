@@ -103,6 +103,8 @@ pub struct Config {
     pub join: Join,
     /// Where the log and the engine live. Writable, or it can be created.
     pub data_dir: PathBuf,
+    /// Whether the engine compresses new tables.
+    pub compression: bool,
     /// Clients of other machines are served only once the default user has a password.
     pub protected_mode: bool,
     /// Whether a standalone Redis client is disconnected instead of being told that the cluster is unavailable.

@@ -208,6 +208,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Size of one worker's log at which replicas that are behind get a snapshot instead of holding the log back. At least four segments."),
     row("limits.log.reserve", size(0, 1024 * GIB), "64MiB",
         "Free disk space kept back. Below it writes are refused with an error, and reads go on, until there is space again. At least two segments."),
+    row("storage.compression", Kind::Bool, "true",
+        "Compress the engine's tables with LZ4. A change applies to the tables that are written afterwards. Below cluster version 20, tables are always compressed."),
     row("timeouts.request", duration(ms(10), ms(600_000)), "5s",
         "A command, from its arrival; then an error says whether its outcome is known."),
     row("timeouts.leader_wait", duration(ms(0), ms(600_000)), "2s",

@@ -140,6 +140,7 @@ impl<'a> Typed<'a> {
             own.region.clone_from(&advertise.region);
         }
         Config {
+            compression: self.flag("storage.compression"),
             protected_mode: self.flag("protected_mode"),
             closes_when_unavailable: self.text("when_unavailable") == "close",
             sentinel_mode: self.flag("sentinel_mode"),

@@ -6,10 +6,10 @@
 use super::DataDir;
 use crate::error::StartError;
 use ::node::{Boot, worker_of};
-use cluster::ShardRecord;
+use cluster::{Feature, ShardRecord};
 use stdx::NodeId;
 use storage::log::Recovered;
-use storage::{EngineError, FjallEngine, Store};
+use storage::{EngineError, EngineFormat, Store};
 
 /// Whether no other node has a replica of a shard. While it moves, the nodes that it comes from still do.
 fn is_only_replica(node: NodeId, shard: &ShardRecord) -> bool {
@@ -30,7 +30,21 @@ impl DataDir {
     pub fn check_engine_exists(&self, logs: &[&Recovered]) -> Result<(), EngineError> {
         // The engine is created before the first record of any log is written.
         let was_created = logs.iter().any(|log| !log.groups.is_empty() || !log.damaged.is_empty());
-        if was_created { FjallEngine::check_exists(&self.engine()) } else { Ok(()) }
+        if was_created { self.engine_format()?.check_exists(&self.engine()) } else { Ok(()) }
+    }
+
+    /// The format that the engine should have. It is fjall's as long as an earlier release may come back.
+    #[must_use]
+    pub fn preferred_engine_format(&self) -> EngineFormat {
+        if self.level().allows(Feature::Encryption) { EngineFormat::Tables } else { EngineFormat::Fjall }
+    }
+
+    /// The format that the engine has, or gets if there is none.
+    ///
+    /// # Errors
+    /// When its directory cannot be read.
+    pub fn engine_format(&self) -> Result<EngineFormat, EngineError> {
+        Ok(EngineFormat::of(&self.engine())?.unwrap_or(self.preferred_engine_format()))
     }
 
     /// Checks that other nodes have replicas of all shards whose log has lost a file or a part of one, and logs such losses.

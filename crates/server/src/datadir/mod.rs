@@ -11,6 +11,7 @@
 //!     keyring.json    with encryption: the data keys, wrapped by the master key
 //!     log-0/ …        a worker's log
 //!     engine/         applied state
+//!     engine.next/, engine.fjall/  the engine's two formats while it is migrated
 //!     engine.rebuild  why the engine is to be set aside at the next start, if it is
 //!     engine.damaged-1  the last engine that was set aside
 //! ```
@@ -417,6 +418,7 @@ fn is_own_entry(name: &str) -> bool {
     numbered(LOG)
         || numbered(ENGINE_DAMAGED)
         || ["LOCK", IDENTITY, JOINED, NODES, MAP, KEY_RING, ENGINE, ENGINE_MARK].into_iter().any(named)
+        || storage::MIGRATION_EXTENSIONS.iter().any(|extension| name == format!("{ENGINE}.{extension}"))
         || name == crate::config::CERTIFICATES_DIRECTORY
 }
 

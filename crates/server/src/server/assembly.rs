@@ -1,6 +1,6 @@
 //! Bringing the parts of a node together.
 
-use super::engine::open_store;
+use super::engine::{check_space_to_encrypt, migrate_engine, open_store};
 use super::listeners::{Entrance, Listeners};
 use super::{Server, Signals, Threads, keep_time, start_flusher, stateless, watch_engine};
 use crate::admin;
@@ -90,6 +90,7 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
         (hello.standing, hello.joined, hello.life) = (standing(&data), data.joined(), data.life());
         entrance.wait(&reason, confirm_identity(&config, &hello, &entrance.peer, &reason))??;
     }
+    check_space_to_encrypt(&config, &data)?;
     let node_keys = unlocked.activate(&mut data)?;
     config.advertise.joined = data.joined();
     (hello.joined, hello.life) = (data.joined(), data.begin_life());
@@ -268,6 +269,7 @@ fn open_state(
     let is_rebuildable = config.peers.len() > 1 && !data.has_unreplicated_data(config.node);
     let logs: Vec<&Recovered> = recovered.iter().map(|(_, log)| log).collect();
     let open = || {
+        migrate_engine(config, data, keys, entrance)?;
         match data.check_engine_exists(&logs) {
             Err(EngineError::Damaged(why)) if is_rebuildable => {
                 tracing::warn!("{why}; this node's replicas are rebuilt from other nodes")

@@ -172,11 +172,9 @@ fn a_damaged_engine_is_set_aside_and_rebuilt() {
     // The drain writes the state to the engine; every table ends with where its parts are.
     cluster.stop_node(1);
     let data = cluster.dir.path().join("n2");
-    let keyspaces = std::fs::read_dir(data.join("engine/keyspaces")).unwrap();
-    let tables = keyspaces.filter_map(|k| std::fs::read_dir(k.unwrap().path().join("tables")).ok()).flatten();
+    let files = std::fs::read_dir(data.join("engine")).unwrap().map(|entry| entry.unwrap().path());
     let mut changed = 0;
-    for table in tables {
-        let path = table.unwrap().path();
+    for path in files.filter(|path| path.extension().is_some_and(|extension| extension == "table")) {
         let mut bytes = std::fs::read(&path).unwrap();
         let at = bytes.len() - 40;
         bytes[at] ^= 0x10;

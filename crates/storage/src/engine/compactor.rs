@@ -9,7 +9,17 @@ use crate::EngineError;
 use parking_lot::{Condvar, Mutex};
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// Runs in the first level beyond which an ingestion waits for compaction: each one costs every read a filter probe.
+const FREE_RUNS: usize = 10;
+/// From so many runs on, an ingestion fails when compaction does.
+const FAILING_RUNS: usize = 16;
+/// The wait for the first run beyond those that are free, and the longest.
+const DELAY_MIN: Duration = Duration::from_millis(10);
+const DELAY_MAX: Duration = Duration::from_secs(10);
+/// How often a wait looks at the first level, in case it has missed the end of a round.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether anybody writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,11 +35,15 @@ pub(super) enum Pace {
 pub(super) enum Round {
     /// Something was reorganized; there may be more to do.
     Progress,
+    /// A step of work that is sure to end. Any number of these may follow each other.
+    Step,
+    /// A step of work that is not urgent. The thread rests for as long as the step took.
+    Paced,
     /// Nothing is left to do.
     Idle,
 }
 
-/// Rounds in a row at most, so that a strategy that never settles cannot keep a core busy.
+/// Rounds of `Progress` in a row at most, so that a strategy that never settles cannot keep a core busy.
 const ROUNDS_PER_SIGNAL: usize = 64;
 
 #[derive(Default)]
@@ -73,8 +87,27 @@ impl Compactor {
         self.shared.wake.notify_one();
     }
 
+    /// Delays an ingestion while compaction is behind. `backlog` gives the runs in the first level, and whether they need the longest delay.
+    ///
+    /// # Errors
+    /// That of compaction, if it fails while many runs wait.
+    pub(super) fn throttle(&self, backlog: impl Fn() -> Result<(usize, bool), EngineError>) -> Result<(), EngineError> {
+        let began = Instant::now();
+        loop {
+            let (runs, is_heavy) = backlog()?;
+            let left = if is_heavy { DELAY_MAX } else { delay(runs) }.saturating_sub(began.elapsed());
+            if left.is_zero() {
+                return Ok(());
+            }
+            self.signal();
+            if let Some(error) = self.wait_for_round(left.min(LOOK_INTERVAL)) {
+                return if runs < FAILING_RUNS { Ok(()) } else { Err(error) };
+            }
+        }
+    }
+
     /// Waits until a round ends or `limit` passes, then returns the error of the last round, if it failed.
-    pub(super) fn wait_for_round(&self, limit: Duration) -> Option<EngineError> {
+    fn wait_for_round(&self, limit: Duration) -> Option<EngineError> {
         let mut signals = self.shared.signals.lock();
         self.shared.rounds_done.wait_for(&mut signals, limit);
         signals.error.clone()
@@ -102,10 +135,17 @@ impl Drop for Compactor {
     }
 }
 
+/// How long an ingestion waits while so many runs lie in the first level. It grows by degrees, so that writers find the pace that compaction
+/// keeps. Stopped at one threshold, they would stand still for all of a long compaction, and longer than their requests may take.
+fn delay(runs: usize) -> Duration {
+    let excess = u32::try_from(runs.saturating_sub(FREE_RUNS)).unwrap_or(u32::MAX);
+    DELAY_MIN.saturating_mul(excess.saturating_mul(excess)).min(DELAY_MAX)
+}
+
 fn run(shared: &Shared, calm_after: Duration, mut round: impl FnMut(Pace) -> Result<Round, EngineError>) {
     platform::lower_thread_priority();
     loop {
-        let pace = {
+        let mut pace = {
             let mut signals = shared.signals.lock();
             let idle = |signals: &mut Signals| !signals.pending && !signals.stop;
             shared.wake.wait_while_for(&mut signals, idle, calm_after);
@@ -114,15 +154,40 @@ fn run(shared: &Shared, calm_after: Duration, mut round: impl FnMut(Pace) -> Res
             }
             if std::mem::take(&mut signals.pending) { Pace::Busy } else { Pace::Calm }
         };
-        for _ in 0..ROUNDS_PER_SIGNAL {
+        let mut rounds = 0;
+        while rounds < ROUNDS_PER_SIGNAL {
+            let began = Instant::now();
             let result = round(pace);
             let mut signals = shared.signals.lock();
-            let again = matches!(result, Ok(Round::Progress)) && !signals.stop;
-            signals.error = result.err();
+            signals.error = result.clone().err();
             shared.rounds_done.notify_all();
-            if !again {
-                break;
+            match result {
+                Ok(Round::Progress) => rounds += 1,
+                Ok(Round::Step) => {}
+                Ok(Round::Paced) => {
+                    shared.wake.wait_while_for(&mut signals, |signals| !signals.stop, began.elapsed());
+                }
+                Ok(Round::Idle) | Err(_) => break,
+            }
+            if signals.stop {
+                return;
+            }
+            if signals.pending {
+                pace = Pace::Busy;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writers_are_slowed_by_degrees() {
+        assert_eq!(
+            [0, 10, 11, 16, 20, 42, usize::MAX].map(|runs| delay(runs).as_millis()),
+            [0, 0, 10, 360, 1_000, 10_000, 10_000]
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! The engine on disk: fjall 3, a log-structured merge tree, used through sorted ingestion only.
+//! The engine of data directories below cluster version 20: fjall 3, a log-structured merge tree, used through sorted ingestion only.
 //!
 //! What was checked in the sources of fjall 3.1.13 and lsm-tree 3.1.10, and what follows from it:
 //!
@@ -36,6 +36,8 @@ mod files;
 mod large;
 mod merger;
 
+pub(super) use files::is_fjall_entry;
+
 use super::compactor::Compactor;
 use super::value::copied;
 use super::{Change, Engine, MAX_ENGINE_KEY_BYTES, Purpose};
@@ -71,20 +73,6 @@ const MEMTABLE_BYTES: u64 = 1024 * 1024;
 const JOURNAL_BYTES: u64 = 64 * 1024 * 1024;
 /// Open files kept by fjall.
 const MAX_OPEN_FILES: usize = 256;
-/// Runs in the first level beyond which an ingestion waits for compaction: each one costs every read a filter probe. A flush is a run; the tables
-/// of a copy, which do not overlap, are one together.
-const L0_FREE_RUNS: usize = 10;
-/// From so many on an ingestion fails when compaction does.
-const L0_FAILING_RUNS: usize = 16;
-/// The wait for the first run beyond those that are free, and the longest.
-const DELAY_MIN: Duration = Duration::from_millis(10);
-const DELAY_MAX: Duration = Duration::from_secs(10);
-/// How often a wait looks at the first level, should it have missed the end of a merge.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// A removal may go on down to this part (1/n) of the reserve of ingestion. Not to the end: a write that fails leaves its table behind.
-const REMOVAL_RESERVE_PART: u64 = 4;
-/// A copy leaves so many times the reserve of ingestion free: tables must be merged after it was given up.
-const COPY_RESERVES: u64 = 4;
 /// Compression by level. What lies in the first two is soon written again, and is 64 MiB and a few flushes at most: not worth the processors'
 /// time. Ingestion uses the second entry; the first is for memtables, which stay empty.
 const COMPRESSION: [CompressionType; 3] = [CompressionType::None, CompressionType::None, CompressionType::Lz4];
@@ -196,7 +184,7 @@ impl FjallEngine {
             tree: tree.clone(),
             table_bytes: options.table_bytes,
             scarce_bytes: options.scarce_bytes,
-            least_bytes: reserve_bytes / REMOVAL_RESERVE_PART,
+            least_bytes: Purpose::Removal.reserve(reserve_bytes),
             failed: None,
         };
         let compactor = Compactor::start(options.calm_after, move |pace| merger.round(pace))?;
@@ -210,6 +198,17 @@ impl FjallEngine {
     /// `Damaged` names what is missing; `Io`.
     pub fn check_exists(path: &Path) -> Result<(), EngineError> {
         check::check_exists(path).map_err(|e| translate_io(&e))
+    }
+
+    /// Bytes of the table files in the directory `path`, without opening the engine.
+    pub(super) fn table_file_bytes(path: &Path) -> std::io::Result<u64> {
+        let mut bytes = 0;
+        for tree in files::trees(path)? {
+            for table in files::if_there(std::fs::read_dir(tree.join(files::TABLES)))?.into_iter().flatten() {
+                bytes += table?.metadata()?.len();
+            }
+        }
+        Ok(bytes)
     }
 
     /// Tables in the first level.
@@ -227,27 +226,11 @@ impl FjallEngine {
     /// Waits while too many runs lie in the first level, or runs with too large values, so that reads stay cheap and
     /// the memory of compaction stays bounded.
     fn wait_for_compaction(&self) -> Result<(), EngineError> {
-        let began = Instant::now();
-        loop {
-            let runs = self.tree.first_level()?.runs;
+        self.compactor.throttle(|| {
             let is_heavy = self.tree.compaction_bytes()? >= self.table_bytes.saturating_mul(WAIT_AT_TABLES);
-            let left = if is_heavy { DELAY_MAX } else { delay(runs) }.saturating_sub(began.elapsed());
-            if left.is_zero() {
-                return Ok(());
-            }
-            self.compactor.signal();
-            if let Some(error) = self.compactor.wait_for_round(left.min(LOOK_INTERVAL)) {
-                return if runs < L0_FAILING_RUNS { Ok(()) } else { Err(error) };
-            }
-        }
+            Ok((self.tree.first_level()?.runs, is_heavy))
+        })
     }
-}
-
-/// How long an ingestion waits while so many runs lie in the first level. It grows by degrees, so that writers find the pace that compaction
-/// keeps: stopped at one threshold, they would stand still for all of a long merge, and longer than their requests may take.
-fn delay(runs: usize) -> Duration {
-    let excess = u32::try_from(runs.saturating_sub(L0_FREE_RUNS)).unwrap_or(u32::MAX);
-    DELAY_MIN.saturating_mul(excess.saturating_mul(excess)).min(DELAY_MAX)
 }
 
 /// Makes the engine's own place durable: fjall syncs what is in its directories, but not every entry that leads there.
@@ -394,11 +377,7 @@ impl View for FjallEngine {
 
 impl Engine for FjallEngine {
     fn check_room(&self, purpose: Purpose) -> Result<(), EngineError> {
-        self.tree.check_free(match purpose {
-            Purpose::Removal => self.reserve_bytes / REMOVAL_RESERVE_PART,
-            Purpose::State => self.reserve_bytes,
-            Purpose::Copy => self.reserve_bytes.saturating_mul(COPY_RESERVES),
-        })
+        self.tree.check_free(purpose.reserve(self.reserve_bytes))
     }
 
     fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), EngineError> {
@@ -583,14 +562,6 @@ fn translate_io(error: &std::io::Error) -> EngineError {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn writers_are_slowed_by_degrees() {
-        assert_eq!(
-            [0, 10, 11, 16, 20, 42, usize::MAX].map(|runs| delay(runs).as_millis()),
-            [0, 0, 10, 360, 1_000, 10_000, 10_000]
-        );
-    }
 
     /// It would be met again by each process that only ended for it.
     #[test]

@@ -6,21 +6,28 @@
 //! ```
 //!
 //! The engine never sees single writes: the log is the write-ahead log, and state arrives in sorted runs. That is all
-//! the trait asks for, so that another engine can take its place.
+//! the trait asks for. `table` is the engine on disk. `fjall` serves data directories that an earlier release must still be able
+//! to open, and `migration` converts them.
 //!
 //! Not here: shards, replicas and caching (see `replica`), and the log.
 
 mod compactor;
+mod directory;
 mod fjall;
 mod long_keys;
 mod mem;
+mod migration;
+mod table;
 #[cfg(test)]
 mod tests;
 pub(crate) mod value;
 
+pub use directory::EngineFormat;
 pub use fjall::{FjallEngine, FjallOptions};
 pub(crate) use long_keys::LongKeys;
 pub use mem::{Fault, MemEngine};
+pub use migration::{MIGRATION_EXTENSIONS, Migration, MigrationStep};
+pub use table::{TableEngine, TableOptions};
 
 use crate::{EngineError, View};
 use encryption::KeyId;
@@ -64,6 +71,18 @@ pub enum Purpose {
     State,
     /// A snapshot beside the state that it replaces. Should it not fit, there must be room to remove it again.
     Copy,
+}
+
+impl Purpose {
+    /// The free bytes that it needs, given those that applied state needs.
+    fn reserve(self, state_bytes: u64) -> u64 {
+        match self {
+            Purpose::Removal => state_bytes / 4,
+            Purpose::State => state_bytes,
+            // Tables must be compacted after a copy was given up.
+            Purpose::Copy => state_bytes.saturating_mul(4),
+        }
+    }
 }
 
 /// A durable ordered map. Reading (`View`) uses full engine keys and may go on during every other call.

@@ -1,11 +1,13 @@
-//! What `Engine` promises, checked on both engines, and what only the one on disk can get wrong.
+//! What `Engine` promises, checked on all engines, and what only fjall can get wrong. The table engine has more tests of its own.
 
 mod files;
 
 use super::*;
 use bytes::Bytes;
+use encryption::{Keys, MemKeys, NoKeys};
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use stdx::Rng;
 
@@ -116,6 +118,52 @@ fn fjall_engine_keeps_its_promises() {
     keeps_its_promises(&on_disk(dir.path()));
     let reopened = on_disk(dir.path());
     assert_eq!(keys(&reopened, "a", "e"), "b=2 c=1 d=2");
+}
+
+fn tables(path: &Path, keys: Arc<dyn Keys>) -> Result<TableEngine, EngineError> {
+    let options = TableOptions { table_bytes: 64 * 1024, reserve_bytes: 0, scarce_bytes: 0, ..TableOptions::default() };
+    TableEngine::open(path, &options, keys)
+}
+
+#[test]
+fn table_engine_keeps_its_promises() {
+    let (dir, data_keys) = (tempfile::tempdir().unwrap(), Arc::new(MemKeys::new(1)));
+    data_keys.rotate();
+    keeps_its_promises(&tables(dir.path(), data_keys.clone()).unwrap());
+    let reopened = tables(dir.path(), data_keys.clone()).unwrap();
+    assert_eq!(keys(&reopened, "a", "e"), "b=2 c=1 d=2");
+    assert!(matches!(tables(dir.path(), data_keys.clone()).err(), Some(EngineError::Io(_))), "a second owner");
+
+    let active = data_keys.rotate();
+    reopened.compact();
+    eventually("all files are rewritten", || reopened.bytes_by_key().keys().eq([&active]));
+    assert_eq!(keys(&reopened, "a", "e"), "b=2 c=1 d=2");
+}
+
+#[test]
+fn table_engine_compacts_in_the_background() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = tables(dir.path(), Arc::new(NoKeys)).unwrap();
+    for round in 0..100 {
+        ingest(&engine, &[("a", Some(&round.to_string())), ("z", Some(""))]).unwrap();
+        assert!(engine.first_level_runs() <= 24, "round {round}");
+    }
+    eventually("merged tables are deleted", || std::fs::read_dir(dir.path()).unwrap().count() <= 10);
+    assert_eq!(keys(&engine, "a", "b"), "a=99");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn table_engine_keeps_few_files_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = TableOptions { table_bytes: 1, reserve_bytes: 0, scarce_bytes: 0, ..TableOptions::default() };
+    let engine = TableEngine::open(dir.path(), &options, Arc::new(NoKeys)).unwrap();
+    engine.close().unwrap();
+    ingest_all(&engine, (0..400).map(|k| (b(&format!("k{k:03}")), Some(b("v"))))).unwrap();
+    assert_eq!(keys(&engine, "k", "l").split(' ').count(), 400);
+    let targets = std::fs::read_dir("/proc/self/fd").unwrap().filter_map(|fd| std::fs::read_link(fd.ok()?.path()).ok());
+    let open = targets.filter(|target| target.starts_with(dir.path())).count();
+    assert!((100..=258).contains(&open), "{open}");
 }
 
 #[test]

@@ -28,6 +28,11 @@ const VERSION_BYTES: &[u8] = b"FJL\x03";
 /// for a place to begin one.
 const BEGINNINGS: [&str; 2] = [JOURNAL, VERSION];
 
+/// Whether an entry of this name shows that a directory is fjall's.
+pub(in crate::engine) fn is_fjall_entry(name: &str) -> bool {
+    name == KEYSPACES || BEGINNINGS.contains(&name)
+}
+
 /// Removes what a first opening left that did not come to its end.
 ///
 /// # Errors

@@ -1,7 +1,7 @@
 //! Random histories of two replicas against an ordered map, on both engines. A crash drops everything but the engine.
 
 use super::*;
-use crate::{FjallEngine, FjallOptions, MemEngine};
+use crate::{FjallEngine, FjallOptions, MemDisk, MemEngine, TableEngine, TableOptions};
 use proptest::prelude::*;
 
 const SHARDS: [ShardId; 2] = [ShardId(0), ShardId(7)];
@@ -279,6 +279,16 @@ proptest! {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
+    #[test]
+    fn table_engine(steps in proptest::collection::vec(step(), 20..60)) {
+        let (disk, keys) = (MemDisk::new(), Arc::new(encryption::MemKeys::new(1)));
+        let options = TableOptions { table_bytes: 1024, group_bytes: TableOptions::STORE_GROUP_BYTES, ..TableOptions::default() };
+        run(steps, Box::new(move || {
+            keys.rotate();
+            Arc::new(TableEngine::open_on(disk.clone(), "engine".as_ref(), options.clone(), keys.clone()).unwrap())
+        }));
+    }
+
     #[test]
     fn fjall_engine(steps in proptest::collection::vec(step(), 20..60)) {
         let dir = tempfile::tempdir().unwrap();

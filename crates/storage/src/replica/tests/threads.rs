@@ -1,7 +1,7 @@
 //! Readers, one that applies, one that flushes and one that takes snapshots, all at once.
 
 use super::*;
-use crate::{FjallEngine, FjallOptions, MemEngine};
+use crate::{MemEngine, TableEngine, TableOptions};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const KEYS: u64 = 50;
@@ -60,8 +60,8 @@ fn in_memory() {
 #[test]
 fn on_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let options = FjallOptions { reserve_bytes: 0, ..FjallOptions::default() };
-    race(Arc::new(FjallEngine::open(dir.path(), &options).unwrap()));
+    let options = TableOptions { reserve_bytes: 0, ..TableOptions::default() };
+    race(Arc::new(TableEngine::open(dir.path(), &options, Arc::new(encryption::NoKeys)).unwrap()));
 }
 
 #[test]

@@ -1,0 +1,191 @@
+//! Runs compactions in steps.
+//!
+//! Each step merges up to some key and commits: its outputs enter the version, and the inputs are trimmed to begin at that key. So a
+//! compaction of any size needs only a few tables' worth of free space, and keeps its progress across a crash.
+
+use super::block::Kind;
+use super::cursor::{Cursor, Direction, Merge};
+use super::policy::{BUSY_RUNS, Plan, Policy, Reason};
+use super::reader::Caching;
+use super::tree::Tree;
+use super::version::{LEVELS, Run, Table, may_contain};
+use super::writer::{Layout, RunWriter};
+use crate::engine::compactor::{Pace, Round};
+use crate::{EngineError, Purpose};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Tables that a step writes while there is enough space.
+const STEP_TABLES: u64 = 4;
+/// A step also ends when it has dropped this many times its size in tombstones.
+const DROPPED_FACTOR: u64 = 4;
+/// Every nth compaction rewrites a table for its key before all else, so that constant writes cannot starve a rotation.
+const REWRITE_TURN: u64 = 2;
+
+/// A compaction in progress.
+struct Job {
+    reason: Reason,
+    /// Its inputs shrink with each step.
+    plan: Plan,
+    layout: Layout,
+    /// A step ends at the first table boundary beyond this size.
+    step_bytes: u64,
+}
+
+/// The circumstances in which a compaction ran out of space.
+struct Failure {
+    free_bytes: u64,
+    ingestions: u64,
+    error: EngineError,
+}
+
+/// Compacts a tree, one step per call.
+pub(super) struct Compaction {
+    tree: Arc<Tree>,
+    job: Option<Job>,
+    jobs_started: u64,
+    failures: BTreeMap<Reason, Failure>,
+}
+
+impl Compaction {
+    pub(super) fn new(tree: Arc<Tree>) -> Compaction {
+        Compaction { tree, job: None, jobs_started: 0, failures: BTreeMap::new() }
+    }
+
+    /// Does one step, if there is work.
+    ///
+    /// # Errors
+    /// Of the engine; `Full` while work is due and finds no space. A later round may succeed.
+    pub(super) fn round(&mut self, pace: Pace) -> Result<Round, EngineError> {
+        // What a snapshot has kept may be the very space that this step needs.
+        self.tree.files.delete_obsolete();
+        let result = self.work(pace);
+        self.tree.files.delete_obsolete();
+        result
+    }
+
+    fn work(&mut self, pace: Pace) -> Result<Round, EngineError> {
+        let (free_bytes, ingestions) = (self.tree.files.free_bytes()?, self.tree.ingestions());
+        // Another attempt makes sense with a quarter more space, or with changes that may hide more.
+        self.failures.retain(|_, then| then.ingestions == ingestions && free_bytes <= then.free_bytes / 4 * 5 + 4);
+        let is_scarce = free_bytes < self.tree.options.scarce_bytes;
+        let is_crowded = self.tree.current().ingested.len() >= BUSY_RUNS;
+        let resumed = self.job.take().filter(|job| job.reason != Reason::Space || is_scarce || !is_crowded);
+        let Some(mut job) = resumed.or_else(|| self.start(pace, free_bytes)) else { return self.rest() };
+        match step(&self.tree, &mut job, self.spare_bytes(free_bytes)) {
+            Ok(is_done) => {
+                let round = if job.reason == Reason::Rewrite && !is_crowded { Round::Paced } else { Round::Step };
+                self.job = (!is_done).then_some(job);
+                Ok(round)
+            }
+            // The next round tries the other reasons.
+            Err(error @ EngineError::Full(_)) => {
+                self.failures.insert(job.reason, Failure { free_bytes, ingestions, error });
+                Ok(Round::Progress)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn rest(&self) -> Result<Round, EngineError> {
+        if !self.tree.is_manifest_settled() {
+            self.tree.commit(|_| {})?;
+        }
+        self.failures.values().next().map_or(Ok(Round::Idle), |failure| Err(failure.error.clone()))
+    }
+
+    /// The bytes that a step may write. It may go further than removals do, which have to be compacted to free anything.
+    fn spare_bytes(&self, free_bytes: u64) -> u64 {
+        free_bytes.saturating_sub(Purpose::Removal.reserve(self.tree.options.reserve_bytes) / 2)
+    }
+
+    fn start(&mut self, pace: Pace, free_bytes: u64) -> Option<Job> {
+        let (version, options) = (self.tree.current(), &self.tree.options);
+        let policy = Policy { version: &version, options, pace, active_key: self.tree.files.active_key() };
+        let is_scarce = free_bytes < options.scarce_bytes;
+        let reasons = [
+            (Reason::Space, is_scarce),
+            (Reason::Rewrite, self.jobs_started.is_multiple_of(REWRITE_TURN)),
+            (Reason::Size, true),
+            (Reason::Rewrite, true),
+            (Reason::Tombstones, pace == Pace::Calm),
+        ];
+        let mut reasons =
+            reasons.into_iter().filter(|(reason, applies)| *applies && !self.failures.contains_key(reason));
+        let (reason, plan) = reasons.find_map(|(reason, _)| Some((reason, policy.plan(reason)?)))?;
+        self.jobs_started += 1;
+
+        let mut layout = options.layout();
+        layout.compress &= is_scarce || policy.is_worth_compressing(&plan);
+        let mut step_bytes = STEP_TABLES * layout.table_bytes;
+        if is_scarce {
+            layout.table_bytes /= 2;
+            step_bytes = layout.table_bytes;
+        }
+        if !plan.may_keep_tables {
+            // One table becomes one table, although sealing makes it larger.
+            layout.table_bytes = 2 * options.table_bytes;
+        }
+        // Trimmed tables keep their space until they are used up. If that may not fit, the job runs as one step, which is undone if it fails.
+        let trimmed: u64 = plan.inputs.iter().filter_map(|run| run.iter().map(Table::bytes).max()).sum();
+        if trimmed + step_bytes + layout.table_bytes > self.spare_bytes(free_bytes) {
+            step_bytes = u64::MAX;
+        }
+        Some(Job { reason, plan, layout, step_bytes })
+    }
+}
+
+/// Merges and commits the next part of a job, writing at most about `spare_bytes`. Returns whether the job is done.
+fn step(tree: &Tree, job: &mut Job, spare_bytes: u64) -> Result<bool, EngineError> {
+    let (outputs, resume) = merge(tree, job, spare_bytes)?;
+    let Plan { inputs, level, .. } = &mut job.plan;
+    let numbers: BTreeSet<u64> = inputs.iter().flatten().map(Table::number).collect();
+    tree.commit(|version| version.replace(|number| numbers.contains(&number), resume.as_ref(), *level, outputs))?;
+    for run in inputs {
+        *run = run.iter().filter_map(|table| table.trimmed_to(resume.as_ref())).collect();
+    }
+    Ok(resume.is_none())
+}
+
+/// Returns the output of a step, and the first key that it has left.
+fn merge(tree: &Tree, job: &Job, spare_bytes: u64) -> Result<(Run, Option<Bytes>), EngineError> {
+    let version = tree.current();
+    let deeper = &version.levels[job.plan.level + 1..];
+    let may_keep = |table: &&Table| {
+        let summary = table.summary();
+        let is_final = (summary.is_compressed || !job.layout.compress) && !table.is_trimmed;
+        let may_stay = summary.tombstones == 0 || job.plan.level + 1 < LEVELS;
+        job.plan.may_keep_tables && is_final && may_stay && !tree.options.is_small(table)
+    };
+    let mut merge = Merge::new(job.plan.inputs.iter().map(Vec::as_slice), &[], Direction::Forward, Caching::Uncached)?;
+    let mut writer = RunWriter::new(&tree.files, job.layout);
+    let mut dropped_bytes = 0;
+    while let Some(top) = merge.top() {
+        writer.cut_before(top.key())?;
+        if writer.finished_bytes() >= job.step_bytes || dropped_bytes / DROPPED_FACTOR >= job.step_bytes {
+            break;
+        }
+        if let Some(table) = merge.undisturbed_table().filter(may_keep) {
+            writer.add_table(table.clone())?;
+            merge.skip_table()?;
+            continue;
+        }
+        if top.kind() == Kind::Tombstone && !may_contain(deeper, top.key()) {
+            dropped_bytes += top.key().len() as u64;
+        } else {
+            copy_entry(top, &mut writer, spare_bytes)?;
+        }
+        merge.advance()?;
+    }
+    Ok((writer.finish()?, merge.top().map(|top| Bytes::copy_from_slice(top.key()))))
+}
+
+fn copy_entry(from: &Cursor<'_>, writer: &mut RunWriter<'_>, spare_bytes: u64) -> Result<(), EngineError> {
+    let large = if from.kind() == Kind::Large { from.value()? } else { None };
+    let value = if from.kind() == Kind::Inline { Some(from.stored()) } else { large.as_deref() };
+    if writer.written_bytes() + value.map_or(0, <[u8]>::len) as u64 > spare_bytes {
+        return Err(EngineError::Full(format!("a compaction needs more than the {spare_bytes} bytes that are spare")));
+    }
+    writer.add(from.key(), value)
+}

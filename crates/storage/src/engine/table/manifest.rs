@@ -1,0 +1,164 @@
+//! The manifest: the one file that says which tables there are. It is replaced as a whole, by a rename.
+//!
+//! ```text
+//!   file    header | one stored block
+//!   block   file number varint | ingested runs varint | those runs, newest first | the runs of the six lower levels
+//!   run     tables varint | table …
+//!   table   number varint | bytes varint | digest u64 | entries varint | tombstones varint | flags u8 | first key | last key
+//! ```
+
+use super::files::Files;
+use super::format::{Codec, Flaw, HEADER_BYTES, MANIFEST_MAGIC};
+use super::reader::{Summary, TableFile};
+use super::version::{LEVELS, Run, Table, Version};
+use crate::EngineError;
+use bytes::Bytes;
+use encryption::KeyId;
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use stdx::codec::{DecodeError, Put, Reader};
+
+/// The manifest's file name.
+pub(in crate::engine) const MANIFEST: &str = "MANIFEST";
+/// Its name while it is written.
+pub(super) const UNFINISHED: &str = "MANIFEST.new";
+/// Flags of a table. Persisted.
+const COMPRESSED: u8 = 1;
+const TRIMMED: u8 = 2;
+
+/// What is known about the manifest on disk.
+#[derive(Default)]
+pub(super) struct Manifest {
+    /// The numbers and keys of the manifests that a restart may find. There are several after a failed rename or sync.
+    candidates: Vec<(u64, KeyId)>,
+    /// The versions of those that failed. Their tables stay until another manifest is durable.
+    in_doubt: Vec<Version>,
+}
+
+impl Manifest {
+    /// Reads the manifest and opens its tables.
+    pub(super) fn load(files: &Arc<Files>) -> Result<(Manifest, Version), EngineError> {
+        let mut header = read_file(files).map_err(|error| files.read_error(MANIFEST, &error))?;
+        let len = header.len();
+        let stored = header.split_off(HEADER_BYTES.min(len));
+        let flawed = |flaw| files.flawed(MANIFEST, flaw);
+        let codec = Codec::from_header(&header, MANIFEST_MAGIC, files.keys.as_ref()).map_err(flawed)?;
+        let block = codec.decode(stored, HEADER_BYTES as u64).map_err(flawed)?;
+        let (number, runs) = decode(block.into()).map_err(|_| flawed(Flaw::Damaged))?;
+        files.skip_number(number);
+        files.record_usage(number, codec.key, len as u64);
+        let open = |(summary, first_key, is_trimmed): Listed| {
+            files.skip_number(summary.number);
+            Ok(Table { file: Arc::new(TableFile::open(files, summary)?), first_key, is_trimmed })
+        };
+        let runs = runs.into_iter().map(|run| run.into_iter().map(open).collect::<Result<Run, EngineError>>());
+        let mut ingested = runs.collect::<Result<Vec<Run>, _>>()?;
+        let levels = ingested.split_off(ingested.len().saturating_sub(LEVELS));
+        let levels = levels.try_into().map_err(|_| flawed(Flaw::Damaged))?;
+        Ok((Manifest { candidates: vec![(number, codec.key)], in_doubt: Vec::new() }, Version { ingested, levels }))
+    }
+
+    /// Whether a restart is sure to find the last version that was stored, sealed with `key`.
+    pub(super) fn is_settled(&self, key: KeyId) -> bool {
+        matches!(self.candidates[..], [(_, only)] if only == key)
+    }
+
+    /// Durably replaces version `old` by `new`. The tables that `new` lacks become obsolete with their last reader.
+    ///
+    /// # Errors
+    /// After `Full` a restart finds `old`. After `Io` it finds either.
+    pub(super) fn store(&mut self, files: &Files, old: &Version, new: &Version) -> Result<(), EngineError> {
+        let (number, codec) = files.begin_file();
+        let mut bytes = codec.header(MANIFEST_MAGIC);
+        codec.encode(&encode(number, new), HEADER_BYTES as u64, None, &mut bytes);
+        files.record_usage(number, codec.key, bytes.len() as u64);
+        if let Err(error) = write_unfinished(files, &bytes) {
+            // If this fails, too, the next attempt or the next start removes it.
+            let _ = files.directory.remove(UNFINISHED);
+            files.forget_usage(number);
+            return Err(files.write_error(UNFINISHED, &error));
+        }
+        new.tables().for_each(|table| table.file.owner.set_in_manifest(true));
+        if let Err(error) = files.directory.rename(UNFINISHED, MANIFEST).and_then(|()| files.directory.sync()) {
+            self.candidates.push((number, codec.key));
+            self.in_doubt.push(new.clone());
+            // Never `Full`, which promises that nothing has changed.
+            return Err(files.write_error(MANIFEST, &io::Error::other(error)));
+        }
+        let live: BTreeSet<u64> = new.tables().map(Table::number).collect();
+        let former = self.in_doubt.iter().chain([old]).flat_map(Version::tables);
+        former
+            .filter(|table| !live.contains(&table.number()))
+            .for_each(|table| table.file.owner.set_in_manifest(false));
+        self.in_doubt.clear();
+        for (replaced, _) in std::mem::replace(&mut self.candidates, vec![(number, codec.key)]) {
+            files.forget_usage(replaced);
+        }
+        Ok(())
+    }
+}
+
+fn read_file(files: &Files) -> io::Result<Vec<u8>> {
+    let file = files.directory.open(MANIFEST, false)?;
+    let mut bytes = Vec::new();
+    let len = usize::try_from(file.len()?).map_err(io::Error::other)?;
+    bytes.try_reserve_exact(len)?;
+    bytes.resize(len, 0);
+    file.read_at(0, &mut bytes).map(|()| bytes)
+}
+
+fn write_unfinished(files: &Files, bytes: &[u8]) -> io::Result<()> {
+    files.directory.remove(UNFINISHED)?;
+    let file = files.directory.open(UNFINISHED, true)?;
+    file.write_at(0, bytes)?;
+    file.sync()?;
+    // The names of new tables must be durable before a manifest lists them.
+    files.directory.sync()
+}
+
+fn encode(number: u64, version: &Version) -> Vec<u8> {
+    let mut out = Vec::new();
+    out.put_varint(number);
+    out.put_varint(version.ingested.len() as u64);
+    for run in version.ingested.iter().chain(&version.levels) {
+        out.put_varint(run.len() as u64);
+        for table in run {
+            let summary = table.summary();
+            out.put_varint(summary.number);
+            out.put_varint(summary.bytes);
+            out.put_u64(summary.digest);
+            out.put_varint(summary.entries);
+            out.put_varint(summary.tombstones);
+            out.put_u8((u8::from(summary.is_compressed) * COMPRESSED) | (u8::from(table.is_trimmed) * TRIMMED));
+            out.put_bytes(&table.first_key);
+            out.put_bytes(&summary.last_key);
+        }
+    }
+    out
+}
+
+/// A table as the manifest lists it: its summary, its first key, and whether it is trimmed.
+type Listed = (Summary, Bytes, bool);
+
+fn decode(block: Bytes) -> Result<(u64, Vec<Vec<Listed>>), DecodeError> {
+    let mut reader = Reader::new(block);
+    let (number, ingested) = (reader.varint()?, reader.varint()?);
+    let mut runs = Vec::new();
+    for _ in 0..ingested.saturating_add(LEVELS as u64) {
+        runs.push((0..reader.varint()?).map(|_| decode_table(&mut reader)).collect::<Result<_, _>>()?);
+    }
+    reader.finish().map(|()| (number, runs))
+}
+
+fn decode_table(reader: &mut Reader) -> Result<Listed, DecodeError> {
+    let (number, bytes, digest) = (reader.varint()?, reader.varint()?, reader.u64()?);
+    let (entries, tombstones, flags) = (reader.varint()?, reader.varint()?, reader.u8()?);
+    let (first_key, last_key) = (reader.bytes()?, reader.bytes()?);
+    let is_compressed = flags & COMPRESSED != 0;
+    Ok((
+        Summary { number, bytes, digest, entries, tombstones, is_compressed, last_key },
+        first_key,
+        flags & TRIMMED != 0,
+    ))
+}

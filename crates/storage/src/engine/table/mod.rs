@@ -1,0 +1,223 @@
+//! Polder's table engine: a log-structured merge tree that takes sorted ingestions only, and can encrypt every byte that it writes.
+//!
+//! ```text
+//!   ingest ─▶ writer ─▶ table files ─▶ manifest ─▶ version ◀─ get, scan, snapshot
+//!                            ▲                        │
+//!                            └─ compaction ◀─ policy ◀┘
+//! ```
+//!
+//! Invariants:
+//! - A table is synced, name included, before a manifest lists it. It is deleted only after a manifest without it is durable.
+//! - The position of a run decides which entry of a key is the newest. There are no sequence numbers.
+//! - Memory and open files are bounded by the caches, plus about 1 KiB for each table.
+
+mod block;
+mod compaction;
+mod cursor;
+mod files;
+mod filter;
+mod format;
+mod manifest;
+mod policy;
+mod reader;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod version;
+mod writer;
+
+pub(super) use files::table_number;
+pub(super) use manifest::MANIFEST;
+
+use super::compactor::Compactor;
+use super::{Change, Engine, Purpose};
+use crate::{Disk, EngineError, View};
+use bytes::Bytes;
+use compaction::Compaction;
+use encryption::{KeyId, Keys};
+use files::{Directory, Files};
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tree::Tree;
+use version::{Table, Version};
+use writer::Layout;
+
+/// A table is small below this part (1/n) of the full size. Compaction merges it with its neighbours.
+const SMALL_PART: u64 = 32;
+
+/// Settings of [`TableEngine`].
+#[derive(Clone, Debug)]
+pub struct TableOptions {
+    /// Bytes of decoded blocks that are kept in memory.
+    pub block_cache_bytes: u64,
+    /// Bytes of one table file.
+    pub table_bytes: u64,
+    /// Whether new tables may be compressed.
+    pub compression: bool,
+    /// Keys that share this many leading bytes form a group. Compaction gives large groups tables of their own. 0 turns that off.
+    pub group_bytes: usize,
+    /// Free bytes below which an ingestion of applied state answers `Full`; see [`Purpose`] for the others.
+    pub reserve_bytes: u64,
+    /// Free bytes below which tables are compacted for the space that this frees. It refuses nothing.
+    pub scarce_bytes: u64,
+    /// After so long without an ingestion, tables are compacted for the readers' sake.
+    pub calm_after: Duration,
+}
+
+impl Default for TableOptions {
+    fn default() -> TableOptions {
+        TableOptions {
+            block_cache_bytes: 16 << 20,
+            table_bytes: 8 << 20,
+            compression: true,
+            group_bytes: 0,
+            reserve_bytes: 64 << 20,
+            scarce_bytes: 256 << 20,
+            calm_after: Duration::from_secs(10),
+        }
+    }
+}
+
+impl TableOptions {
+    /// The `group_bytes` for the keys of a [`crate::Store`]: shard, incarnation, and the kind of record.
+    pub const STORE_GROUP_BYTES: usize = 9;
+
+    fn layout(&self) -> Layout {
+        let TableOptions { compression, table_bytes, group_bytes, .. } = *self;
+        Layout { compress: compression, table_bytes, group_bytes, small_bytes: table_bytes / SMALL_PART }
+    }
+
+    fn is_small(&self, table: &Table) -> bool {
+        table.bytes() < self.table_bytes / SMALL_PART
+    }
+}
+
+/// See the module.
+pub struct TableEngine {
+    compactor: Compactor,
+    tree: Arc<Tree>,
+}
+
+impl TableEngine {
+    /// Opens or creates the engine on `disk`, which messages call `path`. See [`TableEngine::open`] for a real directory.
+    ///
+    /// # Errors
+    /// `Damaged` names a file that is missing or broken, `Key` says that a key is; otherwise `Io` or `Full`.
+    pub fn open_on<D: Disk + 'static>(
+        disk: D,
+        path: &Path,
+        options: TableOptions,
+        keys: Arc<dyn Keys>,
+    ) -> Result<TableEngine, EngineError> {
+        TableEngine::start(Box::new(disk), path, options, keys)
+    }
+
+    fn start(
+        directory: Box<dyn Directory>,
+        path: &Path,
+        options: TableOptions,
+        keys: Arc<dyn Keys>,
+    ) -> Result<TableEngine, EngineError> {
+        let files = Files::new(directory, path.to_owned(), keys, options.block_cache_bytes);
+        let tree = Arc::new(Tree::open(files, options)?);
+        let mut compaction = Compaction::new(tree.clone());
+        let compactor = Compactor::start(tree.options.calm_after, move |pace| compaction.round(pace))?;
+        compactor.signal();
+        Ok(TableEngine { compactor, tree })
+    }
+
+    /// Runs in the first level.
+    #[must_use]
+    pub fn first_level_runs(&self) -> usize {
+        self.tree.current().ingested.len()
+    }
+
+    /// Bytes of all current tables.
+    #[must_use]
+    pub fn disk_bytes(&self) -> u64 {
+        self.tree.current().tables().map(Table::bytes).sum()
+    }
+}
+
+impl Engine for TableEngine {
+    fn check_room(&self, purpose: Purpose) -> Result<(), EngineError> {
+        self.tree.check_room(purpose)
+    }
+
+    fn ingest(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<(), EngineError> {
+        if let Some(error @ EngineError::Damaged(_)) = self.compactor.error() {
+            return Err(error);
+        }
+        self.compactor.throttle(|| Ok((self.first_level_runs(), false)))?;
+        let result = self.tree.ingest(purpose, changes);
+        // Also after `Full`: compaction may be able to free space.
+        self.compactor.signal();
+        result
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn View + Send + Sync>, EngineError> {
+        Ok(Box::new(Snapshot(self.tree.current())))
+    }
+
+    fn approximate_bytes(&self, start: &[u8], end: &[u8]) -> u64 {
+        self.tree.current().approximate_bytes(start, end)
+    }
+
+    fn bytes_by_key(&self) -> BTreeMap<KeyId, u64> {
+        self.tree.files.bytes_by_key()
+    }
+
+    fn damage(&self) -> Option<String> {
+        self.tree.files.damage()
+    }
+
+    fn compact(&self) {
+        self.compactor.signal();
+    }
+
+    fn close(&self) -> Result<(), EngineError> {
+        self.compactor.stop();
+        self.tree.files.delete_obsolete();
+        self.compactor.error().map_or(Ok(()), Err)
+    }
+}
+
+struct Snapshot(Arc<Version>);
+
+/// Implements `View` by the version that an expression gives.
+macro_rules! view_of_version {
+    ($type:ty, |$this:ident| $version:expr) => {
+        impl View for $type {
+            fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+                let $this = self;
+                $version.get(key)
+            }
+
+            fn scan(
+                &self,
+                start: &[u8],
+                end: &[u8],
+                visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+            ) -> Result<(), EngineError> {
+                let $this = self;
+                $version.scan(start, end, visit)
+            }
+
+            fn scan_reverse(
+                &self,
+                start: &[u8],
+                end: &[u8],
+                visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+            ) -> Result<(), EngineError> {
+                let $this = self;
+                $version.scan_reverse(start, end, visit)
+            }
+        }
+    };
+}
+
+view_of_version!(TableEngine, |engine| engine.tree.current());
+view_of_version!(Snapshot, |snapshot| snapshot.0);

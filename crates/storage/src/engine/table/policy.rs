@@ -1,0 +1,187 @@
+//! Which tables are compacted, and into which level.
+//!
+//! The last level holds most of the data, and each level above it aims at an eighth of the one below. A level is used only once that
+//! is at least half of the base size, so a small engine compacts its first level straight into the last one.
+
+use super::TableOptions;
+use super::version::{LEVELS, Run, Table, Version, bytes_of, overlapping};
+use crate::engine::compactor::Pace;
+use encryption::KeyId;
+
+const LAST: usize = LEVELS - 1;
+/// Growth from level to level.
+const LEVEL_RATIO: u64 = 8;
+/// The base size, in tables: the least that a level in use aims at.
+const BASE_TABLES: u64 = 8;
+/// Ingested runs that start a compaction during writes. The more come at once, the less often the level below is rewritten.
+pub(super) const BUSY_RUNS: usize = 8;
+/// The same when nothing is written: each run costs every read a filter probe.
+const CALM_RUNS: usize = 4;
+/// Small ingested tables that start a compaction, even if they form few runs.
+const SMALL_TABLES: usize = 32;
+/// A compaction that only frees space must be able to drop this part (1/n) of what it reads.
+const WORTH_PART: u64 = 8;
+/// Fewer tombstones than this are not worth a compaction of their own.
+const TOMBSTONES_MIN: u64 = 256;
+
+/// Why tables are compacted.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Reason {
+    /// The disk is short of space, and much may be hidden by later changes.
+    Space,
+    /// A level exceeds its target.
+    Size,
+    /// A table is not sealed with the active key, or an interrupted compaction left it trimmed.
+    Rewrite,
+    /// Tombstones hide much of what lies below them.
+    Tombstones,
+}
+
+/// Runs that are to be merged.
+pub(super) struct Plan {
+    /// Newest first. They include all tables of `level` in their key range.
+    pub(super) inputs: Vec<Run>,
+    pub(super) level: usize,
+    /// Whether a table that no other input disturbs may be kept as it is.
+    pub(super) may_keep_tables: bool,
+}
+
+/// Plans the compactions of one version.
+pub(super) struct Policy<'a> {
+    pub(super) version: &'a Version,
+    pub(super) options: &'a TableOptions,
+    pub(super) pace: Pace,
+    pub(super) active_key: KeyId,
+}
+
+impl Policy<'_> {
+    /// The compaction that is due for a reason, if any.
+    pub(super) fn plan(&self, reason: Reason) -> Option<Plan> {
+        match reason {
+            Reason::Space => self.for_space(),
+            Reason::Size => self.for_size(),
+            Reason::Rewrite => self.for_rewrite(),
+            Reason::Tombstones => self.for_tombstones(),
+        }
+    }
+
+    /// Whether a plan's output is compressed. Up to the base size it is rewritten too often for that to pay.
+    pub(super) fn is_worth_compressing(&self, plan: &Plan) -> bool {
+        let inputs: u64 = plan.inputs.iter().map(|run| bytes_of(run)).sum();
+        inputs.max(bytes_of(&self.version.levels[LAST])) > self.base_bytes()
+    }
+
+    fn base_bytes(&self) -> u64 {
+        BASE_TABLES * self.options.table_bytes
+    }
+
+    /// The size that a level above the last one aims at; 0 if it is not in use.
+    fn target_bytes(&self, level: usize) -> u64 {
+        let share = bytes_of(&self.version.levels[LAST]) / LEVEL_RATIO.pow((LAST - level) as u32);
+        if share < self.base_bytes() / 2 { 0 } else { share.max(self.base_bytes()) }
+    }
+
+    /// The level into which ingested runs go.
+    fn top_level(&self) -> usize {
+        (0..LAST).find(|level| !self.version.levels[*level].is_empty() || self.target_bytes(*level) > 0).unwrap_or(LAST)
+    }
+
+    fn for_space(&self) -> Option<Plan> {
+        let size = |run: &Run| (run.iter().map(|table| table.summary().entries).sum(), bytes_of(run));
+        let sizes = Vec::from_iter(self.version.runs().map(size));
+        let total: u64 = sizes.iter().map(|(_, bytes)| bytes).sum();
+        let inputs =
+            (total - least_left(&sizes) > total / WORTH_PART).then(|| self.version.runs().cloned().collect())?;
+        Some(Plan { inputs, level: LAST, may_keep_tables: true })
+    }
+
+    /// Compacts the level that exceeds its target by the largest factor.
+    fn for_size(&self) -> Option<Plan> {
+        let excess = |level: usize| match (bytes_of(&self.version.levels[level]), self.target_bytes(level)) {
+            (0, _) => 0.0,
+            // A level that is not in use is drained.
+            (bytes, 0) => 1.0 + bytes as f64 / self.base_bytes() as f64,
+            (bytes, target) => bytes as f64 / target as f64,
+        };
+        let lower = (0..LAST).map(|level| (excess(level), level)).max_by(|a, b| a.0.total_cmp(&b.0));
+        match (self.first_level_excess(), lower) {
+            (first, Some((lower, level))) if lower > first.max(1.0) => {
+                let cost = |table: &&Table| bytes_of(self.below(level, table)) * 1024 / table.bytes();
+                Some(self.push_down(level, self.version.levels[level].iter().min_by_key(cost)?))
+            }
+            (first, _) if first >= 1.0 => self.first_level(),
+            _ => None,
+        }
+    }
+
+    fn first_level_excess(&self) -> f64 {
+        let ingested = &self.version.ingested;
+        let runs = ingested.len() as f64 / if self.pace == Pace::Busy { BUSY_RUNS } else { CALM_RUNS } as f64;
+        let small = ingested.iter().flatten().filter(|table| self.options.is_small(table)).count();
+        let bytes: u64 = ingested.iter().map(|run| bytes_of(run)).sum();
+        let bytes_max = bytes_of(&self.version.levels[self.top_level()]).max(2 * self.base_bytes());
+        runs.max(small as f64 / SMALL_TABLES as f64).max(bytes as f64 / bytes_max as f64)
+    }
+
+    fn for_rewrite(&self) -> Option<Plan> {
+        let is_due = |table: &&Table| table.file.key() != self.active_key || table.is_trimmed;
+        if self.version.ingested.iter().flatten().any(|table| is_due(&table)) {
+            return self.first_level();
+        }
+        let mut levels = self.version.levels.iter().enumerate();
+        let (level, table) = levels.find_map(|(level, run)| Some((level, run.iter().find(is_due)?)))?;
+        Some(Plan { inputs: vec![vec![table.clone()]], level, may_keep_tables: false })
+    }
+
+    fn for_tombstones(&self) -> Option<Plan> {
+        let entries = |run: &[Table]| run.iter().map(|table| table.summary().entries).sum::<u64>();
+        let is_worth = |tombstones: u64, entries: u64| tombstones >= TOMBSTONES_MIN.max(entries / WORTH_PART);
+        let ingested = self.version.ingested.iter().flatten().map(|table| table.summary().tombstones).sum();
+        if is_worth(ingested, entries(&self.version.levels[self.top_level()])) {
+            return self.first_level();
+        }
+        (0..LAST).find_map(|level| {
+            let mut tables = self.version.levels[level].iter();
+            let table = tables.find(|table| is_worth(table.summary().tombstones, entries(self.below(level, table))))?;
+            Some(self.push_down(level, table))
+        })
+    }
+
+    /// The tables of the next level that a table overlaps.
+    fn below(&self, level: usize, table: &Table) -> &[Table] {
+        let next = &self.version.levels[level + 1];
+        &next[overlapping(next, &table.first_key, table.last_key())]
+    }
+
+    fn push_down(&self, level: usize, table: &Table) -> Plan {
+        self.merge_into(level + 1, vec![vec![table.clone()]], &table.first_key, table.last_key())
+    }
+
+    fn first_level(&self) -> Option<Plan> {
+        let tables = || self.version.ingested.iter().flatten();
+        let (first, last) = (tables().map(|table| &table.first_key).min()?, tables().map(Table::last_key).max()?);
+        Some(self.merge_into(self.top_level(), self.version.ingested.clone(), first, last))
+    }
+
+    fn merge_into(&self, level: usize, mut inputs: Vec<Run>, first: &[u8], last: &[u8]) -> Plan {
+        let run = &self.version.levels[level];
+        let range = overlapping(run, first, last);
+        // Small neighbours are absorbed, or ascending keys would leave one small table for each compaction.
+        let is_small = |table: Option<&Table>| usize::from(table.is_some_and(|table| self.options.is_small(table)));
+        let range = range.start - is_small(run[..range.start].last())..range.end + is_small(run.get(range.end));
+        inputs.push(run[range].to_vec());
+        Plan { inputs, level, may_keep_tables: true }
+    }
+}
+
+/// The bytes that are left at least when runs of these entries and bytes, newest first, are merged. Each entry hides at most one of every
+/// older run.
+fn least_left(runs: &[(u64, u64)]) -> u64 {
+    let (mut above, mut least) = (0u64, 0);
+    for &(entries, bytes) in runs {
+        let visible = u128::from(bytes) * u128::from(entries.saturating_sub(above)) / u128::from(entries.max(1));
+        least = least.max(visible as u64);
+        above = above.saturating_add(entries);
+    }
+    least
+}

@@ -1,0 +1,148 @@
+//! Reading one table file.
+//!
+//! ```text
+//!   root ──▶ index partition ──▶ data block ──▶ pieces of a large value
+//!        └─▶ filter partition
+//! ```
+//!
+//! Index entries are keyed by separators. A block holds the keys from its separator up to the next one, and the first separator is empty.
+
+use super::block::{Block, Entry, Kind, take_length};
+use super::files::{FileOwner, Files, table_name};
+use super::filter::{self, KeyHash};
+use super::format::{Codec, FOOTER_BYTES, Flaw, Footer, HEADER_BYTES, Handle, TABLE_MAGIC};
+use crate::EngineError;
+use crate::engine::value::copied;
+use bytes::Bytes;
+use encryption::KeyId;
+use std::sync::Arc;
+
+/// What the manifest records of a table file.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Summary {
+    pub(super) number: u64,
+    pub(super) bytes: u64,
+    /// See [`Footer::digest`].
+    pub(super) digest: u64,
+    /// All entries, tombstones included.
+    pub(super) entries: u64,
+    pub(super) tombstones: u64,
+    /// Whether it was written with compression on.
+    pub(super) is_compressed: bool,
+    pub(super) last_key: Bytes,
+}
+
+/// Whether a read goes through the block cache.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Caching {
+    Cached,
+    /// For compaction, which reads each block once.
+    Uncached,
+}
+
+/// An immutable table file. None of its blocks stays in memory outside the cache.
+pub(super) struct TableFile {
+    pub(super) summary: Summary,
+    pub(super) owner: FileOwner,
+    pub(super) codec: Codec,
+    pub(super) root: Handle,
+}
+
+impl TableFile {
+    /// Opens a table that the manifest names, and checks its length, both ends and its key.
+    pub(super) fn open(files: &Arc<Files>, summary: Summary) -> Result<TableFile, EngineError> {
+        let (number, name) = (summary.number, table_name(summary.number));
+        let len = files.open_table(number).and_then(|file| file.len());
+        let len = len.map_err(|error| files.read_error(&name, &error))?;
+        if len != summary.bytes || len < (HEADER_BYTES + FOOTER_BYTES) as u64 {
+            return Err(files.damaged(&name, &format!("has {len} bytes instead of {}", summary.bytes)));
+        }
+        let footer = Footer::decode(&files.read(number, len - FOOTER_BYTES as u64, FOOTER_BYTES)?);
+        let footer = footer.ok_or_else(|| files.flawed(&name, Flaw::Damaged))?;
+        if footer.digest != summary.digest {
+            return Err(files.damaged(&name, "is not the table that the manifest names"));
+        }
+        let codec = Codec::from_header(&files.read(number, 0, HEADER_BYTES)?, TABLE_MAGIC, files.keys.as_ref());
+        let codec = codec.map_err(|flaw| files.flawed(&name, flaw))?;
+        files.record_usage(number, codec.key, len);
+        let table = TableFile { summary, owner: FileOwner::new(files, number, true), codec, root: footer.root };
+        table.block(table.root, Caching::Uncached)?;
+        Ok(table)
+    }
+
+    pub(super) fn key(&self) -> KeyId {
+        self.codec.key
+    }
+
+    /// Turns a failure to decode into the error that names this file.
+    #[inline]
+    pub(super) fn well_formed<T>(&self, decoded: Option<T>) -> Result<T, EngineError> {
+        decoded.ok_or_else(|| self.flawed(Flaw::Damaged))
+    }
+
+    #[cold]
+    fn flawed(&self, flaw: Flaw) -> EngineError {
+        self.owner.files.flawed(&table_name(self.summary.number), flaw)
+    }
+
+    fn read(&self, handle: Handle) -> Result<Vec<u8>, EngineError> {
+        self.well_formed(handle.offset.checked_add(handle.len as u64).filter(|end| *end <= self.summary.bytes))?;
+        let stored = self.owner.files.read(self.summary.number, handle.offset, handle.len)?;
+        self.codec.decode(stored, handle.offset).map_err(|flaw| self.flawed(flaw))
+    }
+
+    pub(super) fn block(&self, handle: Handle, caching: Caching) -> Result<Arc<Block>, EngineError> {
+        let load = || self.well_formed(Block::parse(self.read(handle)?)).map(Arc::new);
+        if caching == Caching::Uncached {
+            return load();
+        }
+        let (cache, id) = (&self.owner.files.blocks, (self.summary.number, handle.offset));
+        cache.get(&id).map_or_else(|| load().inspect(|block| cache.insert(id, block.clone())), Ok)
+    }
+
+    /// The block to which an entry of the root or of an index partition points.
+    pub(super) fn child(&self, parent: &Block, index: usize, caching: Caching) -> Result<Arc<Block>, EngineError> {
+        let handle = parent.entry(index).and_then(|entry| Handle::take(&mut parent.value(&entry)));
+        self.block(self.well_formed(handle)?, caching)
+    }
+
+    /// The index partition that covers `key`, unless the filter rules the key out.
+    pub(super) fn partition_of(&self, key: &[u8], hash: KeyHash) -> Result<Option<Handle>, EngineError> {
+        let root = self.block(self.root, Caching::Cached)?;
+        let entry = self.well_formed(root.floor(key).and_then(|index| root.entry(index)))?;
+        let mut handles = root.value(&entry);
+        let (index, filter) = self.well_formed(Handle::take(&mut handles).zip(Handle::take(&mut handles)))?;
+        let filter = self.block(filter, Caching::Cached)?;
+        let bits = filter.value(&self.well_formed(filter.entry(0))?);
+        Ok(filter::may_contain(bits, hash).then_some(index))
+    }
+
+    /// `None` if the table has no entry for `key`, and `Some(None)` if it has a tombstone.
+    pub(super) fn get(&self, key: &[u8], hash: KeyHash) -> Result<Option<Option<Bytes>>, EngineError> {
+        let Some(partition) = self.partition_of(key, hash)? else { return Ok(None) };
+        let partition = self.block(partition, Caching::Cached)?;
+        let data = self.child(&partition, self.well_formed(partition.floor(key))?, Caching::Cached)?;
+        let Ok(index) = self.well_formed(data.search(key))? else { return Ok(None) };
+        self.value(&data, &self.well_formed(data.entry(index))?).map(Some)
+    }
+
+    /// An entry's value in an allocation of its own; `None` for a tombstone.
+    pub(super) fn value(&self, block: &Block, entry: &Entry) -> Result<Option<Bytes>, EngineError> {
+        match entry.kind {
+            Kind::Tombstone => Ok(None),
+            Kind::Inline => Ok(Some(copied(block.value(entry)))),
+            Kind::Large => self.large_value(block.value(entry)).map(Some),
+        }
+    }
+
+    /// Reads a value from its length and the handles of its pieces. These bypass the cache.
+    fn large_value(&self, mut location: &[u8]) -> Result<Bytes, EngineError> {
+        let len = self.well_formed(take_length(&mut location))?;
+        let mut value = Vec::new();
+        value.try_reserve_exact(len).map_err(|error| EngineError::Io(format!("a value of {len} bytes: {error}")))?;
+        while !location.is_empty() {
+            value.extend_from_slice(&self.read(self.well_formed(Handle::take(&mut location))?)?);
+        }
+        self.well_formed((value.len() == len).then(|| value.into()))
+    }
+}

@@ -1,0 +1,137 @@
+//! The current version and its changes. Nothing here starts a thread or reads a clock.
+
+use super::TableOptions;
+use super::files::{Files, table_name, table_number};
+use super::manifest::{MANIFEST, Manifest, UNFINISHED};
+use super::version::{Run, Table, Version, may_contain};
+use super::writer::{Layout, RunWriter};
+use crate::{Change, EngineError, MAX_ENGINE_KEY_BYTES, Purpose};
+use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// A log-structured merge tree without memtable, journal or sequence numbers.
+pub(super) struct Tree {
+    pub(super) files: Arc<Files>,
+    pub(super) options: TableOptions,
+    current: RwLock<Arc<Version>>,
+    /// Held while a version is made and stored.
+    manifest: Mutex<Manifest>,
+    /// Held during an ingestion.
+    ingesting: Mutex<()>,
+    ingestions: AtomicU64,
+}
+
+impl Tree {
+    /// Opens the tree, or creates it in a directory that has neither manifest nor tables. A failure deletes nothing.
+    pub(super) fn open(files: Files, options: TableOptions) -> Result<Tree, EngineError> {
+        let files = Arc::new(files);
+        let failed = |error| files.write_error("", &error);
+        let names = files.directory.list().map_err(failed)?;
+        let numbers = Vec::from_iter(names.iter().filter_map(|name| table_number(name)));
+        let (manifest, version) = if numbers.is_empty() && !names.iter().any(|name| name == MANIFEST) {
+            let (mut manifest, empty) = (Manifest::default(), Version::default());
+            manifest.store(&files, &empty, &empty)?;
+            (manifest, empty)
+        } else {
+            Manifest::load(&files)?
+        };
+        // A process that was killed may have renamed the manifest without a sync. The previous one may name what is deleted next.
+        files.directory.sync().map_err(failed)?;
+        let live: BTreeSet<u64> = version.tables().map(Table::number).collect();
+        numbers.iter().for_each(|number| files.skip_number(*number));
+        let orphans = numbers.into_iter().filter(|number| !live.contains(number)).map(table_name);
+        let leftovers = Vec::from_iter(orphans.chain(names.into_iter().filter(|name| name == UNFINISHED)));
+        if !leftovers.is_empty() {
+            leftovers.iter().try_for_each(|name| files.directory.remove(name)).map_err(failed)?;
+            files.directory.sync().map_err(failed)?;
+        }
+        let (current, manifest) = (RwLock::new(Arc::new(version)), Mutex::new(manifest));
+        Ok(Tree { files, options, current, manifest, ingesting: Mutex::new(()), ingestions: AtomicU64::new(0) })
+    }
+
+    pub(super) fn current(&self) -> Arc<Version> {
+        self.current.read().clone()
+    }
+
+    /// Counts the ingestions since it was opened.
+    pub(super) fn ingestions(&self) -> u64 {
+        self.ingestions.load(Relaxed)
+    }
+
+    /// Whether the manifest on disk is the current version's, under the active key.
+    pub(super) fn is_manifest_settled(&self) -> bool {
+        self.manifest.lock().is_settled(self.files.active_key())
+    }
+
+    /// Stores an edited version durably, and then makes it the current one.
+    pub(super) fn commit(&self, edit: impl FnOnce(&mut Version)) -> Result<(), EngineError> {
+        let mut manifest = self.manifest.lock();
+        let old = self.current();
+        let mut new = Version::clone(&old);
+        edit(&mut new);
+        manifest.store(&self.files, &old, &new)?;
+        *self.current.write() = Arc::new(new);
+        Ok(())
+    }
+
+    /// See [`crate::Engine::check_room`].
+    pub(super) fn check_room(&self, purpose: Purpose) -> Result<(), EngineError> {
+        let (free, reserve) = (self.files.free_bytes()?, purpose.reserve(self.options.reserve_bytes));
+        if free < reserve {
+            return Err(EngineError::Full(format!("{free} bytes free, {reserve} are kept in reserve")));
+        }
+        Ok(())
+    }
+
+    /// See [`crate::Engine::ingest`].
+    pub(super) fn ingest(
+        &self,
+        purpose: Purpose,
+        changes: &mut dyn Iterator<Item = Change<'_>>,
+    ) -> Result<(), EngineError> {
+        let _one_at_a_time = self.ingesting.lock();
+        self.check_room(purpose)?;
+        let result = self.write_run(purpose, changes).and_then(|tables| {
+            if tables.is_empty() && self.is_manifest_settled() {
+                return Ok(());
+            }
+            self.commit(|version| version.add_ingested(tables))
+        });
+        if result.is_ok() {
+            self.ingestions.fetch_add(1, Relaxed);
+        } else {
+            self.files.delete_obsolete();
+        }
+        result
+    }
+
+    fn write_run(&self, purpose: Purpose, changes: &mut dyn Iterator<Item = Change<'_>>) -> Result<Run, EngineError> {
+        // A flush is soon rewritten. The tables of a copy move down as they are, so they get their final form here.
+        let layout = match purpose {
+            Purpose::Copy => self.options.layout(),
+            Purpose::State | Purpose::Removal => Layout { compress: false, group_bytes: 0, ..self.options.layout() },
+        };
+        let (version, mut writer) = (self.current(), RunWriter::new(&self.files, layout));
+        let (mut last, mut key) = (Vec::new(), Vec::new());
+        for (index, change) in changes.enumerate() {
+            key.clear();
+            key.extend_from_slice(change.prefix);
+            key.extend_from_slice(change.key);
+            if index > 0 && last >= key {
+                return Err(EngineError::Damaged("ingestion is not sorted".into()));
+            }
+            if key.len() > MAX_ENGINE_KEY_BYTES {
+                return Err(EngineError::Damaged("a key is too long".into()));
+            }
+            // A key that came and went between two flushes, as most of a queue's do, needs no tombstone.
+            if change.value.is_some() || may_contain(version.runs(), &key) {
+                writer.cut_before(&key)?;
+                writer.add(&key, change.value)?;
+            }
+            std::mem::swap(&mut last, &mut key);
+        }
+        writer.finish()
+    }
+}

@@ -1,0 +1,188 @@
+//! A version: the tables that make up the engine at one moment. It is immutable, so it also serves as a snapshot.
+
+use super::cursor::{Direction, Merge};
+use super::filter::KeyHash;
+use super::reader::{Caching, Summary, TableFile};
+use crate::{EngineError, View};
+use bytes::Bytes;
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+
+/// Levels below the first one.
+pub(super) const LEVELS: usize = 6;
+
+/// A table file, or what a compaction has left of it.
+#[derive(Clone)]
+pub(super) struct Table {
+    pub(super) file: Arc<TableFile>,
+    /// Entries below this key do not count.
+    pub(super) first_key: Bytes,
+    /// Whether the file may have such entries. A compaction has moved them into other tables.
+    pub(super) is_trimmed: bool,
+}
+
+impl Table {
+    pub(super) fn summary(&self) -> &Summary {
+        &self.file.summary
+    }
+
+    pub(super) fn number(&self) -> u64 {
+        self.summary().number
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.summary().bytes
+    }
+
+    pub(super) fn last_key(&self) -> &[u8] {
+        &self.summary().last_key
+    }
+
+    /// What is left when all keys below `start` are taken away; nothing for `None`.
+    pub(super) fn trimmed_to(&self, start: Option<&Bytes>) -> Option<Table> {
+        let start = start.filter(|start| &start[..] <= self.last_key())?;
+        if *start <= self.first_key {
+            return Some(self.clone());
+        }
+        Some(Table { file: self.file.clone(), first_key: start.clone(), is_trimmed: true })
+    }
+}
+
+/// Tables that do not overlap, in key order.
+pub(super) type Run = Vec<Table>;
+
+pub(super) fn bytes_of(run: &[Table]) -> u64 {
+    run.iter().map(Table::bytes).sum()
+}
+
+/// The indexes of a run's tables that overlap `first..=last`.
+pub(super) fn overlapping(run: &[Table], first: &[u8], last: &[u8]) -> Range<usize> {
+    run.partition_point(|table| table.last_key() < first)..run.partition_point(|table| &table.first_key[..] <= last)
+}
+
+fn covering<'a>(run: &'a [Table], key: &[u8]) -> Option<&'a Table> {
+    run.get(run.partition_point(|table| table.last_key() < key)).filter(|table| &table.first_key[..] <= key)
+}
+
+/// Whether any of `runs` may have an entry for `key`, judging by their filters. True if a filter cannot be read.
+pub(super) fn may_contain<'a>(runs: impl IntoIterator<Item = &'a Run>, key: &[u8]) -> bool {
+    let mut tables = runs.into_iter().filter_map(|run| covering(run, key));
+    tables.any(|table| !matches!(table.file.partition_of(key, KeyHash::of(key)), Ok(None)))
+}
+
+/// An entry hides those with the same key in all later runs.
+#[derive(Clone, Default)]
+pub(super) struct Version {
+    /// The first level: ingested runs, newest first. None is empty.
+    pub(super) ingested: Vec<Run>,
+    /// The lower levels. They fill from the last one upwards.
+    pub(super) levels: [Run; LEVELS],
+}
+
+impl Version {
+    /// All runs that have tables, newest first.
+    pub(super) fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.ingested.iter().chain(&self.levels).filter(|run| !run.is_empty())
+    }
+
+    pub(super) fn tables(&self) -> impl Iterator<Item = &Table> {
+        self.runs().flatten()
+    }
+
+    /// Adds an ingestion. It joins the oldest run that it reaches without passing a table that it overlaps, so the parts of a copy form one run.
+    pub(super) fn add_ingested(&mut self, tables: Run) {
+        let is_apart =
+            |run: &&Run| tables.iter().all(|new| overlapping(run, &new.first_key, new.last_key()).is_empty());
+        match self.ingested.iter().take_while(is_apart).count().checked_sub(1) {
+            Some(oldest) => insert(&mut self.ingested[oldest], tables),
+            None if tables.is_empty() => {}
+            None => self.ingested.insert(0, tables),
+        }
+    }
+
+    /// Applies a step of a compaction: `outputs` enter `level`, in place of all keys below `resume` of the tables that are inputs.
+    pub(super) fn replace(
+        &mut self,
+        is_input: impl Fn(u64) -> bool,
+        resume: Option<&Bytes>,
+        level: usize,
+        outputs: Run,
+    ) {
+        for run in self.ingested.iter_mut().chain(&mut self.levels) {
+            let left = |table: Table| if is_input(table.number()) { table.trimmed_to(resume) } else { Some(table) };
+            *run = run.drain(..).filter_map(left).collect();
+        }
+        self.ingested.retain(|run| !run.is_empty());
+        insert(&mut self.levels[level], outputs);
+    }
+
+    /// See [`crate::Engine::approximate_bytes`].
+    pub(super) fn approximate_bytes(&self, start: &[u8], end: &[u8]) -> u64 {
+        let is_inside = |table: &Table| &table.first_key[..] >= start && table.last_key() < end;
+        let tables = self.runs_between(start, end).flatten();
+        tables.map(|table| if is_inside(table) { table.bytes() } else { table.bytes() / 2 }).sum()
+    }
+
+    /// Of each run, the tables that overlap `start..end`.
+    fn runs_between<'a>(&'a self, start: &[u8], end: &[u8]) -> impl Iterator<Item = &'a [Table]> {
+        self.runs().filter(move |_| start < end).map(move |run| {
+            let run = &run[run.partition_point(|table| table.last_key() < start)..];
+            &run[..run.partition_point(|table| &table.first_key[..] < end)]
+        })
+    }
+
+    fn visit(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        direction: Direction,
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), EngineError> {
+        let is_forward = direction == Direction::Forward;
+        let from = if is_forward { start } else { end };
+        let mut merge = Merge::new(self.runs_between(start, end), from, direction, Caching::Cached)?;
+        while let Some(top) = merge.top().filter(|top| if is_forward { top.key() < end } else { top.key() >= start }) {
+            if top.value()?.is_some_and(|value| visit(top.key(), &value).is_break()) {
+                break;
+            }
+            merge.advance()?;
+        }
+        Ok(())
+    }
+}
+
+fn insert(run: &mut Run, tables: Run) {
+    run.extend(tables);
+    run.sort_by(|a, b| a.first_key.cmp(&b.first_key));
+    assert!(run.is_sorted_by(|a, b| a.last_key() < &b.first_key[..]), "the tables of a run must not overlap");
+}
+
+impl View for Version {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let hash = KeyHash::of(key);
+        for table in self.runs().filter_map(|run| covering(run, key)) {
+            if let Some(value) = table.file.get(key, hash)? {
+                return Ok(value);
+            }
+        }
+        Ok(None)
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), EngineError> {
+        self.visit(start, end, Direction::Forward, visit)
+    }
+
+    fn scan_reverse(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), EngineError> {
+        self.visit(start, end, Direction::Reverse, visit)
+    }
+}
