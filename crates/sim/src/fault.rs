@@ -107,6 +107,8 @@ pub enum Kind {
     Restore,
     /// A shard was split.
     Split,
+    /// A backup was restored to a random time, and checked.
+    PointInTime,
     /// A shard was merged into its neighbour.
     Merge,
     /// A coordination keyspace was created.
@@ -141,7 +143,7 @@ pub enum Kind {
 
 impl Kind {
     /// All of them, in the order of reports.
-    pub const ALL: [Kind; 64] = [
+    pub const ALL: [Kind; 65] = [
         Kind::Loss,
         Kind::Delay,
         Kind::Duplication,
@@ -193,6 +195,7 @@ impl Kind {
         Kind::Split,
         Kind::Merge,
         Kind::Keyspace,
+        Kind::PointInTime,
         Kind::Zones,
         Kind::Replicate,
         Kind::Reside,
@@ -263,6 +266,7 @@ impl Kind {
             Kind::Split => "shard split",
             Kind::Merge => "shard merged",
             Kind::Keyspace => "keyspace created",
+            Kind::PointInTime => "restore to a point in time",
             Kind::Zones => "cluster in zones",
             Kind::Replicate => "number of replicas changed",
             Kind::Reside => "regions changed",

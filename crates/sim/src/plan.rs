@@ -33,6 +33,8 @@ const NAMESPACES_STREAM: u64 = 0x7465_6e61_6e74;
 const NAMESPACES_ONE_IN: u64 = 8;
 /// Separates the random stream of `Shape::proxies` from the rest of the plan.
 const PROXIES_STREAM: u64 = 0x7072_6f78_7969;
+/// Most seeds with backups keep this many times as much log.
+const ARCHIVED_LOG_FACTOR: u64 = 30;
 /// Longest time between two orders of a series, in milliseconds.
 const SERIES_PAUSE_MS_MAX: u64 = 2_500;
 
@@ -172,6 +174,10 @@ impl Plan {
         plan.draw_placement(&mut rng.fork());
         plan.draw_weak_reads(&mut Rng::new(seed ^ WEAK_READS_STREAM));
         plan.draw_namespaces(&mut Rng::new(seed ^ NAMESPACES_STREAM));
+        // With the usual short log, the archive would have little but gaps.
+        if plan.upkeep.chores.iter().any(|chore| chore.work == crate::Work::Backup && chore.dice % 4 != 0) {
+            plan.shape.log_bytes_kept *= ARCHIVED_LOG_FACTOR;
+        }
         plan.shape.proxies = Rng::new(seed ^ PROXIES_STREAM).one_in(2);
         plan.faults.sort_by_key(|fault| fault.at);
         plan

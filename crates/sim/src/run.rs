@@ -162,6 +162,8 @@ fn phases(world: &mut World) -> Result<(), Failure> {
     world.conclude();
     wait(world, CONCLUDE_MAX, open)?;
     wait(world, PLACE_MAX, |w| w.misplaced())?;
+    world.conclude_backups();
+    wait(world, UPKEEP_MAX, |w| w.unarchived())?;
     wait(world, CATCH_UP_MAX, |w| w.lagging().or_else(|| w.untold()))?;
     world.checkpoint();
     world.check_audit_log();

@@ -23,6 +23,11 @@ const TROUBLES: [Kind; 6] =
 /// How many of these each of them has, at most.
 const TROUBLES_MAX: u64 = 4;
 
+/// One seed in so many takes backups.
+const BACKUP_ONE_IN: u64 = 8;
+/// Separates the archivist's random stream from that of the other chores.
+const BACKUP_STREAM: u64 = 0x6261_636b_7570;
+
 /// The number of the gateway node, which no other node reaches.
 pub const GATEWAY: NodeId = NodeId(100);
 /// One seed in so many has a gateway.
@@ -71,6 +76,8 @@ pub enum Work {
     Leave(NodeId),
     /// All nodes are restarted with a later program, and then the level is raised.
     Upgrade,
+    /// Backups are scheduled, and restored to random times.
+    Backup,
     /// A gateway joins, serves clients for a while, and is killed for good.
     Gateway,
     /// Namespaces are restored, one after another.
@@ -89,6 +96,10 @@ impl Upkeep {
     /// That of a seed, for a cluster of so many founders with faults for so long.
     pub fn draw(seed: u64, nodes: u64, faulty: Duration) -> Upkeep {
         let mut upkeep = Upkeep::draw_members(seed, nodes, faulty);
+        let mut rng = Rng::new(seed ^ BACKUP_STREAM);
+        if rng.one_in(BACKUP_ONE_IN) {
+            upkeep.chores.push(Chore { at: Duration::from_millis(CALM_MS), work: Work::Backup, dice: rng.next_u64() });
+        }
         let mut rng = Rng::new(seed ^ GATEWAY_STREAM);
         if rng.one_in(GATEWAY_ONE_IN) {
             let at = Duration::from_millis(CALM_MS + rng.below(CALM_MS));
@@ -131,7 +142,7 @@ impl Upkeep {
         let joins = self.chores.iter().filter(|chore| matches!(chore.work, Work::Join(_))).count() as u64;
         let mut spare = (nodes + joins).saturating_sub(nodes.min(REPLICAS));
         self.chores.retain(|chore| match chore.work {
-            Work::Join(_) | Work::Upgrade | Work::Gateway | Work::Restore | Work::Audit => true,
+            Work::Join(_) | Work::Upgrade | Work::Gateway | Work::Backup | Work::Restore | Work::Audit => true,
             Work::Leave(node) => {
                 let is_possible = node.0 <= nodes && spare > 0;
                 spare -= u64::from(is_possible);
@@ -151,7 +162,7 @@ impl Upkeep {
             let (node, kinds, peers): (_, &[Kind], _) = match chore.work {
                 Work::Join(node) => (node, &TROUBLES, node.0 - 1),
                 Work::Gateway => (GATEWAY, &GATEWAY_TROUBLES, 1),
-                Work::Leave(_) | Work::Upgrade | Work::Restore | Work::Audit => continue,
+                Work::Leave(_) | Work::Upgrade | Work::Backup | Work::Restore | Work::Audit => continue,
             };
             let left = faulty.saturating_sub(chore.at).as_millis() as u64;
             for _ in 0..rng.below(TROUBLES_MAX + 1) {
@@ -182,6 +193,7 @@ impl fmt::Display for Upkeep {
 impl fmt::Display for Work {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Work::Backup => write!(f, "an archivist starts"),
             Work::Join(node) => write!(f, "{node} joins"),
             Work::Leave(node) => write!(f, "{node} is drained and forgotten"),
             Work::Restore => write!(f, "namespaces are restored"),
@@ -217,7 +229,7 @@ mod tests {
         assert!(some(|w| matches!(w, Work::Join(_))) > 10 && some(|w| matches!(w, Work::Leave(_))) > 10);
         assert!(
             some(|w| matches!(w, Work::Upgrade)) > 10
-                && some(|w| !matches!(w, Work::Gateway | Work::Restore | Work::Audit)) < 100
+                && some(|w| !matches!(w, Work::Gateway | Work::Backup | Work::Restore | Work::Audit)) < 100
         );
         assert!(some(|w| *w == Work::Gateway) > 10 && some(|w| *w == Work::Audit) > 10);
     }

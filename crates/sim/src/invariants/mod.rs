@@ -10,10 +10,12 @@
 //!   tasks, replies ─────▶ waits     who waited first is served first
 //!   checksums ──────────▶ replicas  equal at an equal index, whether replayed or installed
 //!   the audit log ──────▶ audit     one record for each acknowledged command, and a chain that verifies
+//!   Entries, a backup ──▶ backups   a restore equals the log up to a cut, and the cut keeps real-time order
 //!   amounts ────────────▶ bounds
 //! ```
 
 pub mod audit;
+pub mod backups;
 mod barriers;
 mod bounds;
 mod leaders;
@@ -69,6 +71,10 @@ pub enum Seen {
     Durable(WriteSet),
     /// Entries were handed to its state side as committed.
     Committed(ShardId, Vec<Print>),
+    /// The same entries with their data.
+    Entries(ShardId, Vec<Entry>),
+    /// As leader it has applied a shard up to here, so those writes may be acknowledged.
+    Acknowledged(ShardId, u64),
     /// It leads a shard in a term.
     Leads(ShardId, u64),
     /// A read barrier passed, for which these others had confirmed that it leads.
@@ -160,6 +166,8 @@ impl Invariants {
                 }
                 Ok(())
             }
+            // The archivist keeps these.
+            Seen::Entries(..) | Seen::Acknowledged(..) => Ok(()),
             Seen::Leads(shard, term) => self.leaders.leads(node, shard, term),
             Seen::Confirmed(shard, others) => self.members.confirm(shard, node, &others),
             Seen::Members(shard, index, members) => self.members.changed(shard, index, members),

@@ -2,6 +2,7 @@
 //! It carries out what they want as `server` does (crates/server/src/node, peer/route.rs, worker/).
 
 mod audit;
+mod backups;
 mod clients;
 mod connection;
 mod disks;
@@ -68,6 +69,8 @@ pub enum Waiter {
     AuditBatch(u64),
     /// The restorer, by the number of its request.
     Restorer(u64),
+    /// The backup agent, by the number of its question.
+    Cut(u64),
     /// The watchers of this node.
     Watching(Ask),
 }
@@ -99,6 +102,12 @@ pub enum NodeEffect {
     Fenced(ShardId, String),
     /// A fenced replica was rebuilt.
     Rebuilt(ShardId),
+    /// The backup agent has a task for the store.
+    BackupTask(Box<backup::Assignment>),
+    /// The answer to its question with this number.
+    CutAnswered(u64, Option<Reply>),
+    /// It logs a warning.
+    BackupWarning(String),
     /// A replica moved away, and is gone.
     Released(ShardId),
     /// A replica installed a snapshot.
@@ -140,6 +149,7 @@ pub struct SimNode {
     connections: BTreeMap<u64, Box<Connection>>,
     watching: Watching,
     audit: audit::AuditWriter,
+    backups: backups::Backups,
     /// Requests of peers under way here, by node and connection there.
     forwarded: BTreeMap<(NodeId, u64), u32>,
     fenced: BTreeSet<ShardId>,
@@ -187,11 +197,14 @@ impl SimNode {
             PeerMessage::Publish(publication) => {
                 self.gateway.publish(&publication, now);
             }
+            PeerMessage::Backup(encoded) => {
+                let message = backup::Message::decode(&encoded).expect("all nodes encode alike");
+                self.with_agent(now, wall, out, |agent, cx| agent.receive(cx, from, message));
+            }
             PeerMessage::Listen
             | PeerMessage::Deaf
             | PeerMessage::Changed(_)
             | PeerMessage::Pause(_)
-            | PeerMessage::Backup(_)
             | PeerMessage::Clients(_)
             | PeerMessage::Strange { .. } => {}
             PeerMessage::SnapshotOffer { shard, .. }
@@ -373,6 +386,7 @@ impl SimNode {
     /// Gives an answer of a local worker.
     fn answer(&mut self, to: Waiter, outcome: Result<Reply, Fault>, out: &mut Vec<NodeEffect>) {
         let index = match to {
+            Waiter::Cut(_) => 0,
             Waiter::Client { shard, .. } | Waiter::Peer { shard, .. } => self.table().reply_index(shard),
             Waiter::Restorer(_) => 0,
             Waiter::Operator(_) | Waiter::Auditor(_) | Waiter::AuditBatch(_) | Waiter::Watching(_) => 0,
@@ -411,6 +425,7 @@ impl SimNode {
             Waiter::Operator(number) => out.push(NodeEffect::Ordered(number, outcome)),
             Waiter::Auditor(number) => out.push(NodeEffect::Audited(number, outcome)),
             Waiter::AuditBatch(number) => self.audit_batch_answered(number, &outcome),
+            Waiter::Cut(number) => out.push(NodeEffect::CutAnswered(number, outcome.ok())),
             Waiter::Watching(ask) => out.push(NodeEffect::wake(Duration::ZERO, Wake::Answer(ask, outcome))),
         }
     }

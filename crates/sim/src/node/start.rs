@@ -1,5 +1,6 @@
 //! Starting a process on what its disks hold, as crates/server/src/server/assembly.rs does.
 
+use super::backups::Backups;
 use super::etcd_session::TOKEN_KEY;
 use super::watching::Watching;
 use super::worker::Worker;
@@ -103,8 +104,8 @@ impl Start {
             recovered.push((reader.clone(), found));
             logs.push((writer, reader));
         }
-        let options =
-            StoreOptions { cache_bytes: CACHE_BYTES, flush_bytes: shape.flush_bytes, hash_seed: rng.next_u64() };
+        let hash_seed = rng.next_u64();
+        let options = StoreOptions { cache_bytes: CACHE_BYTES, flush_bytes: shape.flush_bytes, hash_seed };
         let store = Store::open(Arc::new(disks.engine.clone()), options).map_err(|e| e.to_string())?;
         let identity = disks.identity.as_ref().ok_or("nobody has let this node in")?;
         let map = match store.get_local(MAP_RECORD).map_err(|e| e.to_string())? {
@@ -140,6 +141,7 @@ impl Start {
         gateway.audit.adopt_map(&shared.table().map);
         let process = SimNode {
             audit: Default::default(),
+            backups: Backups::new(hash_seed, recovered.into_iter().map(|(reader, _)| reader).collect()),
             id,
             record: NodeRecord { joined, engine, ..record(id.0, shape.zones) },
             news: None,

@@ -114,6 +114,9 @@ impl SimNode {
                     leaders |= matches!(event, StateEvent::Role { .. });
                     let seen = Seen::of(&event).or_else(|| self.workers[worker].barriers.event(&event));
                     out.extend(seen.map(NodeEffect::Seen));
+                    if let StateEvent::Committed(shard, entries) = &event {
+                        out.push(NodeEffect::Seen(Seen::Entries(*shard, entries.clone())));
+                    }
                     self.state_input(worker, StateInput::Event(event), out);
                 }
                 ConsensusOutput::Order(order) => self.suggest(&order, now, out),
@@ -157,6 +160,7 @@ impl SimNode {
                     | Waiter::Auditor(_)
                     | Waiter::AuditBatch(_)
                     | Waiter::Restorer(_)
+                    | Waiter::Cut(_)
                     | Waiter::Watching(_) => {
                         self.dispatch(out, |d, o| d.bounced(task, now, o));
                     }
@@ -164,6 +168,11 @@ impl SimNode {
                 StateOutput::Consensus(input) => {
                     if let ConsensusInput::SnapshotInstalled { shard, .. } = &input {
                         out.push(NodeEffect::SnapshotInstalled(*shard));
+                    }
+                    if let ConsensusInput::Applied { shard, applied, .. } = input
+                        && self.shared.table().shards.get(&shard).is_some_and(|handle| handle.leader() == Some(self.id))
+                    {
+                        out.push(NodeEffect::Seen(Seen::Acknowledged(shard, applied)));
                     }
                     self.consensus_input(worker, input, out);
                 }

@@ -1,5 +1,6 @@
 //! Carrying out what nodes want, their starts and their ends.
 
+use super::archivist::BackupStep;
 use super::slot::{Doom, Due};
 use super::{Event, World};
 use crate::fault::Kind;
@@ -53,6 +54,11 @@ impl World {
 
     pub(super) fn carry_out(&mut self, id: NodeId, life: u64, effects: impl IntoIterator<Item = NodeEffect>) {
         for effect in effects {
+            // These only observe, so they are no step at which a process dies.
+            if let NodeEffect::Seen(seen @ (Seen::Entries(..) | Seen::Acknowledged(..))) = effect {
+                self.see(id, seen);
+                continue;
+            }
             if self.dies_here(id, life) {
                 return;
             }
@@ -173,6 +179,9 @@ impl World {
                 let delay = after + Duration::from_micros(1 + self.steps.below(WAKE_US_MAX));
                 self.after(delay, Event::Wake(id, life, wake));
             }
+            NodeEffect::BackupTask(assignment) => self.backup_later(id, life, BackupStep::Run(assignment)),
+            NodeEffect::CutAnswered(number, reply) => self.backup_later(id, life, BackupStep::Answered(number, reply)),
+            NodeEffect::BackupWarning(why) => self.note(format!("{id} warns of its backup: {why}")),
             NodeEffect::Seen(seen) => self.see(id, seen),
             NodeEffect::Broken(why) => self.break_rule(format!("on {id}, {why}")),
             NodeEffect::Fatal(why) => self.fatal(id, &why),
@@ -208,6 +217,13 @@ impl World {
     fn see(&mut self, id: NodeId, seen: Seen) {
         if let Seen::Committed(_, entries) = &seen {
             entries.iter().for_each(|entry| self.mix(entry.digest()));
+        }
+        match (&mut self.archivist, &seen) {
+            (Some(archivist), Seen::Entries(shard, entries)) => archivist.history.committed(*shard, entries, self.now),
+            (Some(archivist), Seen::Acknowledged(shard, index)) => {
+                archivist.history.acknowledged(*shard, *index, self.now)
+            }
+            _ => {}
         }
         let (nodes, now) = (&self.nodes, self.now);
         let leases = |shard: ShardId| {

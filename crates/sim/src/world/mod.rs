@@ -1,6 +1,7 @@
 //! The event queue: what happens next, and to whom.
 
 mod agenda;
+mod archivist;
 mod auditor;
 mod clients;
 mod effects;
@@ -80,6 +81,10 @@ enum Event {
     Audit,
     /// The restorer acts.
     Restore,
+    /// The archivist acts.
+    Archive,
+    /// A backup goes on in a life of a process.
+    Backup(NodeId, u64, archivist::BackupStep),
     /// A pause ends.
     Resume(NodeId),
     /// A fault of the plan begins.
@@ -129,6 +134,7 @@ pub struct World {
     auditor: Option<auditor::Auditor>,
     invariants: Invariants,
     restorer: Option<restorer::Restorer>,
+    archivist: Option<archivist::Archivist>,
     /// The first rule that was broken.
     pub broken: Option<Broken>,
     counts: Counts,
@@ -164,6 +170,7 @@ impl World {
         let mut clocks = rng.fork();
         let founder = |i| (NodeId(i), Slot::draw(&plan.shape, map.level, &mut clocks, &mut counts));
         let nodes = (1..=plan.shape.nodes).map(founder).collect();
+        let backup = plan.upkeep.chores.iter().find(|chore| chore.work == crate::Work::Backup).copied();
         let network = Network::new(&plan, rng.fork());
         let mut world = World {
             clients: Clients::new(&plan, rng.fork()),
@@ -172,6 +179,7 @@ impl World {
             invariants: Invariants::new(members, plan.shape.flush_bytes),
             restorer: None,
             latest: Arc::new(map.clone()),
+            archivist: backup.map(|chore| archivist::Archivist::new(chore.dice)),
             founded: Arc::new(map),
             now: BEGIN,
             agenda: Agenda::default(),
@@ -330,6 +338,8 @@ impl World {
             Event::Audit => self.audit(),
             Event::Resume(id) => self.resume(id),
             Event::Restore => self.restore(),
+            Event::Archive => self.archive(),
+            Event::Backup(id, life, step) => self.backup_step(id, life, step),
             Event::Fault(number) => self.fault(number),
             Event::Silence(number) => self.silence(number),
             Event::End(number) => self.end_fault(number),
@@ -350,6 +360,9 @@ impl World {
         }
         self.after(TICK, Event::Tick(id, life, round + 1));
         self.with(id, Some(life), |node, now, _, out| node.tick(round, now, out));
+        if self.archivist.is_some() {
+            self.with(id, Some(life), |node, now, wall, out| node.with_agent(now, wall, out, backup::Agent::tick));
+        }
         if round.is_multiple_of(ATTEND_TICKS) {
             self.attend(id);
         }
@@ -445,6 +458,7 @@ impl Event {
             | Event::SyncLog(id, ..)
             | Event::Tick(id, ..)
             | Event::Wake(id, ..)
+            | Event::Backup(id, ..)
             | Event::Commands { node: id, .. }
             | Event::Disconnect(id, _)
             | Event::Link(id, ..) => Some(*id),

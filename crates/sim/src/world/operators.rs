@@ -44,6 +44,8 @@ enum State {
     Joining(Joining),
     Leaving(NodeId),
     Upgrading(Upgrading),
+    /// The archivist has not started.
+    Backup,
     Gateway(Phase),
     /// The restorer has not ended.
     Restore,
@@ -101,6 +103,7 @@ impl State {
                 let (refused, enrols) = (vec![false; copies], token.is_some());
                 State::Joining(Joining { node, token, directories, refused, member: None, enrols, certified: None })
             }
+            Work::Backup => State::Backup,
             Work::Leave(node) => State::Leaving(node),
             Work::Restore => State::Restore,
             Work::Audit => State::Audit,
@@ -145,6 +148,10 @@ impl World {
             let state = match state {
                 State::Joining(joining) => self.join(joining),
                 State::Leaving(node) => self.let_go(node),
+                State::Backup => {
+                    self.archive();
+                    State::Done
+                }
                 State::Upgrading(upgrading) => self.upgrade(upgrading),
                 State::Gateway(phase) => {
                     self.tend_gateway(phase, &mut Rng::new(chore.dice)).map_or(State::Done, State::Gateway)

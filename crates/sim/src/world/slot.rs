@@ -9,7 +9,7 @@ use std::time::Duration;
 use stdx::{Mono, Rng, ShardId, WallMs};
 
 /// Wall clocks start here, in milliseconds since 1970.
-const EPOCH_MS: u64 = 1_700_000_000_000;
+pub const EPOCH_MS: u64 = 1_700_000_000_000;
 /// Machines have been up for at most so long when a history begins.
 const UPTIME_S_MAX: u64 = 100_000;
 

@@ -1,0 +1,209 @@
+//! An archivist starts a backup schedule, and sometimes a single backup, on a store that is slow and fails. It restores to random times
+//! throughout, and at the end waits until the last write is restorable. `invariants::backups` judges each restore.
+
+use super::slot::EPOCH_MS;
+use super::{Event, World};
+use crate::fault::Kind;
+use crate::invariants::backups::History;
+use backup::{Archive, Assignment, Failure, MemStore, Outcome, Ticket, Writer};
+use cluster::{BackupChange, BackupKey, BackupSchedule, BackupSpec, Feature, Order};
+use encryption::Salt;
+use std::sync::Arc;
+use std::time::Duration;
+use stdx::{Mono, NodeId, Rng, WallMs};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// One step in so many restores, and one in so many begins an outage of the store.
+const RESTORE_ONE_IN: u64 = 4;
+const OUTAGE_ONE_IN: u64 = 40;
+/// One task in so many fails before it does anything, and as many afterwards.
+const FAIL_ONE_IN: u64 = 25;
+/// Times and cuts are whole milliseconds, and a leader's clock may put a few cuts a millisecond apart.
+const ROUNDING: Duration = Duration::from_millis(50);
+const SOURCE: u64 = 7;
+
+/// The archivist's state.
+pub struct Archivist {
+    rng: Rng,
+    store: Arc<MemStore>,
+    schedule: BackupSchedule,
+    takes_single: bool,
+    outage_until: Mono,
+    /// The oldest time that the schedule's current timeline has ever restored, by the timeline's name.
+    oldest: Option<(String, u64)>,
+    /// Once clients have stopped: when that was, and whether everything before is restorable.
+    end: Option<(Mono, bool)>,
+    pub history: History,
+}
+
+/// A step of a backup in a process.
+#[derive(Debug)]
+pub enum BackupStep {
+    Answered(u64, Option<command::Reply>),
+    Run(Box<Assignment>),
+    Finished(Ticket, Box<Result<Outcome, Failure>>),
+}
+
+impl Archivist {
+    /// It records the history from the start, and acts once it is employed.
+    pub fn new(dice: u64) -> Archivist {
+        let (mut rng, store) = (Rng::new(dice), Arc::new(MemStore::default()));
+        Archive::new(store.clone(), Vec::new()).claim(SOURCE).expect("an empty store can be claimed");
+        let schedule = BackupSchedule { full_every_ms: rng.range(3_000, 15_000), keep_ms: rng.range(2_000, 20_000) };
+        let (takes_single, history) = (rng.one_in(3), History::default());
+        Archivist { rng, store, schedule, takes_single, outage_until: Mono(0), oldest: None, end: None, history }
+    }
+
+    fn archive(&self) -> Archive {
+        Archive::new(self.store.clone(), Vec::new())
+    }
+
+    /// Restores a random time of a random timeline, as a whole or one namespace.
+    fn restore(&mut self, clock_error: Duration) -> Result<bool, String> {
+        let archive = self.archive();
+        let timelines = archive.timelines().and_then(|all| all.into_iter().collect::<Result<Vec<_>, _>>());
+        let timelines = timelines.map_err(|error| format!("the backups cannot be listed: {error}"))?;
+        if let Some(current) = timelines.iter().rfind(|timeline| timeline.summary.scheduled)
+            && let Some((from, until)) = current.summary.window()
+        {
+            let oldest =
+                self.oldest.take().filter(|(name, _)| *name == current.name).map_or(from, |(_, oldest)| oldest);
+            if from > oldest.max(until.saturating_sub(self.schedule.keep_ms)) {
+                return Err(format!("retention has removed times before {from}, although the archive ends at {until}"));
+            }
+            self.oldest = Some((current.name.clone(), oldest));
+        }
+        let windows: Vec<_> = timelines.iter().filter_map(|timeline| timeline.summary.window()).collect();
+        let Some((from, until)) = windows.get(self.rng.below(windows.len().max(1) as u64) as usize) else {
+            return Ok(false);
+        };
+        let at = WallMs(self.rng.range(*from, until + 1));
+        let names: Vec<String> =
+            ["default", "cluster"].get(self.rng.below(5) as usize).map(|name| (*name).to_owned()).into_iter().collect();
+        let plan =
+            archive.plan(Some(at), &names).map_err(|error| format!("{} is in the window, but: {error}", at.0))?;
+        if plan.time > at {
+            return Err(format!("a restore at {} goes to {}", at.0, plan.time.0));
+        }
+        self.history.check(&archive, &plan, true_time(plan.time), clock_error + ROUNDING).map(|()| true)
+    }
+
+    /// Whether everything up to `by` is restorable. If so, that restore and all objects are checked.
+    fn conclude(&self, by: Mono, clock_error: Duration) -> Result<bool, String> {
+        let archive = self.archive();
+        let timelines = archive.timelines().unwrap_or_default();
+        let newest = timelines.iter().flatten().rfind(|timeline| timeline.summary.scheduled);
+        let until = newest.and_then(|timeline| timeline.summary.window()).map(|(_, until)| WallMs(until));
+        let plan = until.and_then(|until| archive.plan(Some(until), &[]).ok());
+        let Some(plan) = plan.filter(|plan| self.history.is_covered(plan, by)) else { return Ok(false) };
+        self.history.check(&archive, &plan, true_time(plan.time), clock_error + ROUNDING)?;
+        for timeline in timelines.iter().flatten() {
+            let problems =
+                archive.verify(timeline, &mut |_| {}).map_or_else(|error| vec![error], |verified| verified.problems);
+            problems.first().map_or(Ok(()), |problem| Err(format!("{} does not verify: {problem}", timeline.name)))?;
+        }
+        Ok(true)
+    }
+}
+
+/// What the world's clock shows when an exact wall clock shows `time`.
+fn true_time(time: WallMs) -> Mono {
+    Mono(time.0.saturating_sub(EPOCH_MS) * 1_000_000)
+}
+
+impl World {
+    /// One step of the archivist.
+    pub(super) fn archive(&mut self) {
+        let (map, clock_error, now) = (self.map(), self.plan.clock_error(), self.now);
+        let running: Vec<_> = self.living().into_iter().filter(|id| !self.nodes[id].paused).collect();
+        let Some(archivist) = &mut self.archivist else { return };
+        let by = running.get(archivist.rng.below(running.len().max(1) as u64) as usize).copied();
+        if !self.healed && archivist.rng.one_in(OUTAGE_ONE_IN) {
+            archivist.outage_until = now + Duration::from_millis(archivist.rng.range(500, 6_000));
+        }
+        let start = |schedule| {
+            let (destination, namespaces) = ("memory".to_owned(), Default::default());
+            BackupChange::Start(BackupSpec {
+                destination,
+                namespaces,
+                key: BackupKey::None,
+                compress: true,
+                rate: None,
+                schedule,
+            })
+        };
+        let change = match map.backups.last_job {
+            _ if map.backups.source == 0 => Some(BackupChange::Identify(SOURCE)),
+            0 => Some(start(Some(archivist.schedule))),
+            1 if archivist.takes_single && archivist.rng.one_in(RESTORE_ONE_IN) => Some(start(None)),
+            _ => None,
+        };
+        let checked = match archivist.end {
+            Some((by, false)) => {
+                archivist.conclude(by, clock_error).inspect(|is_done| archivist.end = Some((by, *is_done)))
+            }
+            None if archivist.rng.one_in(RESTORE_ONE_IN) => archivist.restore(clock_error),
+            _ => Ok(false),
+        };
+        match checked {
+            Ok(has_restored) => self.counts.add(Kind::PointInTime, has_restored.into()),
+            Err(why) => self.break_rule(why),
+        }
+        let is_ready =
+            |by: &NodeId| self.nodes[by].process.as_ref().is_some_and(|p| p.table().map.level.allows(Feature::Backups));
+        if let Some((by, change)) = by.filter(is_ready).zip(change) {
+            self.with(by, None, |node, now, _, out| node.suggest(&Order::Backup { change }, now, out));
+        }
+        self.after(INTERVAL, Event::Archive);
+    }
+
+    /// Schedules a step. The store takes up to 40 ms.
+    pub(super) fn backup_later(&mut self, id: NodeId, life: u64, step: BackupStep) {
+        let Some(archivist) = &mut self.archivist else { return };
+        let most_us = if matches!(step, BackupStep::Answered(..)) { 100 } else { 20_000 };
+        let delay = Duration::from_micros(1 + archivist.rng.below(most_us));
+        self.after(delay, Event::Backup(id, life, step));
+    }
+
+    pub(super) fn backup_step(&mut self, id: NodeId, life: u64, step: BackupStep) {
+        match step {
+            BackupStep::Answered(number, reply) => {
+                self.with(id, Some(life), |node, now, wall, out| {
+                    node.cut_answered(number, reply.as_ref(), now, wall, out)
+                });
+            }
+            BackupStep::Finished(ticket, result) => self.with(id, Some(life), |node, now, wall, out| {
+                node.with_agent(now, wall, out, |agent, cx| agent.finished(cx, ticket, *result));
+            }),
+            BackupStep::Run(assignment) => {
+                let process =
+                    self.nodes.get(&id).filter(|slot| slot.life == life).and_then(|slot| slot.process.as_ref());
+                let Some((process, archivist)) = process.zip(self.archivist.as_mut()) else { return };
+                let Assignment { ticket, task, .. } = *assignment;
+                let salt = Salt(u128::from(archivist.rng.next_u64()).to_le_bytes());
+                let mut fails =
+                    || !self.healed && (self.now < archivist.outage_until || archivist.rng.one_in(FAIL_ONE_IN));
+                let (fails_before, fails_after) = (fails(), fails());
+                let writer =
+                    Writer::new(archivist.archive(), (SOURCE, ticket.job), true, None).expect("the store is claimed");
+                let done = (!fails_before).then(|| process.run_backup_task(&writer, task, salt));
+                let result =
+                    done.filter(|_| !fails_after).unwrap_or(Err(Failure::Transient("the store is away".into())));
+                self.backup_later(id, life, BackupStep::Finished(ticket, Box::new(result)));
+            }
+        }
+    }
+
+    /// From now on the archivist waits for everything that is committed.
+    pub fn conclude_backups(&mut self) {
+        let now = self.now;
+        self.archivist.iter_mut().for_each(|archivist| archivist.end = Some((now, false)));
+    }
+
+    /// What the archivist still waits for; `None` when there is nothing.
+    pub fn unarchived(&self) -> Option<String> {
+        let (_, is_done) = self.archivist.as_ref()?.end?;
+        let single = self.map().backups.find_running(false).map(|(job, _)| format!("backup {job} does not end"));
+        (!is_done).then(|| "the last writes do not become restorable".to_owned()).or(single)
+    }
+}

@@ -1,0 +1,111 @@
+"""Backup and restore beside a synced copy of a file, the memory that they take, and what clients keep meanwhile."""
+
+import os
+import shutil
+import subprocess
+import threading
+import time
+
+from e2e.harness import proc, schedules
+from e2e.harness.cluster import BINARY
+
+from . import generators
+from .results import Result
+from .systems import Polder
+
+VALUE_BYTES = 1024
+SIZES = (200 << 20, 2 << 30)
+LOAD_SECONDS = 5
+
+
+def copy_rate(folder, size):
+    """Bytes per second of copying a file of random bytes and syncing the copy."""
+    source, target, block = folder / "source", folder / "target", os.urandom(1 << 20)
+    with open(source, "wb") as file:
+        for _ in range(size >> 20):
+            file.write(block)
+        os.fsync(file.fileno())
+    began = time.monotonic()
+    shutil.copyfile(source, target)
+    with open(target, "rb+") as file:
+        os.fsync(file.fileno())
+    took = time.monotonic() - began
+    source.unlink()
+    target.unlink()
+    return size / took
+
+
+def words(system, *arguments):
+    return [BINARY, *map(str, arguments), "--http", f"127.0.0.1:{system.cluster.nodes[0].http}"]
+
+
+def timed(system, *arguments):
+    """The seconds of a command, and the most memory in MiB that it took and that a node gained."""
+    before = {pid: proc.rss_bytes(pid) for pid in system.cluster.pids()}
+    began, own, gained = time.monotonic(), 0, 0
+    process = subprocess.Popen(words(system, *arguments), stdout=subprocess.DEVNULL)
+    while process.poll() is None:
+        own = max(own, proc.rss_bytes(process.pid) or 0)
+        gained = max(gained, *(proc.rss_bytes(pid) - rss for pid, rss in before.items()))
+        time.sleep(0.02)
+    if process.returncode != 0:
+        raise RuntimeError(f"polder {arguments[0]} ends with {process.returncode}")
+    return time.monotonic() - began, own >> 20, gained >> 20
+
+
+def speed(work, size, copied, measured):
+    took, own, gained = measured
+    ours = f"{size / took / 1e6:.0f} MB/s · command {own} MiB · a node +{gained} MiB"
+    ratio = size / took / copied
+    print(f"    {work}: {ours}", flush=True)
+    return Result(f"{work}, {size >> 20:,} MiB", ours, f"synced copy: {copied / 1e6:.0f} MB/s", f"{ratio:.2f} ×", "0.25 ×", ratio >= 0.25)
+
+
+def during(system, folder, job):
+    """The clients' rate without a job, and while full backups follow each other."""
+    run = lambda *arguments: subprocess.run(words(system, *arguments), check=True, stdout=subprocess.DEVNULL)  # noqa: E731
+    plain = generators.load(system, job, LOAD_SECONDS)
+    system.settle()
+    run("backup", "schedule", "--to", folder, "--full-every", "1s", "--keep", "1s", "--detach")
+    busy = generators.load(system, job, LOAD_SECONDS)
+    run("backup", "stop")
+    system.settle()
+    return plain, busy
+
+
+def lag(system, folder):
+    """The most seconds by which the restorable time trails the present while clients write, and their rate."""
+    subprocess.run(words(system, "backup", "schedule", "--to", folder), check=True, stdout=subprocess.DEVNULL)
+    samples = []
+    load = threading.Thread(target=lambda: samples.append(generators.load(system, "redis-set", 3 * LOAD_SECONDS)))
+    load.start()
+    most = 0
+    while load.is_alive():
+        most = max(most, time.time() - schedules.job(system.cluster)["restorable_until_ms"] / 1000)
+        time.sleep(0.2)
+    ours = f"{most:.1f} s at {samples[0].rate:,.0f} SET/s, p99 {samples[0].p99:.1f} ms"
+    return Result("the restorable time trails by at most", ours, "", "", "≤ 10 s", most <= 10)
+
+
+def rows(bench):
+    """Three nodes back up. The restore goes into a new cluster of one node, and of three."""
+    for size in (int(size * bench.scale) for size in SIZES):
+        with Polder() as system:
+            data = system.cluster.data
+            generators.fill(system.port, "redis-fill", size // VALUE_BYTES, VALUE_BYTES)
+            system.settle()
+            copied = copy_rate(data, size)
+            yield speed("backup", size, copied, timed(system, "backup", "create", "--to", data / "single"))
+            for nodes in (1, 3):
+                with Polder(nodes) as target:
+                    restored = timed(target, "restore", "--from", data / "single")
+                    yield speed(f"restore into {nodes} node{'s' * (nodes > 1)}", size, copied, restored)
+            if size < int(SIZES[-1] * bench.scale):
+                continue
+            for job in ("redis-set", "redis-get"):
+                runs = [during(system, data / "schedule", job) for _ in range(bench.runs)]
+                plain, busy = (generators.median(samples) for samples in zip(*runs, strict=True))
+                share = busy.rate / plain.rate
+                shown = [f"{sample.rate:,.0f}/s · p99 {sample.p99:.1f} ms" for sample in (busy, plain)]
+                yield Result(f"{job[-3:].upper()} during a full backup", shown[0], f"without: {shown[1]}", f"{share:.2f} ×", "0.7 ×", share >= 0.7)
+            yield lag(system, data / "schedule")
