@@ -15,7 +15,9 @@ from .systems import Polder
 
 VALUE_BYTES = 1024
 SIZES = (200 << 20, 2 << 30)
-LOAD_SECONDS = 5
+CLIENTS = 50
+REQUESTS = {"set": 300_000, "get": 600_000}
+LOAD_SECONDS = 15
 
 
 def copy_rate(folder, size):
@@ -61,23 +63,22 @@ def speed(work, size, copied, measured):
     return Result(f"{work}, {size >> 20:,} MiB", ours, f"synced copy: {copied / 1e6:.0f} MB/s", f"{ratio:.2f} ×", "0.25 ×", ratio >= 0.25)
 
 
-def during(system, folder, job):
+def during(system, folder, job, requests):
     """The clients' rate without a job, and while full backups follow each other."""
-    run = lambda *arguments: subprocess.run(words(system, *arguments), check=True, stdout=subprocess.DEVNULL)  # noqa: E731
-    plain = generators.load(system, job, LOAD_SECONDS)
+    plain = generators.redis_benchmark(system, job, CLIENTS, requests)
     system.settle()
-    run("backup", "schedule", "--to", folder, "--full-every", "1s", "--keep", "1s", "--detach")
-    busy = generators.load(system, job, LOAD_SECONDS)
-    run("backup", "stop")
+    timed(system, "backup", "schedule", "--to", folder, "--full-every", "1s", "--keep", "1s", "--detach")
+    busy = generators.redis_benchmark(system, job, CLIENTS, requests)
+    timed(system, "backup", "stop")
     system.settle()
     return plain, busy
 
 
 def lag(system, folder):
     """The most seconds by which the restorable time trails the present while clients write, and their rate."""
-    subprocess.run(words(system, "backup", "schedule", "--to", folder), check=True, stdout=subprocess.DEVNULL)
+    timed(system, "backup", "schedule", "--to", folder)
     samples = []
-    load = threading.Thread(target=lambda: samples.append(generators.load(system, "redis-set", 3 * LOAD_SECONDS)))
+    load = threading.Thread(target=lambda: samples.append(generators.load(system, "redis-set", LOAD_SECONDS)))
     load.start()
     most = 0
     while load.is_alive():
@@ -102,10 +103,10 @@ def rows(bench):
                     yield speed(f"restore into {nodes} node{'s' * (nodes > 1)}", size, copied, restored)
             if size < int(SIZES[-1] * bench.scale):
                 continue
-            for job in ("redis-set", "redis-get"):
-                runs = [during(system, data / "schedule", job) for _ in range(bench.runs)]
+            for job in ("set", "get"):
+                runs = [during(system, data / "schedule", job, bench.size(REQUESTS[job])) for _ in range(bench.runs)]
                 plain, busy = (generators.median(samples) for samples in zip(*runs, strict=True))
                 share = busy.rate / plain.rate
                 shown = [f"{sample.rate:,.0f}/s · p99 {sample.p99:.1f} ms" for sample in (busy, plain)]
-                yield Result(f"{job[-3:].upper()} during a full backup", shown[0], f"without: {shown[1]}", f"{share:.2f} ×", "0.7 ×", share >= 0.7)
+                yield Result(f"{job.upper()} during a full backup", shown[0], f"without: {shown[1]}", f"{share:.2f} ×", "0.7 ×", share >= 0.7)
             yield lag(system, data / "schedule")

@@ -91,7 +91,11 @@ impl Node {
             &Surroundings { node: self.id, now, wall, map: &table.map, leader: &leader, alive: &alive },
         );
         drop(agent);
-        let mut wakes = Wakes::default();
+        self.carry_out_backup_outputs(outputs);
+    }
+
+    fn carry_out_backup_outputs(self: &Arc<Self>, outputs: Vec<Output>) {
+        let (table, mut wakes) = (self.shared.table(), Wakes::default());
         for output in outputs {
             match output {
                 Output::Send(to, message) => wakes.send(to, PeerMessage::Backup(message.encode())),
