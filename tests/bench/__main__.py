@@ -22,6 +22,7 @@ PAGES = {
     "docs/etcd-benchmarks.md": ["coordination"],
     "docs/tls.md": ["tls"],
     "docs/encryption.md": ["encryption"],
+    "docs/backups.md": ["backups"],
 }
 PAGES["docs/benchmarks.md"] = [name for name in ROWS if name not in sum(PAGES.values(), [])]
 # What each page says of its load, where a row says nothing else.
@@ -34,6 +35,10 @@ LOADS = {
     ),
     "docs/tls.md": f"{VALUES}\nvalkey-benchmark with 50 connections; beside Polder is Valkey 9.1 with `appendfsync always`.",
     "docs/encryption.md": f"{VALUES}\nvalkey-benchmark with 50 connections; beside three encrypted nodes are three plain ones.",
+    "docs/backups.md": (
+        "Three nodes and a folder on the same disk; one shard of 1 KiB values that do not compress. Backup and restore are measured once. "
+        "The clients' rates are medians of {runs} runs of redis-benchmark with 50 connections, while full backups follow each other."
+    ),
     "docs/placement-benchmarks.md": "A move is the median of {runs}; the other rows are measured once.",
     "docs/etcd-benchmarks.md": f"{VALUES}\nThe project's own closed loop (tests/load), for {coordination.SECONDS} s a run, and longer with watchers.",
 }

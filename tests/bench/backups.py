@@ -60,7 +60,14 @@ def speed(work, size, copied, measured):
     ours = f"{size / took / 1e6:.0f} MB/s · command {own} MiB · a node +{gained} MiB"
     ratio = size / took / copied
     print(f"    {work}: {ours}", flush=True)
-    return Result(f"{work}, {size >> 20:,} MiB", ours, f"synced copy: {copied / 1e6:.0f} MB/s", f"{ratio:.2f} ×", "0.25 ×", ratio >= 0.25)
+    return Result(
+        f"{work}, {size >> 20:,} MiB",
+        ours,
+        f"synced copy: {copied / 1e6:.0f} MB/s",
+        f"{ratio:.2f} ×",
+        "0.25 ×",
+        ratio >= 0.25,
+    )
 
 
 def during(system, folder, job, requests):
@@ -108,5 +115,12 @@ def rows(bench):
                 plain, busy = (generators.median(samples) for samples in zip(*runs, strict=True))
                 share = busy.rate / plain.rate
                 shown = [f"{sample.rate:,.0f}/s · p99 {sample.p99:.1f} ms" for sample in (busy, plain)]
-                yield Result(f"{job.upper()} during a full backup", shown[0], f"without: {shown[1]}", f"{share:.2f} ×", "0.7 ×", share >= 0.7)
+                yield Result(
+                    f"{job.upper()} during a full backup",
+                    shown[0],
+                    f"without: {shown[1]}",
+                    f"{share:.2f} ×",
+                    "0.7 ×",
+                    share >= 0.7,
+                )
             yield lag(system, data / "schedule")

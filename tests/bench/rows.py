@@ -7,7 +7,7 @@ import time
 
 from e2e.harness import cluster, proc
 
-from . import audit, coordination, encryption, generators, hot, moves, reads, structures, tls
+from . import audit, backups, coordination, encryption, generators, hot, moves, reads, structures, tls
 from .generators import redis_benchmark
 from .results import Result, rates, rate
 from .systems import Etcd, Polder, Redis, serving
@@ -199,4 +199,5 @@ ROWS = {
     "coordination": coordination.rows,
     "tls": tls.rows,
     "encryption": encryption.rows,
+    "backups": backups.rows,
 }

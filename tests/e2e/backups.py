@@ -32,7 +32,11 @@ def bad_input(report, system):
     for name, words, hint in [
         ("an unknown scheme", ["--to", "gs://bucket"], "not supported"),
         ("a secret in the URL", ["--to", "s3://bucket?secret_key=x"], "must not hold credentials"),
-        ("a missing credentials file", ["--to", f"s3://bucket?credentials={folder}"], "cannot read the credentials file"),
+        (
+            "a missing credentials file",
+            ["--to", f"s3://bucket?credentials={folder}"],
+            "cannot read the credentials file",
+        ),
         ("a file as the folder", ["--to", system.data / "file"], "is not a folder"),
         ("an unknown namespace", ["--to", folder, "--namespace", "nope"], "no namespace"),
         ("a tiny rate", ["--to", folder, "--rate", "1"], "at least 64 KiB"),
@@ -40,7 +44,11 @@ def bad_input(report, system):
     ]:
         code, text = message(polder(node, "backup", "create", *words))
         report.check(f"{name} is refused with its cause", code != 0 and hint in text, text)
-    report.equal("no job was started, and no folder made", (succeeds(node, "backup", "status")["jobs"], folder.exists()), ([], False))
+    report.equal(
+        "no job was started, and no folder made",
+        (succeeds(node, "backup", "status")["jobs"], folder.exists()),
+        ([], False),
+    )
 
 
 def single(report, system):
@@ -51,13 +59,21 @@ def single(report, system):
     client.sadd("set", MARKER)
     key.write_text(os.urandom(32).hex() + "\n")
     succeeds(node, "backup", "create", "--to", plain, "--no-compression")
-    done = succeeds(node, "backup", "create", "--to", sealed, "--no-compression", "--master-key", key, "--namespace", "default")
+    done = succeeds(
+        node, "backup", "create", "--to", sealed, "--no-compression", "--master-key", key, "--namespace", "default"
+    )
     found = [any(MARKER.encode() in path.read_bytes() for path in files(folder)) for folder in (plain, sealed)]
     report.equal("the marker is in the plain backup, and not in the encrypted one", found, [True, False])
     report.equal("the folder is for its owner only", plain.stat().st_mode & 0o777, 0o700)
     [listed] = succeeds(node, "backup", "list", "--from", sealed)["timelines"]
-    report.equal("list needs no key", (listed["restorable_until_ms"], listed["namespaces"]), (done["restorable_until_ms"], ["default"]))
-    report.check("verify passes with the key", succeeds(node, "backup", "verify", "--from", sealed, "--master-key", key)["ok"])
+    report.equal(
+        "list needs no key",
+        (listed["restorable_until_ms"], listed["namespaces"]),
+        (done["restorable_until_ms"], ["default"]),
+    )
+    report.check(
+        "verify passes with the key", succeeds(node, "backup", "verify", "--from", sealed, "--master-key", key)["ok"]
+    )
     (system.data / "other").write_text(os.urandom(32).hex())
     for words, hint in [([], "name it with --master-key"), (["--master-key", system.data / "other"], "not with")]:
         code, text = message(polder(node, "backup", "verify", "--from", sealed, *words))
@@ -76,7 +92,9 @@ def damage(report, node, folder):
         if replacement:
             victim.write_bytes(replacement)
         code, output = polder(node, "backup", "verify", "--from", folder)
-        report.check(f"verify names an object that is {name}", code == 1 and victim.name in output["problems"][0], output)
+        report.check(
+            f"verify names an object that is {name}", code == 1 and victim.name in output["problems"][0], output
+        )
     victim.write_bytes(intact)
     marker = folder / "polder-backup.json"
     original = marker.read_text()
@@ -112,9 +130,16 @@ def resumed(report, system):
 def scheduled(report, system):
     node, folder, away = system.nodes[0], system.data / "schedule", system.data / "away"
     client = Client([each.redis for each in system.nodes])
-    first = succeeds(node, "backup", "schedule", "--to", folder, "--namespace", "default", "--full-every", "2s", "--keep", "3s")
+    first = succeeds(
+        node, "backup", "schedule", "--to", folder, "--namespace", "default", "--full-every", "2s", "--keep", "3s"
+    )
     oldest = 'polder_backup_restorable_timestamp_seconds{edge="oldest"}'
-    report.becomes("retention moves the window", lambda: schedules.metric(system, oldest) > first["restorable_from_ms"] / 1000, True, 60)
+    report.becomes(
+        "retention moves the window",
+        lambda: schedules.metric(system, oldest) > first["restorable_from_ms"] / 1000,
+        True,
+        60,
+    )
     report.becomes("and removes the oldest objects", lambda: list(folder.glob("*/*/*/000000000*")), [])
     second = succeeds(node, "backup", "schedule", "--to", folder, "--namespace", "default")
     report.equal("the schedule is changed in place", second["id"], first["id"])
@@ -138,13 +163,21 @@ def scheduled(report, system):
     proc.wait_for("a new timeline", lambda: job(system)["gap"], ARCHIVE_SECONDS)
     archived(system)
     [gap] = succeeds(node, "backup", "list")["gaps"]
-    report.check("list shows the gap and its cause", gap["from_ms"] < lost * 1000 < gap["until_ms"] and "truncated" in gap["cause"], gap)
-    code, text = message(polder(node, "restore", "--from", folder, "--at", f"{lost:.3f}", "--namespace", "default", "--as", "none"))
+    report.check(
+        "list shows the gap and its cause",
+        gap["from_ms"] < lost * 1000 < gap["until_ms"] and "truncated" in gap["cause"],
+        gap,
+    )
+    code, text = message(
+        polder(node, "restore", "--from", folder, "--at", f"{lost:.3f}", "--namespace", "default", "--as", "none")
+    )
     report.check("a time in the gap is refused", code != 0 and "gap between" in text, text)
     succeeds(node, "backup", "stop")
     copy = shutil.copytree(folder, system.data / "copy")
     system.kill_everything()
-    report.check("a copy of the folder verifies without a cluster", succeeds(node, "backup", "verify", "--from", copy)["ok"])
+    report.check(
+        "a copy of the folder verifies without a cluster", succeeds(node, "backup", "verify", "--from", copy)["ok"]
+    )
 
 
 def body(report):

@@ -28,7 +28,10 @@ class Load:
 
     def __init__(self, system):
         self.system, self.stopped, self.errors, self.writes = system, threading.Event(), [], 0
-        self.threads = [threading.Thread(target=self._guarded, args=job) for job in ((self._mixed, 0), (self._mixed, 1), (self._chain,))]
+        self.threads = [
+            threading.Thread(target=self._guarded, args=job)
+            for job in ((self._mixed, 0), (self._mixed, 1), (self._chain,))
+        ]
 
     def __enter__(self):
         for thread in self.threads:
@@ -83,7 +86,11 @@ class Load:
 
 def dumps(node, names):
     single, sharded, etcd = names
-    return [contents.dump(connect(node, single)), contents.dump(connect(node, sharded, sharded=True)), Etcd(node, etcd).dump()]
+    return [
+        contents.dump(connect(node, single)),
+        contents.dump(connect(node, sharded, sharded=True)),
+        Etcd(node, etcd).dump(),
+    ]
 
 
 def restore_as(node, url, at, suffix):
@@ -104,7 +111,10 @@ def chain_of(node, names):
 def refusals(report, node, store):
     wrong = store.credentials.with_name("wrong")
     wrong.write_text(store.credentials.read_text().replace("-secret", "-wrong"))
-    for url, hint in [(store.url("x", bucket="missing"), "does not exist"), (store.url("x", credentials=wrong), "secret key is wrong")]:
+    for url, hint in [
+        (store.url("x", bucket="missing"), "does not exist"),
+        (store.url("x", credentials=wrong), "secret key is wrong"),
+    ]:
         code, output = polder(node, "backup", "create", "--to", url)
         report.check(f"refused at once: {hint}", code == 2 and hint in output["error"]["message"], output)
 
@@ -128,7 +138,9 @@ def disturb(report, system, proxy, load):
         problem, proxy.mode = job(system)["problem"], None
         times.append(time.time() - seconds / 2)
         is_reported = mode in ("slow", "mute") or problem is not None
-        report.check(f"store {mode}: clients go on; {problem}", proxy.faults > faults and load.writes > writes and is_reported)
+        report.check(
+            f"store {mode}: clients go on; {problem}", proxy.faults > faults and load.writes > writes and is_reported
+        )
         archived(system)
     return times
 
@@ -170,7 +182,9 @@ def body(report):
             report.check(f"verify passes: {json.dumps(verified['timelines'])}", verified["ok"])
             succeeds(other.nodes[0], "restore", "--from", url, "--at", at)
             found = dumps(other.nodes[4], BUILT_IN)
-            report.equal("a new cluster of five equals the second before", list(map(differing, expected, found)), [[], [], []])
+            report.equal(
+                "a new cluster of five equals the second before", list(map(differing, expected, found)), [[], [], []]
+            )
 
 
 if __name__ == "__main__":

@@ -17,7 +17,9 @@ def job(system, index=0):
 def archived(system, moment=None, index=0):
     """Waits until a time in Unix seconds, by default the present, is restorable. Returns that time."""
     moment = moment or time.time()
-    proc.wait_for("the archive", lambda: (job(system, index)["restorable_until_ms"] or 0) >= moment * 1000, ARCHIVE_SECONDS)
+    proc.wait_for(
+        "the archive", lambda: (job(system, index)["restorable_until_ms"] or 0) >= moment * 1000, ARCHIVE_SECONDS
+    )
     return moment
 
 

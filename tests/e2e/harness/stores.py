@@ -26,9 +26,16 @@ class Minio:
         root = Path(self.folder.name)
         (root / "data" / BUCKET).mkdir(parents=True)
         self.credentials = root / "credentials"
-        self.credentials.write_text(f"[default]\naws_access_key_id = {ACCESS_KEY}\naws_secret_access_key = {SECRET_KEY}\n")
+        self.credentials.write_text(
+            f"[default]\naws_access_key_id = {ACCESS_KEY}\naws_secret_access_key = {SECRET_KEY}\n"
+        )
         self.port = proc.free_base_port([0])
-        variables = {"MINIO_ROOT_USER": ACCESS_KEY, "MINIO_ROOT_PASSWORD": SECRET_KEY, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
+        variables = {
+            "MINIO_ROOT_USER": ACCESS_KEY,
+            "MINIO_ROOT_PASSWORD": SECRET_KEY,
+            "MINIO_BROWSER": "off",
+            "MINIO_UPDATE": "off",
+        }
         words = ["server", "--quiet", "--address", f"127.0.0.1:{self.port}", root / "data"]
         self.process = subprocess.Popen(
             [conda.program("minio-2025", "minio"), *words],
@@ -101,7 +108,11 @@ class FaultyProxy:
                 store.request(request.command, request.path, body, dict(request.headers))
                 response = store.getresponse()
                 status, answer = response.status, response.read()
-                headers = [pair for pair in response.getheaders() if pair[0].lower() in ("etag", "last-modified", "content-type")]
+                headers = [
+                    pair
+                    for pair in response.getheaders()
+                    if pair[0].lower() in ("etag", "last-modified", "content-type")
+                ]
         if mode == "mute" and request.command == "PUT":
             return
         try:
