@@ -24,8 +24,7 @@ def copy_rate(folder, size):
     """Bytes per second of copying a file of random bytes and syncing the copy."""
     source, target, block = folder / "source", folder / "target", os.urandom(1 << 20)
     with open(source, "wb") as file:
-        for _ in range(size >> 20):
-            file.write(block)
+        file.writelines(block for _ in range(size >> 20))
         os.fsync(file.fileno())
     began = time.monotonic()
     shutil.copyfile(source, target)

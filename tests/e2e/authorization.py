@@ -33,12 +33,13 @@ OPERATIONS = {
     # IssueCertificate takes a join token in its body; the part secure-setup checks that.
     "public": "Live Ready GetCa IssueCertificate",
     "login": "WhoAmI ChangePassword",
-    "view": "ListRestores Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings GetEncryption",
+    "view": """ListRestores ListBackups Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings
+        GetEncryption""",
     "operate": "CreateNamespace UpdateNamespace RunCommand StartCheck ProbeLeader",
     "audit": "GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey",
     "admin": """DeleteNamespace RotateKeys CreateToken ForceLeaders ListUsers CreateUser GetUser UpdateUser DeleteUser ListRoles CreateRole
         GetRole UpdateRole DeleteRole ListApiTokens CreateApiToken RevokeApiToken ListRevokedCertificates RevokeCertificate
-        RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule
+        RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule StartBackup StopBackup
         BeginRestore CancelRestore RenewRestore LoadRestorePart PublishRestore""",
 }
 CLUSTER_COMMANDS = {

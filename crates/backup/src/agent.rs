@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, ShardId, WallMs};
 
-/// Tasks of other nodes that run here at once. Further ones wait until they are sent again.
-const TASKS_MAX: usize = 8;
+/// Tasks that run here at once. Only a store that hangs leads to so many.
+const TASKS_MAX: usize = 16;
 /// How long a result is kept, in case its message was lost.
 const RESULT_LIFETIME: Duration = Duration::from_secs(30);
 
@@ -127,7 +127,9 @@ impl Agent {
 
     /// Takes the result of an assignment.
     pub fn finished(&mut self, cx: &Surroundings<'_>, ticket: Ticket, result: Result<Outcome, Failure>) -> Vec<Output> {
-        if ticket.from != cx.node {
+        if ticket.from == cx.node {
+            self.tasks.remove(&ticket);
+        } else {
             self.tasks.insert(ticket, Some((result.clone(), cx.now + RESULT_LIFETIME)));
         }
         let message = Message { job: ticket.job, content: Content::Done(ticket.id, result) };
@@ -140,18 +142,18 @@ impl Agent {
         match content {
             Content::Run(id, task) => {
                 let ticket = Ticket { from, id, job };
-                match self.tasks.get(&ticket) {
-                    Some(Some((result, _))) => {
-                        return out
-                            .push(Output::Send(from, Message { job, content: Content::Done(id, result.clone()) }));
+                let result = match self.tasks.get(&ticket) {
+                    Some(Some((result, _))) => result.clone(),
+                    Some(None) => return,
+                    None if self.tasks.values().filter(|kept| kept.is_none()).count() >= TASKS_MAX => {
+                        Err(Failure::Transient("the store does not answer earlier requests".into()))
                     }
-                    None if from == cx.node => {}
-                    None if self.tasks.values().filter(|kept| kept.is_none()).count() < TASKS_MAX => {
+                    None => {
                         self.tasks.insert(ticket, None);
+                        return out.push(Output::Run(Assignment { ticket, spec: spec.clone(), task }));
                     }
-                    _ => return,
-                }
-                out.push(Output::Run(Assignment { ticket, spec: spec.clone(), task }));
+                };
+                out.push(Output::Send(from, Message { job, content: Content::Done(id, result) }));
             }
             Content::Done(id, result) => {
                 if let Some(running) = self.jobs.get_mut(&job) {

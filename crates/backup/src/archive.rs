@@ -79,6 +79,10 @@ impl Archive {
         if self.marker()?.cluster == format!("{source:016x}") { Ok(()) } else { Err(Error::Foreign) }
     }
 
+    pub(crate) fn has_keys(&self) -> bool {
+        !self.keys.is_empty()
+    }
+
     fn marker(&self) -> Result<Marker, Error> {
         let bytes = match self.store.get(layout::MARKER) {
             Err(StoreError::NotFound(_)) => return Err(Error::NoBackup),

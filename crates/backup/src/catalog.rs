@@ -10,6 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Every shard is empty at this index.
 pub const EMPTY_INDEX: u64 = 1;
 
+/// A longer span without a restore point is a gap.
+pub const GAP_MS: u64 = 15_000;
+
 /// An entry of a shard's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Position {
@@ -103,6 +106,10 @@ pub struct Summary {
     pub until_ms: u64,
     /// The newest cut.
     pub latest_ms: u64,
+    /// The time by which retention goes. It follows the cuts, but not a clock that jumps ahead.
+    pub retention_ms: u64,
+    /// The latest spans of more than 15 seconds between two cuts with every namespace.
+    pub pauses: Vec<(u64, u64)>,
     /// Why the job's previous timeline ended, if there was one.
     pub gap: Option<String>,
 }

@@ -173,6 +173,10 @@ impl KeyRing {
         KeyRing { masters, unwrapped: Mutex::default() }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.masters.is_empty()
+    }
+
     /// The name in an object only orders the attempts. It is untrusted, so it is never opened as a URL.
     fn unwrap(&self, name: &str, wrapped: Vec<u8>) -> Result<DataKey, KeyError> {
         if let Some(key) = self.unwrapped.lock().get(&wrapped) {

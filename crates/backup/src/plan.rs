@@ -1,6 +1,6 @@
 //! Chooses what a restore reads: a timeline, a full backup and a cut.
 
-use crate::catalog::{Chunk, Cut, CutShard, EMPTY_INDEX, LogObject};
+use crate::catalog::{Chunk, Cut, CutShard, EMPTY_INDEX, GAP_MS, LogObject};
 use crate::{Archive, Error, Timeline, layout, show_time};
 use cluster::{ClusterMap, Layout, NamespaceId, SlotRange};
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,14 +85,31 @@ impl Archive {
         };
         let holding = timelines.iter().filter(|t| window(t).is_some_and(|w| at.is_none_or(|at| w.contains(&at.0))));
         // A restore of everything prefers a backup of everything.
-        let rank = |t: &&Timeline| (namespaces.is_empty() && t.summary.namespaces.is_empty(), t.summary.until_ms);
-        match holding.max_by_key(rank) {
-            Some(Timeline { damage: Some(damage), summary, .. }) if at.is_none() => {
-                let intact = show_time(summary.until_ms);
-                Err(Error::NotRestorable(format!("{damage}; times up to {intact} can still be restored")))
+        let is_whole = |timeline: &&Timeline| namespaces.is_empty() && timeline.summary.namespaces.is_empty();
+        // Schedules follow each other, even if a clock has put the end of an earlier one into the future.
+        let (schedules, singles): (Vec<_>, Vec<_>) = holding.partition(|timeline| timeline.summary.scheduled);
+        let candidates = singles.into_iter().chain(schedules.into_iter().max_by_key(is_whole));
+        let Some(timeline) = candidates.max_by_key(|timeline| (is_whole(timeline), timeline.summary.until_ms)) else {
+            return Err(unreadable.unwrap_or_else(|| outside(&timelines, at)));
+        };
+        let refuse = |why: String| Err(Error::NotRestorable(why));
+        if let (Some(damage), None) = (&timeline.damage, at) {
+            return refuse(format!(
+                "{damage}; times up to {} can still be restored",
+                show_time(timeline.summary.until_ms)
+            ));
+        }
+        // Anybody who can write to the store can add a backup that needs no key.
+        if self.has_keys() && timeline.summary.keys().is_empty() {
+            return refuse(format!("{} is not encrypted; if you expect that, leave out --master-key", timeline.name));
+        }
+        let plan = self.plan_in(timeline, at, namespaces)?;
+        match at.filter(|at| at.0 - plan.time.0 > GAP_MS) {
+            Some(at) => {
+                let (at, last) = (show_time(at.0), show_time(plan.time.0));
+                refuse(format!("{at} falls into a gap: the last restore point before it is {last}"))
             }
-            Some(timeline) => self.plan_in(timeline, at, namespaces),
-            None => Err(unreadable.unwrap_or_else(|| outside(&timelines, at))),
+            None => Ok(plan),
         }
     }
 

@@ -3,12 +3,25 @@
 //! Invariant: a round stops listing an object before the object goes, so an interrupted removal leaves only garbage.
 
 use crate::{Archive, Error, Summary, layout};
+use std::time::Duration;
 
 impl Summary {
-    /// Forgets the full backups that no time from `horizon_ms` on needs. The newest complete one always stays.
-    pub(crate) fn expire(&mut self, horizon_ms: u64) {
+    /// The oldest time that must stay restorable. It stands still while the archive does.
+    pub(crate) fn horizon_ms(&self, keep_ms: u64) -> u64 {
+        self.until_ms.min(self.retention_ms).saturating_sub(keep_ms)
+    }
+
+    /// Forgets the full backups that no time within `keep_ms` needs; the newest complete one always stays. `elapsed` is the monotonic
+    /// time since the last call.
+    pub(crate) fn expire(&mut self, keep_ms: u64, elapsed: Duration) {
+        // Twice as fast, to catch up after the cluster was down.
+        let reachable_ms = self.retention_ms.saturating_add(2 * elapsed.as_millis() as u64);
+        self.retention_ms = self.latest_ms.clamp(self.retention_ms, reachable_ms);
+        let horizon_ms = self.horizon_ms(keep_ms);
         let needed = self.fulls.iter().rposition(|full| full.from_ms.is_some_and(|from| from <= horizon_ms));
         self.fulls.drain(..needed.unwrap_or(0));
+        let oldest = self.fulls.first().and_then(|full| full.from_ms);
+        self.pauses.retain(|(_, until)| Some(*until) > oldest);
     }
 }
 
@@ -21,7 +34,7 @@ impl Archive {
             let name = layout::timeline(job, number);
             let has_data = !self.numbers(&format!("{name}/{}", layout::DATA))?.is_empty();
             let has_expired = match self.timeline(name.clone()) {
-                Ok(Some(timeline)) => timeline.summary.scheduled && timeline.summary.until_ms < horizon_ms,
+                Ok(Some(timeline)) => timeline.summary.scheduled && timeline.summary.latest_ms < horizon_ms,
                 // The rest of an interrupted removal: a job writes its first round before any data.
                 Ok(None) => has_data,
                 Err(error @ Error::Store(_)) => return Err(error),

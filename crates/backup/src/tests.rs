@@ -141,6 +141,8 @@ fn an_encrypted_backup_hides_names_and_needs_its_key() {
     let wrong = "the backup is encrypted with the master key test:1, not with test:2";
     assert_eq!(restore(&with(&[2]), 2_000), Err(KeyError::Wrong(wrong.into()).into()));
     assert_eq!(with(&[]).timelines().unwrap()[0].as_ref().unwrap().summary.window(), Some((1_000, 2_000)));
+    let unencrypted = Archive::new(backup(None, false, &[1]), vec![Arc::new(Master(1))]);
+    assert!(restore(&unencrypted, 2_000).unwrap_err().to_string().contains("leave out --master-key"));
     // An object cannot be replaced by one without encryption.
     let plain = backup(None, false, &[1]);
     let data = plain.objects.lock().clone().into_iter().filter(|(name, _)| name.contains("/data/"));
@@ -176,6 +178,26 @@ fn a_destination_belongs_to_one_cluster_and_one_format() {
     assert_eq!((archive.claim(9), archive.claim(10)), (Ok(()), Err(Error::Foreign)));
     store.put("polder-backup.json", r#"{"format":2}"#.into()).unwrap();
     assert_eq!(archive.timelines(), Err(Error::NewerFormat(2)));
+}
+
+#[test]
+fn retention_does_not_follow_a_clock_that_jumps_ahead() {
+    let full = |from: u64| Full {
+        first_round: from,
+        oldest_object: from,
+        started_ms: from,
+        from_ms: Some(from),
+        raw_bytes: 0,
+        stored_bytes: 0,
+        keys: Default::default(),
+    };
+    let kept = |until_ms: u64, elapsed_ms| {
+        let fulls = [1_000, 5_000, 9_000].map(full).into();
+        let mut summary = Summary { fulls, until_ms, latest_ms: until_ms, retention_ms: 10_000, ..Summary::default() };
+        summary.expire(8_000, std::time::Duration::from_millis(elapsed_ms));
+        summary.window().unwrap().0
+    };
+    assert_eq!([kept(12_999, 3_000), kept(13_000, 3_000), kept(1 << 40, 1_000)], [1_000, 5_000, 1_000]);
 }
 
 /// Stored backups must stay readable: a change of these bytes needs a new format.

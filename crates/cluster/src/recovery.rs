@@ -76,8 +76,10 @@ impl ClusterMap {
         self.nodes.retain(|node, _| !lost.contains(node));
         self.draining.retain(|node| !lost.contains(node));
         emptied.iter().try_for_each(|shard| self.begin_empty(*shard))?;
-        // An heir may have missed a split or a merge. Where shards never changed, it cannot have.
-        let recovered = (self.next_shard > 0 && self.level.allows(Feature::Merges)).then(|| self.next_number());
+        // An heir may have missed a split or a merge. Where shards never changed, it cannot have. Backups must learn that logs
+        // were rewritten.
+        let is_noted = self.next_shard > 0 || self.backups.running().next().is_some();
+        let recovered = (is_noted && self.level.allows(Feature::Merges)).then(|| self.next_number());
         for shard in inherited {
             self.shards.entry(*shard).and_modify(|record| record.recovered = recovered);
         }

@@ -200,7 +200,8 @@ impl Attempt {
             }
         }
         let is_expected = |namespace: NamespaceId| {
-            spec.covers(&self.map, namespace) && self.map.is_ready(namespace) && !self.map.namespaces[&namespace].hidden
+            // One that is being created or restored has no data yet.
+            spec.covers(&self.map, namespace) && self.map.shards_of(namespace).any(|(_, shard)| shard.forming.is_none())
         };
         namespaces.retain(|namespace, shards| is_expected(*namespace) && owns_each_slot_once(shards));
         let missing = self.map.namespaces.keys().filter(|id| !namespaces.contains_key(id) && is_expected(**id));

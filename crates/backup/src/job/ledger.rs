@@ -1,14 +1,17 @@
 //! The bookkeeping of one timeline: what is uploaded, which cuts that makes restorable, and the next round.
 
 use super::cuts::Taken;
-use crate::catalog::{Chunk, Cut, CutShard, EMPTY_INDEX, Full, LogObject, Object, Position, Round, Summary, Track};
+use crate::catalog::{
+    Chunk, Cut, CutShard, EMPTY_INDEX, Full, GAP_MS, LogObject, Object, Position, Round, Summary, Track,
+};
 use crate::task::Place;
 use cluster::{BackupSpec, ClusterMap};
 use std::collections::{BTreeMap, VecDeque};
 use stdx::ShardId;
 
-/// Cuts that wait for the store. Beyond this many, every other one is dropped.
-const PENDING_MAX: usize = 256;
+/// The shards of all cuts that wait for the store. Beyond this, the cuts that lie closest together are dropped.
+const PENDING_SHARDS_MAX: usize = 1 << 18;
+const PAUSES_MAX: usize = 100;
 
 /// See the module.
 #[derive(Debug)]
@@ -128,12 +131,10 @@ impl Ledger {
     }
 
     pub fn add_cut(&mut self, cut: Taken) {
-        if self.pending.len() >= PENDING_MAX {
-            let mut is_kept = false;
-            self.pending.retain(|_| {
-                is_kept = !is_kept;
-                is_kept
-            });
+        if self.pending.len() * self.tracks.len() >= PENDING_SHARDS_MAX {
+            let span = |at: &usize| self.pending[at + 1].time_ms.saturating_sub(self.pending[at - 1].time_ms);
+            let densest = (1..self.pending.len() - 1).min_by_key(span);
+            self.pending.remove(densest.unwrap_or(0));
         }
         self.pending.extend(Some(cut).filter(|cut| !cut.namespaces.is_empty()));
     }
@@ -195,6 +196,13 @@ impl Ledger {
         }
         self.summary.latest_ms = time_ms;
         if complete {
+            let pauses = &mut self.summary.pauses;
+            if self.summary.fulls.iter().any(|full| full.from_ms.is_some_and(|from| from < time_ms))
+                && time_ms - self.summary.until_ms > GAP_MS
+            {
+                pauses.drain(..pauses.len().saturating_sub(PAUSES_MAX - 1));
+                pauses.push((self.summary.until_ms, time_ms));
+            }
             self.summary.until_ms = time_ms;
         }
         let is_new = self.map_version.replace(map.version) != Some(map.version);

@@ -36,6 +36,10 @@ const TIMELINES_MAX: u32 = 3;
 const PRUNE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Cuts may lack a namespace for so long before that is reported.
 const INCOMPLETE_GRACE: Duration = Duration::from_secs(5);
+/// Likewise for a store that takes no cut.
+const STALL_GRACE: Duration = Duration::from_secs(15);
+/// A clock that is further behind the newest cut begins a new timeline, because later cuts could not be labelled with its time.
+const CLOCK_BEHIND_MAX_MS: u64 = 30_000;
 
 /// A task in flight.
 #[derive(Debug)]
@@ -68,9 +72,12 @@ pub struct Job {
     report_at: Mono,
     advanced_at: Mono,
     complete_at: Mono,
+    /// When the store last took a cut.
+    cut_at: Mono,
     missing: Vec<String>,
     /// The last failure of the store, until a round is written.
     problem: Option<String>,
+    prune_problem: Option<String>,
     end: Option<BackupEnd>,
 }
 
@@ -92,8 +99,10 @@ impl Job {
             report_at: now,
             advanced_at: now,
             complete_at: now,
+            cut_at: now,
             missing: Vec::new(),
             problem: None,
+            prune_problem: None,
             end: None,
         }
     }
@@ -107,6 +116,14 @@ impl Job {
         if self.end.is_none() {
             if let Some(shard) = self.ledger.as_mut().and_then(|ledger| ledger.follow(spec, cx.map)) {
                 self.break_timeline(cx, spec, format!("shard {shard} was recovered from one replica"), out);
+            }
+            if self.ledger.as_ref().is_some_and(|ledger| ledger.summary.latest_ms > cx.wall.0 + CLOCK_BEHIND_MAX_MS) {
+                self.break_timeline(
+                    cx,
+                    spec,
+                    format!("the clock of node {} is behind the newest restore point", cx.node.0),
+                    out,
+                );
             }
             self.take_cuts(cx, spec, out);
             self.repeat_tasks(cx, out);
@@ -170,7 +187,11 @@ impl Job {
         let lost: Vec<_> = self.running.iter().filter(|(_, t)| is_upload(t) && is_lost(t)).map(|(id, _)| *id).collect();
         for task in lost.iter().filter_map(|id| self.running.remove(id)) {
             for shard in task.work.shards() {
-                self.uploads.failed(cx, shard, task.node, &crate::Lack::Behind);
+                if (cx.alive)(task.node) {
+                    self.uploads.store_failed(cx, shard, task.node);
+                } else {
+                    self.uploads.failed(cx, shard, task.node, &crate::Lack::Behind);
+                }
             }
         }
         for (id, task) in self.running.iter_mut().filter(|(_, task)| task.node != cx.node && cx.now >= task.repeat_at) {
@@ -241,8 +262,7 @@ impl Job {
             return None;
         }
         if let Some(schedule) = spec.schedule {
-            // The archive's own time counts, so that nothing expires while it does not advance.
-            ledger.summary.expire(ledger.summary.until_ms.saturating_sub(schedule.keep_ms));
+            ledger.summary.expire(schedule.keep_ms, waited);
         }
         let (place, summary, round) = ledger.close_round();
         Some(Work::Commit { place, summary, round })
@@ -261,10 +281,10 @@ impl Job {
             ledger.begin_full(cx.wall.0, uploads.min().unwrap_or(u64::MAX));
         }
         let (summary, _) = self.committed.as_ref().filter(|_| cx.now >= self.prune_at && !is_pruning)?;
-        let (_, until_ms) = summary.window()?;
+        summary.window()?;
         self.prune_at = cx.now + PRUNE_INTERVAL.min(Duration::from_millis(schedule.keep_ms));
         let place = Place { round: summary.fulls.first()?.oldest_object, ..ledger.place };
-        Some(Work::Prune { place, horizon_ms: until_ms.saturating_sub(schedule.keep_ms) })
+        Some(Work::Prune { place, horizon_ms: summary.horizon_ms(schedule.keep_ms) })
     }
 
     /// Ends the timeline with a gap, and begins the next.
@@ -281,6 +301,7 @@ impl Job {
         gap: Option<String>,
         out: &mut Vec<Output>,
     ) {
+        let retention_ms = self.ledger.as_ref().map_or(cx.wall.0, |ledger| ledger.summary.retention_ms.min(cx.wall.0));
         self.forget();
         match &gap {
             Some(why) if spec.schedule.is_none() && timeline > TIMELINES_MAX => {
@@ -291,7 +312,7 @@ impl Job {
             }
             None => {}
         }
-        self.ledger = Some(Ledger::begin(timeline, gap, spec, cx.map, cx.wall.0));
+        self.ledger.insert(Ledger::begin(timeline, gap, spec, cx.map, cx.wall.0)).summary.retention_ms = retention_ms;
     }
 
     /// Drops all that is not in the store.
@@ -324,6 +345,9 @@ impl Job {
                 self.missing.join(", ")
             )
         });
+        let stalled = Some(cx.now.since(self.cut_at)).filter(|time| *time >= STALL_GRACE);
+        let stalled =
+            stalled.map(|_| "the archive does not advance: the store or a replica does not answer".to_owned());
         let summary = self.ledger.as_ref().map(|ledger| &ledger.summary);
         Progress {
             node: cx.node.0,
@@ -331,7 +355,7 @@ impl Job {
             copied_bytes: summary.and_then(|summary| summary.fulls.last()).map_or(0, |full| full.raw_bytes),
             stored_bytes: summary.map_or(0, Summary::stored_bytes),
             window: self.committed.as_ref().and_then(|(summary, _)| summary.window()),
-            problem: self.problem.clone().or(incomplete),
+            problem: self.problem.clone().or(incomplete).or(stalled).or_else(|| self.prune_problem.clone()),
             gap: summary.and_then(|summary| summary.gap.clone()),
         }
     }

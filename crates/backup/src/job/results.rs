@@ -11,6 +11,7 @@ use std::time::Duration;
 /// The pause after a failure of the store doubles from the first to the second.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
+const PRUNE_RETRY: Duration = Duration::from_secs(10);
 
 impl Job {
     /// Takes the result of a task.
@@ -65,13 +66,16 @@ impl Job {
                 for (shard, _, last) in wanted {
                     match shards.get(&shard) {
                         Some(Err(lack)) => {
+                            if let Lack::Unreadable(why) = lack {
+                                self.problem = Some(format!("node {}: {why}", task.node.0));
+                            }
                             if self.uploads.failed(cx, shard, task.node, lack) {
                                 let why = format!("the log of shard {shard} was truncated before it was archived");
                                 return self.break_timeline(cx, spec, why, out);
                             }
                             continue;
                         }
-                        Some(Ok(_)) => self.uploads.archived(shard),
+                        Some(Ok(_)) => self.uploads.archived(shard, cx.now),
                         None => {}
                     }
                     if reached(shard) != Some(last) {
@@ -79,6 +83,7 @@ impl Job {
                     }
                 }
             }
+            (Work::Prune { .. }, ..) => self.prune_problem = None,
             _ => {}
         }
         if let Some(ledger) = &mut self.ledger {
@@ -97,6 +102,9 @@ impl Job {
         }
         let archived = round.tracks.iter().filter_map(|(shard, track)| Some((*shard, track.archived?.index))).collect();
         (self.committed, self.committed_at, self.report_at) = (Some((summary, archived)), cx.now, cx.now);
+        if !round.cuts.is_empty() {
+            self.cut_at = cx.now;
+        }
         if round.cuts.iter().any(|cut| cut.complete) && cx.now >= self.backoff.0 + BACKOFF_MAX {
             self.problem = None;
         }
@@ -112,7 +120,10 @@ impl Job {
     ) {
         let Running { node, work, .. } = task;
         for shard in work.shards() {
-            self.uploads.failed(cx, shard, node, &Lack::Behind);
+            match &failure {
+                Failure::Replica(_) => _ = self.uploads.failed(cx, shard, node, &Lack::Behind),
+                _ => self.uploads.store_failed(cx, shard, node),
+            }
         }
         let is_permanent = matches!(failure, Failure::Permanent(_));
         let why = match failure {
@@ -121,6 +132,12 @@ impl Job {
             Failure::Replica(Lack::Unreadable(why)) | Failure::Transient(why) | Failure::Permanent(why) => why,
         };
         let why = format!("node {}: {why}", node.0);
+        if matches!(work, Work::Prune { .. }) {
+            self.prune_at = self.prune_at.min(cx.now + PRUNE_RETRY);
+            let why = format!("expired backups cannot be removed: {why}");
+            out.extend(self.prune_problem.replace(why.clone()).is_none().then_some(Output::Warn(self.id, why)));
+            return;
+        }
         if is_permanent && spec.schedule.is_none() {
             (self.end, self.report_at) = (Some(BackupEnd::Failed(why.clone())), cx.now);
         }

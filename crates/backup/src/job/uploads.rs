@@ -20,6 +20,9 @@ const BUSY_PAUSE_FACTOR: u32 = 2;
 const LOG_INTERVAL: Duration = Duration::from_millis(1_500);
 /// The pause before a shard's next replica is tried.
 const RETRY: Duration = Duration::from_millis(100);
+/// How long the replica that took over keeps a shard, after the previous one was behind or could not reach the store.
+const AFTER_LACK: Duration = Duration::from_secs(30);
+const AFTER_STORE_FAILURE: Duration = Duration::from_secs(600);
 /// How long replicas that do not answer are waited for once another has lost entries that the archive needs.
 const GONE_PATIENCE: Duration = Duration::from_secs(30);
 
@@ -31,6 +34,7 @@ struct Shard {
     requests: u64,
     /// Chooses among its replicas.
     failures: usize,
+    forgiven_at: Mono,
     retry_at: Mono,
     /// The nodes whose log lacks the next entry, and since when.
     gone: Option<(BTreeSet<NodeId>, Mono)>,
@@ -163,8 +167,20 @@ impl Uploads {
     }
 
     /// A shard's log has advanced in the store.
-    pub fn archived(&mut self, shard: u32) {
-        self.shards.entry(shard).and_modify(|known| (known.gone, known.failures) = (None, 0));
+    pub fn archived(&mut self, shard: u32, now: Mono) {
+        let Some(known) = self.shards.get_mut(&shard) else { return };
+        known.gone = None;
+        if now >= known.forgiven_at {
+            known.failures = 0;
+        }
+    }
+
+    /// A node could not upload to the store. It may well have the entries.
+    pub fn store_failed(&mut self, cx: &Surroundings<'_>, shard: u32, node: NodeId) {
+        self.failed(cx, shard, node, &Lack::Behind);
+        self.shards
+            .entry(shard)
+            .and_modify(|known| (known.gone, known.forgiven_at) = (None, cx.now + AFTER_STORE_FAILURE));
     }
 
     /// A replica could not upload. Returns whether the entries that the archive needs are lost.
@@ -172,6 +188,7 @@ impl Uploads {
         self.log_at = self.log_at.min(cx.now + RETRY);
         let Some(known) = self.shards.get_mut(&shard) else { return false };
         (known.failures, known.retry_at) = (known.failures + 1, cx.now + RETRY);
+        known.forgiven_at = known.forgiven_at.max(cx.now + AFTER_LACK);
         if *lack != Lack::Gone {
             return false;
         }

@@ -46,7 +46,7 @@ pub fn list(url: &str) -> Result<(Output, bool), Failure> {
     Ok((Output { text, json }, problems.is_empty()))
 }
 
-/// The spans between the windows of schedules, each with its cause. The last may have no end yet.
+/// The spans within and between the windows of schedules that have no restore point, each with its cause. The last may have no end yet.
 fn gaps(timelines: &[Timeline]) -> Vec<(u64, Option<u64>, String)> {
     let (mut gaps, mut covered_until) = (Vec::<(u64, Option<u64>, String)>::new(), None);
     for Timeline { summary, .. } in timelines.iter().filter(|timeline| timeline.summary.scheduled) {
@@ -59,6 +59,8 @@ fn gaps(timelines: &[Timeline]) -> Vec<(u64, Option<u64>, String)> {
         }
         if let Some((from, until)) = summary.window() {
             gaps.last_mut().into_iter().for_each(|(_, end, _)| *end = end.or(Some(from)));
+            let why = "no restore point was taken, because the cluster, a shard or the store was unavailable";
+            gaps.extend(summary.pauses.iter().map(|(from, until)| (*from, Some(*until), why.to_owned())));
             covered_until = Some(until);
         }
     }
@@ -98,8 +100,9 @@ pub fn verify(url: &str, keys: &[String]) -> Result<(Output, bool), Failure> {
             verified.map_err(failed)?;
         done += stored_bytes;
         let window = timeline.summary.window().map(show_window);
+        let encryption = if timeline.summary.keys().is_empty() { "not encrypted" } else { "encrypted" };
         let verdict = if found.is_empty() {
-            window.map_or("intact, but incomplete".into(), |w| format!("restores {w}"))
+            window.map_or("intact, but incomplete".into(), |w| format!("restores {w}, {encryption}"))
         } else {
             "DAMAGED".into()
         };

@@ -80,8 +80,14 @@ impl Archivist {
         let at = WallMs(self.rng.range(*from, until + 1));
         let names: Vec<String> =
             ["default", "cluster"].get(self.rng.below(5) as usize).map(|name| (*name).to_owned()).into_iter().collect();
-        let plan =
-            archive.plan(Some(at), &names).map_err(|error| format!("{} is in the window, but: {error}", at.0))?;
+        let planned = archive.plan(Some(at), &names);
+        let mut pauses = timelines.iter().flat_map(|timeline| &timeline.summary.pauses);
+        if matches!(planned, Err(backup::Error::NotRestorable(_)))
+            && pauses.any(|(from, until)| (*from..*until).contains(&at.0))
+        {
+            return Ok(false);
+        }
+        let plan = planned.map_err(|error| format!("{} is in the window, but: {error}", at.0))?;
         if plan.time > at {
             return Err(format!("a restore at {} goes to {}", at.0, plan.time.0));
         }
