@@ -147,7 +147,7 @@ def scheduled(report, system):
     time.sleep(0.01)
     moment = f"{time.time():.3f}"
     time.sleep(0.01)
-    client.patiently("FLUSHALL")
+    client.patiently("FLUSHALL", "SYNC")
     archived(system)
     succeeds(node, "restore", "--from", folder, "--at", moment, "--namespace", "default", "--as", "rescued")
     report.equal("one shard is restored to the moment before FLUSHALL", connect(node, "rescued").get("state"), b"good")
