@@ -12,7 +12,6 @@ from .harness.encrypted import SMALL_FILES, EncryptedNodes, contents, summary
 from .harness.report import main
 from .harness.resp import Connection, ask
 
-# Random letters that occur once in a record, so that they would survive compression as they are.
 PLACES = ("key", "value", "field", "member", "etcd key", "etcd value")
 MARKERS = {
     place: "".join(random.Random(place).choices("BCDFGHJKLMNPQRSTVWXZbcdfghjklmnpqrstvwxz", k=20)) for place in PLACES
@@ -102,19 +101,37 @@ def snapshot(report, system):
     report.check("an etcd snapshot passes through an encrypted spool", MARKERS["etcd value"].encode() in saved)
 
 
+def outdated_ring(report, system, outdated):
+    ring = system.data_of(0) / "keyring.json"
+    audit_log.flush(system)
+    system.stop_node(0)
+    current = ring.read_bytes()
+    ring.write_bytes(outdated)
+    code, said, changed = system.refusal(0)
+    is_kept = not any(name.endswith(".log") or name.startswith("engine") for name in changed)
+    report.check(
+        "an outdated key ring stops the start", code == FAILED and is_kept and "key 2 is missing" in said, said
+    )
+    ring.write_bytes(current)
+    system.start_node(0)
+    system.wait_ready()
+
+
 def rotate(report, system, old, new):
     audit_log.audit(system, "enable")
-    before = contents(system.data_of(0)).keys()
+    before = contents(system.data_of(0))
     system.encryption("rotate", "--data")
     report.equal(
         "old data keys are dropped", summary(system.encryption("status", "--wait")), [(old[1], [2], 0, False)] * 3
     )
-    kept = [name for name in before & contents(system.data_of(0)).keys() if name.endswith((".log", ".free"))]
+    kept = [name for name in before.keys() & contents(system.data_of(0)).keys() if name.endswith((".log", ".free"))]
     report.equal("no segment of the old key is kept", kept, [])
     metrics = system.get(0, "/metrics")[1].decode()
     report.check(
         "metrics agree", 'polder_encryption_bytes{key="older"} 0' in metrics and "_enabled 1" in metrics, metrics
     )
+
+    outdated_ring(report, system, before["keyring.json"])
 
     system.configure(0, new[0] + ".absent", old[0])
     code, said = system.admin(0, "encryption", "rotate", "--master", "--node", "1")
@@ -200,7 +217,7 @@ def temporary_files(report, system):
 
 
 def body(report):
-    with EncryptedNodes(SMALL_FILES) as system:
+    with EncryptedNodes(SMALL_FILES | {"storage.compression": "false"}) as system:
         old, new = system.new_key("old.key"), system.new_key("new.key")
         report.equal("a new key file is private", Path(old[0]).stat().st_mode & 0o777, 0o600)
         system.configure(0, old[0])

@@ -137,3 +137,16 @@ pub enum StartError {
     #[error("{0}")]
     Failed(String),
 }
+
+impl StartError {
+    /// Why a worker's log does not open.
+    pub(crate) fn of_log(worker: usize, error: LogError) -> StartError {
+        match error {
+            LogError::Key(error) => StartError::Encryption {
+                what: format!("the key ring is older than the log of worker {worker}: {error}"),
+                remedy: "put the current keyring.json back; or empty the data directory, and the node is rebuilt from its peers if it has any",
+            },
+            error => StartError::Log { worker, error },
+        }
+    }
+}

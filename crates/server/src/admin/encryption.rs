@@ -79,7 +79,7 @@ pub async fn findings(node: &Node) -> Vec<Finding> {
         findings.push(Finding::of_node(Severity::Warning, "encryption-incomplete", message, remedy));
     }
     if let Ok(Some(problem)) = tokio::task::spawn_blocking(move || keys.restart_problem()).await {
-        let message = format!("the node could not decrypt its data after a restart: {problem}");
+        let message = format!("after a restart the node would not unlock its data: {problem}");
         let remedy = "before it stops, correct its configuration and run `polder encryption rotate --master`";
         findings.push(Finding::of_node(Severity::Critical, "encryption-key-lost", message, remedy));
     }

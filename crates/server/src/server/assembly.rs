@@ -240,7 +240,7 @@ fn open_logs(
             ..LogOptions::default()
         };
         let (writer, reader, recovered) =
-            Log::open_with_keys(disk, options, keys.clone()).map_err(|error| StartError::Log { worker, error })?;
+            Log::open_with_keys(disk, options, keys.clone()).map_err(|error| StartError::of_log(worker, error))?;
         for note in &recovered.notes {
             tracing::info!(worker, "{note}");
         }
