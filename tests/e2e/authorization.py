@@ -21,8 +21,8 @@ PUBLIC_COMMANDS = {"auth", "hello", "quit", "reset"}
 # namespaces also the second; the third needs the right `admin`.
 ADMIN_COMMANDS = {
     "namespace": """acl|load acl|log acl|save bgrewriteaof bgsave client|kill client|list client|no-evict client|pause
-        client|unblock client|unpause cluster|replicas cluster|slaves config|get debug module|list monitor pfdebug replicaof
-        save slaveof slowlog|get slowlog|len slowlog|reset""",
+        client|unblock client|unpause cluster|replicas cluster|slaves config|get debug module|list monitor pfdebug psync
+        replconf replicaof save slaveof slowlog|get slowlog|len slowlog|reset sync""",
     "node": """config|resetstat config|rewrite config|set latency|doctor latency|graph latency|help latency|histogram
         latency|history latency|latest latency|reset""",
     "users": "acl|deluser acl|dryrun acl|getuser acl|list acl|setuser acl|users",

@@ -52,7 +52,7 @@ class Checker(Application):
 def able(system):
     """Whether the cluster map knows of every node that it can split shards."""
     code, body = system.get(0, "/cluster/map")
-    return code == 200 and all("engine" in node for node in json.loads(body)["nodes"].values())
+    return code == 200 and all("engine" in node for node in json.loads(body)["nodes"].values() if node.get("role") != "gateway")
 
 
 def shards_of(system, index):
@@ -63,14 +63,14 @@ def shards_of(system, index):
     return {shard["id"]: tuple(shard["slots"]) for shard in status["shards"] if shard["namespace"] == "cluster"}
 
 
-def reshape(report, system, what, verb, *words):
-    """Orders a split or a merge and waits until every node knows its outcome; the slots of all shards then."""
+def reshape(report, system, what, verb, *words, among=None):
+    """Orders a split or a merge and waits until every node, or those `among`, knows its outcome; the slots of all shards then."""
     wanted = len(shards_of(system, 0) or ()) + (1 if verb == "split" else -1)
     code, said = order(system, 0, verb, *words)
     report.check(f"{what}: it is ordered", code == 0, said)
 
     def done():
-        seen = [shards_of(system, index) for index in range(len(system.nodes))]
+        seen = [shards_of(system, index) for index in among or range(len(system.nodes))]
         return seen[0] if seen[0] and len(seen[0]) == wanted and all(one == seen[0] for one in seen) else None
 
     shards = proc.wait_for(f"{what}: every node to know the new shards", done, SPLIT_SECONDS, every=0.1)

@@ -16,6 +16,8 @@ pub enum Denied {
     Key(usize),
     /// To read whatever keys this option of SORT leads to.
     Sort(&'static str),
+    /// To read every key, as an export does.
+    AllKeys,
     /// To use the channel at this position.
     Channel(usize),
 }
@@ -31,6 +33,10 @@ impl Denied {
             }
             Denied::Key(_) => "No permissions to access a key".to_owned(),
             Denied::Sort(option) => format!("{option} option of SORT denied due to insufficient ACL permissions."),
+            Denied::AllKeys => {
+                let name = escape(&user.name);
+                format!("User {name} has no permissions to read all keys, which the '{}' command needs", spec.name)
+            }
             Denied::Channel(_) => "No permissions to access a channel".to_owned(),
         }
     }
@@ -43,7 +49,7 @@ impl Denied {
         let (at, kind) = match self {
             Denied::Key(at) => (at, "key"),
             Denied::Channel(at) => (at, "channel"),
-            Denied::Command | Denied::Sort(_) => return self.explain(user, spec),
+            Denied::Command | Denied::Sort(_) | Denied::AllKeys => return self.explain(user, spec),
         };
         format!("User {} has no permissions to access the '{}' {kind}", escape(&user.name), escape(&words[at]))
     }
@@ -82,6 +88,9 @@ impl Selector {
     fn check(&self, spec: &Spec, words: &[Bytes], keys: &mut Option<KeyUses>) -> Result<(), Denied> {
         if !spec.flags.has(Flag::NoAuth) && !self.commands.allow(spec, words) {
             return Err(Denied::Command);
+        }
+        if !self.keys.is_all() && spec.name == "sync" && !self.reads_all_keys() {
+            return Err(Denied::AllKeys);
         }
         if !self.keys.is_all() && spec.has_keys() {
             match keys.get_or_insert_with(|| spec.key_uses(words)) {

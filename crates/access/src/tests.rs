@@ -30,10 +30,18 @@ fn check(rules: &str, commands: &[(&str, &str)]) {
             Err(Denied::Command) => "command".to_owned(),
             Err(Denied::Key(key)) => at("key", key),
             Err(Denied::Sort(option)) => option.to_owned(),
+            Err(Denied::AllKeys) => "all keys".to_owned(),
             Err(Denied::Channel(channel)) => at("channel", channel),
         };
         assert_eq!(found, *expected, "{rules}: {line}");
     }
+}
+
+#[test]
+fn sync_needs_read_access_to_all_keys() {
+    check("+sync %R~*", &[("sync", "ok")]);
+    check("+@all ~app:* %W~*", &[("sync", "all keys")]);
+    check("+@all -@dangerous ~*", &[("sync", "command")]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Messages that make the Redis clients of all nodes look like the clients of one server. They are sent only from
 //! `Feature::OneServer` on. None is logged; a node sends its state again whenever a link comes up.
 
-use crate::NamespaceId;
+use crate::{ExportStep, NamespaceId};
 use bytes::Bytes;
 use command::Reply;
 use stdx::{NodeId, ShardId};
@@ -52,7 +52,7 @@ pub enum ClientMessage {
     },
 }
 
-/// A question that a node asks all reachable nodes.
+/// A question that a node asks other nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Query {
     /// Answered once the sender's earlier `Subscriptions` and `Settings` have been applied.
@@ -79,6 +79,13 @@ pub enum Query {
         namespace: NamespaceId,
         /// Whether to count keys.
         keyspace: bool,
+    },
+    /// A request to one of the receiver's export sessions.
+    Export {
+        /// Chosen by the sender.
+        session: u64,
+        /// The request.
+        step: ExportStep,
     },
 }
 

@@ -20,6 +20,7 @@ mod audit;
 mod backup;
 mod clients;
 mod control;
+mod export;
 mod identity;
 mod keyspace;
 mod leaving;
@@ -49,6 +50,7 @@ pub use backup::{BackupChange, BackupEnd, BackupJob, BackupKey, BackupSchedule, 
 pub use clients::{ClientMessage, Query, SettingUpdate, SubscriberCount, SubscriptionKind};
 pub use command::{Consistency, SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
 pub use control::{AuditMessage, Check, Control, Handoff, MergePayload};
+pub use export::{ExportStep, ExportedShard};
 pub use identity::{CLOCKS_APART_MAX, Doubt, Life, Skew, believe};
 pub use keyspace::{DEFAULT_KEYSPACE, Retention, SYSTEM_KEYSPACE};
 pub use level::{Feature, Level, Rise};

@@ -18,6 +18,7 @@ mod consistency;
 mod coordinate;
 pub mod double;
 mod error;
+pub mod export;
 mod forwarding;
 pub mod glob;
 pub mod introspect;

@@ -1,6 +1,7 @@
 //! The action that a command leads to, and how the shards' answers are combined into one reply.
 
 use super::auth::LoginAttempt;
+use super::commands::ExportRequest;
 use super::observe::Call;
 use super::pause::PausedCommand;
 use bytes::Bytes;
@@ -27,6 +28,8 @@ pub enum Action {
     Authenticate(Box<LoginAttempt>),
     /// Run this read from its snapshot; its result is the reply.
     Long(Box<SnapshotRead>),
+    /// Send an RDB file after the replies to earlier commands, and then close the connection.
+    Export(ExportRequest),
 }
 
 /// A command that runs only after the replies to all earlier commands have been emitted. This orders its side effects,

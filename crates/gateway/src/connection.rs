@@ -4,7 +4,7 @@ use super::action::{Action, DeferredCommand, Finish, Outcome};
 use super::audit::{Clearance, ConnectionAudit};
 use super::auth::{BlockedCommand, Login, Verdict};
 use super::clients::Profile;
-use super::commands::Tracking;
+use super::commands::{SyncHandshake, Tracking};
 use super::consistency::Reads;
 use super::context::{Context, Gateway};
 use super::namespaces::NamespaceState;
@@ -94,6 +94,7 @@ pub struct ConnectionState {
     pub(super) subscriber: Option<Arc<Subscriber>>,
     /// CLIENT TRACKING, while it is on.
     pub(super) tracking: Option<Tracking>,
+    pub(super) sync_handshake: SyncHandshake,
     /// The commands that the current command has deferred.
     pub(super) deferred: Vec<DeferredCommand>,
     /// A deferred command that has not run yet may change the meaning of later commands.
@@ -140,6 +141,7 @@ impl ConnectionState {
             mute: false,
             subscriber: None,
             tracking: None,
+            sync_handshake: SyncHandshake::default(),
             deferred: Vec::new(),
             state_change_pending: false,
             local_reply_bytes: 0,

@@ -47,6 +47,7 @@ mod versions;
 pub use action::{Action, DeferredCommand, Finish, Outcome};
 pub use auth::{LoginAttempt, Review, Verdict};
 pub use clients::{Client, ClientKind, Clients, ConnectionHandle, Filter, Profile};
+pub use commands::ExportRequest;
 pub use context::{Context, Gateway, ProcessInfo, Usage};
 pub use gather::Gather;
 pub use observe::{Call, LatencyEvents, LocalStats, Monitors, Stats};

@@ -164,6 +164,7 @@ impl World {
                 return format!("(after those in flight) {}", self.say(line));
             }
             Action::Authenticate(_) => unreachable!("logins are checked at once"),
+            Action::Export(request) => return format!("(export) {:?}", request.options),
             Action::Long(_) => unreachable!("there are no replicas here"),
             Action::Paused(held) => {
                 let client = self.gateway.clients.get(state.id.client);

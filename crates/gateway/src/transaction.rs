@@ -307,7 +307,7 @@ impl ConnectionState {
 fn permission_revoked(denied: Denied) -> Reply {
     let reason = match denied {
         Denied::Command => "no permission to execute the command or subcommand",
-        Denied::Key(_) | Denied::Sort(_) => "no permission to touch the specified keys",
+        Denied::Key(_) | Denied::Sort(_) | Denied::AllKeys => "no permission to touch the specified keys",
         Denied::Channel(_) => "no permission to access one of the channels used as arguments",
     };
     let since = "ACLs rules changed between the moment the transaction was accumulated and the EXEC call";

@@ -7,10 +7,15 @@ use command::{Command, Reply, SHORT_NAME_BYTES, Spec};
 /// a command that it cannot parse.
 pub(crate) fn check(spec: &Spec, version: Level) -> Result<(), Reply> {
     let needed = Feature::ConditionalCommands;
-    if !spec.needs_upgrade || version.allows(needed) {
+    if !spec.needs_upgrade || version.allows(needed) { Ok(()) } else { require(&spec.display_name(), needed, version) }
+}
+
+/// Refuses `name` unless the cluster version allows the feature that it needs.
+pub(crate) fn require(name: &str, needed: Feature, version: Level) -> Result<(), Reply> {
+    if version.allows(needed) {
         return Ok(());
     }
-    let (name, needed) = (spec.display_name(), needed as u32);
+    let needed = needed as u32;
     Err(Reply::Error(
         format!("ERR {name} needs cluster version {needed}; `polder cluster upgrade` says how to get there").into(),
     ))

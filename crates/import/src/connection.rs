@@ -129,6 +129,11 @@ impl Connection {
         Ok(())
     }
 
+    /// The next reply to commands that were sent.
+    pub fn receive(&mut self) -> Result<Reply, ConnectionError> {
+        self.read(&mut 0)
+    }
+
     /// The next reply; `taken` counts the bytes of all that belong together.
     fn read(&mut self, taken: &mut usize) -> Result<Reply, ConnectionError> {
         loop {

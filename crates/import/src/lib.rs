@@ -13,8 +13,11 @@
 //! and memory is bounded whatever it holds; a key that cannot be moved is reported and ends nothing; a [`Report`] is complete
 //! only if all data of the source is on the target.
 //!
+//! [`export`] goes the other way, with the same connections: it receives a namespace as an RDB file.
+//!
 //! Not here: how progress is drawn, signals, exit codes (the binary); the encodings of values (`state::rdb`).
 
+pub mod export;
 pub mod file;
 
 mod address;

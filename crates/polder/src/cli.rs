@@ -5,6 +5,7 @@ mod backup;
 mod cluster;
 mod connection;
 mod encryption;
+mod export;
 mod namespace;
 mod restore;
 mod setup;
@@ -20,6 +21,7 @@ pub use cluster::{
     AdmissionMode, ClusterArgs, ClusterCommand, KeyspaceArgs, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs,
 };
 pub use connection::{ConnectionArgs, ConnectionSettings};
+pub use export::ExportArgs;
 pub use namespace::{NamespaceArgs, NamespaceCommand, join_consistency_bound};
 pub use setup::{CertArgs, CertCommand, DoctorArgs, InitArgs, IssueArgs, ProfileArgs, ProfileCommand};
 pub use user::{
@@ -77,7 +79,7 @@ const EXIT_CODES: &str = "Without a command: polder dev.
 Exit codes: 0 done, or stopped cleanly · 1 failed while running · 2 mistake in the command line or the configuration, nothing
 was started · 3 status: a shard has no leader · 4 import: something was not moved, or differs · 5 start: the cluster has forgotten
 this node · 6 start, join: the other nodes refuse this one, and say why · 7 cluster upgrade: no node may be restarted at the
-moment · 9 doctor: there are warnings or critical findings · 130 dev: a second Ctrl-C cut the clean stop short; import: Ctrl-C ended it, the same command goes on; restore: Ctrl-C cancelled it";
+moment · 9 doctor: there are warnings or critical findings · 130 dev: a second Ctrl-C cut the clean stop short; import: Ctrl-C ended it, the same command goes on; restore, export: Ctrl-C cancelled it";
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
@@ -101,6 +103,8 @@ pub enum Command {
     Import(ImportArgs),
     /// Restore a backup to a point in time, into a new cluster or into a new namespace
     Restore(RestoreArgs),
+    /// Write a namespace as an RDB file that Redis and Valkey load
+    Export(ExportArgs),
     /// See and order where replicas are, and who may join
     Cluster(ClusterArgs),
     /// Create, inspect, change and delete namespaces: the tenants of a cluster

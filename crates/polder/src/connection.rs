@@ -25,12 +25,29 @@ impl ConnectionArgs {
 
     /// The settings in effect.
     pub fn resolve(&self) -> Result<ConnectionSettings, Failure> {
+        self.resolve_if(|_| true)
+    }
+
+    /// The settings for another port than the HTTP port. The current profile applies only if it lists the host.
+    pub fn resolve_for_host(&self, host: &str) -> Result<ConnectionSettings, Failure> {
+        let is_on_host = |http: &HttpAddress| {
+            http.address
+                .rsplit_once(':')
+                .is_some_and(|(own, _)| own.trim_matches(['[', ']']).eq_ignore_ascii_case(host))
+        };
+        self.resolve_if(|profile| profile.http.iter().any(is_on_host))
+    }
+
+    /// `applies` may rule out the current profile.
+    fn resolve_if(&self, applies: impl Fn(&ConnectionSettings) -> bool) -> Result<ConnectionSettings, Failure> {
         let own = self.settings.clone().over(from_environment()?);
         let has_token = variable("POLDER_TOKEN").is_some();
         let profile = match self.profile.clone().or_else(|| variable("POLDER_PROFILE")) {
             Some(name) => profile::load(&name)?,
             // The current profile's credentials are not sent to an address that it does not list.
-            None => profile::load_current()?.filter(|profile| profile.lists_all(&own.http)).unwrap_or_default(),
+            None => profile::load_current()?
+                .filter(|profile| profile.lists_all(&own.http) && applies(profile))
+                .unwrap_or_default(),
         };
         Ok(own.over(if has_token { profile.without_credentials() } else { profile }))
     }
@@ -111,7 +128,8 @@ impl ConnectionSettings {
         Ok(Transport { tls: None, credentials })
     }
 
-    fn credentials(&self) -> Result<Option<Credentials>, Failure> {
+    /// The password or token, if there is one.
+    pub fn credentials(&self) -> Result<Option<Credentials>, Failure> {
         let usage = |message: &str| Err(Failure::usage(message.to_owned()));
         let token = match (&self.login, &self.token_file) {
             (Some(_), Some(_)) => return usage("log in either with --login or with --token-file"),

@@ -11,6 +11,7 @@
 //!   polder doctor     ─▶ what every node finds unsafe or unwise
 //!   polder import     ─▶ import: from a Redis or an RDB file into a cluster
 //!   polder restore    ─▶ restore: from a backup into a cluster
+//!   polder export     ─▶ import::export: a namespace as an RDB file
 //!   polder cluster    ─▶ where replicas are to be: plan, drain, pause; who may join; rolling upgrades; recovery
 //!   polder namespace  ─▶ tenants: create, list, show, set, delete
 //!   polder keyspace   ─▶ coordination keyspaces, and how much each keeps
@@ -47,6 +48,7 @@ mod dev;
 mod doctor;
 mod encryption;
 mod enrol;
+mod export;
 mod import;
 mod init;
 mod join;
@@ -87,6 +89,7 @@ fn main() -> ExitCode {
         Command::Status(args) => admin::conclude(args.json, status::run(&args)),
         Command::Import(args) => import::run(&args),
         Command::Restore(args) => admin::conclude(args.json, restore::run(&args)),
+        Command::Export(args) => admin::conclude(args.json, export::run(&args)),
         Command::Cluster(args) => admin::conclude(args.json, cluster::run(args)),
         Command::Namespace(args) => admin::conclude(args.json, namespace::run(args)),
         Command::Audit(args) => admin::conclude(args.json, audit::run(args)),

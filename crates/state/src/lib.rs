@@ -19,6 +19,7 @@
 //! `command`), when an entry is committed. The bytes of every record are drawn in docs/internals/keyspace-layout.md.
 
 pub mod coordination;
+pub mod export;
 pub mod merge;
 pub mod rdb;
 pub mod records;

@@ -93,6 +93,7 @@ pub const PARTS: &[Part] = &[
     gate("backups", Py("backups"), &[PythonClients, Binary], "backups into folders: failover, retention, a gap, damage, wrong keys"),
     gate("restore", Py("restore"), &[PythonClients, Binary], "restores into a namespace and a new cluster; refusals, kills, revisions"),
     gate("import-aof", Py("import_aof"), &[PythonClients, Redis, Binary], "append-only files import as Redis loads them"),
+    gate("export", Py("export"), &[PythonClients, Redis, Binary], "RDB exports load in Redis; their limits, refusals and logins"),
     gate("tcl-quick", Py("tcl quick"), &[Tcl, ValkeySource, Binary], "Valkey's own tests that do not depend on timing"),
 
     long("docs", Check(&[lints::documentation]), &[], "rustdoc without warnings"),
@@ -137,6 +138,7 @@ pub const PARTS: &[Part] = &[
     long("caching", Py("caching"), &[Binary], "client-side caches are told of every change"),
     long("import", Py("import_redis"), &[PythonClients, Redis, Binary], "a live redis-server and its RDB file"),
     long("import-later", Py("import_later"), &[PythonClients, Redis88, Valkey91, Binary], "every type from Redis 8.8 and Valkey 9.1"),
+    long("export-later", Py("export_later"), &[PythonClients, Redis, Redis72, Redis88, Valkey91, Binary], "RDB exports load in Redis 8.8 and Valkey 9.1"),
     long("later-commands", Py("later_commands"), &[Redis72, Redis88, Valkey91, Binary], "newer commands beside the servers that define them"),
     long("differential", Py("differential"), &[Etcd, Redis72, TestBinaries], "random requests beside real etcd and Redis"),
     long("etcd-3.4", Py("etcd_commands"), &[Etcd, Binary], "every command of etcdctl 3.4, beside etcd"),

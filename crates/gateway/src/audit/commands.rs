@@ -60,6 +60,8 @@ fn only_reports(command: &Command) -> bool {
         "acl|log" => !command.args.get(2).is_some_and(|word| word.eq_ignore_ascii_case(b"reset")),
         "acl|list" | "acl|users" | "acl|getuser" | "acl|dryrun" | "client|list" | "client|no-evict" => true,
         "config|get" | "slowlog|get" | "slowlog|len" | "lastsave" | "role" | "module|list" => true,
+        // It sets options of its own connection. `SYNC`, which uses them, is recorded.
+        "replconf" => true,
         "latency|reset" | "sentinel|failover" => false,
         name => name.starts_with("latency|") || name.starts_with("sentinel") || name.ends_with("|help"),
     }

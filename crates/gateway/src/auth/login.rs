@@ -7,7 +7,7 @@ use crate::action::{Action, Outcome};
 use crate::commands::login_words;
 use crate::connection::ConnectionState;
 use crate::context::{Context, Gateway};
-use access::{ClientCertificate, DEFAULT_USER, Identity, User};
+use access::{ClientCertificate, DEFAULT_USER, Identity, Proof, User};
 use bytes::Bytes;
 use command::{Args, Command, Consistency, Reply};
 use std::sync::Arc;
@@ -41,6 +41,8 @@ pub struct LoginAttempt {
     pub user: Bytes,
     /// The password, API token or JWT.
     pub secret: Bytes,
+    /// The identity of the connection's certificate, if the command only chooses a namespace for it. Nothing is to be checked.
+    pub certified: Option<Identity>,
     words: Args,
 }
 
@@ -84,8 +86,15 @@ impl ConnectionState {
             return None;
         }
         let (name, secret) = login_words(command, cx.gateway)?;
-        let user = Bytes::copy_from_slice(split_name(name, cx.gateway).1);
-        Some(Box::new(LoginAttempt { user, secret: secret.clone(), words: command.args.clone() }))
+        let (namespace, user) = split_name(name, cx.gateway);
+        let keeps = |identity: &&Arc<Identity>| {
+            matches!(identity.proof, Proof::Certificate { .. }) && (user == DEFAULT_USER || identity.name == user)
+        };
+        let only_chooses_namespace = namespace.is_some() && secret.is_empty();
+        let certified =
+            self.identity().filter(|_| only_chooses_namespace).filter(keeps).map(|own| Identity::clone(own));
+        let user = Bytes::copy_from_slice(user);
+        Some(Box::new(LoginAttempt { user, secret: secret.clone(), certified, words: command.args.clone() }))
     }
 
     /// Runs the command of an attempt.

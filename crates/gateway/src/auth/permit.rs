@@ -93,6 +93,7 @@ impl ConnectionState {
                 Denied::Command => ("command", command.spec.name.as_bytes()),
                 Denied::Key(at) => ("key", command.args[*at].as_ref()),
                 Denied::Sort(_) => ("key", command.args[1].as_ref()),
+                Denied::AllKeys => ("key", b"*".as_slice()),
                 Denied::Channel(at) => ("channel", command.args[*at].as_ref()),
             };
             self.log_denial(reason, in_multi, object, &login.user.name, cx);

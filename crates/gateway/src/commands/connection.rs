@@ -129,6 +129,7 @@ impl ConnectionState {
         let Profile { lib_name, lib_version, certificate, .. } = std::mem::take(&mut self.profile);
         self.profile = Profile { resp: 2, lib_name, lib_version, certificate, ..Profile::default() };
         self.tracking = None;
+        self.sync_handshake = super::SyncHandshake::default();
         self.profile_changed = true;
         self.unwatch_all(Reply::Simple("RESET".into()), cx)
     }

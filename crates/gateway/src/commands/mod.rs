@@ -12,6 +12,7 @@ mod pubsub;
 mod saving;
 mod server;
 mod slowlog;
+mod sync;
 mod tracking;
 mod wait;
 
@@ -19,6 +20,8 @@ pub(super) use acl::required_password;
 pub(super) use client::answer_client_query;
 pub(super) use connection::{REDIS_VERSION, login_words};
 pub(super) use pause::{RECHECK_INTERVAL, pause};
+pub use sync::ExportRequest;
+pub(super) use sync::SyncHandshake;
 pub(super) use tracking::{Tracking, redirect_target};
 pub(super) use wait::{ReplicaWait, progress};
 
@@ -50,6 +53,8 @@ impl ConnectionState {
             "config" if name == "config|get" => self.config_get(command, cx),
             "config" if name == "config|set" => self.config_set(command, cx),
             "polder" => Action::Reply(self.polder(command, cx)),
+            "replconf" => Action::Reply(self.replconf(command)),
+            "sync" | "psync" => self.sync(command, cx),
             "reset" => self.reset(command, cx),
             "sentinel" => Action::Reply(self.sentinel(command, cx)),
             "latency" => Action::Reply(self.latency(command, cx)),

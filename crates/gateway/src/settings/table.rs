@@ -4,6 +4,7 @@ use super::Parameter;
 use super::kind::Kind::{
     self, Bool, BufferLimits, Choice, Events, Fixed, Immutable, Integer, Memory, Percentiles, Text, TimeLimit,
 };
+use command::export::RdbTarget;
 
 const fn p(name: &'static str, kind: Kind, default: &'static str) -> Parameter {
     Parameter { name, alias: None, kind, default }
@@ -39,6 +40,9 @@ pub(super) const PARAMETERS: &[Parameter] = &[
     renamed("min-replicas-max-lag", "min-slaves-max-lag", Integer(0, INT), "10"),
     renamed("min-replicas-to-write", "min-slaves-to-write", Integer(0, INT), "0"),
     p("protected-mode", Bool, "yes"),
+    p("rdb-export-target", Choice(&RdbTarget::NAMES), "any"),
+    // How long the client of an export may stall.
+    p("repl-timeout", Integer(1, INT), "60"),
     p("tcp-keepalive", Integer(0, INT), "300"),
     // These are stored in the namespace's shards: see `commands/config.rs`.
     p("notify-keyspace-events", Events, ""),

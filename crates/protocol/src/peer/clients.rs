@@ -23,6 +23,7 @@ mod query {
     pub(super) const REDIRECT: u8 = 3;
     pub(super) const PROGRESS: u8 = 4;
     pub(super) const INFO: u8 = 5;
+    pub(super) const EXPORT: u8 = 6;
 }
 
 impl Wire for ClientMessage {
@@ -82,6 +83,10 @@ impl Wire for Query {
                 shards.put(out);
             }
             Query::Info { namespace, keyspace } => (query::INFO, *namespace, *keyspace).put(out),
+            Query::Export { session, step } => {
+                (query::EXPORT, *session).put(out);
+                step.put(out);
+            }
         }
     }
 
@@ -92,6 +97,7 @@ impl Wire for Query {
             query::REDIRECT => Query::Redirect { namespace: u32::read(r)?, client: u64::read(r)? },
             query::PROGRESS => Query::Progress(Vec::read(r)?),
             query::INFO => Query::Info { namespace: u32::read(r)?, keyspace: bool::read(r)? },
+            query::EXPORT => Query::Export { session: u64::read(r)?, step: Wire::read(r)? },
             _ => return Err(DecodeError::Malformed("kind of query")),
         })
     }

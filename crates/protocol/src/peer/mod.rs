@@ -37,6 +37,7 @@
 mod auth;
 mod clients;
 mod coordinate;
+mod export;
 mod fragment;
 mod frame;
 mod hello;

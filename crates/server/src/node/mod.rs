@@ -3,6 +3,7 @@
 mod audit;
 mod backups;
 mod damage;
+mod export;
 mod health;
 mod hosting;
 mod inbox;
@@ -17,6 +18,7 @@ mod version;
 
 pub use audit::{log_checkpoints, require_audit_log, system_event, write_audit_log};
 pub use backups::run_backups;
+pub use export::{Export, ExportError, ExportEvent};
 pub use health::{Evidence, LogSampler, NodeState};
 pub use hosting::{AdminOutcome, admin_outcome};
 pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
@@ -94,6 +96,7 @@ pub struct Node {
     dispatcher: Mutex<Dispatcher<Waiter>>,
     liveness: Mutex<Liveness>,
     queries: Queries,
+    exports: export::Exports,
     return_paths: return_paths::ReturnPaths,
     /// The forwarded requests in flight here, by peer and client ID.
     forwarded: Mutex<BTreeMap<(NodeId, u64), Forwards>>,
@@ -166,6 +169,7 @@ impl Node {
             dispatcher: Mutex::new(Dispatcher::new(shared.clone(), config.timeouts.leader_wait, first_request())),
             liveness: Mutex::new(liveness),
             queries: Queries::new(first_request()),
+            exports: export::Exports::default(),
             config,
             shared,
             gateway,

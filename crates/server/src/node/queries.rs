@@ -34,6 +34,11 @@ impl Queries {
         Queries { next_id: AtomicU64::new(first_id), waiting: Mutex::default(), counting: Semaphore::new(1) }
     }
 
+    /// An ID that this process has not used, nor an earlier one on this node.
+    pub(super) fn draw_id(&self) -> u64 {
+        self.next_id.fetch_add(1, Relaxed)
+    }
+
     /// Stops waiting for a node that has become unreachable.
     pub(super) fn abandon(&self, node: NodeId) {
         self.waiting.lock().retain(|(asked, _), _| *asked != node);
@@ -66,7 +71,7 @@ impl Node {
     ) -> Vec<(NodeId, Reply)> {
         // A node that sends heartbeats but no answer is given twice as long as a silent one.
         let deadline = Instant::now() + limit.unwrap_or(Duration::MAX).min(2 * self.config.raft.election_timeout);
-        let id = self.queries.next_id.fetch_add(1, Relaxed);
+        let id = self.queries.draw_id();
         let mut asked = Asked { queries: &self.queries, id, answers: Vec::new() };
         for peer in
             self.others().into_iter().filter(|peer| peers && self.gateway.alive(*peer) && self.peers.is_up(*peer))
@@ -88,12 +93,28 @@ impl Node {
         answers
     }
 
-    /// Handles another node's message about clients. Only a count of keys is answered out of order.
+    /// Asks one other node. `None` if it becomes unreachable, or does not answer within `limit`.
+    pub(super) async fn ask_peer(&self, peer: NodeId, query: Query, limit: Duration) -> Option<Reply> {
+        let (id, (sender, answer)) = (self.queries.draw_id(), oneshot::channel());
+        self.queries.waiting.lock().insert((peer, id), sender);
+        let mut asked = Asked { queries: &self.queries, id, answers: vec![(peer, answer)] };
+        self.peers.send(peer, PeerMessage::Clients(ClientMessage::Query { id, query }));
+        timeout_at(Instant::now() + limit, &mut asked.answers[0].1).await.ok()?.ok()
+    }
+
+    /// Handles another node's message about clients. Only counts of keys and steps of exports are answered out of order.
     pub fn client_message(self: &Arc<Self>, from: NodeId, message: ClientMessage) {
         let send = move |node: &Node, id, reply| {
             node.peers.send(from, PeerMessage::Clients(ClientMessage::Answer { id, reply }))
         };
         match message {
+            ClientMessage::Query { id, query: Query::Export { session, step } } => {
+                let node = self.clone();
+                tokio::spawn(async move {
+                    let reply = node.answer_export(from, session, step).await;
+                    send(&node, id, reply);
+                });
+            }
             ClientMessage::Query { id, query } if counts_keys(&query) => {
                 let node = self.clone();
                 tokio::spawn(async move {

@@ -8,6 +8,7 @@
 //! the memory of a client that never reads, until `sweep` closes it.
 
 mod audit;
+mod export;
 mod gather;
 mod hold;
 mod login;
@@ -24,6 +25,7 @@ use crate::node::Node;
 use bytes::BytesMut;
 use cluster::Unblock;
 use command::{Args, Fault, SessionId};
+use export::PendingExport;
 use gateway::{Action, Call, Client, ConnectionState, Context, Outcome, Pipeline, Port, Verdict};
 use gather::{Answers, Gathering, WAIT_NUMBER};
 use hold::Hold;
@@ -164,6 +166,7 @@ pub struct Connection {
     /// A reply that waits for other nodes. Later commands stay in the input.
     gathering: Option<Box<Gathering>>,
     hold: Option<Box<Hold>>,
+    export: Option<Box<PendingExport>>,
     memory: Reservation,
     admission: Admission,
     /// The size of the requests in flight.
@@ -201,6 +204,7 @@ impl Connection {
             awaiting_audit: None,
             gathering: None,
             hold: None,
+            export: None,
             admission: Admission::Small,
             in_flight_bytes: 0,
             had_large_reply: false,
@@ -239,6 +243,9 @@ impl Connection {
     pub async fn serve(&mut self) {
         self.present_certificate();
         let end = self.run().await;
+        if let Some(export) = self.export.take().filter(|_| end == End::Orderly && !self.has_hung_up) {
+            Box::pin(self.send_export(*export)).await;
+        }
         tracing::debug!(client = self.client.id, ?end, "connection closed");
         self.flush_stats();
         self.state.close_pushes(&self.node.gateway);
@@ -535,6 +542,9 @@ impl Connection {
             Action::AwaitInFlight(args) => return self.awaiting_in_flight = Some(args),
             Action::AwaitAudit(args, ticket) => return self.await_audit(args, ticket),
             Action::Authenticate(attempt) => return self.begin_login(attempt),
+            Action::Export(request) => {
+                return self.export = Some(Box::new(PendingExport { request, call: options.call }));
+            }
             Action::Long(read) => self.read_long(read, options),
             Action::Dispatch(request, finish) => self.dispatch(request, finish, options, now),
             Action::FanOut(requests, finish) => self.fan_out(requests, finish, options, now),

@@ -18,6 +18,7 @@ use crate::rdb::{HashField, Value};
 use crate::records::{Name, Record};
 use crate::reply::Outcome;
 use bytes::Bytes;
+use std::ops::ControlFlow;
 
 pub(crate) const ROWS: &[Row] = &[
     writes("hset", basic::hset),
@@ -85,6 +86,25 @@ pub(crate) fn value(ctx: &Ctx<'_>, name: &Name, record: Record) -> Outcome<Value
         Ok(HashField { name, value, expire_ms })
     };
     Ok(Value::ExpiringHash(pairs.into_iter().map(field).collect::<Outcome<_>>()?))
+}
+
+/// Visits the unexpired fields of the hash that a record holds: name, value and expiry time.
+pub(crate) fn each_field(
+    ctx: &Ctx<'_>,
+    name: &Name,
+    record: &Record,
+    mut visit: impl FnMut(&[u8], &[u8], Option<u64>),
+) -> Outcome<()> {
+    let Some(spilled) = Spilled::decode(name, record)? else {
+        inline::decode(&record.body)?.iter().for_each(|(field, value)| visit(field, value, None));
+        return Ok(());
+    };
+    spilled.each(ctx, 0, |_, field, stored| {
+        if let Some(stored) = stored::Stored::decode(stored)?.living(ctx) {
+            visit(&field, &stored.value, stored.expire_ms);
+        }
+        Ok(ControlFlow::Continue(()))
+    })
 }
 
 /// Stores fields with their values and expiries under `user` in the place of whatever is there. The fields differ; those whose

@@ -15,6 +15,7 @@ use crate::notifications::Event;
 use crate::records::{self, Home, KeyBuf, Name, Part, Record, damaged};
 use crate::reply::Outcome;
 use bytes::Bytes;
+use std::ops::ControlFlow;
 use stdx::codec::{Put, Reader};
 
 pub(crate) use writer::store;
@@ -135,6 +136,17 @@ fn number(reader: &mut Reader) -> Result<u64, stdx::codec::DecodeError> {
 pub(crate) fn all(ctx: &Ctx<'_>, name: &Name, record: &Record) -> Outcome<Vec<Bytes>> {
     let body = body::Body::of(name, Some(record))?;
     body.elements(ctx, 0..body.len(), false)
+}
+
+/// Visits the elements of the list that a record holds, from left to right.
+pub(crate) fn each(
+    ctx: &Ctx<'_>,
+    name: &Name,
+    record: &Record,
+    mut visit: impl FnMut(&Bytes) -> ControlFlow<()>,
+) -> Outcome<()> {
+    let body = body::Body::of(name, Some(record))?;
+    body.each(ctx, 0..body.len(), false, |_, element| visit(element))
 }
 
 /// How many elements a list has.

@@ -18,10 +18,28 @@ const TABLE: [u64; 256] = {
     table
 };
 
+/// `SLICES[n][byte]` is the checksum of `byte` followed by `n` zeros. It lets eight bytes be processed at once.
+static SLICES: [[u64; 256]; 8] = {
+    let mut slices = [TABLE; 8];
+    let mut i = 256;
+    while i < 8 * 256 {
+        let previous = slices[i / 256 - 1][i % 256];
+        slices[i / 256][i % 256] = TABLE[previous as u8 as usize] ^ previous >> 8;
+        i += 1;
+    }
+    slices
+};
+
 /// The checksum of what `before` is the checksum of, and of `bytes` behind it; zero is that of nothing.
 #[must_use]
 pub fn crc64(before: u64, bytes: &[u8]) -> u64 {
-    bytes.iter().fold(before, |crc, byte| TABLE[(crc as u8 ^ byte) as usize] ^ crc >> 8)
+    let (words, rest) = bytes.as_chunks::<8>();
+    let crc = words.iter().fold(before, |crc, word| {
+        let [a, b, c, d, e, f, g, h] = (crc ^ u64::from_le_bytes(*word)).to_le_bytes();
+        let low = SLICES[7][a as usize] ^ SLICES[6][b as usize] ^ SLICES[5][c as usize] ^ SLICES[4][d as usize];
+        low ^ SLICES[3][e as usize] ^ SLICES[2][f as usize] ^ SLICES[1][g as usize] ^ SLICES[0][h as usize]
+    });
+    rest.iter().fold(crc, |crc, byte| TABLE[(crc as u8 ^ byte) as usize] ^ crc >> 8)
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! The type numbers of values. Redis and Valkey share them up to 21; above that, each has its own.
 
-pub(super) const STRING: u8 = 0;
-pub(super) const LIST: u8 = 1;
-pub(super) const SET: u8 = 2;
+pub(crate) const STRING: u8 = 0;
+pub(crate) const LIST: u8 = 1;
+pub(crate) const SET: u8 = 2;
 pub(super) const ZSET_TEXT: u8 = 3;
-pub(super) const HASH: u8 = 4;
-pub(super) const ZSET: u8 = 5;
+pub(crate) const HASH: u8 = 4;
+pub(crate) const ZSET: u8 = 5;
 pub(super) const MODULE_UNDELIMITED: u8 = 6;
 pub(super) const MODULE: u8 = 7;
 pub(super) const HASH_ZIPMAP: u8 = 9;
@@ -18,22 +18,22 @@ pub(super) const STREAM: u8 = 15;
 pub(super) const HASH_LISTPACK: u8 = 16;
 pub(super) const ZSET_LISTPACK: u8 = 17;
 pub(super) const QUICKLIST_2: u8 = 18;
-pub(super) const STREAM_2: u8 = 19;
+pub(crate) const STREAM_2: u8 = 19;
 pub(super) const SET_LISTPACK: u8 = 20;
-pub(super) const STREAM_3: u8 = 21;
+pub(crate) const STREAM_3: u8 = 21;
 const LAST_SHARED: u8 = STREAM_3;
 
 // Redis only. The first two come from the release candidates of 7.4.
 pub(super) const HASH_EXPIRING_EARLY: u8 = 22;
 pub(super) const HASH_EXPIRING_LISTPACK_EARLY: u8 = 23;
-pub(super) const HASH_EXPIRING: u8 = 24;
+pub(crate) const HASH_EXPIRING: u8 = 24;
 pub(super) const HASH_EXPIRING_LISTPACK: u8 = 25;
 pub(super) const STREAM_4: u8 = 26;
 pub(super) const STREAM_5: u8 = 27;
 pub(super) const ARRAY: u8 = 28;
 
 // Valkey only.
-pub(super) const VALKEY_HASH_EXPIRING: u8 = 22;
+pub(crate) const VALKEY_HASH_EXPIRING: u8 = 22;
 
 /// Not a value: the code of a function library follows.
 pub(super) const FUNCTION_2: u8 = 245;

@@ -1,18 +1,35 @@
 //! Writing listpacks: `bytes u32 | count u16 | entries | ff`, numbers little-endian; an entry is its bytes and its length, for those
 //! who read backwards.
 
+use command::export::BackLengths;
+
+/// The lengths of the strings whose entries have a length that [`BackLengths`] applies to. A third one exceeds every limit.
+pub(crate) const AMBIGUOUS_STRING_BYTES: [usize; 2] = [(1 << 14) - 6, (1 << 21) - 6];
+
+/// The bytes that the length of an entry of `len` bytes takes.
+pub(super) fn back_length_bytes(len: usize, back_lengths: BackLengths) -> usize {
+    match len + usize::from(back_lengths == BackLengths::Padded && len > 127) {
+        0..0x80 => 1,
+        0x80..0x4000 => 2,
+        0x4000..0x20_0000 => 3,
+        0x20_0000..0x1000_0000 => 4,
+        _ => 5,
+    }
+}
+
 /// A listpack that is being written.
 pub(super) struct Listpack {
     body: Vec<u8>,
     count: usize,
+    back_lengths: BackLengths,
 }
 
 /// The two numbers in front, bytes.
 const HEADER_BYTES: usize = 6;
 
 impl Listpack {
-    pub(super) fn new() -> Listpack {
-        Listpack { body: vec![0; HEADER_BYTES], count: 0 }
+    pub(super) fn new(back_lengths: BackLengths) -> Listpack {
+        Listpack { body: vec![0; HEADER_BYTES], count: 0, back_lengths }
     }
 
     pub(super) fn integer(&mut self, n: i64) {
@@ -48,13 +65,7 @@ impl Listpack {
     /// Writes how long the entry that began at `start` is: seven bits a byte, the highest first, and all but the first marked.
     fn end(&mut self, start: usize) {
         let len = self.body.len() - start;
-        let width = match len {
-            0..=127 => 1,
-            128..=16_382 => 2,
-            16_383..=2_097_150 => 3,
-            2_097_151..=268_435_454 => 4,
-            _ => 5,
-        };
+        let width = back_length_bytes(len, self.back_lengths);
         for at in (0..width).rev() {
             let bits = (len >> (7 * at)) as u8 & 0x7f;
             self.body.push(if at + 1 == width { bits } else { bits | 0x80 });

@@ -9,8 +9,9 @@
 //! a later release is read too if its type is known. A payload is untrusted input, and its unpacked size is limited.
 
 mod crc;
+mod file;
 mod hash;
-mod kind;
+pub(crate) mod kind;
 mod listpack;
 mod packed;
 mod parts;
@@ -24,10 +25,13 @@ use std::collections::BTreeSet;
 
 pub use crate::streams::Id;
 pub use crc::crc64;
+pub use file::{CHUNK_BYTES, ChunkWriter, file_footer, file_header};
 pub use hash::HashField;
 pub use kind::{Dialect, ValueType};
+pub(crate) use listpack::AMBIGUOUS_STRING_BYTES;
 pub use parts::{Atom, Shape, decode_items, decode_stream_rest, shape};
 pub use stream::{Consumer, Form as StreamForm, Group, Pending, Stream};
+pub(crate) use stream::{NODE_BYTES, NODE_ENTRIES, encode_node};
 pub use writer::{encode, encode_functions, payload, seal};
 
 /// A value of any type. Members, fields and elements are as many as there are, never none.

@@ -2,8 +2,10 @@
 //! A small block may hold millions of elements, each of which takes many times its bytes in memory: `max` says how many there may be.
 
 use super::Malformed;
+use super::listpack::back_length_bytes;
 use super::reader::Read;
 use bytes::Bytes;
+use command::export::BackLengths;
 
 /// A signed number of 1 to 8 bytes, little-endian.
 pub(super) fn integer(bytes: &[u8]) -> i64 {
@@ -93,13 +95,8 @@ pub(super) fn listpack(body: &Bytes, max: usize) -> Read<Vec<Bytes>> {
             _ => return Err(Malformed::Value),
         };
         // Behind each entry stands its length, for those who read backwards.
-        block.take(match block.at - start {
-            0..=127 => 1,
-            128..=16_382 => 2,
-            16_383..=2_097_150 => 3,
-            2_097_151..=268_435_454 => 4,
-            _ => 5,
-        })?;
+        let back_lengths = if body.get(block.at) == Some(&0) { BackLengths::Padded } else { BackLengths::Minimal };
+        block.take(back_length_bytes(block.at - start, back_lengths))?;
         block.push(entry)?;
     }
 }

@@ -19,6 +19,7 @@ use super::{Malformed, ValueType, kind, packed};
 use crate::ctx::EFFECT_BYTES;
 use crate::streams::Id;
 use bytes::Bytes;
+use command::export::BackLengths;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A stream with its groups.
@@ -109,10 +110,10 @@ const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
 
 /// Entries of a node at most, as in Redis.
-const NODE_ENTRIES: usize = 100;
+pub(crate) const NODE_ENTRIES: usize = 100;
 
 /// Bytes after which a node takes no further entry, as in Redis.
-const NODE_BYTES: usize = 4096;
+pub(crate) const NODE_BYTES: usize = 4096;
 
 /// What a pending entry, or a consumer, costs once it is restored, bytes.
 const MEMBER_BYTES: usize = 4 * EFFECT_BYTES as usize;
@@ -370,7 +371,7 @@ impl Stream {
     fn nodes(&self) -> Vec<(Id, Vec<u8>)> {
         let mut nodes = Vec::new();
         let mut rest = &self.entries[..];
-        while let Some((master, words)) = rest.first() {
+        while let Some((master, _)) = rest.first() {
             let mut bytes = 0;
             let fits = |(_, words): &&(Id, Vec<Bytes>)| {
                 let before = bytes;
@@ -378,21 +379,27 @@ impl Stream {
                 before == 0 || bytes < NODE_BYTES
             };
             let count = rest.iter().take(NODE_ENTRIES).take_while(fits).count().max(1);
-            let fields: Vec<&Bytes> = words.iter().step_by(2).collect();
-            let mut node = Listpack::new();
-            for n in [count, 0, fields.len()] {
-                node.integer(n as i64);
-            }
-            fields.iter().for_each(|field| node.string(field));
-            node.integer(0);
-            for (id, words) in &rest[..count] {
-                write_entry(&mut node, *master, &fields, *id, words);
-            }
-            nodes.push((*master, node.finish()));
+            nodes.push((*master, encode_node(&rest[..count], BackLengths::Padded)));
             rest = &rest[count..];
         }
         nodes
     }
+}
+
+/// The listpack of a node with these entries. There must be at least one.
+pub(crate) fn encode_node(entries: &[(Id, Vec<Bytes>)], back_lengths: BackLengths) -> Vec<u8> {
+    let (master, words) = &entries[0];
+    let fields: Vec<&Bytes> = words.iter().step_by(2).collect();
+    let mut node = Listpack::new(back_lengths);
+    for n in [entries.len(), 0, fields.len()] {
+        node.integer(n as i64);
+    }
+    fields.iter().for_each(|field| node.string(field));
+    node.integer(0);
+    for (id, words) in entries {
+        write_entry(&mut node, *master, &fields, *id, words);
+    }
+    node.finish()
 }
 
 fn write_entry(node: &mut Listpack, master: Id, fields: &[&Bytes], id: Id, words: &[Bytes]) {

@@ -172,3 +172,16 @@ fn a_small_payload_cannot_unpack_to_a_large_value() {
     // A billion elements, none of which are there.
     assert_eq!(decode(&sealed(b"\x01\x80\x40\x00\x00\x00")), Err(Malformed::Value));
 }
+
+#[test]
+fn both_kinds_of_back_lengths_are_read() {
+    use command::export::BackLengths::{Minimal, Padded};
+    for (back_lengths, expected) in [(Padded, &[0x00, 0xff, 0xff][..]), (Minimal, &[0x7f, 0xff])] {
+        let word = Bytes::from(vec![b'x'; super::AMBIGUOUS_STRING_BYTES[0]]);
+        let mut listpack = super::listpack::Listpack::new(back_lengths);
+        listpack.string(&word);
+        let bytes = Bytes::from(listpack.finish());
+        assert_eq!(&bytes[11 + word.len()..bytes.len() - 1], expected);
+        assert_eq!(packed::listpack(&bytes, 1), Ok(vec![word]));
+    }
+}

@@ -144,8 +144,7 @@ fn restore(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 }
 
 fn dump(ctx: &mut Ctx<'_>, _: &Command) -> Outcome {
-    let codes: Vec<Bytes> = library::all(ctx)?.into_iter().map(|l| l.code).collect();
-    Ok(Reply::Bulk(rdb::encode_functions(&codes).into()))
+    Ok(Reply::Bulk(rdb::encode_functions(&library::codes(ctx)?).into()))
 }
 
 fn text(text: &str) -> Reply {

@@ -91,6 +91,11 @@ pub(super) fn with_function(ctx: &Ctx<'_>, function: &[u8]) -> Outcome<Option<Li
     }
 }
 
+/// The code of all libraries, by name.
+pub(crate) fn codes(ctx: &Ctx<'_>) -> Outcome<Vec<Bytes>> {
+    Ok(all(ctx)?.into_iter().map(|library| library.code).collect())
+}
+
 /// All libraries, by name.
 pub(super) fn all(ctx: &Ctx<'_>) -> Outcome<Vec<Library>> {
     let (start, end) = records::library_range();

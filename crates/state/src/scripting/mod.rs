@@ -14,6 +14,7 @@ pub use script::Limits as ScriptLimits;
 pub use server::ScriptServer;
 
 pub(crate) use cache::ScriptIndex;
+pub(crate) use library::codes as library_codes;
 
 use crate::ctx::Ctx;
 use crate::dispatch::{Row, led, reads};

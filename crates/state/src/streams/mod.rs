@@ -8,6 +8,7 @@ mod append;
 mod backlog;
 mod edit;
 mod entry;
+mod export;
 mod groups;
 mod id;
 mod info;
@@ -22,6 +23,7 @@ use crate::records::{Name, Part, Record};
 use crate::reply::Outcome;
 
 pub use backlog::{Backlog, backlogs, stream_written};
+pub(crate) use export::{ambiguous_length, export, may_have_ambiguous_length};
 pub(crate) use groups::ROWS as GROUP_ROWS;
 pub use id::Id;
 pub(crate) use whole::{all, check_names, retain_living, store};

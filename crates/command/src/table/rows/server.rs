@@ -138,8 +138,10 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::planned("module|unload", Server, 3, "4.0.0").flags(&[Admin, NoScript, Protected, NoAsyncLoading]),
     Spec::new("monitor", Server, 1, "1.0.0").doc("O(N), N connections that monitor, for each command.", "Shows every command of this node's clients as it comes.")
         .flags(&[Admin, NoScript, Loading, Stale]),
-    Spec::planned("psync", Server, -3, "2.8.0").flags(&[Admin, NoScript, NoAsyncLoading, NoMulti]),
-    Spec::planned("replconf", Server, -1, "3.0.0").flags(&[Admin, NoScript, Loading, Stale, AllowBusy]),
+    Spec::new("psync", Server, -3, "2.8.0").doc("O(1)", "Refused: Polder has no replication stream to follow.")
+        .syntax("replicationid offset").flags(&[Admin, NoScript, NoAsyncLoading, NoMulti]),
+    Spec::new("replconf", Server, -1, "3.0.0").doc("O(1)", "Sets the options of the RDB export that SYNC sends.")
+        .syntax("[option value [option value ...]]").flags(&[Admin, NoScript, Loading, Stale, AllowBusy]),
     Spec::new("replicaof", Server, 3, "5.0.0").doc("O(1)", "NO ONE is accepted: every node is a master already.")
         .syntax("<host port | NO ONE>").flags(&[Admin, NoScript, Stale, NoAsyncLoading]),
     Spec::planned("restore-asking", Server, -4, "3.0.0").flags(&[Write, DenyOom, Asking])
@@ -165,7 +167,8 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
     Spec::new("swapdb", Server, 3, "4.0.0").doc("O(1)", "Lets two databases exchange what they hold.")
         .syntax("index1 index2").flags(&[Write, Fast]).acl(&[Category::Keyspace, Category::Dangerous]),
-    Spec::planned("sync", Server, 1, "1.0.0").flags(&[Admin, NoScript, NoAsyncLoading, NoMulti]),
+    Spec::new("sync", Server, 1, "1.0.0").doc("O(N), N bytes of the namespace.", "Sends the namespace as an RDB file, after REPLCONF rdb-only 1.")
+        .flags(&[Admin, NoScript, NoAsyncLoading, NoMulti]),
     Spec::new("time", Server, 1, "2.6.0").doc("O(1)", "The server's time in seconds and microseconds.")
         .flags(&[Loading, Stale, Fast]).tips(&["nondeterministic_output"]),
 ];

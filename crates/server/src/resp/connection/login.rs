@@ -33,7 +33,11 @@ impl Connection {
     pub(super) fn begin_login(&mut self, attempt: Box<LoginAttempt>) {
         let (node, source) = (self.node.clone(), self.stream.remote_addr());
         let credentials = Credentials::Password { user: attempt.user.clone(), secret: attempt.secret.clone() };
+        let certified = attempt.certified.clone();
         let verdict = Box::pin(async move {
+            if let Some(identity) = certified {
+                return Verdict::Accepted(identity);
+            }
             match login::authenticate(&node, credentials, source, Port::Redis).await {
                 Ok(identity) => Verdict::Accepted(identity),
                 Err(LoginError::Refused(_)) => Verdict::Refused,

@@ -6,6 +6,7 @@ mod ack;
 mod claim;
 mod dead_letters;
 mod editor;
+mod export;
 mod info;
 mod manage;
 mod policy;

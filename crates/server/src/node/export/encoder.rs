@@ -1,0 +1,113 @@
+//! The thread of an export session: it encodes snapshots as fast as their pieces are taken.
+
+use super::ExportError;
+use super::piece::{Answer, Piece};
+use bytes::Bytes;
+use command::SlotRange;
+use command::export::ExportOptions;
+use state::export::{self, ShardExport};
+use state::rdb::ChunkWriter;
+use std::ops::ControlFlow;
+use stdx::ShardId;
+use storage::{EngineError, ReplicaSnapshot, View};
+use tokio::sync::mpsc::Sender;
+
+/// A replica at one moment.
+pub(super) struct ShardSnapshot {
+    pub(super) shard: ShardId,
+    pub(super) layout: state::Layout,
+    pub(super) slots: SlotRange,
+    pub(super) snapshot: ReplicaSnapshot,
+}
+
+/// Sends all pieces. Stops early if their receiver is dropped.
+pub(super) fn run(shards: Vec<ShardSnapshot>, options: ExportOptions, pieces: &Sender<Answer>) {
+    let outcome = encode(shards, options, pieces);
+    // A closed session needs no answer.
+    let _ = pieces.blocking_send(outcome.map(|()| Piece::End));
+}
+
+fn encode(shards: Vec<ShardSnapshot>, options: ExportOptions, pieces: &Sender<Answer>) -> Result<(), ExportError> {
+    // If the session is closed, the next read of a record fails.
+    let send = |piece| drop(pieces.blocking_send(Ok(piece)));
+    let mut keys = 0;
+    for shard in &shards {
+        keys += shard.read(options, pieces, |export| export.check())?;
+    }
+    send(Piece::Checked(keys));
+    let mut sink = |chunk: Vec<u8>, summary| send(Piece::Data(chunk.into(), summary));
+    let mut out = ChunkWriter::new(&mut sink);
+    if let Some(first) = shards.first().filter(|_| options.functions) {
+        first.read(options, pieces, |export| export.write_functions(&mut out))?;
+    }
+    // Each snapshot is released as soon as it is written.
+    for shard in shards.into_iter().filter(|_| options.keys) {
+        shard.read(options, pieces, |export| export.write_keys(&mut out))?;
+    }
+    out.finish();
+    Ok(())
+}
+
+impl ShardSnapshot {
+    fn read<T>(
+        &self,
+        options: ExportOptions,
+        pieces: &Sender<Answer>,
+        work: impl FnOnce(&ShardExport<'_>) -> Result<T, export::ExportError>,
+    ) -> Result<T, ExportError> {
+        let view = Cancellable { snapshot: &self.snapshot, pieces };
+        let export = ShardExport::new(&view, self.layout, self.slots, self.snapshot.applied().stamp_ms, options);
+        export.and_then(|export| work(&export)).map_err(|error| match error {
+            export::ExportError::FieldExpiry { .. } => ExportError::Target(format!(
+                "{error}, which needs Redis 7.4 or Valkey 9, and their formats differ; {}, or --drop-field-expiry",
+                remedy("redis or valkey")
+            )),
+            export::ExportError::AmbiguousLength { .. } => ExportError::Target(format!(
+                "{error}, which Redis 8.8 and Valkey 9.1 encode differently from earlier releases; {}",
+                remedy("a release, such as redis-7.4, redis-8.8 or valkey-9.1,")
+            )),
+            export::ExportError::Engine(error) => {
+                ExportError::Failed(format!("shard {} cannot be read: {error}", self.shard.0))
+            }
+        })
+    }
+}
+
+fn remedy(targets: &str) -> String {
+    format!("choose {targets} with `CONFIG SET rdb-export-target` for redis-cli, or with `polder export --target`")
+}
+
+type Visit<'v> = &'v mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
+
+/// A view whose reads fail once the session is closed.
+struct Cancellable<'a> {
+    snapshot: &'a ReplicaSnapshot,
+    pieces: &'a Sender<Answer>,
+}
+
+impl Cancellable<'_> {
+    fn check(&self) -> Result<(), EngineError> {
+        if self.pieces.is_closed() { Err(EngineError::Io("the export was cancelled".to_owned())) } else { Ok(()) }
+    }
+
+    fn visit(&self, key: &[u8], value: &Bytes, visit: Visit<'_>) -> ControlFlow<()> {
+        if self.pieces.is_closed() { ControlFlow::Break(()) } else { visit(key, value) }
+    }
+}
+
+impl View for Cancellable<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.check()?;
+        self.snapshot.get(key)
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
+        self.snapshot.scan(start, end, &mut |key, value| self.visit(key, value, visit))?;
+        self.check()
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {
+        self.snapshot.scan_reverse(start, end, &mut |key, value| self.visit(key, value, visit))?;
+        self.check()
+    }
+}
