@@ -63,6 +63,7 @@ pub const PARTS: &[Part] = &[
     gate("sim", Simulator(FIXED_SEEDS), &[Binary], "simulated clusters with faults, from fixed seeds"),
     gate("harness", Py("harness_test"), &[], "the checkers of the end-to-end tests"),
     gate("release", Py("release"), &[Binary], "the data and the interfaces of each release still work"),
+    gate("migration", Py("migration"), &[Binary], "a release's engine becomes tables, with kill -9 and with encryption"),
     gate("main-job", Py("main_job"), &[Redis, Binary], "start, use, lose a node, stop, start again"),
     gate("fsync", Py("fsync"), &[Binary], "no write is acknowledged before a majority has synced it"),
     gate("kills", Py("kills quick"), &[Binary], "leaders killed and paused under load"),
@@ -162,5 +163,6 @@ pub const PARTS: &[Part] = &[
     long("splits", Py("splits"), &[PythonClients, Binary], "splits and merges under load, then kill -9 of all nodes"),
     long("recovery", Py("recovery"), &[PythonClients, Binary], "two of five nodes go on after losing the majority"),
     long("install", Py("install"), &[Redis, UnicodeData, Packages], "the tarball, the .deb and cargo install"),
+    long("migration-full", Py("migration full-disk"), &[Root, Binary], "an engine that cannot be migrated for lack of space"),
     long("upgrade", Py("upgrade"), &[Binary, OldBinary], "a rolling upgrade from the last release, under load"),
 ];
