@@ -11,7 +11,7 @@ use encryption::KeyId;
 const LAST: usize = LEVELS - 1;
 /// Growth from level to level.
 const LEVEL_RATIO: u64 = 8;
-/// The base size, in tables: the least that a level in use aims at.
+/// The base size, in tables: about what one compaction of the first level brings. A level in use aims at twice that or more.
 const BASE_TABLES: u64 = 8;
 /// Ingested runs that start a compaction during writes. The more come at once, the less often the level below is rewritten.
 pub(super) const BUSY_RUNS: usize = 8;
@@ -78,7 +78,7 @@ impl Policy<'_> {
     /// The size that a level above the last one aims at; 0 if it is not in use.
     fn target_bytes(&self, level: usize) -> u64 {
         let share = bytes_of(&self.version.levels[LAST]) / LEVEL_RATIO.pow((LAST - level) as u32);
-        if share < self.base_bytes() / 2 { 0 } else { share.max(self.base_bytes()) }
+        if share < self.base_bytes() / 2 { 0 } else { share.max(2 * self.base_bytes()) }
     }
 
     /// The level into which ingested runs go.
