@@ -10,7 +10,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The pause before a retry doubles from the first of these to the second.
+const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(25), Duration::from_secs(1));
+/// How soon an interruption is noticed.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest time between two renewals, which also refresh the shards' leaders.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// A restore is renewed at least this often within its timeout.
@@ -73,7 +76,7 @@ impl<'a> Connection<'a> {
         shard: Option<u32>,
         call: impl Fn(&Client) -> Result<T, ClientError>,
     ) -> Result<T, Error> {
-        let mut failing_since = None;
+        let (mut failing_since, mut pause) = (None, RETRY_PAUSE.0);
         loop {
             self.control.check()?;
             match self.attempt(shard.filter(|_| failing_since.is_none()), &call) {
@@ -81,7 +84,8 @@ impl<'a> Connection<'a> {
                     if is_transient(&error) && failing_since.get_or_insert_with(Instant::now).elapsed() < limit =>
                 {
                     self.control.set_waiting_for(Some(error.to_string()));
-                    thread::sleep(RETRY_PAUSE);
+                    thread::sleep(pause);
+                    pause = (pause * 2).min(RETRY_PAUSE.1);
                 }
                 result => {
                     if failing_since.is_some() {
@@ -141,7 +145,7 @@ impl<'a> Connection<'a> {
     /// An interrupted restore is cancelled from here, because its own thread may be waiting for the store.
     pub fn keep_alive(&self, id: u32, ended: &Receiver<()>) {
         let (patience, mut renewed_at) = (self.timeout / RENEWALS_PER_TIMEOUT, Instant::now());
-        while ended.recv_timeout(RETRY_PAUSE) == Err(RecvTimeoutError::Timeout) {
+        while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             if self.control.check().is_err() {
                 self.cancel(id);
                 return;
