@@ -84,8 +84,10 @@ class Load:
             return None
 
 
-def dumps(node, names):
-    single, sharded, etcd = names
+def dumps(system, names):
+    # A cluster client scans node by node, and would miss a shard whose leader changes meanwhile.
+    system.settle()
+    node, (single, sharded, etcd) = system.nodes[0], names
     return [
         contents.dump(connect(node, single)),
         contents.dump(connect(node, sharded, sharded=True)),
@@ -102,8 +104,9 @@ def restore_as(node, url, at, suffix):
 
 def chain_of(node, names):
     """The numbers in the chain's keys."""
-    clients = [connect(node, names[0]), connect(node, names[1], sharded=True)]
-    values = [client.get(key) for client in clients for key in set(client.scan_iter("chain:*", count=1000))]
+    single, sharded = connect(node, names[0]), connect(node, names[1], sharded=True)
+    values = [(sharded if n % 4 else single).get(f"chain:{n}") for n in range(400) if n % 4 < 3]
+    values = [value for value in values if value is not None]
     pairs = Etcd(node, names[2]).call("kv/range", key="chain:", range_end="chain;").get("kvs", [])
     return sorted(map(int, values + [base64.b64decode(pair["value"]) for pair in pairs]))
 
@@ -159,17 +162,17 @@ def body(report):
             contents.fill(connect(node, sharded=True), "after:")
             Etcd(node).fill("after/")
         report.equal(f"the writers had no lasting error in {load.writes} writes", load.errors, [])
-        expected, second = dumps(node, BUILT_IN), settled_second(system)
+        expected, second = dumps(system, BUILT_IN), settled_second(system)
         connect(node).flushall()
         connect(node, sharded=True).flushall()
         Etcd(node).call("kv/deleterange", key=b"\0", range_end=b"\0")
-        report.equal("FLUSHALL has emptied the cluster", [len(found) for found in dumps(node, BUILT_IN)], [1, 1, 1])
+        report.equal("FLUSHALL has emptied the cluster", [len(found) for found in dumps(system, BUILT_IN)], [1, 1, 1])
         archived(system)
         listed = succeeds(node, "backup", "list", "--from", url)
         report.equal("the archive has one timeline and no gap", (len(listed["timelines"]), listed["gaps"]), (1, []))
 
         at = datetime.fromtimestamp(second, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
-        found = dumps(node, restore_as(node, url, at, "rescued"))
+        found = dumps(system, restore_as(node, url, at, "rescued"))
         report.equal("new namespaces equal the second before", list(map(differing, expected, found)), [[], [], []])
         for number, moment in enumerate(times):
             chain = chain_of(node, restore_as(node, url, f"{moment:.3f}", number))
@@ -181,7 +184,7 @@ def body(report):
             verified = succeeds(other.nodes[0], "backup", "verify", "--from", url)
             report.check(f"verify passes: {json.dumps(verified['timelines'])}", verified["ok"])
             succeeds(other.nodes[0], "restore", "--from", url, "--at", at)
-            found = dumps(other.nodes[4], BUILT_IN)
+            found = dumps(other, BUILT_IN)
             report.equal(
                 "a new cluster of five equals the second before", list(map(differing, expected, found)), [[], [], []]
             )

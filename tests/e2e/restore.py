@@ -85,6 +85,8 @@ def back_up(system):
     ask(node.redis, "ACL", "SETUSER", "bob", "on", ">secret", "~*", "+@all")
     token = succeeds(node, "user", "token", "create", "ann")["token"]
     proc.wait_for("the split", lambda: len(system.shards("cluster")) == 4)
+    # A cluster client scans node by node, and would miss a shard whose leader changes meanwhile.
+    system.settle()
     backup = Backup(system.data / "backup", dumps(node), client.script_load(SCRIPT), token)
     succeeds(node, "backup", "create", "--to", backup.folder)
     return backup
@@ -107,6 +109,7 @@ def into_new_namespaces(report, system, backup):
     report.equal("a dry run changes nothing", traces(system), before)
     done = succeeds(node, *words)
     report.equal("it reports what the restore then does", planned | {"dry_run": False}, done)
+    system.settle()
     check_equal(report, "new namespaces", backup, dumps(system.nodes[1], ("default-2", "cluster-2", "coordination-2")))
     restored = connect(system.nodes[2], "default-2")
     report.equal(

@@ -103,7 +103,7 @@ impl Users {
             || self.iter().any(|user| user.name != DEFAULT_USER && can_log_in(user) && user.is_admin());
         let is_unchanged = is_same(own, &User::unrestricted(own.name.clone()));
         let name = String::from_utf8_lossy(DEFAULT_USER).into_owned();
-        if (replace || is_unchanged) && keeps_an_admin {
+        if (is_unchanged || (replace && caller != DEFAULT_USER)) && keeps_an_admin {
             let user = User { created: own.created, ..(**theirs).clone() };
             self.by_name.insert(user.name.clone(), Arc::new(user));
             imported.replaced.push(name);
@@ -152,6 +152,13 @@ mod tests {
         assert_eq!((report.users.replaced, report.users.kept), (vec!["bob".into()], vec!["ann".into()]));
         assert!(admits(&own, "ann", "new") && admits(&own, "bob", "old") && admits(&own, "dee", "new"));
         assert_eq!(Users::decode(&own.encode()), Ok(own));
+    }
+
+    #[test]
+    fn a_default_user_who_restores_keeps_its_password() {
+        let mut own = users(&["default >new"]);
+        own.import(&users(&["default >old"]), true, b"default").unwrap();
+        assert!(admits(&own, "default", "new") && !admits(&own, "default", "old"));
     }
 
     #[test]

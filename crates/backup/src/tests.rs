@@ -207,7 +207,7 @@ fn golden_bytes() {
     let objects = store.objects.lock();
     let data: Vec<u8> =
         objects.iter().filter(|(name, _)| name.contains("/data/")).flat_map(|(_, bytes)| bytes.to_vec()).collect();
-    assert_eq!(xxhash_rust::xxh3::xxh3_64(&data), 0);
+    assert_eq!(xxhash_rust::xxh3::xxh3_64(&data), 4_980_452_017_212_037_082);
     let round = r#"{"chunks":[{"shard":1,"index":5,"last":true,"object":{"round":0,"token":1,"stored_bytes":2,"raw_bytes":3}}],
         "logs":[{"spans":{"1":[5,7]},"object":{"round":0,"token":4,"stored_bytes":5,"raw_bytes":6}}],
         "cuts":[{"time_ms":8,"namespaces":{"1":[[1,7,0,16383]]},"complete":true}],

@@ -52,7 +52,9 @@ pub fn assess(map: &ClusterMap, survivors: &BTreeMap<u64, Logs>) -> Result<Recov
             continue;
         }
         let members = record.replicas.iter().chain(&record.from);
-        match members.filter_map(|node| Some((end(node)?, Reverse(*node)))).max() {
+        // A replica that lacks part of a restore has no consistent state.
+        let is_whole = |end: &LogEnd| end.index >= record.restored_index;
+        match members.filter_map(|node| Some((end(node).filter(is_whole)?, Reverse(*node)))).max() {
             Some((end, Reverse(node))) => drop(recovery.heirs.insert(*shard, (node, end))),
             None if *shard == ShardId::SYSTEM.0 || map.trades_slots(*shard) => {
                 return Err(Refusal::NothingLeft(*shard));

@@ -61,6 +61,8 @@ pub struct ShardHandle {
     large_values: AtomicBool,
     /// See `ShardRecord::restored_index`; the largest number while the shard is hidden.
     restored_index: AtomicU64,
+    /// The latest restore that sealed the shard and is known to be aborted.
+    aborted_restore: AtomicU64,
     uses: Uses,
     safe_time: SafeTime,
     pub(crate) known_long: Arc<KnownLong>,
@@ -196,6 +198,7 @@ impl ShardHandle {
             inherits: AtomicBool::new(false),
             large_values: AtomicBool::new(false),
             restored_index: AtomicU64::new(0),
+            aborted_restore: AtomicU64::new(0),
             uses: Uses::default(),
             safe_time: SafeTime::default(),
             known_long: Arc::default(),
@@ -221,6 +224,21 @@ impl ShardHandle {
     /// Takes over from which log index on the shard's state may be served.
     pub(crate) fn set_restored_index(&self, index: u64) {
         self.restored_index.store(index, Release);
+    }
+
+    /// Whether a restore may have replaced the shard. Nodes with a newer map may then have written to its successor.
+    fn is_sealed(&self) -> bool {
+        let sealed_by = self.local.as_ref().and_then(|local| local.directory.sealed_by());
+        let Some(restore) = sealed_by.filter(|restore| u64::from(*restore) != self.aborted_restore.load(Acquire))
+        else {
+            return false;
+        };
+        // The handle keeps the last map that has the shard, so a restore that has ended there was aborted.
+        let is_aborted = self.map().is_some_and(|map| map.has_restore_ended(restore));
+        if is_aborted {
+            self.aborted_restore.store(restore.into(), Release);
+        }
+        !is_aborted
     }
 
     /// Whether the shard is hidden, or the local replica has yet to apply some of its restored records. Its state may be inconsistent.
@@ -311,6 +329,7 @@ impl ShardHandle {
     pub fn is_fresh(&self, freshness: Freshness, now: Mono) -> bool {
         !self.fenced()
             && !self.is_restoring()
+            && !self.is_sealed()
             && match freshness {
                 Freshness::Latest => self.lease_valid(now),
                 Freshness::Ordered => false,

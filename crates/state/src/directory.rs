@@ -2,6 +2,7 @@
 
 use crate::eviction::Accesses;
 use crate::records::{directory_key, directory_range};
+use crate::restore::Progress;
 use crate::split;
 use bytes::Bytes;
 use command::SlotRange;
@@ -20,6 +21,8 @@ pub struct Directory {
     keyspaces: [AtomicU32; DATABASES as usize],
     /// The first slot that the shard holds and the last one, 16 bits each, or `UNSPLIT`.
     held: AtomicU32,
+    /// The latest restore that has sealed the shard, or 0.
+    sealed_by: AtomicU32,
     accesses: Arc<Accesses>,
 }
 
@@ -32,7 +35,12 @@ fn pack(held: Option<SlotRange>) -> u32 {
 
 impl Default for Directory {
     fn default() -> Directory {
-        Directory { keyspaces: initial().map(AtomicU32::new), held: AtomicU32::new(UNSPLIT), accesses: Arc::default() }
+        Directory {
+            keyspaces: initial().map(AtomicU32::new),
+            held: AtomicU32::new(UNSPLIT),
+            sealed_by: AtomicU32::new(0),
+            accesses: Arc::default(),
+        }
     }
 }
 
@@ -65,7 +73,9 @@ impl Directory {
     /// As `load`.
     pub fn prepare<'a>(&'a self, view: &dyn View) -> Result<impl FnOnce() + use<'a>, EngineError> {
         let (keyspaces, held) = (read_directory(view)?, pack(split::held(view)?));
+        let sealed_by = Progress::read(view)?.sealed_by.unwrap_or(0);
         Ok(move || {
+            self.sealed_by.store(sealed_by, Ordering::Release);
             for (cell, keyspace) in self.keyspaces.iter().zip(keyspaces) {
                 cell.store(keyspace, Ordering::Release);
             }
@@ -82,6 +92,9 @@ impl Directory {
             {
                 cell.store(keyspace, Ordering::Release);
             }
+            if let Some(progress) = Progress::after(key, value) {
+                self.sealed_by.store(progress.sealed_by.unwrap_or(0), Ordering::Release);
+            }
             if let Some(held) = split::held_after(key, value) {
                 self.held.store(pack(Some(held)), Ordering::Release);
             }
@@ -93,6 +106,12 @@ impl Directory {
     pub fn held(&self) -> Option<SlotRange> {
         let held = self.held.load(Ordering::Acquire);
         (held != UNSPLIT).then_some(SlotRange { start: (held >> 16) as u16, end: held as u16 })
+    }
+
+    /// The latest restore that has sealed the shard in order to replace it.
+    #[must_use]
+    pub fn sealed_by(&self) -> Option<u32> {
+        Some(self.sealed_by.load(Ordering::Acquire)).filter(|restore| *restore != 0)
     }
 
     /// Where readers note which keys they use, for `Overlay::sharing`.

@@ -45,7 +45,15 @@ impl Progress {
     /// # Errors
     /// When the engine cannot read, as everywhere here.
     pub fn read(view: &dyn View) -> Result<Progress, EngineError> {
-        let Some(value) = view.get(&PROGRESS_KEY)? else { return Ok(Progress::default()) };
+        view.get(&PROGRESS_KEY)?.map_or(Ok(Progress::default()), Progress::decode)
+    }
+
+    /// What a change sets the record to, if it is about this record.
+    pub(crate) fn after(key: &[u8], value: &Bytes) -> Option<Progress> {
+        if *key == PROGRESS_KEY { Progress::decode(value.clone()).ok() } else { None }
+    }
+
+    fn decode(value: Bytes) -> Result<Progress, EngineError> {
         let read = |r: &mut Reader| -> Result<Progress, DecodeError> {
             let (parts, is_finished, sealed_by) = (r.varint()?, r.u8()? != 0, r.u32()?);
             Ok(Progress { parts, is_finished, sealed_by: (sealed_by != 0).then_some(sealed_by) })
@@ -141,7 +149,8 @@ pub fn holds_data(view: &dyn View) -> Result<bool, EngineError> {
             ControlFlow::Break(())
         })?;
     }
-    let held = split::held(view)?;
+    // The keys of a shard that has retired in a merge may not have reached its neighbour yet.
+    let held = split::held(view)?.filter(|held| *held != SlotRange::NONE);
     for keyspace in read_directory(view)? {
         let (start, end) = records::count_range(keyspace);
         view.scan(&start, &end, &mut |key, count| {

@@ -27,6 +27,8 @@ impl ClusterMap {
         let nodes = self.holders(id).filter(|node| regions.is_none() || in_regions(node)).count();
         let is_own = !record.hidden && !record.is_built_in();
         let factor = backup.replicas.filter(|_| !is_own).unwrap_or(record.replication_factor);
+        // An operator may have raised the factor of a built-in namespace.
+        let factor = if record.hidden { factor } else { factor.max(record.replication_factor) };
         let replicas = factor.min(u8::try_from(nodes).unwrap_or(u8::MAX)).clamp(1, REPLICAS_MAX);
         if replicas < factor {
             note(format!("its replication factor is {replicas} instead of {factor}, for lack of nodes"));

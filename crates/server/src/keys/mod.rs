@@ -119,11 +119,12 @@ impl NodeKeys {
         if master {
             settings = settings.reload().map_err(RotationError::Configuration)?;
             let known = std::mem::replace(&mut masters, open_masters(&settings)?);
-            ring = ring.rewrapped(&*masters[0])?;
             // Backups that are under way may still need them.
             let names: Vec<_> = masters.iter().map(|key| key.name()).collect();
             masters.extend(known.into_iter().filter(|key| !names.contains(&key.name())));
         }
+        // Also for a new data key: a KMS alias may name another key by now, and one master key must unwrap the whole ring.
+        ring = ring.rewrapped(&*masters[0])?;
         if data {
             ring = ring.with_new_key(&*masters[0], random()?, clock::wall())?;
         }

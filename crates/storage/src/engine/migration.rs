@@ -157,7 +157,9 @@ impl Migration {
         self.check_space(options)?;
         fs::DirBuilder::new().mode(0o700).create(&self.copy).map_err(|error| file_error(&self.copy, &error))?;
         let source_bytes = source.disk_bytes();
-        let open = || TableEngine::open(&self.copy, options, keys.clone()).map_err(of_copy);
+        // fjall always compresses, and the space was checked by the size of its files.
+        let compressing = TableOptions { compression: true, ..options.clone() };
+        let open = || TableEngine::open(&self.copy, &compressing, keys.clone()).map_err(of_copy);
         let target = open()?;
         let batch_bytes = BATCH_TABLES * options.table_bytes;
         let mut copying = || observe(MigrationStep::Copying { written_bytes: target.disk_bytes(), source_bytes });

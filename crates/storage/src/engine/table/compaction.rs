@@ -22,6 +22,8 @@ const STEP_TABLES: u64 = 4;
 const DROPPED_FACTOR: u64 = 4;
 /// Every nth compaction rewrites a table for its key before all else, so that constant writes cannot starve a rotation.
 const REWRITE_TURN: u64 = 2;
+/// During writes, a compaction that found no space waits for this many ingestions, unless the tombstones double before.
+const RETRY_INGESTIONS: u64 = 64;
 
 /// A compaction in progress.
 struct Job {
@@ -31,12 +33,15 @@ struct Job {
     layout: Layout,
     /// A step ends at the first table boundary beyond this size.
     step_bytes: u64,
+    /// The last key that its steps have written.
+    written_key: Option<Bytes>,
 }
 
 /// The circumstances in which a compaction ran out of space.
 struct Failure {
     free_bytes: u64,
     ingestions: u64,
+    tombstones: u64,
     error: EngineError,
 }
 
@@ -67,11 +72,17 @@ impl Compaction {
 
     fn work(&mut self, pace: Pace) -> Result<Round, EngineError> {
         let (free_bytes, ingestions) = (self.tree.files.free_bytes()?, self.tree.ingestions());
-        // Another attempt makes sense with a quarter more space, or with changes that may hide more.
-        self.failures.retain(|_, then| then.ingestions == ingestions && free_bytes <= then.free_bytes / 4 * 5 + 4);
+        let tombstones = self.tree.current().ingested.iter().flatten().map(|table| table.summary().tombstones).sum();
+        // An attempt nearly fills the disk. Another makes sense with a quarter more space, or with changes that may hide more.
+        self.failures.retain(|_, then| {
+            let changes = ingestions - then.ingestions;
+            let may_hide_more = pace == Pace::Calm || changes >= RETRY_INGESTIONS || tombstones > 2 * then.tombstones;
+            (changes == 0 || !may_hide_more) && free_bytes <= then.free_bytes / 4 * 5 + 4
+        });
         let is_scarce = free_bytes < self.tree.options.scarce_bytes;
         let is_crowded = self.tree.current().ingested.len() >= BUSY_RUNS;
         let resumed = self.job.take().filter(|job| job.reason != Reason::Space || is_scarce || !is_crowded);
+        let resumed = resumed.filter(|job| job.reason != Reason::Space || !self.is_pinned());
         let Some(mut job) = resumed.or_else(|| self.start(pace, free_bytes)) else { return self.rest() };
         match step(&self.tree, &mut job, self.spare_bytes(free_bytes)) {
             Ok(is_done) => {
@@ -81,7 +92,7 @@ impl Compaction {
             }
             // The next round tries the other reasons.
             Err(error @ EngineError::Full(_)) => {
-                self.failures.insert(job.reason, Failure { free_bytes, ingestions, error });
+                self.failures.insert(job.reason, Failure { free_bytes, ingestions, tombstones, error });
                 Ok(Round::Progress)
             }
             Err(error) => Err(error),
@@ -95,9 +106,18 @@ impl Compaction {
         self.failures.values().next().map_or(Ok(Round::Idle), |failure| Err(failure.error.clone()))
     }
 
+    /// Whether snapshots hold more than a step's worth of replaced tables. Compaction then only uses space up.
+    fn is_pinned(&self) -> bool {
+        let current: u64 = self.tree.current().tables().map(Table::bytes).sum();
+        let stored: u64 = self.tree.files.bytes_by_key().values().sum();
+        stored.saturating_sub(current) > STEP_TABLES * self.tree.options.table_bytes
+    }
+
     /// The bytes that a step may write. It may go further than removals do, which have to be compacted to free anything.
     fn spare_bytes(&self, free_bytes: u64) -> u64 {
-        free_bytes.saturating_sub(Purpose::Removal.reserve(self.tree.options.reserve_bytes) / 2)
+        let reserve = self.tree.options.reserve_bytes;
+        // The log's reserve is twice the engine's.
+        free_bytes.saturating_sub(if self.is_pinned() { 2 * reserve } else { Purpose::Removal.reserve(reserve) / 2 })
     }
 
     fn start(&mut self, pace: Pace, free_bytes: u64) -> Option<Job> {
@@ -105,7 +125,7 @@ impl Compaction {
         let policy = Policy { version: &version, options, pace, active_key: self.tree.files.active_key() };
         let is_scarce = free_bytes < options.scarce_bytes;
         let reasons = [
-            (Reason::Space, is_scarce),
+            (Reason::Space, is_scarce && !self.is_pinned()),
             (Reason::Rewrite, self.jobs_started.is_multiple_of(REWRITE_TURN)),
             (Reason::Size, true),
             (Reason::Rewrite, true),
@@ -113,7 +133,7 @@ impl Compaction {
         ];
         let mut reasons =
             reasons.into_iter().filter(|(reason, applies)| *applies && !self.failures.contains_key(reason));
-        let (reason, plan) = reasons.find_map(|(reason, _)| Some((reason, policy.plan(reason)?)))?;
+        let (reason, mut plan) = reasons.find_map(|(reason, _)| Some((reason, policy.plan(reason)?)))?;
         self.jobs_started += 1;
 
         let mut layout = options.layout();
@@ -128,17 +148,25 @@ impl Compaction {
             layout.table_bytes = 2 * options.table_bytes;
         }
         // Trimmed tables keep their space until they are used up. If that may not fit, the job runs as one step, which is undone if it fails.
-        let trimmed: u64 = plan.inputs.iter().filter_map(|run| run.iter().map(Table::bytes).max()).sum();
-        if trimmed + step_bytes + layout.table_bytes > self.spare_bytes(free_bytes) {
-            step_bytes = u64::MAX;
+        let spare_bytes = self.spare_bytes(free_bytes);
+        let fits = |first: &usize| {
+            let trimmed: u64 = plan.inputs[*first..].iter().filter_map(|run| run.iter().map(Table::bytes).max()).sum();
+            trimmed + step_bytes + layout.table_bytes <= spare_bytes
+        };
+        // The first level also shrinks by its oldest runs alone, as long as there are two of them.
+        let may_leave = if reason == Reason::Size { plan.inputs.len().saturating_sub(3) } else { 0 };
+        match (0..=may_leave).find(fits) {
+            Some(newest) => drop(plan.inputs.drain(..newest)),
+            None => step_bytes = u64::MAX,
         }
-        Some(Job { reason, plan, layout, step_bytes })
+        Some(Job { reason, plan, layout, step_bytes, written_key: None })
     }
 }
 
 /// Merges and commits the next part of a job, writing at most about `spare_bytes`. Returns whether the job is done.
 fn step(tree: &Tree, job: &mut Job, spare_bytes: u64) -> Result<bool, EngineError> {
     let (outputs, resume) = merge(tree, job, spare_bytes)?;
+    job.written_key = outputs.last().map(|table| Bytes::copy_from_slice(table.last_key()));
     let Plan { inputs, level, .. } = &mut job.plan;
     let numbers: BTreeSet<u64> = inputs.iter().flatten().map(Table::number).collect();
     tree.commit(|version| version.replace(|number| numbers.contains(&number), resume.as_ref(), *level, outputs))?;
@@ -160,6 +188,7 @@ fn merge(tree: &Tree, job: &Job, spare_bytes: u64) -> Result<(Run, Option<Bytes>
     };
     let mut merge = Merge::new(job.plan.inputs.iter().map(Vec::as_slice), &[], Direction::Forward, Caching::Uncached)?;
     let mut writer = RunWriter::new(&tree.files, job.layout);
+    writer.previous_key.clone_from(&job.written_key);
     let mut dropped_bytes = 0;
     while let Some(top) = merge.top() {
         writer.cut_before(top.key())?;

@@ -151,7 +151,11 @@ impl Engine for TableEngine {
         if let Some(error @ EngineError::Damaged(_)) = self.compactor.error() {
             return Err(error);
         }
-        self.compactor.throttle(|| Ok((self.first_level_runs(), false)))?;
+        match self.compactor.throttle(|| Ok((self.first_level_runs(), false))) {
+            // Removals are what lets a compaction fit again.
+            Err(EngineError::Full(_)) if purpose == Purpose::Removal => {}
+            throttled => throttled?,
+        }
         let result = self.tree.ingest(purpose, changes);
         // Also after `Full`: compaction may be able to free space.
         self.compactor.signal();

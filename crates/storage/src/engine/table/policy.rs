@@ -65,10 +65,12 @@ impl Policy<'_> {
         }
     }
 
-    /// Whether a plan's output is compressed. Up to the base size it is rewritten too often for that to pay.
+    /// Whether a plan's output is compressed. Up to the base size it is rewritten too often for that to pay. Compressed
+    /// input stays compressed, because it may grow by any factor.
     pub(super) fn is_worth_compressing(&self, plan: &Plan) -> bool {
         let inputs: u64 = plan.inputs.iter().map(|run| bytes_of(run)).sum();
         inputs.max(bytes_of(&self.version.levels[LAST])) > self.base_bytes()
+            || plan.inputs.iter().flatten().any(|table| table.summary().is_compressed)
     }
 
     fn base_bytes(&self) -> u64 {

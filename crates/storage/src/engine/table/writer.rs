@@ -209,11 +209,13 @@ pub(super) struct RunWriter<'a> {
     current: Option<TableWriter>,
     tables: Run,
     finished_bytes: u64,
+    /// The last key of the table before its first one, which an earlier step has written.
+    pub(super) previous_key: Option<Bytes>,
 }
 
 impl<'a> RunWriter<'a> {
     pub(super) fn new(files: &'a Arc<Files>, layout: Layout) -> RunWriter<'a> {
-        RunWriter { files, layout, current: None, tables: Run::new(), finished_bytes: 0 }
+        RunWriter { files, layout, current: None, tables: Run::new(), finished_bytes: 0, previous_key: None }
     }
 
     /// Bytes of the tables that it has finished.
@@ -231,8 +233,8 @@ impl<'a> RunWriter<'a> {
         let Layout { table_bytes, group_bytes, small_bytes, .. } = self.layout;
         let Some(table) = &self.current else { return Ok(()) };
         let is_in_group = |other: &[u8]| other.get(..group_bytes) == table.last_key.get(..group_bytes);
-        let is_large =
-            || table.sink.len() >= small_bytes || self.tables.last().is_some_and(|t| is_in_group(t.last_key()));
+        let previous_key = || self.tables.last().map(Table::last_key).or(self.previous_key.as_deref());
+        let is_large = || table.sink.len() >= small_bytes || previous_key().is_some_and(is_in_group);
         let is_due = table.sink.len() >= table_bytes || (group_bytes > 0 && !is_in_group(key) && is_large());
         if is_due { self.cut() } else { Ok(()) }
     }

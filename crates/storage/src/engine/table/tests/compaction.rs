@@ -139,6 +139,42 @@ fn a_compaction_that_does_not_fit_is_undone_and_waits_for_space() {
 }
 
 #[test]
+fn a_first_level_that_does_not_fit_at_once_is_compacted_in_parts() {
+    let mut fixture = Fixture::new(TableOptions { reserve_bytes: 32 << 10, ..options() });
+    fixture.put(0..4000, 200);
+    fixture.settle(Pace::Calm);
+    (0..8).for_each(|round| fixture.put((round..4000).step_by(40), 200));
+    fixture.disk.set_capacity(Some(fixture.disk.used_bytes() + (170 << 10)));
+    fixture.settle(Pace::Busy);
+    assert!(fixture.tree.current().ingested.len() < 8 && fixture.disk.stats().full == 0);
+    fixture.check();
+}
+
+#[test]
+fn a_snapshot_does_not_let_compaction_use_up_the_disk() {
+    let mut fixture = Fixture::new(TableOptions { reserve_bytes: 32 << 10, scarce_bytes: 512 << 10, ..options() });
+    (0..3).for_each(|_| fixture.put(0..4000, 200));
+    let (snapshot, full) = (fixture.tree.current(), fixture.disk.used_bytes());
+    fixture.disk.set_capacity(Some(full + (400 << 10)));
+    (0..200).for_each(|_| drop(fixture.compaction.round(Pace::Busy)));
+    assert_eq!(fixture.tree.check_room(Purpose::State), Ok(()));
+    drop(snapshot);
+    fixture.settle(Pace::Busy);
+    assert!(fixture.disk.used_bytes() < full * 2 / 5);
+    fixture.check();
+}
+
+#[test]
+fn a_small_compressed_engine_stays_compressed() {
+    let mut fixture = Fixture::new(options());
+    fixture.write(Purpose::Copy, &(0..2000).map(|n| (key(n), Some(vec![7; 400]))).collect());
+    (0..8).for_each(|round| fixture.put((round..2000).step_by(100), 10));
+    fixture.settle(Pace::Calm);
+    assert!(fixture.disk.used_bytes() < 2000 * 400 / 5);
+    fixture.check();
+}
+
+#[test]
 fn an_ingestion_that_does_not_fit_leaves_nothing() {
     let mut fixture = settled(100, options());
     let used = fixture.disk.used_bytes();
