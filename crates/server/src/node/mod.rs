@@ -149,7 +149,6 @@ impl Node {
         shared: Arc<Shared>,
         gateway: Arc<Gateway>,
         workers: Vec<WorkerInbox>,
-        peers: Peers,
         store: Store,
         standing: Standing,
         memory: Memory,
@@ -158,6 +157,7 @@ impl Node {
     ) -> Node {
         // A peer is suspected after an election timeout without a heartbeat.
         let liveness = Liveness::new(shared.clone(), gateway.users.clone(), [], config.raft.election_timeout);
+        let peers = Peers::new(config.limits.peer_queue_bytes, memory.budget.clone());
         let node = Node {
             id: config.node,
             memory,

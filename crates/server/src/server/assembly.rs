@@ -13,7 +13,6 @@ use crate::error::StartError;
 use crate::etcd;
 use crate::inbox::{Inbox, Outlet};
 use crate::keys::{NodeKeys, Unlocked};
-use crate::link::Peers;
 use crate::mailbox::Waiter;
 use crate::net::{Transport, until};
 use crate::node::acknowledge_versions;
@@ -154,19 +153,8 @@ pub(super) fn new_node(
     gateway.audit.adopt_map(&shared.table().map);
     let gateway = Arc::new(gateway);
     gateway.users.doubt(gateway.started);
-    let peers = Peers::new(config.limits.peer_queue_bytes, memory.budget.clone());
-    let node = Arc::new(Node::new(
-        config,
-        shared,
-        gateway,
-        inboxes,
-        peers,
-        store.clone(),
-        standing,
-        memory,
-        transport.clone(),
-        keys,
-    ));
+    let node =
+        Arc::new(Node::new(config, shared, gateway, inboxes, store.clone(), standing, memory, transport.clone(), keys));
     node.knows_users.send_replace(knows_users);
     node.connect_gateway();
     audit_refused_certificates(&node);
