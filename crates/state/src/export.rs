@@ -24,6 +24,10 @@ const PAGE_RECORDS: usize = 512;
 const PAGE_BYTES: usize = 1 << 20;
 /// With up to this many expiring keys, looking each one up is faster than reading all keys.
 const EXPIRY_LOOKUPS_MAX: usize = 10_000;
+/// Redis refuses a file in which a hash field expires later.
+const REDIS_FIELD_EXPIRY_MS_MAX: u64 = (1 << 48) - 1;
+/// Redis has no global `server`, and refuses a whole file with a library that registers its functions through it.
+const VALKEY_REGISTRATION: &[u8] = b"server.register_function";
 
 /// Why a shard cannot be exported.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +50,9 @@ pub enum ExportError {
         /// The length.
         bytes: usize,
     },
+    /// Only Valkey loads this library, which is shown by its first line.
+    #[error("the library '{0}' calls server.register_function")]
+    ValkeyLibrary(String),
     /// The snapshot cannot be read.
     #[error(transparent)]
     Engine(#[from] EngineError),
@@ -84,8 +91,17 @@ impl<'a> ShardExport<'a> {
     /// Checks that the target can hold the data. Returns the number of keys, including expired ones that are still stored.
     ///
     /// # Errors
-    /// Also [`ExportError::FieldExpiry`] and [`ExportError::AmbiguousLength`].
+    /// Also those that name what the target cannot hold.
     pub fn check(&self) -> Result<u64, ExportError> {
+        if self.options.target.format != RdbFormat::Valkey80 {
+            let needs_valkey =
+                |code: &[u8]| code.windows(VALKEY_REGISTRATION.len()).any(|at| at == VALKEY_REGISTRATION);
+            if let Some(code) = self.read(|ctx| scripting::library_codes(ctx))?.iter().find(|code| needs_valkey(code)) {
+                return Err(ExportError::ValkeyLibrary(shown(
+                    code.split(|byte| *byte == b'\n').next().unwrap_or_default(),
+                )));
+            }
+        }
         if !self.options.keys {
             return Ok(0);
         }
@@ -335,13 +351,13 @@ fn write_hash(
     };
     out.key(name.db(), name.user(), record.head.expire_ms, kind);
     // Redis writes each expiry time relative to the first one.
-    let base = first_expiry.filter(|_| kind == kind::HASH_EXPIRING);
+    let base = first_expiry.filter(|_| kind == kind::HASH_EXPIRING).map(|at| at.min(REDIS_FIELD_EXPIRY_MS_MAX));
     base.into_iter().for_each(|base| out.fixed(base));
     out.length(count);
     let mut written = 0;
     hashes::each_field(ctx, name, record, |field, value, expire_ms| {
         if let Some(base) = base {
-            out.length(expire_ms.map_or(0, |at| at - base + 1));
+            out.length(expire_ms.map_or(0, |at| at.min(REDIS_FIELD_EXPIRY_MS_MAX) - base + 1));
         }
         out.string(field);
         out.string(value);

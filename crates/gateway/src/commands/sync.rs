@@ -101,9 +101,10 @@ impl ConnectionState {
         Action::Export(ExportRequest { namespace: self.namespace, options, is_chunked: handshake.takes_chunks })
     }
 
-    /// Whether the client may still receive its export. Users can change while one runs.
+    /// Whether the client may still receive its export. Users can change while one runs, and its namespace can be deleted.
     pub fn may_continue_export(&mut self, cx: Context<'_>) -> bool {
         let sync = || Command::parse([bytes::Bytes::from_static(b"sync")].into_iter().collect());
-        !self.needs_review(cx.gateway) || sync().is_ok_and(|sync| self.admit(&sync, cx).is_ok())
+        self.follow_map(cx.table);
+        !self.is_deleted && (!self.needs_review(cx.gateway) || sync().is_ok_and(|sync| self.admit(&sync, cx).is_ok()))
     }
 }

@@ -66,6 +66,10 @@ impl ShardSnapshot {
                 "{error}, which Redis 8.8 and Valkey 9.1 encode differently from earlier releases; {}",
                 remedy("a release, such as redis-7.4, redis-8.8 or valkey-9.1,")
             )),
+            export::ExportError::ValkeyLibrary(_) => ExportError::Target(format!(
+                "{error}, which Redis lacks; load it with redis.register_function instead, or {}",
+                remedy("valkey")
+            )),
             export::ExportError::Engine(error) => {
                 ExportError::Failed(format!("shard {} cannot be read: {error}", self.shard.0))
             }

@@ -64,10 +64,10 @@ impl Connection {
 
     async fn stream_export(&mut self, request: ExportRequest, position: &mut Position) -> Result<(), ExportError> {
         let mark = end_mark()?;
-        let mut export = Export::open(self.node.clone(), request).await?;
+        let mut export = self.while_allowed(Export::open(self.node.clone(), request)).await??;
         let mut has_begun = false;
         loop {
-            let event = export.next().await?;
+            let event = self.while_allowed(export.next()).await??;
             self.check_export()?;
             let is_end = matches!(event, ExportEvent::End);
             let bytes = match event {
@@ -91,6 +91,17 @@ impl Connection {
             }
             if !has_begun {
                 *position = Position::BetweenReplies;
+            }
+        }
+    }
+
+    /// Waits for the cluster. The client does not count as idle meanwhile.
+    async fn while_allowed<T>(&mut self, work: impl Future<Output = T>) -> Result<T, ExportError> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            match timeout(CHECK_INTERVAL, &mut work).await {
+                Ok(done) => return Ok(done),
+                Err(_) => self.check_export()?,
             }
         }
     }
@@ -142,7 +153,9 @@ impl Connection {
         let (now, wall) = self.refresh();
         let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
         if self.mailbox.is_closed() || self.mailbox.closes_after_replies() || !self.state.may_continue_export(cx) {
-            return Err(ExportError::Failed("the client was killed, or has lost its permission".to_owned()));
+            return Err(ExportError::Failed(
+                "the client was killed, or has lost its permission or its namespace".to_owned(),
+            ));
         }
         self.publish();
         Ok(())

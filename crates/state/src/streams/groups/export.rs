@@ -32,7 +32,9 @@ impl Stream {
 
     fn export_group(&self, ctx: &Ctx<'_>, group: &Group, format: RdbFormat, out: &mut ChunkWriter<'_>) -> Outcome<()> {
         out.summary.omitted_group_policies += u64::from(group.policy != Policy::default());
-        for number in [group.last.ms(), group.last.seq(), group.read.unwrap_or(u64::MAX), group.pending] {
+        // Later releases of Redis refuse a group that has read more than was added.
+        let read = group.read.map_or(u64::MAX, |read| read.min(self.meta.added));
+        for number in [group.last.ms(), group.last.seq(), read, group.pending] {
             out.length(number);
         }
         let mut pending = 0;
