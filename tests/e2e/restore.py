@@ -238,6 +238,7 @@ def restored_again(report, first, second, revision):
     """The restored node is backed up, and restored over the three nodes."""
     source, node, folder = first.nodes[0], second.nodes[0], first.data / "backup"
     connect(source).set("brief", "life", px=1)
+    proc.wait_for("its expiry", lambda: not connect(source).exists("brief"))
     ask(source.redis, "ACL", "SETUSER", "default", ">secret")
     login = {**os.environ, "POLDER_LOGIN": "default", "POLDER_PASSWORD": "secret"}
     backup = Backup(folder, dumps(source, password="secret"), b"", "")
