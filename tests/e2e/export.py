@@ -198,7 +198,9 @@ def field_expiry(report, system):
         report.equal("--drop-field-expiry counts what it drops", got, (2, client.hgetall("session")))
     client.function_load("#!lua name=valkey_only\nserver.register_function('f', function() return 1 end)")
     done = export("--from", f"127.0.0.1:{gateway}", "--rdb", path, *source, "--target", "redis", "--force")
-    report.equal("a library that only Valkey loads is named", (done.returncode, b"name=valkey_only" in done.stderr), (2, True))
+    report.equal(
+        "a library that only Valkey loads is named", (done.returncode, b"name=valkey_only" in done.stderr), (2, True)
+    )
 
 
 def sharded(report, system):
