@@ -87,6 +87,13 @@ pub enum Query {
         /// The request.
         step: ExportStep,
     },
+    /// The receiver's share of an admin operation that covers all nodes. Sent only from `Feature::Observability` on.
+    Report {
+        /// What is asked for. A receiver that does not know the topic answers with null.
+        topic: String,
+        /// The topic's parameters, in JSON.
+        request: Bytes,
+    },
 }
 
 /// The kind of a subscription.

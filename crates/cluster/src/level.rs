@@ -67,6 +67,8 @@ pub enum Feature {
     Encryption = 20,
     /// Backups, restores and exports. An earlier release could not decode their requests.
     Backups = 21,
+    /// Reports, alert policies and trace context between nodes. An earlier release could not decode them.
+    Observability = 22,
 }
 
 impl Feature {
@@ -99,6 +101,7 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Fragments, "large writes and replies do not delay heartbeats"),
     (Feature::Encryption, "data directories use the new table format, and can be encrypted"),
     (Feature::Backups, "data can be backed up, restored and exported"),
+    (Feature::Observability, "alerts, events, history and traces cover all nodes"),
 ];
 
 impl Level {

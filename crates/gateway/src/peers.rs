@@ -141,7 +141,7 @@ impl Context<'_> {
             Query::Progress(shards) => progress(shards, self),
             Query::Info { namespace, keyspace } => Report::collect(*namespace, *keyspace, self).encode(),
             // The server answers it, since that takes a thread.
-            Query::Export { .. } => Reply::Null,
+            Query::Export { .. } | Query::Report { .. } => Reply::Null,
         }
     }
 

@@ -24,6 +24,7 @@ mod query {
     pub(super) const PROGRESS: u8 = 4;
     pub(super) const INFO: u8 = 5;
     pub(super) const EXPORT: u8 = 6;
+    pub(super) const REPORT: u8 = 7;
 }
 
 impl Wire for ClientMessage {
@@ -87,6 +88,11 @@ impl Wire for Query {
                 (query::EXPORT, *session).put(out);
                 step.put(out);
             }
+            Query::Report { topic, request } => {
+                query::REPORT.put(out);
+                topic.put(out);
+                request.put(out);
+            }
         }
     }
 
@@ -98,6 +104,7 @@ impl Wire for Query {
             query::PROGRESS => Query::Progress(Vec::read(r)?),
             query::INFO => Query::Info { namespace: u32::read(r)?, keyspace: bool::read(r)? },
             query::EXPORT => Query::Export { session: u64::read(r)?, step: Wire::read(r)? },
+            query::REPORT => Query::Report { topic: String::read(r)?, request: Bytes::read(r)? },
             _ => return Err(DecodeError::Malformed("kind of query")),
         })
     }
@@ -140,12 +147,13 @@ mod tests {
         let ask = |query| ClientMessage::Query { id: 7, query };
         let count = SubscriberCount { namespace: 1, kind: SubscriptionKind::Shard, name: "c".into(), count: 3 };
         let update = SettingUpdate { name: "a".into(), value: "b".into(), stamp: 5, node: NodeId(2) };
-        let golden: [(ClientMessage, &[u8]); 10] = [
+        let golden: [(ClientMessage, &[u8]); 11] = [
             (ask(Query::Barrier), &[1, 7, 1]),
             (ask(Query::Command { namespace: 1, args: vec!["x".into()] }), &[1, 7, 2, 1, 1, 1, b'x']),
             (ask(Query::Redirect { namespace: 1, client: 9 }), &[1, 7, 3, 1, 9]),
             (ask(Query::Progress(vec![ShardId(4)])), &[1, 7, 4, 1, 4]),
             (ask(Query::Info { namespace: 1, keyspace: true }), &[1, 7, 5, 1, 1]),
+            (ask(Query::Report { topic: "t".into(), request: "1".into() }), &[1, 7, 7, 1, b't', 1, b'1']),
             (ClientMessage::Answer { id: 7, reply: Reply::Integer(1) }, &[2, 7, 3, 2]),
             (ClientMessage::Subscriptions { replace: true, counts: vec![count] }, &[3, 1, 1, 1, 2, 3, 1, b'c']),
             (ClientMessage::Settings(vec![update]), &[4, 1, 1, b'a', 1, b'b', 5, 2]),

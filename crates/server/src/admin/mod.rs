@@ -21,6 +21,7 @@ mod namespaces;
 mod placement;
 mod recording;
 mod recovery;
+mod reports;
 mod restore;
 mod status;
 mod tokens;
@@ -62,6 +63,7 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Serves until the task is dropped.
 pub async fn serve(node: Arc<Node>, listener: Listener) {
+    node.reporter.get_or_init(|| reports::report);
     let guard = Guard::new(&node.config);
     let app = Router::new()
         .route("/livez", get(|| async { "alive\n" }))

@@ -10,6 +10,7 @@ mod inbox;
 mod memory;
 mod queries;
 mod reads;
+mod reports;
 mod requests;
 mod return_paths;
 mod rewriting;
@@ -25,6 +26,7 @@ pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
 pub use memory::{Memory, cache_bytes, large_write_bytes, manage_memory};
 pub use queries::count_expiring_keys;
 pub use reads::serve_long_reads;
+pub use reports::{Gathered, Reporting};
 pub use rewriting::finish_rewrites;
 pub use users::{learn_users, users_in};
 pub use version::acknowledge_versions;
@@ -80,6 +82,8 @@ pub struct Node {
     pub(crate) flush_times: Histogram,
     /// The etcd port's metrics, for the admin port's page.
     pub(crate) etcd_metrics: std::sync::OnceLock<std::sync::Weak<dyn telemetry::Collector>>,
+    /// Answers other nodes' requests for reports.
+    pub(crate) reporter: std::sync::OnceLock<reports::Reporter>,
     /// The memory budget.
     pub memory: Memory,
     /// Reads that run from snapshots.
@@ -180,6 +184,7 @@ impl Node {
             sync_times: Histogram::default(),
             flush_times: Histogram::default(),
             etcd_metrics: Default::default(),
+            reporter: Default::default(),
             port_errors: Mutex::default(),
             forwarded: Mutex::default(),
             tracking_peers: Mutex::default(),

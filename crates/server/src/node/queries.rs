@@ -102,7 +102,7 @@ impl Node {
         timeout_at(Instant::now() + limit, &mut asked.answers[0].1).await.ok()?.ok()
     }
 
-    /// Handles another node's message about clients. Only counts of keys and steps of exports are answered out of order.
+    /// Handles another node's message about clients. Only counts of keys, reports and steps of exports are answered out of order.
     pub fn client_message(self: &Arc<Self>, from: NodeId, message: ClientMessage) {
         let send = move |node: &Node, id, reply| {
             node.peers.send(from, PeerMessage::Clients(ClientMessage::Answer { id, reply }))
@@ -113,6 +113,13 @@ impl Node {
                 tokio::spawn(async move {
                     let reply = node.answer_export(from, session, step).await;
                     send(&node, id, reply);
+                });
+            }
+            ClientMessage::Query { id, query: Query::Report { topic, request } } => {
+                let node = self.clone();
+                tokio::spawn(async move {
+                    let report = node.report(&topic, request).await;
+                    send(&node, id, report.map_or(Reply::Null, Reply::Bulk));
                 });
             }
             ClientMessage::Query { id, query } if counts_keys(&query) => {

@@ -1,0 +1,28 @@
+//! This node's answers to [`Node::gather`], by topic. Topics are part of the peer protocol: never change one's meaning.
+
+use super::status;
+use crate::node::{Node, Reporting};
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::future::ready;
+use std::sync::Arc;
+
+/// Builds the report on `topic`.
+pub fn report(node: Arc<Node>, topic: &str, request: Bytes) -> Reporting {
+    match topic {
+        "status" => answer(&request, |()| ready(status::status(&node))),
+
+        _ => ready(None).boxed(),
+    }
+}
+
+/// Decodes a topic's parameters for `work`, and encodes its result.
+fn answer<R: DeserializeOwned, F>(request: &[u8], work: impl FnOnce(R) -> F) -> Reporting
+where
+    F: Future<Output: Serialize> + Send + 'static,
+{
+    let report = serde_json::from_slice(request).ok().map(work);
+    async move { serde_json::to_vec(&report?.await).ok().map(Bytes::from) }.boxed()
+}
