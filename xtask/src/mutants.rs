@@ -189,7 +189,9 @@ fn hunt(tree: &Path, first: u64, seeds: u64) -> Outcome<Verdict> {
     let target = root().join("target/mutants/build");
     let mut build = cargo("build --release --quiet --offline -p sim --example hunt");
     build.current_dir(tree).env("CARGO_TARGET_DIR", &target).env("CARGO_PROFILE_RELEASE_DEBUG", "0");
-    build.env("CARGO_INCREMENTAL", "1").env("RUSTFLAGS", "-Awarnings");
+    // Many small units, so that a mutant recompiles only the code around its edit.
+    build.env("CARGO_INCREMENTAL", "1").env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "256");
+    build.env("RUSTFLAGS", "-Awarnings");
     output(&mut build)?;
     let program = target.join("release/examples/hunt");
     let mut hunt = Command::new(&program);
