@@ -33,7 +33,8 @@ OPERATIONS = {
     # IssueCertificate takes a join token in its body; the part secure-setup checks that.
     "public": "Live Ready GetCa IssueCertificate",
     "login": "WhoAmI ChangePassword",
-    "view": """ListRestores ListBackups Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings
+    "view": """QueryHistory GetHot
+        ListRestores ListBackups Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings
         GetEncryption""",
     "operate": "CreateNamespace UpdateNamespace RunCommand StartCheck ProbeLeader",
     "audit": "GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey",

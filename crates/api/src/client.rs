@@ -104,6 +104,12 @@ impl Client {
         self.call(Operation::GetMetrics, None, "/metrics", None)
     }
 
+    /// The busiest shards and keys of the cluster.
+    pub fn hot(&self) -> Result<crate::Hot> {
+        // The node may wait for others that have stopped answering.
+        decode(&self.clone().with_read_timeout(WRITE_TIMEOUT).call_namespaces(Operation::GetHot, "", None)?)
+    }
+
     /// The node's copy of the cluster map.
     pub fn map(&self) -> Result<ClusterMap> {
         ClusterMap::from_json(self.call(Operation::GetMap, None, "/cluster/map", None)?.as_bytes())

@@ -28,6 +28,10 @@ pub enum Operation {
     GetStatus,
     /// `GET /metrics`
     GetMetrics,
+    /// `POST /history/query`
+    QueryHistory,
+    /// `GET /hot`
+    GetHot,
     /// `GET /namespaces`
     ListNamespaces,
     /// `POST /namespaces`
@@ -135,6 +139,9 @@ pub enum Operation {
 }
 
 impl Operation {
+    /// The number of operations. `operation as usize` is below it.
+    pub const COUNT: usize = OPERATIONS.len();
+
     /// Finds the operation of a request, and the decoded name in its path, which is empty if it takes none.
     ///
     /// # Errors
@@ -308,6 +315,7 @@ mod tests {
     #[test]
     fn every_path_that_the_client_builds_is_routed_back() {
         for spec in OPERATIONS {
+            assert!((spec.operation as usize) < Operation::COUNT);
             let name = if spec.path.ends_with(NAME) { "a/b ?#%\né" } else { "" };
             assert_eq!(Operation::route(spec.method, &spec.path_with(name)), Ok((spec.operation, name.to_owned())));
         }

@@ -112,6 +112,8 @@ pub struct ConnectionState {
     /// The current command was rejected before it ran.
     pub(super) refused: bool,
     pub(super) batch: TimingBatch,
+    /// The random state that chooses the samples for hot spots.
+    pub(super) hot_random: u64,
     pub(super) audit: ConnectionAudit,
 }
 
@@ -151,6 +153,7 @@ impl ConnectionState {
             call: None,
             refused: false,
             batch: TimingBatch::default(),
+            hot_random: id.client,
             audit: ConnectionAudit::default(),
         }
     }
@@ -363,6 +366,7 @@ impl ConnectionState {
         level: Consistency,
         cx: Context<'_>,
     ) -> Action {
+        self.sample_hot(shard.id, || command.first_key(), cx.gateway);
         let is_first = self.in_flight(shard.id) == 0;
         // A read behind the connection's own requests follows them to the leader.
         let freshness = match level {

@@ -2,7 +2,7 @@
 
 use super::clients::Clients;
 use super::namespaces::Namespaces;
-use super::observe::{LatencyEvents, Monitors, Stats};
+use super::observe::{HotSpots, LatencyEvents, Monitors, RequestMetrics, Stats};
 use super::settings::Settings;
 use crate::audit::{AuditSettings, Auditor};
 use crate::info::ExpiryCounts;
@@ -81,6 +81,10 @@ pub struct Gateway {
     pub audit: Arc<Auditor>,
     /// The counters of `INFO`.
     pub stats: Stats,
+    /// Durations and errors of requests. Off until the server sets it.
+    pub requests: RequestMetrics,
+    /// The busiest shards and keys. Off until the server sets it.
+    pub hot: HotSpots,
     /// Pub/sub subscriptions.
     pub hub: Hub,
     /// Client-side cache tracking.
@@ -128,6 +132,8 @@ impl Gateway {
             memory: Arc::default(),
             audit: Arc::new(Auditor::new(node, AuditSettings::default())),
             stats: Stats::default(),
+            requests: RequestMetrics::default(),
+            hot: HotSpots::default(),
             hub: Hub::new(peers.clone()),
             tracker: Tracker::default(),
             namespaces: Namespaces::default(),

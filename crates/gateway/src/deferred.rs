@@ -149,7 +149,8 @@ impl ConnectionState {
     /// Counts the errors of a call that was counted before its replies were known.
     pub(super) fn count_deferred_replies(&mut self, command: &Command, replies: &[Reply], cx: Context<'_>) {
         replies.iter().for_each(|reply| cx.gateway.stats.reply(reply));
-        if replies.iter().any(Reply::is_error) {
+        if let Some(error) = replies.iter().find(|reply| reply.is_error()) {
+            self.meter_error(Some(command.spec), error, cx.gateway);
             self.local_stats.failed(command.spec);
         }
     }

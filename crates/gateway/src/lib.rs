@@ -51,6 +51,8 @@ pub use commands::ExportRequest;
 pub use context::{Context, Gateway, ProcessInfo, Usage};
 pub use gather::Gather;
 pub use observe::{Call, LatencyEvents, LocalStats, Monitors, Stats};
+pub use observe::{ErrorKind, Protocol, RequestCounts, RequestLabels, RequestMetrics, RequestScope, UNKNOWN_COMMAND};
+pub use observe::{HotRates, HotSpots, SampledKey};
 pub use pause::PausedCommand;
 pub use peers::{PeerLinks, PeerSender};
 pub use pipeline::{Answer, Blocked, Delivered, Pipeline, RequestPath};

@@ -9,7 +9,7 @@ use crate::connection::{ConnectionState, Port};
 use crate::consistency::Position;
 use crate::context::{Context, Gateway};
 use crate::info::KeyTotals;
-use crate::observe::SlowLog;
+use crate::observe::{RequestScope, SlowLog};
 use crate::pause::Pauses;
 use access::User;
 use cluster::{ClusterMap, Layout, NamespaceId, Pause};
@@ -17,7 +17,7 @@ use command::Reply;
 use node::RouteTable;
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use stdx::Mono;
 
 /// The reply to a connection whose namespace was deleted.
@@ -31,6 +31,8 @@ pub(crate) struct NamespaceState {
     pub access_log: AccessLog,
     pub pauses: Arc<Pauses>,
     pub key_totals: KeyTotals,
+    /// Set by the first request; `None` while request metrics are off.
+    pub requests: OnceLock<Option<RequestScope>>,
 }
 
 /// The state of each namespace that was used here.
@@ -39,6 +41,8 @@ pub(crate) struct Namespaces {
     states: RwLock<BTreeMap<NamespaceId, Arc<NamespaceState>>>,
     /// `CLIENT PAUSE` on either standard port pauses both.
     built_in_pauses: Arc<Pauses>,
+    /// Counts the requests of connections that have entered no namespace.
+    pub outside: NamespaceState,
 }
 
 impl Namespaces {
@@ -159,6 +163,9 @@ impl ConnectionState {
         } else {
             self.profile.readonly = false;
         }
+        // Earlier commands of this batch belong to the previous namespace.
+        self.end_batch(cx.now, cx.wall, cx.gateway);
+        self.flush_stats(cx.gateway);
         self.namespace_state = cx.gateway.namespaces.open(namespace, &cx.table.map).unwrap_or_default();
         cx.gateway.clients.get(self.id.client).iter().for_each(|me| me.set_namespace(namespace));
     }

@@ -219,6 +219,7 @@ impl ConnectionState {
         let Some(shard) = shard.filter(|_| watched || !commands.is_empty()) else {
             return Action::Reply(Reply::Array(local.into_iter().flatten().collect()));
         };
+        self.sample_hot(shard, || commands.iter().find_map(Command::first_key), cx.gateway);
         let mut request = self.request(shard, Work::Transaction { commands, watched }, cx);
         request.db = queue.data_db.unwrap_or(request.db);
         Action::Dispatch(request, Finish::Exec(local))

@@ -51,6 +51,6 @@ pub use state::{Backlog, Budget, Policy, ScriptLimits, ScriptServer};
 pub use users::KnownUsers;
 
 pub use worker::{
-    CheckConfig, ConsensusConfig, ConsensusSide, Copied, CopyTask, Loan, Placement, ReplicaBoot, Returned,
+    CheckConfig, ConsensusConfig, ConsensusSide, Copied, CopyTask, FollowerLag, Loan, Placement, ReplicaBoot, Returned,
     SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide, TransferConfig,
 };

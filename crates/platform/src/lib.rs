@@ -9,7 +9,7 @@
 //! | [`lower_thread_priority`] | `nice` | nothing: `nice` would slow the whole process |
 //! | [`process_usage`], [`memory_total`], [`os_release`] | `/proc` | the process's CPU clock, `sysctl` |
 //! | [`memory_limit`], [`cpu_limit`] | the machine, cgroups v1 and v2, the CPU affinity | the machine |
-//! | [`resident_bytes`], [`port_owner`] | `/proc` | unknown |
+//! | [`resident_bytes`], [`process_resources`], [`port_owner`] | `/proc` | unknown |
 //!
 //! Invariants: no other crate of the product has a `cfg` for an operating system or reads `/proc`; this crate knows nothing of Polder.
 //!
@@ -32,7 +32,7 @@ use portable as os;
 
 pub use os::{
     cpu_limit, die_with_parent, lower_thread_priority, memory_limit, memory_total, os_release, port_owner, preallocate,
-    process_usage, resident_bytes, set_tcp_user_timeout,
+    process_resources, process_usage, resident_bytes, set_tcp_user_timeout,
 };
 
 use rustix::process::{Resource, Rlimit};
@@ -50,6 +50,17 @@ pub struct ProcessUsage {
     pub cpu_user: Duration,
     /// Processor time in the kernel.
     pub cpu_system: Duration,
+}
+
+/// Further resources of this process. What the system does not report is `None`.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct ProcessResources {
+    /// Bytes of address space.
+    pub virtual_bytes: Option<u64>,
+    /// Threads.
+    pub threads: Option<u64>,
+    /// Open file descriptors, including sockets.
+    pub open_files: Option<u64>,
 }
 
 /// A monotonic clock that keeps running while the machine sleeps, as the clock of a lease must. `Instant` does not.

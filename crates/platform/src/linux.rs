@@ -1,6 +1,6 @@
 //! The implementation for Linux.
 
-use crate::{ProcessUsage, is_parent};
+use crate::{ProcessResources, ProcessUsage, is_parent};
 use rustix::io::Errno;
 use rustix::process::Signal;
 use rustix::time::ClockId;
@@ -66,6 +66,17 @@ pub fn process_usage() -> ProcessUsage {
         resident_peak_bytes: bytes_field(&status, "VmHWM:").unwrap_or(0),
         cpu_user: time(11),
         cpu_system: time(12),
+    }
+}
+
+/// The address space, threads and open files of this process. It takes time in proportion to the open files.
+#[must_use]
+pub fn process_resources() -> ProcessResources {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    ProcessResources {
+        virtual_bytes: bytes_field(&status, "VmSize:"),
+        threads: status.lines().find_map(|line| line.strip_prefix("Threads:")?.trim().parse().ok()),
+        open_files: fs::read_dir("/proc/self/fd").ok().map(|files| files.count() as u64),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The implementation for systems other than Linux, written for macOS.
 
-use crate::{ProcessUsage, is_parent, read_clock};
+use crate::{ProcessResources, ProcessUsage, is_parent, read_clock};
 use rustix::net::sockopt;
 use rustix::process::Signal;
 use rustix::time::ClockId;
@@ -63,6 +63,12 @@ pub fn lower_thread_priority() {}
 #[must_use]
 pub fn process_usage() -> ProcessUsage {
     ProcessUsage { cpu_user: read_clock(ClockId::ProcessCPUTime), ..ProcessUsage::default() }
+}
+
+/// Unknown on this system.
+#[must_use]
+pub fn process_resources() -> ProcessResources {
+    ProcessResources::default()
 }
 
 /// Unknown on this system.

@@ -99,6 +99,8 @@ pub enum Command {
     Status(StatusArgs),
     /// List what is unsafe or unwise in a running cluster, each with its remedy
     Doctor(DoctorArgs),
+    /// Show the busiest shards and keys of the last seconds
+    Top(TopArgs),
     /// Copy data into a cluster from a live Redis or Valkey, from its RDB or AOF files, or from an etcd snapshot
     Import(ImportArgs),
     /// Restore a backup to a point in time, into a new cluster or into a new namespace
@@ -236,6 +238,18 @@ pub struct StatusArgs {
     /// Print the node's JSON as it is
     #[arg(long)]
     pub json: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct TopArgs {
+    /// Show at most this many shards, and as many keys
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..=100))]
+    pub limit: u8,
+    /// Print JSON
+    #[arg(long)]
+    pub json: bool,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
 }
 
 #[derive(Args, Debug)]

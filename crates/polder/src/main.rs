@@ -9,6 +9,7 @@
 //!   polder join       ─▶ the same, for a node that comes into a cluster with a token
 //!   polder status     ─▶ the cluster as one node sees it
 //!   polder doctor     ─▶ what every node finds unsafe or unwise
+//!   polder top        ─▶ the busiest shards and keys
 //!   polder import     ─▶ import: from a Redis or an RDB file into a cluster
 //!   polder restore    ─▶ restore: from a backup into a cluster
 //!   polder export     ─▶ import::export: a namespace as an RDB file
@@ -66,6 +67,7 @@ mod sim;
 mod start;
 mod status;
 mod table;
+mod top;
 mod upgrade;
 mod user;
 
@@ -82,6 +84,7 @@ fn main() -> ExitCode {
         Command::Dev(args) => dev::run(&args),
         Command::Init(args) => admin::conclude(args.json, init::run(&args)),
         Command::Doctor(args) => admin::conclude(args.json, doctor::run(&args)),
+        Command::Top(args) => admin::conclude(args.json, top::run(&args)),
         Command::Cert(args) => admin::conclude(args.json, cert::run(&args)),
         Command::Profile(args) => admin::conclude(args.json, profile::run(&args)),
         Command::Start(args) => start::run(&args),

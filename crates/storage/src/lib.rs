@@ -14,6 +14,7 @@ mod disk;
 mod disk_real;
 mod engine;
 pub mod log;
+mod lookups;
 mod memdisk;
 mod replica;
 mod view;
@@ -22,9 +23,10 @@ pub use batch::{Batch, Op};
 pub use disk::{Disk, DiskFile};
 pub use disk_real::{RealDisk, RealFile};
 pub use engine::{
-    Change, Engine, EngineFormat, Fault, FjallEngine, FjallOptions, MAX_ENGINE_KEY_BYTES, MIGRATION_EXTENSIONS,
-    MemEngine, Migration, MigrationStep, Purpose, TableEngine, TableOptions,
+    Change, Engine, EngineFormat, EngineStats, Fault, FjallEngine, FjallOptions, MAX_ENGINE_KEY_BYTES,
+    MIGRATION_EXTENSIONS, MemEngine, Migration, MigrationStep, Purpose, TableEngine, TableOptions,
 };
+pub use lookups::Lookups;
 pub use memdisk::{DiskStats, MemDisk, MemFile, SECTOR_BYTES};
 pub use replica::{
     Applied, Checksum, Chunk, FlushReport, GarbageReport, Install, MemoryUse, ReadGuard, Replica, ReplicaSnapshot,

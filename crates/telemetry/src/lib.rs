@@ -5,7 +5,7 @@
 //!   (owned by what they count)  (run on each scrape)
 //! ```
 //!
-//! To add a metric, add one line to a collector:
+//! To add a metric, add one line to a collector, and one to docs/metrics.md:
 //!
 //! ```
 //! let mut metrics = telemetry::Registry::default();
@@ -18,8 +18,14 @@
 //!
 //! Not here: which metrics exist, clocks, HTTP.
 
+mod durations;
 mod histogram;
 mod registry;
+mod striped;
+mod top_k;
 
+pub use durations::{DurationCounts, Durations};
 pub use histogram::Histogram;
 pub use registry::{CONTENT_TYPE, Collecting, Collector, Family, Number, Registry};
+pub use striped::{Counter, Striped};
+pub use top_k::{Tally, TopK};

@@ -3,7 +3,8 @@
 //! The format is Prometheus text 0.0.4 rather than OpenMetrics, which reserves the suffix `_total` for counters: several of
 //! etcd's gauges end in it.
 
-use crate::Histogram;
+use crate::durations::BOUNDS;
+use crate::{DurationCounts, Histogram};
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::MetricType;
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The media type of [`Registry::render`].
 pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
@@ -65,6 +67,7 @@ struct Metric {
 #[derive(Clone, Debug)]
 enum Sample {
     Counter(u64),
+    Seconds(f64),
     Gauge(Number),
     /// `buckets` has the finite upper bounds in seconds, each with its own count, not the cumulative one.
     Histogram {
@@ -85,6 +88,11 @@ impl Registry {
         self.counters(name, help).set(&[], value);
     }
 
+    /// Adds a counter of seconds without labels. Its name ends in `_seconds_total`.
+    pub fn seconds_counter(&mut self, name: &'static str, help: &'static str, time: Duration) {
+        self.counters(name, help).series.insert(Labels::new(), Sample::Seconds(time.as_secs_f64()));
+    }
+
     /// Adds a histogram of durations in seconds, without labels.
     pub fn histogram(&mut self, name: &'static str, help: &'static str, times: &Histogram) {
         self.histograms(name, help).set(&[], times);
@@ -103,6 +111,11 @@ impl Registry {
 
     /// A family of histograms with labels.
     pub fn histograms(&mut self, name: &'static str, help: &'static str) -> Family<'_, Histogram> {
+        self.family(name, help, MetricType::Histogram)
+    }
+
+    /// A family of histograms with the buckets of [`crate::Durations`].
+    pub fn durations(&mut self, name: &'static str, help: &'static str) -> Family<'_, DurationCounts> {
         self.family(name, help, MetricType::Histogram)
     }
 
@@ -151,6 +164,15 @@ impl Family<'_, Histogram> {
     }
 }
 
+impl Family<'_, DurationCounts> {
+    /// Sets one series. Label values may be any text.
+    pub fn set(&mut self, labels: &[(&'static str, &str)], times: &DurationCounts) {
+        let buckets = BOUNDS.iter().map(|nanos| *nanos as f64 / 1e9).zip(times.buckets).collect();
+        let sample = Sample::Histogram { sum: times.nanos as f64 / 1e9, count: times.count(), buckets };
+        self.series.insert(owned(labels), sample);
+    }
+}
+
 fn owned(labels: &[(&'static str, &str)]) -> Labels {
     labels.iter().map(|(name, value)| (*name, (*value).to_owned())).collect()
 }
@@ -175,6 +197,7 @@ impl Sample {
     fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
         match self {
             Sample::Counter(value) => encoder.encode_counter::<NoLabelSet, _, u64>(value, None),
+            Sample::Seconds(value) => encoder.encode_counter::<NoLabelSet, _, u64>(value, None),
             Sample::Gauge(Number::Whole(value)) => encoder.encode_gauge(value),
             Sample::Gauge(Number::Real(value)) => encoder.encode_gauge(value),
             Sample::Histogram { sum, count, buckets } => {
@@ -217,7 +240,6 @@ impl From<f64> for Number {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     fn page(collect: impl FnOnce(&mut Registry)) -> String {
         let mut metrics = Registry::default();
@@ -254,6 +276,20 @@ mod tests {
     fn a_label_value_cannot_end_its_label_or_line() {
         let page = page(|metrics| metrics.gauges("a", "A.").set(&[("l", "\"} 1\nb\\"), ("m", "ü")], true));
         assert_eq!(page.lines().last(), Some(r#"a{l="\"} 1\nb\\",m="ü"} 1"#));
+    }
+
+    #[test]
+    fn durations_have_round_bounds_and_an_exact_sum() {
+        let times = crate::Durations::default();
+        [1, 250, 9_000].into_iter().for_each(|ms| times.add(Duration::from_millis(ms)));
+        let page = page(|metrics| {
+            metrics.durations("t", "Times.").set(&[("a", "b")], &times.counts());
+            metrics.seconds_counter("u_seconds_total", "U.", Duration::from_millis(1_500));
+        });
+        for (bound, count) in [("0.00001", 0), ("0.001", 1), ("0.25", 2), ("2.5", 2), ("+Inf", 3)] {
+            assert!(page.contains(&format!("\nt_bucket{{a=\"b\",le=\"{bound}\"}} {count}\n")), "{page}");
+        }
+        assert!(page.contains("\nt_sum{a=\"b\"} 9.251\n") && page.ends_with("\nu_seconds_total 1.5\n"), "{page}");
     }
 
     #[test]

@@ -26,6 +26,16 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .access(VIEW)
         .summary("This node's metrics, for Prometheus.")
         .response(Body::Text),
+    Spec::new(Operation::QueryHistory, "POST", "/history/query", 200)
+        .access(VIEW)
+        .read_only()
+        .summary("The load, latency, memory and disk use of every node, for up to a day.")
+        .request(SchemaGenerator::subschema_for::<crate::HistoryQuery>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::History>)),
+    Spec::new(Operation::GetHot, "GET", "/hot", 200)
+        .access(VIEW)
+        .summary("The busiest shards and keys of the last seconds.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Hot>)),
     Spec::new(Operation::ListNamespaces, "GET", "/namespaces", 200)
         .access(VIEW)
         .summary("Lists the namespaces.")

@@ -32,7 +32,7 @@ impl ConnectionState {
             }
             "latency|reset" => Reply::Integer(events.reset(args) as i64),
             _ => {
-                self.local_stats.flush(&cx.gateway.stats, cx.gateway.settings.tracks_latency());
+                self.flush_stats(cx.gateway);
                 histogram(args, cx)
             }
         }

@@ -12,7 +12,7 @@ impl ConnectionState {
         let args = &command.args;
         match command.spec.name {
             "config|resetstat" => {
-                self.local_stats.flush(&cx.gateway.stats, false);
+                self.flush_stats(cx.gateway);
                 cx.gateway.reset_stats(cx.table);
                 Reply::OK
             }
@@ -44,7 +44,7 @@ impl ConnectionState {
 
     /// `INFO`, from the reports of the nodes that were asked.
     pub(crate) fn info(&mut self, command: &Command, reports: &[(NodeId, Report)], cx: Context<'_>) -> Reply {
-        self.local_stats.flush(&cx.gateway.stats, cx.gateway.settings.tracks_latency());
+        self.flush_stats(cx.gateway);
         let sections = Sections::parse(&command.args[1..]);
         info::render(if self.is_tenant() { sections.for_tenant() } else { sections }, self, reports, cx)
     }

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::{Gateway, Settings};
 use cluster::Work;
 use command::{Args, Command, Flag, Reply, Spec};
+use std::time::Duration;
 use stdx::{Mono, WallMs};
 
 /// An upper estimate of a fast command's run time. Its arguments are kept for the slow log only if the threshold is
@@ -110,10 +111,15 @@ impl ConnectionState {
         let refused = std::mem::take(&mut self.refused);
         let Some(mut call) = self.call.take() else {
             cx.gateway.stats.reply(reply);
+            if refused {
+                self.meter_error(None, reply, cx.gateway);
+                self.meter_refusal(None, Duration::ZERO, cx.gateway);
+            }
             return false;
         };
         self.count(&mut call, reply, refused, cx.gateway);
         if refused {
+            self.meter_refusal(Some(call.spec), Duration::ZERO, cx.gateway);
             return false;
         }
         let settings = &cx.gateway.settings;
@@ -159,7 +165,8 @@ impl ConnectionState {
     ) {
         self.count(&mut call, reply, refused, gateway);
         if refused {
-            return;
+            let waited = if call.may_block { Duration::ZERO } else { now.since(call.since) };
+            return self.meter_refusal(Some(call.spec), waited, gateway);
         }
         let took = if call.may_block { 0 } else { u64::try_from(now.since(call.since).as_nanos()).unwrap_or(u64::MAX) };
         self.record_duration(call.spec, took, 1, wall, gateway);
@@ -175,6 +182,7 @@ impl ConnectionState {
             audit.finish(reply, refused);
         }
         gateway.stats.reply(reply);
+        self.meter_error(Some(call.spec), reply, gateway);
         if refused {
             self.local_stats.rejected(call.spec);
             return;

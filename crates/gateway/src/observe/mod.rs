@@ -1,7 +1,7 @@
-//! Command statistics, latency samples, the slow log and `MONITOR`.
+//! Command statistics, latency samples, the slow log and `MONITOR`; request metrics and hot spots.
 //!
 //! ```text
-//!   Call ─┬─ answered locally ─▶ TimingBatch ─ end_batch ─┬─▶ LocalStats ─ flush ─▶ Stats
+//!   Call ─┬─ answered locally ─▶ TimingBatch ─ end_batch ─┬─▶ LocalStats ─ flush ─▶ Stats, RequestMetrics
 //!         └─ sent to shards ──▶ last answer ─ finish_call ┴─ over a threshold ─▶ SlowLog, LatencyEvents
 //! ```
 //!
@@ -9,16 +9,21 @@
 //! the last reading equally; any other command ends the batch.
 
 mod call;
+mod hot;
 mod latency;
+mod metering;
 mod monitors;
 mod redact;
+mod requests;
 mod slow_log;
 mod stats;
 
 pub use call::Call;
 pub(super) use call::TimingBatch;
+pub use hot::{HotRates, HotSpots, SampledKey};
 pub use latency::LatencyEvents;
 pub use monitors::Monitors;
 pub(crate) use redact::redacted;
+pub use requests::{ErrorKind, Protocol, RequestCounts, RequestLabels, RequestMetrics, RequestScope, UNKNOWN_COMMAND};
 pub use slow_log::SlowLog;
 pub use stats::{LocalStats, Stats};

@@ -216,6 +216,11 @@ impl LocalStats {
         }
     }
 
+    /// The durations that the next flush moves: command, nanoseconds per call, and calls.
+    pub(super) fn durations(&self) -> &[(&'static Spec, u64, u64)] {
+        &self.times
+    }
+
     /// Counts a read served without visiting a worker.
     pub fn local_read(&mut self) {
         self.local_reads += 1;

@@ -3,9 +3,11 @@
 
 mod catch_up;
 mod effects;
+mod lag;
 mod members;
 mod rebuild;
 
+pub use lag::FollowerLag;
 pub use members::Placement;
 pub use rebuild::forget_records;
 

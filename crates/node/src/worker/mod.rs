@@ -7,7 +7,7 @@ pub(crate) mod log_view;
 mod state_side;
 
 pub use consensus_side::forget_records;
-pub use consensus_side::{ConsensusConfig, ConsensusSide, Placement, ReplicaBoot};
+pub use consensus_side::{ConsensusConfig, ConsensusSide, FollowerLag, Placement, ReplicaBoot};
 pub use state_side::{
     CheckConfig, Copied, CopyTask, Loan, Returned, SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide, TransferConfig,
 };

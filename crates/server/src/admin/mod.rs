@@ -16,6 +16,8 @@ mod check;
 mod commands;
 mod doctor;
 mod encryption;
+mod history;
+mod hot;
 mod metrics;
 mod namespaces;
 mod placement;
@@ -71,7 +73,8 @@ pub async fn serve(node: Arc<Node>, listener: Listener) {
         .route("/metrics", get(metrics::page))
         .merge(unversioned::routes())
         .with_state(node.clone());
-    accept(v1::mount(app, guard, v1::Backend::Running(node)), listener).await;
+    let app = v1::mount(app, guard, v1::Backend::Running(node.clone()));
+    accept(metrics::measure_requests(app, &node), listener).await;
 }
 
 /// Serves while a node waits for others before it takes part.

@@ -13,6 +13,8 @@ use std::sync::Arc;
 pub fn report(node: Arc<Node>, topic: &str, request: Bytes) -> Reporting {
     match topic {
         "status" => answer(&request, |()| ready(status::status(&node))),
+        "history" => answer(&request, |range| ready(node.history_series(range))),
+        "hot" => answer(&request, |()| ready(super::hot::report(&node))),
 
         _ => ready(None).boxed(),
     }

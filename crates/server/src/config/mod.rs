@@ -83,6 +83,15 @@ pub const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// The engine's directory within `data_dir`. It exists once the node has run.
 pub(crate) const ENGINE_DIRECTORY: &str = "engine";
 
+/// The `[metrics]` settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Metrics {
+    /// Whether requests are measured and sampled.
+    pub requests: bool,
+    /// Whether the node keeps its history.
+    pub history: bool,
+}
+
 /// The `[audit]` settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Audit {
@@ -111,6 +120,8 @@ pub struct Config {
     pub closes_when_unavailable: bool,
     /// Nodes that do not lead a namespace report the role of a replica to its clients.
     pub sentinel_mode: bool,
+    /// What the node measures.
+    pub metrics: Metrics,
     /// The audit log.
     pub audit: Audit,
     /// Foreign hosts and origins that the HTTP ports accept in protected mode.

@@ -9,6 +9,7 @@
 //!     nodes.json      the nodes of the cluster as they were last known, without gateways: also for when the engine is damaged
 //!     map.json        a copy of the last cluster map, which takes precedence over joined.json
 //!     keyring.json    with encryption: the data keys, wrapped by the master key
+//!     history.bin     a day of the node's metrics; it may be deleted
 //!     log-0/ …        a worker's log
 //!     engine/         applied state
 //!     engine.next/, engine.fjall/  the engine's two formats while it is migrated
@@ -48,6 +49,8 @@ const JOINED: &str = "joined.json";
 const NODES: &str = "nodes.json";
 /// Name of the copy of the last cluster map.
 const MAP: &str = "map.json";
+/// Name of the history of metrics.
+pub const HISTORY: &str = "history.bin";
 /// Beginning of the names of the logs' directories.
 const LOG: &str = "log-";
 /// Name of the engine's directory, and the beginning of those of damaged ones.
@@ -56,7 +59,7 @@ const ENGINE_DAMAGED: &str = "engine.damaged-";
 /// Name of the note that the engine is to be set aside.
 const ENGINE_MARK: &str = "engine.rebuild";
 /// Extension of a file while it is written.
-const UNFINISHED: &str = "new";
+pub const UNFINISHED: &str = "new";
 /// Under which name the engine keeps the cluster map.
 const MAP_RECORD: &str = "cluster-map";
 /// Under which name the engine keeps the users.
@@ -417,7 +420,7 @@ fn is_own_entry(name: &str) -> bool {
     let named = |own: &str| name == own || Path::new(own).with_extension(UNFINISHED) == Path::new(name);
     numbered(LOG)
         || numbered(ENGINE_DAMAGED)
-        || ["LOCK", IDENTITY, JOINED, NODES, MAP, KEY_RING, ENGINE, ENGINE_MARK].into_iter().any(named)
+        || ["LOCK", IDENTITY, JOINED, NODES, MAP, KEY_RING, HISTORY, ENGINE, ENGINE_MARK].into_iter().any(named)
         || storage::MIGRATION_EXTENSIONS.iter().any(|extension| name == format!("{ENGINE}.{extension}"))
         || name == crate::config::CERTIFICATES_DIRECTORY
 }

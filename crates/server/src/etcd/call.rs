@@ -3,6 +3,7 @@
 use super::auth::unexpired;
 use super::consistency::{Choice, Client};
 use super::header::Headed;
+use super::meter::METHODS_MAX;
 use super::permit::{Need, User};
 use super::port::{Port, addressed};
 use super::status::{internal, is_refusal, no_keyspace, of, of_fault, of_text};
@@ -12,9 +13,9 @@ use crate::node::Node;
 use crate::{clock, login};
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use gateway::Context;
 use gateway::consistency::read_fault;
 use gateway::etcd::Route;
+use gateway::{Context, Protocol, RequestScope, SampledKey};
 
 use cluster::{Consistency, DEFAULT_KEYSPACE, Freshness, ShardRecord};
 use command::{Auth, Caller, Coordinate, Fault, Reply, Right};
@@ -51,6 +52,8 @@ pub struct Api {
     term: AtomicU64,
     /// Writes that the cluster could not carry out, or not in time.
     pub failed_writes: AtomicU64,
+    /// Its request metrics, unless they are off.
+    pub requests: Option<RequestScope>,
     /// Notified repeatedly while there is no leader.
     pub leaderless: Notify,
 }
@@ -80,7 +83,10 @@ impl Api {
             _ if record.created => u64::from(shard.0),
             _ => 0,
         };
+        let map = port.node.shared.table().map.clone();
+        let namespace = map.namespaces.get(&record.namespace).map_or(name, |namespace| &namespace.name);
         Api {
+            requests: port.node.gateway.requests.scope(Protocol::Etcd, namespace, METHODS_MAX),
             cluster_id: xxh3_64_with_seed(port.node.config.cluster.as_bytes(), seed).max(1),
             node: port.node.clone(),
             watching: Watching::default(),
@@ -206,6 +212,25 @@ impl Api {
         while self.has_leader() {
             self.leaderless.notified().await;
         }
+    }
+}
+
+/// The key of a request, the start of its range, or the first key that a transaction names.
+fn first_key(work: &Coordinate) -> Option<&Bytes> {
+    match work {
+        Coordinate::Range { request, .. } => Some(&request.key),
+        Coordinate::Put(request) => Some(&request.key),
+        Coordinate::DeleteRange(request) => Some(&request.key),
+        Coordinate::Txn(txn) => {
+            txn.compare.first().map(|compare| &compare.key).or_else(|| match txn.success.first()?.request.as_ref()? {
+                Request::RequestRange(request) => Some(&request.key),
+                Request::RequestPut(request) => Some(&request.key),
+                Request::RequestDeleteRange(request) => Some(&request.key),
+                Request::RequestTxn(_) => None,
+            })
+        }
+        Coordinate::Outline { work, .. } => first_key(work),
+        _ => None,
     }
 }
 
@@ -350,7 +375,12 @@ impl Call {
         // A serializable read keeps etcd's errors.
         let is_etcds = self.choice.is_none() && level == Consistency::Eventual;
         let status = |fault| self.api.status(&if is_etcds { fault } else { read_fault(ticket.freshness, fault) });
+        let sample = node.gateway.hot.draw(&mut clock::now().0).map(|weight| (self.sampled_key(&work), weight));
         let (reply, index) = self.api.answer(self.on_behalf(work), ticket.freshness).await.map_err(status)?;
+        if let Some((key, weight)) = sample {
+            // A refused call may lack the token that would mark its key as private.
+            node.gateway.hot.add(*shard, key.filter(|_| !reply.is_error()), weight);
+        }
         let served = self.client.session.lock().end(&node.shared.table(), ticket, index);
         let served = served.map_err(|future| Status::out_of_range(format!("Polder: {future}")))?;
         self.choice.iter().for_each(|choice| *choice.served.lock() = Some(served));
@@ -358,6 +388,12 @@ impl Call {
             Reply::Error(text) => Err(of_text(&text)),
             reply => Ok(reply),
         }
+    }
+
+    fn sampled_key(&self, work: &Coordinate) -> Option<SampledKey> {
+        // Without `auth.required`, only the keyspace's own users have access once it has any.
+        let is_private = self.token.is_some() && !self.api.node.config.auth.required;
+        first_key(work).map(|key| SampledKey { is_private, ..SampledKey::new(self.api.shard, 0, key) })
     }
 
     /// Asks the keyspace, through the leader.

@@ -5,10 +5,13 @@ use super::consistency::Client;
 use super::intake::PATIENCE;
 use super::rpc::{Routes, Service};
 use super::streams::Streams;
+use super::traffic::Metered;
 use crate::net::{Listener, Stream, until, wait_until_set};
+use crate::node::Node;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -28,25 +31,25 @@ const ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the head of an HTTP/1 request may take.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves until `stop` is set or the task is dropped. Clients beyond `connections_max` wait to be accepted.
+/// Serves until `stop` is set or the task is dropped. Clients beyond the limit wait to be accepted.
 pub async fn serve(
     listener: Listener,
     routes: Routes,
     keyspace: Option<String>,
-    connections_max: usize,
+    node: Arc<Node>,
     stop: watch::Receiver<bool>,
 ) {
-    let accepting = listener.serve(connections_max, |stream| {
+    let accepting = listener.serve(node.config.limits.max_etcd_clients, |stream| {
         let service = Service::new(routes.clone(), Client::new(&stream, keyspace.clone()));
-        connection(stream, service, stop.clone())
+        connection(stream, node.clone(), service, stop.clone())
     });
     until(stop.clone(), accepting).await;
 }
 
-async fn connection(stream: Stream, service: Service, mut stop: watch::Receiver<bool>) {
+async fn connection(stream: Stream, node: Arc<Node>, service: Service, mut stop: watch::Receiver<bool>) {
     let client = stream.remote_addr();
     // The limits below begin only when it is known which of them apply.
-    let mut stream = authority::Connection::new(stream);
+    let mut stream = authority::Connection::new(Metered::new(stream, node));
     tokio::select! {
         greeted = tokio::time::timeout(PATIENCE, stream.greeted()) => if !matches!(greeted, Ok(Ok(()))) { return },
         () = wait_until_set(&mut stop) => return,

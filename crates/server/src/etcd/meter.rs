@@ -1,6 +1,8 @@
 //! Counts and durations of calls, by method and outcome.
 
+use super::call::{Api, Call};
 use crate::clock;
+use gateway::ErrorKind;
 use parking_lot::Mutex;
 use std::array;
 use std::sync::Arc;
@@ -8,6 +10,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use stdx::Mono;
 use telemetry::{Histogram, Registry};
 use tonic::{Code, Status};
+
+/// The number of methods that may be registered.
+pub const METHODS_MAX: usize = 64;
 
 /// gRPC status codes, by number.
 const CODES: [&str; 17] = [
@@ -34,6 +39,11 @@ const CODES: [&str; 17] = [
 #[derive(Debug)]
 pub struct Counted {
     labels: [(&'static str, &'static str); 3],
+    /// Its place among the methods.
+    number: usize,
+    /// Whether its calls last as long as the client wants. Their duration says nothing about the node.
+    waits: bool,
+    started: AtomicU64,
     codes: [AtomicU64; CODES.len()],
     times: Histogram,
 }
@@ -41,14 +51,18 @@ pub struct Counted {
 /// A call in progress. It is counted when dropped, as `Canceled` unless it has ended.
 pub struct Handling {
     counted: Arc<Counted>,
+    /// The keyspace, unless the call names none that exists.
+    api: Option<Arc<Api>>,
     began: Mono,
     code: Code,
 }
 
 impl Handling {
     /// Starts timing a call.
-    pub fn begin(counted: &Arc<Counted>) -> Handling {
-        Handling { counted: counted.clone(), began: clock::now(), code: Code::Cancelled }
+    pub fn begin(counted: &Arc<Counted>, call: &Result<Call, Status>) -> Handling {
+        counted.started.fetch_add(1, Relaxed);
+        let api = call.as_ref().ok().map(|call| call.api.clone());
+        Handling { counted: counted.clone(), api, began: clock::now(), code: Code::Cancelled }
     }
 
     /// Ends the call, with an error or without.
@@ -62,7 +76,33 @@ impl Drop for Handling {
         if let Some(counter) = self.counted.codes.get(self.code as usize) {
             counter.fetch_add(1, Relaxed);
         }
-        self.counted.times.add(clock::now().since(self.began));
+        let took = clock::now().since(self.began);
+        self.counted.times.add(took);
+        let Some(scope) = self.api.as_ref().and_then(|api| api.requests.as_ref()) else { return };
+        let command = (self.counted.number, || self.counted.command());
+        scope.record(command, if self.counted.waits { 0 } else { took.as_nanos() as u64 }, 1);
+        if let Some(kind) = error_kind(self.code) {
+            scope.record_error(command, kind);
+        }
+    }
+}
+
+impl Counted {
+    /// The label `command`, such as `KV/Range`.
+    fn command(&self) -> String {
+        let [(_, method), (_, service), _] = self.labels;
+        format!("{}/{method}", service.rsplit('.').next().unwrap_or(service))
+    }
+}
+
+fn error_kind(code: Code) -> Option<ErrorKind> {
+    match code {
+        // A client ends a stream by cancelling it.
+        Code::Ok | Code::Cancelled => None,
+        Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Internal | Code::DataLoss => {
+            Some(ErrorKind::Server)
+        }
+        _ => Some(ErrorKind::Client),
     }
 }
 
@@ -76,8 +116,12 @@ impl Meter {
         let (service, method) = name.split_once('/').unwrap_or((name, ""));
         let labels = [("grpc_method", method), ("grpc_service", service), ("grpc_type", kind)];
         let codes = array::from_fn(|_| AtomicU64::new(0));
-        let counted = Arc::new(Counted { labels, codes, times: Histogram::default() });
-        self.0.lock().push(counted.clone());
+        let waits = kind != "unary" || matches!(method, "Lock" | "Campaign");
+        let mut methods = self.0.lock();
+        let (number, started) = (methods.len(), AtomicU64::new(0));
+        assert!(number < METHODS_MAX, "every method has a place in a keyspace's request metrics");
+        let counted = Arc::new(Counted { labels, number, waits, started, codes, times: Histogram::default() });
+        methods.push(counted.clone());
         counted
     }
 
@@ -89,9 +133,13 @@ impl Meter {
     /// Adds the series of the methods and outcomes that have occurred.
     pub fn collect(&self, metrics: &mut Registry) {
         let methods = self.0.lock();
+        let mut started = metrics.counters("grpc_server_started_total", "Calls that have begun, by method.");
+        methods.iter().for_each(|method| started.set(&method.labels, method.started.load(Relaxed)));
         let mut handled = metrics.counters("grpc_server_handled_total", "Finished calls, by method and outcome.");
         for method in methods.iter() {
-            for (code, count) in CODES.iter().zip(&method.codes).filter(|(_, count)| count.load(Relaxed) > 0) {
+            // `OK` is always there, so that etcd's dashboard can subtract finished streams from started ones.
+            let has_series = |(code, count): &(&&str, &AtomicU64)| **code == "OK" || count.load(Relaxed) > 0;
+            for (code, count) in CODES.iter().zip(&method.codes).filter(has_series) {
                 let [name, service, kind] = method.labels;
                 handled.set(&[("grpc_code", code), name, service, kind], count.load(Relaxed));
             }

@@ -86,6 +86,8 @@ fn keyspace(api: &Api, metrics: &mut Registry) {
     metrics.counter("etcd_server_leader_changes_seen_total", "Terms whose leader was known.", leaders);
     metrics.gauge("etcd_server_proposals_applied_total", "Entries applied.", applied);
     metrics.gauge("etcd_server_proposals_committed_total", "Entries committed.", committed);
+    let pending = shard.map_or(0, |s| s.log_end().index.saturating_sub(committed));
+    metrics.gauge("etcd_server_proposals_pending", "Entries in the log that are not committed.", pending);
     metrics.counter("etcd_server_proposals_failed_total", "Writes sent to this node that failed.", failed);
     metrics.gauge("etcd_server_quota_backend_bytes", "The size at which writes are refused.", api.quota_bytes());
     metrics.gauge("etcd_debugging_mvcc_watcher_total", "Watchers.", watchers);
@@ -114,4 +116,13 @@ fn node(node: &Node, metrics: &mut Registry) {
     let help = "Messages dropped because the link was down or its queue full.";
     let mut failures = metrics.counters("etcd_network_peer_sent_failures_total", help);
     peers.iter().for_each(|(peer, outbox)| failures.set(&[("To", &member(peer.0))], outbox.dropped()));
+    let mut sent = metrics.counters("etcd_network_peer_sent_bytes_total", "Bytes sent to each peer.");
+    peers.iter().for_each(|(peer, outbox)| sent.set(&[("To", &member(peer.0))], outbox.sent_bytes.load(Relaxed)));
+    let mut received = metrics.counters("etcd_network_peer_received_bytes_total", "Bytes received from each peer.");
+    for (peer, outbox) in &peers {
+        received.set(&[("From", &member(peer.0))], outbox.received_bytes.load(Relaxed));
+    }
+    let (sent, received) = (node.meters.etcd_sent_bytes.get(), node.meters.etcd_received_bytes.get());
+    metrics.counter("etcd_network_client_grpc_sent_bytes_total", "Bytes written to etcd clients.", sent);
+    metrics.counter("etcd_network_client_grpc_received_bytes_total", "Bytes read from etcd clients.", received);
 }

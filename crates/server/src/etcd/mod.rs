@@ -45,6 +45,7 @@ mod snapshot;
 mod splice;
 mod status;
 mod streams;
+mod traffic;
 mod unary;
 mod watch;
 mod websocket;
@@ -69,21 +70,20 @@ const CLUSTER_VERSION: &str = "3.5.0";
 #[derive(Clone)]
 pub struct Etcd {
     routes: Routes,
-    connections_max: usize,
+    node: Arc<Node>,
 }
 
 impl Etcd {
     /// Builds the API.
     pub fn new(node: Arc<Node>) -> Etcd {
-        let connections_max = node.config.limits.max_etcd_clients;
         let port = Arc::new(Port::new(node));
         port.node.etcd_metrics.get_or_init(|| Arc::<Port>::downgrade(&port));
-        Etcd { routes: routes(&port), connections_max }
+        Etcd { routes: routes(&port), node: port.node.clone() }
     }
 
     /// Serves a port until `stop` is set, and then what is under way. A namespace's own port serves only its `keyspace`.
     pub async fn serve(self, listener: Listener, keyspace: Option<String>, stop: Receiver<bool>) {
-        connections::serve(listener, self.routes, keyspace, self.connections_max, stop).await;
+        connections::serve(listener, self.routes, keyspace, self.node, stop).await;
     }
 }
 

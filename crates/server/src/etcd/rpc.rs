@@ -211,7 +211,7 @@ impl Methods {
         let counted = self.port.meter.method(name, "unary");
         // Both forms run this.
         let run = move |call: Result<Call, Status>, request: Q| {
-            let (handling, method) = (Handling::begin(&counted), method.clone());
+            let (handling, method) = (Handling::begin(&counted, &call), method.clone());
             async move {
                 let run = async move {
                     let call = call?.with_leader()?.admit(name, need).await?;
@@ -260,7 +260,7 @@ impl Methods {
     {
         let counted = self.port.meter.method(name, "bidi_stream");
         let run = move |call: Result<Call, Status>, requests: Requests<Q>| {
-            let (handling, broken) = (Handling::begin(&counted), Broken::default());
+            let (handling, broken) = (Handling::begin(&counted, &call), Broken::default());
             let (requests, method) = (until_broken(requests, broken.clone()), method.clone());
             async move {
                 let begin = async move {

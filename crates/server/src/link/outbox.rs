@@ -99,6 +99,10 @@ pub struct Outbox {
     limit: usize,
     dropped: AtomicU64,
     pub health: LinkHealth,
+    /// Bytes written to the peer, after compression and before TLS.
+    pub sent_bytes: Arc<AtomicU64>,
+    /// Bytes read from it.
+    pub received_bytes: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -169,7 +173,8 @@ fn release(mut queue: MutexGuard<'_, Queue>) {
 impl Outbox {
     fn new(limit: usize, memory: &Arc<MemoryBudget>) -> Outbox {
         let queue = Mutex::new(Queue { memory: Some(memory.reserve(0)), ..Queue::default() });
-        Outbox { queue, limit, dropped: AtomicU64::new(0), health: LinkHealth::default() }
+        let (sent_bytes, received_bytes) = Default::default();
+        Outbox { queue, limit, dropped: AtomicU64::new(0), health: LinkHealth::default(), sent_bytes, received_bytes }
     }
 
     /// Queues messages, in order within each lane. Returns the IDs of the forwarded requests that did not fit.

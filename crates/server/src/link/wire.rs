@@ -14,6 +14,8 @@ use cluster::{ForwardedReply, PeerMessage};
 use command::Fault;
 use protocol::peer::OLD_MAX_BODY_BYTES;
 use protocol::peer::{Link, encode_for, encode_fragment};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
@@ -46,6 +48,8 @@ pub struct Wire {
     pub takes_fragments: bool,
     /// Whether the link is fast or slow.
     pub link: Link,
+    /// Counts the bytes that have been written.
+    pub sent_bytes: Arc<AtomicU64>,
     buffer: Vec<u8>,
     /// The bytes of `buffer` that have been written.
     taken: usize,
@@ -62,6 +66,7 @@ impl Wire {
             takes_large_frames: false,
             takes_fragments: false,
             link,
+            sent_bytes: Arc::default(),
             buffer: Vec::new(),
             taken: 0,
             fragmented: Vec::new(),
@@ -123,6 +128,7 @@ impl Wire {
 
     fn written(&mut self, waited: Duration) {
         self.link = classify(self.link, self.buffer.len(), waited);
+        self.sent_bytes.fetch_add(self.buffer.len() as u64, Relaxed);
         self.taken = 0;
         self.buffer.clear();
         if self.buffer.capacity() > BUFFER_KEEP_BYTES {

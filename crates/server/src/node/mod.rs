@@ -5,9 +5,11 @@ mod backups;
 mod damage;
 mod export;
 mod health;
+mod history;
 mod hosting;
 mod inbox;
 mod memory;
+mod meters;
 mod queries;
 mod reads;
 mod reports;
@@ -21,9 +23,11 @@ pub use audit::{log_checkpoints, require_audit_log, system_event, write_audit_lo
 pub use backups::run_backups;
 pub use export::{Export, ExportError, ExportEvent};
 pub use health::{Evidence, LogSampler, NodeState};
+pub use history::{HistoryRange, keep_history};
 pub use hosting::{AdminOutcome, admin_outcome};
 pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
 pub use memory::{Memory, cache_bytes, large_write_bytes, manage_memory};
+pub use meters::{DiskUse, ReplicationLag};
 pub use queries::count_expiring_keys;
 pub use reads::serve_long_reads;
 pub use reports::{Gathered, Reporting};
@@ -80,6 +84,10 @@ pub struct Node {
     pub(crate) sync_times: Histogram,
     /// The durations of flushes of applied state to the engine.
     pub(crate) flush_times: Histogram,
+    /// The other measurements that metrics and history read.
+    pub(crate) meters: meters::Meters,
+    /// A day of this node's metrics.
+    pub(crate) history: history::History,
     /// The etcd port's metrics, for the admin port's page.
     pub(crate) etcd_metrics: std::sync::OnceLock<std::sync::Weak<dyn telemetry::Collector>>,
     /// Answers other nodes' requests for reports.
@@ -183,6 +191,8 @@ impl Node {
             audit_writer: audit::AuditWriter::default(),
             sync_times: Histogram::default(),
             flush_times: Histogram::default(),
+            meters: meters::Meters::default(),
+            history: history::History::default(),
             etcd_metrics: Default::default(),
             reporter: Default::default(),
             port_errors: Mutex::default(),

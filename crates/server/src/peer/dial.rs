@@ -159,6 +159,7 @@ async fn carry(stream: Stream, version: u8, knows: Level, link: &mut Link, outbo
     let mut wire = Wire::new(reader.clone(), version, *link);
     wire.takes_large_frames = knows.allows(Feature::LargeValues);
     wire.takes_fragments = knows.allows(Feature::Fragments);
+    wire.sent_bytes = outbox.sent_bytes.clone();
     let mut messages = Vec::new();
     let mut ignored = [0; 64];
     loop {

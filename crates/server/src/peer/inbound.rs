@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use protocol::peer::{FrameError, Hello, bytes_wanted, decode, decode_fragment, encode_into, starts_with_fragment};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use stdx::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -138,6 +139,7 @@ async fn receive(node: &Arc<Node>, mut stream: Stream, from: NodeId, mut buffer:
     let mut router = Router::new(node.clone(), from);
     let (mut scratch, mut fragments) = (vec![0; READ_BYTES], BytesMut::new());
     let mut source = Some(stream.remote_addr());
+    let outbox = node.peers.outboxes().remove(&from);
     loop {
         loop {
             match next_whole_message(&mut buffer, &mut fragments) {
@@ -155,7 +157,12 @@ async fn receive(node: &Arc<Node>, mut stream: Stream, from: NodeId, mut buffer:
         router.finish();
         match stream.read(&mut scratch).await {
             Ok(0) => return LinkError::Closed,
-            Ok(n) => append(&mut buffer, &scratch[..n]),
+            Ok(n) => {
+                if let Some(outbox) = &outbox {
+                    outbox.received_bytes.fetch_add(n as u64, Relaxed);
+                }
+                append(&mut buffer, &scratch[..n]);
+            }
             Err(error) => return error.into(),
         }
     }

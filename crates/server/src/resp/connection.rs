@@ -507,8 +507,7 @@ impl Connection {
     }
 
     fn flush_stats(&mut self) {
-        let gateway = &self.node.gateway;
-        self.state.local_stats.flush(&gateway.stats, gateway.settings.tracks_latency());
+        self.state.flush_stats(&self.node.gateway);
     }
 
     fn version(&self) -> Version {

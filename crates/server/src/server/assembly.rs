@@ -30,7 +30,7 @@ use ::node::{
 };
 use access::Users;
 use encryption::Keys;
-use gateway::{Gateway, Port, ProcessInfo, Settings};
+use gateway::{Gateway, HotSpots, Port, ProcessInfo, RequestMetrics, Settings};
 use platform::fill_secret;
 use protocol::peer::{Hello, Standing};
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -149,6 +149,9 @@ pub(super) fn new_node(
     let memory = Memory::new(config.limits.memory);
     let mut gateway = gateway(&config, users.unwrap_or_default(), &standing);
     gateway.memory = memory.budget.clone();
+    if config.metrics.requests {
+        (gateway.requests, gateway.hot) = (RequestMetrics::new(true), HotSpots::new(gateway.started));
+    }
     gateway.audit = Arc::new(::gateway::audit::Auditor::new(config.node, config.audit.settings));
     gateway.audit.adopt_map(&shared.table().map);
     let gateway = Arc::new(gateway);
@@ -472,6 +475,7 @@ fn start_tasks(
     runtime.spawn(crate::node::run_backups(node.clone()));
     runtime.spawn(crate::node::finish_rewrites(node.clone()));
     runtime.spawn(manage_memory(node.clone()));
+    runtime.spawn(crate::node::keep_history(node.clone()));
     runtime.spawn(resp::sweep(node.clone()));
     runtime.spawn(count_expiring_keys(node.clone()));
     runtime.spawn(admin::serve(node.clone(), listeners.http));

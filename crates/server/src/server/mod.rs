@@ -193,6 +193,7 @@ impl Server {
         if self.node.config.is_gateway() {
             self.runtime.block_on(stateless::leave(&self.node));
         }
+        self.node.save_history();
         self.node.begin_stop();
         self.node.keys.close();
         for (worker, threads) in self.node.workers.iter().zip(self.workers) {
@@ -258,6 +259,7 @@ async fn keep_time(node: Arc<Node>) {
             usage_at = now + USAGE_INTERVAL;
             node.gateway.set_usage(logging::usage());
             node.gateway.stats.sample(now);
+            node.gateway.hot.tick(now);
             let wanted = node.gateway.settings.value("loglevel");
             if wanted != log_level {
                 logging::set_redis_level(&wanted);

@@ -5,6 +5,7 @@ use crate::inbox::{Hurry, Inbox};
 use crate::mailbox::Wakes;
 use crate::node::Node;
 use crate::node::STALL_LIMIT;
+use crate::worker::raft_meter::RaftMeter;
 use crate::worker::stage::{Machine, Stage};
 use node::{ConsensusInput, ConsensusOutput, ConsensusSide, StateEvent, StateInput};
 use std::sync::Arc;
@@ -38,6 +39,7 @@ pub struct ConsensusMachine<D: Disk + Clone> {
     stall: Option<Mono>,
     out: Vec<ConsensusOutput>,
     effects: Effects,
+    meter: RaftMeter,
 }
 
 impl<D: Disk + Clone> ConsensusMachine<D> {
@@ -50,7 +52,8 @@ impl<D: Disk + Clone> ConsensusMachine<D> {
         tick: Duration,
     ) -> ConsensusMachine<D> {
         let (out, effects) = (Vec::new(), Effects::default());
-        ConsensusMachine { node, worker, side, log, tick, tick_at: clock::now(), stall: None, out, effects }
+        let meter = RaftMeter::new(worker);
+        ConsensusMachine { node, worker, side, log, tick, tick_at: clock::now(), stall: None, out, effects, meter }
     }
 }
 
@@ -79,8 +82,10 @@ impl<D: Disk + Clone> Machine<ConsensusInput> for ConsensusMachine<D> {
             self.tick_at = now + self.tick;
             watch_disk(node, self.worker, side, &mut self.stall, now, out);
             side.handle(ConsensusInput::Tick, now, out);
+            self.meter.tick(node, side, now);
         }
         side.advance(now, out);
+        self.meter.observe(node, out, now);
         let wrote = self.effects.carry_out(out, node, self.worker, &self.log);
         if wrote { SYNC_WAIT } else { Duration::ZERO }
     }

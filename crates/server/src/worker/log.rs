@@ -132,6 +132,7 @@ impl<D: Disk> LogThread<D> {
         let done = self.timed(bytes, LogWriter::sync);
         let took = clock::now().since(began);
         self.node.sync_times.add(took);
+        self.node.meters.fsyncs.add(took);
         if bytes <= LATENCY_SAMPLE_BYTES_MAX {
             self.inbox().syncs_us.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Relaxed);
             self.inbox().syncs.fetch_add(1, Relaxed);

@@ -18,6 +18,7 @@ mod flush;
 mod loan;
 mod log;
 mod pace;
+mod raft_meter;
 mod stage;
 mod state;
 

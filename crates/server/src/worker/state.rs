@@ -6,7 +6,7 @@ use crate::mailbox::{Waiter, Wakes};
 use crate::node::Node;
 use crate::worker::pace::Pace;
 use crate::worker::{CopyQueue, LoanQueue};
-use node::{ConsensusInput, StateInput, StateOutput, StateSide, Task};
+use node::{ConsensusInput, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -65,7 +65,11 @@ impl StateThread {
                     inbox.tasks.release(batch.len());
                     tasks += batch.len();
                 }
+                let applies = matches!(input, StateInput::Event(StateEvent::Committed(..)));
                 side.handle(input, now, wall, &mut out);
+                if applies && node.config.metrics.requests {
+                    node.meters.applies.add(clock::now().since(now));
+                }
             }
             let (now, wall) = (clock::now(), clock::wall());
             pace.begins(tasks, now);

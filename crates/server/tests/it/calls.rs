@@ -82,6 +82,6 @@ fn streams_are_counted_by_how_they_end() {
             Stream::open(&client, "etcdserverpb.Watch/Watch", &watch(vec![7; 3 << 20])).await.end().await;
         let text = text.replace("%20", " ");
         assert_eq!([code, text], ["8", "grpc: received message larger than max (3145738 vs. 2097152)"]);
-        assert_eq!((ended("ResourceExhausted"), ended("OK")), (Some(1.0), None));
+        assert_eq!((ended("ResourceExhausted"), ended("OK")), (Some(1.0), Some(0.0)));
     });
 }

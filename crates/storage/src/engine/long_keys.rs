@@ -219,6 +219,10 @@ impl Engine for LongKeys<Arc<dyn Engine>> {
         self.inner.damage()
     }
 
+    fn stats(&self) -> Option<super::EngineStats> {
+        self.inner.stats()
+    }
+
     fn compact(&self) {
         self.inner.compact();
     }

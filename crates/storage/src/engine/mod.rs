@@ -29,7 +29,7 @@ pub use mem::{Fault, MemEngine};
 pub use migration::{MIGRATION_EXTENSIONS, Migration, MigrationStep};
 pub use table::{TableEngine, TableOptions};
 
-use crate::{EngineError, View};
+use crate::{EngineError, Lookups, View};
 use encryption::KeyId;
 use std::collections::BTreeMap;
 
@@ -85,6 +85,21 @@ impl Purpose {
     }
 }
 
+/// An engine's figures, for monitoring.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct EngineStats {
+    /// Bytes of all current tables.
+    pub table_bytes: u64,
+    /// Sorted runs. A read that misses the caches probes a filter of each.
+    pub runs: u64,
+    /// Bytes that compaction has to move down a level before every level is within its target.
+    pub compaction_debt_bytes: u64,
+    /// Bytes that the block cache holds.
+    pub block_cache_bytes: u64,
+    /// Lookups in the block cache, apart from those of roots, filters and a point read's index partition.
+    pub block_lookups: Lookups,
+}
+
 /// A durable ordered map. Reading (`View`) uses full engine keys and may go on during every other call.
 pub trait Engine: View + Send + Sync + 'static {
     /// Whether there is room for an ingestion.
@@ -115,6 +130,11 @@ pub trait Engine: View + Send + Sync + 'static {
     /// What was found damaged since it was opened, if anything: parts of the data cannot be read any more, and reorganization
     /// has to stop at them.
     fn damage(&self) -> Option<String> {
+        None
+    }
+
+    /// Its figures, if it keeps any.
+    fn stats(&self) -> Option<EngineStats> {
         None
     }
 

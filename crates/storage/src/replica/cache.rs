@@ -164,6 +164,10 @@ impl Cache {
         (probe.bytes.len() + value.len()) as u64 <= self.map.capacity() / LARGEST_PART
     }
 
+    pub(crate) fn lookups(&self) -> crate::Lookups {
+        self.map.lookups()
+    }
+
     /// Bytes of memory, overhead included.
     pub(crate) fn memory(&self) -> u64 {
         self.map.weight()

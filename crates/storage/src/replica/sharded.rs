@@ -3,6 +3,7 @@
 //! `quick_cache` evicts when its capacity shrinks, but never frees the slots of evicted entries, and slots are half the memory of
 //! small entries. So the locks are kept here, and a shard with too many unused slots is rebuilt.
 
+use crate::lookups::{LookupCounter, Lookups};
 use parking_lot::RwLock;
 use quick_cache::unsync::Cache;
 use quick_cache::{Equivalent, OptionsBuilder, Weighter};
@@ -30,9 +31,9 @@ pub(super) struct Sharded<K, V, W, H> {
     capacity: AtomicU64,
 }
 
-/// Keeps the locks of two shards on different cache lines.
+/// Keeps the locks and counters of two shards on different cache lines.
 #[repr(align(64))]
-struct Padded<K, V, W, H>(RwLock<Shard<K, V, W, H>>);
+struct Padded<K, V, W, H>(RwLock<Shard<K, V, W, H>>, LookupCounter);
 
 struct Shard<K, V, W, H> {
     entries: Cache<K, V, W, H>,
@@ -57,7 +58,8 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Default, H: BuildHasher + Defau
     /// A cache of `capacity` bytes.
     pub(super) fn new(capacity: u64, typical_entry_bytes: u64) -> Self {
         let count = 1 << (capacity / typical_entry_bytes / SHARD_ENTRIES_MIN).clamp(1, SHARDS_MAX).ilog2();
-        let shard = |_| Padded(RwLock::new(Shard::new(capacity / count, typical_entry_bytes)));
+        let shard =
+            |_| Padded(RwLock::new(Shard::new(capacity / count, typical_entry_bytes)), LookupCounter::default());
         Sharded { shards: (0..count).map(shard).collect(), capacity: AtomicU64::new(capacity) }
     }
 
@@ -91,7 +93,13 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Default, H: BuildHasher + Defau
 
     #[inline]
     pub(super) fn get<Q: Hash + Equivalent<K>>(&self, key: &Q) -> Option<V> {
-        self.shard(key).read().entries.get(key).cloned()
+        let Padded(shard, lookups) = self.padded(key);
+        lookups.count(shard.read().entries.get(key).cloned())
+    }
+
+    /// The results of `get`.
+    pub(super) fn lookups(&self) -> Lookups {
+        self.shards.iter().fold(Lookups::default(), |sum, shard| shard.1.add_to(sum))
     }
 
     /// Like `get`, but does not count as a use.
@@ -121,10 +129,15 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Default, H: BuildHasher + Defau
         self.shard(key).write().entries.remove(key);
     }
 
-    /// Uses the middle bits of the hash: the table inside a shard uses both ends.
     #[inline]
     fn shard<Q: Hash>(&self, key: &Q) -> &RwLock<Shard<K, V, W, H>> {
-        &self.shards[(H::default().hash_one(key) >> 32) as usize & (self.shards.len() - 1)].0
+        &self.padded(key).0
+    }
+
+    /// Uses the middle bits of the hash: the table inside a shard uses both ends.
+    #[inline]
+    fn padded<Q: Hash>(&self, key: &Q) -> &Padded<K, V, W, H> {
+        &self.shards[(H::default().hash_one(key) >> 32) as usize & (self.shards.len() - 1)]
     }
 }
 
@@ -195,6 +208,7 @@ mod tests {
         assert!((990_000..=1_000_000).contains(&cache.weight()), "{}", cache.weight());
         assert!(table_bytes(&cache) <= 10_000 * slot_bytes::<u64, u64>());
         assert_eq!((0..100_000).filter(|key| cache.get(key) == Some(100)).count(), cache.len());
+        assert_eq!(cache.lookups(), Lookups { hits: cache.len() as u64, misses: 100_000 - cache.len() as u64 });
         cache.set_capacity(0);
         assert_eq!((cache.weight(), table_bytes(&cache)), (0, 0));
         cache.set_capacity(20_000_000);

@@ -242,6 +242,12 @@ impl Store {
         self.inner.shared.cache.memory() + self.inner.shared.ranges.memory()
     }
 
+    /// The lookups of the value cache. A key that was written since the last flush is found before it.
+    #[must_use]
+    pub fn cache_lookups(&self) -> crate::Lookups {
+        self.inner.shared.cache.lookups()
+    }
+
     /// Whether tables have reached the limit of the options.
     #[must_use]
     pub fn needs_flush(&self) -> bool {

@@ -6,11 +6,15 @@ mod backups;
 mod groups;
 mod health;
 mod machine;
+mod replication;
+mod requests;
+mod storage;
 mod tls;
+
+pub(super) use requests::measure_requests;
 
 use super::reasons;
 use crate::node::Node;
-use crate::redundancy;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
@@ -24,6 +28,9 @@ const COLLECTORS: &[fn(&Node, &mut Registry)] = &[
     memory,
     cluster,
     audit,
+    requests::collect,
+    replication::collect,
+    storage::collect,
     health::collect,
     backups::collect,
     groups::collect,
@@ -45,6 +52,7 @@ fn clients(node: &Node, metrics: &mut Registry) {
     let stats = &node.gateway.stats;
     let commands = stats.commands.load(Relaxed);
     metrics.gauge("polder_connected_clients", "Open Redis connections.", node.gateway.clients.len());
+    metrics.gauge("polder_etcd_connected_clients", "Open etcd connections.", node.meters.etcd_clients.load(Relaxed));
     metrics.counter("polder_connections_total", "Redis connections accepted.", stats.connections.load(Relaxed));
     metrics.counter("polder_commands_total", "Redis commands processed.", commands);
     metrics.counters("polder_requests_total", "Client requests, by protocol.").set(&[("protocol", "redis")], commands);
@@ -83,6 +91,18 @@ fn memory(node: &Node, metrics: &mut Registry) {
         node.store.cache_bytes_used(),
     );
     metrics.gauge("polder_memory_cache_limit_bytes", "The current capacity of those caches.", memory.cache_capacity());
+    let mut used = metrics.gauges("polder_memory_used_bytes", "Memory that counts against the budget, by consumer.");
+    let store = node.store.memory();
+    for (consumer, bytes) in [
+        ("requests", budget.used() as u64),
+        ("memtables", store.active + store.frozen),
+        ("value_cache", store.cache),
+        ("block_cache", node.store.engine().stats().map_or(0, |engine| engine.block_cache_bytes)),
+        ("tls", node.transport.memory_bytes() as u64),
+        ("history", node.history.memory_bytes() as u64),
+    ] {
+        used.set(&[("consumer", consumer)], bytes);
+    }
     metrics.gauge("polder_long_reads", "Long reads that run or wait for their turn.", node.long_reads.under_way());
 }
 
@@ -101,6 +121,15 @@ fn audit(node: &Node, metrics: &mut Registry) {
 
 fn cluster(node: &Node, metrics: &mut Registry) {
     let table = node.shared.table();
+    let (id, own) = (node.id.0.to_string(), &node.config.advertise);
+    let labels = [
+        ("cluster_name", node.config.cluster.as_str()),
+        ("node", &id),
+        ("role", own.role.name()),
+        ("version", super::VERSION),
+        ("zone", &own.zone),
+    ];
+    metrics.gauges("polder_node_info", "The identity and release of this node.").set(&labels, true);
     metrics.gauge("polder_ready", "Whether the node can serve.", reasons(node).is_empty());
     metrics.gauge("polder_shards_led", "Shards that this node leads.", node.leading());
     metrics.counter("polder_peer_messages_dropped_total", "Messages to peers that were dropped.", node.peers.dropped());
@@ -114,8 +143,6 @@ fn cluster(node: &Node, metrics: &mut Registry) {
     metrics.counter("polder_unavailable_closes_total", help, closes.load(std::sync::atomic::Ordering::Relaxed));
     metrics.gauge("polder_replicas_fenced", "Quarantined replicas on this node.", node.quarantined().len());
     metrics.gauge("polder_shards_differing", "Shards that failed a consistency check.", node.differences().len());
-    let help = "Shards with fewer than 3 replicas although 3 nodes exist. Remedy: polder cluster replicas 3.";
-    metrics.gauge("polder_shards_under_replicated", help, redundancy::under_replicated(&table.map).len());
     metrics.gauge("polder_level", "The cluster version, as known to this node.", table.map.level.0);
     metrics.gauge("polder_level_known", "The highest cluster version that this node supports.", node.config.knows.0);
 }

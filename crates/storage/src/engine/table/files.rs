@@ -2,6 +2,7 @@
 
 use super::block::Block;
 use super::format::{Codec, Flaw, HEADER_BYTES};
+use crate::lookups::LookupCounter;
 use crate::{Disk, DiskFile, EngineError};
 use encryption::{KeyError, KeyId, Keys};
 use parking_lot::Mutex;
@@ -107,6 +108,7 @@ pub(super) struct Files {
     pub(super) directory: Box<dyn Directory>,
     pub(super) keys: Arc<dyn Keys>,
     pub(super) blocks: NumberCache<BlockId, Arc<Block>, BlockWeight>,
+    pub(super) block_lookups: LookupCounter,
     open: NumberCache<u64, Arc<dyn DiskFile>, quick_cache::UnitWeighter>,
     /// The directory's name in messages.
     path: PathBuf,
@@ -126,6 +128,7 @@ impl Files {
             directory,
             keys,
             blocks: Cache::with(blocks, cache_bytes, BlockWeight, hasher(), DefaultLifecycle::default()),
+            block_lookups: LookupCounter::default(),
             open: Cache::with(OPEN_FILES_MAX, OPEN_FILES_MAX as u64, unit, hasher(), DefaultLifecycle::default()),
             path,
             next_number: AtomicU64::new(1),

@@ -29,13 +29,14 @@ mod writer;
 pub(super) use files::table_number;
 pub(super) use manifest::MANIFEST;
 
-use super::compactor::Compactor;
-use super::{Change, Engine, Purpose};
-use crate::{Disk, EngineError, View};
+use super::compactor::{Compactor, Pace};
+use super::{Change, Engine, EngineStats, Purpose};
+use crate::{Disk, EngineError, Lookups, View};
 use bytes::Bytes;
 use compaction::Compaction;
 use encryption::{KeyId, Keys};
 use files::{Directory, Files};
+use policy::Policy;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -176,6 +177,19 @@ impl Engine for TableEngine {
 
     fn damage(&self) -> Option<String> {
         self.tree.files.damage()
+    }
+
+    fn stats(&self) -> Option<EngineStats> {
+        let (version, files) = (self.tree.current(), &self.tree.files);
+        let policy =
+            Policy { version: &version, options: &self.tree.options, pace: Pace::Busy, active_key: files.active_key() };
+        Some(EngineStats {
+            table_bytes: version.tables().map(Table::bytes).sum(),
+            runs: version.runs().filter(|run| !run.is_empty()).count() as u64,
+            compaction_debt_bytes: policy.debt_bytes(),
+            block_cache_bytes: files.blocks.weight(),
+            block_lookups: files.block_lookups.add_to(Lookups::default()),
+        })
     }
 
     fn compact(&self) {

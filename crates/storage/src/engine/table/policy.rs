@@ -73,6 +73,13 @@ impl Policy<'_> {
             || plan.inputs.iter().flatten().any(|table| table.summary().is_compressed)
     }
 
+    /// The ingested runs if their compaction is due, plus what the levels hold beyond their targets.
+    pub(super) fn debt_bytes(&self) -> u64 {
+        let ingested = self.version.ingested.iter().map(|run| bytes_of(run)).sum();
+        let excess = |level: usize| bytes_of(&self.version.levels[level]).saturating_sub(self.target_bytes(level));
+        (0..LAST).map(excess).sum::<u64>() + if self.first_level_excess() >= 1.0 { ingested } else { 0 }
+    }
+
     fn base_bytes(&self) -> u64 {
         BASE_TABLES * self.options.table_bytes
     }

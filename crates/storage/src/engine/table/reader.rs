@@ -36,6 +36,8 @@ pub(super) struct Summary {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Caching {
     Cached,
+    /// Cached, and left out of the hit rate: a point read visits these blocks of every run, and they nearly always hit.
+    Uncounted,
     /// For compaction, which reads each block once.
     Uncached,
 }
@@ -97,7 +99,9 @@ impl TableFile {
             return load();
         }
         let (cache, id) = (&self.owner.files.blocks, (self.summary.number, handle.offset));
-        cache.get(&id).map_or_else(|| load().inspect(|block| cache.insert(id, block.clone())), Ok)
+        let found = cache.get(&id);
+        let found = if caching == Caching::Cached { self.owner.files.block_lookups.count(found) } else { found };
+        found.map_or_else(|| load().inspect(|block| cache.insert(id, block.clone())), Ok)
     }
 
     /// The block to which an entry of the root or of an index partition points.
@@ -108,11 +112,11 @@ impl TableFile {
 
     /// The index partition that covers `key`, unless the filter rules the key out.
     pub(super) fn partition_of(&self, key: &[u8], hash: KeyHash) -> Result<Option<Handle>, EngineError> {
-        let root = self.block(self.root, Caching::Cached)?;
+        let root = self.block(self.root, Caching::Uncounted)?;
         let entry = self.well_formed(root.floor(key).and_then(|index| root.entry(index)))?;
         let mut handles = root.value(&entry);
         let (index, filter) = self.well_formed(Handle::take(&mut handles).zip(Handle::take(&mut handles)))?;
-        let filter = self.block(filter, Caching::Cached)?;
+        let filter = self.block(filter, Caching::Uncounted)?;
         let bits = filter.value(&self.well_formed(filter.entry(0))?);
         Ok(filter::may_contain(bits, hash).then_some(index))
     }
@@ -120,7 +124,7 @@ impl TableFile {
     /// `None` if the table has no entry for `key`, and `Some(None)` if it has a tombstone.
     pub(super) fn get(&self, key: &[u8], hash: KeyHash) -> Result<Option<Option<Bytes>>, EngineError> {
         let Some(partition) = self.partition_of(key, hash)? else { return Ok(None) };
-        let partition = self.block(partition, Caching::Cached)?;
+        let partition = self.block(partition, Caching::Uncounted)?;
         let data = self.child(&partition, self.well_formed(partition.floor(key))?, Caching::Cached)?;
         let Ok(index) = self.well_formed(data.search(key))? else { return Ok(None) };
         self.value(&data, &self.well_formed(data.entry(index))?).map(Some)

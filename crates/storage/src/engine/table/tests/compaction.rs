@@ -45,6 +45,21 @@ fn tables_that_no_change_touches_are_not_rewritten() {
 }
 
 #[test]
+fn debt_grows_with_ingestions_and_compaction_pays_it() {
+    let debt = |fixture: &Fixture| {
+        let (tree, version) = (&fixture.tree, fixture.tree.current());
+        Policy { version: &version, options: &tree.options, pace: Pace::Busy, active_key: KeyId::PLAINTEXT }
+            .debt_bytes()
+    };
+    let mut fixture = settled(2200, options());
+    assert_eq!(debt(&fixture), 0);
+    (0..8).for_each(|_| fixture.put([0, 1000, 2199], 200));
+    assert!(debt(&fixture) > 8 * 3 * 200);
+    fixture.settle(Pace::Busy);
+    assert_eq!(debt(&fixture), 0);
+}
+
+#[test]
 fn a_copy_moves_down_without_being_rewritten() {
     let mut fixture = settled(100, options());
     for part in 0..40u64 {

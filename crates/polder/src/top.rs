@@ -1,0 +1,50 @@
+//! `polder top`: the busiest shards and keys.
+
+use crate::admin::{self, Failure, Output};
+use crate::cli::TopArgs;
+use crate::cluster::names;
+use crate::table::{align, row};
+use api::{Client, Hot};
+use std::process::ExitCode;
+
+/// Runs the command.
+pub fn run(args: &TopArgs) -> Result<ExitCode, Failure> {
+    let mut hot = admin::call(&args.connection.resolve()?.client()?, Client::hot)?;
+    hot.shards.truncate(args.limit.into());
+    hot.keys.truncate(args.limit.into());
+    Output { text: render(&hot), json: serde_json::json!(hot) }.print(args.json);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn render(hot: &Hot) -> String {
+    let rate = |per_second: f64| format!("{per_second:.*}", usize::from(per_second < 100.0));
+    let mut lines = Vec::new();
+    if hot.shards.is_empty() {
+        lines.push("No requests were sampled in the last seconds.".to_owned());
+    } else {
+        let mut rows = vec![row([&"shard", &"namespace", &"requests/s"])];
+        rows.extend(hot.shards.iter().map(|s| row([&s.shard, &s.namespace, &rate(s.requests_per_second)])));
+        lines.extend(align(&rows));
+        lines.push(String::new());
+    }
+    if !hot.keys.is_empty() {
+        let mut rows = vec![row([&"shard", &"namespace", &"db", &"requests/s"])];
+        rows[0].push("key".to_owned());
+        for key in &hot.keys {
+            let mut cells = row([&key.shard, &key.namespace, &key.db, &rate(key.requests_per_second)]);
+            // The node has escaped the name, and a second pass would escape its backslashes.
+            cells.push(key.key.replace(stdx::escape::is_unprintable, "?"));
+            rows.push(cells);
+        }
+        lines.extend(align(&rows));
+    } else if !hot.shards.is_empty() && !hot.keys_hidden {
+        lines.push("No key stands out.".to_owned());
+    }
+    if hot.keys_hidden {
+        lines.push("Keys that you may not read are left out.".to_owned());
+    }
+    if !hot.missing.is_empty() {
+        lines.push(format!("No answer from {}: requests sent there are not counted.", names('n', &hot.missing)));
+    }
+    lines.join("\n") + "\n"
+}

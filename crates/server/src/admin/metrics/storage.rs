@@ -1,0 +1,39 @@
+//! The engine and its caches.
+
+use super::requests::largest;
+use crate::node::Node;
+use node::ShardHandle;
+use std::sync::Arc;
+use telemetry::Registry;
+
+pub(super) fn collect(node: &Node, metrics: &mut Registry) {
+    if node.config.is_gateway() {
+        return;
+    }
+    let engine = node.store.engine().stats();
+    let block_cache = engine.map(|engine| ("block", engine.block_lookups));
+    for (cache, lookups) in block_cache.into_iter().chain([("value", node.store.cache_lookups())]) {
+        let labels = [("cache", cache)];
+        metrics.counters("polder_cache_hits_total", "Lookups that a cache answered.").set(&labels, lookups.hits);
+        metrics.counters("polder_cache_misses_total", "Lookups that it did not answer.").set(&labels, lookups.misses);
+    }
+    metrics.histogram("polder_flush_duration_seconds", "Flushes of memtables to the engine.", &node.flush_times);
+    if let Some(engine) = engine {
+        metrics.gauge("polder_engine_bytes", "Size of the engine's tables.", engine.table_bytes);
+        metrics.gauge("polder_engine_runs", "Sorted runs, each of which a read may have to probe.", engine.runs);
+        let help = "Bytes that compaction has to move before every level is within its target.";
+        metrics.gauge("polder_compaction_debt_bytes", help, engine.compaction_debt_bytes);
+    }
+    namespace_sizes(node, metrics);
+}
+
+fn namespace_sizes(node: &Node, metrics: &mut Registry) {
+    let table = node.shared.table();
+    let size = |shard: &Arc<ShardHandle>| Some(shard.local.as_ref()?.replica.approximate_bytes());
+    let sizes = table.map.namespaces.iter().filter_map(|(id, namespace)| {
+        Some((namespace.name.as_str(), table.shards_of(*id).filter_map(size).reduce(|a, b| a + b)?))
+    });
+    let help = "Approximate size of this node's replicas of the largest namespaces.";
+    let mut family = metrics.gauges("polder_namespace_size_bytes", help);
+    largest(sizes.collect()).into_iter().for_each(|(namespace, bytes)| family.set(&[("namespace", namespace)], bytes));
+}
