@@ -177,6 +177,15 @@ fn debian_package(release: &Release, stage: &Path, out: &Path) -> Outcome<String
     Ok(name)
 }
 
+/// The files of `deploy/` for Prometheus and Grafana.
+const MONITORING_FILES: [&str; 5] = [
+    "prometheus/prometheus.yml",
+    "prometheus/alerts.yml",
+    "grafana/overview.json",
+    "grafana/replication.json",
+    "grafana/namespaces.json",
+];
+
 /// Puts what both packages hold into `prefix`, which the target machine has at `installed_at`. zsh looks for completions
 /// in a different folder under each prefix.
 fn install(release: &Release, prefix: &Path, installed_at: &str, zsh_folder: &str) -> Outcome {
@@ -185,6 +194,9 @@ fn install(release: &Release, prefix: &Path, installed_at: &str, zsh_folder: &st
     write(&prefix.join("lib/systemd/system/polder.service"), unit)?;
     copy(&root().join("docs/install.md"), &prefix.join("share/doc/polder/install.md"))?;
     write(&prefix.join("share/doc/polder/THIRD-PARTY-LICENSES"), licenses::third_party()?)?;
+    for file in MONITORING_FILES {
+        copy(&root().join("deploy").join(file), &prefix.join("share/polder").join(file))?;
+    }
     execute(Command::new(&release.binary).arg("man").arg(prefix.join("share/man/man1")))?;
     for (shell, path) in [
         ("bash", "share/bash-completion/completions/polder"),

@@ -1,0 +1,241 @@
+# promtool test rules alerts_test.yml
+# Each rule is silent at the first time and fires at the second. Series have one sample a minute.
+rule_files: [alerts.yml]
+evaluation_interval: 30s
+tests:
+  - name: node-down
+    interval: 1m
+    input_series:
+      - series: 'up{job="polder", instance="a"}'
+        values: '1x9 0x10'
+      - series: 'up{job="polder", instance="b"}'
+        values: '1x20'
+      - series: 'up{job="other", instance="c"}'
+        values: '0x20'
+    alert_rule_test:
+      - {alertname: PolderNodeDown, eval_time: 10m, exp_alerts: []}
+      - alertname: PolderNodeDown
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: "polder", instance: "a", severity: "critical"}
+            exp_annotations:
+              summary: "Node a is down."
+              runbook_url: docs/runbooks.md#node-down
+
+  - name: shard-unavailable
+    interval: 1m
+    input_series:
+      - series: 'polder_shards_unavailable{job="polder", instance="a"}'
+        values: '0x9 2x10'
+      - series: 'polder_shards_unavailable{job="polder", instance="b"}'
+        values: '0x9 3x10'
+    alert_rule_test:
+      - {alertname: PolderShardUnavailable, eval_time: 10m, exp_alerts: []}
+      - alertname: PolderShardUnavailable
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "critical"}
+            exp_annotations:
+              summary: "3 shards have no leader, or no reachable majority."
+              runbook_url: docs/runbooks.md#shard-unavailable
+
+  - name: shard-under-replicated
+    interval: 1m
+    input_series:
+      - series: 'polder_shards_under_replicated{job="polder", instance="a"}'
+        values: '0x9 4x10'
+    alert_rule_test:
+      - {alertname: PolderShardUnderReplicated, eval_time: 14m, exp_alerts: []}
+      - alertname: PolderShardUnderReplicated
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "warning"}
+            exp_annotations:
+              summary: "4 shards lack a replica."
+              runbook_url: docs/runbooks.md#shard-under-replicated
+
+  - name: disk-filling
+    interval: 1m
+    input_series:
+      - series: 'polder_disk_free_bytes{job="polder", instance="a"}'
+        values: '20x9 10x10'
+      - series: 'polder_disk_size_bytes{job="polder", instance="a"}'
+        values: '100x20'
+      - series: 'polder_disk_free_bytes{job="polder", instance="gateway"}'
+        values: '0x20'
+    alert_rule_test:
+      - {alertname: PolderDiskFilling, eval_time: 10m, exp_alerts: []}
+      - alertname: PolderDiskFilling
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: "polder", instance: "a", severity: "warning"}
+            exp_annotations:
+              summary: "The disk of a is 90% full."
+              runbook_url: docs/runbooks.md#disk-filling
+
+  - name: slow-disk
+    interval: 1m
+    input_series:
+      - series: 'polder_fsync_duration_seconds_sum{job="polder", instance="a"}'
+        values: '0+1x9 34+25x10'
+      - series: 'polder_fsync_duration_seconds_count{job="polder", instance="a"}'
+        values: '0+100x20'
+      - series: 'polder_fsync_duration_seconds_sum{job="polder", instance="idle"}'
+        values: '5x20'
+      - series: 'polder_fsync_duration_seconds_count{job="polder", instance="idle"}'
+        values: '9x20'
+    alert_rule_test:
+      - {alertname: PolderSlowDisk, eval_time: 10m, exp_alerts: []}
+      - alertname: PolderSlowDisk
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: "polder", instance: "a", severity: "warning"}
+            exp_annotations:
+              summary: "An fsync on a takes 250ms on average."
+              runbook_url: docs/runbooks.md#slow-disk
+
+  - name: replicas-differ
+    interval: 1m
+    input_series:
+      - series: 'polder_shards_differing{job="polder", instance="a"}'
+        values: '0x9 2x10'
+      - series: 'polder_shards_differing{job="polder", instance="b"}'
+        values: '0x20'
+    alert_rule_test:
+      - {alertname: PolderReplicasDiffer, eval_time: 9m, exp_alerts: []}
+      - alertname: PolderReplicasDiffer
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "critical"}
+            exp_annotations:
+              summary: "The replicas of 2 shards differ."
+              runbook_url: docs/runbooks.md#replicas-differ
+
+  - name: backup-late
+    interval: 1m
+    input_series:
+      - series: 'polder_backup_restorable_timestamp_seconds{job="polder", instance="a", edge="newest"}'
+        values: '0x1 60x30'
+      - series: 'polder_backup_restorable_timestamp_seconds{job="polder", instance="a", edge="oldest"}'
+        values: '1x30'
+      - series: 'polder_backup_failing{job="polder", instance="a"}'
+        values: '0x30'
+    alert_rule_test:
+      - {alertname: PolderBackupLate, eval_time: 16m, exp_alerts: []}
+      - alertname: PolderBackupLate
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "warning"}
+            exp_annotations:
+              summary: "The backup schedule cannot restore the last 15 minutes."
+              runbook_url: docs/runbooks.md#backup-late
+
+  - name: backup-late, when the first full backup fails
+    interval: 1m
+    input_series:
+      - series: 'polder_backup_restorable_timestamp_seconds{job="polder", instance="a", edge="newest"}'
+        values: '0x30'
+      - series: 'polder_backup_failing{job="polder", instance="a"}'
+        values: '0x19 1x10'
+    alert_rule_test:
+      - {alertname: PolderBackupLate, eval_time: 20m, exp_alerts: []}
+      - alertname: PolderBackupLate
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "warning"}
+            exp_annotations:
+              summary: "The backup schedule cannot restore the last 15 minutes."
+              runbook_url: docs/runbooks.md#backup-late
+
+  - name: certificate-expiring
+    interval: 1m
+    input_series:
+      - series: 'polder_tls_expiry_timestamp_seconds{job="polder", instance="a", certificate="node"}'
+        values: '1210200x20'
+      - series: 'polder_tls_expiry_timestamp_seconds{job="polder", instance="a", certificate="ca"}'
+        values: '99999999x20'
+    alert_rule_test:
+      - {alertname: PolderCertificateExpiring, eval_time: 10m, exp_alerts: []}
+      - alertname: PolderCertificateExpiring
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: "polder", instance: "a", certificate: "node", severity: "warning"}
+            exp_annotations:
+              summary: "The node certificate of a has less than 14 days left."
+              runbook_url: docs/runbooks.md#certificate-expiring
+
+  - name: error-rate
+    interval: 1m
+    input_series:
+      - series: 'polder_request_duration_seconds_count{job="polder", instance="a", protocol="redis"}'
+        values: '0+1000x20'
+      - series: 'polder_request_errors_total{job="polder", instance="a", protocol="redis", kind="server"}'
+        values: '0x9 100+100x10'
+      - series: 'polder_request_errors_total{job="polder", instance="a", protocol="redis", kind="client"}'
+        values: '0+500x20'
+      - series: 'polder_request_errors_total{job="polder", instance="a", protocol="admin", kind="server"}'
+        values: '0+500x20'
+    alert_rule_test:
+      - {alertname: PolderErrorRate, eval_time: 10m, exp_alerts: []}
+      - alertname: PolderErrorRate
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "warning"}
+            exp_annotations:
+              summary: "10% of the requests fail through the cluster's fault."
+              runbook_url: docs/runbooks.md#error-rate
+
+  - name: frequent-elections
+    interval: 1m
+    input_series:
+      - series: 'polder_elections_won_total{job="polder", instance="a"}'
+        values: '0+5x40'
+      - series: 'polder_shards{job="polder", instance="a"}'
+        values: '10x40'
+    alert_rule_test:
+      - {alertname: PolderFrequentElections, eval_time: 15m, exp_alerts: []}
+      - alertname: PolderFrequentElections
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: "polder", severity: "warning"}
+            exp_annotations:
+              summary: "Shards have changed their leader 5 times each in 10 minutes."
+              runbook_url: docs/runbooks.md#frequent-elections
+
+  - name: replication-lag
+    interval: 1m
+    input_series:
+      - series: 'polder_replication_lag_seconds{job="polder", instance="a", peer="2"}'
+        values: '1x9 45x10'
+      - series: 'polder_replication_lag_seconds{job="polder", instance="a", peer="3"}'
+        values: '600x20'
+      - series: 'polder_node_state{job="polder", instance="a", node="3", state="dead"}'
+        values: '1x20'
+      - series: 'polder_node_state{job="polder", instance="a", node="2", state="alive"}'
+        values: '1x20'
+    alert_rule_test:
+      - {alertname: PolderReplicationLag, eval_time: 14m, exp_alerts: []}
+      - alertname: PolderReplicationLag
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: "polder", peer: "2", severity: "warning"}
+            exp_annotations:
+              summary: "Node 2 is 45s behind its leaders."
+              runbook_url: docs/runbooks.md#replication-lag
+
+  - name: memory-over-budget
+    interval: 1m
+    input_series:
+      - series: 'polder_resident_bytes{job="polder", instance="a"}'
+        values: '100x9 125x10'
+      - series: 'polder_memory_budget_bytes{job="polder", instance="a"}'
+        values: '100x20'
+    alert_rule_test:
+      - {alertname: PolderMemoryOverBudget, eval_time: 14m, exp_alerts: []}
+      - alertname: PolderMemoryOverBudget
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: "polder", instance: "a", severity: "warning"}
+            exp_annotations:
+              summary: "Node a uses 125% of its memory budget."
+              runbook_url: docs/runbooks.md#memory-over-budget
