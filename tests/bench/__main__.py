@@ -23,6 +23,7 @@ PAGES = {
     "docs/tls.md": ["tls"],
     "docs/encryption.md": ["encryption"],
     "docs/backups.md": ["backups"],
+    "docs/metrics.md": ["telemetry"],
 }
 PAGES["docs/benchmarks.md"] = [name for name in ROWS if name not in sum(PAGES.values(), [])]
 # What each page says of its load, where a row says nothing else.
@@ -39,6 +40,7 @@ LOADS = {
         "Three nodes and a folder on the same disk; one shard of 1 KiB values that do not compress. Backup and restore are measured once. "
         "The clients' rates are medians of {runs} runs of redis-benchmark with 50 connections, while full backups follow each other."
     ),
+    "docs/metrics.md": f"Medians of {{runs}} runs of one node under callgrind, with one connection and values of {VALUE_BYTES} bytes. The scrape runs natively.",
     "docs/placement-benchmarks.md": "A move is the median of {runs}; the other rows are measured once.",
     "docs/etcd-benchmarks.md": f"{VALUES}\nThe project's own closed loop (tests/load), for {coordination.SECONDS} s a run, and longer with watchers.",
 }

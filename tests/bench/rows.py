@@ -7,7 +7,7 @@ import time
 
 from e2e.harness import cluster, proc
 
-from . import audit, backups, coordination, encryption, generators, hot, moves, reads, structures, tls
+from . import audit, backups, coordination, encryption, generators, hot, moves, reads, structures, telemetry, tls
 from .generators import redis_benchmark
 from .results import Result, rates, rate
 from .systems import Etcd, Polder, Redis, serving
@@ -200,4 +200,5 @@ ROWS = {
     "tls": tls.rows,
     "encryption": encryption.rows,
     "backups": backups.rows,
+    "telemetry": telemetry.rows,
 }

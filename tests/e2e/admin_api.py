@@ -13,11 +13,11 @@ PREFIX = "/api/v1"
 NOT_OBJECTS = [b"", b"{", b"[]", b"null", b"7", b'"text"', b"{} {}", b'{"a": "\xff"}', b"[" * 50_000]
 
 
-def call(node, method, path, body=None):
+def call(node, method, path, body=None, headers=None):
     """One request. Returns the status and the decoded body."""
     encoded = json.dumps(body).encode() if isinstance(body, dict) else body
     with closing(http.client.HTTPConnection(node.host, node.http, timeout=proc.DEADLINE_SECONDS)) as connection:
-        connection.request(method, PREFIX + path, encoded, {"Content-Type": "application/json"})
+        connection.request(method, PREFIX + path, encoded, {"Content-Type": "application/json", **(headers or {})})
         response = connection.getresponse()
         return response.status, json.loads(response.read() or "null")
 

@@ -13,10 +13,13 @@ from .harness.logins import logged_in
 from .harness.nodes import Nodes
 from .harness.report import main
 from .harness.resp import ReplyError
+from .harness.scrapes import Scrape
 
 COUNT = int(sys.argv[1]) if len(sys.argv) > 1 else 1000
 CLIENTS = 8
 RESTART_SECONDS = 300
+# The bound that docs/metrics.md states for three nodes.
+SERIES_MAX = 12_000
 
 
 def layout_of(number):
@@ -101,6 +104,9 @@ def body(report):
         for action in (create, is_ready, write):
             for_all(report, system, action)
         for_all(report, system, read, shift=1)
+        series = len(Scrape(system, 0).samples)
+        report.check(f"a node exports at most {SERIES_MAX} series", series <= SERIES_MAX, series)
+        report.note(f"{series} series")
         system.kill_everything()
         with measured(report, system, "restart after kill -9"):
             system.start(ready=False)

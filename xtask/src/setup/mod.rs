@@ -65,6 +65,10 @@ pub enum Need {
     JobQueues,
     /// Prometheus' exporter for Redis.
     RedisExporter,
+    /// Prometheus and promtool.
+    PrometheusServer,
+    /// callgrind, which counts instructions.
+    Valgrind,
     /// PostgreSQL, and a Python environment with Patroni.
     Patroni,
     /// A Python environment with gRPC, HTTP/2 and WebSocket clients.
@@ -117,6 +121,8 @@ fn provide(need: Need) -> Outcome {
         Need::FaultTools
         | Need::Redis
         | Need::RedisExporter
+        | Need::PrometheusServer
+        | Need::Valgrind
         | Need::Etcd
         | Need::OpenSsl
         | Need::Tcl

@@ -16,8 +16,10 @@ fn packages_of(need: Need) -> &'static [Package] {
     match need {
         Need::Redis => &[("redis-server", "redis-server"), ("redis-tools", "redis-cli")],
         Need::Etcd => &[("etcd-server", "etcd"), ("etcd-client", "etcdctl")],
+        Need::PrometheusServer => &[("prometheus", "promtool")],
         Need::RedisExporter => &[("prometheus-redis-exporter", "prometheus-redis-exporter")],
         Need::OpenSsl => &[("openssl", "openssl")],
+        Need::Valgrind => &[("valgrind", "valgrind")],
         Need::Tcl => &[("tcl", "tclsh")],
         Need::UnicodeData => &[("unicode-data", UNICODE_DATA)],
         Need::Curl => &[("curl", "curl"), ("openssl", "openssl")],
