@@ -252,6 +252,11 @@ impl Client {
         decode(&patient.call_namespaces(Operation::GetAuditCheckpoint, "", None)?)
     }
 
+    /// The slow requests of all nodes.
+    pub fn slow_requests(&self) -> Result<crate::SlowRequests> {
+        decode(&self.clone().with_read_timeout(WRITE_TIMEOUT).call_namespaces(Operation::ListSlowRequests, "", None)?)
+    }
+
     /// The public key that verifies checkpoints.
     pub fn audit_key(&self) -> Result<crate::AuditKey> {
         decode(&self.clone().with_read_timeout(WRITE_TIMEOUT).call_namespaces(Operation::GetAuditKey, "", None)?)

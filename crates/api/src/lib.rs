@@ -32,6 +32,7 @@ mod plan;
 mod recovery;
 mod request;
 mod restore;
+mod slow;
 mod status;
 mod token;
 mod user;
@@ -61,6 +62,7 @@ pub use restore::{
     AccessChanges, BeginRestore, BegunRestore, LoadedPart, LoadedShard, NameChanges, PART_BYTES_MAX, PublishRestore,
     RESTORE_BODY_BYTES_MAX, RESTORE_TIMEOUT_MS, Restore, RestoreList, RestoreNamespace, RestoreShard, RestoreUsers,
 };
+pub use slow::{SlowRequest, SlowRequests, Stage};
 pub use status::{CertificateStatus, Evidence, NodeStatus, ShardStatus, Status, TlsStatus};
 pub use token::{CreateToken, JoinToken};
 pub use user::{

@@ -102,6 +102,8 @@ pub enum Operation {
     GetCa,
     /// `POST /join/certificate`
     IssueCertificate,
+    /// `GET /slow-requests`
+    ListSlowRequests,
     /// `GET /encryption`
     GetEncryption,
     /// `POST /encryption/rotate`
@@ -163,6 +165,12 @@ impl Operation {
     pub fn allowed_methods(path: &str) -> String {
         let matching = OPERATIONS.iter().filter(|spec| spec.name_in(path).is_some());
         matching.map(|spec| spec.method).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Its method, and its path with the placeholder of a name.
+    #[must_use]
+    pub fn method_and_route(self) -> (&'static str, String) {
+        (self.spec().method, format!("{PREFIX}{}", self.spec().path))
     }
 
     /// Who may call it.

@@ -115,6 +115,8 @@ pub struct ConnectionState {
     /// The random state that chooses the samples for hot spots.
     pub(super) hot_random: u64,
     pub(super) audit: ConnectionAudit,
+    /// The argument of `POLDER TRACE`, until the command that it is for has run.
+    pub(super) trace_parent: Option<Box<[u8]>>,
 }
 
 impl ConnectionState {
@@ -155,6 +157,7 @@ impl ConnectionState {
             batch: TimingBatch::default(),
             hot_random: id.client,
             audit: ConnectionAudit::default(),
+            trace_parent: None,
         }
     }
 

@@ -130,6 +130,10 @@ impl ConnectionState {
         } else {
             self.check_queueable(&command, cx)
         };
+        // The context must be known before `EXEC` runs.
+        if command.spec.name == "polder|trace" {
+            self.set_trace_parent(&command);
+        }
         let db = self.profile.db;
         let chosen = if command.spec.name == "select" { self.database(&command.args[1]).ok() } else { None };
         let Some(queue) = &mut self.queue else { return Action::Reply(Reply::error("ERR EXEC without MULTI")) };

@@ -210,6 +210,12 @@ impl<R> Dispatcher<R> {
         self.next_id - 1
     }
 
+    /// The waiter of the request that is in flight under this `Forward` ID.
+    pub fn waiter_mut(&mut self, id: u64) -> Option<&mut R> {
+        let forwarded = self.forwarded.get_mut(&id).map(|forwarded| &mut forwarded.flight.task);
+        forwarded.or_else(|| self.replica_reads.get_mut(&id).map(|read| &mut read.task)).map(|task| &mut task.to)
+    }
+
     /// Ends a blocking command, wherever it is. Its task is marked already; this finds those that are parked or at a leader.
     pub fn unblock(
         &mut self,

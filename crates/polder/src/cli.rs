@@ -9,6 +9,7 @@ mod export;
 mod namespace;
 mod restore;
 mod setup;
+mod slow;
 mod time;
 mod user;
 mod values;
@@ -24,6 +25,7 @@ pub use connection::{ConnectionArgs, ConnectionSettings};
 pub use export::ExportArgs;
 pub use namespace::{NamespaceArgs, NamespaceCommand, join_consistency_bound};
 pub use setup::{CertArgs, CertCommand, DoctorArgs, InitArgs, IssueArgs, ProfileArgs, ProfileCommand};
+pub use slow::SlowArgs;
 pub use user::{
     DataAccess, GrantArgs, PasswordArgs, RoleArgs, RoleCommand, TokenCommand, UserArgs, UserCertCommand, UserCommand,
 };
@@ -101,6 +103,8 @@ pub enum Command {
     Doctor(DoctorArgs),
     /// Show the busiest shards and keys of the last seconds
     Top(TopArgs),
+    /// Show recent slow requests, and the stages that took their time
+    Slow(SlowArgs),
     /// Copy data into a cluster from a live Redis or Valkey, from its RDB or AOF files, or from an etcd snapshot
     Import(ImportArgs),
     /// Restore a backup to a point in time, into a new cluster or into a new namespace

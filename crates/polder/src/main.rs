@@ -10,6 +10,7 @@
 //!   polder status     ─▶ the cluster as one node sees it
 //!   polder doctor     ─▶ what every node finds unsafe or unwise
 //!   polder top        ─▶ the busiest shards and keys
+//!   polder slow       ─▶ the slow requests of all nodes, with their stages
 //!   polder import     ─▶ import: from a Redis or an RDB file into a cluster
 //!   polder restore    ─▶ restore: from a backup into a cluster
 //!   polder export     ─▶ import::export: a namespace as an RDB file
@@ -64,6 +65,7 @@ mod restore;
 mod scale;
 mod shell;
 mod sim;
+mod slow;
 mod start;
 mod status;
 mod table;
@@ -90,6 +92,7 @@ fn main() -> ExitCode {
         Command::Start(args) => start::run(&args),
         Command::Join(args) => join::run(&args),
         Command::Status(args) => admin::conclude(args.json, status::run(&args)),
+        Command::Slow(args) => admin::conclude(args.json, slow::run(&args)),
         Command::Import(args) => import::run(&args),
         Command::Restore(args) => admin::conclude(args.json, restore::run(&args)),
         Command::Export(args) => admin::conclude(args.json, export::run(&args)),

@@ -38,6 +38,7 @@ mod peer;
 mod redundancy;
 mod resp;
 mod server;
+mod trace;
 mod worker;
 
 /// What `GET /cluster/map` answers, and what is decided from it, for programs that steer a cluster from outside.

@@ -4,12 +4,13 @@
 //! wakes each connection once, when the round is over: a wake costs more than an answer.
 
 use crate::link::Peers;
+use crate::trace::{Hop, Milestones, Recorder, note_leg};
 use cluster::{PeerMessage, Unblock};
 use command::Reply;
 pub use gateway::Answer;
 use gateway::ConnectionHandle;
 use gateway::pubsub::{PushLimits, Pushes};
-use node::Reservation;
+use node::{Milestone, Reservation};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,6 +31,8 @@ pub enum Waiter {
         part: u32,
         /// The shard that was asked.
         shard: ShardId,
+        /// For traces.
+        hop: Hop,
     },
     /// Another node, on behalf of its connection `client`.
     Peer {
@@ -43,19 +46,48 @@ pub enum Waiter {
         shard: ShardId,
         /// What a large request holds until it is answered.
         _memory: Option<Arc<Reservation>>,
+        /// For traces.
+        hop: Hop,
     },
 }
 
 impl Waiter {
     /// The waiter of the only request that is answered into `mailbox`.
     pub fn only(mailbox: Arc<Mailbox>, shard: ShardId) -> Waiter {
-        Waiter::Client { mailbox, slot: 0, part: 0, shard }
+        Waiter::Client { mailbox, slot: 0, part: 0, shard, hop: Hop::None }
     }
 
     /// The shard that was asked.
     pub fn shard(&self) -> ShardId {
         let (Waiter::Client { shard, .. } | Waiter::Peer { shard, .. }) = self;
         *shard
+    }
+
+    /// Where its request was last sent.
+    pub fn hop_mut(&mut self) -> &mut Hop {
+        let (Waiter::Client { hop, .. } | Waiter::Peer { hop, .. }) = self;
+        hop
+    }
+
+    /// Its request was queued on this node.
+    pub fn stamp_queued(&mut self, shard: ShardId, now: Mono) {
+        *self.hop_mut() = Hop::Local(Milestones::new(shard, now));
+    }
+
+    /// Its request has reached a milestone on this node.
+    pub fn stamp(&mut self, milestone: Milestone) {
+        self.hop_mut().stamp(milestone);
+    }
+
+    /// Its request is about to be answered. A client gets the milestones with the answer; a peer finds them in the journal.
+    pub fn stamp_answered(&mut self, now: Mono, recorder: &mut Recorder) {
+        match self {
+            Waiter::Client { hop: Hop::Local(milestones), .. } => milestones.answered = now,
+            Waiter::Peer { node, id, hop: Hop::Local(milestones), .. } => {
+                recorder.answered(*node, *id, Milestones { answered: now, ..*milestones })
+            }
+            _ => {}
+        }
     }
 }
 
@@ -72,6 +104,8 @@ pub struct Delivery {
     pub index: u64,
     /// What a large answer holds until the connection has taken it over.
     pub memory: Option<Reservation>,
+    /// Where the request was served, for traces.
+    pub hop: Hop,
 }
 
 /// Answers for one connection that it has not taken yet. Bounded by the requests the connection may have under way.
@@ -129,6 +163,7 @@ impl Mailbox {
         loop {
             std::future::poll_fn(|cx| self.poll(cx, &mut deliveries)).await;
             if let Some(delivery) = deliveries.pop() {
+                note_leg(delivery.hop);
                 return delivery;
             }
         }
@@ -298,7 +333,10 @@ mod tests {
         let mailbox = Arc::new(Mailbox::default());
         let mut wakes = Wakes::default();
         for slot in 0..3 {
-            wakes.deliver(mailbox.clone(), Delivery { slot, part: 0, answer: Ok(Reply::OK), index: 0, memory: None });
+            wakes.deliver(
+                mailbox.clone(),
+                Delivery { slot, part: 0, answer: Ok(Reply::OK), index: 0, memory: None, hop: Hop::None },
+            );
         }
         assert_eq!(wakes.mailboxes.len(), 1);
         wakes.finish(&Peers::default());
@@ -309,7 +347,10 @@ mod tests {
         out.clear();
         assert_eq!(mailbox.poll(&mut cx, &mut out), Poll::Pending);
         let limits = PushLimits::DEFAULT;
-        wakes.deliver(mailbox.clone(), Delivery { slot: 3, part: 0, answer: Ok(Reply::OK), index: 0, memory: None });
+        wakes.deliver(
+            mailbox.clone(),
+            Delivery { slot: 3, part: 0, answer: Ok(Reply::OK), index: 0, memory: None, hop: Hop::None },
+        );
         MailboxHandle(mailbox.clone()).push(&Arc::new(Reply::OK), limits, Mono(1));
         assert_eq!(mailbox.next_push_behind_answers(), None, "the answer was given before");
         assert_eq!(mailbox.poll(&mut cx, &mut out), Poll::Ready(Mail::Answers));

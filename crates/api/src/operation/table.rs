@@ -204,6 +204,10 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .request(SchemaGenerator::subschema_for::<crate::CertificateRequest>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::NodeCertificate>))
         .errors(&[409, 500]),
+    Spec::new(Operation::ListSlowRequests, "GET", "/slow-requests", 200)
+        .access(VIEW)
+        .summary("The slow requests of all nodes, with their stages.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::SlowRequests>)),
     Spec::new(Operation::GetEncryption, "GET", "/encryption", 200)
         .access(VIEW)
         .summary("This node's keys for encryption at rest, and the bytes under each.")

@@ -86,6 +86,7 @@ impl ConnectionState {
                 }
                 Err(bad) => error(format!("BADTOKEN {bad}")),
             },
+            ("polder|trace", _) => self.set_trace_parent(command),
             _ => wrong_arguments(command),
         }
     }

@@ -1,5 +1,7 @@
 //! Statistics and timing of one command, from its start until its reply is available.
 
+mod trace;
+
 use super::latency::Sample;
 use super::redact::redacted;
 use super::slow_log::{SlowCall, trimmed};

@@ -14,7 +14,7 @@ type Candidates = SmallVec<[NodeId; 4]>;
 /// A read that is under way to a replica.
 #[derive(Debug)]
 pub(super) struct ReplicaRead<R> {
-    task: Task<R>,
+    pub task: Task<R>,
     to: NodeId,
     rest: Candidates,
     /// It runs from a snapshot there, so its deadline does not count.

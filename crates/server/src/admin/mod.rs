@@ -27,6 +27,7 @@ mod reports;
 mod restore;
 mod status;
 mod tokens;
+mod traces;
 mod unversioned;
 mod users;
 mod v1;

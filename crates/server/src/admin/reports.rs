@@ -1,7 +1,8 @@
 //! This node's answers to [`Node::gather`], by topic. Topics are part of the peer protocol: never change one's meaning.
 
 use super::status;
-use crate::node::{Node, Reporting};
+use super::traces::SLOW_TOPIC;
+use crate::node::{Node, Reporting, TIMELINES_TOPIC};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use serde::Serialize;
@@ -16,6 +17,8 @@ pub fn report(node: Arc<Node>, topic: &str, request: Bytes) -> Reporting {
         "history" => answer(&request, |range| ready(node.history_series(range))),
         "hot" => answer(&request, |()| ready(super::hot::report(&node))),
 
+        SLOW_TOPIC => answer(&request, |()| ready(node.tracer.slow_list.requests())),
+        TIMELINES_TOPIC => ready(node.report_timelines(request)).boxed(),
         _ => ready(None).boxed(),
     }
 }

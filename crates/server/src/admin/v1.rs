@@ -9,6 +9,7 @@ use super::{
 use crate::bootstrap::WaitReason;
 use crate::net::{Guard, GuardRefusal};
 use crate::node::Node;
+use crate::trace::TraceContext;
 use api::{
     Access, BODY_BYTES_MAX, Command, CreateToken, Error, ErrorBody, ErrorCode, ForceLeaders, LeaderProbe, Operation,
     ReplicaLogs, Right, parse_body,
@@ -150,6 +151,7 @@ async fn respond(guard: &Guard, backend: &Backend, remote: &Remote, request: Req
         backend.gate().confirm(caller, access)?;
         return Ok(json(&restore::load_part(node, &name, part).await?));
     }
+    let parent = TraceContext::from_headers(request.headers());
     let body = if operation.takes_body() { read_json(request, operation.body_bytes_max()).await? } else { Vec::new() };
     let caller = backend.gate().confirm(caller, access)?;
     let response = match (backend, operation) {
@@ -157,7 +159,7 @@ async fn respond(guard: &Guard, backend: &Backend, remote: &Remote, request: Req
             if operation == Operation::IssueCertificate {
                 super::certificates::check_token(node, &caller, &body).await?;
             }
-            let work = execute(node, &caller, operation, &name, &body);
+            let work = super::traces::traced(node, operation, parent, execute(node, &caller, operation, &name, &body));
             recording::recorded(node, &caller, (operation, &name), &body, work, recording::outcome_of).await?
         }
         (Backend::Waiting { .. }, Operation::Describe) => json(&api::openapi()),
@@ -230,6 +232,7 @@ async fn execute(
         Operation::CreateToken => create_token(node, &parse_body(body)?).await,
         Operation::GetCa => Ok(json(&super::certificates::bundle(node).await?)),
         Operation::IssueCertificate => Ok(json(&super::certificates::issue(node, parse_body(body)?).await?)),
+        Operation::ListSlowRequests => Ok(json(&super::traces::slow_requests(node).await)),
         Operation::GetEncryption => Ok(json(&super::encryption::status(node))),
         Operation::RotateKeys => Ok(json(&super::encryption::rotate(node, parse_body(body)?).await?)),
         Operation::GetFindings => Ok(json(&super::doctor::findings(node).await)),

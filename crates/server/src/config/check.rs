@@ -3,7 +3,7 @@
 use super::error::Report;
 use super::quantity::{show_duration, show_size};
 use super::typed::Typed;
-use super::{Config, Listen, auth, data_dir, encryption, join, listeners, oidc, peers, tls};
+use super::{Config, Listen, auth, data_dir, encryption, join, listeners, oidc, peers, telemetry, tls};
 use cluster::NodeRecord;
 
 /// Checks everything. The result is consistent only if the report has no errors.
@@ -19,6 +19,7 @@ pub(super) fn check(typed: &Typed<'_>, report: &mut Report) -> Config {
     };
     let config = typed.assemble(listen, peers::read(typed.written, &listen, report));
     let config = Config { auth: auth::read(typed, &config, report), oidc: oidc::read(typed, report), ..config };
+    let config = Config { telemetry: telemetry::read(typed, report), ..config };
     if !typed.written.incomplete {
         listeners::check(typed, &config, report);
         peers::check(typed, &config, report);

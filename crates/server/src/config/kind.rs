@@ -2,6 +2,7 @@
 
 use super::address::{self, AddressError, Host, quoted};
 use super::quantity::{parse_duration, parse_size, show_duration, show_size};
+use super::telemetry::{RATIO_PARTS, parse_endpoint, parse_ratio};
 use super::{allowed, oidc, parse_token};
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -31,6 +32,10 @@ pub(super) enum Kind {
     Count { min: u64, max: u64 },
     /// A whole number, or `auto`.
     CountOrAuto { min: u64, max: u64 },
+    /// A fraction from 0 to 1, held in `RATIO_PARTS`.
+    Ratio,
+    /// The URL of an OTLP collector, or empty.
+    CollectorOrEmpty,
     /// A duration.
     Duration { min: Duration, max: Duration },
     /// A size in bytes.
@@ -110,6 +115,10 @@ impl Kind {
                         .map_err(|why| wrong(&format_args!("({bytes} bytes) {why}"))),
                 }
             }
+            Kind::Ratio => parse_ratio(text).map(Value::Number).map_err(|why| wrong(&why)),
+            Kind::CollectorOrEmpty if !text.is_empty() => {
+                parse_endpoint(text).map(|url| Value::Text(url.to_string())).map_err(str::to_owned)
+            }
             Kind::Duration { min, max } => {
                 let duration = parse_duration(text).map_err(|why| wrong(&why))?;
                 within(duration, min, max).map(Value::Duration).map_err(|why| wrong(&why))
@@ -151,6 +160,7 @@ impl Kind {
             // A secret, even if a letter of it is missing.
             Kind::TokenOrEmpty if !text.is_empty() && parse_token(text).is_none() => Err("this is no token".to_owned()),
             Kind::Path
+            | Kind::CollectorOrEmpty
             | Kind::Text
             | Kind::FileOrEmpty
             | Kind::Name
@@ -178,6 +188,8 @@ impl Kind {
                 format!("a size with its unit (B, MB, MiB, GB, GiB, …) from \"{min}\" to \"{max}\"")
             }
             Kind::Address => "an IP address and a port, such as \"127.0.0.1:6379\" or \"[::1]:6379\"".into(),
+            Kind::Ratio => "a number from 0 to 1, such as 0.01, or a percentage such as \"1%\"".into(),
+            Kind::CollectorOrEmpty => "a URL such as \"http://localhost:4318\", or nothing".into(),
             Kind::Path => "a path".into(),
             Kind::Text => "a text".into(),
             Kind::MasterKeyOrEmpty => {
@@ -210,6 +222,7 @@ impl Kind {
             Value::Number(bytes) if matches!(self, Kind::Size { .. } | Kind::SizeOrAuto { .. }) => {
                 toml_string(&show_size(*bytes))
             }
+            Value::Number(parts) if matches!(self, Kind::Ratio) => (*parts as f64 / RATIO_PARTS as f64).to_string(),
             Value::Number(count) => count.to_string(),
             Value::Auto => toml_string("auto"),
             Value::Duration(duration) => toml_string(&show_duration(*duration)),

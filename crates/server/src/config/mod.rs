@@ -35,6 +35,7 @@ mod record;
 mod reference;
 mod settings;
 mod source;
+mod telemetry;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -59,6 +60,7 @@ pub use record::check_name;
 pub(crate) use record::check_record;
 pub use reference::{annotated_default, markdown, plain_default};
 pub use source::Sources;
+pub use telemetry::{Collector, TelemetrySettings};
 pub(crate) use tls::certificate_warnings;
 pub use tls::{TlsMode, TlsSettings};
 pub use typed::default_memory_budget;
@@ -134,6 +136,8 @@ pub struct Config {
     pub encryption: EncryptionSettings,
     /// The provider of JWTs, if there is one.
     pub oidc: Option<OidcSettings>,
+    /// Traces and slow requests.
+    pub telemetry: TelemetrySettings,
     /// Addresses this node listens on; all different.
     pub listen: Listen,
     /// How others reach this node: its own record in `peers`, with its role. The first cluster map is made from `peers`, and has no roles.

@@ -2,6 +2,7 @@
 
 use super::error::{Origin, Report};
 use super::file::{self, Unreadable};
+use super::kind::Kind;
 use super::settings::{self, PEER_FIELDS, SETTINGS};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -233,6 +234,9 @@ fn value_text(key: &str, value: &DeValue<'_>) -> Option<String> {
         DeValue::Array(entries) if settings::find(key).is_some_and(|setting| setting.kind.is_list()) => {
             let entries: Option<Vec<_>> = entries.iter().map(|entry| scalar_text(entry.get_ref())).collect();
             Some(entries?.join(","))
+        }
+        DeValue::Float(number) if settings::find(key).is_some_and(|setting| matches!(setting.kind, Kind::Ratio)) => {
+            Some(number.as_str().to_owned())
         }
         scalar => scalar_text(scalar),
     }

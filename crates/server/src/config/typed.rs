@@ -159,6 +159,7 @@ impl<'a> Typed<'a> {
             tls: self.tls(),
             auth: super::AuthSettings::default(),
             oidc: None,
+            telemetry: super::TelemetrySettings::default(),
             encryption: super::encryption::read(self),
             node: NodeId(node),
             cluster,

@@ -10,6 +10,7 @@ use super::status::{internal, is_refusal, no_keyspace, of, of_fault, of_text};
 use super::watch::Watching;
 use crate::mailbox::{Delivery, Mailbox, Waiter, Wakes};
 use crate::node::Node;
+use crate::trace::TraceContext;
 use crate::{clock, login};
 use axum::http::HeaderMap;
 use bytes::Bytes;
@@ -73,6 +74,8 @@ pub struct Call {
     pub(super) need: Need,
     pub(super) user: User,
     choice: Option<Arc<Choice>>,
+    /// The caller's span.
+    pub(super) trace_parent: Option<TraceContext>,
 }
 
 impl Api {
@@ -165,6 +168,9 @@ impl Api {
 
     async fn try_answer(&self, work: Coordinate, freshness: Freshness) -> Result<(Reply, u64), Fault> {
         let node = &*self.node;
+        if node.config.telemetry.records_keys {
+            super::trace::record_key(&work);
+        }
         let bytes = work.size_bytes();
         let _memory = if bytes >= LARGE_BYTES { Some(self.admit(bytes)?) } else { None };
         if node.is_refusing() {
@@ -272,6 +278,7 @@ impl Call {
             token,
             client: client.clone(),
             choice,
+            trace_parent: TraceContext::from_headers(headers),
             method: "",
             need: Need::Root,
             user: User::Unverified,

@@ -45,6 +45,7 @@ mod snapshot;
 mod splice;
 mod status;
 mod streams;
+mod trace;
 mod traffic;
 mod unary;
 mod watch;

@@ -16,6 +16,7 @@ use super::meter::Handling;
 use super::permit::Need;
 use super::port::Port;
 use super::status::{internal, of};
+use super::trace::traced;
 use super::unary::{self, Outgoing};
 use super::websocket;
 use crate::net::Guard;
@@ -213,13 +214,17 @@ impl Methods {
         let run = move |call: Result<Call, Status>, request: Q| {
             let (handling, method) = (Handling::begin(&counted, &call), method.clone());
             async move {
-                let run = async move {
+                let origin = call.as_ref().ok().map(|call| (call.api.clone(), call.trace_parent));
+                let run = std::pin::pin!(async move {
                     let call = call?.with_leader()?.admit(name, need).await?;
                     let mut answer = unless_revoked(&call, false, method(call.clone(), request)).await?;
                     call.api.complete(&mut answer);
                     Ok(answer)
+                });
+                let answer: Result<A, Status> = match &origin {
+                    Some((api, parent)) => traced(api, name, *parent, run).await,
+                    None => run.await,
                 };
-                let answer: Result<A, Status> = run.await;
                 handling.end(answer.as_ref().err());
                 answer
             }

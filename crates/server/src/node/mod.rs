@@ -16,6 +16,7 @@ mod reports;
 mod requests;
 mod return_paths;
 mod rewriting;
+mod traces;
 mod users;
 mod version;
 
@@ -32,6 +33,7 @@ pub use queries::count_expiring_keys;
 pub use reads::serve_long_reads;
 pub use reports::{Gathered, Reporting};
 pub use rewriting::finish_rewrites;
+pub use traces::{TIMELINES_TOPIC, assemble_traces};
 pub use users::{learn_users, users_in};
 pub use version::acknowledge_versions;
 
@@ -42,6 +44,7 @@ use crate::link::Peers;
 use crate::login_limits::LoginLimits;
 use crate::mailbox::{Waiter, Wakes};
 use crate::net::Transport;
+use crate::trace::Tracer;
 use cluster::{Changes, Fitness, Order, Pause, PeerMessage, Publication};
 use queries::Queries;
 use reads::LongReads;
@@ -94,6 +97,8 @@ pub struct Node {
     pub(crate) reporter: std::sync::OnceLock<reports::Reporter>,
     /// The memory budget.
     pub memory: Memory,
+    /// Traces and slow requests.
+    pub tracer: Tracer,
     /// Reads that run from snapshots.
     pub long_reads: LongReads,
     /// The version of the current cluster map, for tasks that follow it.
@@ -175,6 +180,7 @@ impl Node {
             memory,
             transport,
             keys,
+            tracer: Tracer::new(&config.telemetry, workers.len()),
             long_reads: LongReads::new(config.limits.memory.total_bytes),
             map_version: watch::Sender::new(shared.table().map.version),
             unavailable_closes: requests::UnavailableCloses::default(),

@@ -6,6 +6,7 @@
 use super::Node;
 use crate::clock;
 use crate::mailbox::{Answer, Waiter, Wakes};
+use crate::trace::Hop;
 use cluster::NamespaceId;
 use command::Fault;
 use node::SnapshotRead;
@@ -72,7 +73,10 @@ impl LongReads {
 
 impl Node {
     /// Queues a long read. A peer is told that it waits, so that it does not give up at the request's deadline.
-    pub fn read_long(&self, to: Waiter, read: Box<SnapshotRead>, wakes: &mut Wakes) {
+    pub fn read_long(&self, mut to: Waiter, read: Box<SnapshotRead>, wakes: &mut Wakes) {
+        if *to.hop_mut() == Hop::None {
+            to.stamp_queued(read.shard, clock::now());
+        }
         let reads = &self.long_reads;
         let Ok(place) = reads.places.clone().try_acquire_owned() else {
             return self.refuse(to, Fault::Overloaded, wakes);
@@ -105,7 +109,7 @@ pub async fn serve_long_reads(node: Arc<Node>) {
     }
 }
 
-async fn serve(node: Arc<Node>, job: Job, own_turns: Arc<Semaphore>) {
+async fn serve(node: Arc<Node>, mut job: Job, own_turns: Arc<Semaphore>) {
     let turn = async {
         let turns = (own_turns.acquire().await, node.long_reads.turns.acquire().await);
         if !node.memory.is_free(0) {
@@ -120,7 +124,9 @@ async fn serve(node: Arc<Node>, job: Job, own_turns: Arc<Semaphore>) {
     let (node, has_turn) = (node.clone(), turns.is_some());
     // The reply counts against the budget before the turn passes on. This fails only when the runtime ends.
     let _ = tokio::task::spawn_blocking(move || {
+        let start = clock::now();
         let answer = if has_turn { run(&node, &job) } else { Err(Fault::Overloaded) };
+        node.trace_long_read(&mut job.to, start);
         let mut wakes = Wakes::default();
         node.answer(job.to, answer, job.read.index, &mut wakes);
         wakes.finish(&node.peers);

@@ -4,6 +4,7 @@
 use super::Node;
 use crate::clock;
 use crate::mailbox::{Answer, Delivery, Mailbox, Waiter, Wakes};
+use crate::trace::Hop;
 use cluster::{ForwardedReply, PeerMessage, Request, Unblock};
 use command::{Command, Fault};
 use gateway::{Blocked, RequestPath};
@@ -52,9 +53,11 @@ impl Node {
     }
 
     /// Hands tasks to a worker with one send. If its queue is full, all are refused.
-    pub fn submit_local(&self, worker: usize, tasks: Vec<Task<Waiter>>, wakes: &mut Wakes) {
+    pub fn submit_local(&self, worker: usize, mut tasks: Vec<Task<Waiter>>, wakes: &mut Wakes) {
         let inbox = &self.workers[worker];
         if inbox.tasks.admit(tasks.len()) {
+            let now = clock::now();
+            tasks.iter_mut().for_each(|task| task.to.stamp_queued(task.request.shard, now));
             inbox.state.send(StateInput::Tasks(tasks));
         } else {
             tasks.into_iter().for_each(|task| self.refuse(task.to, Fault::Overloaded, wakes));
@@ -129,6 +132,7 @@ impl Node {
         }
         let mut refused = Vec::new();
         for (to, mut messages) in forwards {
+            stamp_forwarded(dispatcher, to, &messages);
             for id in self.peers.send_all(to, &mut messages) {
                 dispatcher.replied(id, ForwardedReply::Failed(Fault::Overloaded), clock::now(), &mut refused);
             }
@@ -141,10 +145,10 @@ impl Node {
     /// Gives an answer to its waiter, with a log index that it is no newer than.
     pub fn answer(&self, to: Waiter, answer: Answer, index: u64, wakes: &mut Wakes) {
         match to {
-            Waiter::Client { mailbox, slot, part, .. } => {
+            Waiter::Client { mailbox, slot, part, hop, .. } => {
                 let large = answer.as_ref().ok().filter(|reply| reply.size_bytes() >= LARGE_BYTES);
                 let memory = large.map(|reply| self.memory.budget.reserve(reply.memory_bytes()));
-                wakes.deliver(mailbox, Delivery { slot, part, answer, index, memory });
+                wakes.deliver(mailbox, Delivery { slot, part, answer, index, memory, hop });
             }
             Waiter::Peer { node, id, client, .. } => {
                 self.forward_ended(node, client);
@@ -168,7 +172,7 @@ impl Node {
         drop(forwarded);
         let bytes = Some(request.work.size_bytes()).filter(|bytes| *bytes >= LARGE_BYTES);
         let _memory = bytes.map(|bytes| Arc::new(self.memory.budget.reserve(bytes * WRITE_COPIES)));
-        Waiter::Peer { node: from, id, client, shard: request.shard, _memory }
+        Waiter::Peer { node: from, id, client, shard: request.shard, _memory, hop: Hop::None }
     }
 
     fn forward_ended(&self, from: NodeId, client: u64) {
@@ -218,6 +222,18 @@ impl Node {
         for shard in blocked.candidate_shards(&self.shared.table()) {
             self.send_to_state(shard, StateInput::Unblock { shard, session, number, how });
             self.dispatch(wakes, |dispatcher, out| dispatcher.unblock(shard, session, number, how, out));
+        }
+    }
+}
+
+/// Tells the waiters of forwarded requests where and when they are sent.
+fn stamp_forwarded(dispatcher: &mut Dispatcher<Waiter>, node: NodeId, messages: &[PeerMessage]) {
+    let sent = clock::now();
+    for message in messages {
+        if let PeerMessage::Forward { id, request } = message
+            && let Some(waiter) = dispatcher.waiter_mut(*id)
+        {
+            *waiter.hop_mut() = Hop::Forwarded { node, shard: request.shard, id: *id, sent };
         }
     }
 }

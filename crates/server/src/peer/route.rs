@@ -4,6 +4,7 @@ use crate::clock;
 use crate::inbox::Hurry;
 use crate::mailbox::{Waiter, Wakes};
 use crate::node::Node;
+use crate::trace::Recorder;
 
 use cluster::Work;
 use cluster::{ForwardedReply, PeerMessage, Request};
@@ -25,6 +26,7 @@ pub struct Router {
     wakes: Wakes,
     table: Arc<RouteTable>,
     table_version: u64,
+    recorder: Recorder,
 }
 
 /// What one worker gets from a batch.
@@ -42,7 +44,8 @@ impl Router {
     pub fn new(node: Arc<Node>, from: NodeId) -> Router {
         let workers = node.workers.iter().map(|_| Batch::default()).collect();
         let (table_version, table) = (node.shared.version(), node.shared.table());
-        Router { node, from, workers, replies: Vec::new(), wakes: Wakes::default(), table, table_version }
+        let (wakes, recorder) = (Wakes::default(), Recorder::default());
+        Router { node, from, workers, replies: Vec::new(), wakes, table, table_version, recorder }
     }
 
     /// Takes one message.
@@ -137,9 +140,13 @@ impl Router {
         let handle = self.table.shards.get(&request.shard);
         let leader = handle.and_then(|handle| handle.leader());
         let readable = handle.filter(|_| request.work.is_read() && is_first());
-        match readable.map_or(Read::Pass, |handle| {
-            node::read(handle, &request, &self.node.memory.budget, clock::now(), clock::wall())
-        }) {
+        let (budget, now) = (&self.node.memory.budget, clock::now());
+        let read = readable.map_or(Read::Pass, |handle| node::read(handle, &request, budget, now, clock::wall()));
+        match read {
+            Read::Done(..) => self.recorder.read_directly(self.from, id, request.shard, now),
+            Read::Long(_) | Read::Pass => self.recorder.end_step(now),
+        }
+        match read {
             Read::Done(reply, index) => {
                 let is_large = reply.size_bytes() >= LARGE_BYTES;
                 self.reply(id, ForwardedReply::Done(reply, index));
@@ -156,7 +163,7 @@ impl Router {
             }
             Read::Pass => {
                 let to = self.node.forward_began(self.from, id, &request);
-                self.batch(request.shard).tasks.push(Task::new(request, clock::now(), to));
+                self.batch(request.shard).tasks.push(Task::new(request, now, to));
             }
         }
     }
@@ -172,6 +179,9 @@ impl Router {
 
     /// Hands the batch over.
     pub fn finish(&mut self) {
+        if !self.recorder.is_empty() {
+            self.recorder.flush(&self.node.tracer.journal, self.from.0 as usize, clock::now());
+        }
         for (at, batch) in self.workers.iter_mut().enumerate() {
             let inbox = &self.node.workers[at];
             if batch.raft > 0 && !inbox.raft.admit(batch.raft) {

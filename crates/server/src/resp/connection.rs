@@ -16,6 +16,7 @@ mod memory;
 mod output;
 mod paused;
 mod requests;
+mod trace;
 mod unavailable;
 
 use crate::clock;
@@ -127,12 +128,14 @@ struct ReplyOptions {
     request_bytes: usize,
     /// The connection is closed in place of the reply.
     hangs_up: bool,
+    /// Set on a request in flight that may be traced even if it is fast.
+    mark: Option<Box<trace::Mark>>,
 }
 
 impl ReplyOptions {
     /// The options of a reply that is already complete and not muted.
     fn plain(version: Version) -> ReplyOptions {
-        ReplyOptions { version, mute: false, call: None, request_bytes: 0, hangs_up: false }
+        ReplyOptions { version, mute: false, call: None, request_bytes: 0, hangs_up: false, mark: None }
     }
 }
 
@@ -169,6 +172,7 @@ pub struct Connection {
     export: Option<Box<PendingExport>>,
     memory: Reservation,
     admission: Admission,
+    tracing: trace::Tracing,
     /// The size of the requests in flight.
     in_flight_bytes: usize,
     /// Whether the latest reply was large. The next one may well be, so reads are sent one at a time.
@@ -206,6 +210,7 @@ impl Connection {
             hold: None,
             export: None,
             admission: Admission::Small,
+            tracing: trace::Tracing::new(&node),
             in_flight_bytes: 0,
             had_large_reply: false,
             table_version: node.shared.version(),
@@ -502,7 +507,9 @@ impl Connection {
     /// Times the commands that were answered since the clock was last read.
     fn end_batch(&mut self, wall: WallMs) {
         if self.state.has_untimed_calls() {
-            self.state.end_batch(clock::now(), wall, &self.node.gateway);
+            let now = clock::now();
+            self.trace_batch(now);
+            self.state.end_batch(now, wall, &self.node.gateway);
         }
     }
 
@@ -524,17 +531,20 @@ impl Connection {
                 ReplyOptions { hangs_up, ..ReplyOptions::plain(self.version()) },
             );
         }
+        if let Some(is_drawn) = self.wants_trace() {
+            return self.traced_command(args, is_drawn, now, wall);
+        }
         let outcome = self.state.command(args, Context { gateway: &self.node.gateway, table: &self.table, now, wall });
-        self.carry_out(outcome, now, wall);
+        self.carry_out(outcome, None, now, wall);
     }
 
-    fn carry_out(&mut self, outcome: Outcome, now: Mono, wall: WallMs) {
+    fn carry_out(&mut self, outcome: Outcome, mark: Option<Box<trace::Mark>>, now: Mono, wall: WallMs) {
         let Outcome { action, call, clock, deferred, mute, close } = outcome;
         self.closing |= close;
         if clock {
             self.end_batch(wall);
         }
-        let options = ReplyOptions { version: self.version(), mute, call, request_bytes: 0, hangs_up: false };
+        let options = ReplyOptions { version: self.version(), mute, call, request_bytes: 0, hangs_up: false, mark };
         match action {
             Action::Reply(reply) => return self.reply(reply, deferred, options),
             Action::Paused(command) => return self.pause(command, now),

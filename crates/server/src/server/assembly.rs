@@ -419,7 +419,7 @@ fn start_worker(
         level: node.shared.table().map.level,
         memory: node.memory.budget.clone(),
     };
-    let side = StateSide::new(node.id, config, boot.states, rng);
+    let side = StateSide::new(node.id, config, boot.states, rng).with_stamper(Waiter::stamp);
     let state = StateThread { node: node.clone(), worker, side, queue: queues.state, aides };
     let log = LogThread { node: node.clone(), worker, writer, queue: log_queue };
     Ok(Threads {
@@ -469,6 +469,7 @@ fn start_tasks(
     ));
     runtime.spawn(etcd.serve(listeners.etcd, None, clients_stopped));
     runtime.spawn(serve_long_reads(node.clone()));
+    runtime.spawn(crate::node::assemble_traces(node.clone()));
     runtime.spawn(crate::node::write_audit_log(node.clone()));
     runtime.spawn(crate::node::require_audit_log(node.clone()));
     runtime.spawn(crate::node::log_checkpoints(node.clone()));

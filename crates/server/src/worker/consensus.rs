@@ -5,6 +5,7 @@ use crate::inbox::{Hurry, Inbox};
 use crate::mailbox::Wakes;
 use crate::node::Node;
 use crate::node::STALL_LIMIT;
+use crate::trace::Recorder;
 use crate::worker::raft_meter::RaftMeter;
 use crate::worker::stage::{Machine, Stage};
 use node::{ConsensusInput, ConsensusOutput, ConsensusSide, StateEvent, StateInput};
@@ -86,7 +87,7 @@ impl<D: Disk + Clone> Machine<ConsensusInput> for ConsensusMachine<D> {
         }
         side.advance(now, out);
         self.meter.observe(node, out, now);
-        let wrote = self.effects.carry_out(out, node, self.worker, &self.log);
+        let wrote = self.effects.carry_out(out, node, self.worker, &self.log, now);
         if wrote { SYNC_WAIT } else { Duration::ZERO }
     }
 }
@@ -125,6 +126,7 @@ struct Effects {
     hurry: bool,
     persist: Vec<(u64, WriteSet)>,
     wakes: Wakes,
+    recorder: Recorder,
 }
 
 impl Effects {
@@ -135,6 +137,7 @@ impl Effects {
         node: &Node,
         worker: usize,
         log: &Inbox<(u64, WriteSet)>,
+        now: Mono,
     ) -> bool {
         let mut leaders = false;
         for output in out.drain(..) {
@@ -149,10 +152,12 @@ impl Effects {
                         leaders = true;
                     }
                     self.hurry |= !event.can_wait();
+                    self.recorder.consensus_event(&event, now);
                     self.state.push(StateInput::Event(event));
                 }
             }
         }
+        self.recorder.flush(&node.tracer.journal, worker, now);
         let wrote = !self.persist.is_empty();
         log.send_all(&mut self.persist, Hurry::Now);
         self.wakes.finish_round(&node.peers);

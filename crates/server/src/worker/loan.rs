@@ -3,6 +3,7 @@
 use crate::clock;
 use crate::mailbox::Waiter;
 use crate::node::Node;
+use crate::trace::Recorder;
 use node::{Loan, StateInput};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -28,11 +29,17 @@ pub struct LoanThread {
 impl LoanThread {
     /// Runs until all state threads have ended.
     pub fn run(self) {
+        let mut recorder = Recorder::default();
         loop {
             let Ok((worker, loan)) = self.queue.lock().recv() else { return };
             // Nobody would hear of it, and the process is waited for.
             if !self.node.is_stopping() {
-                let returned = loan.run(|| (clock::now(), clock::wall()));
+                let returned = loan.run(|| {
+                    let now = clock::now();
+                    recorder.begin_evaluation(now);
+                    (now, clock::wall())
+                });
+                recorder.flush(&self.node.tracer.journal, worker, clock::now());
                 self.node.workers[worker].state.send(StateInput::Returned(returned));
             }
         }

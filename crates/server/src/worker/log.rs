@@ -4,12 +4,13 @@ use crate::clock;
 use crate::inbox::{Hurry, Outlet, Round};
 use crate::node::HEADROOM_MIN_BYTES;
 use crate::node::Node;
+use crate::trace::Recorder;
 use node::ConsensusInput;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
-use stdx::ShardId;
+use stdx::{Mono, ShardId};
 use storage::Disk;
 use storage::log::{Damage, LogError, LogWriter, Record, WriteSet};
 
@@ -97,10 +98,11 @@ impl<D: Disk> LogThread<D> {
     /// Writes and syncs one round, before those in `waiting`. Without room it waits: what was promised to be persisted
     /// must be, in order, and new proposals are refused meanwhile. Only what frees space goes ahead.
     fn persist(&mut self, mut set: WriteSet, waiting: &mut VecDeque<Batch>, full: &mut bool) -> Result<(), LogError> {
+        let start = clock::now();
         loop {
             let bytes = set.records.iter().map(payload).sum();
             match self.timed(bytes, |writer| writer.append(&set)) {
-                Ok(()) => return self.sync(bytes),
+                Ok(()) => return self.sync(bytes).map(|()| self.record_sync(&set, start)),
                 Err(LogError::Full) => {
                     if self.node.is_stopping() {
                         return Err(LogError::Full);
@@ -138,6 +140,12 @@ impl<D: Disk> LogThread<D> {
             self.inbox().syncs.fetch_add(1, Relaxed);
         }
         done
+    }
+
+    fn record_sync(&self, set: &WriteSet, start: Mono) {
+        let (mut recorder, now) = (Recorder::default(), clock::now());
+        recorder.synced(set, start, now);
+        recorder.flush(&self.node.tracer.journal, self.worker, now);
     }
 
     /// Runs a disk operation on `bytes`, and publishes from when on it is overdue.

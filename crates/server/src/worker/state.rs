@@ -4,6 +4,7 @@ use crate::clock;
 use crate::inbox::{Hurry, Outlet, Round};
 use crate::mailbox::{Waiter, Wakes};
 use crate::node::Node;
+use crate::trace::Recorder;
 use crate::worker::pace::Pace;
 use crate::worker::{CopyQueue, LoanQueue};
 use node::{ConsensusInput, StateEvent, StateInput, StateOutput, StateSide, Task};
@@ -61,6 +62,7 @@ impl StateThread {
                 // Read after the input arrived, each time: the process may have been paused since the one before, and a
                 // lease that held then does not cover this request.
                 let (now, wall) = (clock::now(), clock::wall());
+                effects.recorder.begin_input(&input, now);
                 if let StateInput::Tasks(batch) = &input {
                     inbox.tasks.release(batch.len());
                     tasks += batch.len();
@@ -73,6 +75,7 @@ impl StateThread {
             }
             let (now, wall) = (clock::now(), clock::wall());
             pace.begins(tasks, now);
+            effects.recorder.begin_evaluation(now);
             if now >= tick_at {
                 tick_at = now + TICK;
                 side.handle(StateInput::Tick, now, wall, &mut out);
@@ -96,19 +99,22 @@ struct Effects {
     hurry: bool,
     bounced: Vec<(Task<Waiter>, Option<NodeId>)>,
     wakes: Wakes,
+    recorder: Recorder,
 }
 
 impl Effects {
     /// Returns whether something was proposed.
     fn carry_out(&mut self, out: &mut Vec<StateOutput<Waiter>>, node: &Node, worker: usize, aides: &Aides) -> bool {
-        let mut proposed = false;
+        let (mut proposed, now) = (false, clock::now());
+        self.recorder.flush(&node.tracer.journal, worker, now);
         if out.is_empty() {
             return proposed;
         }
         let table = node.shared.table();
         for output in out.drain(..) {
             match output {
-                StateOutput::Reply(to, answer) => {
+                StateOutput::Reply(mut to, answer) => {
+                    to.stamp_answered(now, &mut self.recorder);
                     let index = table.reply_index(to.shard());
                     node.answer(to, answer, index, &mut self.wakes);
                 }
@@ -149,6 +155,7 @@ impl Effects {
         if !self.bounced.is_empty() {
             node.bounced(std::mem::take(&mut self.bounced), &mut self.wakes);
         }
+        self.recorder.flush(&node.tracer.journal, worker, now);
         self.wakes.finish(&node.peers);
         let hurry = if std::mem::take(&mut self.hurry) { Hurry::Soon } else { Hurry::Later };
         node.workers[worker].send_and_step(&mut self.consensus, hurry);

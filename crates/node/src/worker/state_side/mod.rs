@@ -18,6 +18,7 @@ pub use transfer::{Copied, CopyTask, TransferConfig};
 
 use crate::io::{ConsensusInput, StateEvent, StateInput, StateOutput, Task};
 use crate::memory::MemoryBudget;
+use crate::milestone::Stamper;
 use crate::shared::ShardHandle;
 use cluster::placement::Rules;
 use cluster::{Control, Feature, Layout, Level, NamespaceId, NodeRecord, PeerMessage, Work};
@@ -92,6 +93,7 @@ pub struct StateSide<R> {
     span_at: Mono,
     /// The process ends: nothing is done any more.
     failed: bool,
+    stamper: Stamper<R>,
 }
 
 impl<R: Clone> StateSide<R> {
@@ -122,7 +124,15 @@ impl<R: Clone> StateSide<R> {
             draining: false,
             span_at: Mono(0),
             failed: false,
+            stamper: |_, _| {},
         }
+    }
+
+    /// Reports the progress of each task to its waiter.
+    #[must_use]
+    pub fn with_stamper(mut self, stamper: Stamper<R>) -> StateSide<R> {
+        self.shards.values_mut().for_each(|shard| shard.pending.stamper = stamper);
+        StateSide { stamper, ..self }
     }
 
     /// The only door in. What it leads to across shards appears at the next `advance`.
@@ -159,7 +169,8 @@ impl<R: Clone> StateSide<R> {
             StateInput::Level(level) => self.config.level = level,
             StateInput::Host(handle) => {
                 if let Some(replica) = handle.local.as_ref().map(|local| local.replica.clone()) {
-                    let shard = new_shard(self.node, &self.config, handle, replica);
+                    let mut shard = new_shard(self.node, &self.config, handle, replica);
+                    shard.pending.stamper = self.stamper;
                     self.shards.insert(shard.handle.id, shard);
                 }
             }

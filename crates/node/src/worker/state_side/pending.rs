@@ -3,6 +3,7 @@
 
 use super::shard::Told;
 use crate::io::Task;
+use crate::milestone::{Milestone, Stamper};
 use crate::worker::entry::Payload;
 use command::{Fault, Reply};
 use std::collections::VecDeque;
@@ -44,11 +45,13 @@ impl<R> Proposal<R> {
 #[derive(Debug)]
 pub struct Pending<R> {
     queue: VecDeque<Proposal<R>>,
+    /// Tells waiters of their progress.
+    pub stamper: Stamper<R>,
 }
 
 impl<R> Default for Pending<R> {
     fn default() -> Self {
-        Pending { queue: VecDeque::new() }
+        Pending { queue: VecDeque::new(), stamper: |_, _| {} }
     }
 }
 
@@ -103,9 +106,12 @@ impl<R> Pending<R> {
     }
 
     /// Joins the newest proposal of `term`: the answer leaves when that entry is applied.
-    pub fn join(&mut self, term: u64, waiter: Waiter<R>) -> Result<(), Waiter<R>> {
+    pub fn join(&mut self, term: u64, mut waiter: Waiter<R>) -> Result<(), Waiter<R>> {
         match self.queue.back_mut() {
             Some(p) if p.term == term => {
+                if let Some(index) = p.index {
+                    (self.stamper)(&mut waiter.task.to, Milestone::Proposed(index));
+                }
                 p.waiters.push(waiter);
                 Ok(())
             }
@@ -121,7 +127,9 @@ impl<R> Pending<R> {
             }
             if p.sequence < sequence + count {
                 assert_eq!(p.term, term, "a proposal is placed in the term it was made for");
-                p.index = Some(index + (p.sequence - sequence));
+                let at = index + (p.sequence - sequence);
+                p.index = Some(at);
+                p.waiters.iter_mut().for_each(|waiter| (self.stamper)(&mut waiter.task.to, Milestone::Proposed(at)));
             }
         }
     }

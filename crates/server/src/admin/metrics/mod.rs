@@ -36,6 +36,7 @@ const COLLECTORS: &[fn(&Node, &mut Registry)] = &[
     groups::collect,
     tls::collect,
     super::encryption::collect,
+    |node, metrics| node.tracer.collect(metrics),
 ];
 
 pub(super) async fn page(State(node): State<Arc<Node>>) -> Response {

@@ -54,7 +54,7 @@ impl Connection {
         let (now, wall) = self.refresh();
         let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
         let outcome = self.state.finish_login(*attempt, verdict, cx);
-        self.carry_out(outcome, now, wall);
+        self.carry_out(outcome, None, now, wall);
         self.end_batch(wall);
         self.submit();
     }

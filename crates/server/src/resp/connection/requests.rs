@@ -1,8 +1,9 @@
 //! A connection's requests to shards: sending them, receiving their answers, and cleaning up when it closes.
 
 use super::unavailable::unavailability;
-use super::{Connection, ReplyOptions};
+use super::{Connection, ReplyOptions, trace};
 use crate::mailbox::{Delivery, Waiter, Wakes};
+use crate::trace::{Hop, Leg};
 use cluster::{PeerMessage, Request, Unblock};
 use command::{Fault, SessionId};
 use gateway::{Finish, RequestPath};
@@ -46,7 +47,7 @@ impl Connection {
     }
 
     fn waiter(&self, shard: ShardId, slot: u64, part: u32) -> Waiter {
-        Waiter::Client { mailbox: self.mailbox.clone(), slot, part, shard }
+        Waiter::Client { mailbox: self.mailbox.clone(), slot, part, shard, hop: Hop::None }
     }
 
     /// Submits the batch's requests to the workers and the dispatcher.
@@ -69,7 +70,7 @@ impl Connection {
         let mut deliveries = std::mem::take(&mut self.deliveries);
         for delivery in deliveries.drain(..) {
             let is_refused = self.cannot_hold(&delivery);
-            let Delivery { slot, part, answer, index, memory } = delivery;
+            let Delivery { slot, part, answer, index, memory, hop } = delivery;
             let answer = if is_refused { Err(Fault::Overloaded) } else { answer };
             self.had_large_reply = memory.is_some();
             let may_hang_up = answer.is_err() && self.closes_when_unavailable();
@@ -78,6 +79,10 @@ impl Connection {
                 done.options.hangs_up = may_hang_up && unavailability(done.reply).is_some();
                 self.closing |= done.options.hangs_up;
                 if let Some(call) = done.options.call.take() {
+                    if done.options.mark.is_some() || self.node.tracer.is_slow(call.began(), now) {
+                        let (mark, leg) = (done.options.mark.take(), Leg { hop, end: now });
+                        trace::finish(&self.node, &self.state, &call, mark, done.reply, leg);
+                    }
                     self.state.finish_call(call, done.reply, done.refused, now, wall, &self.node.gateway);
                 }
             }

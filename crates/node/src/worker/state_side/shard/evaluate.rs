@@ -2,6 +2,7 @@
 
 use super::{Shard, Step, told};
 use crate::io::{StateOutput, Task};
+use crate::milestone::Milestone;
 use crate::read::Attempt;
 use crate::shared::Local;
 use cluster::{Control, Freshness, Layout, Principal, RestoreStep, Work};
@@ -22,7 +23,7 @@ impl<R: Clone> Shard<R> {
     /// Evaluates a task, and answers it or leaves it with the entry or the wait that its answer depends on.
     pub(super) fn evaluate(
         &mut self,
-        task: Task<R>,
+        mut task: Task<R>,
         now: Mono,
         wall: WallMs,
         rng: &mut Rng,
@@ -36,6 +37,7 @@ impl<R: Clone> Shard<R> {
             out.push(StateOutput::Reply(task.to, Err(self.lateness(now))));
             return Ok(());
         }
+        (self.pending.stamper)(&mut task.to, Milestone::Evaluating(now));
         let Some(task) = self.keep(task, out) else { return Ok(()) };
         let Some(task) = self.admit_during_restore(task, now, wall, rng, out)? else { return Ok(()) };
         let Some(task) = self.admit_once(task, now, rng, out)? else { return Ok(()) };
