@@ -33,7 +33,7 @@ OPERATIONS = {
     # IssueCertificate takes a join token in its body; the part secure-setup checks that.
     "public": "Live Ready GetCa IssueCertificate",
     "login": "WhoAmI ChangePassword",
-    "view": """QueryHistory GetHot
+    "view": """QueryHistory GetHot ListSlowRequests
         ListRestores ListBackups Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings
         GetEncryption""",
     "operate": "CreateNamespace UpdateNamespace RunCommand StartCheck ProbeLeader",

@@ -37,6 +37,8 @@ pub enum Need {
     Vault,
     /// A Python environment with moto, a local AWS KMS.
     Moto,
+    /// A Python environment with OpenTelemetry's protobuf messages and a gRPC client.
+    OtlpMessages,
     /// etcd and etcdctl.
     Etcd,
     /// The same in version 3.5; Debian 12 has 3.4.
@@ -137,6 +139,7 @@ fn provide(need: Need) -> Outcome {
         Need::Minio => conda::MINIO.install(),
         Need::Vault => conda::VAULT.install(),
         Need::Moto => downloads::KMS.create(),
+        Need::OtlpMessages => downloads::OTLP.create(),
         Need::LaterEtcd => downloads::later_etcd(),
         Need::Ruff => downloads::RUFF.create(),
         Need::PythonClients => downloads::CLIENTS.create(),
@@ -193,6 +196,7 @@ pub fn python(needs: &[Need]) -> OsString {
         (Need::JobQueues, downloads::JOBS),
         (Need::Patroni, downloads::PATRONI),
         (Need::Moto, downloads::KMS),
+        (Need::OtlpMessages, downloads::OTLP),
         (Need::EtcdClients, downloads::ETCD_CLIENTS),
         (Need::Schemathesis, downloads::SCHEMATHESIS),
         (Need::PythonClients, downloads::CLIENTS),

@@ -81,6 +81,7 @@ pub const PARTS: &[Part] = &[
     gate("tls-rotation", Py("tls_rotation"), &[Binary], "a move to TLS, new certificates and a new CA, under load"),
     gate("encryption", Py("encryption"), &[Etcd, Binary], "no marker in an encrypted node's files; rotation; wrong keys"),
     gate("gateways", Py("gateways"), &[Etcd, Binary], "gateways killed and added under load; storage and control nodes"),
+    gate("traces", Py("traces"), &[OtlpMessages, Binary], "traces across nodes, slow requests, and a collector that fails"),
     gate("namespaces", Py("namespaces"), &[PythonClients, Etcd, Binary], "tenants see nothing of each other; logins, ports, deletion"),
     gate("consistency", Py("consistency"), &[Etcd, Binary], "consistency levels and tokens, also on a node that is cut off"),
     gate("one-server", Py("one_server"), &[Binary], "clients, subscribers, settings and INFO span the nodes; Sentinel"),
@@ -166,5 +167,6 @@ pub const PARTS: &[Part] = &[
     long("recovery", Py("recovery"), &[PythonClients, Binary], "two of five nodes go on after losing the majority"),
     long("install", Py("install"), &[Redis, UnicodeData, Packages], "the tarball, the .deb and cargo install"),
     long("migration-full", Py("migration full-disk"), &[Root, Binary], "an engine that cannot be migrated for lack of space"),
+    long("traces-mixed", Py("traces mixed"), &[OtlpMessages, Binary, OldBinary], "tracing beside a node of the last release"),
     long("upgrade", Py("upgrade"), &[Binary, OldBinary], "a rolling upgrade from the last release, under load"),
 ];
