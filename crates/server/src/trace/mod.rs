@@ -31,7 +31,6 @@ mod tracer;
 pub use context::TraceContext;
 pub use exporter::Exporter;
 pub use hop::{Hop, Milestones};
-pub use journal::Journal;
 pub use recorder::Recorder;
 pub use request::{Details, Leg, Operation, Request, Sampling, redis_error_code, shown_key};
 pub use scope::{Scope, note_key, note_leg};
