@@ -26,6 +26,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("tls", &["stdx"]),
     ("oidc", &["stdx"]),
     ("audit", &["stdx"]),
+    ("alerts", &["stdx"]),
     ("backup", &["cluster", "command", "encryption", "storage", "stdx"]),
     ("remote", &["backup", "encryption", "tls", "stdx"]),
     // It translates its admin commands into those of the cluster map, for the server and for nodes of an earlier release.
@@ -51,6 +52,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "server",
         &[
             "access",
+            "alerts",
             "api",
             "audit",
             "backup",
@@ -78,6 +80,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "sim",
         &[
+            "alerts",
             "audit",
             "backup",
             "encryption",

@@ -11,6 +11,7 @@ const CORE: &[&str] = &[
     "bolt",
     "command",
     "access",
+    "alerts",
     "audit",
     "backup",
     "encryption",

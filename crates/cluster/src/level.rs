@@ -168,6 +168,7 @@ impl ClusterMap {
             Order::Backup { .. } => Feature::Backups,
             Order::Merge { .. } => Feature::Merges,
             Order::Audit { .. } => Feature::Audit,
+            Order::Alerts { .. } => Feature::Observability,
             Order::Restore { .. } => Feature::Backups,
             Order::Reside { .. } => Feature::Residency,
             Order::CreateNamespace { settings, .. } | Order::SetNamespace { settings, .. }

@@ -16,6 +16,7 @@
 //! Not here: Raft itself (`consensus`), how frames are encoded (`protocol`), who executes a change (`node`).
 
 mod admission;
+mod alerts;
 mod audit;
 mod backup;
 mod clients;
@@ -45,6 +46,7 @@ pub mod upgrade;
 pub mod vitals;
 
 pub use admission::{Admission, Applicant, Invitation, TOKEN_SECRET_BYTES, Token};
+pub use alerts::{AlertChange, AlertOverrides, AlertPolicy, Silence};
 pub use audit::{AuditChange, AuditPolicy, AuditRule};
 pub use backup::{BackupChange, BackupEnd, BackupJob, BackupKey, BackupSchedule, BackupSpec, Backups, CutStep, Marked};
 pub use clients::{ClientMessage, Query, SettingUpdate, SubscriberCount, SubscriptionKind};

@@ -1,6 +1,7 @@
 //! The cluster map: nodes, namespaces and shards, as one versioned value held in the system shard.
 
 use crate::admission::{Admission, is_zero};
+use crate::alerts::AlertPolicy;
 use crate::audit::AuditPolicy;
 use crate::backup::Backups;
 use crate::keyspace::Retention;
@@ -270,6 +271,9 @@ pub struct ClusterMap {
     /// What the audit log records and keeps.
     #[serde(default, skip_serializing_if = "AuditPolicy::is_default")]
     pub audit: AuditPolicy,
+    /// The thresholds and silences of the built-in alerts.
+    #[serde(default, skip_serializing_if = "AlertPolicy::is_default")]
+    pub alerts: AlertPolicy,
     /// The running restores. Their numbers are drawn from those of shards.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restores: BTreeMap<u32, RestoreRecord>,

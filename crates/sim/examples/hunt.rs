@@ -13,9 +13,10 @@ fn main() -> Result<(), String> {
     // The core's assertions are checkers, too; their words are in the line that is printed.
     std::panic::set_hook(Box::new(|_| {}));
     for (run, seed) in (1..=seeds).zip(first..) {
-        if let Some(failure) = sim::run_seed(seed).failure {
+        let in_cluster = || sim::run_seed(seed).failure.map(|failure| failure.to_string());
+        if let Some(what) = sim::alerting::run(seed).err().or_else(in_cluster) {
             let used = clock_gettime(ClockId::ProcessCPUTime);
-            let (what, milliseconds) = (failure.to_string(), used.tv_sec * 1000 + used.tv_nsec / 1_000_000);
+            let milliseconds = used.tv_sec * 1000 + used.tv_nsec / 1_000_000;
             println!("caught {seed} {run} {milliseconds} {}", what.lines().next().unwrap_or_default());
             return Ok(());
         }

@@ -16,6 +16,7 @@
 //! Not here: anything that decides about data, and what clients do and how it is judged (`workload`). A bug found here is in
 //! the core or in this shell, and a seed reproduces it.
 
+pub mod alerting;
 mod atlas;
 mod batch;
 mod fault;

@@ -46,6 +46,12 @@ pub enum Refusal {
     /// The limit on audit rules is reached.
     #[error("there can be at most {0} audit rules")]
     TooManyAuditRules(usize),
+    /// There is no such silence.
+    #[error("there is no silence {0}")]
+    NoSilence(u64),
+    /// The limit on silences is reached.
+    #[error("there can be at most {0} silences")]
+    TooManySilences(usize),
     /// There is no such namespace.
     #[error("there is no namespace {0:?}")]
     NoNamespace(String),

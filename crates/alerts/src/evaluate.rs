@@ -1,0 +1,249 @@
+//! The rules' conditions, as pure functions of the facts.
+
+use crate::{Alert, Facts, Rule, Shard, Topology};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Fewer errors in a minute are no rate, however few requests there were.
+const ERRORS_MIN: u64 = 10;
+/// The shards or namespaces that a summary names.
+const NAMED_MAX: usize = 5;
+const DAY_SECONDS: f64 = 86_400.0;
+
+/// An alert whose condition holds.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Condition {
+    /// The alert.
+    pub alert: Alert,
+    /// What was last observed.
+    pub summary: String,
+    /// When it was first observed.
+    pub since_ms: u64,
+}
+
+/// The result of evaluating one alert.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Verdict {
+    /// The condition holds, with this summary.
+    Holds(String),
+    Clear,
+    /// The node that would know has not reported. The alert stays as it is.
+    Unknown,
+}
+
+fn verdict(holds: bool, summary: impl FnOnce() -> String) -> Verdict {
+    if holds { Verdict::Holds(summary()) } else { Verdict::Clear }
+}
+
+/// The cluster as the nodes that reported see it.
+pub(crate) struct Cluster<'a> {
+    topology: &'a Topology,
+    facts: BTreeMap<u64, &'a Facts>,
+    /// The nodes that reported, and those that they reach.
+    up: BTreeSet<u64>,
+}
+
+impl<'a> Cluster<'a> {
+    pub fn new(topology: &'a Topology, facts: BTreeMap<u64, &'a Facts>) -> Cluster<'a> {
+        let up = facts.keys().chain(facts.values().flat_map(|facts| &facts.reaches)).copied().collect();
+        Cluster { topology, facts, up }
+    }
+
+    /// The verdict on each alert of a rule.
+    pub fn evaluate(&self, rule: Rule, threshold: f64) -> Vec<(Alert, Verdict)> {
+        let of_cluster = |verdict| vec![(Alert { rule, node: None }, verdict)];
+        let of_nodes = |judge: fn(u64, &Facts, f64) -> Verdict| {
+            let verdict = |node| self.facts.get(&node).map_or(Verdict::Unknown, |facts| judge(node, facts, threshold));
+            self.topology.nodes().map(|node| (Alert { rule, node: Some(node) }, verdict(node))).collect()
+        };
+        match rule {
+            Rule::NodeDown => {
+                let down = |node: u64| verdict(!self.up.contains(&node), || format!("Node {node} is unreachable."));
+                self.topology.members.iter().map(|node| (Alert { rule, node: Some(*node) }, down(*node))).collect()
+            }
+            Rule::ShardUnavailable => of_cluster(self.shards(Self::is_unavailable, threshold, "unavailable")),
+            Rule::ShardUnderReplicated => {
+                of_cluster(self.shards(Self::is_under_replicated, threshold, "under-replicated"))
+            }
+            Rule::DiskFilling => of_nodes(disk_filling),
+            Rule::SlowDisk => of_nodes(slow_disk),
+            Rule::ReplicasDiffer => of_cluster(self.replicas_differ(threshold)),
+            Rule::BackupLate => of_cluster(self.backup_late(threshold)),
+            Rule::CertificateExpiring => of_nodes(certificate_expiring),
+            Rule::ErrorRate => of_cluster(self.error_rate(threshold)),
+        }
+    }
+
+    fn shards(&self, is_affected: fn(&Self, &Shard) -> bool, threshold: f64, state: &str) -> Verdict {
+        let affected: Vec<&Shard> = self.topology.shards.iter().filter(|shard| is_affected(self, shard)).collect();
+        verdict(!affected.is_empty() && affected.len() as f64 >= threshold, || {
+            let namespaces: BTreeSet<&str> = affected.iter().map(|shard| shard.namespace.as_str()).collect();
+            let (count, all) = (affected.len(), self.topology.shards.len());
+            let (verb, up) = (if count == 1 { "is" } else { "are" }, self.topology.members.intersection(&self.up));
+            let nodes = format!("{} of {} nodes can be reached", up.count(), self.topology.members.len());
+            format!("{count} of {all} shards {verb} {state}, in {}; {nodes}.", listed(namespaces.iter()))
+        })
+    }
+
+    /// An idle leader does not notice that it has lost its majority, so its claim alone proves nothing.
+    fn is_unavailable(&self, shard: &Shard) -> bool {
+        let has_majority = |nodes: &[u64]| 2 * nodes.iter().filter(|node| self.up.contains(node)).count() > nodes.len();
+        let may_lead =
+            |node: &u64| self.facts.get(node).map_or(self.up.contains(node), |f| f.leads.contains(&shard.id));
+        !(has_majority(&shard.replicas) || has_majority(&shard.targets))
+            || !shard.replicas.iter().chain(&shard.targets).any(may_lead)
+    }
+
+    fn is_under_replicated(&self, shard: &Shard) -> bool {
+        let is_intact = |node: &&u64| {
+            self.up.contains(node) && self.facts.get(node).is_none_or(|facts| !facts.incomplete.contains(&shard.id))
+        };
+        shard.replicas.iter().filter(is_intact).count() < shard.wanted.max(shard.replicas.len())
+    }
+
+    fn replicas_differ(&self, threshold: f64) -> Verdict {
+        let shards: BTreeSet<u32> = self.facts.values().flat_map(|facts| &facts.differing).copied().collect();
+        if !shards.is_empty() && shards.len() as f64 >= threshold {
+            Verdict::Holds(format!("Replicas differ in {}.", listed(shards.iter().map(|id| format!("shard {id}")))))
+        } else if self.topology.members.iter().all(|node| self.facts.contains_key(node)) {
+            Verdict::Clear
+        } else {
+            Verdict::Unknown
+        }
+    }
+
+    fn backup_late(&self, threshold: f64) -> Verdict {
+        match self.facts.values().filter_map(|facts| facts.backup_lag_seconds).min() {
+            _ if !self.topology.has_backup_schedule => Verdict::Clear,
+            None => Verdict::Unknown,
+            Some(lag) => verdict(lag as f64 >= threshold, || format!("Writes of the last {lag} s are not backed up.")),
+        }
+    }
+
+    fn error_rate(&self, threshold: f64) -> Verdict {
+        let sum = |count: fn(&Facts) -> u64| self.facts.values().map(|facts| count(facts)).fold(0, u64::saturating_add);
+        let errors = sum(|facts| facts.errors);
+        let requests = sum(|facts| facts.requests).max(errors);
+        let percent = 100.0 * errors as f64 / requests.max(1) as f64;
+        verdict(errors >= ERRORS_MIN && percent >= threshold, || {
+            format!("{percent:.1}% of the requests of the last minute failed ({errors} of {requests}).")
+        })
+    }
+}
+
+fn disk_filling(node: u64, facts: &Facts, threshold: f64) -> Verdict {
+    let Some(disk) = facts.disk else { return Verdict::Unknown };
+    let percent = 100.0 * disk.used_bytes as f64 / disk.used_bytes.saturating_add(disk.free_bytes).max(1) as f64;
+    verdict(disk.is_full || percent >= threshold, || {
+        let effect = if disk.is_full { ", and the node takes no writes" } else { "" };
+        format!("The disk of node {node} is {percent:.0}% full; {} MiB are free{effect}.", disk.free_bytes >> 20)
+    })
+}
+
+fn slow_disk(node: u64, facts: &Facts, threshold: f64) -> Verdict {
+    let seconds = facts.sync_seconds;
+    verdict(seconds > 0.0 && seconds >= threshold, || format!("A log sync takes {seconds:.3} s on node {node}."))
+}
+
+fn certificate_expiring(node: u64, facts: &Facts, threshold: f64) -> Verdict {
+    let Some(certificate) = facts.certificate else { return Verdict::Clear };
+    let days = certificate.seconds_left as f64 / DAY_SECONDS;
+    let which = if certificate.is_authority { "A CA" } else { "The certificate" };
+    verdict(days <= threshold, || match certificate.seconds_left {
+        0 => format!("{which} of node {node} has expired."),
+        _ => format!("{which} of node {node} expires in {days:.1} days."),
+    })
+}
+
+/// `a, b, c and 4 more`.
+fn listed(names: impl ExactSizeIterator<Item: ToString>) -> String {
+    let more = names.len().saturating_sub(NAMED_MAX);
+    let named = names.take(NAMED_MAX).map(|name| name.to_string()).collect::<Vec<_>>().join(", ");
+    if more == 0 { named } else { format!("{named} and {more} more") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Certificate, Disk};
+
+    type Reports = BTreeMap<u64, Facts>;
+
+    /// Changes a healthy cluster of three nodes and one shard, and compares the summaries of all alerts that hold.
+    #[track_caller]
+    fn check(change: impl FnOnce(&mut Topology, &mut Reports), expected: &[&str]) {
+        let shard = Shard { id: 7, namespace: "shop".into(), replicas: vec![1, 2, 3], targets: vec![], wanted: 3 };
+        let mut topology = Topology { members: [1, 2, 3].into(), shards: vec![shard], ..Topology::default() };
+        let mut reports: Reports = (1..=3).map(|node| (node, Facts::default())).collect();
+        first(&mut reports).leads.insert(7);
+        change(&mut topology, &mut reports);
+        let cluster = Cluster::new(&topology, reports.iter().map(|(node, facts)| (*node, facts)).collect());
+        let verdicts = Rule::all().flat_map(|rule| cluster.evaluate(rule, rule.defaults().threshold.unwrap_or(0.0)));
+        let holding = verdicts.filter_map(|(_, verdict)| if let Verdict::Holds(s) = verdict { Some(s) } else { None });
+        assert_eq!(holding.collect::<Vec<_>>(), expected);
+    }
+
+    fn first(reports: &mut Reports) -> &mut Facts {
+        reports.get_mut(&1).unwrap()
+    }
+
+    #[test]
+    fn nodes_and_shards() {
+        check(|_, _| {}, &[]);
+        check(|topology, _| topology.gateways = [10].into(), &[]);
+        let short = |up| format!("1 of 1 shards is under-replicated, in shop; {up} of 3 nodes can be reached.");
+        let lost = |up| format!("1 of 1 shards is unavailable, in shop; {up} of 3 nodes can be reached.");
+        check(|_, reports| reports.retain(|node, _| *node < 3), &["Node 3 is unreachable.", &short(2)]);
+        let alone = ["Node 2 is unreachable.", "Node 3 is unreachable.", &lost(1), &short(1)];
+        check(|_, reports| reports.retain(|node, _| *node == 1), &alone);
+        check(|_, reports| first(reports).leads.clear(), &[&lost(3)]);
+        check(|_, reports| first(reports).incomplete = [7].into(), &[&short(3)]);
+        check(|topology, _| topology.shards[0].wanted = 5, &[&short(3)]);
+    }
+
+    #[test]
+    fn a_node_that_another_one_reaches_is_up_and_may_lead() {
+        let through_node_2 = |_: &mut Topology, reports: &mut Reports| {
+            reports.remove(&1);
+            reports.get_mut(&2).unwrap().reaches.insert(1);
+        };
+        check(through_node_2, &[]);
+    }
+
+    #[test]
+    fn disks() {
+        let disk = |used: u64, is_full| Some(Disk { used_bytes: used << 20, free_bytes: (100 - used) << 20, is_full });
+        check(|_, reports| first(reports).disk = disk(84, false), &[]);
+        let filling = "The disk of node 1 is 85% full; 15 MiB are free.";
+        check(|_, reports| first(reports).disk = disk(85, false), &[filling]);
+        let full = "The disk of node 1 is 50% full; 50 MiB are free, and the node takes no writes.";
+        check(|_, reports| first(reports).disk = disk(50, true), &[full]);
+        check(|_, reports| first(reports).sync_seconds = 0.09, &[]);
+        check(|_, reports| first(reports).sync_seconds = 0.25, &["A log sync takes 0.250 s on node 1."]);
+        check(|_, reports| first(reports).differing = [7].into(), &["Replicas differ in shard 7."]);
+    }
+
+    #[test]
+    fn backups_certificates_and_errors() {
+        let late = |is_scheduled, lag| {
+            move |topology: &mut Topology, reports: &mut Reports| {
+                (topology.has_backup_schedule, first(reports).backup_lag_seconds) = (is_scheduled, Some(lag));
+            }
+        };
+        check(late(true, 899), &[]);
+        check(late(false, 900), &[]);
+        check(late(true, 900), &["Writes of the last 900 s are not backed up."]);
+        let left = |days: u64, is_authority| Some(Certificate { seconds_left: days * 86_400, is_authority });
+        check(|_, reports| first(reports).certificate = left(15, false), &[]);
+        check(|_, reports| first(reports).certificate = left(3, true), &["A CA of node 1 expires in 3.0 days."]);
+        check(|_, reports| first(reports).certificate = left(0, false), &["The certificate of node 1 has expired."]);
+        let failing = |errors, requests| {
+            move |_: &mut Topology, reports: &mut Reports| {
+                *first(reports) = Facts { errors, requests, ..first(reports).clone() }
+            }
+        };
+        check(failing(9, 9), &[]);
+        check(failing(49, 1_000), &[]);
+        check(failing(50, 1_000), &["5.0% of the requests of the last minute failed (50 of 1000)."]);
+    }
+}

@@ -1,0 +1,85 @@
+//! The inputs of the rules.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// What one node measures about itself.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Facts {
+    /// The other nodes whose heartbeats it gets.
+    pub reaches: BTreeSet<u64>,
+    /// The shards that it leads.
+    pub leads: BTreeSet<u32>,
+    /// The shards whose replica on this node is quarantined or waits for a snapshot.
+    pub incomplete: BTreeSet<u32>,
+    /// The shards whose last consistency check failed.
+    pub differing: BTreeSet<u32>,
+    /// The disk of its data directory, if it has one and has measured it.
+    pub disk: Option<Disk>,
+    /// The mean time of its recent log syncs, or the age of the current one if that is longer.
+    pub sync_seconds: f64,
+    /// The age of the newest restorable time, if it knows of one.
+    pub backup_lag_seconds: Option<u64>,
+    /// Of its certificate and its CAs, the one that expires first.
+    pub certificate: Option<Certificate>,
+    /// Its requests of the last minute.
+    pub requests: u64,
+    /// Those of them that failed through the cluster's fault.
+    pub errors: u64,
+}
+
+/// The space on a disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Disk {
+    /// Used by all files.
+    pub used_bytes: u64,
+    /// Available to the node.
+    pub free_bytes: u64,
+    /// Whether the node refuses writes for lack of space.
+    pub is_full: bool,
+}
+
+/// The remaining life of a certificate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Certificate {
+    /// Zero once it has expired.
+    pub seconds_left: u64,
+    /// Whether it is a CA's.
+    pub is_authority: bool,
+}
+
+/// What the rules need of the cluster map.
+#[derive(Clone, Debug, Default)]
+pub struct Topology {
+    /// The nodes that hold replicas, or may.
+    pub members: BTreeSet<u64>,
+    /// The gateways, which may come and go.
+    pub gateways: BTreeSet<u64>,
+    /// The shards that should serve.
+    pub shards: Vec<Shard>,
+    /// Whether a backup schedule runs.
+    pub has_backup_schedule: bool,
+}
+
+/// A shard and its placement.
+#[derive(Clone, Debug)]
+pub struct Shard {
+    /// Its number.
+    pub id: u32,
+    /// Its namespace.
+    pub namespace: String,
+    /// The nodes with a replica. During a move, those from before it.
+    pub replicas: Vec<u64>,
+    /// During a move, the nodes that are to have one; otherwise empty.
+    pub targets: Vec<u64>,
+    /// The replication factor.
+    pub wanted: usize,
+}
+
+impl Topology {
+    /// Members and gateways.
+    pub fn nodes(&self) -> impl Iterator<Item = u64> {
+        self.members.union(&self.gateways).copied()
+    }
+}

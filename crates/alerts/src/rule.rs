@@ -1,0 +1,282 @@
+//! The table of rules.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A built-in rule.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Rule {
+    /// No node reaches a member.
+    NodeDown,
+    /// Shards have no leader or no majority.
+    ShardUnavailable,
+    /// Shards have fewer intact replicas than they should.
+    ShardUnderReplicated,
+    /// A node's disk is nearly full.
+    DiskFilling,
+    /// A node's log syncs are slow.
+    SlowDisk,
+    /// A consistency check failed.
+    ReplicasDiffer,
+    /// The backup schedule has fallen behind.
+    BackupLate,
+    /// A node's certificate or CA expires soon.
+    CertificateExpiring,
+    /// Many requests fail through the cluster's fault.
+    ErrorRate,
+}
+
+/// How urgent an alert is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Severity {
+    /// Needs attention within hours.
+    Warning,
+    /// Clients are affected, or one more failure would affect them.
+    Critical,
+}
+
+impl Severity {
+    /// The name in notifications.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Severity::Warning => "warning",
+            Severity::Critical => "critical",
+        }
+    }
+}
+
+/// What an operator can change about a rule.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct Settings {
+    /// In the rule's unit; `None` if the rule has no threshold.
+    pub threshold: Option<f64>,
+    /// How long the condition must hold before the alert fires.
+    pub duration: Duration,
+    /// Whether the rule is evaluated.
+    pub enabled: bool,
+}
+
+/// A row of the table.
+struct Row {
+    rule: Rule,
+    name: &'static str,
+    severity: Severity,
+    /// The default, the maximum and the unit.
+    threshold: Option<(f64, f64, &'static str)>,
+    for_seconds: u64,
+    is_per_node: bool,
+    description: &'static str,
+    remedy: &'static str,
+}
+
+const ROWS: [Row; 9] = [
+    Row {
+        rule: Rule::NodeDown,
+        name: "node-down",
+        severity: Severity::Critical,
+        threshold: None,
+        for_seconds: 30,
+        is_per_node: true,
+        description: "A node other than a gateway is unreachable.",
+        remedy: "Start the node or repair its network; `polder status` shows the link error. If it is gone for good, replace it.",
+    },
+    Row {
+        rule: Rule::ShardUnavailable,
+        name: "shard-unavailable",
+        severity: Severity::Critical,
+        threshold: Some((1.0, 1e6, "shards")),
+        for_seconds: 10,
+        is_per_node: false,
+        description: "Shards have no leader, or no reachable majority.",
+        remedy: "Bring back the nodes that `polder status` shows as unreachable. If they are lost, see `polder cluster recover`.",
+    },
+    Row {
+        rule: Rule::ShardUnderReplicated,
+        name: "shard-under-replicated",
+        severity: Severity::Warning,
+        threshold: Some((1.0, 1e6, "shards")),
+        for_seconds: 300,
+        is_per_node: false,
+        description: "Shards have fewer reachable, intact replicas than their namespace asks for.",
+        remedy: "`polder cluster plan` shows the repair, or what blocks it. Start the missing node, or add one.",
+    },
+    Row {
+        rule: Rule::DiskFilling,
+        name: "disk-filling",
+        severity: Severity::Warning,
+        threshold: Some((85.0, 100.0, "percent")),
+        for_seconds: 60,
+        is_per_node: true,
+        description: "The disk of a node's data directory is nearly full.",
+        remedy: "Free space on the disk or enlarge it, delete data, or add a node.",
+    },
+    Row {
+        rule: Rule::SlowDisk,
+        name: "slow-disk",
+        severity: Severity::Warning,
+        threshold: Some((0.1, 3600.0, "seconds")),
+        for_seconds: 120,
+        is_per_node: true,
+        description: "The mean time of a node's log syncs over the last minute is high.",
+        remedy: "Look for other users of the disk and for throttling. `polder cluster drain` moves the node's replicas away.",
+    },
+    Row {
+        rule: Rule::ReplicasDiffer,
+        name: "replicas-differ",
+        severity: Severity::Critical,
+        threshold: Some((1.0, 1e6, "shards")),
+        for_seconds: 0,
+        is_per_node: false,
+        description: "The last consistency check found replicas that differ.",
+        remedy: "Check the disk and memory of the node that differed, then compare again with `polder cluster check`.",
+    },
+    Row {
+        rule: Rule::BackupLate,
+        name: "backup-late",
+        severity: Severity::Warning,
+        threshold: Some((900.0, 1e8, "seconds")),
+        for_seconds: 60,
+        is_per_node: false,
+        description: "The newest time that the backup schedule can restore is long ago.",
+        remedy: "`polder backup status` shows the cause. The schedule catches up by itself once that is gone.",
+    },
+    Row {
+        rule: Rule::CertificateExpiring,
+        name: "certificate-expiring",
+        severity: Severity::Warning,
+        threshold: Some((14.0, 36_500.0, "days")),
+        for_seconds: 0,
+        is_per_node: true,
+        description: "A node's certificate, or a CA that it trusts, expires soon.",
+        remedy: "Replace the file, for example with `polder cert node`. The node loads it without a restart.",
+    },
+    Row {
+        rule: Rule::ErrorRate,
+        name: "error-rate",
+        severity: Severity::Warning,
+        threshold: Some((5.0, 100.0, "percent")),
+        for_seconds: 60,
+        is_per_node: false,
+        description: "Many requests of the last minute failed through the cluster's fault.",
+        remedy: "Look for lost leaders, full disks and overload in `polder status` and `polder events`.",
+    },
+];
+
+impl Rule {
+    /// All rules.
+    pub fn all() -> impl Iterator<Item = Rule> {
+        ROWS.iter().map(|row| row.rule)
+    }
+
+    /// The rule with this name, in any case and with or without separators, or with its name in Prometheus.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Rule> {
+        let letters = |name: &str| name.trim().replace(['-', '_', ' '], "").to_ascii_lowercase();
+        let wanted = letters(name);
+        Rule::all().find(|rule| letters(rule.name()) == wanted.strip_prefix("polder").unwrap_or(&wanted))
+    }
+
+    fn row(self) -> &'static Row {
+        &ROWS[self as usize]
+    }
+
+    /// Its name, such as `node-down`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        self.row().name
+    }
+
+    /// Its name in Prometheus and Alertmanager, such as `PolderNodeDown`.
+    #[must_use]
+    pub fn prometheus_name(self) -> String {
+        format!("Polder{self:?}")
+    }
+
+    /// The severity of its alerts.
+    #[must_use]
+    pub fn severity(self) -> Severity {
+        self.row().severity
+    }
+
+    /// What it detects, in one sentence.
+    #[must_use]
+    pub fn description(self) -> &'static str {
+        self.row().description
+    }
+
+    /// The first steps of its runbook.
+    #[must_use]
+    pub fn remedy(self) -> &'static str {
+        self.row().remedy
+    }
+
+    /// The unit of its threshold; empty if it has none.
+    #[must_use]
+    pub fn unit(self) -> &'static str {
+        self.row().threshold.map_or("", |(_, _, unit)| unit)
+    }
+
+    /// The largest threshold that makes sense.
+    #[must_use]
+    pub fn threshold_max(self) -> Option<f64> {
+        self.row().threshold.map(|(_, max, _)| max)
+    }
+
+    /// Whether it has one alert for each node, with the label `node`. Otherwise it has one for the cluster.
+    #[must_use]
+    pub fn is_per_node(self) -> bool {
+        self.row().is_per_node
+    }
+
+    /// Its settings until an operator changes them.
+    #[must_use]
+    pub fn defaults(self) -> Settings {
+        let Row { threshold, for_seconds, .. } = *self.row();
+        let threshold = threshold.map(|(default, ..)| default);
+        Settings { threshold, duration: Duration::from_secs(for_seconds), enabled: true }
+    }
+}
+
+/// What can fire: a rule, and the node that it is about.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Alert {
+    /// The rule.
+    pub rule: Rule,
+    /// `None` for a rule about the whole cluster.
+    pub node: Option<u64>,
+}
+
+impl Alert {
+    /// The labels that silences match.
+    #[must_use]
+    pub fn labels(self) -> BTreeMap<String, String> {
+        self.node.map(|node| ("node".to_owned(), node.to_string())).into_iter().collect()
+    }
+
+    /// A name that all episodes of the alert share, such as `node-down/n3`.
+    #[must_use]
+    pub fn fingerprint(self) -> String {
+        let name = self.rule.name();
+        self.node.map_or_else(|| name.to_owned(), |node| format!("{name}/n{node}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_rule_has_its_row_and_is_found_by_its_names() {
+        for (index, rule) in Rule::all().enumerate() {
+            assert_eq!(rule as usize, index);
+            assert_eq!(serde_json::json!(rule), rule.name());
+            for name in [rule.name(), &rule.prometheus_name(), &rule.name().replace('-', "_").to_uppercase()] {
+                assert_eq!(Rule::named(name), Some(rule));
+            }
+        }
+        assert_eq!([Rule::named(""), Rule::named("node")], [None, None]);
+    }
+}
