@@ -35,8 +35,9 @@ OPERATIONS = {
     "login": "WhoAmI ChangePassword",
     "view": """QueryHistory GetHot ListSlowRequests
         ListRestores ListBackups Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings
-        GetEncryption""",
-    "operate": "CreateNamespace UpdateNamespace RunCommand StartCheck ProbeLeader",
+        GetEncryption ListAlerts QueryEvents GetLogLevels""",
+    "operate": """CreateNamespace UpdateNamespace RunCommand StartCheck ProbeLeader
+        UpdateAlertRule CreateSilence DeleteSilence TestAlerts SetLogLevel GetDebugInfo""",
     "audit": "GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey",
     "admin": """DeleteNamespace RotateKeys CreateToken ForceLeaders ListUsers CreateUser GetUser UpdateUser DeleteUser ListRoles CreateRole
         GetRole UpdateRole DeleteRole ListApiTokens CreateApiToken RevokeApiToken ListRevokedCertificates RevokeCertificate

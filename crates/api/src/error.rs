@@ -57,6 +57,8 @@ pub enum ErrorCode {
     CredentialNotFound,
     /// There is no audit rule with this ID.
     AuditRuleNotFound,
+    /// There is no such alert rule or silence.
+    AlertNotFound,
     /// There is no such backup job.
     BackupNotFound,
     /// There is no such running restore.
@@ -120,7 +122,7 @@ impl ErrorCode {
             UserNotFound | RoleNotFound | CredentialNotFound | AuditRuleNotFound => 404,
             RestoreNotFound => 404,
             NamespaceNotEmpty => 409,
-            BackupNotFound => 404,
+            BackupNotFound | AlertNotFound => 404,
             MethodNotAllowed => 405,
             RequestTimeout => 408,
             NamespaceExists | BuiltInNamespace | PortInUse | TooFewNodes | LimitExceeded | UpgradeRequired
@@ -152,7 +154,8 @@ impl From<&Refusal> for Error {
         let code = match refusal {
             NoNamespace(_) | NoKeyspace(_) => ErrorCode::NamespaceNotFound,
             NoAuditRule(_) => ErrorCode::AuditRuleNotFound,
-            TooManyAuditRules(_) => ErrorCode::LimitExceeded,
+            NoSilence(_) => ErrorCode::AlertNotFound,
+            TooManyAuditRules(_) | TooManySilences(_) => ErrorCode::LimitExceeded,
             NoRestore(_) => ErrorCode::RestoreNotFound,
             RestorePlan(_) => ErrorCode::InvalidArgument,
             Restoring { .. } => ErrorCode::ChangeInProgress,

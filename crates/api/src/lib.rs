@@ -14,6 +14,7 @@
 //! Not here: serving requests (`server`), and what a command does to the cluster map (`cluster`).
 
 mod access;
+mod alerts;
 mod audit;
 mod backup;
 mod client;
@@ -23,6 +24,7 @@ mod encryption;
 mod error;
 mod history;
 mod hot;
+mod events;
 pub mod http;
 mod join;
 mod namespace;
@@ -41,6 +43,10 @@ pub use self::audit::{
     AUDIT_PAGE_MAX, AuditKey, AuditPage, AuditPolicy, AuditQuery, AuditRule, CreateAuditRule, UpdateAuditPolicy,
 };
 pub use access::{Access, Right};
+pub use alerts::{
+    ALERT_SECONDS_MAX, Alert, AlertList, AlertReceiver, AlertRule, AlertState, AlertTest, CreateSilence,
+    SILENCE_COMMENT_MAX, Silence, UpdateAlertRule,
+};
 pub use backup::{BackupJob, BackupList, BackupSchedule, BackupState, StartBackup};
 pub use client::{Client, ClientError, READ_TIMEOUT};
 pub use command::{Command, ScalingPolicy};
@@ -49,6 +55,9 @@ pub use encryption::{DataKeyStatus, EncryptionStatus, RotateKeys};
 pub use error::{Error, ErrorBody, ErrorCode};
 pub use history::{HISTORY_POINTS_MAX, HISTORY_SECONDS_MAX, History, HistoryQuery, NodeHistory};
 pub use hot::{Hot, HotKey, HotShard};
+pub use events::{
+    DebugInfo, EVENTS_MAX, Event, EventPage, EventQuery, EventSeverity, LogLevel, LogLevels, NodeLogLevel, SetLogLevel,
+};
 pub use join::{CaBundle, CertificateRequest, NodeCertificate};
 pub use namespace::{
     CreateNamespace, Endpoint, Layout, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceShard, UpdateNamespace,

@@ -126,6 +126,24 @@ pub enum Operation {
     GetAuditCheckpoint,
     /// `GET /audit/key`
     GetAuditKey,
+    /// `GET /alerts`
+    ListAlerts,
+    /// `PATCH /alerts/rules/{name}`
+    UpdateAlertRule,
+    /// `POST /alerts/silences`
+    CreateSilence,
+    /// `DELETE /alerts/silences/{name}`
+    DeleteSilence,
+    /// `POST /alerts/test`
+    TestAlerts,
+    /// `POST /events/query`
+    QueryEvents,
+    /// `GET /log-level`
+    GetLogLevels,
+    /// `PUT /log-level`
+    SetLogLevel,
+    /// `GET /debug`
+    GetDebugInfo,
     /// `GET /backups`
     ListBackups,
     /// `POST /backups`

@@ -7,6 +7,7 @@ mod connection;
 mod encryption;
 mod export;
 mod namespace;
+mod observe;
 mod restore;
 mod setup;
 mod slow;
@@ -24,6 +25,7 @@ pub use cluster::{
 pub use connection::{ConnectionArgs, ConnectionSettings};
 pub use export::ExportArgs;
 pub use namespace::{NamespaceArgs, NamespaceCommand, join_consistency_bound};
+pub use observe::{AlertsArgs, AlertsCommand, DebugArgs, DebugCommand, EventsArgs, LogLevelArgs};
 pub use setup::{CertArgs, CertCommand, DoctorArgs, InitArgs, IssueArgs, ProfileArgs, ProfileCommand};
 pub use slow::SlowArgs;
 pub use user::{
@@ -105,6 +107,14 @@ pub enum Command {
     Top(TopArgs),
     /// Show recent slow requests, and the stages that took their time
     Slow(SlowArgs),
+    /// Show the built-in alerts, change their rules, and silence them
+    Alerts(AlertsArgs),
+    /// List the cluster's recent events: starts, elections, failures, admin commands
+    Events(EventsArgs),
+    /// Show or change the log level of running nodes
+    LogLevel(LogLevelArgs),
+    /// Collect what a bug report needs
+    Debug(DebugArgs),
     /// Copy data into a cluster from a live Redis or Valkey, from its RDB or AOF files, or from an etcd snapshot
     Import(ImportArgs),
     /// Restore a backup to a point in time, into a new cluster or into a new namespace

@@ -11,6 +11,7 @@
 //!   polder doctor     ─▶ what every node finds unsafe or unwise
 //!   polder top        ─▶ the busiest shards and keys
 //!   polder slow       ─▶ the slow requests of all nodes, with their stages
+//!   polder alerts, polder events, polder log-level, polder debug bundle     what is wrong, and what happened
 //!   polder import     ─▶ import: from a Redis or an RDB file into a cluster
 //!   polder restore    ─▶ restore: from a backup into a cluster
 //!   polder export     ─▶ import::export: a namespace as an RDB file
@@ -40,8 +41,10 @@ macro_rules! eprintln {
 }
 
 mod admin;
+mod alerts;
 mod audit;
 mod backup;
+mod bundle;
 mod cert;
 mod cli;
 mod cluster;
@@ -50,6 +53,7 @@ mod dev;
 mod doctor;
 mod encryption;
 mod enrol;
+mod events;
 mod export;
 mod import;
 mod init;
@@ -87,6 +91,10 @@ fn main() -> ExitCode {
         Command::Init(args) => admin::conclude(args.json, init::run(&args)),
         Command::Doctor(args) => admin::conclude(args.json, doctor::run(&args)),
         Command::Top(args) => admin::conclude(args.json, top::run(&args)),
+        Command::Alerts(args) => admin::conclude(args.json, alerts::run(args)),
+        Command::Events(args) => admin::conclude(args.json, events::run(args)),
+        Command::LogLevel(args) => admin::conclude(args.json, events::log_level(&args)),
+        Command::Debug(args) => admin::conclude(args.json, bundle::run(&args)),
         Command::Cert(args) => admin::conclude(args.json, cert::run(&args)),
         Command::Profile(args) => admin::conclude(args.json, profile::run(&args)),
         Command::Start(args) => start::run(&args),

@@ -101,8 +101,8 @@ fn sources(args: &ConfigArgs) -> Sources {
 /// The configuration from these sources and the environment. Its mistakes are printed.
 pub fn load(sources: Sources) -> Result<Config, ExitCode> {
     let sources = with_environment(sources);
-    let mut config = server::config::load(&sources).map_err(|errors| refuse(&errors))?;
-    config.encryption.sources = Some(sources);
+    let (mut config, effective) = server::config::explain(&sources).map_err(|errors| refuse(&errors))?;
+    (config.encryption.sources, config.effective) = (Some(sources), effective);
     Ok(config)
 }
 

@@ -20,7 +20,7 @@ const RESPONSE_BYTES_MAX: u64 = 2 << 30;
 
 /// A client with a pool of connections. It follows no redirect and ignores proxies in the environment.
 #[derive(Clone, Debug)]
-pub struct Http(Agent);
+pub struct Http(pub(crate) Agent);
 
 impl Http {
     /// A client that trusts the CAs in the file `ca`, or those of the system. `timeout` bounds each request as a whole.

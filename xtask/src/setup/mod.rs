@@ -45,6 +45,8 @@ pub enum Need {
     LaterEtcd,
     /// The `openssl` program.
     OpenSsl,
+    /// Prometheus' Alertmanager.
+    Alertmanager,
     /// tclsh.
     Tcl,
     /// curl and openssl.
@@ -128,6 +130,7 @@ fn provide(need: Need) -> Outcome {
         | Need::Etcd
         | Need::OpenSsl
         | Need::Tcl
+        | Need::Alertmanager
         | Need::UnicodeData
         | Need::Curl
         | Need::Python => Ok(()),

@@ -21,6 +21,7 @@ fn packages_of(need: Need) -> &'static [Package] {
         Need::OpenSsl => &[("openssl", "openssl")],
         Need::Valgrind => &[("valgrind", "valgrind")],
         Need::Tcl => &[("tcl", "tclsh")],
+        Need::Alertmanager => &[("prometheus-alertmanager", "prometheus-alertmanager")],
         Need::UnicodeData => &[("unicode-data", UNICODE_DATA)],
         Need::Curl => &[("curl", "curl"), ("openssl", "openssl")],
         Need::Packages => &[("dpkg-dev", "dpkg-shlibdeps")],

@@ -263,6 +263,51 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .summary("The public key that verifies checkpoints.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::AuditKey>))
         .errors(&[409, 500]),
+    Spec::new(Operation::ListAlerts, "GET", "/alerts", 200)
+        .access(VIEW)
+        .summary("The pending and firing alerts, with the rules, silences and receivers.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::AlertList>)),
+    Spec::new(Operation::UpdateAlertRule, "PATCH", "/alerts/rules/{name}", 200)
+        .access(OPERATE)
+        .summary("Changes the threshold or the duration of an alert rule, or turns it on or off.")
+        .request(SchemaGenerator::subschema_for::<crate::UpdateAlertRule>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::AlertRule>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::CreateSilence, "POST", "/alerts/silences", 201)
+        .access(OPERATE)
+        .summary("Keeps matching alerts from being notified for a while.")
+        .request(SchemaGenerator::subschema_for::<crate::CreateSilence>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::Silence>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::DeleteSilence, "DELETE", "/alerts/silences/{name}", 204)
+        .access(OPERATE)
+        .summary("Removes the silence with this ID.")
+        .errors(&[404, 409]),
+    Spec::new(Operation::TestAlerts, "POST", "/alerts/test", 200)
+        .access(OPERATE)
+        .summary("Sends a test notification to this node's receivers.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::AlertTest>))
+        .errors(&[409]),
+    Spec::new(Operation::QueryEvents, "POST", "/events/query", 200)
+        .read_only()
+        .access(VIEW)
+        .summary("The recent events of all reachable nodes.")
+        .request(SchemaGenerator::subschema_for::<crate::EventQuery>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::EventPage>)),
+    Spec::new(Operation::GetLogLevels, "GET", "/log-level", 200)
+        .access(VIEW)
+        .summary("The log level of every reachable node.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::LogLevels>)),
+    Spec::new(Operation::SetLogLevel, "PUT", "/log-level", 200)
+        .access(OPERATE)
+        .summary("Changes the log level of one node or of all, until they restart.")
+        .request(SchemaGenerator::subschema_for::<crate::SetLogLevel>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::LogLevels>))
+        .errors(&[404]),
+    Spec::new(Operation::GetDebugInfo, "GET", "/debug", 200)
+        .access(OPERATE)
+        .summary("This node's version, its settings without secrets, and its latest log lines.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::DebugInfo>)),
     Spec::new(Operation::ListBackups, "GET", "/backups", 200)
         .access(VIEW)
         .summary("The running and the recently ended backup jobs.")

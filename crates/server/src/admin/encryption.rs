@@ -46,7 +46,14 @@ pub async fn rotate(node: &Arc<Node>, RotateKeys { master, data }: RotateKeys) -
         Error::new(code, error.to_string())
     })?;
     let status = status(node);
-    tracing::info!(master_key = status.master_key, data_key = status.active_data_key, master, data, "rotated keys");
+    tracing::info!(
+        event = "keys-rotated",
+        master_key = status.master_key,
+        data_key = status.active_data_key,
+        master,
+        data,
+        "rotated keys"
+    );
     Ok(status)
 }
 

@@ -9,6 +9,7 @@
 //! The operations and their bodies are defined in crate `api`.
 
 mod access;
+mod alerts;
 mod audit;
 mod backups;
 mod certificates;
@@ -18,6 +19,7 @@ mod doctor;
 mod encryption;
 mod history;
 mod hot;
+mod events;
 mod metrics;
 mod namespaces;
 mod placement;

@@ -21,7 +21,7 @@ pub async fn force_leaders(node: &Node, shards: BTreeSet<u32>) {
     let _ = node.audit_start().await;
     let table = node.shared.table();
     for shard in shards.into_iter().map(ShardId).filter(|shard| table.shards.contains_key(shard)) {
-        tracing::warn!(%shard, "by an operator's order this shard goes on without its majority; writes may be lost");
+        tracing::warn!(event = "leader-forced", %shard, "an operator makes this shard continue without its majority; writes may be lost");
         node.send_to_consensus(shard, ConsensusInput::DecideAlone(shard));
     }
 }

@@ -1,8 +1,9 @@
 //! This node's answers to [`Node::gather`], by topic. Topics are part of the peer protocol: never change one's meaning.
 
-use super::status;
 use super::traces::SLOW_TOPIC;
 use crate::node::{Node, Reporting, TIMELINES_TOPIC};
+use super::{events, status};
+use crate::node::alerting::{POLL_TOPIC, UPDATE_TOPIC};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use serde::Serialize;
@@ -16,7 +17,13 @@ pub fn report(node: Arc<Node>, topic: &str, request: Bytes) -> Reporting {
         "status" => answer(&request, |()| ready(status::status(&node))),
         "history" => answer(&request, |range| ready(node.history_series(range))),
         "hot" => answer(&request, |()| ready(super::hot::report(&node))),
-
+        POLL_TOPIC => answer(&request, |poll| ready(node.alert_report(&poll))),
+        UPDATE_TOPIC => answer(&request, |update| {
+            node.alert_update(update);
+            ready(())
+        }),
+        events::EVENTS_TOPIC => answer(&request, |query| ready(events::own(&node, &query))),
+        events::LOG_LEVEL_TOPIC => answer(&request, |change| ready(events::own_log_level(&node, change))),
         SLOW_TOPIC => answer(&request, |()| ready(node.tracer.slow_list.requests())),
         TIMELINES_TOPIC => ready(node.report_timelines(request)).boxed(),
         _ => ready(None).boxed(),

@@ -59,6 +59,9 @@ async fn run_command(
     if matches!(order, Order::Audit { .. }) {
         return Err(refused("the audit policy is changed under /api/v1/audit"));
     }
+    if matches!(order, Order::Alerts { .. }) {
+        return Err(refused("alert rules and silences are under /api/v1/alerts"));
+    }
     if matches!(order, Order::Restore { .. }) {
         return Err(refused("restores are under /api/v1/restores"));
     }

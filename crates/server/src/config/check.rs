@@ -20,6 +20,7 @@ pub(super) fn check(typed: &Typed<'_>, report: &mut Report) -> Config {
     let config = typed.assemble(listen, peers::read(typed.written, &listen, report));
     let config = Config { auth: auth::read(typed, &config, report), oidc: oidc::read(typed, report), ..config };
     let config = Config { telemetry: telemetry::read(typed, report), ..config };
+    let config = Config { alerts: super::alerts::read(typed, report), ..config };
     if !typed.written.incomplete {
         listeners::check(typed, &config, report);
         peers::check(typed, &config, report);

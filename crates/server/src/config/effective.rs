@@ -10,7 +10,7 @@ use super::typed::Typed;
 /// Comments begin in this column, or behind a longer line.
 const COMMENT_COLUMN: usize = 56;
 
-/// One TOML line for each setting, with its origin in a comment. The join token is left out.
+/// One TOML line for each setting, with its origin in a comment. Secrets are left out.
 pub(super) fn render(typed: &Typed<'_>, config: &Config) -> String {
     let mut lines: Vec<_> = SETTINGS.iter().map(|setting| setting_line(setting, typed, config)).collect();
     for (id, record) in config.peers.iter().filter(|(id, _)| typed.written.peers.contains_key(id)) {
@@ -31,6 +31,7 @@ fn setting_line(Setting { key, kind, .. }: &Setting, typed: &Typed<'_>, config: 
     let value = derived.as_ref().unwrap_or(parsed);
     let line = match kind {
         Kind::TokenOrEmpty if config.join.token.is_some() => format!("# {key} is set and not shown"),
+        Kind::SecretUrlOrEmpty if !typed.text(key).is_empty() => format!("# {key} is set and not shown"),
         _ => format!("{key} = {}", kind.to_toml(value)),
     };
     let comment = match (kind, value) {

@@ -68,6 +68,8 @@ pub(super) enum Kind {
     CertificateNames,
     /// Any text on one line, or empty.
     Text,
+    /// An HTTP or HTTPS URL that is never shown, or empty.
+    SecretUrlOrEmpty,
     /// A list of `GROUP=ROLE`.
     RoleMappings,
     /// The URL of a master key, or empty.
@@ -146,6 +148,10 @@ impl Kind {
             Kind::MasterKeyOrEmpty if !text.is_empty() => {
                 remote::master_key::check(text).map(|()| Value::Text(text.to_owned()))
             }
+            Kind::SecretUrlOrEmpty => match remote::webhook::check_url(text) {
+                Err(why) if !text.is_empty() => Err(format!("this {why}")),
+                _ => Ok(Value::Text(text.to_owned())),
+            },
             Kind::MasterKeys => {
                 let urls = text.split(',').map(unwrapped).filter(|url| !url.is_empty());
                 let checked = urls.map(|url| remote::master_key::check(url).map(|()| url.to_owned()));
@@ -191,6 +197,7 @@ impl Kind {
             Kind::Ratio => "a number from 0 to 1, such as 0.01, or a percentage such as \"1%\"".into(),
             Kind::CollectorOrEmpty => "a URL such as \"http://localhost:4318\", or nothing".into(),
             Kind::Path => "a path".into(),
+            Kind::SecretUrlOrEmpty => "an http:// or https:// URL, or nothing".into(),
             Kind::Text => "a text".into(),
             Kind::MasterKeyOrEmpty => {
                 "a key file's path, awskms:KEY, vault:https://HOST:8200/MOUNT/KEY, or nothing".into()

@@ -17,6 +17,7 @@
 //! Not here: reading it again while the node runs (`CONFIG SET` is a command and lives with the commands).
 
 mod address;
+mod alerts;
 mod allowed;
 mod auth;
 mod check;
@@ -41,6 +42,7 @@ mod tests;
 mod tls;
 mod typed;
 
+pub use self::alerts::{AlertSettings, ReceiverSettings};
 pub use address::{Address, AddressError, Host};
 pub use allowed::Allowed;
 pub(crate) use allowed::normalize_origin;
@@ -126,6 +128,8 @@ pub struct Config {
     pub metrics: Metrics,
     /// The audit log.
     pub audit: Audit,
+    /// The built-in alerts.
+    pub alerts: AlertSettings,
     /// Foreign hosts and origins that the HTTP ports accept in protected mode.
     pub allowed: Allowed,
     /// Transport security.
@@ -173,6 +177,8 @@ pub struct Config {
     /// The highest level of a cluster that this node knows. No setting: it is the program's, unless a test has it act as an
     /// earlier one.
     pub knows: Level,
+    /// The effective values as [`explain`] renders them, for debug bundles. Set by whoever starts the node.
+    pub effective: String,
     /// Things that are allowed but that the operator should know; to be logged at start.
     pub warnings: Vec<String>,
 }

@@ -155,6 +155,7 @@ impl<'a> Typed<'a> {
                 },
                 checkpoint_interval: self.duration("audit.checkpoint_interval"),
             },
+            alerts: super::AlertSettings::default(),
             allowed: Allowed { hosts: self.list("http.allowed_hosts"), origins: self.list("http.allowed_origins") },
             tls: self.tls(),
             auth: super::AuthSettings::default(),
@@ -210,6 +211,7 @@ impl<'a> Typed<'a> {
                 level: self.text("log.level").parse().unwrap_or(tracing::Level::INFO),
             },
             knows: Level::LATEST,
+            effective: String::new(),
             warnings: Vec::new(),
         }
     }

@@ -68,7 +68,7 @@ impl DataDir {
             if rebuilt.any(|shard| shards.get(&shard.0).is_some_and(|s| is_only_replica(node, s))) {
                 return Err(StartError::DataLost(what));
             }
-            tracing::warn!("{what}; its replicas are rebuilt from other nodes");
+            tracing::warn!(event = "files-lost", "{what}; its replicas are rebuilt from other nodes");
         }
         Ok(())
     }

@@ -10,6 +10,7 @@
 //!     map.json        a copy of the last cluster map, which takes precedence over joined.json
 //!     keyring.json    with encryption: the data keys, wrapped by the master key
 //!     history.bin     a day of the node's metrics; it may be deleted
+//!     events.bin, alerts.bin  the recent events and the alert ledger; they may be lost
 //!     log-0/ …        a worker's log
 //!     engine/         applied state
 //!     engine.next/, engine.fjall/  the engine's two formats while it is migrated
@@ -21,12 +22,14 @@ mod disk;
 mod encryption;
 mod losses;
 mod permissions;
+mod side_file;
 #[cfg(test)]
 mod tests;
 
 pub use self::encryption::{KEY_RING, allows_encryption, damaged_engines};
 pub use disk::SharedDisk;
 pub use permissions::{create_private_dir, make_private};
+pub use side_file::SideFile;
 
 use crate::config::Config;
 use crate::error::StartError;
@@ -238,7 +241,7 @@ impl DataDir {
         let known: BTreeMap<u64, NodeRecord> = match serde_json::from_slice(&bytes) {
             Ok(known) => known,
             Err(error) => {
-                tracing::warn!(?file, %error, "the list of nodes is damaged; it is written again from the cluster map");
+                tracing::warn!(file = %file.display(), %error, "the list of nodes is damaged; it is written again from the cluster map");
                 return Ok(configured.clone());
             }
         };
@@ -422,6 +425,7 @@ fn is_own_entry(name: &str) -> bool {
         || numbered(ENGINE_DAMAGED)
         || ["LOCK", IDENTITY, JOINED, NODES, MAP, KEY_RING, HISTORY, ENGINE, ENGINE_MARK].into_iter().any(named)
         || storage::MIGRATION_EXTENSIONS.iter().any(|extension| name == format!("{ENGINE}.{extension}"))
+        || SideFile::NAMES.into_iter().any(named)
         || name == crate::config::CERTIFICATES_DIRECTORY
 }
 

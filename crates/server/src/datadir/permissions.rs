@@ -55,9 +55,11 @@ pub(super) fn tighten(path: &Path, is_ours: impl Fn(&str) -> bool) {
     };
     match tightened {
         Ok(false) => {}
-        Ok(true) => tracing::info!(?path, "other users had access to the data directory; its mode was set to 0700"),
+        Ok(true) => {
+            tracing::info!(path = %path.display(), "other users had access to the data directory; its mode was set to 0700")
+        }
         Err(why) => {
-            tracing::warn!(?path, %why, "other users have access to the data directory; restrict it with `chmod 700`");
+            tracing::warn!(path = %path.display(), %why, "other users have access to the data directory; restrict it with `chmod 700`");
             // The warning above covers a failure here.
             ours.iter().map(fs::DirEntry::path).filter(|entry| entry.is_dir()).for_each(|dir| drop(make_private(&dir)));
         }

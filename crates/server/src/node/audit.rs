@@ -78,6 +78,31 @@ impl Drop for PendingEvent {
     }
 }
 
+/// Logs an admin command, whether or not the audit log is on. Viewers can read events, so the parameters are those of a command
+/// about placement, namespaces or alerts, and only once it was accepted: a refused one may hold a misplaced secret.
+fn log_admin_command(event: &Event, outcome: Outcome) {
+    const PRIVATE: [&str; 7] = ["user", "role", "token", "password", "audit", "backup", "restore"];
+    let text = |bytes: &[u8]| (!bytes.is_empty()).then(|| stdx::escape(bytes).to_string());
+    let action = text(&event.action).unwrap_or_default();
+    let is_accepted = outcome == Outcome::Success;
+    let is_public = is_accepted && !PRIVATE.iter().any(|word| action.contains(word));
+    tracing::info!(
+        event = "admin-command",
+        action = if outcome == Outcome::Failure && !is_plain_word(&action) { "invalid" } else { &action },
+        user = text(&event.actor.user),
+        source = text(&event.actor.source),
+        name = event.keys.first().filter(|_| is_public).and_then(|name| text(name)),
+        parameters = text(&event.detail).filter(|_| is_public),
+        outcome = outcome.name(),
+        "an admin command has ended"
+    );
+}
+
+/// Whether a text has the form of an action's name.
+fn is_plain_word(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-')
+}
+
 impl Node {
     /// Records an event if the audit log is on. It does not wait. Logins and refusals are rate limited.
     pub fn audit(&self, event: Event) {
@@ -152,7 +177,9 @@ impl Node {
         let change = Change { event, has_started: false, is_recorded: false, is_in_doubt: false };
         let recorded = async {
             let result = work.await;
-            let unwritten = CHANGE.with(|change| self.conclude_change(&change.borrow(), outcome(&result)));
+            let outcome = outcome(&result);
+            CHANGE.with(|change| log_admin_command(&change.borrow().event, outcome));
+            let unwritten = CHANGE.with(|change| self.conclude_change(&change.borrow(), outcome));
             self.await_audit(unwritten).await;
             result
         };
@@ -287,8 +314,10 @@ pub async fn write_audit_log(node: Arc<Node>) {
         let number = batch.number;
         let written = node.ask_audit_log(&Message::Append(batch)).await;
         match (auditor.batch_answered(number, written.is_ok()), &written) {
-            (true, Ok(_)) => tracing::info!("the audit log is being written again"),
-            (true, Err(why)) => tracing::warn!(why, "the audit log cannot be written; events are queued"),
+            (true, Ok(_)) => tracing::info!(event = "audit-log-resumed", "the audit log is being written again"),
+            (true, Err(why)) => {
+                tracing::warn!(event = "audit-log-stalled", why, "the audit log cannot be written; events are queued")
+            }
             (false, _) => {}
         }
         node.audit_writer.attempts.send_replace(());

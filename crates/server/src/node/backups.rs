@@ -100,7 +100,7 @@ impl Node {
             match output {
                 Output::Send(to, message) => wakes.send(to, PeerMessage::Backup(message.encode())),
                 Output::Order(order) => self.send_admin_command(&order, &mut wakes),
-                Output::Warn(job, why) => tracing::warn!(job, why, "a backup has a problem"),
+                Output::Warn(job, why) => tracing::warn!(event = "backup-problem", job, why, "a backup has a problem"),
                 Output::Run(assignment) => self.start_assignment(assignment),
                 Output::Archived(job, shards) => {
                     let handles =

@@ -7,13 +7,13 @@ use stdx::ShardId;
 impl Node {
     /// Records that a local replica is quarantined.
     pub fn quarantine(&self, shard: ShardId, why: String) {
-        tracing::error!(%shard, why, "replica fenced: it is rebuilt from its peers");
+        tracing::error!(event = "replica-quarantined", %shard, why, "replica fenced: it is rebuilt from its peers");
         self.quarantined.lock().insert(shard, why);
     }
 
     /// Records that a quarantined or new replica was rebuilt from its peers.
     pub fn rebuilt(&self, shard: ShardId) {
-        tracing::info!(%shard, "replica rebuilt");
+        tracing::info!(event = "replica-rebuilt", %shard, "replica rebuilt");
         self.quarantined.lock().remove(&shard);
         self.arriving.lock().remove(&shard);
     }
@@ -27,7 +27,7 @@ impl Node {
     /// Records the result of a consistency check of a shard's replicas.
     pub fn record_comparison(&self, shard: ShardId, difference: Option<String>) {
         if let Some(how) = difference {
-            tracing::error!(%shard, how, "replicas were compared, and differ");
+            tracing::error!(event = "replicas-differ", %shard, how, "a consistency check found replicas that differ");
             self.differences.lock().insert(shard, how);
         } else {
             self.differences.lock().remove(&shard);
@@ -44,7 +44,11 @@ impl Node {
     pub fn engine_damaged(&self, why: String) {
         let mut damage = self.engine_damage.lock();
         if damage.is_none() {
-            tracing::error!(why, "the engine is damaged: its state is rebuilt when enough other nodes are whole");
+            tracing::error!(
+                event = "engine-damaged",
+                why,
+                "the engine is damaged; it is rebuilt when enough other nodes are intact"
+            );
             *damage = Some(why);
         }
     }

@@ -181,9 +181,39 @@ impl Node {
     pub(super) fn log_fitness(&self, id: NodeId, fitness: Fitness) {
         if id == self.id && fitness == Fitness::Impaired {
             let why: Vec<String> = self.evidence(id, clock::now()).into_iter().map(|evidence| evidence.why).collect();
-            tracing::warn!(why = why.join("; "), "others had better lead: leaderships are handed over");
+            tracing::warn!(
+                event = "node-impaired",
+                why = why.join("; "),
+                "this node is impaired, and hands over its shards"
+            );
         } else {
-            tracing::info!(node = %id, ?fitness, "whether a node can lead has changed");
+            let state = match fitness {
+                Fitness::Fit => "eligible",
+                Fitness::Full => "disk-full",
+                Fitness::Unfit => "stopping",
+                Fitness::Stalled => "disk-stalled",
+                Fitness::Impaired => "impaired",
+            };
+            tracing::info!(event = "leader-eligibility", peer = %id, state, "a node's eligibility to lead has changed");
+        }
+    }
+
+    /// Logs that a peer's heartbeats have stopped.
+    pub(super) fn log_suspected(&self, id: NodeId) {
+        let health = self.health(id, clock::now());
+        self.logged_suspects.lock().insert(id, clock::now() - health.silent.unwrap_or_default());
+        if health.fitness.0 == Fitness::Unfit {
+            tracing::info!(event = "node-stopped", peer = %id, "a node has shut down");
+        } else {
+            tracing::warn!(event = "node-suspected", peer = %id, "a node sends no heartbeats");
+        }
+    }
+
+    /// Logs that a peer is heard again.
+    pub(super) fn log_heard(&self, id: NodeId) {
+        if let Some(since) = self.logged_suspects.lock().remove(&id) {
+            let unreachable_ms = clock::now().since(since).as_millis() as u64;
+            tracing::info!(event = "node-back", peer = %id, unreachable_ms, "a node is reachable again");
         }
     }
 }

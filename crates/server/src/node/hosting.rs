@@ -107,7 +107,7 @@ impl Node {
         let Adoption { hosted, placed, abandoned, table } = adoption;
         for boot in hosted {
             let handle = &boot.handle;
-            tracing::info!(shard = %handle.id, "this node gets a replica");
+            tracing::info!(event = "replica-added", shard = %handle.id, "this node gets a replica");
             if handle.fenced() {
                 self.arriving.lock().insert(handle.id);
             }
@@ -134,7 +134,11 @@ impl Node {
         // Slots may have moved to a shard that another node leads.
         self.gateway.unsubscribe_moved_channels(&self.shared.table(), clock::now());
         if level != before.map.level {
-            tracing::info!(%level, "the cluster has risen to another level");
+            tracing::info!(
+                event = "cluster-version-raised",
+                cluster_version = level.0,
+                "the cluster version was raised"
+            );
             self.workers.iter().for_each(|w| w.state.send(StateInput::Level(level)));
         }
     }
@@ -148,7 +152,7 @@ impl Node {
         let map = table.map.clone();
         self.shared.replace(table);
         match self.store.remove_replica(shard) {
-            Ok(()) => tracing::info!(%shard, "this node has given its replica up"),
+            Ok(()) => tracing::info!(event = "replica-removed", %shard, "removed this node's replica"),
             // The next start finds the replica and checks it again.
             Err(error) => tracing::warn!(%shard, %error, "a replica that is not needed could not be removed"),
         }

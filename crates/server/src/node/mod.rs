@@ -1,8 +1,10 @@
 //! Shared node state and routing between threads.
 
+pub mod alerting;
 mod audit;
 mod backups;
 mod damage;
+mod diagnostics;
 mod export;
 mod health;
 mod history;
@@ -22,6 +24,7 @@ mod version;
 
 pub use audit::{log_checkpoints, require_audit_log, system_event, write_audit_log};
 pub use backups::run_backups;
+pub use diagnostics::keep_diagnostics;
 pub use export::{Export, ExportError, ExportEvent};
 pub use health::{Evidence, LogSampler, NodeState};
 pub use history::{HistoryRange, keep_history};
@@ -39,6 +42,7 @@ pub use version::acknowledge_versions;
 
 use crate::clock;
 use crate::config::Config;
+use crate::datadir::SideFile;
 use crate::keys::NodeKeys;
 use crate::link::Peers;
 use crate::login_limits::LoginLimits;
@@ -109,6 +113,11 @@ pub struct Node {
     pub unavailable_closes: requests::UnavailableCloses,
     /// Its part in backup jobs.
     pub(crate) backups: backups::Backups,
+    /// Its part in the built-in alerts.
+    pub(crate) alerting: alerting::Alerting,
+    saved_diagnostics: diagnostics::Saved,
+    /// The peers that were logged as unreachable.
+    logged_suspects: Mutex<BTreeMap<NodeId, stdx::Mono>>,
     audit_writer: audit::AuditWriter,
     dispatcher: Mutex<Dispatcher<Waiter>>,
     liveness: Mutex<Liveness>,
@@ -175,7 +184,11 @@ impl Node {
         // A peer is suspected after an election timeout without a heartbeat.
         let liveness = Liveness::new(shared.clone(), gateway.users.clone(), [], config.raft.election_timeout);
         let peers = Peers::new(config.limits.peer_queue_bytes, memory.budget.clone());
+        crate::logging::journal::restore(diagnostics::load(SideFile::EVENTS, &config, &*keys));
         let node = Node {
+            alerting: alerting::Alerting::new(&config, diagnostics::load(SideFile::ALERTS, &config, &*keys)),
+            saved_diagnostics: diagnostics::Saved::default(),
+            logged_suspects: Mutex::default(),
             id: config.node,
             memory,
             transport,
@@ -289,14 +302,21 @@ impl Node {
 
     /// Sends a local `CLIENT PAUSE` or `UNPAUSE` to all other nodes.
     pub fn broadcast_pause(&self, pause: Pause) {
-        tracing::info!(?pause, "clients of all nodes are paused or resumed");
+        let Pause { namespace, everything, left_ms, .. } = pause;
+        tracing::info!(
+            event = "client-pause",
+            namespace,
+            everything,
+            left_ms,
+            "clients of all nodes are paused or resumed"
+        );
         self.peers.send_to_all(&PeerMessage::Pause(pause));
     }
 
     /// Applies a `CLIENT PAUSE` or `UNPAUSE` from another node.
     pub fn adopt_pause(&self, pause: Pause) {
         if self.gateway.adopt_pause(pause, &self.shared.table().map, clock::now()) {
-            tracing::info!(?pause, "another node paused clients, or let them go on");
+            tracing::info!(left_ms = pause.left_ms, "another node has paused or resumed clients");
         }
     }
 
@@ -369,6 +389,7 @@ impl Node {
             match output {
                 LivenessOutput::Send(to, message) => wakes.send(to, message),
                 LivenessOutput::Silent(id) => {
+                    self.log_suspected(id);
                     self.peer_unreachable.notify_one();
                     suspects = true;
                     leaders = true;
@@ -379,6 +400,7 @@ impl Node {
                     self.dispatch(wakes, |dispatcher, out| dispatcher.link_down(id, clock::now(), out));
                 }
                 LivenessOutput::Heard(id) => {
+                    self.log_heard(id);
                     suspects = true;
                     self.broadcast_to_consensus(|| ConsensusInput::LinkUp(id));
                     self.peer_found(id);
@@ -540,7 +562,7 @@ impl Node {
 
     /// Stops the process with a failure exit code.
     pub fn fail(&self, why: String) {
-        tracing::error!(why, "this node stops");
+        tracing::error!(event = "node-failed", why, "this node stops");
         self.end(End::Failed(why));
     }
 

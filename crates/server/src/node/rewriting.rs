@@ -47,12 +47,16 @@ impl Node {
             }
             std::fs::remove_dir_all(&path)?;
             tracing::warn!(
-                ?path,
+                path = %path.display(),
                 "deleted an engine that was set aside, because the active data key does not cover it"
             );
         }
         if self.keys.drop_keys_before(active)? {
-            tracing::info!(data_key = active.0, "all files are encrypted with the active data key");
+            tracing::info!(
+                event = "files-reencrypted",
+                data_key = active.0,
+                "all files are encrypted with the active data key"
+            );
         }
         Ok(())
     }

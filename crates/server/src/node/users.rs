@@ -61,7 +61,7 @@ impl Node {
     pub fn save_users(&self) {
         let _keeping = self.saving_users.lock();
         let users = self.gateway.users.get();
-        tracing::info!(version = users.version(), "users in force");
+        tracing::info!(version = users.version(), "adopted a new list of users");
         if let Err(error) = crate::datadir::save_users(&self.store, &users) {
             tracing::warn!(%error, "the users could not be saved; they will be learned again");
         }

@@ -44,7 +44,7 @@ impl Node {
         }
         let noted = note_level(&self.config.data_dir, level);
         if let Err(error) = &noted {
-            tracing::warn!(%error, %level, "the level of the cluster could not be noted; it is tried again");
+            tracing::warn!(%error, cluster_version = level.0, "the cluster version could not be saved; it is tried again");
         }
         noted.is_ok()
     }

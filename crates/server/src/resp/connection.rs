@@ -251,7 +251,7 @@ impl Connection {
         if let Some(export) = self.export.take().filter(|_| end == End::Orderly && !self.has_hung_up) {
             Box::pin(self.send_export(*export)).await;
         }
-        tracing::debug!(client = self.client.id, ?end, "connection closed");
+        tracing::debug!(client = self.client.id, orderly = end == End::Orderly, "connection closed");
         self.flush_stats();
         self.state.close_pushes(&self.node.gateway);
         self.unwatch_all();

@@ -83,7 +83,8 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
         let directory = data.directory();
         let (decision, joined, level) =
             entrance.wait(&reason, decide(&config, directory, &entrance.peer, &reason))??;
-        tracing::info!(?decision, %level, "the data directory is empty");
+        let action = if matches!(decision, crate::datadir::Decision::Found(_)) { "bootstrap" } else { "join" };
+        tracing::info!(event = "data-directory-new", action, cluster_version = level.0, "the data directory is empty");
         data.decided(decision, &joined, level)?;
     } else {
         (hello.standing, hello.joined, hello.life) = (standing(&data), data.joined(), data.life());
@@ -94,8 +95,10 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     config.advertise.joined = data.joined();
     (hello.joined, hello.life) = (data.joined(), data.begin_life());
     let keys: Arc<dyn Keys> = node_keys.clone();
+    let opening_since = clock::now();
     let (mut logs, recovered) = open_logs(&config, &data, &keys)?;
     let (store, booted) = open_state(&config, &data, &keys, &recovered, &entrance)?;
+    log_recovery(&booted, &recovered, clock::now().since(opening_since));
     // Whole numbers of JSON are exact up to 53 bits.
     config.advertise.engine = engine_number(&store, secret()? >> 11 | 1)?;
     let Boot { table, workers: boots, rebuilt } = booted;
@@ -131,6 +134,19 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     let flush = start_flusher(&node, &store, preparers)?;
     runtime.spawn(watch_engine(node.clone(), data.engine_mark()));
     Ok(Server { workers, aides, flush: Some(flush), data: Some(data), ..serve(runtime, node, store, hello, listeners) })
+}
+
+fn log_recovery(boot: &Boot, logs: &[Found], took: Duration) {
+    let groups = logs.iter().flat_map(|(_, log)| log.groups.values());
+    tracing::info!(
+        event = "recovered",
+        replicas = boot.workers.iter().map(|worker| worker.replicas.len()).sum::<usize>(),
+        quarantined = boot.rebuilt.len(),
+        log_entries = groups.map(|group| group.last.index.saturating_sub(group.start.index)).sum::<u64>(),
+        cluster_version = boot.table.map.level.0,
+        took_ms = took.as_millis() as u64,
+        "opened the logs and the engine"
+    );
 }
 
 /// The state that all tasks and threads share.
@@ -187,6 +203,7 @@ pub(super) fn serve(runtime: Runtime, node: Arc<Node>, store: Store, hello: Hell
     runtime.spawn(learn_users(node.clone()));
     start_tasks(&runtime, &node, hello, listeners, clients_stopped, peers_stopped);
     tracing::info!(
+        event = "started",
         node = node.id.0,
         role = %node.config.advertise.role,
         redis = %node.config.listen.redis,
@@ -233,7 +250,7 @@ fn open_logs(
         let (writer, reader, recovered) =
             Log::open_with_keys(disk, options, keys.clone()).map_err(|error| StartError::of_log(worker, error))?;
         for note in &recovered.notes {
-            tracing::info!(worker, "{note}");
+            tracing::info!(event = "log-repaired", worker, "{note}");
         }
         all.push((reader.clone(), recovered));
         logs.push(WorkerLog { preparer: writer.preparer(), writer, reader });
@@ -263,7 +280,7 @@ fn open_state(
         migrate_engine(config, data, keys, entrance)?;
         match data.check_engine_exists(&logs) {
             Err(EngineError::Damaged(why)) if is_rebuildable => {
-                tracing::warn!("{why}; this node's replicas are rebuilt from other nodes")
+                tracing::warn!(event = "engine-damaged", "{why}; this node's replicas are rebuilt from other nodes")
             }
             checked => checked?,
         }
@@ -278,7 +295,7 @@ fn open_state(
                 return Err(StartError::DataLost(why));
             }
             Err(StartError::Engine(EngineError::Damaged(why))) => {
-                tracing::error!(why, "the engine is damaged");
+                tracing::error!(event = "engine-damaged", why, "the engine is damaged");
                 let reason = WaitReason::default();
                 entrance.wait(&reason, wait_for_intact_peers(config, standing(data), &entrance.peer, &reason))?;
                 why
@@ -474,6 +491,8 @@ fn start_tasks(
     runtime.spawn(crate::node::require_audit_log(node.clone()));
     runtime.spawn(crate::node::log_checkpoints(node.clone()));
     runtime.spawn(crate::node::run_backups(node.clone()));
+    runtime.spawn(crate::node::alerting::run_alerts(node.clone()));
+    runtime.spawn(crate::node::keep_diagnostics(node.clone()));
     runtime.spawn(crate::node::finish_rewrites(node.clone()));
     runtime.spawn(manage_memory(node.clone()));
     runtime.spawn(crate::node::keep_history(node.clone()));

@@ -101,7 +101,7 @@ pub(super) fn migrate_engine(
     tracing::info!(path = %data.engine().display(), "migrating the engine to the new table format");
     let began = Instant::now();
     let Err(error) = run_migration(&migration, &table_options(config), keys, entrance)? else {
-        tracing::info!(seconds = began.elapsed().as_secs(), "the engine is migrated");
+        tracing::info!(event = "engine-migrated", seconds = began.elapsed().as_secs(), "the engine is migrated");
         return Ok(());
     };
     migration.recover()?;

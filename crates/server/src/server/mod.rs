@@ -42,6 +42,9 @@ const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 /// When it cannot start, or cannot go on.
 pub fn run(mut config: Config) -> Result<(), StartError> {
     logging::init(&config.log);
+    let data_dir = (!config.is_gateway()).then(|| tracing::field::display(config.data_dir.display()));
+    let (version, pid, node, cluster) = (crate::admin::VERSION, std::process::id(), config.node.0, &config.cluster);
+    tracing::info!(event = "starting", version, pid, node, %cluster, data_dir, "Polder is starting");
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
@@ -56,7 +59,7 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
         };
         match server.runtime.block_on(signals.unless_stopped(server.node.ended())) {
             None => {
-                tracing::info!("draining");
+                tracing::info!(event = "stopping", "draining");
                 server.stop();
                 tracing::info!("stopped");
                 return Ok(());
@@ -68,10 +71,14 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
                     server.node.engine_damaged(damage);
                     server.runtime.block_on(mark_engine(&server.node, &data.engine_mark()));
                 }
+                server.node.save_diagnostics();
                 return Err(StartError::Failed(why));
             }
             Some(End::Removed) if config.is_gateway() => {
-                tracing::warn!("this gateway was removed from the cluster; draining, to join again");
+                tracing::warn!(
+                    event = "gateway-removed",
+                    "this gateway was removed from the cluster; draining, to join again"
+                );
                 server.stop();
             }
             Some(End::Removed) => {
@@ -83,7 +90,7 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
                 return Err(StartError::Refused(why));
             }
             Some(End::EngineDamaged) => {
-                tracing::warn!("draining, to begin again without the damaged engine");
+                tracing::warn!("draining, to restart without the damaged engine");
                 let keys = server.node.keys.clone();
                 server.stop();
                 // The master key may have been rotated.
@@ -117,7 +124,7 @@ async fn mark_engine(node: &Node, mark: &Path) -> bool {
     match write_whole(mark, why.as_bytes()) {
         Ok(()) => true,
         Err(error) => {
-            tracing::error!(%error, "it could not be noted that the engine is damaged");
+            tracing::error!(%error, "the engine could not be marked as damaged");
             false
         }
     }
@@ -195,6 +202,7 @@ impl Server {
         }
         self.node.save_history();
         self.node.begin_stop();
+        self.node.save_diagnostics();
         self.node.keys.close();
         for (worker, threads) in self.node.workers.iter().zip(self.workers) {
             worker.state.stop();

@@ -7,6 +7,7 @@ use crate::node::Node;
 use crate::node::STALL_LIMIT;
 use crate::trace::Recorder;
 use crate::worker::raft_meter::RaftMeter;
+use crate::worker::observer::RaftObserver;
 use crate::worker::stage::{Machine, Stage};
 use node::{ConsensusInput, ConsensusOutput, ConsensusSide, StateEvent, StateInput};
 use std::sync::Arc;
@@ -75,6 +76,7 @@ impl<D: Disk + Clone> Machine<ConsensusInput> for ConsensusMachine<D> {
             // the time for which this replica protects the sender's lease.
             let now = clock::now();
             raft += usize::from(matches!(input, ConsensusInput::Raft(..)));
+            self.effects.observer.input(&input);
             side.handle(input, now, out);
         }
         node.workers[self.worker].raft.release(raft);
@@ -105,13 +107,13 @@ fn watch_disk<D: Disk + Clone>(
     let since = inbox.writing_since.load(Relaxed);
     if since != 0 && now.since(Mono(since)) > STALL_LIMIT {
         if stall.replace(now).is_none() {
-            tracing::warn!(worker, "the disk stalls: handing leaderships over");
+            tracing::warn!(event = "disk-stalled", worker, "the disk stalls: handing leaderships over");
             inbox.stalled.store(true, Relaxed);
             side.handle(ConsensusInput::StepDown, now, out);
         }
     } else if stall.is_some_and(|last| now.since(last) > STALL_RECOVERY) {
         *stall = None;
-        tracing::info!(worker, "the disk answers again");
+        tracing::info!(event = "disk-recovered", worker, "the disk responds again");
         inbox.stalled.store(false, Relaxed);
         if !node.draining() {
             side.handle(ConsensusInput::Resume, now, out);
@@ -122,6 +124,7 @@ fn watch_disk<D: Disk + Clone>(
 /// Buffers of one round.
 #[derive(Default)]
 struct Effects {
+    observer: RaftObserver,
     state: Vec<StateInput<crate::mailbox::Waiter>>,
     hurry: bool,
     persist: Vec<(u64, WriteSet)>,
@@ -147,10 +150,8 @@ impl Effects {
                 ConsensusOutput::Order(order) => node.send_admin_command(&order, &mut self.wakes),
                 ConsensusOutput::Failed(why) => node.fail(why),
                 ConsensusOutput::State(event) => {
-                    if let StateEvent::Role { shard, role, term, leader } = &event {
-                        tracing::debug!(%shard, ?role, term, ?leader, "role");
-                        leaders = true;
-                    }
+                    self.observer.output(&event, clock::now);
+                    leaders |= matches!(event, StateEvent::Role { .. });
                     self.hurry |= !event.can_wait();
                     self.recorder.consensus_event(&event, now);
                     self.state.push(StateInput::Event(event));

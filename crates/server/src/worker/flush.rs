@@ -73,7 +73,12 @@ impl<D: Disk> FlushThread<D> {
             Ok(report) if report.replicas > 0 => {
                 self.node.flush_times.add(begun.elapsed());
                 self.node.long_reads.note_flush(report.bytes);
-                tracing::debug!(keys = report.keys, bytes = report.bytes, took = ?begun.elapsed(), "flushed");
+                tracing::debug!(
+                    keys = report.keys,
+                    bytes = report.bytes,
+                    took_ms = begun.elapsed().as_millis() as u64,
+                    "flushed"
+                );
                 for worker in &self.node.workers {
                     worker.state.send(StateInput::Flushed);
                 }
@@ -81,7 +86,7 @@ impl<D: Disk> FlushThread<D> {
             Ok(_) => {}
             Err(error) => {
                 // Nothing is lost: it stays in memory, and the log still holds it.
-                tracing::error!(%error, "applied state could not be written to the engine");
+                tracing::error!(event = "flush-failed", %error, "applied state could not be written to the engine");
                 std::thread::sleep(FAILURE_PAUSE);
             }
         }

@@ -198,11 +198,12 @@ impl<D: Disk> LogThread<D> {
             *full = now;
             if now {
                 tracing::error!(
+                    event = "disk-full",
                     worker = self.worker,
-                    "the disk is full: leaderships go to nodes with room; if none has any, writes are refused"
+                    "the disk is full: other nodes take over as leaders; if a majority is full, writes are refused"
                 );
             } else {
-                tracing::info!(worker = self.worker, "the disk has room again");
+                tracing::info!(event = "disk-freed", worker = self.worker, "the disk has free space again");
             }
             self.inbox().full.store(now, Relaxed);
             self.inbox().consensus.send(ConsensusInput::DiskFull(now));

@@ -17,6 +17,7 @@ mod copy;
 mod flush;
 mod loan;
 mod log;
+mod observer;
 mod pace;
 mod raft_meter;
 mod stage;

@@ -142,7 +142,7 @@ impl Effects {
                 StateOutput::Lend(loan) if loan.runs_scripts() => drop(aides.scripts.send((worker, loan))),
                 StateOutput::Lend(loan) => drop(aides.walks.send((worker, loan))),
                 StateOutput::Planned(reason) => {
-                    tracing::info!(%reason, "the cluster map is changed by the rules of placement")
+                    tracing::info!(event = "placement-step", %reason, "placement changes the cluster map")
                 }
                 StateOutput::MapChanged(map) => node.adopt_map(&map),
                 StateOutput::UsersChanged(users) => node.adopt_users(&users),

@@ -35,6 +35,7 @@ const COLLECTORS: &[fn(&Node, &mut Registry)] = &[
     backups::collect,
     groups::collect,
     tls::collect,
+    super::alerts::collect,
     super::encryption::collect,
     |node, metrics| node.tracer.collect(metrics),
 ];

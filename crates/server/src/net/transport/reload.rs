@@ -89,12 +89,17 @@ impl Follower {
             *secure.current.write() = Loaded { credentials: Arc::new(credentials), generation: before.generation + 1 };
         }
         for error in errors.iter().filter(|error| !known.contains(error)) {
-            tracing::error!(error, "TLS: a changed file is not used; its earlier content stays in effect");
+            tracing::error!(
+                event = "tls-reload-failed",
+                error,
+                "TLS: a changed file is not used; its earlier content stays in effect"
+            );
         }
         if errors.is_empty() {
             let credentials = secure.loaded().credentials;
             let certificate = credentials.certificate();
             tracing::info!(
+                event = "tls-reloaded",
                 serial = certificate.serial,
                 expires = show_time(certificate.expires),
                 authorities = credentials.authorities().len(),

@@ -42,12 +42,15 @@ enum Position {
 impl Connection {
     pub(super) async fn send_export(&mut self, PendingExport { request, call }: PendingExport) {
         let (client, began) = (self.client.id, clock::now());
-        tracing::info!(client, namespace = request.namespace, format = %request.options.target, "export started");
+        tracing::info!(event = "export-started", client, namespace = request.namespace, format = %request.options.target, "export started");
         let mut position = Position::BetweenReplies;
         let reply = match self.stream_export(request, &mut position).await {
             Ok(()) => Reply::OK,
             Err(error) => {
-                tracing::warn!(client, %error, "export failed");
+                // This error names a key.
+                let is_private = error.to_string().starts_with(command::export::TARGET_ERROR_CODE);
+                let why = if is_private { "the target format cannot hold the data".into() } else { error.to_string() };
+                tracing::warn!(event = "export-failed", client, error = why, "export failed");
                 let reply = Reply::Error(error.to_string().replace(['\r', '\n'], " ").into());
                 if position == Position::BetweenReplies {
                     // Best effort: the connection closes either way.
@@ -86,7 +89,12 @@ impl Connection {
             *position = Position::InsideData;
             self.write_export(&bytes).await?;
             if is_end {
-                tracing::info!(client = self.client.id, summary = ?export.summary(), "export finished");
+                tracing::info!(
+                    event = "export-finished",
+                    client = self.client.id,
+                    keys = export.summary().keys,
+                    "export finished"
+                );
                 return Ok(());
             }
             if !has_begun {

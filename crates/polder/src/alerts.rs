@@ -1,0 +1,140 @@
+//! `polder alerts`: the built-in alerts, their rules and silences.
+
+use crate::admin::{Failure, Output, call};
+use crate::cert::now;
+use crate::cli::{AlertsArgs, AlertsCommand, EXIT_FAILED};
+use crate::table::{align, row, span};
+use api::{Alert, AlertList, AlertRule, AlertState, Client, CreateSilence, Silence, UpdateAlertRule};
+use serde_json::json;
+use server::config::parse_duration;
+use std::process::ExitCode;
+use std::time::Duration;
+use stdx::escape;
+
+/// Runs the command.
+pub fn run(args: AlertsArgs) -> Result<ExitCode, Failure> {
+    let client = args.connection.client()?;
+    let output = match args.command.unwrap_or(AlertsCommand::List) {
+        AlertsCommand::List => {
+            let list = call(&client, Client::alerts)?;
+            Output { text: render(&list), json: json!(list) }
+        }
+        AlertsCommand::Rules => {
+            let rules = call(&client, Client::alerts)?.rules;
+            Output { text: render_rules(&rules), json: json!({ "rules": rules }) }
+        }
+        AlertsCommand::Set { rule, threshold, duration, enable, disable, reset } => {
+            let change = UpdateAlertRule {
+                threshold: threshold.map(|text| threshold_of(&client, &rule, &text)).transpose()?,
+                for_seconds: duration.map(|duration| duration.as_secs()),
+                enabled: (enable || disable).then_some(enable),
+                reset,
+            };
+            let rule = call(&client, |client| client.update_alert_rule(&rule, &change))?;
+            Output { json: json!(rule), text: render_rules(&[rule]) }
+        }
+        AlertsCommand::Silence { rule, node, duration, comment } => {
+            let request = CreateSilence {
+                rule: if rule.eq_ignore_ascii_case("all") { "*".to_owned() } else { rule },
+                labels: node.map(|node| ("node".to_owned(), node.to_string())).into_iter().collect(),
+                seconds: duration.as_secs(),
+                comment: comment.unwrap_or_default(),
+            };
+            let silence = call(&client, |client| client.create_silence(&request))?;
+            Output { json: json!(silence), text: render_silences(&[silence]) }
+        }
+        AlertsCommand::Unsilence { id } => {
+            call(&client, |client| client.delete_silence(id))?;
+            Output::done(format!("Silence {id} has ended.\n"))
+        }
+        AlertsCommand::Test => return test(&client, args.json),
+    };
+    output.print(args.json);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn test(client: &Client, as_json: bool) -> Result<ExitCode, Failure> {
+    let test = call(client, Client::test_alerts)?;
+    let lines = test.receivers.iter().map(|receiver| match &receiver.error {
+        None => format!("{}: accepted a test notification from node {}\n", receiver.name, test.node),
+        Some(why) => format!("{}: FAILED from node {}: {}\n", receiver.name, test.node, escape(why)),
+    });
+    Output { text: lines.collect(), json: json!(test) }.print(as_json);
+    let has_failed = test.receivers.iter().any(|receiver| receiver.error.is_some());
+    Ok(if has_failed { EXIT_FAILED.into() } else { ExitCode::SUCCESS })
+}
+
+/// Reads a bare number, or one with a suffix that fits the rule's unit.
+fn threshold_of(client: &Client, rule: &str, text: &str) -> Result<f64, Failure> {
+    let number = |text: &str| text.trim().parse().ok().filter(|number: &f64| number.is_finite());
+    if let Some(number) = number(text) {
+        return Ok(number);
+    }
+    // A change of nothing returns the rule, under any of its names.
+    let AlertRule { name, unit, .. } =
+        call(client, |client| client.update_alert_rule(rule, &UpdateAlertRule::default()))?;
+    let seconds = || parse_duration(text).ok().map(|duration| duration.as_secs_f64());
+    let parsed = match unit.as_str() {
+        "" => return Err(Failure::usage(format!("{name} has no threshold; change --for instead"))),
+        "percent" => text.trim().strip_suffix('%').and_then(number),
+        "seconds" => seconds(),
+        "days" => seconds().map(|seconds| seconds / 86_400.0),
+        _ => None,
+    };
+    parsed.ok_or_else(|| Failure::usage(format!("the threshold of {name} is a number of {unit}, not {text:?}")))
+}
+
+fn render(list: &AlertList) -> String {
+    let mut text: String = list.alerts.iter().map(render_alert).collect();
+    let age = |time_ms: u64| span(Duration::from_millis(now().0.saturating_sub(time_ms)));
+    text += &match (list.evaluator, list.evaluated_ms) {
+        (Some(node), Some(at)) if list.alerts.is_empty() => format!("No alerts. Node {node} checked {} ago.\n", age(at)),
+        (Some(node), Some(at)) => format!("Node {node} checked {} ago.\n", age(at)),
+        _ => "No node evaluates the rules at the moment. That is normal for some seconds after a start or a failure, and \
+              below cluster version 22.\n"
+            .to_owned(),
+    };
+    if list.receivers.is_empty() {
+        text += "No receiver is set, so nobody is notified; see alerts.webhook.url, alerts.slack.url and alerts.alertmanager.url.\n";
+    }
+    for receiver in &list.receivers {
+        let state =
+            receiver.error.as_ref().map_or_else(|| "no errors".to_owned(), |why| format!("FAILING: {}", escape(why)));
+        text += &format!("Receiver {}: {} queued, {state}\n", receiver.name, receiver.queued);
+    }
+    if !list.silences.is_empty() {
+        text += &format!("\n{}", render_silences(&list.silences));
+    }
+    text
+}
+
+fn render_alert(alert: &Alert) -> String {
+    let state = if alert.state == AlertState::Firing { "FIRING" } else { "PENDING" };
+    let about = alert.labels.get("node").map_or_else(String::new, |node| format!(" on n{}", escape(node)));
+    let age = span(Duration::from_millis(now().0.saturating_sub(alert.since_ms)));
+    let silenced = if alert.silenced { ", silenced" } else { "" };
+    let (rule, summary, remedy) = (escape(&alert.rule), escape(&alert.summary), escape(&alert.remedy));
+    format!("{state} {rule}{about} ({}, for {age}{silenced})\n    {summary}\n    Remedy: {remedy}\n\n", alert.severity)
+}
+
+fn render_rules(rules: &[AlertRule]) -> String {
+    let mut rows = vec![row([&"rule", &"severity", &"threshold", &"for", &"state", &"fires when"])];
+    rows.extend(rules.iter().map(|rule| {
+        let threshold = rule.threshold.map_or_else(|| "-".to_owned(), |value| format!("{value} {}", rule.unit));
+        let (duration, state) = (span(Duration::from_secs(rule.for_seconds)), if rule.enabled { "on" } else { "off" });
+        row([&rule.name, &rule.severity, &threshold, &duration, &state, &rule.description])
+    }));
+    align(&rows).join("\n") + "\n"
+}
+
+fn render_silences(silences: &[Silence]) -> String {
+    let mut rows = vec![row([&"silence", &"rule", &"node", &"ends in", &"by", &"comment"])];
+    rows.extend(silences.iter().map(|silence| {
+        let left = span(Duration::from_secs(silence.until_ms.saturating_sub(now().0).div_ceil(1000)));
+        let rule = if silence.rule == "*" { "all" } else { &silence.rule };
+        let node = silence.labels.get("node").map_or("all", String::as_str);
+        let by = if silence.by.is_empty() { "-" } else { &silence.by };
+        row([&silence.id, &rule, &node, &left, &by, &silence.comment])
+    }));
+    align(&rows).join("\n") + "\n"
+}

@@ -1,0 +1,130 @@
+//! `polder events` and `polder log-level`.
+
+use crate::admin::{Failure, Output, call};
+use crate::cli::{EventsArgs, LogLevelArgs};
+use crate::cluster::names;
+use crate::table::{align, row, span};
+use api::{Client, ClientError, EVENTS_MAX, Event, EventPage, EventQuery, EventSeverity, SetLogLevel};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+use std::time::Duration;
+use stdx::{escape, escape_json};
+
+const DEFAULT_LIMIT: u32 = 100;
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
+/// How far `--follow` looks back from the newest event, for nodes that were unreachable or whose clocks are behind.
+const FOLLOW_OVERLAP_MS: u64 = 300_000;
+
+/// Runs `polder events`.
+pub fn run(args: EventsArgs) -> Result<ExitCode, Failure> {
+    let client = args.connection.client()?;
+    let limit = args.limit.unwrap_or(if args.since.is_some() { EVENTS_MAX } else { DEFAULT_LIMIT });
+    let query = EventQuery {
+        since_ms: args.since,
+        until_ms: args.until,
+        limit: Some(if args.follow { EVENTS_MAX } else { limit }),
+        severity: args.severity,
+        kinds: args.kinds,
+        node: args.node,
+    };
+    let page = call(&client, |client| client.query_events(&query))?;
+    report_missing(&page.missing);
+    if args.follow {
+        return follow(&client, query, page, limit as usize, args.json);
+    }
+    if page.events.is_empty() && !args.json {
+        eprintln!("polder: no events match");
+    } else if page.events.len() == limit as usize && args.since.is_some() {
+        eprintln!("polder: these are the newest {limit} events; --until shows earlier ones");
+    }
+    Output { text: page.events.iter().rev().map(render).collect(), json: json!(page) }.print(args.json);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn report_missing(missing: &[u64]) {
+    if !missing.is_empty() {
+        eprintln!("polder: no answer from {}", names('n', missing));
+    }
+}
+
+/// Prints the newest `backlog` events of `page`, then new ones until the reader goes. It outlasts restarts of the node.
+fn follow(
+    client: &Client,
+    mut query: EventQuery,
+    mut page: EventPage,
+    mut backlog: usize,
+    as_json: bool,
+) -> Result<ExitCode, Failure> {
+    // For each node, the position of its newest event that was seen.
+    let mut seen: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
+    let mut is_failing = false;
+    loop {
+        let mut text = String::new();
+        for (age, event) in page.events.iter().enumerate().rev() {
+            let (position, newest) = ((event.time_ms, event.seq), seen.entry(event.node).or_default());
+            if position > *newest && age < backlog {
+                text += &if as_json { escape_json(&json!(event).to_string()) + "\n" } else { render(event) };
+            }
+            *newest = position.max(*newest);
+        }
+        if io::stdout().write_all(text.as_bytes()).is_err() {
+            return Ok(ExitCode::SUCCESS);
+        }
+        let newest_ms = seen.values().map(|(time_ms, _)| time_ms.saturating_sub(FOLLOW_OVERLAP_MS)).max();
+        (query.since_ms, backlog) = (query.since_ms.max(newest_ms), usize::MAX);
+        std::thread::sleep(FOLLOW_INTERVAL);
+        match client.query_events(&query) {
+            Ok(next) => {
+                if next.missing != page.missing {
+                    report_missing(&next.missing);
+                }
+                (page, is_failing) = (next, false);
+            }
+            Err(ClientError::Api(error)) if !error.retryable => return Err(Failure::of_call(client, error.into())),
+            Err(error) if !std::mem::replace(&mut is_failing, true) => eprintln!("polder: {error}; trying again"),
+            Err(_) => {}
+        }
+    }
+}
+
+/// One line, with the time in UTC as in the logs.
+fn render(event: &Event) -> String {
+    let time = i64::try_from(event.time_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    let severity = match event.severity {
+        EventSeverity::Info => "INFO ",
+        EventSeverity::Warning => "WARN ",
+        EventSeverity::Error => "ERROR",
+    };
+    let field = |(name, value): (&String, &Value)| match value {
+        Value::String(text) if text.starts_with('{') || !text.contains(' ') => format!(" {name}={text}"),
+        other => format!(" {name}={other}"),
+    };
+    let (time, fields) = (time.unwrap_or_default(), event.fields.iter().map(field).collect::<String>());
+    let line = format!("{time:.3} n{} {severity} {:<20} {}{fields}", event.node, event.kind, event.message);
+    format!("{}\n", escape(&line))
+}
+
+/// Runs `polder log-level`.
+pub fn log_level(args: &LogLevelArgs) -> Result<ExitCode, Failure> {
+    let seconds = args.duration.map(|duration| u32::try_from(duration.as_secs()).unwrap_or(u32::MAX));
+    let mut levels = call(&args.connection.client()?, |client| match args.level {
+        Some(level) => client.set_log_level(&SetLogLevel { level, node: args.node, seconds }),
+        None => client.log_levels(),
+    })?;
+    let is_wanted = |node: u64| args.node.is_none_or(|wanted| wanted == node);
+    levels.nodes.retain(|level| is_wanted(level.node));
+    levels.missing.retain(|node| is_wanted(*node));
+    if let Some(node) = args.node.filter(|_| levels.nodes.is_empty() && levels.missing.is_empty()) {
+        return Err(Failure::usage(format!("there is no node {node}")));
+    }
+    let mut rows = vec![row([&"node", &"level"])];
+    rows.extend(levels.nodes.iter().map(|level| {
+        let left = level.seconds_left.map(|left| format!("for another {}", span(Duration::from_secs(left))));
+        row([&format!("n{}", level.node), &level.level.name(), &left.unwrap_or_default()])
+    }));
+    rows.extend(levels.missing.iter().map(|node| row([&format!("n{node}"), &"?", &"no answer"])));
+    Output { text: align(&rows).join("\n") + "\n", json: json!(levels) }.print(args.json);
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,52 @@
+//! Posts JSON to a URL that is itself a secret: no error repeats it.
+
+use crate::http::Http;
+use ureq::http::{Request, Uri, header};
+
+/// Why a post was not accepted.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PostError {
+    /// For people.
+    pub why: String,
+    /// Whether the server refuses this very body, so that sending it again is pointless.
+    pub is_final: bool,
+}
+
+/// Checks that `url` is an absolute HTTP or HTTPS URL.
+///
+/// # Errors
+/// What is wrong, as the rest of a sentence.
+pub fn check_url(url: &str) -> Result<(), &'static str> {
+    let uri: Uri = url.parse().map_err(|_| "is not a URL, or has blanks or other characters that need %-escapes")?;
+    if !matches!(uri.scheme_str(), Some("http" | "https")) {
+        return Err("does not begin with http:// or https://");
+    }
+    uri.host().filter(|host| !host.is_empty()).map(drop).ok_or("has no host")
+}
+
+impl Http {
+    /// Posts a JSON document with additional headers. The body of the response is not read.
+    ///
+    /// # Errors
+    /// There is no response, or its status is not 2xx.
+    pub fn post_json(&self, url: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<(), PostError> {
+        let transient = |why: &str| PostError { why: why.to_owned(), is_final: false };
+        let request = Request::post(url).header(header::CONTENT_TYPE, "application/json");
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let request = request.body(body).map_err(|_| transient("the URL or the token is malformed"))?;
+        let status = match self.0.run(request) {
+            Ok(response) => response.status(),
+            Err(ureq::Error::Timeout(_)) => return Err(transient("no answer in time")),
+            Err(ureq::Error::HostNotFound) => return Err(transient("the host name does not resolve")),
+            Err(ureq::Error::Protocol(_)) => return Err(transient("the server does not speak HTTP")),
+            Err(ureq::Error::Io(error)) => return Err(transient(&error.to_string())),
+            Err(ureq::Error::Rustls(error)) => return Err(transient(&format!("TLS: {error}"))),
+            // The other errors may quote the URL.
+            Err(_) => return Err(transient("the connection failed")),
+        };
+        if status.is_success() {
+            return Ok(());
+        }
+        Err(PostError { why: format!("it answers {status}"), is_final: matches!(status.as_u16(), 400 | 413 | 422) })
+    }
+}

@@ -1,0 +1,105 @@
+//! Measures the inputs of the alert rules.
+
+use crate::clock;
+use crate::node::Node;
+use alerts::{Certificate, Disk, Facts, Shard, Topology, Window};
+use cluster::ClusterMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use stdx::{Mono, WallMs};
+
+/// What is measured ahead of a poll, because it needs a history or may block.
+#[derive(Default)]
+pub(super) struct Measurements {
+    /// Requests, failed requests, log syncs, and their microseconds.
+    counters: Window<4>,
+    /// The used and the free bytes of the data directory's disk.
+    space: Option<(u64, u64)>,
+}
+
+/// Keeps the disk's space up to date. A disk that hangs holds up only this task.
+pub(super) async fn watch_disk(node: Arc<Node>) {
+    while !node.config.is_gateway() {
+        let path = node.config.data_dir.clone();
+        let Ok(disk) = tokio::task::spawn_blocking(move || rustix::fs::statvfs(&path)).await else { return };
+        node.alerting.measurements.lock().space = disk.ok().map(|disk| {
+            let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+            (bytes(disk.f_blocks.saturating_sub(disk.f_bfree)), bytes(disk.f_bavail))
+        });
+        tokio::time::sleep(node.config.alerts.interval).await;
+    }
+}
+
+pub(super) fn topology(map: &ClusterMap) -> Topology {
+    let serving = map.shards.iter().filter(|(_, shard)| shard.forming.is_none() && !shard.is_hidden());
+    let shards = serving.filter_map(|(id, shard)| {
+        let namespace = map.namespaces.get(&shard.namespace)?;
+        let (replicas, targets) = match shard.from.as_slice() {
+            [] => (shard.replicas.clone(), Vec::new()),
+            from => (from.to_vec(), shard.replicas.clone()),
+        };
+        let wanted = namespace.replication_factor.into();
+        Some(Shard { id: *id, namespace: namespace.name.clone(), replicas, targets, wanted })
+    });
+    let (gateways, members) = map.nodes.keys().partition(|node| map.is_gateway(**node));
+    let has_backup_schedule = map.backups.running().any(|(_, spec)| spec.schedule.is_some());
+    Topology { members, gateways, shards: shards.collect(), has_backup_schedule }
+}
+
+impl Node {
+    pub(super) fn sample_counters(&self) {
+        let (requests, errors) = self.request_counts();
+        let syncs = self.workers.iter().map(|worker| worker.syncs.load(Relaxed)).sum();
+        let syncs_us = self.workers.iter().map(|worker| worker.syncs_us.load(Relaxed)).sum();
+        self.alerting.measurements.lock().counters.record(clock::now(), [requests, errors, syncs, syncs_us]);
+    }
+
+    pub(super) fn alert_facts(&self) -> Facts {
+        let (table, now, wall) = (self.shared.table(), clock::now(), clock::wall());
+        let ([requests, errors, syncs, syncs_us], space) = {
+            let measurements = self.alerting.measurements.lock();
+            (measurements.counters.growth(), measurements.space)
+        };
+        let is_full = self.workers.iter().any(|worker| worker.full.load(Relaxed));
+        let writing = self.workers.iter().map(|worker| worker.writing_since.load(Relaxed)).filter(|since| *since != 0);
+        let mean_sync = Duration::from_micros(syncs_us.checked_div(syncs).unwrap_or(0));
+        let shards = || table.shards.values();
+        Facts {
+            reaches: self.others().into_iter().filter(|peer| self.alive(*peer)).map(|peer| peer.0).collect(),
+            leads: shards().filter(|shard| shard.leader() == Some(self.id)).map(|shard| shard.id.0).collect(),
+            incomplete: shards().filter(|shard| shard.fenced()).map(|shard| shard.id.0).collect(),
+            differing: self
+                .differences()
+                .keys()
+                .map(|id| id.0)
+                .filter(|id| table.map.shards.contains_key(id))
+                .collect(),
+            disk: space.map(|(used_bytes, free_bytes)| Disk { used_bytes, free_bytes, is_full }),
+            sync_seconds: writing.map(|since| now.since(Mono(since))).fold(mean_sync, Duration::max).as_secs_f64(),
+            backup_lag_seconds: self.backup_lag(&table.map, wall),
+            certificate: self.first_expiring_certificate(wall),
+            requests,
+            errors,
+        }
+    }
+
+    /// A schedule without a restorable time is late from its start if something holds it up. A long first backup is not late.
+    fn backup_lag(&self, map: &ClusterMap, wall: WallMs) -> Option<u64> {
+        let (id, _) = map.backups.running().find(|(_, spec)| spec.schedule.is_some())?;
+        let (progress, _) = self.backups.report(id)?;
+        let newest_ms = match (progress.window, progress.problem) {
+            (Some((_, until_ms)), _) => until_ms,
+            (None, Some(_)) => map.backups.jobs.get(&id)?.started_ms,
+            (None, None) => return None,
+        };
+        Some(wall.0.saturating_sub(newest_ms) / 1000)
+    }
+
+    fn first_expiring_certificate(&self, wall: WallMs) -> Option<Certificate> {
+        let credentials = self.transport.report()?.credentials;
+        let authorities = credentials.authorities().into_iter().map(|authority| (authority.expires, true));
+        let (expires, is_authority) = authorities.chain([(credentials.certificate().expires, false)]).min()?;
+        Some(Certificate { seconds_left: expires.0.saturating_sub(wall.0) / 1000, is_authority })
+    }
+}
