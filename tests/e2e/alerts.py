@@ -146,6 +146,13 @@ def restart(report):
 
 def settings(report, folder):
     (folder / "two-lines").write_text("https://example.invalid/MARKER\nhttps://example.invalid/MARKER\n")
+    (folder / "unquoted.toml").write_text("[alerts.slack]\nurl = https://example.invalid/MARKER\n")
+    done = subprocess.run(
+        [BINARY, "config", "check", "--config", folder / "unquoted.toml"], capture_output=True, check=False
+    )
+    report.check(
+        "a syntax error does not quote a URL", done.returncode == 2 and b"MARKER" not in done.stderr, done.stderr
+    )
     for setting, wanted, cause in [
         ("alerts.slack.url=https://example.invalid/MARKER", 0, "alerts.slack.url is set and not shown"),
         ("alerts.slack.url=example.invalid/MARKER", 2, "alerts.slack.url"),

@@ -22,9 +22,9 @@ mod command;
 mod doctor;
 mod encryption;
 mod error;
+mod events;
 mod history;
 mod hot;
-mod events;
 pub mod http;
 mod join;
 mod namespace;
@@ -53,11 +53,11 @@ pub use command::{Command, ScalingPolicy};
 pub use doctor::{Finding, Findings, Severity};
 pub use encryption::{DataKeyStatus, EncryptionStatus, RotateKeys};
 pub use error::{Error, ErrorBody, ErrorCode};
-pub use history::{HISTORY_POINTS_MAX, HISTORY_SECONDS_MAX, History, HistoryQuery, NodeHistory};
-pub use hot::{Hot, HotKey, HotShard};
 pub use events::{
     DebugInfo, EVENTS_MAX, Event, EventPage, EventQuery, EventSeverity, LogLevel, LogLevels, NodeLogLevel, SetLogLevel,
 };
+pub use history::{HISTORY_POINTS_MAX, HISTORY_SECONDS_MAX, History, HistoryQuery, NodeHistory};
+pub use hot::{Hot, HotKey, HotShard};
 pub use join::{CaBundle, CertificateRequest, NodeCertificate};
 pub use namespace::{
     CreateNamespace, Endpoint, Layout, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceShard, UpdateNamespace,

@@ -1,9 +1,9 @@
 //! This node's answers to [`Node::gather`], by topic. Topics are part of the peer protocol: never change one's meaning.
 
 use super::traces::SLOW_TOPIC;
-use crate::node::{Node, Reporting, TIMELINES_TOPIC};
 use super::{events, status};
 use crate::node::alerting::{POLL_TOPIC, UPDATE_TOPIC};
+use crate::node::{Node, Reporting, TIMELINES_TOPIC};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use serde::Serialize;

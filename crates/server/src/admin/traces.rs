@@ -30,6 +30,7 @@ pub async fn traced<T>(
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
     let start = clock::now();
+    node.trace_change(parent.map(|parent| u128::from_be_bytes(parent.trace_id)));
     let sampling = node.tracer.decide(parent, false, start);
     // Boxed, because each enclosing future would hold a copy of it.
     let work = Box::pin(work);

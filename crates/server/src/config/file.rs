@@ -77,7 +77,7 @@ pub(super) fn syntax_remedy(message: &str, line: &str) -> String {
         _ if code.starts_with(';') || code.starts_with("//") => "begin a comment with #".into(),
         Some((_, value)) if value.contains('\\') => "put text with backslashes in single quotes".into(),
         Some((key, value)) if message.contains("quoted") || !code.contains(['"', '\'', '[', '{']) => {
-            let is_secret = key.ends_with("token") || value.contains('@');
+            let is_secret = key.ends_with("token") || key.ends_with("url") || value.contains('@');
             let value = if is_secret { "…" } else { value };
             format!("write text, durations, sizes and addresses in quotes: {key} = \"{value}\"")
         }

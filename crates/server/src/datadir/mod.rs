@@ -52,8 +52,6 @@ const JOINED: &str = "joined.json";
 const NODES: &str = "nodes.json";
 /// Name of the copy of the last cluster map.
 const MAP: &str = "map.json";
-/// Name of the history of metrics.
-pub const HISTORY: &str = "history.bin";
 /// Beginning of the names of the logs' directories.
 const LOG: &str = "log-";
 /// Name of the engine's directory, and the beginning of those of damaged ones.
@@ -62,7 +60,7 @@ const ENGINE_DAMAGED: &str = "engine.damaged-";
 /// Name of the note that the engine is to be set aside.
 const ENGINE_MARK: &str = "engine.rebuild";
 /// Extension of a file while it is written.
-pub const UNFINISHED: &str = "new";
+const UNFINISHED: &str = "new";
 /// Under which name the engine keeps the cluster map.
 const MAP_RECORD: &str = "cluster-map";
 /// Under which name the engine keeps the users.
@@ -423,9 +421,9 @@ fn is_own_entry(name: &str) -> bool {
     let named = |own: &str| name == own || Path::new(own).with_extension(UNFINISHED) == Path::new(name);
     numbered(LOG)
         || numbered(ENGINE_DAMAGED)
-        || ["LOCK", IDENTITY, JOINED, NODES, MAP, KEY_RING, HISTORY, ENGINE, ENGINE_MARK].into_iter().any(named)
+        || ["LOCK", IDENTITY, JOINED, NODES, MAP, KEY_RING, ENGINE, ENGINE_MARK].into_iter().any(named)
         || storage::MIGRATION_EXTENSIONS.iter().any(|extension| name == format!("{ENGINE}.{extension}"))
-        || SideFile::NAMES.into_iter().any(named)
+        || SideFile::ALL.iter().any(|file| named(file.name))
         || name == crate::config::CERTIFICATES_DIRECTORY
 }
 

@@ -1,69 +1,95 @@
-//! Small files whose loss does no harm. They are rewritten whole without a sync, and ignored when they do not verify.
+//! Small files whose loss does no harm: the history of metrics, the recent events and the alert ledger.
 //!
 //! ```text
-//!   plain      key ID 0 (4 bytes, big-endian) | XXH3 of the content (8 bytes, big-endian) | content
-//!   encrypted  key ID   (4 bytes, big-endian) | salt (16 bytes) | sealed content | tag (16 bytes)
+//!   magic and version (8) │ data key, 0 for none (4) │ salt (16) │ content │ tag, if encrypted (16) │ CRC-32C of all before (4)
 //! ```
+//!
+//! They are replaced without a sync: the checksum detects what a crash leaves.
 
 use super::UNFINISHED;
 use encryption::{KeyId, Keys, Salt};
+use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
-use xxhash_rust::xxh3::xxh3_64;
+use stdx::crc::crc32c;
 
-/// No more of a file is read.
-const BYTES_MAX: u64 = 32 << 20;
+/// More than the largest content takes.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+const DAMAGED: &str = "the file is damaged";
 
-/// Such a file, by its name in the data directory.
+/// One such file.
 #[derive(Clone, Copy, Debug)]
-pub struct SideFile(&'static str);
+pub struct SideFile {
+    /// Its name in the data directory.
+    pub name: &'static str,
+    magic: &'static [u8; 8],
+}
 
 impl SideFile {
+    /// A day of metrics.
+    pub const HISTORY: SideFile = SideFile { name: "history.bin", magic: b"PLDHIST1" };
     /// The recent events.
-    pub const EVENTS: SideFile = SideFile("events.bin");
+    pub const EVENTS: SideFile = SideFile { name: "events.bin", magic: b"PLDEVNT1" };
     /// The alerts that fired, and what was notified.
-    pub const ALERTS: SideFile = SideFile("alerts.bin");
-
-    /// The names of all such files.
-    pub(super) const NAMES: [&'static str; 2] = [SideFile::EVENTS.0, SideFile::ALERTS.0];
+    pub const ALERTS: SideFile = SideFile { name: "alerts.bin", magic: b"PLDALRT1" };
+    pub(super) const ALL: [SideFile; 3] = [SideFile::HISTORY, SideFile::EVENTS, SideFile::ALERTS];
 
     /// Replaces the file, under the active data key if there is one.
     ///
     /// # Errors
-    /// Of the file system.
-    pub fn save(self, directory: &Path, keys: &dyn Keys, content: &[u8]) -> io::Result<()> {
-        let bytes = match keys.active() {
-            None => [&KeyId::PLAINTEXT.0.to_be_bytes()[..], &xxh3_64(content).to_be_bytes(), content].concat(),
-            Some(key) => {
-                let (salt, mut sealed) = (keys.salt(), content.to_vec());
-                let tag = key.cipher(self.0, &salt).seal(0, &[], &mut sealed);
-                [&key.id.0.to_be_bytes()[..], &salt.0, &sealed, &tag].concat()
-            }
-        };
-        let path = directory.join(self.0);
+    /// Of the file system. The previous file stays.
+    pub fn save(self, directory: &Path, keys: &dyn Keys, content: Vec<u8>) -> io::Result<()> {
+        let (path, bytes) = (directory.join(self.name), self.seal(content, keys));
         let unfinished = path.with_extension(UNFINISHED);
-        let file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished);
-        let saved = file.and_then(|mut file| file.write_all(&bytes)).and_then(|()| std::fs::rename(&unfinished, path));
-        saved.inspect_err(|_| drop(std::fs::remove_file(&unfinished)))
+        let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished);
+        let written = file.and_then(|mut file| file.write_all(&bytes)).and_then(|()| fs::rename(&unfinished, path));
+        written.inspect_err(|_| drop(fs::remove_file(&unfinished)))
     }
 
-    /// The content, unless the file is missing, damaged, or under a key that is gone.
-    pub fn load(self, directory: &Path, keys: &dyn Keys) -> Option<Vec<u8>> {
+    /// The content as `decode` reads it; `None` without a file.
+    ///
+    /// # Errors
+    /// Why the file cannot be used.
+    pub fn load<T>(
+        self,
+        directory: &Path,
+        keys: &dyn Keys,
+        decode: impl FnOnce(Vec<u8>) -> Option<T>,
+    ) -> Result<Option<T>, String> {
         let mut bytes = Vec::new();
-        std::fs::File::open(directory.join(self.0)).ok()?.take(BYTES_MAX).read_to_end(&mut bytes).ok()?;
-        let (id, rest) = bytes.split_first_chunk_mut()?;
-        match KeyId(u32::from_be_bytes(*id)) {
-            KeyId::PLAINTEXT => {
-                let (checksum, content) = rest.split_first_chunk()?;
-                (u64::from_be_bytes(*checksum) == xxh3_64(content)).then(|| content.to_vec())
-            }
-            id => {
-                let (salt, sealed) = rest.split_first_chunk_mut()?;
-                let cipher = keys.get(id).ok()?.cipher(self.0, &Salt(*salt));
-                cipher.open(0, &[], sealed).ok().map(|content| content.to_vec())
-            }
+        match File::open(directory.join(self.name)).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)) {
+            Ok(_) => Ok(Some(decode(self.open(&bytes, keys)?).ok_or(DAMAGED)?)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error.to_string()),
         }
+    }
+
+    fn seal(self, mut content: Vec<u8>, keys: &dyn Keys) -> Vec<u8> {
+        let (mut id, mut salt) = (KeyId::PLAINTEXT, Salt([0; 16]));
+        if let Some(key) = keys.active() {
+            (id, salt) = (key.id, keys.salt());
+            let tag = key.cipher(self.name, &salt).seal(0, self.magic, &mut content);
+            content.extend(tag);
+        }
+        let mut file = [&self.magic[..], &id.0.to_le_bytes(), &salt.0, &content].concat();
+        file.extend(crc32c(&file).to_le_bytes());
+        file
+    }
+
+    fn open(self, file: &[u8], keys: &dyn Keys) -> Result<Vec<u8>, &'static str> {
+        let (body, _) =
+            file.split_last_chunk().filter(|(body, crc)| crc32c(body).to_le_bytes() == **crc).ok_or(DAMAGED)?;
+        let body = body.strip_prefix(self.magic).ok_or("another release wrote the file")?;
+        let (id, body) = body.split_first_chunk().ok_or(DAMAGED)?;
+        let (salt, body) = body.split_first_chunk().ok_or(DAMAGED)?;
+        let (id, mut content) = (KeyId(u32::from_le_bytes(*id)), body.to_vec());
+        if id != KeyId::PLAINTEXT {
+            let cipher = keys.get(id).map_err(|_| "the file's data key is gone")?.cipher(self.name, &Salt(*salt));
+            let length = cipher.open(0, self.magic, &mut content).map_err(|_| DAMAGED)?.len();
+            content.truncate(length);
+        }
+        Ok(content)
     }
 }
 
@@ -73,23 +99,21 @@ mod tests {
     use encryption::{MemKeys, NoKeys};
 
     #[test]
-    fn a_file_is_read_back_unless_any_byte_is_damaged() {
-        let (directory, file) = (tempfile::tempdir().unwrap(), SideFile::EVENTS);
-        let path = directory.path().join(file.0);
-        let encrypted = MemKeys::new(1);
-        encrypted.rotate();
-        for keys in [&NoKeys as &dyn Keys, &encrypted] {
-            file.save(directory.path(), keys, b"marker").unwrap();
-            assert_eq!(file.load(directory.path(), keys).unwrap(), b"marker");
-            let good = std::fs::read(&path).unwrap();
-            assert_eq!(good.ends_with(b"marker"), keys.active().is_none());
-            for at in 0..good.len() {
-                let mut flipped = good.clone();
-                flipped[at] ^= 0x10;
-                for bad in [&flipped, &good[..at]] {
-                    std::fs::write(&path, bad).unwrap();
-                    assert_eq!(file.load(directory.path(), keys), None, "byte {at}");
-                }
+    fn only_an_intact_file_with_its_key_is_read() {
+        let (file, keys, content) = (SideFile::EVENTS, MemKeys::new(1), b"sixteen bytes...".to_vec());
+        let plain = file.seal(content.clone(), &keys);
+        keys.rotate();
+        let sealed = file.seal(content.clone(), &keys);
+        keys.rotate();
+        assert_eq!([&plain, &sealed].map(|bytes| bytes.windows(16).any(|part| part == content)), [true, false]);
+        assert_eq!(file.open(&sealed, &NoKeys), Err("the file's data key is gone"));
+        for bytes in [plain, sealed] {
+            assert_eq!(file.open(&bytes, &keys).as_ref(), Ok(&content));
+            assert!(SideFile::ALERTS.open(&bytes, &keys).is_err());
+            for at in 0..bytes.len() {
+                let mut flipped = bytes.clone();
+                flipped[at] ^= 1;
+                assert!(file.open(&flipped, &keys).is_err() && file.open(&bytes[..at], &keys).is_err(), "{at}");
             }
         }
     }

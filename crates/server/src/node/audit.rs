@@ -43,6 +43,8 @@ struct Change {
     is_recorded: bool,
     /// A request was sent, and its outcome is not known.
     is_in_doubt: bool,
+    /// The ID of the trace that the caller named.
+    trace_id: Option<u128>,
 }
 
 /// Connects the writer task with those who wait for it.
@@ -80,7 +82,7 @@ impl Drop for PendingEvent {
 
 /// Logs an admin command, whether or not the audit log is on. Viewers can read events, so the parameters are those of a command
 /// about placement, namespaces or alerts, and only once it was accepted: a refused one may hold a misplaced secret.
-fn log_admin_command(event: &Event, outcome: Outcome) {
+fn log_admin_command(Change { event, trace_id, .. }: &Change, outcome: Outcome) {
     const PRIVATE: [&str; 7] = ["user", "role", "token", "password", "audit", "backup", "restore"];
     let text = |bytes: &[u8]| (!bytes.is_empty()).then(|| stdx::escape(bytes).to_string());
     let action = text(&event.action).unwrap_or_default();
@@ -94,6 +96,7 @@ fn log_admin_command(event: &Event, outcome: Outcome) {
         name = event.keys.first().filter(|_| is_public).and_then(|name| text(name)),
         parameters = text(&event.detail).filter(|_| is_public),
         outcome = outcome.name(),
+        trace_id = trace_id.map(|id| format!("{id:032x}")),
         "an admin command has ended"
     );
 }
@@ -174,11 +177,11 @@ impl Node {
         outcome: impl FnOnce(&T) -> Outcome,
     ) -> T {
         let event = self.gateway.audit.stamp(event, clock::wall());
-        let change = Change { event, has_started: false, is_recorded: false, is_in_doubt: false };
+        let change = Change { event, has_started: false, is_recorded: false, is_in_doubt: false, trace_id: None };
         let recorded = async {
             let result = work.await;
             let outcome = outcome(&result);
-            CHANGE.with(|change| log_admin_command(&change.borrow().event, outcome));
+            CHANGE.with(|change| log_admin_command(&change.borrow(), outcome));
             let unwritten = CHANGE.with(|change| self.conclude_change(&change.borrow(), outcome));
             self.await_audit(unwritten).await;
             result
@@ -219,6 +222,11 @@ impl Node {
         let ticket = self.gateway.audit.record(event.with_outcome(Outcome::Started), clock::wall());
         self.await_audit(ticket).await;
         self.gateway.audit.admit_written(ticket)
+    }
+
+    /// Names the trace of the enclosing [`Node::audit_change`], if there is one, for its log line.
+    pub fn trace_change(&self, trace_id: Option<u128>) {
+        let _ = CHANGE.try_with(|change| change.borrow_mut().trace_id = trace_id);
     }
 
     /// Amends the event of the enclosing [`Node::audit_change`], if there is one.

@@ -21,8 +21,13 @@ pub(super) struct Saved(Mutex<[Option<(u64, Option<KeyId>)>; 2]>);
 
 /// The content of a file, or the default if it is missing or damaged.
 pub(super) fn load<T: DeserializeOwned + Default>(file: SideFile, config: &Config, keys: &dyn Keys) -> T {
-    let bytes = (!config.is_gateway()).then(|| file.load(&config.data_dir, keys)).flatten();
-    bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+    if config.is_gateway() {
+        return T::default();
+    }
+    let loaded = file.load(&config.data_dir, keys, |bytes| serde_json::from_slice(&bytes).ok());
+    let loaded =
+        loaded.inspect_err(|reason| tracing::warn!(file = file.name, reason, "discarded a file of diagnostics"));
+    loaded.ok().flatten().unwrap_or_default()
 }
 
 /// Does the log's periodic work, and saves what has changed.
@@ -65,10 +70,11 @@ impl Node {
             return 0;
         }
         let json = serde_json::to_vec(&content()).expect("numbers, strings and lists have a JSON form");
+        let bytes = json.len() as u64;
         // A full disk is reported elsewhere, and the next call tries again.
-        if file.save(&self.config.data_dir, &*self.keys, &json).is_ok() {
+        if file.save(&self.config.data_dir, &*self.keys, json).is_ok() {
             *saved = current;
         }
-        json.len() as u64
+        bytes
     }
 }

@@ -6,14 +6,13 @@
 //!
 //! Invariants: its size is fixed. Sampling never waits for the disk. A missing or unreadable file costs only the history.
 
-mod file;
 mod timeline;
 
 pub use timeline::HistoryRange;
 
 use super::{DiskUse, Node};
 use crate::clock;
-use crate::datadir::HISTORY;
+use crate::datadir::SideFile;
 use cluster::Fitness;
 use encryption::Keys as _;
 use gateway::RequestCounts;
@@ -75,18 +74,17 @@ impl Node {
             return;
         }
         let encoded = self.history.timeline.lock().encode();
-        if let Err(error) = file::write(&self.config.data_dir.join(HISTORY), &file::seal(encoded, &*self.keys)) {
+        if let Err(error) = SideFile::HISTORY.save(&self.config.data_dir, &*self.keys, encoded) {
             tracing::debug!(%error, "the history of metrics could not be saved");
         }
     }
 
     /// Blocks on the disk.
     fn load_history(&self) {
-        let path = self.config.data_dir.join(HISTORY);
-        match file::read(&path, &*self.keys) {
+        match SideFile::HISTORY.load(&self.config.data_dir, &*self.keys, |bytes| Timeline::decode(bytes).ok()) {
             Ok(None) => {}
             Ok(Some(timeline)) => *self.history.timeline.lock() = timeline,
-            Err(reason) => tracing::warn!(?path, reason, "discarded the history of metrics"),
+            Err(reason) => tracing::warn!(file = SideFile::HISTORY.name, reason, "discarded the history of metrics"),
         }
         self.history.is_loaded.store(true, Relaxed);
     }
