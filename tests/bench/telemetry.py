@@ -8,12 +8,11 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from e2e.admin_api import call
 from e2e.harness import proc
-from e2e.harness.logins import logged_in
 from e2e.harness.nodes import Nodes
-from e2e.harness.resp import Connection, ask, encode
+from e2e.harness.resp import Connection, encode
 from e2e.harness.scrapes import Scrape
+from e2e.metrics import use_many_commands
 
 from .generators import VALUE_BYTES
 from .results import Bench, Result
@@ -119,16 +118,8 @@ def scrape(bench: Bench) -> Result:
     with Nodes({"namespaces.cluster.shards": shards}, nodes=1) as system:
         system.start(ready=False)
         system.wait_ready(START_SECONDS)
-        node, pid = system.nodes[0], system.pids()[0]
-        names = [
-            name.decode().split("|") for name in ask(node.redis, "COMMAND", "LIST", "FILTERBY", "ACLCAT", "keyspace")
-        ]
-        for category in ("read", "write"):
-            names += [name.decode().split("|") for name in ask(node.redis, "ACL", "CAT", category)]
-        for number in range(4):
-            call(node, "POST", "/namespaces", {"name": f"n{number}", "layout": "single"})
-            with logged_in(node.redis, f"n{number}/default") as connection:
-                connection.pipeline(names)
+        pid = system.pids()[0]
+        use_many_commands(system.nodes[0])
         before = proc.cpu_seconds(pid)
         for _ in range(SCRAPES):
             system.get(0, "/metrics", timeout=60)

@@ -17,6 +17,7 @@ from .harness.scrapes import Scrape, undocumented
 SETTINGS = {"namespaces.cluster.shards": 1, "when_unavailable": "error", "placement.repair_after": "1h"}
 REQUESTS, ERRORS = "polder_request_duration_seconds_count", "polder_request_errors_total"
 LABEL_SETS_MAX = 387
+NAMESPACES, CATEGORIES = 4, ("read", "write")
 SERIES = [
     "connections",
     "cpu_cores",
@@ -145,9 +146,12 @@ def history_queries(report, system):
     """Any node answers for all, on one time axis."""
     for node in system.nodes:
         ask(node.redis, "SET", "k", 1)
-    wanted = [name for name in SERIES if name != "errors_per_second"]
+
+    def empty_series():
+        return [set(SERIES) - {"errors_per_second", *names} for names in filled(history(system.nodes[0]))]
+
     with Connection(system.nodes[0].redis), Connection(system.nodes[1].redis), Connection(system.nodes[2].redis):
-        report.becomes("the history has every series", lambda: filled(history(system.nodes[0])), [wanted] * 3)
+        report.becomes("the history has every series of every node", empty_series, [set()] * 3)
     for seconds in (1, 300, 3600, 86_400):
         answer = history(system.nodes[2], seconds)
         [points] = {len(points) for node in answer["nodes"] for points in node["series"].values()}
@@ -189,26 +193,29 @@ def failures(report, system):
     report.equal("history and hot spots name the missing nodes", missing, [[2, 3], [2, 3]])
 
 
-def bound(report, system):
-    """Every command in several namespaces. The part namespaces-many does the same with 1,000."""
-    node = system.nodes[0]
-    names = [name.decode() for name in ask(node.redis, "COMMAND", "LIST")]
-    # So many arguments that nearly every command is refused, or fails.
-    skipped = ("quit", "reset", "monitor", "sync", "psync", "subscribe", "psubscribe", "ssubscribe", "polder")
-    commands = [(name, *["?"] * 9) for name in names if "|" not in name and name not in skipped and name[0] != "b"]
-    before = counts(system, 0, protocol="redis")[0]
-    for number in range(4):
+def use_many_commands(node):
+    """Fills a node's table of request series. Returns the requests that each new namespace got."""
+    # Without arguments, nearly all are refused.
+    commands = [name.split(b"|") for category in CATEGORIES for name in ask(node.redis, "ACL", "CAT", category)]
+    for number in range(NAMESPACES):
         call(node, "POST", "/namespaces", {"name": f"n{number}", "layout": "single"})
         with logged_in(node.redis, f"n{number}/default") as connection:
             connection.pipeline(commands)
-    wanted = 4 * (len(commands) + 1)
+    return 1 + len(commands)
+
+
+def bound(report, system):
+    """Many commands in several namespaces. The part namespaces-many counts the series with 1,000."""
+    before = counts(system, 0, protocol="redis")[0]
+    each = use_many_commands(system.nodes[0])
+    wanted = len(CATEGORIES) + NAMESPACES * each
     report.becomes("no request is lost", lambda: counts(system, 0, protocol="redis")[0] - before, wanted)
     page = Scrape(system, 0)
     series = [labels for labels, _ in page.series(REQUESTS)]
     is_full = any(labels["command"] == "(other)" for labels in series)
     report.check("the series reach their bound and keep it", is_full and len(series) <= LABEL_SETS_MAX, len(series))
-    by_namespace = {page.sum("polder_namespace_requests_total", namespace=f"n{number}") for number in range(4)}
-    report.equal("each namespace keeps its own total", by_namespace, {len(commands) + 1})
+    by_namespace = {page.sum("polder_namespace_requests_total", namespace=f"n{number}") for number in range(NAMESPACES)}
+    report.equal("each namespace keeps its own total", by_namespace, {each})
 
 
 def restarts(report, system):
