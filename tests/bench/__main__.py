@@ -40,7 +40,7 @@ LOADS = {
         "Three nodes and a folder on the same disk; one shard of 1 KiB values that do not compress. Backup and restore are measured once. "
         "The clients' rates are medians of {runs} runs of redis-benchmark with 50 connections, while full backups follow each other."
     ),
-    "docs/metrics.md": f"Medians of {{runs}} runs of one node under callgrind, with one connection and values of {VALUE_BYTES} bytes. The scrape runs natively.",
+    "docs/metrics.md": f"Medians of {{runs}} runs of one node, with one connection and values of {VALUE_BYTES} bytes. Instructions are counted by callgrind.",
     "docs/placement-benchmarks.md": "A move is the median of {runs}; the other rows are measured once.",
     "docs/etcd-benchmarks.md": f"{VALUES}\nThe project's own closed loop (tests/load), for {coordination.SECONDS} s a run, and longer with watchers.",
 }
