@@ -31,12 +31,12 @@ ADMIN_COMMANDS = {
 # What each operation of the admin API needs: nothing, any login, or a right.
 OPERATIONS = {
     # IssueCertificate takes a join token in its body; the part secure-setup checks that.
-    "public": "Live Ready GetCa IssueCertificate",
-    "login": "WhoAmI ChangePassword",
+    "public": "Live Ready GetCa IssueCertificate GetSession CreateSession DeleteSession BeginOidcLogin",
+    "login": "WhoAmI ChangePassword ListDataNamespaces RunRedisCommands ReadEtcdKeys PutEtcdKey DeleteEtcdKey",
     "view": """QueryHistory GetHot ListSlowRequests
         ListRestores ListBackups Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings
         GetEncryption ListAlerts QueryEvents GetLogLevels""",
-    "operate": """CreateNamespace UpdateNamespace RunCommand StartCheck ProbeLeader
+    "operate": """CreateNamespace UpdateNamespace RunCommand PreviewCommand StartCheck ProbeLeader
         UpdateAlertRule CreateSilence DeleteSilence TestAlerts SetLogLevel GetDebugInfo""",
     "audit": "GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey",
     "admin": """DeleteNamespace RotateKeys CreateToken ForceLeaders ListUsers CreateUser GetUser UpdateUser DeleteUser ListRoles CreateRole
@@ -50,7 +50,7 @@ CLUSTER_COMMANDS = {
     "admin": "set-admission delete-keyspace remove-lost-nodes",
 }
 UNVERSIONED = {
-    "public": "/livez /readyz",
+    "public": "/livez /readyz / /ui /ui/ /ui/{*path}",
     "view": "/metrics /status /cluster/map /cluster/plan /recovery/logs",
     "operate": "/cluster/orders /cluster/check /recovery/led",
     "admin": "/cluster/tokens /recovery/heir",
@@ -221,7 +221,7 @@ def unversioned(report, system):
         check_request(
             report, system, f"the order {order['order']}", "admin", "POST", "/cluster/orders", json.dumps(order)
         )
-    for path in ("/", "/new-route", "/livez/", "/livez/../status", "//status", "/%73tatus"):
+    for path in ("/uix", "/new-route", "/livez/", "/livez/../status", "//status", "/%73tatus"):
         check_request(report, system, f"the unknown path {path}", "admin", "GET", path, None)
     check_request(report, system, "an unknown path of the API", "view", "GET", "/api/v2/status", None)
 

@@ -1,4 +1,4 @@
-"""Logins with the JWTs of a real OpenID Connect provider, node's oidc-provider, on the Redis, etcd and HTTP ports."""
+"""Logins with the JWTs of a real OpenID Connect provider, node's oidc-provider, on the Redis, etcd and HTTP ports and in the console."""
 
 import base64
 import json
@@ -11,7 +11,10 @@ import urllib.request
 from contextlib import contextmanager
 from pathlib import Path
 
+from playwright.sync_api import expect
+
 from .harness import proc
+from .harness.browser import Console, chromium
 from .harness.cluster import ROOT
 from .harness.report import main
 from .harness.resp import Lost, ReplyError
@@ -23,7 +26,8 @@ PACKAGES = Path(os.environ.get("E2E_OIDC", ROOT / ".cache/oidc"))
 class Provider:
     """The provider, with a CA of its own."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, consoles):
+        self.consoles = consoles
         self.authority = Authority(folder)
         with socket.create_server(("127.0.0.1", 0)) as free:
             self.port = free.getsockname()[1]
@@ -34,7 +38,9 @@ class Provider:
         """Serves with this signing key."""
         script = shutil.copy(ROOT / "tests/oidc/provider.mjs", PACKAGES)
         words = [script, str(self.port), key_id, *self.authority.node(), self.authority.folder / "keys.json"]
-        with subprocess.Popen(["node", *words], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+        with subprocess.Popen(
+            ["node", *words, *self.consoles], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
+        ) as process:
             try:
                 assert b"ready\n" in iter(process.stdout.readline, b""), "the provider starts"
                 yield
@@ -132,13 +138,48 @@ def expiry(report, system, provider):
         report.check("and not by the test's own timeout", "timed out" not in str(reply), reply)
 
 
+def sign_on(console, name):
+    """Logs in at the provider, starting from a page other than the first."""
+    console.page.goto(f"{console.origin}/ui/#/nodes")
+    console.button("Log in with single sign-on").click()
+    console.page.get_by_label("Name", exact=True).fill(name)
+    console.page.keyboard.press("Enter")
+
+
+def browsers(report, system, _):
+    """The console's login: with the ID token of a public client on node 1, and the access token of a confidential one on node 3."""
+    secret = system.data / "client-secret"
+    secret.write_bytes(b"\xef\xbb\xbfs3cret+&%\r\n")
+    system.settings |= {"oidc.client_id": "console", "oidc.client_secret_file": secret}
+    system.stop_node(2)
+    system.start_node(2)
+    system.wait_ready()
+    with chromium() as browser:
+        for index in (0, 2):
+            with Console(browser, system, index) as console:
+                sign_on(console, "platform")
+                expect(console.page.get_by_role("banner")).to_contain_text("oidc:platform")
+                report.equal("the browser returns to its page", console.page.url, f"{console.origin}/ui/#/nodes")
+                expect(console.button("Drain node 1")).to_be_visible()
+                report.check("it holds no JWT", "eyJ" not in json.dumps(console.context.storage_state()["origins"]))
+        with Console(browser, system) as console:
+            sign_on(console, "sales")
+            expect(console.page.get_by_role("alert")).to_contain_text("credentials are wrong")
+    callback = {"oidc": {"code": "stolen", "state": "guess", "redirect_uri": "https://localhost/ui/"}}
+    headers = {"Content-Type": "application/json"}
+    status, _ = system.request(0, "POST", "/api/v1/session", json.dumps(callback), headers, user=None)
+    report.equal("a code counts only in the browser that began the login", status, 401)
+    report.check("the client's secret is not logged", "s3cret" not in (system.folder(2) / "log.txt").read_text())
+
+
 def body(report):
     system = SecureNodes({"auth.required": "true"})
-    provider = Provider(system.data / "provider")
+    provider = Provider(system.data / "provider", [f"https://{node.host}:{node.http}/ui/" for node in system.nodes])
     system.settings |= {
         "oidc.issuer": provider.issuer,
         "oidc.audience": "polder",
         "oidc.roles": "platform=admin, shop=shop",
+        "oidc.client_id": "polder",
         "oidc.ca": provider.authority.ca,
     }
     with provider.running("first"):
@@ -148,7 +189,7 @@ def body(report):
         report.equal("nodes start while the provider is down, and say so", http(system, early), 503)
         with provider.running("first"):
             report.becomes("they fetch its keys when it is back", lambda: accepted(system, early), [True] * 3)
-            for case in (roles, bad_tokens, expiry):
+            for case in (roles, bad_tokens, expiry, browsers):
                 report.run(case.__name__, case, report, system, provider)
         report.equal("known keys work while it is down", accepted(system, early), [True] * 3)
         with provider.running("second"):

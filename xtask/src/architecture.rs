@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 const EDGES: &[(&str, &[&str])] = &[
     ("stdx", &[]),
     ("platform", &[]),
+    ("console", &[]),
     ("etcd", &[]),
     // What etcd keeps in a file, and the messages in which it does.
     ("bolt", &["etcd"]),
@@ -57,6 +58,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "audit",
             "backup",
             "bolt",
+            "console",
             "encryption",
             "remote",
             "tls",

@@ -1,7 +1,9 @@
 //! Formatters and linters, and `cargo xtask fix`.
 
-use crate::setup::{Need, Setup, downloads};
+use crate::setup::{Need, Setup, cache, downloads};
 use crate::shell::{Outcome, cargo, command, execute, execute_quoting};
+
+const PRETTIER: &str = "--print-width 120 --log-level warn crates/console tests/console/eslint.config.js";
 
 /// Rust files are formatted.
 pub fn format() -> Outcome {
@@ -23,6 +25,21 @@ pub fn ruff_format() -> Outcome {
     run_ruff("format --quiet --check")
 }
 
+/// The console's JavaScript agrees with its JSDoc types.
+pub fn console_types() -> Outcome {
+    run_web_tool("tsc", "--project tests/console")
+}
+
+/// ESLint has no finding in it.
+pub fn console_lints() -> Outcome {
+    run_web_tool("eslint", "--config tests/console/eslint.config.js crates/console/assets")
+}
+
+/// The console's files are formatted.
+pub fn console_format() -> Outcome {
+    run_web_tool("prettier", &format!("--check {PRETTIER}"))
+}
+
 /// Rustdoc has no warning.
 pub fn documentation() -> Outcome {
     execute(cargo("doc --locked --no-deps --workspace --quiet").env("RUSTDOCFLAGS", "-D warnings"))
@@ -42,9 +59,16 @@ pub fn advisories() -> Outcome {
 pub fn fix() -> Outcome {
     execute(&mut cargo("clippy --workspace --all-targets --fix --allow-dirty --allow-staged --quiet"))?;
     execute(&mut cargo("fmt --all"))?;
+    Setup::default().provide(Need::WebTools)?;
+    run_web_tool("prettier", &format!("--write {PRETTIER}"))?;
     Setup::default().provide(Need::Ruff)?;
     run_ruff("check --quiet --fix")?;
     run_ruff("format --quiet")
+}
+
+fn run_web_tool(name: &str, words: &str) -> Outcome {
+    let program = cache().join("console/node_modules/.bin").join(name);
+    execute(&mut command(&program.display().to_string(), words.split(' ')))
 }
 
 fn run_ruff(words: &str) -> Outcome {

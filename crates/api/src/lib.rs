@@ -19,6 +19,7 @@ mod audit;
 mod backup;
 mod client;
 mod command;
+mod data;
 mod doctor;
 mod encryption;
 mod error;
@@ -34,6 +35,7 @@ mod plan;
 mod recovery;
 mod request;
 mod restore;
+mod session;
 mod slow;
 mod status;
 mod token;
@@ -50,6 +52,10 @@ pub use alerts::{
 pub use backup::{BackupJob, BackupList, BackupSchedule, BackupState, StartBackup};
 pub use client::{Client, ClientError, READ_TIMEOUT};
 pub use command::{Command, ScalingPolicy};
+pub use data::{
+    Blob, COMMANDS_MAX, DataNamespace, DataNamespaceList, ETCD_PAGE_MAX, EtcdDelete, EtcdEntry, EtcdPage, EtcdPut,
+    EtcdRange, EtcdRevision, REPLY_BYTES_MAX, RedisReply, RedisRequest, RedisResponse,
+};
 pub use doctor::{Finding, Findings, Severity};
 pub use encryption::{DataKeyStatus, EncryptionStatus, RotateKeys};
 pub use error::{Error, ErrorBody, ErrorCode};
@@ -64,13 +70,14 @@ pub use namespace::{
 };
 pub use openapi::openapi;
 pub use operation::{Operation, PREFIX};
-pub use plan::{PastStep, Plan, PlannedStep, StuckShards};
+pub use plan::{PastStep, Plan, PlannedStep, Preview, PreviewMove, PreviewNode, StuckShards};
 pub use recovery::{ForceLeaders, LeaderProbe, ReplicaLog, ReplicaLogs};
 pub use request::{BODY_BYTES_MAX, parse_body};
 pub use restore::{
     AccessChanges, BeginRestore, BegunRestore, LoadedPart, LoadedShard, NameChanges, PART_BYTES_MAX, PublishRestore,
     RESTORE_BODY_BYTES_MAX, RESTORE_TIMEOUT_MS, Restore, RestoreList, RestoreNamespace, RestoreShard, RestoreUsers,
 };
+pub use session::{BeginOidcLogin, CreateSession, NewSession, OidcCallback, OidcRedirect, SESSION_HEADER, Session};
 pub use slow::{SlowRequest, SlowRequests, Stage};
 pub use status::{CertificateStatus, Evidence, NodeStatus, ShardStatus, Status, TlsStatus};
 pub use token::{CreateToken, JoinToken};

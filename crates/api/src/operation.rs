@@ -58,6 +58,24 @@ pub enum Operation {
     WhoAmI,
     /// `PUT /whoami/password`
     ChangePassword,
+    /// `GET /session`
+    GetSession,
+    /// `POST /session`
+    CreateSession,
+    /// `DELETE /session`
+    DeleteSession,
+    /// `POST /session/oidc`
+    BeginOidcLogin,
+    /// `GET /data/namespaces`
+    ListDataNamespaces,
+    /// `POST /data/redis`
+    RunRedisCommands,
+    /// `POST /data/etcd/range`
+    ReadEtcdKeys,
+    /// `POST /data/etcd/put`
+    PutEtcdKey,
+    /// `POST /data/etcd/delete`
+    DeleteEtcdKey,
     /// `GET /users`
     ListUsers,
     /// `POST /users`
@@ -96,6 +114,8 @@ pub enum Operation {
     GetPlan,
     /// `POST /cluster/commands`
     RunCommand,
+    /// `POST /cluster/preview`
+    PreviewCommand,
     /// `POST /cluster/tokens`
     CreateToken,
     /// `GET /join/ca`
@@ -209,6 +229,12 @@ impl Operation {
         matches!(self, Operation::RenewRestore | Operation::LoadRestorePart)
     }
 
+    /// Whether the audit log records it as a login or as access to data, and not as an admin operation.
+    #[must_use]
+    pub fn audits_itself(self) -> bool {
+        self.spec().audits_itself
+    }
+
     /// The largest JSON body of a request, in bytes.
     #[must_use]
     pub fn body_bytes_max(self) -> usize {
@@ -271,6 +297,7 @@ pub(crate) struct Spec {
     pub errors: &'static [u16],
     /// Whether it changes nothing although its method is not `GET`.
     is_read_only: bool,
+    audits_itself: bool,
     body_bytes_max: usize,
 }
 
@@ -287,12 +314,17 @@ impl Spec {
             response: Body::Empty,
             errors: &[],
             is_read_only: false,
+            audits_itself: false,
             body_bytes_max: crate::BODY_BYTES_MAX,
         }
     }
 
     const fn read_only(self) -> Spec {
         Spec { is_read_only: true, ..self }
+    }
+
+    const fn audits_itself(self) -> Spec {
+        Spec { audits_itself: true, ..self }
     }
 
     const fn body_bytes_max(self, body_bytes_max: usize) -> Spec {

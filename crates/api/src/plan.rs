@@ -71,3 +71,45 @@ pub struct PastStep {
     /// What changed and why, for people.
     pub reason: String,
 }
+
+/// What an admin command would lead to if the cluster stayed as it is otherwise.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Preview {
+    /// Whether the command changes the cluster map at all.
+    pub changes_map: bool,
+    /// The shards whose replicas would move, including moves that are due anyway.
+    pub moves: Vec<PreviewMove>,
+    /// The nodes that hold replicas before or after the moves.
+    pub nodes: Vec<PreviewNode>,
+    /// What would hold the moves up or put data at risk.
+    pub warnings: Vec<String>,
+}
+
+/// A shard whose replicas would move.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PreviewMove {
+    /// The shard.
+    pub shard: u32,
+    /// Its namespace.
+    pub namespace: String,
+    /// The nodes that are to hold its replicas now.
+    pub from: Vec<u64>,
+    /// Those that would.
+    pub to: Vec<u64>,
+    /// Why its first move would happen, for people.
+    pub reason: String,
+}
+
+/// How many replicas a node would hold.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PreviewNode {
+    /// The node.
+    pub node: u64,
+    /// Its replicas now.
+    pub replicas_before: usize,
+    /// Its replicas after the moves.
+    pub replicas_after: usize,
+}

@@ -68,6 +68,8 @@ pub(super) struct Watching {
 pub struct ConnectionState {
     pub(super) id: SessionId,
     pub(super) port: Port,
+    /// The commands are those of an HTTP request.
+    pub(super) is_over_http: bool,
     pub(super) namespace: NamespaceId,
     pub(super) layout: Layout,
     pub(super) namespace_state: Arc<NamespaceState>,
@@ -126,6 +128,7 @@ impl ConnectionState {
         ConnectionState {
             id,
             port,
+            is_over_http: false,
             namespace: port.namespace(),
             layout: if port == Port::Cluster { Layout::Sharded } else { Layout::Colocated },
             namespace_state: Arc::default(),

@@ -36,6 +36,12 @@ impl ConnectionState {
         self.layout == Layout::Sharded
     }
 
+    /// Whether its client came through the admin API. Such a client cannot follow redirects, so this node reaches every shard for it.
+    #[must_use]
+    pub fn is_over_http(&self) -> bool {
+        self.is_over_http
+    }
+
     /// The shard of a command's keys.
     ///
     /// # Errors
@@ -63,7 +69,7 @@ impl ConnectionState {
             return Ok(Routed { shard, slot: Some(slot) });
         }
         match shard.leader() {
-            Some(leader) if leader == cx.gateway.node => {}
+            Some(leader) if leader == cx.gateway.node || self.is_over_http => {}
             Some(leader) => return Err(self.moved(slot, leader, cx)),
             // An election takes a fraction of a second, so requests are parked at first. After that they are refused at
             // once.
@@ -129,7 +135,7 @@ impl ConnectionState {
         }
         // Scripts belong to the namespace, so they go to every shard, wherever it is led.
         let is_about_scripts = command.spec.group == Group::Scripting;
-        let ours = |s: &&Arc<ShardHandle>| is_about_scripts || s.leader() == Some(cx.gateway.node);
+        let ours = |s: &&Arc<ShardHandle>| is_about_scripts || self.is_over_http || s.leader() == Some(cx.gateway.node);
         let mut led: Vec<_> = cx.table.shards_of(self.namespace).filter(ours).collect();
         if is_about_scripts && !command.spec.may_write() && command.spec.name.starts_with("function|") {
             // All shards have the same functions, so one can answer. Prefer a local leader.

@@ -17,8 +17,8 @@ pub enum InvalidDocument {
     /// The discovery document is that of another issuer.
     #[error("it names the issuer {0:?}; `oidc.issuer` must be exactly that")]
     OtherIssuer(String),
-    /// The keys would be fetched without TLS.
-    #[error("its `jwks_uri` {0:?} is not an https URL")]
+    /// Keys or tokens would travel without TLS.
+    #[error("its URL {0:?} is not an https URL")]
     InsecureUrl(String),
     /// No key can verify signatures.
     #[error("it has no RSA, P-256, P-384 or Ed25519 key for signatures")]
@@ -50,9 +50,31 @@ pub fn is_trusted_url(url: &str) -> bool {
 /// # Errors
 /// The document is malformed or of another issuer, or the URL is not trusted.
 pub fn keys_url(issuer: &str, discovery: &str) -> Result<String, InvalidDocument> {
+    url_in(issuer, discovery, "jwks_uri")
+}
+
+/// The provider's URLs for the authorization code flow.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Endpoints {
+    /// Where a browser logs in.
+    pub authorization: String,
+    /// Where a code is exchanged for tokens.
+    pub token: String,
+}
+
+/// The endpoints in the discovery document of `issuer`.
+///
+/// # Errors
+/// As [`keys_url`].
+pub fn endpoints(issuer: &str, discovery: &str) -> Result<Endpoints, InvalidDocument> {
+    let url = |name| url_in(issuer, discovery, name);
+    Ok(Endpoints { authorization: url("authorization_endpoint")?, token: url("token_endpoint")? })
+}
+
+fn url_in(issuer: &str, discovery: &str, name: &'static str) -> Result<String, InvalidDocument> {
     let document: Value = serde_json::from_str(discovery).unwrap_or_default();
     let field = |name| document[name].as_str().ok_or(InvalidDocument::Missing(name));
-    match (field("issuer")?, field("jwks_uri")?) {
+    match (field("issuer")?, field(name)?) {
         (named, _) if named != issuer => Err(InvalidDocument::OtherIssuer(named.to_owned())),
         (_, url) if !is_trusted_url(url) => Err(InvalidDocument::InsecureUrl(url.to_owned())),
         (_, url) => Ok(url.to_owned()),

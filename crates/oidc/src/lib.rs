@@ -14,5 +14,5 @@ mod keys;
 mod tests;
 mod verify;
 
-pub use keys::{InvalidDocument, KeySet, discovery_url, is_trusted_url, keys_url};
+pub use keys::{Endpoints, InvalidDocument, KeySet, discovery_url, endpoints, is_trusted_url, keys_url};
 pub use verify::{Policy, Refusal, Verified};

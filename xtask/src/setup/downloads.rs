@@ -25,6 +25,7 @@ pub const RUFF: Venv = Venv { folder: "venv-lint", list: "tests/requirements-lin
 pub const CLIENTS: Venv = Venv { folder: "venv", list: "tests/requirements.txt" };
 pub const ETCD_CLIENTS: Venv = Venv { folder: "venv-etcd", list: "tests/requirements-etcd.txt" };
 pub const SCHEMATHESIS: Venv = Venv { folder: "venv-schemathesis", list: "tests/requirements-schemathesis.txt" };
+pub const BROWSER: Venv = Venv { folder: "venv-console", list: "tests/requirements-console.txt" };
 pub const KMS: Venv = Venv { folder: "venv-kms", list: "tests/requirements-kms.txt" };
 pub const OTLP: Venv = Venv { folder: "venv-traces", list: "tests/requirements-traces.txt" };
 pub const SUITES_CLIENTS: Venv = Venv { folder: "venv-suites", list: "tests/suites/requirements.txt" };

@@ -65,6 +65,10 @@ pub enum Need {
     BullMq,
     /// Node.js with an OpenID Connect provider.
     OidcProvider,
+    /// Node.js with TypeScript, ESLint, Prettier and axe.
+    WebTools,
+    /// Chromium, and a Python environment with Playwright.
+    Browser,
     /// Sidekiq, and a Python environment with Celery.
     JobQueues,
     /// Prometheus' exporter for Redis.
@@ -149,6 +153,8 @@ fn provide(need: Need) -> Outcome {
         Need::Schemathesis => downloads::SCHEMATHESIS.create(),
         Need::BullMq => downloads::npm_packages("bullmq"),
         Need::OidcProvider => downloads::npm_packages("oidc"),
+        Need::WebTools => downloads::npm_packages("console"),
+        Need::Browser => downloads::BROWSER.create(),
         Need::JobQueues => downloads::JOBS.create(),
         Need::Patroni => downloads::PATRONI.create(),
         Need::EtcdClients => downloads::ETCD_CLIENTS.create(),
@@ -200,6 +206,7 @@ pub fn python(needs: &[Need]) -> OsString {
         (Need::Patroni, downloads::PATRONI),
         (Need::Moto, downloads::KMS),
         (Need::OtlpMessages, downloads::OTLP),
+        (Need::Browser, downloads::BROWSER),
         (Need::EtcdClients, downloads::ETCD_CLIENTS),
         (Need::Schemathesis, downloads::SCHEMATHESIS),
         (Need::PythonClients, downloads::CLIENTS),
@@ -223,6 +230,7 @@ pub fn variables() -> Vec<(&'static str, PathBuf)> {
         ("E2E_SUITES", cache().join("suites")),
         ("E2E_SUITES_RUST", cache().join("suites-rust")),
         ("E2E_BULLMQ", cache().join("bullmq")),
+        ("E2E_CONSOLE", cache().join("console")),
         ("E2E_OIDC", cache().join("oidc")),
         ("E2E_UNICODE_DATA", packages::UNICODE_DATA.into()),
     ]

@@ -237,9 +237,13 @@ impl ConnectionState {
     pub(crate) fn audit_namespace_refusal(&self, identity: &Identity, namespace: Option<&str>, cx: Context<'_>) {
         if cx.gateway.audit.is_enabled() {
             let known = namespace.filter(|name| cx.table.map.namespace(name).is_some()).unwrap_or_default();
-            let event = Event::login(super::actor(identity, &self.source(cx), Port::Redis), Outcome::Denied);
+            let event = Event::login(super::actor(identity, &self.source(cx), self.audit_port()), Outcome::Denied);
             cx.gateway.audit.record(event.in_namespace(known).with_detail("no access to the namespace"), cx.wall);
         }
+    }
+
+    fn audit_port(&self) -> Port {
+        if self.is_over_http { Port::Http } else { Port::Redis }
     }
 
     fn source(&self, cx: Context<'_>) -> String {
@@ -262,8 +266,7 @@ impl ConnectionState {
     }
 
     fn actor(&self, cx: Context<'_>) -> Actor {
-        let source = self.source(cx);
-        self.identity()
-            .map_or_else(|| Actor::anonymous(&source, Port::Redis), |who| super::actor(who, &source, Port::Redis))
+        let (source, port) = (self.source(cx), self.audit_port());
+        self.identity().map_or_else(|| Actor::anonymous(&source, port), |who| super::actor(who, &source, port))
     }
 }

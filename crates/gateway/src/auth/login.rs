@@ -133,12 +133,35 @@ impl ConnectionState {
             return Err(WRONG_PASSWORD);
         };
         let namespace = split_name(name, cx.gateway).0.map(String::from_utf8_lossy);
-        let destination = self.destination(&user, namespace.as_deref(), &cx.table.map);
-        let destination =
-            destination.inspect_err(|_| self.audit_namespace_refusal(&identity, namespace.as_deref(), cx))?;
+        self.accept_login(identity, (user, users.version()), namespace.as_deref(), cx)
+    }
+
+    /// Logs in a new connection whose client the admin API has authenticated.
+    ///
+    /// # Errors
+    /// The reply that `AUTH` would get.
+    pub fn log_in_over_http(&mut self, identity: Identity, namespace: &str, cx: Context<'_>) -> Result<(), Reply> {
+        self.is_over_http = true;
+        self.follow_map(cx.table);
+        let users = cx.gateway.users.get();
+        let user = users.resolve(&identity, cx.wall);
+        let user = user.filter(|user| identity.proof != Proof::Anonymous || cx.gateway.is_open(user)).ok_or(NO_AUTH)?;
+        self.accept_login(identity, (user, users.version()), Some(namespace), cx)
+    }
+
+    /// Becomes a user, as read from the given version of the users, in the namespace that its login leads to.
+    fn accept_login(
+        &mut self,
+        identity: Identity,
+        (user, version): (Arc<User>, u64),
+        namespace: Option<&str>,
+        cx: Context<'_>,
+    ) -> Result<(), Reply> {
+        let destination = self.destination(&user, namespace, &cx.table.map);
+        let destination = destination.inspect_err(|_| self.audit_namespace_refusal(&identity, namespace, cx))?;
         let before = self.login.take();
         self.enter(destination, cx);
-        self.log_in(Login::new(Arc::new(identity), user, users.version(), true, cx.gateway), true, cx.gateway);
+        self.log_in(Login::new(Arc::new(identity), user, version, true, cx.gateway), true, cx.gateway);
         self.close |= before.is_some_and(|before| self.inherits_pushes(&before, cx));
         Ok(())
     }

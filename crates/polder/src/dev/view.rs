@@ -101,13 +101,16 @@ pub fn secure_commands(layout: &Layout) -> Option<String> {
         files.curl(&local(first.http), "/api/v1/status"),
         format!("{} status --profile {}", program(), quote(&dir)),
     ];
-    Some(format!("\nLog in as root, with its certificate:\n\n{}", commands.join("\n")))
+    let console = format!("The web console is at https://{}/ui/. Create a user for it:", local(first.http));
+    let create = format!("{} user create me --role admin --profile {}", program(), quote(&dir));
+    Some(format!("\n{console}\n\n{create}\n\nLog in as root, with its certificate:\n\n{}", commands.join("\n")))
 }
 
 fn commands(layout: &Layout) -> Vec<String> {
     let Some(first) = layout.nodes.first() else { return Vec::new() };
     let polder = program();
     align(&[
+        row([&format!("http://{}/ui/", local(first.http)), &"the web console"]),
         row([&format!("redis-cli -p {}", first.redis), &"any keys together, on any node"]),
         row([&format!("redis-cli -c -p {}", first.redis_cluster), &"sharded, Redis Cluster protocol"]),
         row([&format!("etcdctl --endpoints {} get --prefix ''", local(first.etcd)), &"coordination: etcd's protocol"]),

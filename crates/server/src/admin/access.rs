@@ -3,6 +3,7 @@
 //! Invariant: every request passes [`Gate::admit`] before a handler sees it. An operation of the API needs the access in its
 //! row of the table. Any other path needs that of the operation it stands for, and the right `admin` if it stands for none.
 
+use super::cookies;
 use crate::clock;
 use crate::login::{self, Credentials, LoginError, Port};
 use crate::net::wait_until_set;
@@ -175,6 +176,12 @@ async fn admit(
         let _ = timeout(node.config.timeouts.leader_wait, wait_until_set(&mut node.knows_users.subscribe())).await;
     }
     let knows_users = *node.knows_users.borrow();
+    if let Some(caller) = resume_session(node, remote, headers)? {
+        return caller
+            .require(access)
+            .inspect_err(|error| log_denial(node, &caller, operation, error))
+            .map(|()| caller);
+    }
     let anonymous = Caller::new(node, None, remote.address);
     // Where none are needed, credentials may be meant for a proxy in front of this port, and wrong ones do no harm.
     let is_optional = access == Access::Public || (anonymous.is_open && matches!(access, Access::Cluster(_)));
@@ -189,6 +196,23 @@ async fn admit(
     }
     let caller = identity.map_or(anonymous, |identity| Caller::new(node, Some(identity), remote.address));
     caller.require(access).inspect_err(|error| log_denial(node, &caller, operation, error)).map(|()| caller)
+}
+
+/// The caller of a valid browser session. A revoked certificate fails with a session too.
+fn resume_session(node: &Node, remote: &Remote, headers: &HeaderMap) -> Result<Option<Caller>, Error> {
+    let sessions = &node.login_limits.sessions;
+    let Some((id, session)) = cookies::session_id(node, headers).and_then(|id| Some((id, sessions.get(id)?))) else {
+        return Ok(None);
+    };
+    cookies::require_same_origin(headers)?;
+    let is_revoked = remote.certificate.as_ref().is_some_and(|own| node.gateway.users.get().is_revoked(&own.serial));
+    let (identity, user, is_open) = (Some(session.identity), Some(session.user), !node.config.auth.required);
+    let caller = Caller { identity, address: remote.address, user, is_open }.refreshed(node);
+    if caller.identity.is_none() || is_revoked {
+        sessions.remove(id);
+        return Ok(None);
+    }
+    Ok(Some(caller))
 }
 
 /// The `Authorization` header takes precedence over the certificate. A revoked certificate fails with any header.
@@ -218,11 +242,18 @@ async fn identify(
         Err(LoginError::Refused(why)) if is_certificate => {
             Err(Error::new(ErrorCode::Unauthenticated, format!("the client certificate logs nobody in: {why}")))
         }
-        Err(LoginError::Refused(_)) => {
-            Err(Error::new(ErrorCode::Unauthenticated, "the credentials are wrong, expired or revoked"))
+        Err(error) => Err(login_error(error)),
+    }
+}
+
+/// What the client is told of a failed login.
+pub fn login_error(error: LoginError) -> Error {
+    match error {
+        LoginError::Refused(_) => {
+            Error::new(ErrorCode::Unauthenticated, "the credentials are wrong, expired or revoked")
         }
-        Err(error @ LoginError::Throttled) => Err(Error::new(ErrorCode::TooManyLogins, error.to_string())),
-        Err(error @ LoginError::Unavailable(_)) => Err(Error::new(ErrorCode::Unavailable, error.to_string())),
+        LoginError::Throttled => Error::new(ErrorCode::TooManyLogins, error.to_string()),
+        LoginError::Unavailable(_) => Error::new(ErrorCode::Unavailable, error.to_string()),
     }
 }
 

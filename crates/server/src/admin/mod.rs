@@ -1,9 +1,10 @@
-//! The admin port: the versioned API, probes and metrics.
+//! The admin port: the versioned API, probes, metrics and the console.
 //!
 //! ```text
 //!   /api/...  ─▶ v1: guard, route, authorise, read the body ───┐
 //!                                                              ├─▶ status, placement, commands, tokens, check, recovery
 //!   any other ─▶ guard, authorise ─▶ unversioned: text errors ─┘
+//!   /ui/...   ─▶ guard ─▶ ui: the console's files
 //! ```
 //!
 //! The operations and their bodies are defined in crate `api`.
@@ -15,6 +16,8 @@ mod backups;
 mod certificates;
 mod check;
 mod commands;
+mod cookies;
+mod data;
 mod doctor;
 mod encryption;
 mod events;
@@ -23,13 +26,16 @@ mod hot;
 mod metrics;
 mod namespaces;
 mod placement;
+mod preview;
 mod recording;
 mod recovery;
 mod reports;
 mod restore;
+mod session;
 mod status;
 mod tokens;
 mod traces;
+mod ui;
 mod unversioned;
 mod users;
 mod v1;
@@ -38,6 +44,7 @@ mod waiting;
 use crate::net::{Guard, Listener, Stream};
 
 use crate::bootstrap::WaitReason;
+use crate::etcd::Etcd;
 use crate::node::Node;
 use access::{Caller, Remote};
 use api::{Access, Right};
@@ -67,7 +74,7 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Serves until the task is dropped.
-pub async fn serve(node: Arc<Node>, listener: Listener) {
+pub async fn serve(node: Arc<Node>, etcd: Etcd, listener: Listener) {
     node.reporter.get_or_init(|| reports::report);
     let guard = Guard::new(&node.config);
     let app = Router::new()
@@ -76,7 +83,7 @@ pub async fn serve(node: Arc<Node>, listener: Listener) {
         .route("/metrics", get(metrics::page))
         .merge(unversioned::routes())
         .with_state(node.clone());
-    let app = v1::mount(app, guard, v1::Backend::Running(node.clone()));
+    let app = v1::mount(app, guard, v1::Backend::Running(node.clone())).layer(Extension(etcd));
     accept(metrics::measure_requests(app, &node), listener).await;
 }
 

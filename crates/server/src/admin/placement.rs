@@ -20,9 +20,14 @@ async fn leader_cluster_view(node: &Node) -> Option<Survey> {
     }
 }
 
+/// The leader's view, or else this node's.
+pub async fn cluster_view(node: &Node) -> Survey {
+    leader_cluster_view(node).await.unwrap_or_else(|| node.cluster_view(clock::now()))
+}
+
 /// What moves and why. Made here, from the same map and survey by the same rules as the leader of the system shard does.
 pub async fn current_plan(node: &Node) -> Plan {
-    let survey = &leader_cluster_view(node).await.unwrap_or_else(|| node.cluster_view(clock::now()));
+    let survey = &cluster_view(node).await;
     let (map, rules, silent) = (&node.shared.table().map, &node.config.placement, &survey.silent);
     let wanted = |node: u64| map.shards.values().filter(|s| s.replicas.contains(&node)).count();
     // What a silent node said last may be long past.

@@ -1,6 +1,6 @@
 //! Audit records of the admin port.
 //!
-//! Invariant: every operation that `Operation::is_read` or `continues_restore` does not exempt runs inside [`recorded`], so a new one is recorded by default.
+//! Invariant: every operation that `Operation::is_read`, `continues_restore` or `audits_itself` does not exempt runs inside [`recorded`], so a new one is recorded by default.
 
 use super::access::Caller;
 use crate::clock;
@@ -26,7 +26,7 @@ pub async fn recorded<T>(
         let event = node.gateway.audit.stamp(event(caller, Some(operation)), clock::wall());
         node.gateway.audit.recorder().record_repeated(event);
     }
-    if operation.is_read() || operation.continues_restore() {
+    if operation.is_read() || operation.continues_restore() || operation.audits_itself() {
         return work.await;
     }
     let mut event = event(caller, Some(operation));

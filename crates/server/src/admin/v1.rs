@@ -6,6 +6,7 @@ use super::{
     audit, check, commands, metrics, namespaces, placement, reasons, recording, recovery, restore, status, tokens,
     users, visible, waiting,
 };
+use super::{data, preview, session, ui};
 use crate::bootstrap::WaitReason;
 use crate::net::{Guard, GuardRefusal};
 use crate::node::Node;
@@ -16,7 +17,7 @@ use api::{
 };
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
@@ -56,8 +57,12 @@ impl Backend {
 pub fn mount(others: Router, guard: Guard, backend: Backend) -> Router {
     let others = others.layer(middleware::from_fn_with_state(backend.gate(), authorize_other));
     let api = any(handle).with_state((guard.clone(), backend));
-    let app = guard.protect(others).route("/api", api.clone()).route("/api/", api.clone()).route("/api/{*rest}", api);
-    app.layer(middleware::map_response(challenge))
+    let app = guard
+        .protect(others.merge(ui::routes()))
+        .route("/api", api.clone())
+        .route("/api/", api.clone())
+        .route("/api/{*rest}", api);
+    app.layer(middleware::from_fn(challenge))
 }
 
 async fn authorize_other(
@@ -95,10 +100,16 @@ async fn authorize_other(
 }
 
 /// Names the schemes in a 401. The connection then ends, so that a client that guesses does not keep its place.
-async fn challenge(mut response: Response) -> Response {
+async fn challenge(request: Request, next: Next) -> Response {
+    // A browser would answer Basic with a dialog of its own.
+    let offers_basic = !request.headers().contains_key(api::SESSION_HEADER);
+    let mut response = next.run(request).await;
     if response.status() == StatusCode::UNAUTHORIZED {
         let headers = response.headers_mut();
-        headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(r#"Basic realm="polder", charset="UTF-8""#));
+        if offers_basic {
+            headers
+                .append(header::WWW_AUTHENTICATE, HeaderValue::from_static(r#"Basic realm="polder", charset="UTF-8""#));
+        }
         headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(r#"Bearer realm="polder""#));
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -126,14 +137,21 @@ async fn handle(
         response.headers_mut().insert(header::ALLOW, allowed);
     }
     response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
 
+impl From<GuardRefusal> for Error {
+    fn from(refusal: GuardRefusal) -> Error {
+        match refusal {
+            GuardRefusal::Host(_) => Error::new(ErrorCode::ForbiddenHost, refusal.to_string()),
+            GuardRefusal::Origin(_) => Error::new(ErrorCode::ForbiddenOrigin, refusal.to_string()),
+        }
+    }
+}
+
 async fn respond(guard: &Guard, backend: &Backend, remote: &Remote, request: Request) -> Result<Response, Error> {
-    guard.check(&request).map_err(|refusal| match refusal {
-        GuardRefusal::Host(_) => Error::new(ErrorCode::ForbiddenHost, refusal.to_string()),
-        GuardRefusal::Origin(_) => Error::new(ErrorCode::ForbiddenOrigin, refusal.to_string()),
-    })?;
+    guard.check(&request)?;
     let routed = Operation::route(request.method().as_str(), request.uri().path());
     // The error for an unknown path reveals as much as the description does.
     let known = routed.as_ref().ok().map(|(operation, _)| *operation);
@@ -152,14 +170,21 @@ async fn respond(guard: &Guard, backend: &Backend, remote: &Remote, request: Req
         return Ok(json(&restore::load_part(node, &name, part).await?));
     }
     let parent = TraceContext::from_headers(request.headers());
-    let body = if operation.takes_body() { read_json(request, operation.body_bytes_max()).await? } else { Vec::new() };
+    let (head, body) = request.into_parts();
+    let head = Request::from_parts(head, ());
+    let body = if operation.takes_body() {
+        read_json(head.headers(), body, operation.body_bytes_max()).await?
+    } else {
+        Vec::new()
+    };
     let caller = backend.gate().confirm(caller, access)?;
     let response = match (backend, operation) {
         (Backend::Running(node), _) => {
             if operation == Operation::IssueCertificate {
                 super::certificates::check_token(node, &caller, &body).await?;
             }
-            let work = super::traces::traced(node, operation, parent, execute(node, &caller, operation, &name, &body));
+            let work =
+                super::traces::traced(node, operation, parent, execute(node, &caller, &head, operation, &name, &body));
             recording::recorded(node, &caller, (operation, &name), &body, work, recording::outcome_of).await?
         }
         (Backend::Waiting { .. }, Operation::Describe) => json(&api::openapi()),
@@ -174,6 +199,7 @@ async fn respond(guard: &Guard, backend: &Backend, remote: &Remote, request: Req
 async fn execute(
     node: &Arc<Node>,
     caller: &Caller,
+    head: &Request<()>,
     operation: Operation,
     name: &str,
     body: &[u8],
@@ -222,6 +248,16 @@ async fn execute(
         | Operation::RestoreCertificate => {
             Ok(users::execute(node, caller, operation, name, body).await?.map_or_else(empty, |body| json(&body)))
         }
+        Operation::GetSession => Ok(json(&session::describe(node, caller))),
+        Operation::CreateSession => session::create(node, caller, head.headers(), parse_body(body)?).await,
+        Operation::DeleteSession => Ok(session::delete(node, head.headers())),
+        Operation::BeginOidcLogin => session::begin_oidc(node, head.headers(), parse_body(body)?).await,
+        Operation::ListDataNamespaces => Ok(json(&data::namespaces(node, caller, head))),
+        Operation::RunRedisCommands => Ok(json(&data::run_redis(node, caller, head, parse_body(body)?).await?)),
+        Operation::ReadEtcdKeys => Ok(json(&data::read_etcd_keys(node, caller, head, parse_body(body)?).await?)),
+        Operation::PutEtcdKey => Ok(json(&data::put_etcd_key(node, caller, head, parse_body(body)?).await?)),
+        Operation::DeleteEtcdKey => Ok(json(&data::delete_etcd_key(node, caller, head, parse_body(body)?).await?)),
+        Operation::PreviewCommand => Ok(json(&preview::preview(node, parse_body::<Command>(body)?.into()).await?)),
         Operation::GetMap => Ok(encoded_json(node.shared.table().map.to_json())),
         Operation::GetPlan => Ok(json(&placement::current_plan(node).await)),
         Operation::RunCommand => {
@@ -288,12 +324,12 @@ fn check_shard(node: &Node, shard: u32) -> Result<(), Error> {
 }
 
 /// Reads the body of a request that declares JSON. A web page cannot send that type to another origin without a preflight.
-async fn read_json(request: Request, bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let content_type = request.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+async fn read_json(headers: &HeaderMap, body: Body, bytes_max: usize) -> Result<Vec<u8>, Error> {
+    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let is_json = content_type
         .and_then(|text| text.split(';').next())
         .is_some_and(|text| text.trim().eq_ignore_ascii_case("application/json"));
-    let body = read_in_time(request.into_body(), bytes_max).await?;
+    let body = read_in_time(body, bytes_max).await?;
     if is_json {
         Ok(body)
     } else {

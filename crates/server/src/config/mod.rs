@@ -55,7 +55,7 @@ pub use error::{ConfigError, ConfigErrors, Origin};
 pub use file::{lookalike_remedy, read_text};
 pub(crate) use join::{CERTIFICATES_DIRECTORY, parse_token, show_token};
 pub use join::{Join, http_beside};
-pub use oidc::OidcSettings;
+pub use oidc::{OidcClient, OidcSettings};
 pub(crate) use peers::endpoints;
 pub use quantity::{QuantityError, parse_duration, parse_size};
 pub use record::check_name;
@@ -132,6 +132,8 @@ pub struct Config {
     pub alerts: AlertSettings,
     /// Foreign hosts and origins that the HTTP ports accept in protected mode.
     pub allowed: Allowed,
+    /// Whether other machines get data over HTTP without a login.
+    pub serves_remote_data: bool,
     /// Transport security.
     pub tls: TlsSettings,
     /// Who is served.

@@ -12,6 +12,19 @@ pub struct OidcSettings {
     pub policy: Policy,
     /// The CAs of the provider's certificate. Without a file, those of the system.
     pub ca: Option<PathBuf>,
+    /// The client through which browsers log in.
+    pub client: Option<OidcClient>,
+}
+
+/// The console's registration at the provider.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OidcClient {
+    /// The client ID.
+    pub id: String,
+    /// The secret of a confidential client.
+    pub secret: Option<api::Secret>,
+    /// The scopes, separated by spaces.
+    pub scopes: String,
 }
 
 /// Splits an entry of `oidc.roles` into its group and its role. A group's name may contain `=`.
@@ -34,7 +47,7 @@ pub(super) fn read(typed: &Typed<'_>, report: &mut Report) -> Option<OidcSetting
         }
     };
     if issuer.is_empty() {
-        if !audience.is_empty() || !roles.is_empty() {
+        if !audience.is_empty() || !roles.is_empty() || !typed.text("oidc.client_id").is_empty() {
             error("oidc.issuer", "is missing", "set it to the claim `iss` of the provider's tokens");
         }
         return None;
@@ -53,6 +66,17 @@ pub(super) fn read(typed: &Typed<'_>, report: &mut Report) -> Option<OidcSetting
     if let Some(Err(why)) = ca.as_deref().map(tls::Authorities::load) {
         error("oidc.ca", &format!("cannot be used: {} {}", why.path.display(), why.problem), why.problem.remedy());
     }
+    let secret = typed.file("oidc.client_secret_file").and_then(|path| {
+        let remedy = "name a file with the client's secret on one line";
+        let report = |why: &String| error("oidc.client_secret_file", &format!("names {path:?}, which {why}"), remedy);
+        super::auth::read_password_file(&path).inspect_err(report).ok().map(api::Secret)
+    });
+    let (id, scopes) = (typed.text("oidc.client_id"), typed.text("oidc.scopes"));
+    let client = (!id.is_empty()).then_some(OidcClient { id, secret, scopes });
     let roles = roles.into_iter().map(|(group, role)| (group.to_owned(), role.to_owned())).collect();
-    Some(OidcSettings { policy: Policy { issuer, audience, groups_claim: typed.text("oidc.groups_claim"), roles }, ca })
+    Some(OidcSettings {
+        policy: Policy { issuer, audience, groups_claim: typed.text("oidc.groups_claim"), roles },
+        ca,
+        client,
+    })
 }

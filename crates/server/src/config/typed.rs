@@ -157,6 +157,7 @@ impl<'a> Typed<'a> {
             },
             alerts: super::AlertSettings::default(),
             allowed: Allowed { hosts: self.list("http.allowed_hosts"), origins: self.list("http.allowed_origins") },
+            serves_remote_data: self.flag("http.remote_data"),
             tls: self.tls(),
             auth: super::AuthSettings::default(),
             oidc: None,

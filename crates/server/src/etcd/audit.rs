@@ -3,7 +3,7 @@
 use super::call::Call;
 use super::permit::User;
 use super::status::is_refusal;
-use audit::{Actor, Category, Event, KEYS_MAX, Method, Outcome, Port};
+use audit::{Actor, Category, Event, KEYS_MAX, Method, Outcome};
 use bytes::Bytes;
 use command::{Auth, Coordinate, Right};
 use etcd::etcdserverpb::{TxnRequest, request_op::Request};
@@ -96,15 +96,15 @@ fn unavailable(error: AuditUnavailable) -> Status {
 impl Call {
     fn actor(&self) -> Actor {
         match &self.user {
-            User::Unverified => Actor::anonymous(&self.client.address, Port::Etcd),
+            User::Unverified => Actor::anonymous(&self.client.address, self.client.port),
             User::Keyspace { name, .. } => self.keyspace_actor(name),
-            User::Cluster(user) => gateway::audit::actor(&user.identity, &self.client.address, Port::Etcd),
+            User::Cluster(user) => gateway::audit::actor(&user.identity, &self.client.address, self.client.port),
         }
     }
 
     fn keyspace_actor(&self, name: &str) -> Actor {
         let user = format!("{KEYSPACE_USER_PREFIX}{name}").into();
-        Actor { user, method: Method::Password, ..Actor::anonymous(&self.client.address, Port::Etcd) }
+        Actor { user, method: Method::Password, ..Actor::anonymous(&self.client.address, self.client.port) }
     }
 
     /// The action is the gRPC method without its package, such as `KV/Put`.

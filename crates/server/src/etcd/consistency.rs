@@ -8,7 +8,7 @@
 
 use super::permit::ClusterUser;
 use crate::net::Stream;
-use access::ClientCertificate;
+use access::{ClientCertificate, Identity};
 use axum::http::{Extensions, HeaderMap, HeaderValue};
 use cluster::Consistency;
 use futures_util::future::BoxFuture;
@@ -31,6 +31,10 @@ pub struct Client {
     pub address: SocketAddr,
     /// The certificate that it presented.
     pub certificate: Option<Arc<ClientCertificate>>,
+    /// The kind of port that it came to.
+    pub port: audit::Port,
+    /// Who it is, if the admin port has authenticated it.
+    pub identity: Option<Identity>,
     /// The cluster user of its latest call that had one.
     pub user: Mutex<Option<Arc<ClusterUser>>>,
     /// The only keyspace of the port that it came by, if that is a namespace's own.
@@ -47,8 +51,24 @@ impl Client {
         Client {
             address: stream.remote_addr(),
             certificate: stream.client_certificate().cloned(),
+            port: audit::Port::Etcd,
+            identity: None,
             user: Mutex::default(),
             keyspace,
+            session: Mutex::default(),
+            upgraded: Mutex::default(),
+        }
+    }
+
+    /// A client of the admin API, which is served only `keyspace`.
+    pub fn over_http(address: SocketAddr, identity: Option<Identity>, keyspace: &str) -> Client {
+        Client {
+            address,
+            certificate: None,
+            port: audit::Port::Http,
+            identity,
+            user: Mutex::default(),
+            keyspace: Some(keyspace.to_owned()),
             session: Mutex::default(),
             upgraded: Mutex::default(),
         }

@@ -26,6 +26,7 @@ mod election;
 mod header;
 mod health;
 mod http;
+mod http_caller;
 mod intake;
 mod json;
 mod kv;
@@ -51,6 +52,8 @@ mod unary;
 mod watch;
 mod websocket;
 
+pub use http_caller::HttpCaller;
+
 use crate::net::Listener;
 use crate::node::Node;
 use auth::{root, user};
@@ -70,8 +73,8 @@ const CLUSTER_VERSION: &str = "3.5.0";
 /// The etcd API of a node, which all its ports with that protocol share.
 #[derive(Clone)]
 pub struct Etcd {
+    port: Arc<Port>,
     routes: Routes,
-    node: Arc<Node>,
 }
 
 impl Etcd {
@@ -79,12 +82,12 @@ impl Etcd {
     pub fn new(node: Arc<Node>) -> Etcd {
         let port = Arc::new(Port::new(node));
         port.node.etcd_metrics.get_or_init(|| Arc::<Port>::downgrade(&port));
-        Etcd { routes: routes(&port), node: port.node.clone() }
+        Etcd { routes: routes(&port), port }
     }
 
     /// Serves a port until `stop` is set, and then what is under way. A namespace's own port serves only its `keyspace`.
     pub async fn serve(self, listener: Listener, keyspace: Option<String>, stop: Receiver<bool>) {
-        connections::serve(listener, self.routes, keyspace, self.node, stop).await;
+        connections::serve(listener, self.routes, keyspace, self.port.node.clone(), stop).await;
     }
 }
 

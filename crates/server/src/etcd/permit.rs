@@ -151,6 +151,7 @@ impl Call {
             }
             (Some(_), _) => return self.keyspace_user().await,
             (None, Some(certificate)) => (Credentials::Certificate(certificate.clone()), Error::AuthFailed),
+            (None, None) if self.client.identity.is_some() => return self.cluster_user(self.client.identity.as_ref()),
             (None, None) => return Err(of(Error::UserEmpty)),
         };
         let known = self.client.user.lock().clone().filter(|user| user.token == self.token);

@@ -10,6 +10,7 @@
 //! The result is an [`Identity`]; `Users::resolve` gives its permissions. A failure is delayed by source and logged at a bounded
 //! rate. No log line or error contains a secret, or a name that is not a user's, since people mistype passwords as names.
 
+pub mod code_flow;
 pub mod oidc;
 
 use crate::clock;

@@ -1,13 +1,17 @@
-//! The state that bounds what logins cost a node: throttling by source, slow hashes, log lines and requests to the OIDC provider. `login` uses it.
+//! The state that bounds what logins cost a node: throttling by source, slow hashes, log lines, requests to the OIDC provider, and browser sessions.
 
 mod hasher;
 mod log_budget;
+mod provider_calls;
 mod provider_keys;
+mod sessions;
 mod throttle;
 
 pub use hasher::Hasher;
 pub use log_budget::LogBudget;
+pub use provider_calls::ProviderCalls;
 pub use provider_keys::ProviderKeys;
+pub use sessions::{Session, SessionId, Sessions};
 pub use throttle::Throttle;
 
 use std::sync::atomic::AtomicU64;
@@ -23,4 +27,6 @@ pub struct LoginLimits {
     /// Refused logins since the process started.
     pub refused: AtomicU64,
     pub provider_keys: ProviderKeys,
+    pub provider_calls: ProviderCalls,
+    pub sessions: Sessions,
 }

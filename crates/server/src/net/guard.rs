@@ -53,13 +53,18 @@ struct Rules {
 impl Guard {
     /// Without protected mode the guard accepts everything.
     pub fn new(config: &Config) -> Guard {
+        if config.protected_mode { Guard::always(config) } else { Guard(None) }
+    }
+
+    /// The guard of protected mode, even if that is off.
+    pub fn always(config: &Config) -> Guard {
         let hosts = endpoints(&config.advertise).into_iter().filter_map(|(_, text)| Address::parse(text).ok()?.host);
         let rules = Rules {
             own_hosts: hosts.map(|host| host.normalized()).collect(),
             allowed: config.allowed.clone(),
             tls: config.tls.clients,
         };
-        Guard(config.protected_mode.then(|| Arc::new(rules)))
+        Guard(Some(Arc::new(rules)))
     }
 
     /// Puts the guard in front of every route of `app`, and of its fallback.

@@ -8,6 +8,8 @@
 //! the memory of a client that never reads, until `sweep` closes it.
 
 mod audit;
+mod batch;
+mod channel;
 mod export;
 mod gather;
 mod hold;
@@ -19,9 +21,11 @@ mod requests;
 mod trace;
 mod unavailable;
 
+pub use batch::{Batch, Replies, run_batch};
+pub use channel::Channel;
+
 use crate::clock;
 use crate::mailbox::{Delivery, Mail, Mailbox, Waiter};
-use crate::net::Stream;
 use crate::node::Node;
 use bytes::BytesMut;
 use cluster::Unblock;
@@ -44,7 +48,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{self, Poll};
 use std::time::Duration;
 use stdx::{Mono, WallMs};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
 
 /// Bytes read at once. The buffer belongs to the thread, so that an idle connection holds none.
 const READ_BYTES: usize = 64 * 1024;
@@ -142,7 +146,7 @@ impl ReplyOptions {
 /// A connection being served.
 pub struct Connection {
     node: Arc<Node>,
-    stream: Stream,
+    stream: Channel,
     client: Arc<Client>,
     state: ConnectionState,
     mailbox: Arc<Mailbox>,
@@ -200,7 +204,7 @@ pub struct Connection {
 impl Connection {
     /// A connection that has read nothing yet.
     #[must_use]
-    pub fn new(node: Arc<Node>, stream: Stream, client: Arc<Client>, mailbox: Arc<Mailbox>, port: Port) -> Connection {
+    pub fn new(node: Arc<Node>, stream: Channel, client: Arc<Client>, mailbox: Arc<Mailbox>, port: Port) -> Connection {
         let state = ConnectionState::new(SessionId { node: node.id, client: client.id }, port);
         Connection {
             memory: node.memory.budget.reserve(0),
@@ -394,7 +398,7 @@ impl Connection {
     fn poll_read(&mut self, cx: &mut task::Context<'_>) -> Poll<io::Result<usize>> {
         SCRATCH.with_borrow_mut(|scratch| {
             let mut buf = ReadBuf::new(scratch);
-            match Pin::new(&mut self.stream).poll_read(cx, &mut buf) {
+            match self.stream.poll_read(cx, &mut buf) {
                 Poll::Pending => Poll::Pending,
                 Poll::Ready(Err(e)) => Poll::Ready(Err(e)),
                 Poll::Ready(Ok(())) => {
@@ -581,11 +585,12 @@ impl Connection {
     /// Shuts down the sending half and discards remaining input. Closing a socket with unread bytes sends a reset,
     /// which could destroy replies in transit.
     async fn linger(&mut self) {
+        let Channel::Socket(stream) = &mut self.stream else { return };
         let discard = async {
             // An error means that the connection has already ended.
-            let _ = self.stream.shutdown().await;
+            let _ = stream.shutdown().await;
             let mut scratch = [0; 1024];
-            while matches!(self.stream.read(&mut scratch).await, Ok(n) if n > 0) {}
+            while matches!(stream.read(&mut scratch).await, Ok(n) if n > 0) {}
         };
         let _ = tokio::time::timeout(LINGER, discard).await;
     }

@@ -2,12 +2,14 @@
 
 mod connection;
 
+pub use connection::{Batch, Replies, run_batch};
+
 use crate::clock;
 use crate::login::{self, Credentials};
 use crate::mailbox::{Mailbox, MailboxHandle};
 use crate::node::Node;
 use command::Reply;
-use connection::Connection;
+use connection::{Channel, Connection};
 use gateway::Port;
 use protocol::resp::{Version, encode};
 
@@ -40,8 +42,7 @@ pub async fn listen(node: Arc<Node>, listener: Listener, port: Port) {
 async fn accept(node: Arc<Node>, stream: Stream, port: Port) {
     let (stats, from) = (&node.gateway.stats, stream.remote_addr());
     stats.connections.fetch_add(1, Relaxed);
-    let is_remote = !from.ip().to_canonical().is_loopback();
-    if is_remote && node.gateway.settings.value("protected-mode") == "yes" && node.gateway.admits_anonymous() {
+    if !from.ip().to_canonical().is_loopback() && refuses_remote_clients(&node) {
         return refuse(stream, PROTECTED).await;
     }
     if let Some(certificate) = stream.client_certificate().cloned() {
@@ -60,13 +61,18 @@ async fn accept(node: Arc<Node>, stream: Stream, port: Port) {
     match node.gateway.clients.connect(from.to_string(), here, clock::now(), handle) {
         Ok(client) => {
             client.set_namespace(port.namespace());
-            Connection::new(node, stream, client, mailbox, port).serve().await;
+            Connection::new(node, Channel::Socket(stream), client, mailbox, port).serve().await;
         }
         Err(reply) => {
             stats.rejected_connections.fetch_add(1, Relaxed);
             refuse(stream, reply).await;
         }
     }
+}
+
+/// Whether protected mode refuses the clients of other machines.
+pub fn refuses_remote_clients(node: &Node) -> bool {
+    node.gateway.settings.value("protected-mode") == "yes" && node.gateway.admits_anonymous()
 }
 
 async fn refuse(mut stream: Stream, reply: Reply) {

@@ -484,7 +484,7 @@ fn start_tasks(
         clients_stopped.clone(),
         super::namespace_ports::serve(node.clone(), etcd.clone(), clients_stopped.clone()),
     ));
-    runtime.spawn(etcd.serve(listeners.etcd, None, clients_stopped));
+    runtime.spawn(etcd.clone().serve(listeners.etcd, None, clients_stopped));
     runtime.spawn(serve_long_reads(node.clone()));
     runtime.spawn(crate::node::assemble_traces(node.clone()));
     runtime.spawn(crate::node::write_audit_log(node.clone()));
@@ -498,7 +498,7 @@ fn start_tasks(
     runtime.spawn(crate::node::keep_history(node.clone()));
     runtime.spawn(resp::sweep(node.clone()));
     runtime.spawn(count_expiring_keys(node.clone()));
-    runtime.spawn(admin::serve(node.clone(), listeners.http));
+    runtime.spawn(admin::serve(node.clone(), etcd, listeners.http));
     runtime.spawn(keep_time(node.clone()));
     runtime.spawn(acknowledge_versions(node.clone()));
     runtime.spawn(redundancy::log_warnings(node.clone()));

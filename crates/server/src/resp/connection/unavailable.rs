@@ -20,7 +20,7 @@ pub(super) fn unavailability(reply: &Reply) -> Option<Fault> {
 impl Connection {
     /// Whether this client is disconnected when the cluster is unavailable.
     pub(super) fn closes_when_unavailable(&self) -> bool {
-        self.node.config.closes_when_unavailable && !self.state.is_sharded()
+        self.node.config.closes_when_unavailable && !self.state.is_sharded() && !self.state.is_over_http()
     }
 
     /// Emits nothing from here on.

@@ -1,0 +1,92 @@
+// The data browser for etcd keys. Each change is made only if the key is still as it was shown.
+
+import { post } from "../lib/api.js";
+import { toBytes, unescapeBytes } from "../lib/bytes.js";
+import { h } from "../lib/dom.js";
+import { count, duration, size } from "../lib/format.js";
+import { ask } from "../ui/dialog.js";
+import { ICONS, button, facts, iconButton, mono } from "../ui/parts.js";
+import { PAGE_SIZE, deleteKeyButton, keyHead, missingKey } from "./store.js";
+import { comparison, nameField, valueField, valueView } from "./values.js";
+
+/** @import { Scope } from "./scope.js" */
+/** @import { Changed, Store } from "./store.js" */
+
+/**
+ * @param {Scope} scope
+ * @returns {Store}
+ */
+export function etcdStore(scope) {
+  const namespace = scope.name;
+  return {
+    searchHint: "Prefix, such as /registry/",
+    describe: async () => "etcd keys, in order",
+    async list(query, after) {
+      /** @type {Api.EtcdPage} */
+      const page = await post("/data/etcd/range", {
+        namespace,
+        key: unescapeBytes(query),
+        prefix: true,
+        after,
+        limit: PAGE_SIZE,
+        keys_only: true,
+      });
+      const rows = page.entries.map(({ key, lease }) => ({ key, tag: false, note: lease ? "leased" : "" }));
+      return {
+        rows: /** @type {import("./store.js").ListedKey[]} */ (rows),
+        next: page.more ? page.entries.at(-1)?.key : undefined,
+      };
+    },
+    async open(key, changed) {
+      /** @type {Api.EtcdPage} */
+      const { entries } = await post("/data/etcd/range", { namespace, key });
+      return entries.length ? detail(scope, entries[0], changed) : missingKey();
+    },
+    async create() {
+      const [key, value] = [nameField("Key"), valueField("Value")];
+      const run = () =>
+        post("/data/etcd/put", { namespace, key: key.value(), value: value.value(), if_mod_revision: 0 });
+      const isCreated = await ask({
+        title: "New key",
+        body: [key.node, value.node],
+        action: "Create",
+        run,
+        done: "The key is created.",
+      });
+      return isCreated ? key.value() : undefined;
+    },
+  };
+}
+
+/**
+ * @param {Scope} scope
+ * @param {Api.EtcdEntry} entry
+ * @param {Changed} changed
+ */
+function detail({ name: namespace, writable }, entry, changed) {
+  const { key, lease, ttl_seconds } = entry;
+  const value = entry.value ?? "";
+  const unchanged = { namespace, key, if_mod_revision: entry.mod_revision };
+  const edit = async () => {
+    const next = valueField("Value", value, 12);
+    const run = () => post("/data/etcd/put", { ...unchanged, value: next.value(), keep_lease: true });
+    const review = () => comparison(value, next.value());
+    if (await ask({ title: "Edit the value", body: next.node, review, action: "Save", run, done: "Saved." }))
+      changed(key);
+  };
+  return [
+    keyHead(h("span", "type etcd", "etcd"), key, [
+      iconButton(ICONS.reload, "Reload the key", () => changed(key)),
+      writable && deleteKeyButton(key, () => post("/data/etcd/delete", unchanged), changed),
+    ]),
+    facts({
+      Size: size(toBytes(value).length),
+      Version: count(entry.version),
+      Created: `revision ${count(entry.create_revision)}`,
+      Changed: `revision ${count(entry.mod_revision)}`,
+      Lease: lease ? mono(lease) : "none",
+      "Expires in": ttl_seconds !== null && duration(ttl_seconds),
+    }),
+    valueView(value, writable && button("Edit", edit, { kind: "small", icon: ICONS.edit })),
+  ];
+}

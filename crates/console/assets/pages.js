@@ -1,0 +1,31 @@
+// The pages, in the order of the menu. A new page is one file in pages/ and one line here.
+
+/**
+ * @typedef {object} Page
+ * @property {string} path Its address is `#/PATH`.
+ * @property {string} title
+ * @property {string} about One sentence under the title.
+ * @property {string} group Its section of the menu.
+ * @property {string} icon An SVG path in a box of 24 by 24.
+ * @property {Api.Right} [right] Users without it do not see the page.
+ * @property {(view: import("./shell/view.js").View) => Child | Promise<Child>} render
+ */
+/** @import { Child } from "./lib/dom.js" */
+
+const modules = await Promise.all([
+  import("./pages/overview.js"),
+  import("./pages/nodes.js"),
+  import("./pages/shards.js"),
+  import("./pages/performance.js"),
+  import("./pages/keys.js"),
+  import("./pages/command-line.js"),
+  import("./pages/namespaces.js"),
+  import("./pages/alerts.js"),
+  import("./pages/events.js"),
+  import("./pages/backups.js"),
+  import("./pages/users.js"),
+  import("./pages/audit.js"),
+]);
+
+/** @type {Page[]} */
+export const PAGES = modules.map((module) => module.page);

@@ -1,0 +1,174 @@
+// Namespaces: creating, changing and deleting them.
+
+import { operate } from "../cluster/operation.js";
+import { call, get, pathOf, post } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { count } from "../lib/format.js";
+import { href } from "../lib/route.js";
+import { may } from "../lib/session.js";
+import { ask, askToDelete } from "../ui/dialog.js";
+import { listField, numberField, selectField, textField } from "../ui/fields.js";
+import { ICONS, badge, button, card, iconButton, stacked } from "../ui/parts.js";
+import { LiveTable } from "../ui/table.js";
+
+const LAYOUTS = {
+  single: "Redis, one shard",
+  sharded: "Redis Cluster",
+  coordination: "etcd",
+  system: "The cluster's records",
+};
+
+/** @type {import("../pages.js").Page} */
+export const page = {
+  path: "namespaces",
+  title: "Namespaces",
+  about: "Each namespace has its own keys, replicas and consistency level.",
+  group: "Data",
+  icon: "M12 4 3 8.5l9 4.5 9-4.5L12 4ZM3 12.5l9 4.5 9-4.5M3 16.5 12 21l9-4.5",
+  right: "view",
+  render(view) {
+    /** @type {LiveTable<Api.Namespace>} */
+    const namespaces = new LiveTable({
+      label: "Namespaces",
+      empty: ["No namespaces"],
+      text: ({ name, layout }) => `${name} ${layout} ${LAYOUTS[layout]}`,
+      columns: [
+        { title: "Name", sort: ({ name }) => name, cell: nameCell },
+        { title: "Layout", sort: ({ layout }) => layout, cell: ({ layout }) => stacked(layout, LAYOUTS[layout]) },
+        {
+          title: "Shards",
+          kind: "number",
+          sort: ({ shards }) => shards.length,
+          cell: ({ name, shards }) => h("a", { href: href("shards", { filter: name }) }, count(shards.length)),
+        },
+        { title: "Replicas", kind: "number", sort: ({ replicas }) => replicas, cell: ({ replicas }) => replicas },
+        { title: "Reads", cell: ({ consistency }) => consistency },
+        { title: "Regions", cell: ({ regions }) => regions.join(", ") || "any" },
+        { title: "Own port", cell: ({ port }) => port ?? "–" },
+        may("operate") && { title: "Actions", kind: "buttons", cell: (namespace) => actions(namespace, refresh) },
+      ],
+    });
+    const refresh = view.poll(
+      "the namespaces",
+      async () => namespaces.set((await get("/namespaces")).namespaces),
+      10_000,
+    );
+    view.setActions(
+      may("operate") && button("New namespace", () => create().then(refresh), { kind: "primary", icon: ICONS.add }),
+    );
+    return card("All namespaces", namespaces.node, namespaces.filter);
+  },
+};
+
+/** @param {Api.Namespace} namespace */
+function nameCell({ name, layout, built_in, ready }) {
+  const link = layout === "system" ? name : h("a", { href: href("keys", { namespace: name }) }, name);
+  return h("span", "tags", link, built_in && badge("plain", "built in"), !ready && badge("warn", "being created"));
+}
+
+/** @param {Api.Namespace} [namespace] */
+function settingFields(namespace) {
+  const hint = "linearizable, session, bounded:MS or eventual";
+  const consistency = textField("Consistency of reads", {
+    value: namespace?.consistency ?? "linearizable",
+    required: true,
+    hint,
+  });
+  const port = numberField("Own port", {
+    value: namespace?.port ?? undefined,
+    max: 65_535,
+    hint: "Optional. It serves only this namespace.",
+  });
+  return {
+    node: [consistency.node, port.node],
+    value: () => ({ consistency: consistency.value(), port: port.value() ?? null }),
+  };
+}
+
+function create() {
+  const name = textField("Name", { required: true, hint: "Lower-case letters, digits, - and _." });
+  const choices = /** @type {const} */ (["single", "sharded", "coordination"]);
+  const layout = selectField(
+    "Layout",
+    choices.map((choice) => [choice, `${choice}: ${LAYOUTS[choice]}`]),
+  );
+  const shards = numberField("Shards", { min: 1, placeholder: "16", disabled: true });
+  const replicas = numberField("Replicas", { min: 1, placeholder: "As in the namespace default" });
+  const settings = settingFields();
+  layout.input.onchange = () => (shards.input.disabled = layout.value() !== "sharded");
+  return ask({
+    title: "New namespace",
+    body: [name.node, layout.node, h("div", "pair", shards.node, replicas.node), settings.node],
+    action: "Create",
+    run: () =>
+      post("/namespaces", {
+        name: name.value(),
+        layout: layout.value(),
+        shards: shards.input.disabled ? undefined : shards.value(),
+        replicas: replicas.value(),
+        ...settings.value(),
+      }),
+    done: "The namespace is created.",
+  });
+}
+
+/**
+ * @param {Api.Namespace} namespace
+ * @param {() => unknown} refresh
+ */
+function actions(namespace, refresh) {
+  const { name, layout, built_in } = namespace;
+  if (layout === "system") return false;
+  const path = pathOf("/namespaces", name);
+  const edit = () => {
+    const settings = settingFields(namespace);
+    return ask({
+      title: `Change ${name}`,
+      body: settings.node,
+      action: "Save",
+      run: () => call("PATCH", path, settings.value()),
+      done: "Saved.",
+    });
+  };
+  const warning = "All of its data is deleted on every node. Only a backup can bring it back.";
+  const remove = () =>
+    askToDelete({
+      title: `Delete ${name}`,
+      warning,
+      name,
+      run: () => call("DELETE", path),
+      done: `${name} is deleted.`,
+    });
+  return [
+    button("Replicas", () => setReplicas(namespace).then(refresh), { kind: "small", name: `Replicas of ${name}` }),
+    button("Regions", () => setRegions(namespace).then(refresh), { kind: "small", name: `Regions of ${name}` }),
+    iconButton(ICONS.edit, `Change ${name}`, () => edit().then(refresh)),
+    may("admin") && iconButton(ICONS.remove, `Delete ${name}`, () => remove().then(refresh), built_in),
+  ];
+}
+
+/** @param {Api.Namespace} namespace */
+function setReplicas({ name, replicas }) {
+  const wanted = numberField("Replicas of each shard", { value: replicas, min: 1, required: true });
+  return operate({
+    title: `Replicas of ${name}`,
+    body: wanted.node,
+    explanation: "Replicas are added or removed in the background.",
+    action: "Apply",
+    done: "The replication factor is set.",
+    command: () => ({ command: "set-replicas", namespace: name, replicas: wanted.value() }),
+  });
+}
+
+/** @param {Api.Namespace} namespace */
+function setRegions({ name, regions }) {
+  const wanted = listField("Regions", { value: regions.join(", "), hint: "Leave it empty to allow any region." });
+  return operate({
+    title: `Regions of ${name}`,
+    body: wanted.node,
+    explanation: "Replicas in other regions move in the background.",
+    action: "Apply",
+    done: "The regions are set.",
+    command: () => ({ command: "set-regions", namespace: name, regions: wanted.value() }),
+  });
+}
