@@ -16,7 +16,7 @@ from .harness.alerting import Receiver, alerts, evaluator, firing, polder, wait_
 from .harness.cluster import BINARY, ROOT
 from .harness.nodes import Nodes
 from .harness.report import main
-from .harness.secure import Authority
+from .harness.secure import Authority, SecureNodes
 from .harness.small_disks import SmallDisks, free_bytes, occupy
 
 SETTINGS = {"namespaces.cluster.shards": 2, "alerts.interval": "200ms"}
@@ -144,6 +144,24 @@ def restart(report):
         report.becomes("a restart of the only node repeats nothing", lambda: hook.statuses("disk-filling/n1"), ONCE)
 
 
+def certificates_and_backups(report):
+    with SecureNodes(SETTINGS, nodes=1).start() as system:
+        summary = lambda name: firing(system, 0).get(name, {}).get("summary", "")
+        system.install_pair(0, system.authority.node(lifetime="3d"))
+        report.becomes(
+            "a short-lived certificate fires",
+            lambda: "certificate of node 1 expires in" in summary("certificate-expiring/n1"),
+            True,
+        )
+        system.install_pair(0, system.authority.node())
+        report.becomes("a new one resolves that", lambda: summary("certificate-expiring/n1"), "")
+        system.admin(0, "alerts", "set", "backup-late", "--threshold", "0", "--for", "0s")
+        system.admin(0, "backup", "schedule", "--to", str(system.data / "backups"), "--detach")
+        report.becomes("a schedule is late by its threshold", lambda: "not backed up" in summary("backup-late"), True)
+        system.admin(0, "alerts", "set", "backup-late", "--reset")
+        report.becomes("and on time by the default", lambda: summary("backup-late"), "")
+
+
 def settings(report, folder):
     (folder / "two-lines").write_text("https://example.invalid/MARKER\nhttps://example.invalid/MARKER\n")
     (folder / "unquoted.toml").write_text("[alerts.slack]\nurl = https://example.invalid/MARKER\n")
@@ -189,6 +207,7 @@ def body(report):
                 report.run("silences and queues", silences_and_queues, report, system, hook, slack)
                 report.run("a hand-over", hand_over, report, system, hook)
         report.run("a restart", restart, report)
+        report.run("certificates and backups", certificates_and_backups, report)
         report.run("settings", settings, report, folder)
 
 

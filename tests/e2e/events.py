@@ -60,6 +60,7 @@ def story(report, system):
         [("pause", "success")],
     )
 
+    system.settle()
     victim = system.wait_leader()
     other, name = (victim + 1) % 3, f"n{victim + 1}"
     proc.wait_for(
@@ -74,6 +75,11 @@ def story(report, system):
         "a node is suspected", lambda: name in [f["peer"] for f in fields(system, other, "node-suspected")], True
     )
     report.equal("a node that does not answer is named", polder(system, other, "events")["missing"], [victim + 1])
+    report.equal(
+        "--severity filters",
+        {e["severity"] for e in events(system, other, "--severity", "warning")} - {"error"},
+        {"warning"},
+    )
     system.start_node(victim)
     system.wait_ready()
     report.becomes("and is back", lambda: name in [f["peer"] for f in fields(system, other, "node-back")], True)
@@ -86,11 +92,6 @@ def story(report, system):
     system.start_node(other)
     system.wait_ready()
     report.equal("a damaged file is discarded", len(fields(system, victim, "started", other + 1)), 1)
-    report.equal(
-        "--severity filters",
-        {e["severity"] for e in events(system, 0, "--severity", "warning")} - {"error"},
-        {"warning"},
-    )
     report.equal("--until filters", events(system, 0, "--until", "1h ago"), [])
 
 

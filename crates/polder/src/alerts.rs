@@ -130,7 +130,7 @@ fn render_rules(rules: &[AlertRule]) -> String {
 fn render_silences(silences: &[Silence]) -> String {
     let mut rows = vec![row([&"silence", &"rule", &"node", &"ends in", &"by", &"comment"])];
     rows.extend(silences.iter().map(|silence| {
-        let left = span(Duration::from_secs(silence.until_ms.saturating_sub(now().0).div_ceil(1000)));
+        let left = span(Duration::from_millis(silence.until_ms.saturating_sub(now().0)));
         let rule = if silence.rule == "*" { "all" } else { &silence.rule };
         let node = silence.labels.get("node").map_or("all", String::as_str);
         let by = if silence.by.is_empty() { "-" } else { &silence.by };

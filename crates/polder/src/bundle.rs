@@ -78,6 +78,8 @@ fn create(path: PathBuf) -> Result<(NamedTempFile, PathBuf), Failure> {
     let folder = path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
     match tempfile::Builder::new().prefix("polder-debug-").suffix(".partial").tempfile_in(folder) {
         Ok(partial) => Ok((partial, path)),
+        Err(_) if !folder.is_dir() => Err(Failure::usage(format!("there is no folder {}", folder.display()))),
+        // The message of the error names the temporary file.
         Err(error) => Err(Failure::usage(format!("{} cannot be written: {}", path.display(), error.kind()))),
     }
 }

@@ -90,7 +90,7 @@ fn log_admin_command(Change { event, trace_id, .. }: &Change, outcome: Outcome) 
     let is_public = is_accepted && !PRIVATE.iter().any(|word| action.contains(word));
     tracing::info!(
         event = "admin-command",
-        action = if outcome == Outcome::Failure && !is_plain_word(&action) { "invalid" } else { &action },
+        action = if !is_accepted && !is_plain_word(&action) { "invalid" } else { &action },
         user = text(&event.actor.user),
         source = text(&event.actor.source),
         name = event.keys.first().filter(|_| is_public).and_then(|name| text(name)),
