@@ -138,7 +138,7 @@ fn read_credentials(path: &Path, profile: &str) -> Result<AmazonS3Builder, Strin
     let bytes = std::fs::read(path).map_err(|error| format!("cannot read the credentials file {shown}: {error}"))?;
     let text = std::str::from_utf8(&bytes).map_err(|_| format!("the credentials file {shown} is not UTF-8"))?;
     let value = |name: &str| {
-        let missing = || format!("the credentials file {shown} has no {name} under [{}]", escape(profile));
+        let missing = || format!("the credentials file {shown} has no valid {name} under [{}]", escape(profile));
         setting(text, profile, name).ok_or_else(missing)
     };
     let (id, secret) = (value("aws_access_key_id")?, value("aws_secret_access_key")?);
@@ -152,7 +152,7 @@ fn read_credentials(path: &Path, profile: &str) -> Result<AmazonS3Builder, Strin
 /// A value of an INI file. Lines before the first section belong to `default`.
 fn setting<'a>(text: &'a str, section: &str, name: &str) -> Option<&'a str> {
     let mut current = "default";
-    text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(str::trim).find_map(|line| {
+    text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(without_comment).find_map(|line| {
         if let Some(header) = line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             current = header.trim();
         }
@@ -161,6 +161,13 @@ fn setting<'a>(text: &'a str, section: &str, name: &str) -> Option<&'a str> {
         let is_usable = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic());
         (current == section && key.trim().eq_ignore_ascii_case(name) && is_usable).then_some(value)
     })
+}
+
+/// A comment begins with `#` or `;`, at the start of a line or after a blank.
+fn without_comment(line: &str) -> &str {
+    let begins_word = |at: &usize| line[..*at].chars().next_back().is_none_or(char::is_whitespace);
+    let end = line.match_indices(['#', ';']).map(|(at, _)| at).find(begins_word);
+    line[..end.unwrap_or(line.len())].trim()
 }
 
 #[cfg(test)]
@@ -184,5 +191,6 @@ mod tests {
         assert_eq!(setting(text, "default", "aws_access_key_id"), Some("A"));
         assert_eq!(setting(text, "ops", "aws_access_key_id"), Some("B"));
         assert_eq!(setting(text, "other", "aws_access_key_id"), None);
+        assert_eq!(setting("[ops] ; ours\nkey = a#b;c  # checked", "ops", "key"), Some("a#b;c"));
     }
 }
