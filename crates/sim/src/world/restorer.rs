@@ -54,6 +54,8 @@ struct Round {
     vanishes_in: Option<Stage>,
     writes_in: Option<Stage>,
     is_written: bool,
+    /// Whether it pauses between parts, so that a replica can lead, follow and lead again meanwhile.
+    is_slow: bool,
     /// The restore and its shard, once that has formed.
     hidden: Option<(u32, ShardId)>,
     /// The shard of the empty namespace that is taken over.
@@ -116,7 +118,7 @@ fn command(line: &'static str) -> Work {
 
 impl Round {
     fn draw(number: u64, rng: &mut Rng) -> Round {
-        let takes_over = rng.one_in(2);
+        let (takes_over, is_slow) = (rng.one_in(2), rng.one_in(2));
         let mut sometimes = |one_in, stages: [Stage; 2]| rng.one_in(one_in).then(|| stages[rng.below(2) as usize]);
         Round {
             number,
@@ -124,6 +126,7 @@ impl Round {
             vanishes_in: sometimes(6, [Stage::Finish, Stage::Publish]),
             writes_in: sometimes(2, [Stage::Load, Stage::Publish]).filter(|_| takes_over),
             is_written: false,
+            is_slow,
             hidden: None,
             replaced: None,
             next_part: 0,
@@ -297,7 +300,8 @@ impl World {
         let Some(reply) = answer.ok().filter(|_| number == request.0) else { return };
         // Changes of the cluster map show in the map, and are repeated at leisure.
         if matches!(round.stage, Stage::Load | Stage::Finish | Stage::Seal | Stage::Read) {
-            *request = (number + 1, self.now);
+            let pauses = round.is_slow && round.stage == Stage::Load && !self.healed;
+            *request = (number + 1, if pauses { self.now + RESEND } else { self.now });
         }
         if let Err(why) = round.answered(&reply) {
             let name = round.name();
