@@ -158,7 +158,9 @@ def redis_requests(report, system):
     report.equal("GET syncs nothing", trace.named("fsync"), [])
     root = receiver.trace(send(gateway, ("LPUSH", KEY, VALUE))[0]).root
     report.equal("an error has its code", (root.failed, root.attributes.get("error.type")), (True, "WRONGTYPE"))
-    root = receiver.trace(send(gateway, ("EVAL", "return redis.error_reply(ARGV[1])", "0", VALUE))[0]).root
+    root = receiver.trace(
+        send(gateway, ("EVAL", "return redis.error_reply(ARGV[1])", "0", f"{VALUE} is wrong"))[0]
+    ).root
     report.equal("a script's own error is not quoted", root.attributes.get("error.type"), "_OTHER")
 
     trace_id, reply = send(gateway, ("MULTI",), ("INCR", "counter"), ("EXEC",), ("PING",))
@@ -265,7 +267,7 @@ def recorded_keys(report, system):
 
 def slow_disk(report, system):
     gateway, delay = system.nodes[GATEWAY], SLOW_SYNC_MS / 1000
-    blocking, _ = send(gateway, ("BLPOP", "empty", delay), flags="00")
+    blocking, _ = send(gateway, ("BLPOP", "empty", str(delay)), flags="00")
     for index in STORAGE:
         system.syncs.delay(index, SLOW_SYNC_MS)
     try:
@@ -283,7 +285,7 @@ def slow_disk(report, system):
     synced = [span.seconds for span in trace.named("fsync") if span.node == leader]
     report.check("its fsync span shows the slow disk", synced and synced[0] >= delay, str(synced))
 
-    for trace_id, wanted in ((listed, ["redis", "default", "SET"]), (put, ["etcd", "default", "Put"])):
+    for trace_id, wanted in ((listed, ["redis", "default", "SET"]), (put, ["etcd", "coordination", "Put"])):
         request = slow_request(system, GATEWAY, trace_id)
         what = f"without a collector, a slow {wanted[2]}"
         report.equal(

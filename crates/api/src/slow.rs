@@ -54,14 +54,16 @@ pub struct Stage {
 
 impl SlowRequest {
     /// The stage that explains most of the duration: the longest at each depth, as long as it takes half of the stage that contains it.
-    /// Stages that ended after the reply did not delay it, and are left out.
+    /// A replica's sync or apply that ended after the reply did not delay it, and is left out.
     #[must_use]
     pub fn longest_stage(&self) -> Option<&Stage> {
         let (mut longest, mut within): (Option<&Stage>, _) = (None, &self.stages[..]);
+        let is_in_time = |stage: &Stage| {
+            let is_late = stage.start_seconds + stage.duration_seconds > self.duration_seconds + 1e-6;
+            !(is_late && matches!(stage.name.as_str(), "fsync" | "apply"))
+        };
         loop {
             let depth = longest.map_or(0, |outer| outer.depth + 1);
-            let is_in_time =
-                |stage: &Stage| stage.start_seconds + stage.duration_seconds <= self.duration_seconds + 1e-6;
             let children = within.iter().enumerate().filter(|(_, stage)| stage.depth == depth && is_in_time(stage));
             let child = children.max_by(|(_, a), (_, b)| a.duration_seconds.total_cmp(&b.duration_seconds));
             let half = longest.map_or(0.0, |outer| outer.duration_seconds / 2.0);
@@ -100,9 +102,11 @@ mod tests {
 
     #[test]
     fn the_longest_stage_is_the_innermost_that_explains_the_time() {
-        let write = [("gateway", 0, 1.0), ("replicate", 0, 9.0), ("fsync", 1, 8.0), ("late fsync", 1, 30.0)];
+        let write = [("gateway", 0, 1.0), ("replicate", 0, 9.0), ("fsync", 1, 8.0), ("apply", 1, 30.0)];
         assert_eq!(longest(&write).as_deref(), Some("fsync"));
         assert_eq!(longest(&[("forward", 0, 9.0), ("execute", 1, 1.0)]).as_deref(), Some("forward"));
+        let timed_out = [("forward", 0, 10.0), ("execute", 1, 10.1), ("replicate", 2, 10.1)];
+        assert_eq!(longest(&timed_out).as_deref(), Some("replicate"));
         assert_eq!(longest(&[]), None);
     }
 }

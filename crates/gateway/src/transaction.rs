@@ -207,6 +207,8 @@ impl ConnectionState {
             let own = match served_by(command.spec) {
                 // `UNWATCH` does nothing: `EXEC` clears the watches.
                 ServedBy::Transactions => Some(Reply::OK),
+                // It took effect when it was queued.
+                ServedBy::Gateway if command.spec.name == "polder|trace" => Some(Reply::OK),
                 ServedBy::Gateway if self.can_answer_early(&command) => Some(self.answer_locally(&command, cx)),
                 ServedBy::Gateway | ServedBy::Deferred => {
                     self.defer(Some(local.len()), command);

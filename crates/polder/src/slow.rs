@@ -31,13 +31,14 @@ pub fn run(args: &SlowArgs) -> Result<ExitCode, Failure> {
 
 fn render(slow: &SlowRequests, kept: usize) -> String {
     let mut text: String = slow.requests.iter().map(render_request).collect();
-    let threshold = duration(slow.threshold_seconds);
-    text += &match (slow.requests.len(), kept) {
-        (_, 0) if slow.threshold_seconds == 0.0 => {
-            "This node keeps no slow requests: telemetry.slow_threshold is 0.\n".into()
-        }
-        (_, 0) => format!("No request has taken {threshold} or longer since the nodes started.\n"),
-        (shown, _) => format!("Showing {shown} of {kept} slow requests. The threshold is {threshold}.\n"),
+    text += &match kept {
+        0 => "No slow request since the nodes started. ".to_owned(),
+        _ => format!("Showing {} of {kept} slow requests. ", slow.requests.len()),
+    };
+    text += &if slow.threshold_seconds > 0.0 {
+        format!("The threshold is {}.\n", duration(slow.threshold_seconds))
+    } else {
+        "This node keeps none of its own: its telemetry.slow_threshold is 0.\n".to_owned()
     };
     if !slow.missing.is_empty() {
         text += &format!("No answer from {}: unreachable, or not upgraded yet.\n", names('n', &slow.missing));

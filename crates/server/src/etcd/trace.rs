@@ -2,7 +2,7 @@
 
 use super::call::Api;
 use crate::clock;
-use crate::trace::{Details, Operation, Sampling, Scope, TraceContext, note_key};
+use crate::trace::{CANCELLED, Details, Operation, Sampling, Scope, TraceContext, note_key};
 use command::Coordinate;
 use etcd::etcdserverpb::request_op::Request;
 use std::pin::Pin;
@@ -15,7 +15,7 @@ const WAITING_METHODS: [&str; 2] = ["v3lockpb.Lock/Lock", "v3electionpb.Election
 /// gRPC's status codes as OpenTelemetry spells them, by number.
 const CODES: [&str; 17] = [
     "OK",
-    "CANCELLED",
+    CANCELLED,
     "UNKNOWN",
     "INVALID_ARGUMENT",
     "DEADLINE_EXCEEDED",

@@ -75,10 +75,11 @@ impl Node {
     /// A worker gave tasks back because it does not lead their shard. Those of peers are refused, and the others dispatched again.
     pub fn bounced(&self, tasks: Vec<(Task<Waiter>, Option<NodeId>)>, wakes: &mut Wakes) {
         let mut own = Vec::new();
-        for (task, leader) in tasks {
+        for (mut task, leader) in tasks {
             if matches!(task.to, Waiter::Peer { .. }) {
                 self.refuse(task.to, Fault::NotLeader { leader }, wakes);
             } else {
+                *task.to.hop_mut() = Hop::None;
                 own.push(task);
             }
         }

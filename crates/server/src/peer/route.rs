@@ -156,7 +156,9 @@ impl Router {
                 }
             }
             Read::Long(read) => {
-                self.node.read_long(self.node.forward_began(self.from, id, &request), read, &mut self.wakes)
+                let mut to = self.node.forward_began(self.from, id, &request);
+                to.stamp_queued(request.shard, now);
+                self.node.read_long(to, read, &mut self.wakes)
             }
             Read::Pass if is_unordered && leader != Some(self.node.id) => {
                 self.reply(id, ForwardedReply::Failed(Fault::NotLeader { leader }))

@@ -32,7 +32,7 @@ pub use context::TraceContext;
 pub use exporter::Exporter;
 pub use hop::{Hop, Milestones};
 pub use recorder::Recorder;
-pub use request::{Details, Leg, Operation, Request, Sampling, redis_error_code, shown_key};
+pub use request::{CANCELLED, Details, Leg, Operation, Request, Sampling, redis_error_code, shown_key};
 pub use scope::{Scope, note_key, note_leg};
 pub use stages::{Draft, Part, Trace};
 pub use timeline::{ClockReading, Query, Report, Timeline};

@@ -14,6 +14,9 @@ const REDIS_ERROR_CODES: &str = "ERR WRONGTYPE MOVED CROSSSLOT CLUSTERDOWN TRYAG
     STALE BADTOKEN UNBLOCKED NOAUTH NOPERM WRONGPASS DENIED NONAMESPACE NOREPLICAS NOSCRIPT NOGROUP BUSYGROUP BUSYKEY \
     EXECABORT";
 
+/// The error of a call whose client gave up. Where it was at that moment is not known.
+pub const CANCELLED: &str = "CANCELLED";
+
 /// The decision at a request's start.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sampling {

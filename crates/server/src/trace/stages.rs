@@ -2,7 +2,7 @@
 
 use super::context::new_trace_id;
 use super::hop::Hop;
-use super::request::{Leg, Request};
+use super::request::{CANCELLED, Leg, Request};
 use super::timeline::{ClockReading, Timeline, difference};
 use stdx::{Mono, NodeId, ShardId};
 
@@ -75,7 +75,7 @@ impl Draft {
             idle_since = end;
         }
         // A fast request that stayed in the gateway is a single span.
-        if tree.stages.is_empty() && request.is_slow {
+        if tree.stages.is_empty() && request.is_slow && request.details.error != Some(CANCELLED) {
             tree.add("gateway", here, 0, request.start.0, request.end.0);
         }
         let id = request.sampling.parent.map_or_else(new_trace_id, |parent| u128::from_be_bytes(parent.trace_id));
