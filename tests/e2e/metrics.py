@@ -103,13 +103,13 @@ def hot(report, system):
     set_user(system, "tenant", "namespaces=cluster")
     connections = [Connection(node.redis) for node in system.nodes]
 
-    def keys(login=None):
+    def keys(login=None, more_headers=None):
         for connection in connections:
             reads = [*[("GET", "cart:1")] * 8, ("GET", ODD_KEY), ("GET", "cart:" + "x" * 300)]
             connection.pipeline(reads * 2)
         etcd_write(system.nodes[2].etcd, "v")
         headers = {"Authorization": "Basic " + base64.b64encode(f"{login}:secret".encode()).decode()} if login else {}
-        answer = call(system.nodes[0], "GET", "/hot", headers=headers)[1]
+        answer = call(system.nodes[0], "GET", "/hot", headers=headers | (more_headers or {}))[1]
         names = [(key["namespace"], key["key"]) for key in answer["keys"]]
         return set(names) - {("default", "k")}, names[:1], answer["keys_hidden"]
 
@@ -118,6 +118,8 @@ def hot(report, system):
     report.becomes("hot keys of both protocols, the hottest first", keys, (every, first, False))
     report.becomes("a user sees the keys that it may read", lambda: keys("reader"), (carts, first, True))
     report.equal("a user of another namespace sees none", keys("tenant"), (set(), [], True))
+    proxied = keys(more_headers={"X-Forwarded-For": "192.0.2.1"})
+    report.equal("nor does a client that the data operations refuse", proxied, (set(), [], True))
 
     def top():
         keys()

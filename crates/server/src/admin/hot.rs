@@ -1,10 +1,12 @@
 //! `GET /hot`: adds up the hot spots of all nodes, and leaves out the keys that the caller may not read.
 
 use super::access::Caller;
+use super::data::is_served;
 use crate::clock;
 use crate::node::{Gathered, Node};
 use access::User;
 use api::{Hot, HotKey, HotShard};
+use axum::http::Request;
 use cluster::{ClusterMap, Layout, NamespaceRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -48,7 +50,7 @@ pub fn report(node: &Node) -> Report {
 }
 
 /// The hot spots of the cluster, as `caller` may see them.
-pub async fn list(node: &Arc<Node>, caller: &Caller) -> Hot {
+pub async fn list(node: &Arc<Node>, caller: &Caller, head: &Request<()>) -> Hot {
     let Gathered { reports, missing } = node.gather::<Report>("hot", &()).await;
     let (shards, keys): (Vec<_>, Vec<_>) = reports.into_values().map(|report| (report.shards, report.keys)).unzip();
     let map = node.shared.table().map.clone();
@@ -59,7 +61,8 @@ pub async fn list(node: &Arc<Node>, caller: &Caller) -> Hot {
     }
     for (key, requests_per_second) in highest_sums(keys) {
         let Some(namespace) = namespace_of(&map, key.shard) else { continue };
-        if !caller.user.as_ref().is_some_and(|user| may_read(user, namespace, &key)) {
+        let is_readable = caller.user.as_ref().is_some_and(|user| may_read(user, namespace, &key));
+        if !is_readable || !is_served(node, caller, head, namespace.layout) {
             hot.keys_hidden = true;
             continue;
         }

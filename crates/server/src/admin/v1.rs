@@ -214,7 +214,7 @@ async fn execute(
         Operation::GetStatus => Ok(json(&status::status(node))),
         Operation::GetMetrics => Ok(metrics::page(State(node.clone())).await),
         Operation::QueryHistory => Ok(json(&super::history::query(node, parse_body(body)?).await?)),
-        Operation::GetHot => Ok(json(&super::hot::list(node, caller).await)),
+        Operation::GetHot => Ok(json(&super::hot::list(node, caller, head).await)),
         Operation::ListNamespaces => Ok(json(&namespaces::list(node))),
         Operation::CreateNamespace => Ok(json(&namespaces::create(node, parse_body(body)?).await?)),
         Operation::GetNamespace => Ok(json(&namespaces::get(node, name)?)),

@@ -70,6 +70,12 @@ fn check_audience(node: &Node, caller: &Caller, head: &Request<()>, protocol: Pr
     Err(Error::new(ErrorCode::PermissionDenied, why))
 }
 
+/// Whether this node may serve the keys of a namespace with this layout to the sender of a request.
+pub fn is_served(node: &Node, caller: &Caller, head: &Request<()>, layout: Layout) -> bool {
+    let protocol = if layout == Layout::Coordination { Protocol::Etcd } else { Protocol::Redis };
+    check_audience(node, caller, head, protocol).is_ok()
+}
+
 /// The namespaces whose data the caller may use. It needs no admin right, so that a tenant finds its own.
 pub fn namespaces(node: &Node, caller: &Caller, head: &Request<()>) -> DataNamespaceList {
     let [redis, etcd] = [Protocol::Redis, Protocol::Etcd].map(|protocol| check_audience(node, caller, head, protocol));
