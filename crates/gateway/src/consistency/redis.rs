@@ -52,9 +52,11 @@ impl Reads {
 
 impl ConnectionState {
     /// The level chosen for the current command: by `ONCE`, else by the connection, the user or the namespace.
+    /// Commands over HTTP inherit no level, because the console's editors decide by their reads what to write.
     pub(crate) fn chosen_level(&self) -> Option<Consistency> {
         let reads = &self.reads;
-        reads.current.or(reads.of_connection).or_else(|| self.user_consistency()).or(reads.of_namespace)
+        let own = reads.current.or(reads.of_connection);
+        if self.is_over_http() { own } else { own.or_else(|| self.user_consistency()).or(reads.of_namespace) }
     }
 
     /// The level at which a command runs.
