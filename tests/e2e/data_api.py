@@ -132,6 +132,10 @@ def sessions(report, nobody, root):
     ada.send("DELETE", "/api/v1/session")
     report.equal("logging out ends it on the node", ada.get("/whoami").code, "unauthenticated")
 
+    idle = nobody.log_in("eve")
+    switched = [root.send("PATCH", "/api/v1/users/eve", {"enabled": enabled}).status for enabled in (False, True)]
+    report.equal("enabling a user revives no session", (switched, idle.get("/status").status), ([200, 200], 401))
+
     token = root.post("/api-tokens", user="eve").body
     for what, secret, change in (
         ("its token", token["token"], ("DELETE", f"/api/v1/api-tokens/{token['id']}")),

@@ -1,6 +1,6 @@
 //! The browser sessions of this node. They live in its memory only, so they need no majority and end with the process.
 
-use access::{Identity, User};
+use access::{Identity, Proof, User, Users};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use std::collections::HashMap;
@@ -19,6 +19,13 @@ pub struct Session {
     pub identity: Identity,
     /// The user as it was at the login.
     pub user: Arc<User>,
+}
+
+impl Session {
+    fn is_valid(&self, users: &Users, now: WallMs) -> bool {
+        let by_password = self.identity.proof == Proof::Password;
+        users.resolve(&self.identity, now).is_some_and(|user| !by_password || self.user.is_proven_like(&user))
+    }
 }
 
 /// The hash of a session's two secrets. Looking it up reveals nothing about them through timing.
@@ -52,6 +59,11 @@ impl Sessions {
     /// The caller checks that its identity is still valid.
     pub fn get(&self, id: SessionId) -> Option<Session> {
         self.0.lock().get(&id).cloned()
+    }
+
+    /// Ends the sessions that `users` do not admit, so that undoing the change does not revive them.
+    pub fn retain_valid(&self, users: &Users, now: WallMs) {
+        self.0.lock().retain(|_, session| session.is_valid(users, now));
     }
 
     pub fn remove(&self, id: SessionId) {

@@ -26,8 +26,15 @@ impl Node {
     /// Installs and saves a user list, if it is newer.
     pub fn adopt_users(&self, users: &Arc<Users>) {
         if self.gateway.adopt_users(users) {
-            self.save_users();
+            self.users_changed();
         }
+    }
+
+    /// Follows up on a newly installed list: ends the browser sessions that it does not admit, and saves it.
+    pub fn users_changed(&self) {
+        let users = self.gateway.users.get();
+        self.login_limits.sessions.retain_valid(&users, clock::wall());
+        self.save_users();
     }
 
     /// Fetches and installs the leader's user list; `None` if no leader answers.

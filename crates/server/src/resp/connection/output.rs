@@ -56,7 +56,7 @@ impl Connection {
             gathers,
         } = self.state.run_deferred(reply, deferred, cx);
         if users_changed {
-            node.save_users();
+            node.users_changed();
         }
         if starts_tracking {
             node.peers.send_to_all(&PeerMessage::Listen);
