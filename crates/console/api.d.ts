@@ -105,6 +105,7 @@ declare namespace Api {
   }
   interface HotKey {
     namespace: string;
+    db: number;
     key: string;
     requests_per_second: number;
   }

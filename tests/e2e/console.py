@@ -119,6 +119,45 @@ def collections(report, console, redis):
     audit_screen(report, console, "a collection")
 
 
+def refused(console, reason, *buttons):
+    """Presses the open dialog's buttons, expects it to fail, and closes it."""
+    for name in buttons:
+        console.button(name, console.dialog).click()
+    expect(console.dialog).to_contain_text(reason)
+    console.page.keyboard.press("Escape")
+    expect(console.dialog).to_have_count(0)
+
+
+def careful_edits(report, console, redis):
+    for write, fields in ((("SADD", "gone", "a"), {"Member": "b"}), (("ZADD", "gone", 1, "a"), {"Score": "2"})):
+        redis.call(*write)
+        console.open("keys", namespace="default", key="gone")
+        console.button("Edit member a").click()
+        console.fill(fields)
+        redis.call("DEL", "gone")
+        refused(console, "has changed since it was read", "Review", "Save")
+        report.equal(f"an edit revives no key of {write[0]}", redis.call("EXISTS", "gone"), 0)
+
+    redis.call("SETRANGE", "bitmap", 200_000, "x")
+    console.open("keys", namespace="default", key="bitmap")
+    console.submit("Edit", {"Format": "Hex", "Value": "01"}, "Review", "Save")
+    console.button("New key").click()
+    console.fill({"Key": "bitmap", "Value": "mine", "Time to live": "1h"})
+    refused(console, "key of that name exists", "Create")
+    stored = (redis.call("GET", "bitmap"), redis.call("TTL", "bitmap"))
+    report.equal("a large bitmap is edited, and a new key does not replace it", stored, (b"\x01", -1))
+
+    redis.call("HSET", "wide", *(word for n in range(101) for word in (f"f{n}", "old")))
+    console.open("keys", namespace="default", key="wide")
+    detail = console.main.get_by_label("The chosen key", exact=True)
+    console.button("Next page", detail).click()
+    expect(detail.locator("tbody tr")).to_have_count(1)
+    field = detail.locator("td[data-label='Field']").text_content()
+    console.submit(f"Edit field {field}", {"Value": "new"}, "Review", "Save")
+    expect(detail.locator("td[data-label='Value']")).to_have_text("new")
+    redis.call("DEL", "bitmap", "wide")
+
+
 def streams(report, console, redis):
     console.open("keys", namespace="default")
     create(console, "jobs", "stream", {"Field": "task", "Value": "one"})
@@ -307,7 +346,7 @@ def body(report):
         with system.start(), system.connect(0) as redis, Console(browser, system) as console:
             set_up(system, redis)
             login(report, console)
-            cases = [(case, redis) for case in (strings, collections, streams, odd_keys)]
+            cases = [(case, redis) for case in (strings, collections, careful_edits, streams, odd_keys)]
             cases += [(etcd, system), (paging,), (command_line,), (administration, system), (every_page,)]
             for case, *more in cases:
                 report.run(case.__name__, case, report, console, *more)

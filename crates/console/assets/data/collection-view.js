@@ -82,7 +82,10 @@ async function view(type, open) {
   };
   const add = () => {
     const { node, command } = type.form();
-    const run = () => open.redis.expect(`the ${noun} exists`, ...command(open.key));
+    const run = async () => {
+      await open.redis.expectKey(open.key);
+      await open.redis.expect(`the ${noun} exists`, ...command(open.key));
+    };
     return ask({ title: `Add ${noun}`, body: node, action: "Add", run, done: "Added." }).then(reload);
   };
   await pager.restart();

@@ -111,16 +111,22 @@ export const SET = collection({
     const member = valueField("Member", "", 3);
     return { node: member.node, command: (key) => ["SADD", key, member.value()] };
   },
-  // Adding first keeps a set of one member, and so its expiry.
-  edit: async ({ redis, key }, { name }, next) =>
-    isSame(name, next) ||
-    redis.all(
+  async edit({ redis, key }, { name }, next) {
+    await redis.expect(CHANGED, "SISMEMBER", key, name);
+    if (isSame(name, next)) return;
+    // Adding first keeps a set of one member, and so its expiry.
+    const [added, removed] = await redis.all(
       [
         ["SADD", key, next],
         ["SREM", key, name],
       ],
       true,
-    ),
+    );
+    if (removed) return;
+    // The member went away after the check.
+    if (added) await redis.call("SREM", key, next);
+    throw new Error(CHANGED);
+  },
   remove: ({ redis, key }, { name }) => redis.call("SREM", key, name),
 });
 
@@ -144,6 +150,9 @@ export const SORTED_SET = collection({
     return { node: [member.node, score.node], command: (key) => ["ZADD", key, "NX", score.value(), member.value()] };
   },
   editor: scoreField,
-  edit: ({ redis, key }, { name }, score) => redis.call("ZADD", key, "XX", score, name),
+  async edit({ redis, key }, { name }, score) {
+    // The reply is also 0 if the member has this score already.
+    if (!(await redis.call("ZADD", key, "XX", "CH", score, name))) await redis.expect(CHANGED, "ZSCORE", key, name);
+  },
   remove: ({ redis, key }, { name }) => redis.call("ZREM", key, name),
 });

@@ -1,7 +1,7 @@
 // The data browser for etcd keys. Each change is made only if the key is still as it was shown.
 
 import { post } from "../lib/api.js";
-import { toBytes, unescapeBytes } from "../lib/bytes.js";
+import { forRequest, toBytes, unescapeBytes } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { count, duration, size } from "../lib/format.js";
 import { ask } from "../ui/dialog.js";
@@ -45,7 +45,7 @@ export function etcdStore(scope) {
     async create() {
       const [key, value] = [nameField("Key"), valueField("Value")];
       const run = () =>
-        post("/data/etcd/put", { namespace, key: key.value(), value: value.value(), if_mod_revision: 0 });
+        post("/data/etcd/put", { namespace, key: key.value(), value: forRequest(value.value()), if_mod_revision: 0 });
       const isCreated = await ask({
         title: "New key",
         body: [key.node, value.node],
@@ -69,7 +69,7 @@ function detail({ name: namespace, writable }, entry, changed) {
   const unchanged = { namespace, key, if_mod_revision: entry.mod_revision };
   const edit = async () => {
     const next = valueField("Value", value, 12);
-    const run = () => post("/data/etcd/put", { ...unchanged, value: next.value(), keep_lease: true });
+    const run = () => post("/data/etcd/put", { ...unchanged, value: forRequest(next.value()), keep_lease: true });
     const review = () => comparison(value, next.value());
     if (await ask({ title: "Edit the value", body: next.node, review, action: "Save", run, done: "Saved." }))
       changed(key);

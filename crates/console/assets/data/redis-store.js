@@ -144,7 +144,8 @@ function setExpiry(redis, key) {
   });
   const run = async () => {
     const seconds = checkTtl(ttl.value());
-    await (seconds ? redis.expect("the key no longer exists", "EXPIRE", key, seconds) : redis.call("PERSIST", key));
+    if (seconds) await redis.expect("the key no longer exists", "EXPIRE", key, seconds);
+    else if (!(await redis.call("PERSIST", key))) await redis.expectKey(key);
   };
   return ask({ title: "Set the expiry", body: ttl.node, action: "Save", run, done: "Saved." });
 }
@@ -161,6 +162,25 @@ async function rename(redis, key, changed) {
     changed(name.value());
 }
 
+/**
+ * Writes the first value of a key. Only strings have a command that requires the key to be absent.
+ * @param {Redis} redis
+ * @param {RedisType} type
+ * @param {Api.Blob} key
+ * @param {Command} write
+ * @param {number | undefined} seconds
+ */
+async function writeNew(redis, type, key, write, seconds) {
+  const taken = "a key of that name exists";
+  if (type === STRING) return redis.expect(taken, ...write, ...(seconds ? ["EX", seconds] : []));
+  if (await redis.call("EXISTS", key)) throw new Error(taken);
+  const [added, length] = await redis.all([write, [type.lengthCommand, key]]);
+  if (!added) throw new Error(taken);
+  if (length > 1)
+    throw new Error("another client wrote this key at the same time; your value is in it, and its expiry is unchanged");
+  if (seconds) await redis.call("EXPIRE", key, seconds, "NX");
+}
+
 /** @param {Redis} redis */
 async function create(redis) {
   const [key, type, ttl] = [
@@ -171,12 +191,8 @@ async function create(redis) {
   let form = STRING.form();
   const inputs = h("div", "stack", form.node);
   type.input.onchange = () => replace(inputs, (form = TYPES[type.value()].form()).node);
-  const run = async () => {
-    const seconds = checkTtl(ttl.value());
-    if (await redis.call("EXISTS", key.value())) throw new Error("a key of that name exists");
-    const write = form.command(key.value());
-    await redis.all(seconds ? [write, ["EXPIRE", key.value(), seconds]] : [write], Boolean(seconds));
-  };
+  const run = async () =>
+    writeNew(redis, TYPES[type.value()], key.value(), form.command(key.value()), checkTtl(ttl.value()));
   const body = [key.node, h("div", "pair", type.node, ttl.node), inputs];
   return (await ask({ title: "New key", body, action: "Create", run, done: "The key is created." }))
     ? key.value()

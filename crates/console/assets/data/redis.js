@@ -1,11 +1,11 @@
 // Runs Redis commands in one namespace and database.
 
 import { post } from "../lib/api.js";
-import { toBlob, toBytes, unescapeBytes } from "../lib/bytes.js";
+import { forRequest, toBlob, toBytes, unescapeBytes } from "../lib/bytes.js";
 import { PAGE_SIZE } from "./store.js";
 
 /** @typedef {(Api.Blob | number)[]} Command */
-/** @typedef {{ at: string, surplus: any[] }} ScanCursor The node's cursor, and what it returned beyond the last page. */
+/** @typedef {{ at: string, skip: number }} ScanCursor The node's cursor, and how many strings after it are on earlier pages. */
 
 /** How many elements one call of a search examines. */
 const SEARCH_STRIDE = 1000;
@@ -31,7 +31,9 @@ export class Redis {
    */
   async pipeline(commands, transaction = false) {
     if (commands.length === 0) return [];
-    const words = commands.map((command) => command.map((word) => (typeof word === "number" ? String(word) : word)));
+    const words = commands.map((command) =>
+      command.map((word) => (typeof word === "number" ? String(word) : forRequest(word))),
+    );
     return (await post("/data/redis", { namespace: this.scope.name, db: this.scope.db, commands: words, transaction }))
       .replies;
   }
@@ -62,6 +64,14 @@ export class Redis {
   }
 
   /**
+   * Throws if a key has expired or was deleted. A write would create it anew, without its expiry.
+   * @param {Api.Blob} key
+   */
+  expectKey(key) {
+    return this.expect("the key no longer exists", "EXISTS", key);
+  }
+
+  /**
    * One page of SCAN, HSCAN, SSCAN or ZSCAN.
    * @param {Command} start The words before the cursor.
    * @param {Command} filter Options such as MATCH.
@@ -69,14 +79,19 @@ export class Redis {
    * @param {number} length The strings of a page.
    */
   async scan(start, filter, cursor, length = PAGE_SIZE) {
-    let { at, surplus: found } = cursor ?? { at: "", surplus: [] };
+    let { at, skip } = cursor ?? { at: "0", skip: 0 };
     const stride = filter.length ? SEARCH_STRIDE : length;
-    for (let calls = 0; at !== "0" && found.length < length && calls < SEARCH_CALLS_MAX; calls++) {
-      const [next, items] = await this.call(...start, at || "0", ...filter, "COUNT", stride);
-      [at, found] = [next, found.concat(items)];
+    /** @type {any[]} */
+    const rows = [];
+    for (let calls = 0; rows.length < length && calls < SEARCH_CALLS_MAX; calls++) {
+      const [next, items] = await this.call(...start, at, ...filter, "COUNT", stride);
+      const end = skip + length - rows.length;
+      rows.push(...items.slice(skip, end));
+      if (items.length > end) return { rows, next: { at, skip: end } };
+      if (next === "0") return { rows, next: undefined };
+      [at, skip] = [next, Math.max(0, skip - items.length)];
     }
-    const surplus = found.slice(length);
-    return { rows: found.slice(0, length), next: at === "0" && surplus.length === 0 ? undefined : { at, surplus } };
+    return { rows, next: { at, skip } };
   }
 }
 

@@ -1,6 +1,6 @@
 // A stream's consumer groups: their lag, pending entries, consumers and dead letters.
 
-import { abbreviate, escapeBytes, unescapeBytes } from "../lib/bytes.js";
+import { abbreviate, escapeBytes, unescapeBytes, visible } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { count, duration, plural } from "../lib/format.js";
 import { href } from "../lib/route.js";
@@ -18,7 +18,7 @@ import { nameField } from "./values.js";
  * @typedef {object} Group
  * @property {Api.Blob} name
  * @property {Record<string, any>} info The fields of XINFO GROUPS.
- * @property {{ maxDeliveries: number, deadLetter: Api.Blob | null, delayMs: number }} policy
+ * @property {{ maxDeliveries: number, deadLetter: Api.Blob | null, delayMs: number, error?: string }} policy With `error`, it is unknown.
  * @property {Api.Reply} deadLetters The length of the dead-letter stream.
  */
 
@@ -40,6 +40,7 @@ async function loadGroups({ redis, key }, start) {
       maxDeliveries: fields["max-deliveries"] ?? 0,
       deadLetter: fields["dead-letter"] ?? null,
       delayMs: fields.delay ?? 0,
+      error: isError(reply) ? reply.error : undefined,
     };
   });
   const lengths = await redis.pipeline(policies.map(({ deadLetter }) => ["XLEN", deadLetter ?? key]));
@@ -57,7 +58,8 @@ async function loadGroups({ redis, key }, start) {
 export async function groupsView(open) {
   const { redis, key, writable } = open;
   /** @param {Group} group */
-  const deadLetters = ({ policy: { deadLetter, maxDeliveries }, deadLetters }) => {
+  const deadLetters = ({ policy: { deadLetter, maxDeliveries, error }, deadLetters }) => {
+    if (error) return stacked("unknown", visible(error));
     if (deadLetter === null) return "–";
     const link = href("keys", { namespace: redis.scope.name, db: redis.scope.db, key: escapeBytes(deadLetter) });
     const length = typeof deadLetters === "number" ? `${count(deadLetters)} in ` : "";
@@ -78,7 +80,9 @@ export async function groupsView(open) {
     };
     return [
       iconButton(ICONS.open, `Show ${name}`, () => showGroup(open, group)),
-      writable && iconButton(ICONS.edit, `Policy of ${name}`, () => editPolicy(open, group).then(() => pager.reload())),
+      writable &&
+        !group.policy.error &&
+        iconButton(ICONS.edit, `Policy of ${name}`, () => editPolicy(open, group).then(() => pager.reload())),
       writable && iconButton(ICONS.remove, `Delete ${name}`, () => askToDelete(request).then(() => pager.reload())),
     ];
   };

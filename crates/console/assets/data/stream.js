@@ -113,7 +113,7 @@ async function entriesView({ redis, key, writable, refreshFacts }) {
         title: "Add entry",
         body: node,
         action: "Add",
-        run: () => redis.call(...command(key)),
+        run: () => redis.expectKey(key).then(() => redis.call(...command(key))),
         done: "Added.",
       })
     ) {

@@ -31,8 +31,19 @@ function decode(bytes) {
  * @returns {Api.Blob}
  */
 export function toBlob(bytes) {
-  return decode(bytes) ?? { base64: btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")) };
+  return decode(bytes) ?? toBase64(bytes);
 }
+
+/** @param {Uint8Array} bytes */
+const toBase64 = (bytes) => ({ base64: btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")) });
+
+/**
+ * The form to send. JSON's escapes take up to six bytes for one, so a text that needs them travels as base64.
+ * @param {Api.Blob} blob
+ * @returns {Api.Blob}
+ */
+export const forRequest = (blob) =>
+  typeof blob === "string" && /[\p{Cc}"\\]/u.test(blob) ? toBase64(toBytes(blob)) : blob;
 
 /**
  * @param {Api.Blob} one

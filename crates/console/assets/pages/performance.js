@@ -31,14 +31,11 @@ export const page = {
         shards,
         hot.shards.length ? ranking("Shard", hot.shards, ({ shard }) => `Shard ${shard}`) : empty("No shard is busy"),
       );
-      /** @param {Api.HotKey} hotKey */
-      const link = ({ namespace, key }) =>
-        h("a", { class: "mono", href: href("keys", { namespace, key }) }, visible(key));
-      const hidden = hot.keys_hidden && "Keys that your roles cannot read are hidden.";
+      const hidden = hot.keys_hidden && "Keys that you may not read here are hidden.";
       update(
         keys,
         hot.keys.length
-          ? [ranking("Key", hot.keys, link), hidden && h("p", "padded detail", hidden)]
+          ? [ranking("Key", hot.keys, keyLink), hidden && h("p", "padded detail", hidden)]
           : empty("No hot keys", hidden),
       );
     });
@@ -79,6 +76,17 @@ export const page = {
     return [missing, hot, card("Slow requests", slow.node, [threshold, slow.filter])];
   },
 };
+
+/**
+ * A name that was cut leads to no key.
+ * @param {Api.HotKey} hotKey
+ */
+function keyLink({ namespace, db, key }) {
+  if (key.endsWith("…")) return mono(visible(key));
+  // The node leaves a backslash as it is, unless it would read as `\xNN`.
+  const escaped = key.replace(/\\(?!x[0-9a-f]{2})/g, "\\\\");
+  return h("a", { class: "mono", href: href("keys", { namespace, db, key: escaped }) }, visible(escaped));
+}
 
 /**
  * @template {{ namespace: string, requests_per_second: number }} Row

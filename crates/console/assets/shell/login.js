@@ -6,6 +6,15 @@ import { beginOidcLogin, logIn, session } from "../lib/session.js";
 import { passwordField, textField } from "../ui/fields.js";
 import { button, notice } from "../ui/parts.js";
 
+/** An API token or a JWT. */
+const TOKEN = /^(polder_api_\w+|ey[\w-]+\.[\w-]+\.[\w-]+)$/;
+
+/**
+ * Tokens are often pasted with blanks around them. In a password, blanks count.
+ * @param {string} secret
+ */
+const trimToken = (secret) => (TOKEN.test(secret.trim()) ? secret.trim() : secret);
+
 /**
  * @param {string} title
  * @param {import("../lib/dom.js").Child} content
@@ -31,7 +40,7 @@ export function showLogin(onDone, reason) {
   const onsubmit = async (event) => {
     event.preventDefault();
     submit.disabled = true;
-    await logIn({ user: user.value() || "default", password: password.value().trim() }).then(onDone, (error) => {
+    await logIn({ user: user.value() || "default", password: trimToken(password.value()) }).then(onDone, (error) => {
       fail(error);
       password.input.select();
     });
