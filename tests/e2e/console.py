@@ -34,6 +34,9 @@ def api(system, method, path, body=None):
 
 def set_up(system, redis):
     api(system, "PATCH", "/audit", {"enabled": True})
+    # These depend on the machine that runs the test, or on the failures that it causes.
+    for rule in ("disk-filling", "slow-disk", "error-rate"):
+        api(system, "PATCH", f"/alerts/rules/{rule}", {"enabled": False})
     for name, roles in (("ada", ["admin"]), ("vic", ["viewer", "reader"])):
         api(system, "POST", "/users", {"name": name, "password": PASSWORD, "roles": roles})
     for key in ODD_KEYS:

@@ -1,7 +1,7 @@
 // Starts the console: finds out who the user is, then shows the login form or the pages.
 
-import { ApiError, messageOf, whenLoggedOut } from "./lib/api.js";
-import { finishOidcLogin, loadSession } from "./lib/session.js";
+import { ApiError, cancelRequests, messageOf, whenLoggedOut } from "./lib/api.js";
+import { finishOidcLogin, loadSession, logOut } from "./lib/session.js";
 import { showLogin, showWaiting } from "./shell/login.js";
 import { showShell } from "./shell/shell.js";
 import { applyTheme } from "./shell/theme.js";
@@ -18,7 +18,7 @@ async function start(problem) {
   try {
     const session = await loadSession();
     if (signal.aborted) return;
-    if (session.user && !problem) showShell(signal, { restart: () => start(), logIn: () => logIn() });
+    if (session.user && !problem) showShell(signal, { logIn: () => logIn(), logOut: leave });
     else logIn(problem);
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
@@ -31,6 +31,16 @@ async function start(problem) {
 function logIn(problem) {
   screen.abort();
   showLogin(() => start(), problem);
+}
+
+/** Polling stops first, so that no request arrives after its session has ended. */
+function leave() {
+  screen.abort();
+  cancelRequests();
+  logOut().then(
+    () => start(),
+    (error) => start(messageOf(error)),
+  );
 }
 
 applyTheme();

@@ -66,7 +66,7 @@ export function historyPlots(view, onHistory) {
       const now = latest(history, series);
       plots[index].set(
         { startMs: history.start_ms, stepMs: history.step_ms, lines },
-        now.length ? format(combine(now)) : "–",
+        now.length ? [h("span", "detail", combine === sum ? "total" : "worst"), format(combine(now))] : "–",
       );
     });
     update(

@@ -45,7 +45,7 @@ export function redisStore(scope) {
   const redis = new Redis(scope);
   const filter = select([["", "All types"], ...Object.keys(TYPES)], "", { "aria-label": "Type" });
   return {
-    searchHint: "Text or pattern, such as user:*",
+    searchHint: "Text, or user:*",
     filter,
     describe: async () => plural(await redis.call("DBSIZE"), "key"),
     list: (query, cursor) => list(redis, query, filter.value, cursor),

@@ -18,6 +18,13 @@ export class ApiError extends Error {
 }
 
 let onLoggedOut = () => {};
+let inFlight = new AbortController();
+
+/** Abandons the requests that wait for their answers. */
+export function cancelRequests() {
+  inFlight.abort();
+  inFlight = new AbortController();
+}
 
 /** @param {() => void} handler Runs when the node no longer accepts the session. */
 export function whenLoggedOut(handler) {
@@ -47,7 +54,7 @@ export async function call(method, path, body) {
       method,
       headers: { "Polder-Session": key ?? "none", ...(body && { "Content-Type": "application/json" }) },
       body: body && JSON.stringify(body),
-      signal: AbortSignal.timeout(isRead ? READ_TIMEOUT_MS : CHANGE_TIMEOUT_MS),
+      signal: AbortSignal.any([inFlight.signal, AbortSignal.timeout(isRead ? READ_TIMEOUT_MS : CHANGE_TIMEOUT_MS)]),
     });
     text = await response.text();
   } catch {
@@ -103,9 +110,10 @@ export function messageOf(error) {
 }
 
 /**
- * Capitalises a message of the node and ends it with a period.
+ * Capitalises a message of the node, unless it begins with a name, and ends it with a period.
  * @param {string} text
  */
 export function sentence(text) {
-  return text.charAt(0).toUpperCase() + text.slice(1) + (/[.!?]$/.test(text) ? "" : ".");
+  const isName = /^(etcd|polder|\w+[._]\w)/.test(text);
+  return (isName ? text : text.charAt(0).toUpperCase() + text.slice(1)) + (/[.!?]$/.test(text) ? "" : ".");
 }

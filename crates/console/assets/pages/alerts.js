@@ -174,7 +174,8 @@ function rules(all, refresh) {
       {
         title: "Threshold",
         kind: "number",
-        cell: ({ threshold, unit }) => (threshold === null ? "–" : `${threshold} ${unit}`),
+        cell: ({ threshold, unit }) =>
+          threshold === null ? "–" : `${threshold} ${threshold === 1 ? unit.replace(/s$/, "") : unit}`,
       },
       { title: "For", kind: "number", cell: (rule) => duration(rule.for_seconds) },
       may("operate") && {

@@ -87,7 +87,7 @@ function recordTable(records, hasMore) {
         title: "User",
         cell: (record) =>
           stacked(
-            visible(record.user) || "–",
+            visible(record.user) || "no login",
             record.source && h("span", "nowrap", `${record.source} · ${record.port}`),
           ),
       },

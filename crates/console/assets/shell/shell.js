@@ -4,7 +4,7 @@ import { StatusFeed } from "../cluster/feed.js";
 import { messageOf } from "../lib/api.js";
 import { h, replace, update } from "../lib/dom.js";
 import { currentRoute, href } from "../lib/route.js";
-import { logOut, may, session } from "../lib/session.js";
+import { may, session } from "../lib/session.js";
 import { PAGES } from "../pages.js";
 import { ICONS, button, empty, icon, iconButton, notice } from "../ui/parts.js";
 import { toasts } from "../ui/toast.js";
@@ -13,7 +13,7 @@ import { toggleTheme } from "./theme.js";
 import { View } from "./view.js";
 
 /** @import { Page } from "../pages.js" */
-/** @typedef {{ restart: () => void, logIn: () => void }} Exits */
+/** @typedef {{ logIn: () => void, logOut: () => void }} Exits */
 
 /**
  * @param {AbortSignal} signal
@@ -97,17 +97,14 @@ function menu(pages, current) {
 }
 
 /** @param {Exits} exits */
-function account({ restart, logIn }) {
+function account({ logIn, logOut }) {
   const { user } = session;
   if (!user || user.method === "anonymous") {
     // Without `auth.required`, a login adds something only if the default user has a password or is restricted.
     return !may("admin") && button("Log in", logIn, { kind: "small" });
   }
   const who = h("span", { class: "user", title: `Roles: ${user.roles.join(", ") || "none"}` }, user.name);
-  return [
-    who,
-    user.method !== "certificate" && button("Log out", () => logOut().then(restart, restart), { kind: "small" }),
-  ];
+  return [who, user.method !== "certificate" && button("Log out", logOut, { kind: "small" })];
 }
 
 /** @param {KeyboardEvent} event */

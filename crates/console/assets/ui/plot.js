@@ -64,7 +64,7 @@ export class Plot {
 
   /**
    * @param {Data} data
-   * @param {string} headline
+   * @param {import("../lib/dom.js").Child} headline
    */
   set(data, headline) {
     this.#data = data;
