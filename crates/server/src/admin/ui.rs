@@ -14,14 +14,11 @@ const HEADERS: [(HeaderName, &str); 5] = [
     (header::CACHE_CONTROL, "no-cache"),
 ];
 
-/// The redirect is relative, so that it works behind a proxy that adds a prefix.
-pub fn routes() -> Router {
+/// Adds the routes, outside the layers that `app` has so far. Merging routers would replace the fallback, and lose its check of rights.
+pub fn mount(app: Router) -> Router {
+    // Relative, so that it works behind a proxy that adds a prefix.
     let redirect = || async { Redirect::temporary("ui/") };
-    Router::new()
-        .route("/", get(redirect))
-        .route("/ui", get(redirect))
-        .route("/ui/", get(file))
-        .route("/ui/{*path}", get(file))
+    app.route("/", get(redirect)).route("/ui", get(redirect)).route("/ui/", get(file)).route("/ui/{*path}", get(file))
 }
 
 async fn file(uri: Uri, headers: HeaderMap) -> Response {

@@ -58,7 +58,7 @@ pub fn mount(others: Router, guard: Guard, backend: Backend) -> Router {
     let others = others.layer(middleware::from_fn_with_state(backend.gate(), authorize_other));
     let api = any(handle).with_state((guard.clone(), backend));
     let app = guard
-        .protect(others.merge(ui::routes()))
+        .protect(ui::mount(others))
         .route("/api", api.clone())
         .route("/api/", api.clone())
         .route("/api/{*rest}", api);
