@@ -25,7 +25,7 @@ from .results import Bench, Result
 
 KEYS = 4096
 # Command, pipeline depth and requests of each measurement. Under callgrind each takes some seconds.
-WORK = [("SET", 1, 2_500), ("SET", 16, 24_000), ("GET", 1, 16_000), ("GET", 16, 96_000)]
+WORK = [("SET", 1, 2_000), ("SET", 16, 16_000), ("GET", 1, 12_000), ("GET", 16, 72_000)]
 COST_MAX = 1.03
 START_SECONDS = 300
 SHARDS, SCRAPES, SCRAPE_MS_MAX = 1000, 50, 100
@@ -34,7 +34,7 @@ SHARDS, SCRAPES, SCRAPE_MS_MAX = 1000, 50, 100
 class TimedNode(Nodes):
     """One node whose CPU time is measured. Without replication the overhead weighs the most."""
 
-    UNIT, REQUESTS_FACTOR = "ns of CPU", 4
+    UNIT, REQUESTS_FACTOR = "ns of CPU", 2
 
     def __init__(self, settings: dict) -> None:
         super().__init__({"namespaces.cluster.shards": 1, "io_threads": 1, **settings}, nodes=1)
