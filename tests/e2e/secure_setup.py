@@ -306,7 +306,9 @@ def dev(report, shell):
     report.check("dev --secure has its files", (shell.folder / "polder-data/certs/client.root.key").exists())
     printed = [line for line in shell.log("dev").splitlines() if "polder-data/certs" in line]
     endings = [(" set k kept", "OK"), (" set k kept", "OK"), ("", ""), (" -fsS", '"ready":true'), ("", "gateway")]
-    report.equal("it prints five commands", len(printed), len(endings))
+    # The first one creates a user for the console, and would ask for its password.
+    endings.insert(0, (" --no-password", ""))
+    report.equal("it prints six commands", len(printed), len(endings))
     for line, (ending, text) in zip(printed, endings):
         says(report, f"pasted: {line.split()[0].rsplit('/')[-1]}", shell.run("sh", "-c", line + ending), 0, text)
     nodes = shell.json("encryption", "status", "--profile", "polder-data/certs")["nodes"]
