@@ -320,7 +320,7 @@ def dev(report, shell):
     (shell.folder / "policy.json").write_text('{"nodes_min": 4, "nodes_max": 4}')
     shell.start("dev", "dev", "--scale", "policy.json")
     proc.wait_for("the commands", lambda: "status --profile" in shell.log("dev"))
-    says(report, "the directory remembers that it is secure", shell.run("sh", "-c", printed[0] + " get k"), 0, "kept")
+    says(report, "the directory remembers that it is secure", shell.run("sh", "-c", printed[1] + " get k"), 0, "kept")
     report.equal("with the same CA", (shell.folder / "polder-data/certs/ca.crt").read_bytes(), ca)
     grown = shell.wait_ready(f"127.0.0.1:{base + 3003}", "--profile", "polder-data/certs")
     report.equal("--scale adds a node with TLS", grown["tls"]["peers"], "require")
