@@ -125,9 +125,15 @@ impl<'a> Cluster<'a> {
         let errors = sum(|facts| facts.errors);
         let requests = sum(|facts| facts.requests).max(errors);
         let percent = 100.0 * errors as f64 / requests.max(1) as f64;
-        verdict(errors >= ERRORS_MIN && percent >= threshold, || {
-            format!("{percent:.1}% of the requests of the last minute failed ({errors} of {requests}).")
-        })
+        let reported = self.topology.members.iter().filter(|node| self.facts.contains_key(node)).count();
+        if errors >= ERRORS_MIN && percent >= threshold {
+            Verdict::Holds(format!("{percent:.1}% of the requests of the last minute failed ({errors} of {requests})."))
+        } else if 2 * reported > self.topology.members.len() {
+            Verdict::Clear
+        } else {
+            // The clients of the other side of a partition may still fail.
+            Verdict::Unknown
+        }
     }
 }
 
@@ -208,6 +214,16 @@ mod tests {
             reports.get_mut(&2).unwrap().reaches.insert(1);
         };
         check(through_node_2, &[]);
+    }
+
+    #[test]
+    fn a_minority_does_not_clear_the_error_rate() {
+        let (topology, idle) = (Topology { members: [1, 2, 3].into(), ..Topology::default() }, Facts::default());
+        let verdict = |reported: u64| {
+            let cluster = Cluster::new(&topology, (1..=reported).map(|node| (node, &idle)).collect());
+            cluster.error_rate(5.0)
+        };
+        assert_eq!([verdict(1), verdict(2)], [Verdict::Unknown, Verdict::Clear]);
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! Posts JSON to a URL that is itself a secret: no error repeats it.
 
 use crate::http::Http;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use percent_encoding::percent_decode_str;
 use ureq::http::{Request, Uri, header};
 
 /// Why a post was not accepted.
@@ -24,6 +27,15 @@ pub fn check_url(url: &str) -> Result<(), &'static str> {
     uri.host().filter(|host| !host.is_empty()).map(drop).ok_or("has no host")
 }
 
+/// The `Authorization` header for the user and password in a URL. ureq would send them with their %-escapes.
+fn basic_credentials(url: &str) -> Option<String> {
+    let uri: Uri = url.parse().ok()?;
+    let (login, _) = uri.authority()?.as_str().rsplit_once('@')?;
+    let (user, password) = login.split_once(':').unwrap_or((login, ""));
+    let pair: Vec<u8> = percent_decode_str(&format!("{user}:{password}")).collect();
+    Some(format!("Basic {}", STANDARD.encode(pair)))
+}
+
 impl Http {
     /// Posts a JSON document with additional headers. The body of the response is not read.
     ///
@@ -32,6 +44,9 @@ impl Http {
     pub fn post_json(&self, url: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<(), PostError> {
         let transient = |why: &str| PostError { why: why.to_owned(), is_final: false };
         let request = Request::post(url).header(header::CONTENT_TYPE, "application/json");
+        let has_token = headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(header::AUTHORIZATION.as_str()));
+        let basic = basic_credentials(url).filter(|_| !has_token);
+        let request = basic.into_iter().fold(request, |request, basic| request.header(header::AUTHORIZATION, basic));
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         let request = request.body(body).map_err(|_| transient("the URL or the token is malformed"))?;
         let status = match self.0.run(request) {
@@ -48,5 +63,17 @@ impl Http {
             return Ok(());
         }
         Err(PostError { why: format!("it answers {status}"), is_final: matches!(status.as_u16(), 400 | 413 | 422) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_password_in_a_url_is_sent_without_its_escapes() {
+        let expected = format!("Basic {}", STANDARD.encode("ops:a/b c"));
+        assert_eq!(basic_credentials("https://ops:a%2Fb%20c@example.com/hook"), Some(expected));
+        assert_eq!(basic_credentials("https://example.com/a@b"), None);
     }
 }

@@ -10,7 +10,7 @@
 //!     map.json        a copy of the last cluster map, which takes precedence over joined.json
 //!     keyring.json    with encryption: the data keys, wrapped by the master key
 //!     history.bin     a day of the node's metrics; it may be deleted
-//!     events.bin, alerts.bin  the recent events and the alert ledger; they may be lost
+//!     events.bin, alerts.bin, differences.bin  recent events, the alert ledger, failed consistency checks; they may be lost
 //!     log-0/ …        a worker's log
 //!     engine/         applied state
 //!     engine.next/, engine.fjall/  the engine's two formats while it is migrated

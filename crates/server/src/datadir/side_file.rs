@@ -1,10 +1,10 @@
-//! Small files whose loss does no harm: the history of metrics, the recent events and the alert ledger.
+//! Small files whose loss does no harm: the history of metrics, the recent events, the alert ledger and failed consistency checks.
 //!
 //! ```text
 //!   magic and version (8) │ data key, 0 for none (4) │ salt (16) │ content │ tag, if encrypted (16) │ CRC-32C of all before (4)
 //! ```
 //!
-//! They are replaced without a sync: the checksum detects what a crash leaves.
+//! The checksum detects what a crash leaves of a file that is not synced.
 
 use super::UNFINISHED;
 use encryption::{KeyId, Keys, Salt};
@@ -24,16 +24,20 @@ pub struct SideFile {
     /// Its name in the data directory.
     pub name: &'static str,
     magic: &'static [u8; 8],
+    /// Whether it is synced before it replaces the previous one, so that a power cut leaves one of the two.
+    is_synced: bool,
 }
 
 impl SideFile {
     /// A day of metrics.
-    pub const HISTORY: SideFile = SideFile { name: "history.bin", magic: b"PLDHIST1" };
+    pub const HISTORY: SideFile = SideFile { name: "history.bin", magic: b"PLDHIST1", is_synced: false };
     /// The recent events.
-    pub const EVENTS: SideFile = SideFile { name: "events.bin", magic: b"PLDEVNT1" };
+    pub const EVENTS: SideFile = SideFile { name: "events.bin", magic: b"PLDEVNT1", is_synced: false };
     /// The alerts that fired, and what was notified.
-    pub const ALERTS: SideFile = SideFile { name: "alerts.bin", magic: b"PLDALRT1" };
-    pub(super) const ALL: [SideFile; 3] = [SideFile::HISTORY, SideFile::EVENTS, SideFile::ALERTS];
+    pub const ALERTS: SideFile = SideFile { name: "alerts.bin", magic: b"PLDALRT1", is_synced: true };
+    /// The shards whose last consistency check failed.
+    pub const DIFFERENCES: SideFile = SideFile { name: "differences.bin", magic: b"PLDDIFF1", is_synced: true };
+    pub(super) const ALL: [SideFile; 4] = [SideFile::HISTORY, SideFile::EVENTS, SideFile::ALERTS, SideFile::DIFFERENCES];
 
     /// Replaces the file, under the active data key if there is one.
     ///
@@ -43,7 +47,8 @@ impl SideFile {
         let (path, bytes) = (directory.join(self.name), self.seal(content, keys));
         let unfinished = path.with_extension(UNFINISHED);
         let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished);
-        let written = file.and_then(|mut file| file.write_all(&bytes)).and_then(|()| fs::rename(&unfinished, path));
+        let write = |mut file: File| file.write_all(&bytes).and_then(|()| if self.is_synced { file.sync_data() } else { Ok(()) });
+        let written = file.and_then(write).and_then(|()| fs::rename(&unfinished, path));
         written.inspect_err(|_| drop(fs::remove_file(&unfinished)))
     }
 

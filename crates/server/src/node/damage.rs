@@ -34,10 +34,13 @@ impl Node {
         }
     }
 
-    /// The shards whose last consistency check failed, with the difference.
+    /// The shards whose last consistency check failed, with the difference. Only a local replica learns of a later check.
     #[must_use]
     pub fn differences(&self) -> BTreeMap<ShardId, String> {
-        self.differences.lock().clone()
+        let table = self.shared.table();
+        let mut differences = self.differences.lock().clone();
+        differences.retain(|shard, _| table.shards.get(shard).is_some_and(|shard| shard.local.is_some()));
+        differences
     }
 
     /// Records that the engine has detected corruption. The first report is kept.

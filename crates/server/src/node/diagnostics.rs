@@ -1,4 +1,4 @@
-//! Keeps the recent events and the alert ledger in the data directory, so that they survive a restart.
+//! Keeps the recent events, the alert ledger and failed consistency checks in the data directory, so that they survive a restart.
 
 use super::Node;
 use crate::config::Config;
@@ -8,6 +8,7 @@ use encryption::{KeyId, Keys};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,9 +16,15 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Files are rewritten whole. After a large one, the next check waits long enough to keep to this rate.
 const BYTES_PER_SECOND_MAX: u32 = 100_000;
 
-/// What each file was last written from: a revision of its content, and the data key.
+/// What a file was last written from: a revision of its content, and the data key.
+type Source = Option<(u64, Option<KeyId>)>;
+
+/// The sources of the files.
 #[derive(Default)]
-pub(super) struct Saved(Mutex<[Option<(u64, Option<KeyId>)>; 2]>);
+pub(super) struct Saved {
+    events: Mutex<Source>,
+    alert_state: Mutex<[Source; 2]>,
+}
 
 /// The content of a file, or the default if it is missing or damaged.
 pub(super) fn load<T: DeserializeOwned + Default>(file: SideFile, config: &Config, keys: &dyn Keys) -> T {
@@ -39,34 +46,49 @@ pub async fn keep_diagnostics(node: Arc<Node>) {
             logging::level::expire();
         }
     });
+    tokio::spawn(keep_saving(node.clone(), Node::save_events));
+    keep_saving(node, Node::save_alert_state).await;
+}
+
+async fn keep_saving(node: Arc<Node>, save: fn(&Node) -> u64) {
     while !node.is_stopping() {
         let saver = node.clone();
-        let Ok(bytes) = tokio::task::spawn_blocking(move || saver.save_diagnostics()).await else { return };
+        let Ok(bytes) = tokio::task::spawn_blocking(move || save(&saver)).await else { return };
         tokio::time::sleep(INTERVAL.max(Duration::from_secs(bytes) / BYTES_PER_SECOND_MAX)).await;
     }
 }
 
 impl Node {
-    /// Saves the events and the ledger if they or the data key have changed. Returns the bytes written. Blocks on the disk.
-    pub fn save_diagnostics(&self) -> u64 {
-        if self.config.is_gateway() {
-            return 0;
-        }
-        let [events, ledger] = &mut *self.saved_diagnostics.0.lock();
+    /// Saves each file whose content or data key has changed. Blocks on the disk.
+    pub fn save_diagnostics(&self) {
+        self.save_events();
+        self.save_alert_state();
+    }
+
+    /// Returns the bytes written.
+    fn save_events(&self) -> u64 {
+        self.save_changed(SideFile::EVENTS, &mut self.saved_diagnostics.events.lock(), journal::revision(), journal::snapshot)
+    }
+
+    /// Returns the bytes written.
+    fn save_alert_state(&self) -> u64 {
+        let [ledger, differences] = &mut *self.saved_diagnostics.alert_state.lock();
         let digest = self.alerting.alerter.lock().ledger().digest();
-        self.save_changed(SideFile::EVENTS, events, journal::revision(), journal::snapshot)
-            + self.save_changed(SideFile::ALERTS, ledger, digest, || self.alerting.alerter.lock().ledger().clone())
+        let differing: Vec<(u32, String)> = self.differences().into_iter().map(|(shard, how)| (shard.0, how)).collect();
+        let revision = BuildHasherDefault::<DefaultHasher>::default().hash_one(&differing);
+        self.save_changed(SideFile::ALERTS, ledger, digest, || self.alerting.alerter.lock().ledger().clone())
+            + self.save_changed(SideFile::DIFFERENCES, differences, revision, || differing)
     }
 
     fn save_changed<T: Serialize>(
         &self,
         file: SideFile,
-        saved: &mut Option<(u64, Option<KeyId>)>,
+        saved: &mut Source,
         revision: u64,
         content: impl FnOnce() -> T,
     ) -> u64 {
         let current = Some((revision, self.keys.active().map(|key| key.id)));
-        if *saved == current {
+        if *saved == current || self.config.is_gateway() {
             return 0;
         }
         let json = serde_json::to_vec(&content()).expect("numbers, strings and lists have a JSON form");

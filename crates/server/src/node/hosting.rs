@@ -147,6 +147,7 @@ impl Node {
     pub fn release(&self, shard: ShardId) {
         let _one_at_a_time = self.adopting.lock();
         self.quarantined.lock().remove(&shard);
+        self.record_comparison(shard, None);
         self.arriving.lock().remove(&shard);
         let table = without(&self.shared.table(), shard, clock::now());
         let map = table.map.clone();

@@ -185,6 +185,7 @@ impl Node {
         let liveness = Liveness::new(shared.clone(), gateway.users.clone(), [], config.raft.election_timeout);
         let peers = Peers::new(config.limits.peer_queue_bytes, memory.budget.clone());
         crate::logging::journal::restore(diagnostics::load(SideFile::EVENTS, &config, &*keys));
+        let differences: Vec<(u32, String)> = diagnostics::load(SideFile::DIFFERENCES, &config, &*keys);
         let node = Node {
             alerting: alerting::Alerting::new(&config, diagnostics::load(SideFile::ALERTS, &config, &*keys)),
             saved_diagnostics: diagnostics::Saved::default(),
@@ -218,7 +219,7 @@ impl Node {
             forwarded: Mutex::default(),
             tracking_peers: Mutex::default(),
             quarantined: Mutex::default(),
-            differences: Mutex::default(),
+            differences: Mutex::new(differences.into_iter().map(|(shard, how)| (ShardId(shard), how)).collect()),
             arriving: Mutex::default(),
             adopting: Mutex::default(),
             store,

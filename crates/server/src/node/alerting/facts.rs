@@ -73,7 +73,6 @@ impl Node {
                 .differences()
                 .keys()
                 .map(|id| id.0)
-                .filter(|id| table.map.shards.contains_key(id))
                 .collect(),
             disk: space.map(|(used_bytes, free_bytes)| Disk { used_bytes, free_bytes, is_full }),
             sync_seconds: writing.map(|since| now.since(Mono(since))).fold(mean_sync, Duration::max).as_secs_f64(),

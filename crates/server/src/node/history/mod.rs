@@ -116,6 +116,8 @@ impl Node {
 /// Loads the history, then extends and saves it until the task is dropped.
 pub async fn keep_history(node: Arc<Node>) {
     if !node.config.metrics.history {
+        // A file that is never rewritten would stay in plaintext on a node that has become encrypted.
+        let _ = tokio::fs::remove_file(node.config.data_dir.join(SideFile::HISTORY.name)).await;
         return;
     }
     let mut before = node.totals();
