@@ -4,7 +4,7 @@
 //! Each part runs in a process of its own, so that its memory is its own. Times of single calls are CPU time of the thread.
 //!
 //! Keys are 35 bytes as `state` lays them out (kind, keyspace, slot, hash, user key), values 128 random bytes, which do not
-//! compress. The figures in docs/internals/engine.md come from here.
+//! compress. The figures in ADR 28 come from here.
 
 use bytes::Bytes;
 use encryption::MemKeys;

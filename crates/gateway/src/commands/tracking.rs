@@ -195,6 +195,13 @@ impl ConnectionState {
         }
     }
 
+    /// Lets a pending `CLIENT CACHING` outlast the current command.
+    pub(crate) fn extend_caching(&mut self) {
+        if let Some(tracking) = self.tracking.as_mut().filter(|t| self.queue.is_none() && t.caching_left > 0) {
+            tracking.caching_left += 1;
+        }
+    }
+
     /// CLIENT GETREDIR.
     pub(super) fn redirect(&self) -> Reply {
         Reply::Integer(self.tracking.as_ref().map_or(-1, |t| i64::try_from(t.options.redirect).unwrap_or(i64::MAX)))

@@ -37,7 +37,8 @@ impl SideFile {
     pub const ALERTS: SideFile = SideFile { name: "alerts.bin", magic: b"PLDALRT1", is_synced: true };
     /// The shards whose last consistency check failed.
     pub const DIFFERENCES: SideFile = SideFile { name: "differences.bin", magic: b"PLDDIFF1", is_synced: true };
-    pub(super) const ALL: [SideFile; 4] = [SideFile::HISTORY, SideFile::EVENTS, SideFile::ALERTS, SideFile::DIFFERENCES];
+    pub(super) const ALL: [SideFile; 4] =
+        [SideFile::HISTORY, SideFile::EVENTS, SideFile::ALERTS, SideFile::DIFFERENCES];
 
     /// Replaces the file, under the active data key if there is one.
     ///
@@ -47,7 +48,9 @@ impl SideFile {
         let (path, bytes) = (directory.join(self.name), self.seal(content, keys));
         let unfinished = path.with_extension(UNFINISHED);
         let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished);
-        let write = |mut file: File| file.write_all(&bytes).and_then(|()| if self.is_synced { file.sync_data() } else { Ok(()) });
+        let write = |mut file: File| {
+            file.write_all(&bytes).and_then(|()| if self.is_synced { file.sync_data() } else { Ok(()) })
+        };
         let written = file.and_then(write).and_then(|()| fs::rename(&unfinished, path));
         written.inspect_err(|_| drop(fs::remove_file(&unfinished)))
     }

@@ -2,17 +2,23 @@
 
 use super::call::{Api, Call};
 use crate::clock;
+use crate::login::LoginError;
 use gateway::ErrorKind;
 use parking_lot::Mutex;
 use std::array;
+use std::error::Error as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 use stdx::Mono;
 use telemetry::{Histogram, Registry};
 use tonic::{Code, Status};
 
 /// The number of methods that may be registered.
 pub const METHODS_MAX: usize = 64;
+
+/// A unary call that is cancelled after this long has failed: its client's deadline has passed.
+const CANCELLED_AS_FAILURE: Duration = Duration::from_secs(1);
 
 /// gRPC status codes, by number.
 const CODES: [&str; 17] = [
@@ -55,6 +61,8 @@ pub struct Handling {
     api: Option<Arc<Api>>,
     began: Mono,
     code: Code,
+    /// Whether the client was throttled for its failed logins.
+    is_throttled: bool,
 }
 
 impl Handling {
@@ -62,12 +70,26 @@ impl Handling {
     pub fn begin(counted: &Arc<Counted>, call: &Result<Call, Status>) -> Handling {
         counted.started.fetch_add(1, Relaxed);
         let api = call.as_ref().ok().map(|call| call.api.clone());
-        Handling { counted: counted.clone(), api, began: clock::now(), code: Code::Cancelled }
+        Handling { counted: counted.clone(), api, began: clock::now(), code: Code::Cancelled, is_throttled: false }
     }
 
     /// Ends the call, with an error or without.
     pub fn end(mut self, error: Option<&Status>) {
         self.code = error.map_or(Code::Ok, Status::code);
+        self.is_throttled = error.and_then(Status::source).is_some_and(|source| source.is::<LoginError>());
+    }
+
+    fn error_kind(&self, took: Duration) -> Option<ErrorKind> {
+        match self.code {
+            Code::Cancelled if !self.counted.waits && took >= CANCELLED_AS_FAILURE => Some(ErrorKind::Server),
+            // A client ends a stream by cancelling it.
+            Code::Ok | Code::Cancelled => None,
+            _ if self.is_throttled => Some(ErrorKind::Client),
+            Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Internal | Code::DataLoss => {
+                Some(ErrorKind::Server)
+            }
+            _ => Some(ErrorKind::Client),
+        }
     }
 }
 
@@ -81,7 +103,7 @@ impl Drop for Handling {
         let Some(scope) = self.api.as_ref().and_then(|api| api.requests.as_ref()) else { return };
         let command = (self.counted.number, || self.counted.command());
         scope.record(command, if self.counted.waits { 0 } else { took.as_nanos() as u64 }, 1);
-        if let Some(kind) = error_kind(self.code) {
+        if let Some(kind) = self.error_kind(took) {
             scope.record_error(command, kind);
         }
     }
@@ -92,17 +114,6 @@ impl Counted {
     fn command(&self) -> String {
         let [(_, method), (_, service), _] = self.labels;
         format!("{}/{method}", service.rsplit('.').next().unwrap_or(service))
-    }
-}
-
-fn error_kind(code: Code) -> Option<ErrorKind> {
-    match code {
-        // A client ends a stream by cancelling it.
-        Code::Ok | Code::Cancelled => None,
-        Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Internal | Code::DataLoss => {
-            Some(ErrorKind::Server)
-        }
-        _ => Some(ErrorKind::Client),
     }
 }
 

@@ -92,7 +92,12 @@ impl ClusterUser {
 pub fn login_status(error: LoginError, refusal: Error) -> Status {
     match error {
         LoginError::Refused(_) => of(refusal),
-        LoginError::Throttled => of(Error::TooManyRequests),
+        LoginError::Throttled => {
+            // The source keeps it out of the server's error rate.
+            let mut status = of(Error::TooManyRequests);
+            status.set_source(std::sync::Arc::new(LoginError::Throttled));
+            status
+        }
         LoginError::Unavailable(why) => Status::unavailable(format!("Polder: {why}")),
     }
 }

@@ -67,7 +67,12 @@ impl Node {
 
     /// Returns the bytes written.
     fn save_events(&self) -> u64 {
-        self.save_changed(SideFile::EVENTS, &mut self.saved_diagnostics.events.lock(), journal::revision(), journal::snapshot)
+        self.save_changed(
+            SideFile::EVENTS,
+            &mut self.saved_diagnostics.events.lock(),
+            journal::revision(),
+            journal::snapshot,
+        )
     }
 
     /// Returns the bytes written.

@@ -12,6 +12,8 @@ use stdx::{Mono, NodeId, ShardId};
 
 /// Records in each ring. A worker's three full rings take about 5 MiB.
 const RING_RECORDS: usize = 32_768;
+/// The records that are copied under one hold of a ring's lock.
+const COPY_RECORDS: usize = 512;
 /// The longest that a query is believed to have travelled. A larger difference of the wall clocks is skew.
 const TRANSIT_MAX: Duration = Duration::from_secs(2);
 /// How far before the oldest request a search begins, for a query's transit that skew hides.
@@ -61,11 +63,17 @@ pub(super) struct AnswerRun {
 }
 
 /// Records with the time at which each was added, ascending.
-pub(super) struct Ring<T>(Mutex<VecDeque<(Mono, T)>>);
+pub(super) struct Ring<T>(Mutex<Records<T>>);
+
+struct Records<T> {
+    /// The number of records that were overwritten, and so the position of the first.
+    first: usize,
+    kept: VecDeque<(Mono, T)>,
+}
 
 impl<T> Default for Ring<T> {
     fn default() -> Ring<T> {
-        Ring(Mutex::default())
+        Ring(Mutex::new(Records { first: 0, kept: VecDeque::new() }))
     }
 }
 
@@ -75,20 +83,30 @@ impl<T: Copy> Ring<T> {
         if records.is_empty() {
             return;
         }
-        let mut ring = self.0.lock();
-        let now = ring.back().map_or(now, |(newest, _)| now.max(*newest));
+        let Records { first, kept } = &mut *self.0.lock();
+        let now = kept.back().map_or(now, |(newest, _)| now.max(*newest));
         for record in records.drain(..) {
-            if ring.len() == RING_RECORDS {
-                ring.pop_front();
+            if kept.len() == RING_RECORDS {
+                kept.pop_front();
+                *first += 1;
             }
-            ring.push_back((now, record));
+            kept.push_back((now, record));
         }
     }
 
     /// A copy of the records from `time` on, so that no worker waits for a search.
     fn since(&self, time: Mono) -> Vec<T> {
-        let ring = self.0.lock();
-        ring.range(ring.partition_point(|(added, _)| *added < time)..).map(|(_, record)| *record).collect()
+        let positions = {
+            let Records { first, kept } = &*self.0.lock();
+            first + kept.partition_point(|(added, _)| *added < time)..first + kept.len()
+        };
+        let mut copy = Vec::with_capacity(positions.len());
+        for start in positions.step_by(COPY_RECORDS) {
+            let Records { first, kept } = &*self.0.lock();
+            let [start, end] = [start, start + COPY_RECORDS].map(|at| at.saturating_sub(*first).min(kept.len()));
+            copy.extend(kept.range(start..end).map(|(_, record)| *record));
+        }
+        copy
     }
 }
 

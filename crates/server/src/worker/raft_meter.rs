@@ -11,14 +11,16 @@ use storage::Disk;
 
 /// How often replication lag is measured.
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
+/// The marks that are kept for one follower. Beyond that every second one is dropped.
+const MARKS_MAX: usize = 128;
 
 /// The measurements in progress of one worker.
 #[derive(Debug, Default)]
 pub struct RaftMeter {
     worker: usize,
     groups: BTreeMap<ShardId, Group>,
-    /// For each follower that is behind, a commit index that it lacks and when that was first seen.
-    behind: BTreeMap<(ShardId, NodeId), (u64, Mono)>,
+    /// For each follower that is behind, marks: the commit indexes that it lacks and when each was seen, oldest first.
+    behind: BTreeMap<(ShardId, NodeId), Vec<(u64, Mono)>>,
     lag_due: Mono,
 }
 
@@ -74,12 +76,17 @@ impl RaftMeter {
         lagging: impl Iterator<Item = FollowerLag>,
         now: Mono,
     ) -> BTreeMap<NodeId, ReplicationLag> {
-        let before = std::mem::take(&mut self.behind);
+        let mut before = std::mem::take(&mut self.behind);
         let mut by_node = BTreeMap::<NodeId, ReplicationLag>::new();
         for FollowerLag { shard, node, matched, committed } in lagging {
-            let unmet = before.get(&(shard, node)).filter(|(index, _)| matched < *index);
-            let (index, since) = unmet.copied().unwrap_or((committed, now));
-            self.behind.insert((shard, node), (index, since));
+            let mut marks = before.remove(&(shard, node)).unwrap_or_default();
+            marks.retain(|(index, _)| matched < *index);
+            if marks.len() == MARKS_MAX {
+                marks = marks.into_iter().step_by(2).collect();
+            }
+            marks.push((committed, now));
+            let since = marks[0].1;
+            self.behind.insert((shard, node), marks);
             by_node
                 .entry(node)
                 .or_default()
@@ -120,5 +127,7 @@ mod tests {
         let measured =
             [measure(1, 8, 10), measure(2, 18, 20), measure(3, 19, 30), measure(4, 19, 40), measure(5, 48, 50)];
         assert_eq!(measured, [(2, 0), (2, 0), (11, 1), (21, 2), (2, 0)]);
+        let steady: Vec<_> = (100..400).map(|second| measure(second, second - 60, second).1).collect();
+        assert_eq!(steady[60..], [59; 240], "a follower that stays a minute behind");
     }
 }

@@ -30,9 +30,12 @@ impl Call {
 
 impl ConnectionState {
     /// `POLDER TRACE traceparent`. The server parses the argument; a malformed one is not an error.
+    /// Other settings for the next command, `ONCE` and `CLIENT CACHING`, pass on to the traced one.
     pub(crate) fn set_trace_parent(&mut self, command: &Command) -> Reply {
         let parent = command.args.get(2).filter(|parent| parent.len() <= TRACE_PARENT_BYTES_MAX);
         self.trace_parent = parent.map(|parent| parent[..].into());
+        self.reads.undo_command();
+        self.extend_caching();
         Reply::OK
     }
 

@@ -69,11 +69,7 @@ impl Node {
             reaches: self.others().into_iter().filter(|peer| self.alive(*peer)).map(|peer| peer.0).collect(),
             leads: shards().filter(|shard| shard.leader() == Some(self.id)).map(|shard| shard.id.0).collect(),
             incomplete: shards().filter(|shard| shard.fenced()).map(|shard| shard.id.0).collect(),
-            differing: self
-                .differences()
-                .keys()
-                .map(|id| id.0)
-                .collect(),
+            differing: self.differences().keys().map(|id| id.0).collect(),
             disk: space.map(|(used_bytes, free_bytes)| Disk { used_bytes, free_bytes, is_full }),
             sync_seconds: writing.map(|since| now.since(Mono(since))).fold(mean_sync, Duration::max).as_secs_f64(),
             backup_lag_seconds: self.backup_lag(&table.map, wall),
