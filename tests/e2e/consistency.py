@@ -113,6 +113,9 @@ def precedence(report, system):
         report.equal("a connection's before that", served_at(connection), "session")
         connection.call("POLDER", "CONSISTENCY", "linearizable", "once")
         report.equal("ONCE is for one command", [served_at(connection) for _ in "12"], ["linearizable", "session"])
+        connection.call("POLDER", "CONSISTENCY", "linearizable", "ONCE")
+        connection.call("POLDER", "TRACE", f"00-{'1' * 32}-{'2' * 16}-00")
+        report.equal("a trace context does not use it up", served_at(connection), "linearizable")
         script = ("EVAL_RO", "return redis.call('GET', KEYS[1])", 1, "k")
         report.equal("scripts stay linearizable", served_at(connection, *script), "linearizable")
         for begin, end in (("WATCH k", "UNWATCH"), ("CLIENT TRACKING ON", "CLIENT TRACKING OFF")):
