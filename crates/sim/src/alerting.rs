@@ -210,7 +210,7 @@ impl World {
         let node = &mut self.nodes[index];
         let Some(alerter) = &mut node.alerter else { return };
         match std::mem::take(&mut node.round) {
-            Round::Idle if (self.step + node.skew_ms) % INTERVAL != 0 => {}
+            Round::Idle if !(self.step + node.skew_ms).is_multiple_of(INTERVAL) => {}
             Round::Idle => {
                 if let Some(poll) = alerter.poll(now) {
                     self.nodes[index].round = self.gather(index, poll);
