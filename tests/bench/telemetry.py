@@ -1,18 +1,15 @@
 """What metrics, history and tracing cost a request, and what a scrape costs in CPU time.
 
-A request's cost is counted in instructions, by callgrind. Where the binary does not run under valgrind, the rows show CPU time and no
-verdict, because time varies by more than the bound.
+A request's cost is counted in instructions, by callgrind, because time varies by more than the bound.
 """
 
 import http.server
 import re
-import signal
 import statistics
 import subprocess
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 
 from e2e.harness import proc
 from e2e.harness.nodes import Nodes
@@ -31,20 +28,25 @@ START_SECONDS = 300
 SHARDS, SCRAPES, SCRAPE_MS_MAX = 1000, 50, 100
 
 
-class TimedNode(Nodes):
-    """One node whose CPU time is measured. Without replication the overhead weighs the most."""
-
-    UNIT, REQUESTS_FACTOR = "ns of CPU", 2
+class CountedNode(Nodes):
+    """One node under callgrind. Without replication the overhead weighs the most."""
 
     def __init__(self, settings: dict) -> None:
         super().__init__({"namespaces.cluster.shards": 1, "io_threads": 1, **settings}, nodes=1)
-        self.total = self.dumps = 0
+        self.dumps = 0
+
+    def launcher(self, index: int) -> list[str]:
+        """Fair scheduling keeps one thread from starving the others."""
+        options = ["--tool=callgrind", "--fair-sched=yes", f"--callgrind-out-file={self.data}/counts"]
+        return ["valgrind", *options, *self.command]
 
     def spent(self) -> int:
-        """What all threads have used since the previous call."""
-        threads = Path(f"/proc/{self.pids()[0]}/task").glob("*/schedstat")
-        before, self.total = self.total, sum(int(thread.read_text().split()[0]) for thread in threads)
-        return self.total - before
+        """The instructions of all threads since the previous call."""
+        subprocess.run(["vgdb", f"--pid={self.pids()[0]}", "dump"], check=True, capture_output=True)
+        self.dumps += 1
+        dump = self.data / f"counts.{self.dumps}"
+        totals = proc.wait_for("a dump", lambda: dump.exists() and re.search(r"\ntotals: (\d+)\n", dump.read_text()))
+        return int(totals[1])
 
     def measure(self, command: str, depth: int, requests: int) -> float:
         """The cost per request. One connection waits for each batch, so that every run has the same batches."""
@@ -66,60 +68,26 @@ class TimedNode(Nodes):
             return self.spent() / (requests // depth * depth)
 
 
-class CountedNode(TimedNode):
-    """One node under callgrind."""
-
-    UNIT, REQUESTS_FACTOR = "instructions", 1
-
-    def launcher(self, index: int) -> list[str]:
-        """Fair scheduling keeps one thread from starving the others."""
-        options = ["--tool=callgrind", "--fair-sched=yes", f"--callgrind-out-file={self.data}/counts"]
-        return ["valgrind", *options, *self.command]
-
-    def spent(self) -> int:
-        """The instructions of all threads since the previous call."""
-        subprocess.run(["vgdb", f"--pid={self.pids()[0]}", "dump"], check=True, capture_output=True)
-        self.dumps += 1
-        dump = self.data / f"counts.{self.dumps}"
-        totals = proc.wait_for("a dump", lambda: dump.exists() and re.search(r"\ntotals: (\d+)\n", dump.read_text()))
-        return int(totals[1])
-
-
-def kind_of_node() -> type[TimedNode]:
-    """`CountedNode`, unless the binary crashes under valgrind."""
-    with CountedNode({}) as node:
-        node.start(ready=False)
-        proc.wait_for("a node under callgrind", lambda: node.dead() or node.ready(0), START_SECONDS)
-        if node.dead() != {0: -signal.SIGSEGV}:
-            return CountedNode
-    # On Linux 6.4 and later rustix asks the kernel for the vDSO's address, which valgrind has unmapped.
-    print("    The binary crashes under valgrind: measuring CPU time. rustix's feature use-libc-auxv avoids the crash.")
-    return TimedNode
-
-
-def costs(bench: Bench, kind: type[TimedNode], settings: dict) -> list[float]:
+def costs(bench: Bench, settings: dict) -> list[float]:
     """The median cost per request, for each row of `WORK`."""
-    with kind(settings) as node:
+    with CountedNode(settings) as node:
         node.start(ready=False)
         node.wait_ready(START_SECONDS)
         with Connection(node.nodes[0].redis) as connection:
             connection.pipeline([("SET", f"key:{key:012}", "v" * VALUE_BYTES) for key in range(KEYS)])
         found = []
         for command, depth, requests in WORK:
-            runs = [
-                node.measure(command, depth, int(requests * bench.scale * kind.REQUESTS_FACTOR))
-                for _ in range(bench.runs)
-            ]
+            runs = [node.measure(command, depth, int(requests * bench.scale)) for _ in range(bench.runs)]
             print(f"    {command}, pipeline {depth}: {', '.join(f'{run:,.0f}' for run in runs)}", flush=True)
             found.append(statistics.median(runs))
         return found
 
 
-def compared(what: str, kind: type[TimedNode], ours: list[float], beside: list[float]) -> Iterator[Result]:
+def compared(what: str, ours: list[float], beside: list[float]) -> Iterator[Result]:
     """A result for each row of `WORK`."""
     for (command, depth, _), mine, theirs in zip(WORK, ours, beside, strict=True):
-        figures = f"{mine:,.0f} {kind.UNIT}", f"{theirs:,.0f}", f"{mine / theirs:.3f} ×", f"≤ {COST_MAX} ×"
-        reached = mine / theirs <= COST_MAX if kind is CountedNode else None
+        figures = f"{mine:,.0f} instructions", f"{theirs:,.0f}", f"{mine / theirs:.3f} ×", f"≤ {COST_MAX} ×"
+        reached = mine / theirs <= COST_MAX
         yield Result(f"{command}, pipeline {depth}, {what}", *figures, reached)
 
 
@@ -166,13 +134,12 @@ def scrape(bench: Bench) -> Result:
 
 def rows(bench: Bench) -> Iterator[Result]:
     """Metrics and history beside neither, tracing beside no tracing, and a scrape."""
-    kind = kind_of_node()
-    off = costs(bench, kind, {"metrics.requests": "false", "metrics.history": "false"})
-    default = costs(bench, kind, {})
-    yield from compared("metrics and history beside neither", kind, default, off)
+    off = costs(bench, {"metrics.requests": "false", "metrics.history": "false"})
+    default = costs(bench, {})
+    yield from compared("metrics and history beside neither", default, off)
     with collector() as (url, exports):
-        traced = costs(bench, kind, {"telemetry.otlp_endpoint": url, "telemetry.sample_ratio": 0.01})
+        traced = costs(bench, {"telemetry.otlp_endpoint": url, "telemetry.sample_ratio": 0.01})
     if not exports:
         raise RuntimeError("the traced node exported nothing")
-    yield from compared("1 % traced beside no tracing", kind, traced, default)
+    yield from compared("1 % traced beside no tracing", traced, default)
     yield scrape(bench)

@@ -135,6 +135,7 @@ pub const PARTS: &[Part] = &[
     long("bullmq", Py("bullmq"), &[BullMq, Binary], "an application on BullMQ, also while leaders are killed"),
     long("redis-tools", Py("redis_tools"), &[BullMq, PythonClients, RedisExporter, Binary],
         "Sentinel clients, Socket.IO, BullMQ and redis_exporter across nodes"),
+    long("console-large", Py("console_large"), &[Browser, Binary], "the console with a million keys or members, a thousand shards, and a drain"),
     long("prometheus", Py("prometheus"), &[PrometheusServer, Binary], "Prometheus scrapes a secure cluster; rules and dashboards"),
     long("oidc", Py("oidc"), &[Etcd, OidcProvider, Browser, Binary], "logins with a real OIDC provider on all ports and in the console; bad tokens"),
     long("backups-s3", Py("backups_s3"), &[Minio, PythonClients, Binary], "a schedule on MinIO under kills, a split and store faults; restores"),
