@@ -3,11 +3,11 @@
 use super::{NodeEffect, SimNode, Waiter};
 use bytes::Bytes;
 use cluster::{Freshness, Work};
-use node::Task;
+use node::{ConsensusInput, Task};
 use state::records::successor;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use stdx::{Mono, ShardId};
+use stdx::{Mono, NodeId, ShardId};
 use storage::View;
 
 impl SimNode {
@@ -15,6 +15,13 @@ impl SimNode {
     pub fn ask_as_restorer(&mut self, number: u64, shard: ShardId, work: Work, now: Mono, out: &mut Vec<NodeEffect>) {
         let task = Task::new(self.gateway.own_request(shard, work), now, Waiter::Restorer(number));
         self.dispatch(out, |dispatcher, out| dispatcher.submit(task, now, out));
+    }
+
+    /// Hands a shard's leadership to another replica, if this node leads it.
+    pub fn transfer_leadership(&mut self, shard: ShardId, to: NodeId, out: &mut Vec<NodeEffect>) {
+        if self.table().shards.get(&shard).is_some_and(|handle| handle.local.is_some()) {
+            self.consensus_input(self.worker_of(shard), ConsensusInput::Transfer(shard, to), out);
+        }
     }
 
     /// The records with a prefix that an eventual read would see here; `None` if this node would not serve one.

@@ -1,5 +1,5 @@
 //! A client that restores one namespace after another until the faults end, through any node, as `polder restore` does. It also
-//! repeats old parts, writes to the namespace that is taken over, and sometimes disappears.
+//! repeats old parts, moves the hidden shard's leadership, writes to the namespace that is taken over, and sometimes disappears.
 //!
 //! The rules:
 //! - A replica that may be read holds exactly the records of all parts, applied once and in order.
@@ -54,8 +54,6 @@ struct Round {
     vanishes_in: Option<Stage>,
     writes_in: Option<Stage>,
     is_written: bool,
-    /// Whether it pauses between parts, so that a replica can lead, follow and lead again meanwhile.
-    is_slow: bool,
     /// The restore and its shard, once that has formed.
     hidden: Option<(u32, ShardId)>,
     /// The shard of the empty namespace that is taken over.
@@ -118,7 +116,7 @@ fn command(line: &'static str) -> Work {
 
 impl Round {
     fn draw(number: u64, rng: &mut Rng) -> Round {
-        let (takes_over, is_slow) = (rng.one_in(2), rng.one_in(2));
+        let takes_over = rng.one_in(2);
         let mut sometimes = |one_in, stages: [Stage; 2]| rng.one_in(one_in).then(|| stages[rng.below(2) as usize]);
         Round {
             number,
@@ -126,7 +124,6 @@ impl Round {
             vanishes_in: sometimes(6, [Stage::Finish, Stage::Publish]),
             writes_in: sometimes(2, [Stage::Load, Stage::Publish]).filter(|_| takes_over),
             is_written: false,
-            is_slow,
             hidden: None,
             replaced: None,
             next_part: 0,
@@ -269,10 +266,18 @@ impl World {
         {
             sent.push((UNHEARD, shard, load(rng.below(seen.confirmed))));
         }
-        let dice = rng.next_u64() as usize;
+        let (dice, moves_leader) = (rng.next_u64() as usize, rng.one_in(10));
         let running: Vec<_> = self.living().into_iter().filter(|id| !self.nodes[id].paused).collect();
         for ((number, shard, work), by) in sent.into_iter().zip(running.iter().cycle().skip(dice % 16)) {
             self.with(*by, None, |node, now, _, out| node.ask_as_restorer(number, shard, work, now, out));
+        }
+        // Faults alone seldom let a replica lead, follow and lead again within one restore.
+        if let Some((_, shard)) = seen.hidden.filter(|_| seen.stage == Stage::Load && moves_leader && !healed)
+            && let Some(to) = running.iter().cycle().nth(dice / 16 % 16)
+        {
+            for by in &running {
+                self.with(*by, None, |node, _, _, out| node.transfer_leadership(shard, *to, out));
+            }
         }
         self.check_restored(&seen, is_over);
         self.after(INTERVAL, Event::Restore);
@@ -300,8 +305,7 @@ impl World {
         let Some(reply) = answer.ok().filter(|_| number == request.0) else { return };
         // Changes of the cluster map show in the map, and are repeated at leisure.
         if matches!(round.stage, Stage::Load | Stage::Finish | Stage::Seal | Stage::Read) {
-            let pauses = round.is_slow && round.stage == Stage::Load && !self.healed;
-            *request = (number + 1, if pauses { self.now + RESEND } else { self.now });
+            *request = (number + 1, self.now);
         }
         if let Err(why) = round.answered(&reply) {
             let name = round.name();
