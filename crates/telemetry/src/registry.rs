@@ -286,7 +286,7 @@ mod tests {
             metrics.durations("t", "Times.").set(&[("a", "b")], &times.counts());
             metrics.seconds_counter("u_seconds_total", "U.", Duration::from_millis(1_500));
         });
-        for (bound, count) in [("0.00001", 0), ("0.001", 1), ("0.25", 2), ("2.5", 2), ("+Inf", 3)] {
+        for (bound, count) in [("1e-05", 0), ("0.001", 1), ("0.25", 2), ("2.5", 2), ("+Inf", 3)] {
             assert!(page.contains(&format!("\nt_bucket{{a=\"b\",le=\"{bound}\"}} {count}\n")), "{page}");
         }
         assert!(page.contains("\nt_sum{a=\"b\"} 9.251\n") && page.ends_with("\nu_seconds_total 1.5\n"), "{page}");
