@@ -61,9 +61,11 @@ fn a_stream_ends_with_its_client_and_one_that_is_silent_goes_on() {
         }
         // One from the past, one of the present, one that is asked for later.
         let mut stream = Stream::open(&client, "etcdserverpb.Watch/Watch", &[create("k", 2), create("other", 0)]).await;
-        let mut values = Vec::new();
-        while values.len() < 10 {
+        let (mut values, mut created) = (Vec::new(), 0);
+        // The events of the first watcher may come before or after the creation of the second.
+        while values.len() < 10 || created < 2 {
             let told: WatchResponse = stream.hear().await.unwrap();
+            created += usize::from(told.created);
             values.extend(told.events.into_iter().map(|event| event.kv.unwrap().value));
         }
         assert_eq!(values, (0..10).map(|n| n.to_string()).collect::<Vec<_>>());
