@@ -25,7 +25,15 @@ pub fn command<S: AsRef<OsStr>>(program: &str, words: impl IntoIterator<Item = S
 /// `cargo` with the toolchain that runs this.
 pub fn cargo(words: &str) -> Command {
     let program = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
-    command(&program, words.split_whitespace())
+    let mut cargo = command(&program, words.split_whitespace());
+    // `cargo run` describes this program in variables that some build scripts watch. Passed on, they would make a build by
+    // hand and a build by this program recompile each other's work.
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+            cargo.env_remove(name);
+        }
+    }
+    cargo
 }
 
 /// `cargo +nightly`.
