@@ -108,6 +108,8 @@ const EDGES: &[(&str, &[&str])] = &[
             "api",
             "audit",
             "backup",
+            "chaos",
+            "controller",
             "encryption",
             "remote",
             "restore",
@@ -121,7 +123,11 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     // A client of the admin API. It reads the users out of a backup's system shard as a node would.
     ("restore", &["api", "backup", "cluster", "state", "storage", "stdx"]),
-    ("nemesis", &["workload", "protocol", "command", "etcd", "stdx"]),
+    // A client of the data ports and of the admin API, like any other.
+    ("chaos", &["api", "workload", "protocol", "command", "etcd", "tls", "stdx"]),
+    // A client of the admin API and of Kubernetes.
+    ("controller", &["api", "tls", "stdx"]),
+    ("nemesis", &["chaos", "workload", "protocol", "command", "etcd", "stdx"]),
     ("load", &[]),
     ("rust-client", &[]),
     ("xtask", &[]),
@@ -142,10 +148,12 @@ const OWNERS: &[(&str, &[&str], &str)] = &[
     ("lsm-tree", &["storage"], "it comes with fjall, and is named to pin its version"),
     (
         "tokio",
-        &["server", "polder", "remote", "load", "nemesis"],
+        &["server", "polder", "remote", "controller", "load", "nemesis"],
         "the core is deterministic and free of IO; nemesis catches signals with it",
     ),
     ("object_store", &["remote"], "stores are reached in one place"),
+    ("kube", &["controller"], "Kubernetes is reached in one place"),
+    ("k8s-openapi", &["controller"], "it comes with kube"),
     ("mlua", &["script"], "scripts are run in one place, behind one sandbox"),
     ("axum", &["server"], "HTTP belongs to the shell"),
     ("tonic", &["server"], "gRPC belongs to the shell; its messages are crate etcd's"),

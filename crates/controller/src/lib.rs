@@ -1,0 +1,1 @@
+//! Scales, repairs and upgrades a cluster on Kubernetes.
