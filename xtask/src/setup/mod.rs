@@ -83,6 +83,8 @@ pub enum Need {
     EtcdClients,
     /// kube-apiserver, from conda-forge.
     Kubernetes,
+    /// All that a Kubernetes cluster with real kubelets takes: its servers, kubectl, CoreDNS and containerd.
+    KubernetesCluster,
     /// The tests of redis-py, RQ, django-redis and python-etcd3, and a network namespace for each.
     ClientSuites,
     /// The tests of the Rust crate `etcd-client`, built.
@@ -159,6 +161,9 @@ fn provide(need: Need) -> Outcome {
         Need::Patroni => downloads::PATRONI.create(),
         Need::EtcdClients => downloads::ETCD_CLIENTS.create(),
         Need::Kubernetes => conda::KUBERNETES.install(),
+        Need::KubernetesCluster => {
+            [conda::KUBERNETES, conda::KUBECTL, conda::COREDNS].iter().try_for_each(conda::Package::install)
+        }
         Need::ClientSuites => network_namespace().and_then(|()| downloads::client_suites()),
         Need::EtcdClientSuite => downloads::etcd_client_suite(),
         Need::ValkeySource => downloads::valkey_source(),

@@ -30,6 +30,16 @@ fn packages_of(need: Need) -> &'static [Package] {
         Need::JobQueues => &[("ruby-sidekiq", "sidekiq")],
         Need::Patroni => &[("postgresql", "/usr/lib/postgresql")],
         Need::Kubernetes => &[("openssl", "openssl")],
+        Need::KubernetesCluster => &[
+            ("busybox-static", "/usr/share/doc/busybox-static"),
+            ("containerd", "containerd"),
+            ("containernetworking-plugins", "/usr/lib/cni/ptp"),
+            ("etcd-server", "etcd"),
+            ("iproute2", "ip"),
+            ("iptables", "/usr/sbin/iptables"),
+            ("openssl", "openssl"),
+            ("runc", "/usr/sbin/runc"),
+        ],
         Need::ClientSuites | Need::Namespaces => &[("iproute2", "ip"), ("util-linux", "unshare"), ("mount", "mount")],
         Need::EtcdClientSuite => {
             &[("protobuf-compiler", "protoc"), ("libprotobuf-dev", "/usr/include/google/protobuf/descriptor.proto")]

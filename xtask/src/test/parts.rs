@@ -166,6 +166,8 @@ pub const PARTS: &[Part] = &[
     long("patroni", Py("patroni"), &[Root, Namespaces, FaultTools, Patroni, Binary], "Patroni never has two primaries"),
     long("patroni-users", Py("patroni users"), &[Root, Namespaces, FaultTools, Patroni, Binary], "the same with a login"),
     long("kubernetes", Py("kubernetes"), &[Kubernetes, Binary], "a kube-apiserver loses no object in restarts"),
+    long("kube-harness", Py("kube_harness"), &[Root, KubernetesCluster, Curl, Python],
+        "the Kubernetes cluster of the tests works, and leaves nothing behind"),
     long("secure-hosts", Py("secure_hosts"), &[Root, Namespaces, PythonClients, Etcd, Kubernetes, Binary],
         "three hosts from polder init; their links carry no plain text"),
     long("placement", Py("placement"), &[PythonClients, Binary], "a lost node, a drain and a lost zone, under load"),
