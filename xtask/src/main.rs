@@ -8,6 +8,7 @@
 //!   mutants  plants faults in the core and shows that the simulator catches them
 //!   bench    the tables of docs/benchmarks.md, measured beside redis-server and etcd
 //!   package  a tarball and a Debian package
+//!   image    the container image
 //! ```
 //!
 //! Invariants: `test` and `verify` write only to `.cache`, the target folder and temporary folders; only `setup` installs
@@ -15,6 +16,7 @@
 
 mod architecture;
 mod bench;
+mod image;
 mod lints;
 mod modules;
 mod mutants;
@@ -50,6 +52,8 @@ enum Task {
     Bench(bench::Options),
     /// Build a tarball and a Debian package
     Package(package::Options),
+    /// Build the container image
+    Image(image::Options),
 }
 
 fn main() -> ExitCode {
@@ -61,6 +65,7 @@ fn main() -> ExitCode {
         Task::Mutants(options) => mutants::run(&options),
         Task::Bench(options) => bench::run(&options),
         Task::Package(options) => package::run(&options),
+        Task::Image(options) => image::run(&options).map(|tag| println!("{tag}")),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

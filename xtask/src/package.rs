@@ -3,7 +3,7 @@
 //! Both hold the program, the files of `deploy/`, and the man pages and completions that the program itself generates.
 //! Neither needs root. Owners, modes and times are fixed, so one program and one commit always give the same bytes.
 
-mod licenses;
+pub mod licenses;
 
 use crate::setup::target;
 use crate::shell::{Outcome, cargo, command, execute, is_installed, output, root};
@@ -81,7 +81,7 @@ pub fn run(options: &Options) -> Outcome {
     Ok(())
 }
 
-fn require(tool: &str, package: &str) -> Outcome {
+pub fn require(tool: &str, package: &str) -> Outcome {
     if is_installed(tool) {
         return Ok(());
     }
@@ -89,7 +89,7 @@ fn require(tool: &str, package: &str) -> Outcome {
 }
 
 /// Builds the program and returns its path.
-fn build(profile: &str) -> Outcome<PathBuf> {
+pub fn build(profile: &str) -> Outcome<PathBuf> {
     let mut build = cargo("build --locked --package polder --message-format json-render-diagnostics");
     if let Some(commit) = last_commit("%h") {
         build.env("POLDER_GIT_HASH", commit);
@@ -100,7 +100,7 @@ fn build(profile: &str) -> Outcome<PathBuf> {
     executable.ok_or_else(|| "cargo built no executable".to_owned())
 }
 
-fn version_of(binary: &Path) -> Outcome<String> {
+pub fn version_of(binary: &Path) -> Outcome<String> {
     let printed = output(Command::new(binary).arg("--version"))?;
     match printed.split_whitespace().collect::<Vec<_>>()[..] {
         ["polder", version, ..] => Ok(version.to_owned()),
@@ -115,7 +115,7 @@ fn timestamp() -> String {
 }
 
 /// A field of `git log --format`; `None` outside a Git checkout.
-fn last_commit(field: &str) -> Option<String> {
+pub fn last_commit(field: &str) -> Option<String> {
     let done = command("git", ["log", "-1", &format!("--format={field}")]).output().ok()?;
     done.status.success().then(|| String::from_utf8_lossy(&done.stdout).trim().to_owned())
 }
@@ -232,10 +232,10 @@ fn normalize_modes(tree: &Path) -> Outcome {
 }
 
 /// The folder in which a package is assembled; removed when dropped.
-struct Stage(PathBuf);
+pub struct Stage(pub PathBuf);
 
 impl Stage {
-    fn create(path: PathBuf) -> Outcome<Stage> {
+    pub fn create(path: PathBuf) -> Outcome<Stage> {
         fs::create_dir(&path).map_err(at(&path))?;
         Ok(Stage(path))
     }
@@ -252,12 +252,12 @@ fn read(path: &str) -> Outcome<String> {
     fs::read_to_string(&path).map_err(at(&path))
 }
 
-fn write(path: &Path, contents: impl AsRef<[u8]>) -> Outcome {
+pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> Outcome {
     create_parent(path)?;
     fs::write(path, contents).map_err(at(path))
 }
 
-fn copy(from: &Path, to: &Path) -> Outcome {
+pub fn copy(from: &Path, to: &Path) -> Outcome {
     create_parent(to)?;
     fs::copy(from, to).map(drop).map_err(|error| format!("copying {} to {}: {error}", from.display(), to.display()))
 }
@@ -266,7 +266,7 @@ fn create_parent(path: &Path) -> Outcome {
     path.parent().map_or(Ok(()), fs::create_dir_all).map_err(at(path))
 }
 
-fn at(path: &Path) -> impl Fn(std::io::Error) -> String {
+pub fn at(path: &Path) -> impl Fn(std::io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
 }
 
