@@ -43,6 +43,8 @@ RUN set -eu; \
     echo 'polder:x:10001:10001:Polder:/var/lib/polder:/sbin/nologin' > etc/passwd; \
     echo 'polder:x:10001:' > etc/group; \
     install --directory --mode 1777 tmp; \
+    # A new volume takes the owner of its mount point. This one is for files that other containers read.
+    install --directory --mode 755 --owner 10001 --group 10001 export; \
     install --directory --mode 750 --owner 10001 --group 10001 var/lib/polder
 
 FROM scratch

@@ -4,6 +4,7 @@ mod audit;
 mod backup;
 mod cluster;
 mod connection;
+mod container;
 mod encryption;
 mod export;
 mod namespace;
@@ -23,6 +24,7 @@ pub use cluster::{
     AdmissionMode, ClusterArgs, ClusterCommand, KeyspaceArgs, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs,
 };
 pub use connection::{ConnectionArgs, ConnectionSettings};
+pub use container::{ContainerArgs, ContainerCommand, HealthArgs, VolumeArgs};
 pub use export::ExportArgs;
 pub use namespace::{NamespaceArgs, NamespaceCommand, join_consistency_bound};
 pub use observe::{AlertsArgs, AlertsCommand, DebugArgs, DebugCommand, EventsArgs, LogLevelArgs};
@@ -99,6 +101,10 @@ pub enum Command {
     Start(StartArgs),
     /// Run one node that joins a cluster, with a token from `polder cluster token`; the same command starts it again later
     Join(JoinArgs),
+    /// Run one node in a container: create a CA, a certificate and a password in its volume, and listen on all interfaces
+    Container(ContainerArgs),
+    /// Probe the node on this machine: exit with 0 if it is ready, and with 1 otherwise
+    Health(HealthArgs),
     /// Ask a node how the cluster is
     Status(StatusArgs),
     /// List what is unsafe or unwise in a running cluster, each with its remedy

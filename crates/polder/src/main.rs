@@ -7,6 +7,8 @@
 //!   polder profile    addresses and credentials of clusters, for the commands that ask a node
 //!   polder start      ─▶ server::config ─▶ server::run: one node
 //!   polder join       ─▶ the same, for a node that comes into a cluster with a token
+//!   polder container  ─▶ the same, with a CA, a certificate and a password that it keeps in a volume
+//!   polder health     ─▶ the liveness or readiness of the node on this machine
 //!   polder status     ─▶ the cluster as one node sees it
 //!   polder doctor     ─▶ what every node finds unsafe or unwise
 //!   polder top        ─▶ the busiest shards and keys
@@ -49,12 +51,14 @@ mod cert;
 mod cli;
 mod cluster;
 mod connection;
+mod container;
 mod dev;
 mod doctor;
 mod encryption;
 mod enrol;
 mod events;
 mod export;
+mod health;
 mod import;
 mod init;
 mod join;
@@ -76,6 +80,7 @@ mod table;
 mod top;
 mod upgrade;
 mod user;
+mod written;
 
 use clap::Parser;
 use cli::{Cli, Command, ConfigCommand};
@@ -99,6 +104,8 @@ fn main() -> ExitCode {
         Command::Profile(args) => admin::conclude(args.json, profile::run(&args)),
         Command::Start(args) => start::run(&args),
         Command::Join(args) => join::run(&args),
+        Command::Container(args) => admin::conclude(false, container::run(&args)),
+        Command::Health(args) => admin::conclude(false, health::run(&args)),
         Command::Status(args) => admin::conclude(args.json, status::run(&args)),
         Command::Slow(args) => admin::conclude(args.json, slow::run(&args)),
         Command::Import(args) => import::run(&args),

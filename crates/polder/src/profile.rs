@@ -97,6 +97,18 @@ pub fn write_for_root(dir: &Path, http: Vec<HttpAddress>) -> Result<(), Failure>
     write(dir, &ConnectionSettings { http, cacert: ca, cert, key, ..ConnectionSettings::default() })
 }
 
+/// Stores a profile in the store at `store`, and makes it the current one unless another is.
+pub fn make_current(store: &Path, name: &str, settings: &ConnectionSettings) -> Result<(), Failure> {
+    let store = Store(store.to_owned());
+    let dir = store.dir(name)?;
+    create_dir(&dir)?;
+    write(&dir, settings)?;
+    if store.current()?.is_none() {
+        store.choose(name)?;
+    }
+    Ok(())
+}
+
 fn write(dir: &Path, settings: &ConnectionSettings) -> Result<(), Failure> {
     let ConnectionSettings { http, cacert, cert, key, login, password_file, token_file } = settings.clone();
     let http = Addresses::Many(http.iter().map(HttpAddress::to_string).collect());

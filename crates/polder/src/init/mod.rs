@@ -9,6 +9,8 @@
 
 mod hosts;
 
+pub use hosts::entries;
+
 use crate::admin::{Failure, Output};
 use crate::cert::{self, CA_CERT, CA_KEY, CRL, create_dir, validity, write_failure, write_public};
 use crate::cli::{HttpAddress, InitArgs, certificate_host};
