@@ -7,6 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Stdio;
 
+pub const COMPOSE: Package = Package { folder: "compose-2.40", spec: "docker-compose==2.40.1" };
 pub const COREDNS: Package = Package { folder: "coredns-1.8", spec: "coredns==1.8.4" };
 pub const KUBECTL: Package = Package { folder: "kubectl-1.34", spec: "kubernetes-client==1.34.3" };
 pub const KUBERNETES: Package = Package { folder: "kubernetes-1.34", spec: "kubernetes-server==1.34.3" };

@@ -77,6 +77,8 @@ pub enum Need {
     PrometheusServer,
     /// callgrind, which counts instructions.
     Valgrind,
+    /// A Docker engine, Compose from conda-forge, and debootstrap for a base image.
+    Docker,
     /// PostgreSQL, and a Python environment with Patroni.
     Patroni,
     /// A Python environment with gRPC, HTTP/2 and WebSocket clients.
@@ -145,6 +147,7 @@ fn provide(need: Need) -> Outcome {
         Need::Redis72 => conda::REDIS_7_2.install(),
         Need::Redis88 => conda::REDIS_8_8.install(),
         Need::Valkey91 => conda::VALKEY_9_1.install(),
+        Need::Docker => conda::COMPOSE.install(),
         Need::Minio => conda::MINIO.install(),
         Need::Vault => conda::VAULT.install(),
         Need::Moto => downloads::KMS.create(),

@@ -18,6 +18,12 @@ fn packages_of(need: Need) -> &'static [Package] {
         Need::Etcd => &[("etcd-server", "etcd"), ("etcd-client", "etcdctl")],
         Need::PrometheusServer => &[("prometheus", "promtool")],
         Need::RedisExporter => &[("prometheus-redis-exporter", "prometheus-redis-exporter")],
+        Need::Docker => &[
+            ("debootstrap", "/usr/sbin/debootstrap"),
+            ("docker.io", "/usr/sbin/dockerd"),
+            ("iproute2", "ip"),
+            ("iptables", "/usr/sbin/iptables"),
+        ],
         Need::OpenSsl => &[("openssl", "openssl")],
         Need::Valgrind => &[("valgrind", "valgrind")],
         Need::Tcl => &[("tcl", "tclsh")],
