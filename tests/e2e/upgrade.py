@@ -19,7 +19,7 @@ from collections import Counter
 from pathlib import Path
 
 from .etcd import ask, b64
-from .harness import cluster, proc
+from .harness import cluster, proc, rolling
 from .harness.client import SAFE, Client
 from .harness.history import History
 from .harness.nodes import REBUILD_SECONDS, Nodes, order
@@ -243,8 +243,22 @@ def read_values(node):
     return [client.patiently(*read) for _, read in VALUES]
 
 
+def roll(report, system, install, *flags):
+    """`polder cluster upgrade --exec` restarts every node, after `install` has changed its program."""
+
+    def command(index):
+        install(index)
+        system.stop_node(index)
+        system.start_node(index)
+
+    done = rolling.run(system, command, *flags)
+    what = " ".join(["--exec", *flags])
+    report.check(f"{what} succeeds", done.code == 0, done.stderr)
+    report.equal(f"{what} restarts each node once", sorted(done.turns), list(range(system.count)))
+
+
 def rolling_upgrade(report):
-    """One node after the other gets the new program; then all have one more restart."""
+    """One node after the other gets the new program by hand; then `--exec` rolls them all back, and upgrades them again."""
     with Upgraded() as system:
         system.start()
         client = Client([system.nodes[0].redis])
@@ -261,8 +275,8 @@ def rolling_upgrade(report):
                     if len(system.new) < system.count:
                         mixed(report, system)
                         later_commands_wait(report, system)
-                for index in range(system.count):
-                    restart(report, system, index, f"node {index + 1} is restarted")
+                roll(report, system, system.new.discard, "--rollback")
+                roll(report, system, system.new.add)
         finally:
             load.finish()
         check_history(report, system, load, "Redis: ")

@@ -1,7 +1,20 @@
-//! Commands that are printed for pasting into a shell.
+//! Shell commands: those that the user supplies, and those that are printed for pasting.
 
 use std::ffi::OsStr;
 use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// Runs a user's command with `sh` and waits for it. Values reach it only as variables, so none can become shell code.
+/// Their names must not begin with `POLDER_`: a node that the command starts would take them for settings.
+pub fn execute(command: &str, variables: &[(&str, String)], stdout: impl Into<Stdio>) -> Result<(), String> {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", command]).envs(variables.iter().cloned()).stdin(Stdio::null()).stdout(stdout);
+    match shell.status() {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(format!("the command ended with {status}")),
+        Err(error) => Err(format!("the command cannot be started: {error}")),
+    }
+}
 
 /// This program as it was called, so that a line can be pasted where `polder` is not on the path.
 pub fn program() -> String {

@@ -1,6 +1,10 @@
 //! `polder cluster upgrade`: which node is to be restarted next with a later version, whether now, and the end of the
 //! upgrade. What is decided is `server::upgrade`'s; here the nodes are asked, and people are told.
 
+mod goal;
+mod process;
+mod roll;
+
 use crate::admin::{Failure, Output, call_all, map, submit};
 use crate::cli::{EXIT_NOT_NOW, UpgradeArgs};
 use crate::cluster::names;
@@ -30,6 +34,9 @@ struct Look {
 
 /// Carries the command out.
 pub fn run(client: &Client, args: &UpgradeArgs, as_json: bool) -> Result<ExitCode, Failure> {
+    if let Some(command) = &args.exec {
+        return roll::run(client, command, args, as_json);
+    }
     if !args.finish {
         return guide(client, args.wait, as_json);
     }
@@ -252,7 +259,7 @@ mod tests {
     use super::*;
 
     /// Three nodes with one shard, which the second leads, and what each of them runs.
-    fn look(level: u32, knows: [u32; 3]) -> Look {
+    pub(super) fn look(level: u32, knows: [u32; 3]) -> Look {
         let node = r#"{"peer":"","redis":"","redis_cluster":"","http":""}"#;
         let json = format!(
             r#"{{"version":1,"nodes":{{"1":{node},"2":{node},"3":{node}}},

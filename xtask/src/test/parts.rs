@@ -84,6 +84,7 @@ pub const PARTS: &[Part] = &[
     gate("tls-rotation", Py("tls_rotation"), &[Binary], "a move to TLS, new certificates and a new CA, under load"),
     gate("encryption", Py("encryption"), &[Etcd, Binary], "no marker in an encrypted node's files; rotation; wrong keys"),
     gate("gateways", Py("gateways"), &[Etcd, Binary], "gateways killed and added under load; storage and control nodes"),
+    gate("rolling", Py("rolling"), &[Binary], "upgrade --exec: halts and resumes; upgrade, rollback and restart under load"),
     gate("traces", Py("traces"), &[OtlpMessages, Binary], "traces across nodes, slow requests, and a collector that fails"),
     gate("namespaces", Py("namespaces"), &[PythonClients, Etcd, Binary], "tenants see nothing of each other; logins, ports, deletion"),
     gate("consistency", Py("consistency"), &[Etcd, Binary], "consistency levels and tokens, also on a node that is cut off"),

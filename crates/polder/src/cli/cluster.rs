@@ -93,7 +93,7 @@ pub enum ClusterCommand {
         /// Whoever reaches a node and knows the cluster's name, or only who shows a token
         mode: AdmissionMode,
     },
-    /// Say which node to restart next with a new version, and whether now
+    /// Say which node to restart next with a new version, or restart them all in turn with --exec
     Upgrade(UpgradeArgs),
 }
 
@@ -113,6 +113,39 @@ pub struct UpgradeArgs {
     /// Let the cluster use what the new version brought; after that no node can go back to the earlier one
     #[arg(long, conflicts_with = "wait")]
     pub finish: bool,
+    /// Run this shell command for one node at a time, and wait until that node has restarted and caught up
+    ///
+    /// The command installs the release and restarts the node. Its environment has UPGRADE_NODE, UPGRADE_HOST,
+    /// UPGRADE_HTTP, UPGRADE_ROLE, UPGRADE_ZONE, UPGRADE_ACTION and UPGRADE_VERSION.
+    #[arg(long, value_name = "CMD", value_parser = shell_command, conflicts_with_all = ["wait", "finish"])]
+    pub exec: Option<String>,
+    /// With --exec: take the upgraded nodes back to an earlier release
+    #[arg(long, requires = "exec", conflicts_with_all = ["wait", "finish"])]
+    pub rollback: bool,
+    /// With --exec: restart every node, whichever release it runs
+    #[arg(long, requires = "exec", conflicts_with_all = ["wait", "finish", "rollback"])]
+    pub restart: bool,
+    /// With --exec: leave these nodes alone
+    #[arg(long, value_name = "NODE,…", value_delimiter = ',', value_parser = node_id)]
+    #[arg(requires = "exec", conflicts_with_all = ["wait", "finish"])]
+    pub skip: Vec<u64>,
+    /// With --exec: how long to wait for a node to return, and for the cluster to allow the next restart
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration)]
+    #[arg(requires = "exec", conflicts_with_all = ["wait", "finish"])]
+    pub timeout: Duration,
+    /// With --exec: how long to wait between two nodes, so that clients and load balancers notice the first one's return
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
+    #[arg(requires = "exec", conflicts_with_all = ["wait", "finish"])]
+    pub pause: Duration,
+}
+
+fn shell_command(text: &str) -> Result<String, &'static str> {
+    if text.trim().is_empty() { Err("the command is empty") } else { Ok(text.to_owned()) }
+}
+
+/// `3`, or `n3` as the output has it.
+fn node_id(text: &str) -> Result<u64, &'static str> {
+    text.trim().trim_start_matches('n').parse().map_err(|_| "write a node's number, such as 3 or n3")
 }
 
 #[derive(Args, Debug)]

@@ -2,10 +2,11 @@
 
 use crate::admin::Failure;
 use crate::cli::print;
+use crate::shell;
 use api::http::Transport;
 use server::config::Address;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
@@ -119,20 +120,13 @@ impl Actuator {
     }
 }
 
-/// The variables do not begin with POLDER_: a node that the command starts would take them for settings.
 fn execute(command: &str, wish: &Wish<'_>) -> Result<(), String> {
-    let status = Command::new("sh")
-        .args(["-c", command])
-        .env("SCALE_NODES", wish.nodes.to_string())
-        .env("SCALE_REASON", wish.reason)
-        .env("SCALE_REMOVE", wish.remove.map_or_else(String::new, |node| node.to_string()))
-        .stdin(Stdio::null())
-        .status();
-    match status {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(format!("the command ended with {status}")),
-        Err(error) => Err(format!("the command cannot be started: {error}")),
-    }
+    let variables = [
+        ("SCALE_NODES", wish.nodes.to_string()),
+        ("SCALE_REASON", wish.reason.to_owned()),
+        ("SCALE_REMOVE", wish.remove.map_or_else(String::new, |node| node.to_string())),
+    ];
+    shell::execute(command, &variables, Stdio::inherit())
 }
 
 #[cfg(test)]

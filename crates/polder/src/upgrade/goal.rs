@@ -1,0 +1,113 @@
+//! What a rolling restart is to achieve, and so which nodes it restarts and in which order.
+
+use super::{Look, named, newest};
+use crate::cli::UpgradeArgs;
+use server::Level;
+use server::upgrade::{Advice, Program, advise};
+use std::collections::BTreeSet;
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Goal {
+    /// Every node runs this release or a later one.
+    Upgrade(Program),
+    /// Every node runs a release before this one.
+    Rollback(Program),
+    /// Every node has restarted.
+    Restart,
+}
+
+impl Goal {
+    /// The goal that the flags ask for, or why the cluster cannot reach it.
+    pub fn new(args: &UpgradeArgs, look: &Look) -> Result<Goal, String> {
+        match newest(&look.found) {
+            _ if args.restart => Ok(Goal::Restart),
+            newest if args.rollback => Goal::rollback(look, newest),
+            newest => Ok(Goal::Upgrade(newest)),
+        }
+    }
+
+    fn rollback(Look { map, found }: &Look, from: Program) -> Result<Goal, String> {
+        if map.rise.is_some() {
+            return Err("the upgrade is being finished, so no node can roll back; nothing was changed".to_owned());
+        }
+        // A node that still runs an earlier release shows that this release supports the cluster version.
+        if map.level >= from.knows && !found.values().any(|node| node.program.is_before(&from)) {
+            return Err(format!(
+                "the upgrade to {} is finished, so no node can roll back; nothing was changed\n    \
+                 if the earlier release also supports level {}, install it with --restart",
+                named(&from),
+                map.level
+            ));
+        }
+        Ok(Goal::Rollback(from))
+    }
+
+    /// Its name in `UPGRADE_ACTION` and in JSON.
+    pub fn action(&self) -> &'static str {
+        match self {
+            Goal::Upgrade(_) => "upgrade",
+            Goal::Rollback(_) => "rollback",
+            Goal::Restart => "restart",
+        }
+    }
+
+    /// Whether a node may run this release at the end.
+    pub fn accepts(&self, program: &Program) -> bool {
+        match self {
+            Goal::Upgrade(to) => !program.is_before(to),
+            Goal::Rollback(from) => program.is_before(from),
+            Goal::Restart => true,
+        }
+    }
+
+    /// The same advice as for an upgrade by hand, with the nodes that this goal still has to restart as `outdated`.
+    pub fn advise(&self, Look { map, found }: &Look, excluded: &BTreeSet<u64>) -> Advice {
+        let mut pending = found.clone();
+        pending.retain(|id, node| !excluded.contains(id) && (*self == Goal::Restart || !self.accepts(&node.program)));
+        // Every release is before this one, so all pending nodes are put in order.
+        let last = Program { version: String::new(), knows: Level(u32::MAX) };
+        Advice { obstacles: advise(map, found, &last).obstacles, ..advise(map, &pending, &last) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::look;
+    use super::*;
+
+    fn release(knows: u32) -> Program {
+        Program { version: format!("0.{knows}.0"), knows: Level(knows) }
+    }
+
+    #[test]
+    fn each_goal_selects_its_nodes_and_the_leader_goes_last() {
+        let mixed = look(1, [1, 2, 2]);
+        let order = |goal: Goal, excluded: &[u64]| {
+            let advice = goal.advise(&mixed, &excluded.iter().copied().collect());
+            assert!(advice.obstacles.is_empty(), "{advice:?}");
+            advice.outdated
+        };
+        assert_eq!(order(Goal::Upgrade(release(2)), &[]), [1]);
+        assert_eq!(order(Goal::Rollback(release(2)), &[]), [3, 2]);
+        assert_eq!(order(Goal::Restart, &[]), [3, 1, 2]);
+        assert_eq!(order(Goal::Restart, &[3]), [1, 2]);
+    }
+
+    #[test]
+    fn an_excluded_node_that_is_down_is_still_an_obstacle() {
+        let mut look = look(1, [1, 1, 1]);
+        look.found.remove(&3);
+        assert_eq!(Goal::Restart.advise(&look, &[3].into()).obstacles, ["n3 does not answer"]);
+    }
+
+    #[test]
+    fn a_rollback_is_refused_once_the_upgrade_is_finished() {
+        assert!(Goal::rollback(&look(1, [2, 2, 2]), release(2)).is_ok());
+        let why = Goal::rollback(&look(2, [2, 2, 2]), release(2)).unwrap_err();
+        assert!(why.starts_with("the upgrade to Polder 0.2.0 (level 2) is finished"), "{why}");
+        let mut patch_releases = look(2, [2, 2, 2]);
+        let patch = Program { version: "0.2.1".to_owned(), knows: Level(2) };
+        patch_releases.found.get_mut(&3).unwrap().program = patch.clone();
+        assert!(Goal::rollback(&patch_releases, patch).is_ok());
+    }
+}
