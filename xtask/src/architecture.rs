@@ -127,7 +127,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("chaos", &["api", "workload", "protocol", "command", "etcd", "tls", "stdx"]),
     // A client of the admin API and of Kubernetes.
     ("controller", &["api", "tls", "stdx"]),
-    ("nemesis", &["chaos", "workload", "protocol", "command", "etcd", "stdx"]),
+    ("nemesis", &["chaos", "workload", "stdx"]),
     ("load", &[]),
     ("rust-client", &[]),
     ("xtask", &[]),

@@ -1,1 +1,30 @@
 //! Runs the workloads and checkers against a real cluster while faults are injected.
+//!
+//! ```text
+//!   Options ─▶ Plan ─▶ experiment ─┬─▶ Driver: injects and undoes faults
+//!                                  ├─▶ Target: scratch data, health, leaders
+//!                                  ├─▶ load ───▶ client ═▶ nodes     histories ─▶ judge ─┐
+//!                                  └─▶ probes ─▶ client ═▶ nodes     pauses ─────────────┴─▶ Report: JSON, tables, HTML
+//! ```
+//!
+//! Invariants: clients touch only the run's own namespaces or keys; one fault is in effect at a time, and it is undone however the run
+//! ends; only a run in which everything could be checked passes.
+//!
+//! Not here: what clients do and what is right (`workload`), and flags, signals and the terminal (`polder`).
+
+mod client;
+pub mod drivers;
+mod experiment;
+mod judge;
+mod load;
+mod lock;
+mod plan;
+mod probes;
+pub mod report;
+pub mod targets;
+
+pub use client::{Endpoints, Node};
+pub use experiment::{Console, Experiment};
+pub use judge::{Class, is_write, story};
+pub use load::{Clock, Load, Subject};
+pub use plan::{Options, Plan, WORKLOADS};

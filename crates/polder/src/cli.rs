@@ -2,6 +2,7 @@
 
 mod audit;
 mod backup;
+mod chaos;
 mod cluster;
 mod connection;
 mod container;
@@ -18,6 +19,7 @@ mod values;
 
 pub use self::audit::{AuditArgs, AuditCommand, FilterArgs, RecordFormat, RuleCommand};
 pub use self::backup::{BackupArgs, BackupCommand, JobArgs};
+pub use self::chaos::{ChaosArgs, chaos_duration};
 pub use self::encryption::{EncryptionArgs, EncryptionCommand, EncryptionScope};
 pub use self::restore::RestoreArgs;
 pub use cluster::{
@@ -58,6 +60,10 @@ pub const EXIT_REFUSED: u8 = 6;
 pub const EXIT_NOT_NOW: u8 = 7;
 /// `doctor`: there are findings of the severity that fails.
 pub const EXIT_FINDINGS: u8 = 9;
+/// `chaos`: a checker found a violation.
+pub const EXIT_VIOLATION: u8 = 10;
+/// `chaos`: no violation was found, but not everything could be checked.
+pub const EXIT_UNDECIDED: u8 = 11;
 /// `dev`: a second Ctrl-C cut the clean stop short; `import`: Ctrl-C ended it before its end (128 + SIGINT, as shells count).
 pub const EXIT_INTERRUPTED: u8 = 130;
 
@@ -85,7 +91,7 @@ const EXIT_CODES: &str = "Without a command: polder dev.
 Exit codes: 0 done, or stopped cleanly · 1 failed while running · 2 mistake in the command line or the configuration, nothing
 was started · 3 status: a shard has no leader · 4 import: something was not moved, or differs · 5 start: the cluster has forgotten
 this node · 6 start, join: the other nodes refuse this one, and say why · 7 cluster upgrade: no node may be restarted at the
-moment · 9 doctor: there are warnings or critical findings · 130 dev: a second Ctrl-C cut the clean stop short; import: Ctrl-C ended it, the same command goes on; restore, export: Ctrl-C cancelled it";
+moment · 9 doctor: there are warnings or critical findings · 10 chaos: a violation was found · 11 chaos: undecided · 130 dev: a second Ctrl-C cut the clean stop short; import: Ctrl-C ended it, the same command goes on; restore, export, chaos: Ctrl-C cancelled it";
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
@@ -145,6 +151,8 @@ pub enum Command {
     Encryption(EncryptionArgs),
     /// Let the number of nodes follow the load
     Scale(ScaleArgs),
+    /// Inject faults into a cluster under load, and check that nothing is lost or stale
+    Chaos(Box<ChaosArgs>),
     /// Run simulated clusters with faults and check what their clients saw
     Sim(SimArgs),
     /// Check a configuration, or print the defaults

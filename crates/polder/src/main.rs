@@ -25,6 +25,7 @@
 //!   polder audit      ─▶ the audit log: rules, queries, exports, and their verification
 //!   polder encryption ─▶ every node's keys for encryption at rest: status, rotation
 //!   polder scale     ─▶ how many nodes there are to be: a controller outside of them, and a day to try a policy on
+//!   polder chaos      ─▶ chaos: faults in a real cluster under load, and a verdict
 //!   polder sim       histories of simulated clusters, by seed
 //!   polder config     check a file · print the annotated defaults
 //!   polder completions, polder man     shell completions and man pages
@@ -48,6 +49,7 @@ mod audit;
 mod backup;
 mod bundle;
 mod cert;
+mod chaos;
 mod cli;
 mod cluster;
 mod connection;
@@ -120,6 +122,7 @@ fn main() -> ExitCode {
         Command::User(args) => admin::conclude(args.json, user::run(args)),
         Command::Role(args) => admin::conclude(args.json, user::role::run(args)),
         Command::Scale(args) => scale::run(&args),
+        Command::Chaos(args) => admin::conclude(args.json, chaos::run(&args)),
         Command::Sim(args) => sim::run_sim(&args),
         Command::Completions { shell } => manual::print_completions(shell),
         Command::Man { dir } => manual::write_man_pages(&dir),

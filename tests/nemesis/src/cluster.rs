@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 /// Ports that every node listens on, at its own address.
 pub const REDIS: u16 = 6379;
 /// The sharded Redis port.
-pub const REDIS_CLUSTER: u16 = 7379;
+const REDIS_CLUSTER: u16 = 7379;
 const PEER: u16 = 8379;
 const HTTP: u16 = 9379;
 /// etcd's API.
-pub const ETCD: u16 = 2379;
+const ETCD: u16 = 2379;
 
 /// Size of a node's disk, in MiB: room for the log, the engine and its merges, and little enough to be filled at once.
 const DISK_MIB: u32 = 192;
@@ -199,6 +199,13 @@ fn configuration(index: usize, size: usize, disk: &Path, workers: u32) -> String
         text.push_str(&format!("[peers.{}]\nhost = \"{}\"\n", peer + 1, address(peer)));
     }
     text
+}
+
+/// Where clients reach a node.
+pub fn endpoints(index: usize) -> chaos::Node {
+    let at = |port| format!("{}:{port}", address(index));
+    let (redis, redis_cluster, etcd) = (at(REDIS), at(REDIS_CLUSTER), at(ETCD));
+    chaos::Node { id: index as u64 + 1, redis, redis_cluster, etcd, ..chaos::Node::default() }
 }
 
 /// Where a node answers over HTTP.

@@ -4,20 +4,17 @@
 //! ```text
 //!   schedule (seed) ─▶ run ─▶ faults ─▶ cluster ─▶ node: process, signals, disk, preloaded libraries
 //!                       │        └────▶ net: namespaces, bridge, rules
-//!                       └─▶ driver: client threads ─▶ connection ═ Redis' protocol, etcd's ═▶ nodes
+//!                       └─▶ chaos::Load: client threads ═ Redis' protocol, etcd's ═▶ nodes
 //!                              └─▶ histories ─▶ Workload::check ─▶ report
 //! ```
 //!
 //! Invariants: a violation, a node that ends without an excuse, and a kind of fault that never had an effect each fail the run;
 //! namespaces, disks and processes are removed however the run ends, at the latest by the next one.
 //!
-//! Not here: what clients do and what is right (crate `workload`).
+//! Not here: what clients do and what is right (crate `workload`), and their connections (crate `chaos`).
 
 mod cluster;
-mod connection;
-mod driver;
 mod faults;
-mod gateway;
 mod http;
 mod net;
 mod node;
@@ -26,7 +23,6 @@ mod report;
 mod run;
 mod schedule;
 mod signals;
-mod stream;
 mod tools;
 
 use clap::Parser;

@@ -1,17 +1,18 @@
 //! One run after the other: set up, faults under load, heal, conclude, judge.
 
-use crate::cluster::{Cluster, Plan};
-use crate::driver::{Clock, Driver, Subject};
+use crate::cluster::{Cluster, Plan, endpoints};
 use crate::faults::{Fault, KINDS, Kind};
 use crate::net::Net;
 use crate::preload::Preload;
-use crate::report::{Fired, story};
+use crate::report::Fired;
 use crate::schedule::{self, Planned};
 use crate::tools::Outcome;
 use crate::{Options, Summary};
+use chaos::{Clock, Endpoints, Load, Subject, story};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use stdx::{Mono, Rng};
@@ -22,6 +23,9 @@ const LOOK: Duration = Duration::from_millis(50);
 
 /// How long clients go on once all faults have ended: what is broken for good shows here.
 const AFTERWARDS: Duration = Duration::from_secs(5);
+
+/// How long each final read is retried.
+const FINAL_READ_LIMIT: Duration = Duration::from_secs(60);
 
 /// Farthest that wall clocks are off: within the first a checker can still tell what has expired, the second is plain wrong.
 const CLOCK_ERRORS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(86_400)];
@@ -124,19 +128,23 @@ impl Run<'_> {
         let clock_error = CLOCK_ERRORS[usize::from(rng.one_in(2))];
         let shape = Plan { binary: &self.options.binary, directory: self.directory, workers: 2, preload, clock_error };
         let mut cluster = Cluster::start(net, &shape)?;
-        let clock = Clock::new();
+        let clock = Clock::start();
         let workloads = workloads(self.options, clock_error, &mut rng);
-        let mut driver = Driver::start(workloads, self.nodes, self.options.clients, clock, &mut rng)?;
+        let nodes = Arc::new(Endpoints::new((0..self.nodes).map(endpoints).collect(), &format!("{COORDINATION}:")));
+        let mut load = Load::start(workloads, &nodes, self.options.clients, clock, &mut rng)?;
         let mut faults = Vec::new();
         let done = self.faults(&mut cluster, plan, clock, &mut faults);
         let done = done.and_then(|()| self.afterwards(&mut cluster, clock));
-        driver.stop()?;
+        load.stop()?;
         let healed = done.and_then(|()| cluster.wait_until_whole(&mut || self.asked.load(Ordering::Relaxed)));
-        let concluded = healed.and_then(|time| {
-            println!("whole {:.1} s after the last client; {} operations", time.as_secs_f64(), driver.operations());
-            driver.conclude()
+        let healed = healed.map(|time| {
+            println!("whole {:.1} s after the last client; {} operations", time.as_secs_f64(), load.operations());
+            load.conclude(FINAL_READ_LIMIT, &|| self.asked.load(Ordering::Relaxed));
         });
-        let subjects = driver.finish();
+        let subjects = load.finish();
+        let unread = subjects.iter().find_map(|subject| subject.final_reads.as_ref().err());
+        let concluded =
+            healed.and(unread.map_or(Ok(()), |why| Err(format!("a healed cluster fails a final read: {why}"))));
         summary.figures.add(&subjects, &faults);
         if self.asked.load(Ordering::Relaxed) {
             return Err("interrupted".to_owned());
@@ -202,7 +210,9 @@ impl Run<'_> {
                     summary.failures.push(format!("seed {}: {name} is undecided: {violation}", self.seed));
                 }
                 Err(violation) => {
-                    println!("{}", story(&violation, &subject.history, faults));
+                    let label = |fault: &Fired| (fault.began, fault.ended, format!("{}: {}", fault.kind, fault.what));
+                    let faults: Vec<_> = faults.iter().map(label).collect();
+                    println!("{violation}\n{}", story(&violation, &subject.history, &faults).join("\n"));
                     summary.failures.push(format!("seed {}, {} nodes: {name}: {violation}", self.seed, self.nodes));
                 }
             }

@@ -1,0 +1,234 @@
+//! A cluster of child processes on this machine.
+
+use super::proxy::{Cut, Network};
+use super::{Driver, FaultKind, process};
+use crate::Node;
+use rustix::process::{Pid, Signal, kill_process};
+use std::fmt::Write as _;
+use std::fs::{self, File};
+use std::io;
+use std::net::{Ipv4Addr, TcpListener};
+use std::ops::Range;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+use stdx::Rng;
+
+/// Below the ephemeral ports, so that no outgoing connection takes the port of a node while it is down.
+const PORTS: Range<u64> = 10_000..32_000;
+const PORT_ATTEMPTS_MAX: usize = 1000;
+/// How long a node may take to exit after SIGTERM: `timeouts.drain` is 10 s, and the disk may be slow.
+const STOP_TIMEOUT: Duration = Duration::from_secs(40);
+
+const FAULTS: [(&str, &str); 6] = [
+    ("kill", "SIGKILL, then a restart"),
+    ("partition", "no traffic between the node and its peers; clients still reach it"),
+    ("pause", "SIGSTOP, then SIGCONT"),
+    ("kill-all", "SIGKILL of every node, then a restart"),
+    ("one-way", "the node's peers hear it, but it does not hear them"),
+    ("restart", "SIGTERM, then a restart"),
+];
+
+/// A local cluster. Its nodes are killed when it is dropped and, on Linux, when the thread that started them ends in any way.
+#[derive(Debug)]
+pub struct Local {
+    processes: Vec<Process>,
+    network: Network,
+}
+
+impl Local {
+    /// Starts `count` nodes of `binary` on free ports, with their data and logs in `directory`. It does not wait for them.
+    ///
+    /// # Errors
+    /// A port, a file or a process cannot be had.
+    pub fn start(binary: &Path, directory: &Path, count: u8) -> io::Result<Local> {
+        let mut local = Local { processes: Vec::new(), network: Network::default() };
+        let mut ports = FreePorts { rng: Rng::new(u64::from(std::process::id())), held: Vec::new() };
+        let (mut peers, mut listens) = (String::new(), Vec::new());
+        for id in 1..=u64::from(count) {
+            let (redis, redis_cluster, etcd) = (ports.address()?, ports.address()?, ports.address()?);
+            let (http, peer_port) = (ports.address()?, ports.take()?);
+            let clients =
+                format!("redis = {redis:?}\nredis_cluster = {redis_cluster:?}\netcd = {etcd:?}\nhttp = {http:?}");
+            let peer = loopback(local.network.add(id, peer_port)?);
+            let _ = write!(peers, "\n[peers.{id}]\n{clients}\npeer = {peer:?}\n");
+            listens.push(format!("\n[listen]\n{clients}\npeer = {:?}\n", loopback(peer_port)));
+            let name = format!("n{id}");
+            let directory = directory.join(&name);
+            let node = Node { id, name, redis, redis_cluster, etcd, http, peer, ..Node::default() };
+            local.processes.push(Process {
+                node,
+                binary: binary.to_owned(),
+                directory,
+                child: None,
+                is_stopping: false,
+            });
+        }
+        drop(ports);
+        for (process, listen) in local.processes.iter_mut().zip(listens) {
+            fs::create_dir_all(&process.directory)?;
+            let settings = format!("node = {}\n{SETTINGS}{listen}{peers}", process.node.id);
+            fs::write(process.directory.join("polder.toml"), settings)?;
+            process.start()?;
+        }
+        Ok(local)
+    }
+
+    /// The nodes.
+    #[must_use]
+    pub fn nodes(&self) -> Vec<Node> {
+        self.processes.iter().map(|process| process.node.clone()).collect()
+    }
+
+    fn process(&mut self, node: &Node) -> Result<&mut Process, String> {
+        let found = self.processes.iter_mut().find(|process| process.node.id == node.id);
+        found.ok_or_else(|| format!("{} is not a local node", node.name))
+    }
+}
+
+/// The nodes share this machine, so they are small. Timing is the default. Error replies tell the checkers more than closed connections.
+const SETTINGS: &str = r#"cluster = "chaos"
+data_dir = "$CONFIG_DIR/data"
+workers = 1
+io_threads = 2
+when_unavailable = "error"
+log.format = "human"
+limits.memory.total = "256MiB"
+namespaces.cluster.shards = 1
+"#;
+
+impl Driver for Local {
+    fn describe(&self) -> String {
+        "signals to local processes, and proxies between them".to_owned()
+    }
+
+    fn faults(&self) -> Vec<FaultKind> {
+        FAULTS
+            .map(|(name, description)| FaultKind { all_nodes: name == "kill-all", ..FaultKind::new(name, description) })
+            .into()
+    }
+
+    fn inject(&mut self, fault: &str, node: &Node) -> Result<(), String> {
+        match fault {
+            "partition" => self.network.set(Some(Cut::Both(node.id))),
+            "one-way" => self.network.set(Some(Cut::Inbound(node.id))),
+            "pause" => self.process(node)?.signal(Signal::STOP)?,
+            "restart" => self.process(node)?.stop(Signal::TERM)?,
+            _ => self.process(node)?.stop(Signal::KILL)?,
+        }
+        Ok(())
+    }
+
+    fn is_in_effect(&mut self, _fault: &str, _node: &Node) -> bool {
+        self.network.has_stalled()
+    }
+
+    fn undo(&mut self, fault: &str, node: &Node) -> Result<(), String> {
+        match fault {
+            "partition" | "one-way" => self.network.set(None),
+            "pause" => self.process(node)?.signal(Signal::CONT)?,
+            _ => self.process(node)?.restart()?,
+        }
+        Ok(())
+    }
+
+    fn check(&mut self) -> Result<(), String> {
+        for process in self.processes.iter_mut().filter(|process| !process.is_stopping) {
+            if let Some(Ok(Some(status))) = process.child.as_mut().map(Child::try_wait) {
+                process.child = None;
+                let log = File::open(process.log()).map(process::quote).unwrap_or_default();
+                return Err(format!("{} exited by itself ({status}){log}", process.node.name));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug)]
+struct Process {
+    node: Node,
+    binary: PathBuf,
+    directory: PathBuf,
+    /// Not reaped yet, so its process ID is still its own.
+    child: Option<Child>,
+    /// Whether a fault has told it to exit.
+    is_stopping: bool,
+}
+
+impl Process {
+    fn log(&self) -> PathBuf {
+        self.directory.join("log.txt")
+    }
+
+    fn start(&mut self) -> io::Result<()> {
+        let log = File::options().create(true).append(true).open(self.log())?;
+        let mut command = Command::new(&self.binary);
+        command.arg("start").arg("--config").arg(self.directory.join("polder.toml"));
+        command.arg("--die-with-parent").arg(std::process::id().to_string());
+        // These would override the file, and could name a real node's data.
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"POLDER_")) {
+            command.env_remove(name);
+        }
+        // A process group of its own keeps Ctrl-C from it.
+        command.process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        (self.child, self.is_stopping) = (Some(command.spawn()?), false);
+        Ok(())
+    }
+
+    fn signal(&self, signal: Signal) -> Result<(), String> {
+        let child = self.child.as_ref().ok_or_else(|| format!("{} does not run", self.node.name))?;
+        kill_process(Pid::from_child(child), signal).map_err(|error| format!("{}: {error}", self.node.name))
+    }
+
+    fn stop(&mut self, signal: Signal) -> Result<(), String> {
+        self.is_stopping = true;
+        self.signal(signal)
+    }
+
+    fn restart(&mut self) -> Result<(), String> {
+        if !self.is_stopping {
+            return Ok(());
+        }
+        if self.child.as_mut().is_some_and(|child| process::wait(child, STOP_TIMEOUT).is_none()) {
+            return Err(format!("{} did not exit within {STOP_TIMEOUT:?}", self.node.name));
+        }
+        self.child = None;
+        self.start().map_err(|error| format!("{} cannot be started: {error}", self.node.name))
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        if let Some(child) = &mut self.child {
+            let _ = child.kill().and_then(|()| child.wait());
+        }
+    }
+}
+
+/// Holds the ports that it has found until it is dropped, so that none is found twice.
+struct FreePorts {
+    rng: Rng,
+    held: Vec<TcpListener>,
+}
+
+impl FreePorts {
+    fn take(&mut self) -> io::Result<u16> {
+        for _ in 0..PORT_ATTEMPTS_MAX {
+            let port = self.rng.range(PORTS.start, PORTS.end) as u16;
+            if let Ok(listener) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
+                self.held.push(listener);
+                return Ok(port);
+            }
+        }
+        Err(io::Error::new(io::ErrorKind::AddrInUse, "no port on 127.0.0.1 is free"))
+    }
+
+    fn address(&mut self) -> io::Result<String> {
+        self.take().map(loopback)
+    }
+}
+
+fn loopback(port: u16) -> String {
+    format!("127.0.0.1:{port}")
+}

@@ -1,0 +1,333 @@
+//! Carries out a plan: creates the scratch data, runs clients, injects one fault after another, and cleans up.
+
+use crate::client::Client;
+use crate::drivers::Driver;
+use crate::judge::{self, Injected, Record};
+use crate::load::{Clock, Load, RETRY_PAUSE, Subject};
+use crate::plan::{Plan, QUIET, Step, Victim};
+use crate::probes::Probes;
+use crate::report::Report;
+use crate::targets::{Symptom, Target};
+use crate::{Node, Options};
+use std::panic::{self, AssertUnwindSafe};
+use std::thread;
+use std::time::{Duration, Instant};
+use stdx::{Mono, Rng};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A node that does not answer within this is unhealthy.
+const HEALTH_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long the first writes, the search for a leader and the deletion of the scratch data are retried.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(15);
+/// Errors that a retry does not mend. Repeating a wrong password would also get this machine throttled.
+const DENIALS: [&str; 5] = ["WRONGPASS", "NOPERM", "NOAUTH", "authentication failed", "permission denied"];
+const INTERRUPTED: &str = "the run was interrupted";
+
+/// The user's side of a run.
+pub trait Console: Sync {
+    /// Shows what has just happened.
+    fn say(&self, line: &str);
+
+    /// How often the user has asked to stop. Once ends the faults; twice also ends all waiting for the cluster.
+    fn interrupts(&self) -> usize;
+}
+
+/// A target, and the means to break it.
+pub struct Experiment<'a> {
+    /// The system under test.
+    pub target: &'a mut dyn Target,
+    /// Injects the faults.
+    pub driver: &'a mut dyn Driver,
+    /// Replacements for announced addresses, as `host:port` or as `host`. They take precedence over the driver's routes.
+    pub addresses: &'a [(String, String)],
+    /// Progress and interrupts.
+    pub console: &'a dyn Console,
+}
+
+impl Experiment<'_> {
+    /// Draws the plan.
+    ///
+    /// # Errors
+    /// The options name a fault or a workload that is not available.
+    pub fn plan(&self, options: &Options) -> Result<Plan, String> {
+        Plan::draw(options, self.target, self.driver.describe(), &self.driver.faults())
+    }
+
+    /// Waits until every node is reachable and healthy. It changes nothing.
+    ///
+    /// # Errors
+    /// What is still wrong after `timeout`.
+    pub fn wait_until_healthy(&mut self, timeout: Duration) -> Result<(), String> {
+        self.wait_for(timeout, 1, Experiment::health)
+    }
+
+    /// Runs the plan.
+    ///
+    /// # Errors
+    /// The clients could not be started, so no fault was injected. Later failures are in the report.
+    pub fn run(&mut self, plan: &Plan) -> Result<Report, String> {
+        let mut record = Record::default();
+        let ran = self.target.create_scratch().and_then(|()| self.first_writes());
+        let ran = ran.and_then(|()| self.under_load(plan, &mut record));
+        let deleted = self.delete_scratch(&record.subjects);
+        match (ran, deleted) {
+            (Err(why), Ok(())) => Err(why),
+            (Err(why), Err(left)) => Err(format!("{why}\nleft behind: {left}")),
+            (Ok(()), deleted) => {
+                record.left_behind.extend(deleted.err());
+                self.console.say("checking the histories\n");
+                Ok(judge::judge(plan, &record))
+            }
+        }
+    }
+
+    /// Writes to every shard through every node, so that a wrong address or a missing permission shows before any fault.
+    fn first_writes(&self) -> Result<(), String> {
+        let (endpoints, deadline) = (self.target.endpoints(), Instant::now() + SETUP_TIMEOUT);
+        for (index, node) in endpoints.nodes().iter().enumerate() {
+            let mut client = Client::pinned(endpoints, index);
+            for shard in self.target.shards() {
+                while let Err(why) = client.send(&shard.probe(), Instant::now() + SETUP_TIMEOUT).success() {
+                    let is_denied = DENIALS.iter().any(|denial| why.contains(denial));
+                    if is_denied || Instant::now() > deadline || self.console.interrupts() > 0 {
+                        return Err(format!("a write to {} through {} fails: {why}", shard.name, node.name));
+                    }
+                    thread::sleep(RETRY_PAUSE);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn under_load(&mut self, plan: &Plan, record: &mut Record) -> Result<(), String> {
+        let (endpoints, clock, mut rng) = (self.target.endpoints(), Clock::start(), Rng::new(plan.seed));
+        let probes = Probes::start(endpoints, self.target.shards(), clock)?;
+        let mut load =
+            Load::start(plan.make_workloads(self.target, &mut rng), endpoints, plan.clients, clock, &mut rng)?;
+        let mut run = Run { experiment: self, plan, clock, probes: &probes, record };
+        let stopped = run.faults().err();
+        record.end = clock.now();
+        self.console.say("stopping the clients");
+        record.stopped = stopped.or(load.stop().err());
+        let names = self.target.shards().iter().map(|shard| shard.name.clone());
+        record.probes = names.zip(probes.finish()).collect();
+        let console = self.console;
+        load.conclude(plan.recovery_timeout(), &|| console.interrupts() > 1);
+        record.subjects = load.finish();
+        Ok(())
+    }
+
+    fn delete_scratch(&mut self, subjects: &[Subject]) -> Result<(), String> {
+        let deadline = Instant::now() + SETUP_TIMEOUT;
+        loop {
+            match self.target.delete_scratch(subjects) {
+                Err(left) if Instant::now() < deadline && self.console.interrupts() < 2 => {
+                    if DENIALS.iter().any(|denial| left.contains(denial)) {
+                        return Err(left);
+                    }
+                    thread::sleep(POLL_INTERVAL);
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// Polls until `condition` holds, `timeout` has passed, or the user has asked to stop `interrupts` times.
+    fn wait_for(
+        &mut self,
+        timeout: Duration,
+        interrupts: usize,
+        mut condition: impl FnMut(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let began = Instant::now();
+        loop {
+            self.driver.check()?;
+            match condition(self) {
+                Err(_) if self.console.interrupts() >= interrupts => return Err(INTERRUPTED.to_owned()),
+                Err(_) if began.elapsed() < timeout => thread::sleep(POLL_INTERVAL),
+                result => return result,
+            }
+        }
+    }
+
+    fn health(&mut self) -> Result<(), String> {
+        let endpoints = self.target.endpoints();
+        for node in endpoints.nodes() {
+            for announced in node.addresses() {
+                let route =
+                    replace_address(announced, self.addresses).map_or_else(|| self.driver.route(node, announced), Ok);
+                endpoints.set_route(announced, route.map_err(|why| format!("{}: {why}", node.name))?);
+            }
+        }
+        let describe = |symptom: &Symptom| format!("{}: {}", endpoints.nodes()[symptom.node].name, symptom.text);
+        let symptoms: Vec<String> = self.symptoms().iter().map(describe).collect();
+        if symptoms.is_empty() { Ok(()) } else { Err(symptoms.join("; ")) }
+    }
+
+    /// Asks all nodes at once.
+    fn symptoms(&self) -> Vec<Symptom> {
+        let (target, deadline) = (&*self.target, Instant::now() + HEALTH_TIMEOUT);
+        thread::scope(|scope| {
+            let inspect = |node| {
+                scope.spawn(move || target.inspect(node, deadline).unwrap_or_else(|text| vec![Symptom { node, text }]))
+            };
+            let threads: Vec<_> = (0..target.endpoints().nodes().len()).map(inspect).collect();
+            threads.into_iter().flat_map(|one| one.join().unwrap_or_else(|why| panic::resume_unwind(why))).collect()
+        })
+    }
+}
+
+/// The part of an experiment in which clients run.
+struct Run<'r, 'a> {
+    experiment: &'r mut Experiment<'a>,
+    plan: &'r Plan,
+    clock: Clock,
+    probes: &'r Probes,
+    record: &'r mut Record,
+}
+
+impl Run<'_, '_> {
+    /// The error says why the plan was not completed.
+    fn faults(&mut self) -> Result<(), String> {
+        for step in &self.plan.steps {
+            self.idle_until(self.clock.now() + QUIET)?;
+            self.fault(step)?;
+        }
+        self.idle_until((self.clock.now() + QUIET).max(Mono(0) + Duration::from_secs_f64(self.plan.seconds)))
+    }
+
+    fn idle_until(&mut self, end: Mono) -> Result<(), String> {
+        loop {
+            self.experiment.driver.check()?;
+            if self.experiment.console.interrupts() > 0 {
+                return Err(INTERRUPTED.to_owned());
+            }
+            match end.since(self.clock.now()) {
+                Duration::ZERO => return Ok(()),
+                left => thread::sleep(left.min(POLL_INTERVAL)),
+            }
+        }
+    }
+
+    fn fault(&mut self, step: &Step) -> Result<(), String> {
+        let healthy = self.experiment.wait_until_healthy(self.plan.recovery_timeout().max(SETUP_TIMEOUT));
+        healthy.map_err(|why| format!("the cluster was not healthy before {}: {why}", step.fault))?;
+        let victims = self.victims(step.victim)?;
+        let names: Vec<String> = victims.iter().map(|(_, node)| node.name.clone()).collect();
+        let label = format!("{} on {}", step.fault, names.join(", "));
+        self.say(&format!("{label} for {:.1} s", step.seconds));
+
+        let (began, mut touched) = (self.clock.now(), 0);
+        // Even a bug in here must not leave the user's cluster broken.
+        let held = panic::catch_unwind(AssertUnwindSafe(|| self.hold(step, &victims, &mut touched)));
+        let held = held.unwrap_or_else(|_| Err("the experiment panicked".to_owned()));
+        let undone = self.undo(step, &victims[..touched]);
+        let ended = self.clock.now();
+        let recovered = undone.and_then(|()| self.recover(ended, &label));
+        self.record.faults.push(Injected {
+            name: step.fault.clone(),
+            nodes: names,
+            began,
+            ended,
+            recovered: recovered.is_ok().then(|| self.clock.now()),
+            evidence: held.clone().ok().flatten(),
+        });
+        match (held, recovered) {
+            (Err(first), Err(second)) if first != second => Err(format!("{first}; {second}")),
+            (held, recovered) => held.and(recovered),
+        }
+    }
+
+    /// The nodes with their indexes.
+    fn victims(&mut self, victim: Victim) -> Result<Vec<(usize, Node)>, String> {
+        let mut nodes: Vec<_> = self.experiment.target.endpoints().nodes().iter().cloned().enumerate().collect();
+        match victim {
+            Victim::All => {}
+            Victim::Node(node) => nodes.retain(|(index, _)| *index == node),
+            Victim::LeaderOf(shard) => self.experiment.wait_for(SETUP_TIMEOUT, 1, |experiment| {
+                let shard = &experiment.target.shards()[shard];
+                let leader = experiment.target.leader(shard).ok_or(format!("no known node leads {}", shard.name))?;
+                nodes.retain(|(index, _)| *index == leader);
+                Ok(())
+            })?,
+        }
+        Ok(nodes)
+    }
+
+    /// Injects a fault and waits for its time to pass. It returns the evidence of its effect, if there was any.
+    fn hold(&mut self, step: &Step, victims: &[(usize, Node)], touched: &mut usize) -> Result<Option<String>, String> {
+        for (_, node) in victims {
+            *touched += 1;
+            let injected = self.experiment.driver.inject(&step.fault, node);
+            injected.map_err(|why| format!("{} could not be injected on {}: {why}", step.fault, node.name))?;
+        }
+        let end = self.clock.now() + Duration::from_secs_f64(step.seconds);
+        let mut evidence = self.evidence(step, victims);
+        while evidence.is_none() && self.clock.now() < end {
+            self.idle_until(end.min(self.clock.now() + POLL_INTERVAL))?;
+            evidence = self.evidence(step, victims);
+        }
+        self.idle_until(end).map(|()| evidence)
+    }
+
+    fn evidence(&mut self, step: &Step, victims: &[(usize, Node)]) -> Option<String> {
+        if victims.iter().all(|(_, node)| self.experiment.driver.is_in_effect(&step.fault, node)) {
+            return Some("confirmed by the driver".to_owned());
+        }
+        self.experiment.symptoms().into_iter().find_map(|symptom| {
+            let (_, node) = victims.iter().find(|(index, _)| *index == symptom.node)?;
+            Some(format!("{}: {}", node.name, symptom.text))
+        })
+    }
+
+    /// Tries every node, whatever happens to the others.
+    fn undo(&mut self, step: &Step, victims: &[(usize, Node)]) -> Result<(), String> {
+        let mut undone = Ok(());
+        for (_, node) in victims {
+            if let Err(why) = self.experiment.driver.undo(&step.fault, node) {
+                let left = format!("{} on {} may still be in effect: {why}", step.fault, node.name);
+                self.say(&left);
+                self.record.left_behind.push(left);
+                undone = Err(format!("{} could not be undone", step.fault));
+            }
+        }
+        undone.inspect(|()| self.say(&format!("{} undone", step.fault)))
+    }
+
+    /// Waits until all nodes are healthy and every shard has acknowledged a write.
+    fn recover(&mut self, since: Mono, label: &str) -> Result<(), String> {
+        let (probes, timeout) = (self.probes, self.plan.recovery_timeout());
+        let recovered = self.experiment.wait_for(timeout, 2, |experiment| {
+            experiment.health()?;
+            let silent = probes.silent_since(since).map(|shard| &experiment.target.shards()[shard].name);
+            silent.map_or(Ok(()), |shard| Err(format!("{shard} accepts no writes")))
+        });
+        recovered.inspect(|()| self.say("recovered")).map_err(|why| match why.as_str() {
+            INTERRUPTED => why,
+            _ => format!("the cluster did not recover from {label} within {timeout:?}: {why}"),
+        })
+    }
+
+    fn say(&self, what: &str) {
+        self.experiment.console.say(&format!("{:6.1} s  {what}", judge::seconds(self.clock.now())));
+    }
+}
+
+/// The replacement of a whole address, or else of its host.
+fn replace_address(announced: &str, replacements: &[(String, String)]) -> Option<String> {
+    let find = |text: &str| replacements.iter().find(|(from, _)| from.eq_ignore_ascii_case(text)).map(|(_, to)| to);
+    let (host, port) = announced.rsplit_once(':')?;
+    find(announced).cloned().or_else(|| find(host).map(|host| format!("{host}:{port}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_whole_address_is_replaced_before_its_host() {
+        let pairs = [("db1", "10.0.0.1"), ("db1:6379", "localhost:1")].map(|(a, b)| (a.to_owned(), b.to_owned()));
+        let replaced = ["DB1:6379", "db1:2379", "db2:6379"].map(|address| replace_address(address, &pairs));
+        assert_eq!(replaced, [Some("localhost:1".to_owned()), Some("10.0.0.1:2379".to_owned()), None]);
+    }
+}

@@ -1,0 +1,130 @@
+//! From the flags to a target and a driver.
+
+use super::fault_file;
+use super::terminal::Terminal;
+use crate::admin::{Failure, call, wait_for};
+use crate::cli::{ChaosArgs, ConnectionSettings, redis_address};
+use api::Client;
+use api::http::{Credentials, Transport};
+use chaos::Console;
+use chaos::drivers::{Commands, Driver, Local};
+use chaos::targets::{EtcdCluster, Polder, Redis, Target};
+use server::config::Address;
+use std::path::PathBuf;
+use std::time::Duration;
+use tempfile::TempDir;
+
+/// How long a local cluster may take to start on a busy machine.
+pub const START_TIMEOUT: Duration = Duration::from_secs(60);
+const LOCAL_NODES: u8 = 3;
+
+/// Dropping it stops a local cluster, and then deletes its files.
+pub struct Setup {
+    pub target: Box<dyn Target>,
+    pub driver: Box<dyn Driver>,
+    directory: Option<TempDir>,
+}
+
+impl Setup {
+    /// Ends the driver. With `keep`, it returns the directory of a local cluster instead of deleting it.
+    pub fn close(self, keep: bool) -> Option<PathBuf> {
+        drop(self.driver);
+        self.directory.filter(|_| keep).map(TempDir::keep)
+    }
+}
+
+/// `run` is the unique part of the scratch names.
+pub fn open(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Setup, Failure> {
+    if args.local {
+        return local(args, run, terminal);
+    }
+    if args.nodes.is_some() || args.binary.is_some() {
+        return Err(Failure::usage("--nodes and --binary need --local".to_owned()));
+    }
+    let Some(path) = &args.commands else { unreachable!("clap requires one driver") };
+    let faults = fault_file::load(path)?;
+    let target = target(args, run, terminal)?;
+    let driver = Commands::new(path.display().to_string(), faults, target.endpoints().nodes());
+    Ok(Setup { target, driver: Box::new(driver), directory: None })
+}
+
+fn local(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Setup, Failure> {
+    let failed = |why: &dyn std::fmt::Display| Failure::failed(format!("the local cluster does not start: {why}"));
+    let binary = match &args.binary {
+        Some(path) => path.canonicalize().map_err(|e| Failure::usage(format!("--binary: {}: {e}", path.display())))?,
+        None => std::env::current_exe().map_err(|error| failed(&error))?,
+    };
+    let directory = TempDir::with_prefix("polder-chaos-").map_err(|error| failed(&error))?;
+    let started = Local::start(&binary, directory.path(), args.nodes.unwrap_or(LOCAL_NODES));
+    let mut driver = started.map_err(|error| failed(&format!("{}: {error}", binary.display())))?;
+    let client = Client::new(&driver.nodes()[0].http);
+    let status = wait_for(START_TIMEOUT, || {
+        driver.check().map_err(|why| failed(&why))?;
+        if terminal.interrupts() > 0 { Err(failed(&"interrupted")) } else { Ok(client.status().ok()) }
+    })?;
+    let status = status.ok_or_else(|| failed(&"its first node does not answer"))?;
+    let target = Polder::new(client, &status, run).map_err(Failure::failed)?;
+    Ok(Setup { target: Box::new(target), driver: Box::new(driver), directory: Some(directory) })
+}
+
+/// The user's cluster.
+fn target(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Box<dyn Target>, Failure> {
+    // Only flags count for another system: profiles and variables hold the credentials of a Polder cluster.
+    let flags = &args.connection.settings;
+    if let Some(text) = &args.redis {
+        // Not parsed by clap, whose message would repeat a password.
+        let url = redis_address(text).map_err(|why| Failure::usage(format!("--redis: {why}")))?;
+        if url.db.is_some_and(|db| db != 0) {
+            return Err(Failure::usage("--redis: only database 0 can be tested".to_owned()));
+        }
+        let host = if url.host.contains(':') { format!("[{}]", url.host) } else { url.host };
+        let address = format!("{host}:{}", url.port);
+        let mut transport = transport(flags, &address, text.contains("://").then_some(url.tls.is_some()))?;
+        if let Some(password) = url.password {
+            let user = url.user.unwrap_or_else(|| "default".to_owned());
+            transport.credentials = Some(Credentials::Password { user, password });
+        }
+        return Ok(Box::new(Redis::discover(&address, transport, run).map_err(Failure::failed)?));
+    }
+    if let Some(first) = args.etcd.first() {
+        if args.etcd.iter().any(|other| other.tls != first.tls) {
+            return Err(Failure::usage("--etcd: write all addresses with the same scheme".to_owned()));
+        }
+        let transports = args.etcd.iter().map(|member| transport(flags, &member.address, member.tls));
+        let transport = transports.collect::<Result<Vec<_>, _>>()?.swap_remove(0);
+        let addresses: Vec<String> = args.etcd.iter().map(|member| member.address.clone()).collect();
+        return Ok(Box::new(EtcdCluster::discover(&addresses, &transport, run).map_err(Failure::failed)?));
+    }
+    let client = args.connection.client()?;
+    let status = call(&client, Client::status)?;
+    let target = Polder::new(client, &status, run).map_err(Failure::failed)?;
+    let leftovers = target.leftovers();
+    if !leftovers.is_empty() {
+        terminal.say(&format!(
+            "warning: another run is going on, or was killed and left these namespaces: {}\n    \
+             delete them with `polder namespace delete NAME --accept-data-loss`",
+            leftovers.join(", ")
+        ));
+    }
+    Ok(Box::new(target))
+}
+
+/// TLS and the login for a Redis or an etcd. `scheme` says whether the address asks for TLS, if it has a scheme.
+fn transport(flags: &ConnectionSettings, address: &str, scheme: Option<bool>) -> Result<Transport, Failure> {
+    if flags.token_file.is_some() {
+        return Err(Failure::usage("only Polder takes --token-file; use --login".to_owned()));
+    }
+    let has_login = flags.login.is_some() || flags.password_file.is_some();
+    let credentials = if has_login { flags.credentials()? } else { None };
+    if scheme == Some(true) || flags.cacert.is_some() || flags.cert.is_some() {
+        return Ok(Transport { credentials, ..Transport::secure(flags.tls_options().config()?) });
+    }
+    let is_local = Address::parse(address).is_ok_and(|parsed| parsed.host.is_some_and(|host| host.is_loopback()));
+    if credentials.is_some() && scheme.is_none() && !is_local {
+        return Err(Failure::usage(format!(
+            "a password would go to {address} unencrypted\n    \
+             pass --cacert; to send it all the same, write redis:// or http:// before the address"
+        )));
+    }
+    Ok(Transport { tls: None, credentials })
+}

@@ -1,0 +1,59 @@
+//! The plan and the report as text.
+
+use crate::table::{align, row};
+use chaos::Plan;
+use chaos::report::{Report, Table};
+use std::collections::BTreeMap;
+
+/// What a run will do.
+pub fn plan(plan: &Plan) -> String {
+    let recovery = format!("stops unless healthy {} s after each fault", plan.recovery_timeout_seconds);
+    let facts = [
+        row([&"target", &plan.target]),
+        row([&"nodes", &plan.nodes.join(", ")]),
+        row([&"writes to", &format!("{}, deleted afterwards", plan.scratch)]),
+        row([&"workloads", &format!("{}; {} clients each", plan.workloads.join(", "), plan.clients)]),
+        row([&"faults by", &plan.driver]),
+        row([&"duration", &format!("{} s or more; {recovery}", plan.seconds)]),
+        row([&"seed", &plan.seed]),
+    ];
+    let mut steps = vec![row([&"#", &"fault", &"on", &"for"])];
+    let numbered = plan.steps.iter().zip(1..);
+    steps.extend(
+        numbered.map(|(step, number)| row([&number, &step.fault, &step.on, &format!("{:.1} s", step.seconds)])),
+    );
+    let kinds: BTreeMap<_, _> = plan.steps.iter().map(|step| (&step.fault, &step.description)).collect();
+    let kinds = kinds.into_iter().map(|(name, description)| indent(&format!("{name}: {description}")));
+    sections([align(&facts), align(&steps), kinds.collect()])
+}
+
+/// What a run found. The verdict comes last, where a terminal shows it.
+pub fn report(report: &Report) -> String {
+    let mut all = Vec::new();
+    for violation in &report.violations {
+        let heading = format!("Violation in {}: {}", violation.workload, violation.message);
+        all.push([heading].into_iter().chain(violation.history.iter().cloned()).collect());
+    }
+    all.extend([table(&report.workload_table()), table(&report.fault_table())]);
+    for (title, items) in [("Not decided:", &report.undecided), ("Left behind:", &report.left_behind)] {
+        let lines = items.iter().map(|item| format!("  {item}"));
+        all.extend((!items.is_empty()).then(|| [title.to_owned()].into_iter().chain(lines).collect()));
+    }
+    all.push(vec![format!("{}: {}", report.verdict.name().to_uppercase(), report.summary())]);
+    sections(all)
+}
+
+/// Nothing for a table without rows.
+fn table(rows: &Table) -> Vec<String> {
+    let escaped = rows.iter().map(|row| row.iter().map(|cell| stdx::escape(cell).to_string()).collect());
+    if rows.len() > 1 { align(&escaped.collect::<Vec<_>>()) } else { Vec::new() }
+}
+
+fn indent(text: &str) -> String {
+    text.replace('\n', "\n    ")
+}
+
+fn sections(all: impl IntoIterator<Item = Vec<String>>) -> String {
+    let texts = all.into_iter().filter(|lines| !lines.is_empty()).map(|lines| lines.join("\n") + "\n");
+    texts.collect::<Vec<_>>().join("\n")
+}

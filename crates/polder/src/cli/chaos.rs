@@ -1,0 +1,132 @@
+//! The arguments of `polder chaos`.
+
+use super::connection::ConnectionArgs;
+use super::values::{HttpAddress, path, seconds};
+use clap::{ArgGroup, Args};
+use server::config::Address;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Histories are kept in memory until they are checked.
+const RUN_MAX: Duration = Duration::from_secs(30 * 60);
+/// Shorter faults cannot be observed.
+const DURATION_MIN: Duration = Duration::from_millis(100);
+const ETCD_PORT: u16 = 2379;
+
+const FAULTS: &str = "Faults";
+const COMPARISON: &str = "Other systems";
+
+const EXAMPLES: &str = "Examples:
+  polder chaos --local --seconds 60 --html report.html
+  polder chaos --profile staging --commands faults.toml
+  polder chaos --redis redis1.example:6379 --commands faults.toml
+
+Exit codes: 0 passed · 10 failed · 11 undecided · 130 interrupted · 1 nothing was tested, or something was left behind · 2 mistake in the command line";
+
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("driver").required(true)), after_help = EXAMPLES)]
+pub struct ChaosArgs {
+    /// How long the clients run, up to 30m; slow recoveries make it longer
+    #[arg(long, value_name = "TIME", default_value = "60", value_parser = chaos_duration)]
+    pub seconds: Duration,
+    /// Only these workloads: register, counter, set, append, queue, bank (transactions), lock, coordination (etcd's API and watches)
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = workload)]
+    pub workloads: Vec<String>,
+    /// Clients of each workload
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=16))]
+    pub clients: u32,
+    /// Determines the plan and the clients' requests [default: random]
+    #[arg(long, value_name = "N")]
+    pub seed: Option<u64>,
+    /// Do not ask before injecting faults
+    #[arg(long, short = 'y')]
+    pub yes: bool,
+    /// Check the cluster's health, print the plan, and stop
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Print the report as JSON
+    #[arg(long)]
+    pub json: bool,
+    /// Also write the report, with a timeline, as one HTML file
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    pub html: Option<PathBuf>,
+
+    /// Start a temporary cluster on this machine, and kill, pause and partition its nodes
+    #[arg(long, group = "driver", help_heading = FAULTS)]
+    #[arg(conflicts_with_all = ["redis", "etcd", "addresses", "http", "profile"])]
+    pub local: bool,
+    /// With --local: how many nodes [default: 3]
+    #[arg(long, value_name = "N", help_heading = FAULTS, value_parser = clap::value_parser!(u8).range(3..=9))]
+    pub nodes: Option<u8>,
+    /// With --local: the polder binary that the nodes run [default: this one]
+    #[arg(long, value_name = "FILE", help_heading = FAULTS, value_parser = path())]
+    pub binary: Option<PathBuf>,
+    /// Inject and undo faults with the shell commands in this TOML file
+    #[arg(long, value_name = "FILE", group = "driver", help_heading = FAULTS, value_parser = path())]
+    pub commands: Option<PathBuf>,
+    /// Only these faults [default: all]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', help_heading = FAULTS, value_parser = name)]
+    pub faults: Vec<String>,
+    /// How long each fault lasts [default: 3 to 5]
+    #[arg(long, value_name = "TIME", help_heading = FAULTS, value_parser = chaos_duration)]
+    pub fault_seconds: Option<Duration>,
+    /// Stop if the cluster is not healthy this long after a fault was undone
+    #[arg(long, value_name = "TIME", default_value = "2m", help_heading = FAULTS, value_parser = chaos_duration)]
+    pub recovery_timeout: Duration,
+
+    /// Test this Redis, Valkey or Redis Cluster: host:port, or redis[s]://[user:password@]host[:port]
+    #[arg(long, value_name = "ADDR", conflicts_with_all = ["etcd", "http", "profile"], help_heading = COMPARISON)]
+    pub redis: Option<String>,
+    /// Test this etcd: the client addresses of all members, separated by commas, with https:// for TLS
+    #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = etcd_address, help_heading = COMPARISON)]
+    #[arg(conflicts_with_all = ["http", "profile"])]
+    pub etcd: Vec<HttpAddress>,
+
+    /// Dial TO where a node announces FROM; both are HOST, or both HOST:PORT (may be repeated)
+    #[arg(long = "address", value_name = "FROM=TO", value_delimiter = ',', value_parser = replacement)]
+    #[arg(help_heading = "Connection")]
+    pub addresses: Vec<(String, String)>,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+}
+
+/// The duration of a run, a fault or a timeout. A bare number is seconds.
+pub fn chaos_duration(text: &str) -> Result<Duration, String> {
+    let duration = seconds(text.trim())?;
+    if (DURATION_MIN..=RUN_MAX).contains(&duration) { Ok(duration) } else { Err("write 100ms to 30m".to_owned()) }
+}
+
+fn name(text: &str) -> Result<String, String> {
+    Ok(text.trim().to_owned())
+}
+
+fn workload(text: &str) -> Result<String, String> {
+    let text = text.trim().to_lowercase();
+    let name = match text.as_str() {
+        "transactions" => "bank",
+        "locks" => "lock",
+        "watches" => "coordination",
+        other => other,
+    };
+    let known = chaos::WORKLOADS.contains(&name).then(|| name.to_owned());
+    known.ok_or_else(|| format!("choose from {}", chaos::WORKLOADS.join(", ")))
+}
+
+fn etcd_address(text: &str) -> Result<HttpAddress, String> {
+    let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
+    let address =
+        Address::parse(rest).map_err(|why| format!("it {why}; write host:port, such as 127.0.0.1:{ETCD_PORT}"))?;
+    Ok(HttpAddress { address: address.with_default_port(ETCD_PORT), ..HttpAddress::parse(text)? })
+}
+
+fn replacement(text: &str) -> Result<(String, String), String> {
+    let hint = "write HOST=HOST or HOST:PORT=HOST:PORT, such as db1:6379=127.0.0.1:16379";
+    let (from, to) = text.split_once('=').map(|(from, to)| (from.trim(), to.trim())).ok_or(hint)?;
+    let parse = |text| Address::parse(text).map_err(|why| format!("{text:?} {why}; {hint}"));
+    let (announced, dialled) = (parse(from)?, parse(to)?);
+    match (announced.port, dialled.port) {
+        (Some(from), Some(to)) => Ok((announced.with_default_port(from), dialled.with_default_port(to))),
+        (None, None) => Ok((from.to_owned(), to.to_owned())),
+        _ => Err(hint.to_owned()),
+    }
+}
