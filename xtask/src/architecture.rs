@@ -126,7 +126,7 @@ const EDGES: &[(&str, &[&str])] = &[
     // A client of the data ports and of the admin API, like any other.
     ("chaos", &["api", "workload", "protocol", "command", "etcd", "tls", "stdx"]),
     // A client of the admin API and of Kubernetes.
-    ("controller", &["api", "tls", "stdx"]),
+    ("controller", &["api", "platform", "tls", "stdx"]),
     ("nemesis", &["chaos", "workload", "stdx"]),
     ("load", &[]),
     ("rust-client", &[]),

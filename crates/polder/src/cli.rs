@@ -8,6 +8,7 @@ mod connection;
 mod container;
 mod encryption;
 mod export;
+mod kubernetes;
 mod namespace;
 mod observe;
 mod restore;
@@ -28,6 +29,7 @@ pub use cluster::{
 pub use connection::{ConnectionArgs, ConnectionSettings};
 pub use container::{ContainerArgs, ContainerCommand, HealthArgs, VolumeArgs};
 pub use export::ExportArgs;
+pub use kubernetes::{ControllerArgs, KubernetesCommand, PodGatewayArgs, PodNodeArgs, SmokeTestArgs};
 pub use namespace::{NamespaceArgs, NamespaceCommand, join_consistency_bound};
 pub use observe::{AlertsArgs, AlertsCommand, DebugArgs, DebugCommand, EventsArgs, LogLevelArgs};
 pub use setup::{CertArgs, CertCommand, DoctorArgs, InitArgs, IssueArgs, ProfileArgs, ProfileCommand};
@@ -153,6 +155,9 @@ pub enum Command {
     Scale(ScaleArgs),
     /// Inject faults into a cluster under load, and check that nothing is lost or stale
     Chaos(Box<ChaosArgs>),
+    /// What the pods of the Helm chart run: nodes, gateways, the controller and the test
+    #[command(subcommand)]
+    Kubernetes(KubernetesCommand),
     /// Run simulated clusters with faults and check what their clients saw
     Sim(SimArgs),
     /// Check a configuration, or print the defaults

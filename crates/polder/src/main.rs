@@ -26,6 +26,7 @@
 //!   polder encryption ─▶ every node's keys for encryption at rest: status, rotation
 //!   polder scale     ─▶ how many nodes there are to be: a controller outside of them, and a day to try a policy on
 //!   polder chaos      ─▶ chaos: faults in a real cluster under load, and a verdict
+//!   polder kubernetes ─▶ controller: the pods of the Helm chart
 //!   polder sim       histories of simulated clusters, by seed
 //!   polder config     check a file · print the annotated defaults
 //!   polder completions, polder man     shell completions and man pages
@@ -65,6 +66,7 @@ mod import;
 mod init;
 mod join;
 mod keyspace;
+mod kubernetes;
 mod manual;
 mod namespace;
 mod ports;
@@ -123,6 +125,7 @@ fn main() -> ExitCode {
         Command::Role(args) => admin::conclude(args.json, user::role::run(args)),
         Command::Scale(args) => scale::run(&args),
         Command::Chaos(args) => admin::conclude(args.json, chaos::run(&args)),
+        Command::Kubernetes(command) => kubernetes::run(&command),
         Command::Sim(args) => sim::run_sim(&args),
         Command::Completions { shell } => manual::print_completions(shell),
         Command::Man { dir } => manual::write_man_pages(&dir),

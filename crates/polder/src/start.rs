@@ -15,13 +15,18 @@ const ETCD_PART: u64 = 8;
 
 /// Runs one node until it is told to stop.
 pub fn run(args: &StartArgs) -> ExitCode {
+    run_from(sources(&args.config), args)
+}
+
+/// The same with other sources of its configuration.
+pub fn run_from(sources: Sources, args: &StartArgs) -> ExitCode {
     if let Some(parent) = args.die_with_parent
         && !platform::die_with_parent(parent)
     {
         eprintln!("polder: the process that started this node is gone");
         return EXIT_FAILED.into();
     }
-    match load(sources(&args.config)) {
+    match load(sources) {
         Ok(mut config) => {
             config.knows = args.knows.map_or(config.knows, |level| config.knows.min(Level(level)));
             serve(config)

@@ -27,9 +27,9 @@ const WAIT_PAUSE: Duration = Duration::from_secs(1);
 const RISE_LIMIT: Duration = Duration::from_secs(60);
 
 /// The cluster as it was found.
-struct Look {
-    map: ClusterMap,
-    found: BTreeMap<u64, Found>,
+pub struct Look {
+    pub map: ClusterMap,
+    pub found: BTreeMap<u64, Found>,
 }
 
 /// Carries the command out.
@@ -105,7 +105,7 @@ fn finish(client: &Client) -> Result<Output, Failure> {
 }
 
 /// The level that every node knows, when all run the same program.
-fn level_for_all(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Result<Level, String> {
+pub fn level_for_all(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Result<Level, String> {
     if let Some(id) = map.stateful_nodes().find(|id| !found.contains_key(id)) {
         return Err(format!(
             "n{id} does not answer, and nothing was changed\n    start it, or take it out with `polder cluster forget {id}`"
@@ -124,7 +124,7 @@ fn level_for_all(map: &ClusterMap, found: &BTreeMap<u64, Found>) -> Result<Level
 }
 
 /// Asks every node twice: what one had at first, all have a moment later, unless they are behind.
-fn look(client: &Client) -> Result<Look, Failure> {
+pub fn look(client: &Client) -> Result<Look, Failure> {
     let map = map(client)?;
     let mut reached: BTreeMap<u32, u64> = BTreeMap::new();
     for shard in ask_all(client, &map).values().flat_map(|status| &status.shards) {

@@ -18,7 +18,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// From one look at the cluster to the next.
-const INTERVAL: Duration = Duration::from_secs(5);
+pub const INTERVAL: Duration = Duration::from_secs(5);
 /// Nodes that were asked for may take so long to join before they are asked for again.
 const START_PATIENCE: Duration = Duration::from_secs(120);
 

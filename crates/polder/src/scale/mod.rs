@@ -17,7 +17,8 @@ mod plot;
 mod simulate;
 
 pub use actuator::{Actuator, Hook, News};
-pub use control::Controller;
+pub use control::{Controller, INTERVAL};
+pub use meter::Meter;
 
 use crate::admin::{Failure, Output, conclude, map, submit};
 use crate::cli::{ScaleArgs, ScaleCommand};
