@@ -1,0 +1,119 @@
+# Alert rules for Polder. They expect one job per cluster, with "polder" in its name.
+# Each runbook_url points into Polder's documentation: replace "docs/" with the address at which you publish it.
+groups:
+  - name: polder
+    rules:
+      - alert: PolderNodeDown
+        expr: up{job=~".*polder.*"} == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Node {{ $labels.instance }} is down."
+          runbook_url: docs/runbooks.md#node-down
+
+      - alert: PolderShardUnavailable
+        expr: max by (job) (polder_shards_unavailable) > 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} shards have no leader, or no reachable majority."
+          runbook_url: docs/runbooks.md#shard-unavailable
+
+      - alert: PolderShardUnderReplicated
+        expr: max by (job) (polder_shards_under_replicated) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} shards lack a replica."
+          runbook_url: docs/runbooks.md#shard-under-replicated
+
+      - alert: PolderDiskFilling
+        expr: 1 - polder_disk_free_bytes / polder_disk_size_bytes > 0.85
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is {{ $value | humanizePercentage }} full."
+          runbook_url: docs/runbooks.md#disk-filling
+
+      - alert: PolderSlowDisk
+        expr: rate(polder_fsync_duration_seconds_sum[2m]) / rate(polder_fsync_duration_seconds_count[2m]) > 0.1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "An fsync on {{ $labels.instance }} takes {{ $value | humanizeDuration }} on average."
+          runbook_url: docs/runbooks.md#slow-disk
+
+      - alert: PolderReplicasDiffer
+        expr: max by (job) (polder_shards_differing) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The replicas of {{ $value }} shards differ."
+          runbook_url: docs/runbooks.md#replicas-differ
+
+      - alert: PolderBackupLate
+        expr: |
+          time() - max by (job) (polder_backup_restorable_timestamp_seconds{edge="newest"} > 0) > 900
+          or
+          (max by (job) (polder_backup_restorable_timestamp_seconds{edge="newest"}) == 0 and max by (job) (polder_backup_failing) == 1)
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backup schedule cannot restore the last 15 minutes."
+          runbook_url: docs/runbooks.md#backup-late
+
+      - alert: PolderCertificateExpiring
+        expr: polder_tls_expiry_timestamp_seconds - time() < 14 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than 14 days left."
+          runbook_url: docs/runbooks.md#certificate-expiring
+
+      - alert: PolderErrorRate
+        expr: |
+          sum by (job) (rate(polder_request_errors_total{kind="server", protocol!="admin"}[5m]))
+          /
+          sum by (job) (rate(polder_request_duration_seconds_count{protocol!="admin"}[5m])) > 0.05
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests fail through the cluster's fault."
+          runbook_url: docs/runbooks.md#error-rate
+
+      - alert: PolderFrequentElections
+        expr: sum by (job) (increase(polder_elections_won_total[10m])) / max by (job) (polder_shards) > 3
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Shards have changed their leader {{ $value | humanize }} times each in 10 minutes."
+          runbook_url: docs/runbooks.md#frequent-elections
+
+      - alert: PolderReplicationLag
+        expr: |
+          max by (job, peer) (polder_replication_lag_seconds) > 30
+          unless on (job, peer)
+          label_replace(polder_node_state{state=~"suspect|dead"}, "peer", "$1", "node", "(.*)")
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.peer }} is {{ $value | humanizeDuration }} behind its leaders."
+          runbook_url: docs/runbooks.md#replication-lag
+
+      - alert: PolderMemoryOverBudget
+        expr: polder_resident_bytes / polder_memory_budget_bytes > 1.1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory budget."
+          runbook_url: docs/runbooks.md#memory-over-budget

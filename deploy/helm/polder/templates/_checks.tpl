@@ -1,0 +1,47 @@
+{{/* Relations between values, which the schema cannot express. */}}
+{{- define "polder.check" -}}
+{{- $name := include "polder.name" . -}}
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,39}$" $name) -}}
+  {{- fail (printf "fullnameOverride: %q cannot name a StatefulSet and a Service; set a name of up to 40 lower-case letters, digits and hyphens that begins with a letter" $name) -}}
+{{- end -}}
+{{- with .Values -}}
+{{- if lt (int .replicas) (int .replicationFactor) -}}
+  {{- fail (printf "replicas: %v is below replicationFactor, which is %v" .replicas .replicationFactor) -}}
+{{- end -}}
+{{- if .autoscaling.enabled -}}
+  {{- if lt (int .autoscaling.maxReplicas) (int .replicas) -}}
+    {{- fail (printf "autoscaling.maxReplicas: %v is below replicas, which is %v" .autoscaling.maxReplicas .replicas) -}}
+  {{- end -}}
+  {{- if eq (add .autoscaling.cpuPercent .autoscaling.memoryPercent .autoscaling.diskPercent .autoscaling.requestsPerSecond | int) 0 -}}
+    {{- fail "autoscaling: cpuPercent, memoryPercent, diskPercent and requestsPerSecond are all 0, so there is nothing to scale by" -}}
+  {{- end -}}
+{{- end -}}
+{{- if and .gateways.enabled .gateways.autoscaling.enabled -}}
+  {{- if lt (int .gateways.autoscaling.maxReplicas) (int .gateways.replicas) -}}
+    {{- fail (printf "gateways.autoscaling.maxReplicas: %v is below gateways.replicas, which is %v" .gateways.autoscaling.maxReplicas .gateways.replicas) -}}
+  {{- end -}}
+{{- end -}}
+{{- range $key := list "nodeSecret" "rootSecret" -}}
+  {{- if ne (eq $.Values.tls.source "existing") (not (empty (get $.Values.tls $key))) -}}
+    {{- fail (printf "tls.%s: set it if, and only if, tls.source is existing" $key) -}}
+  {{- end -}}
+{{- end -}}
+{{- if and .tls.issuerRef (not (and (eq .tls.source "certManager") .tls.issuerRef.name)) -}}
+  {{- fail "tls.issuerRef: it needs a name, and tls.source must be certManager" -}}
+{{- end -}}
+{{- if and (hasPrefix "/" .backup.destination) (not .extraVolumeMounts) -}}
+  {{- if not (and .backup.existingClaim (hasPrefix "/var/backups/polder" .backup.destination)) -}}
+    {{- fail "backup.destination: all nodes must share a folder; set backup.existingClaim, and name a folder in /var/backups/polder" -}}
+  {{- end -}}
+{{- end -}}
+{{- if and .encryption.existingSecret (dig "encryption" "key" "" .settings) -}}
+  {{- fail "encryption.existingSecret: settings.encryption.key names another master key" -}}
+{{- end -}}
+{{- $positive := dict "autoscaling.coolDown" .autoscaling.coolDown "upgrade.readyTimeout" .upgrade.readyTimeout "backup.fullEvery" .backup.fullEvery "backup.keep" .backup.keep -}}
+{{- range $key, $duration := $positive -}}
+  {{- if eq (include "polder.seconds" $duration) "0" -}}
+    {{- fail (printf "%s: it must be longer than 0" $key) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

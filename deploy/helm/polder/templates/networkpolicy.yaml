@@ -1,0 +1,24 @@
+{{- if .Values.networkPolicy.enabled }}
+{{- $servers := list (dict "key" "app.kubernetes.io/component" "operator" "In" "values" (list "node" "gateway")) }}
+{{- $release := dict "matchLabels" (include "polder.selector" (list .) | fromYaml) }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {{- include "polder.metadata" (list . "" "node") | nindent 2 }}
+spec:
+  podSelector: {{- toYaml $release | nindent 4 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 8379}]
+      from:
+        - podSelector: {{- merge (dict "matchExpressions" $servers) $release | toYaml | nindent 12 }}
+    - ports: [{port: 9379}]
+      from: {{- concat (list (dict "podSelector" $release)) .Values.networkPolicy.monitoring | toYaml | nindent 8 }}
+    {{- /* An empty `from` would admit everybody. */}}
+    {{- with .Values.networkPolicy.clients }}
+    - ports:
+        {{- range (include "polder.clientPorts" $ | fromYaml).ports }}
+        - port: {{ .port }}
+        {{- end }}
+      from: {{- toYaml . | nindent 8 }}
+    {{- end }}
+{{- end }}
