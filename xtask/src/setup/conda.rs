@@ -10,6 +10,8 @@ use std::process::Stdio;
 pub const COMPOSE: Package = Package { folder: "compose-2.40", spec: "docker-compose==2.40.1" };
 pub const COREDNS: Package = Package { folder: "coredns-1.8", spec: "coredns==1.8.4" };
 pub const KUBECTL: Package = Package { folder: "kubectl-1.34", spec: "kubernetes-client==1.34.3" };
+pub const HELM_3: Package = Package { folder: "helm-3.19", spec: "kubernetes-helm==3.19.0" };
+pub const HELM_4: Package = Package { folder: "helm-4.2", spec: "kubernetes-helm==4.2.0" };
 pub const KUBERNETES: Package = Package { folder: "kubernetes-1.34", spec: "kubernetes-server==1.34.3" };
 pub const MINIO: Package = Package { folder: "minio-2025", spec: "minio-server==2025.01.20.14.49.07" };
 pub const REDIS_7_2: Package = Package { folder: "redis-7.2", spec: "redis-server==7.2.11" };

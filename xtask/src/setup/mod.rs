@@ -33,6 +33,8 @@ pub enum Need {
     Valkey91,
     /// MinIO, from conda-forge.
     Minio,
+    /// Helm 3 and Helm 4, from conda-forge.
+    Helm,
     /// Vault, from conda-forge.
     Vault,
     /// A Python environment with moto, a local AWS KMS.
@@ -149,6 +151,7 @@ fn provide(need: Need) -> Outcome {
         Need::Valkey91 => conda::VALKEY_9_1.install(),
         Need::Docker => conda::COMPOSE.install(),
         Need::Minio => conda::MINIO.install(),
+        Need::Helm => conda::HELM_3.install().and_then(|()| conda::HELM_4.install()),
         Need::Vault => conda::VAULT.install(),
         Need::Moto => downloads::KMS.create(),
         Need::OtlpMessages => downloads::OTLP.create(),

@@ -104,6 +104,7 @@ pub const PARTS: &[Part] = &[
     gate("backups", Py("backups"), &[PythonClients, Binary], "backups into folders: failover, retention, a gap, damage, wrong keys"),
     gate("restore", Py("restore"), &[PythonClients, Binary], "restores into a namespace and a new cluster; refusals, kills, revisions"),
     gate("import-aof", Py("import_aof"), &[PythonClients, Redis, Binary], "append-only files import as Redis loads them"),
+    gate("chart", Py("chart"), &[Helm, Binary], "the Helm chart renders, and wrong values fail with their name"),
     gate("export", Py("export"), &[PythonClients, Redis, Binary], "RDB exports load in Redis; their limits, refusals and logins"),
     gate("tcl-quick", Py("tcl quick"), &[Tcl, ValkeySource, Binary], "Valkey's own tests that do not depend on timing"),
 
@@ -170,6 +171,8 @@ pub const PARTS: &[Part] = &[
     long("kubernetes", Py("kubernetes"), &[Kubernetes, Binary], "a kube-apiserver loses no object in restarts"),
     long("kube-harness", Py("kube_harness"), &[Root, KubernetesCluster, Curl, Python],
         "the Kubernetes cluster of the tests works, and leaves nothing behind"),
+    long("helm", Py("helm"), &[Root, Docker, KubernetesCluster, Helm, Binary],
+        "the chart and its controller scale, upgrade and repair a cluster under load"),
     long("secure-hosts", Py("secure_hosts"), &[Root, Namespaces, PythonClients, Etcd, Kubernetes, Binary],
         "three hosts from polder init; their links carry no plain text"),
     long("placement", Py("placement"), &[PythonClients, Binary], "a lost node, a drain and a lost zone, under load"),

@@ -1,0 +1,166 @@
+"""The Helm chart without a cluster: it renders alike with Helm 3 and 4, its settings are Polder's, and wrong values are named."""
+
+import json
+import re
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from .harness import conda
+from .harness.cluster import BINARY, ROOT
+from .harness.helm import CHART, HELM_3, HELM_4, set_flags
+from .harness.report import Report, main
+
+# The settings that the chart or a pod's entry point sets, and users therefore cannot.
+RESERVED = r"node|role|cluster|data_dir|advertise_host|zone|region|join\..*|listen\..*|tls\.(cert|key|ca)|auth\.root_password_file"
+EVERYTHING = {
+    "autoscaling.enabled": True,
+    "tls.source": "certManager",
+    "tls.extraHosts": ["db.example", "192.0.2.1"],
+    "encryption.existingSecret": "keys",
+    "backup": {"destination": "/var/backups/polder/a", "existingClaim": "shared", "existingSecret": "s3"},
+    "service.extraPorts": [{"name": "shop", "port": 6400}],
+    "metrics": {"serviceMonitor": {"enabled": True, "labels": {"release": "prom"}}, "rules": {"enabled": True}},
+    "image": {
+        "repository": "registry.example:5000/team/polder",
+        "digest": "sha256:" + "0" * 64,
+        "pullSecrets": ["pull"],
+    },
+    "nodes": {"antiAffinity": "required", "tolerations": [{"operator": "Exists"}]},
+    "podLabels": {"team": "db"},
+    "extraEnv": [{"name": "A", "value": "b"}],
+    "listenAddress": "::",
+}
+LEAST = {
+    "replicas": 1,
+    "replicationFactor": 1,
+    "tls": {"source": "existing", "nodeSecret": "node", "rootSecret": "root"},
+    **{f"{part}.enabled": False for part in ("gateways", "zones", "networkPolicy", "disruptionBudget")},
+}
+SETTINGS = {
+    "raft.tick": "20ms",
+    "limits.worker_queue": 2_000_000,
+    "http.allowed_hosts": ["a.example", "b.example"],
+    "oidc.scopes": "$(A): #",
+}
+# The last value of each is the one that the message must name.
+WRONG = [
+    {"replica": 3},
+    {"replicas": "three"},
+    {"replicas": 0},
+    {"replicas": 2},
+    {"replicationFactor": 8},
+    {"image.tag": 1.0},
+    {"image.repository": "polder:0.1.0"},
+    {"persistence.size": "10 GB"},
+    {"upgrade.minReady": 10},
+    {"upgrade.readyTimeout": "0s"},
+    {"upgrade.finalize": True},
+    {"nodes.resources.limits.memory": "1GB"},
+    {"autoscaling.enabled": True, "autoscaling.maxReplicas": 2},
+    {"gateways.autoscaling.maxReplicas": 1},
+    {"tls.source": "none"},
+    {"tls.source": "existing", "tls.nodeSecret": ""},
+    {"tls.issuerRef": {"name": "ca"}},
+    {"tls.extraHosts": ["db.example:6379"]},
+    {"backup.destination": "gs://bucket"},
+    {"backup.destination": "/tmp"},
+    {"settings.raft.tik": "20ms"},
+    {"settings.listen.redis": "0.0.0.0:1"},
+    {"fullnameOverride": "a" * 41},
+]
+
+
+def helm(version: str, *words: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run([conda.program(version, "helm"), *words], capture_output=True, text=True, check=False)
+
+
+def template(version: str, values: dict[str, Any]) -> subprocess.CompletedProcess[str]:
+    return helm(version, "template", "db", str(CHART), "--kube-version=1.34.0", *set_flags(values))
+
+
+def kinds(manifest: str) -> set[str]:
+    return set(re.findall(r"^kind: (\w+)$", manifest, re.MULTILINE))
+
+
+def leaves(tree: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    for key, value in tree.items():
+        yield from leaves(value, f"{prefix}{key}.") if isinstance(value, dict) else [(prefix + key, value)]
+
+
+def polder(*words: str | Path) -> subprocess.CompletedProcess[str]:
+    return subprocess.run([BINARY, *words], capture_output=True, text=True, check=False)
+
+
+def rendering(report: Report, version: str) -> None:
+    for name, values in (("default", {}), ("all", EVERYTHING), ("the fewest", LEAST)):
+        linted = helm(version, "lint", "--strict", str(CHART), *set_flags(values))
+        report.check(f"{version}: lint with {name} values", linted.returncode == 0, linted.stdout + linted.stderr)
+    least, default, everything = (kinds(template(version, values).stdout) for values in (LEAST, {}, EVERYTHING))
+    optional = {"HorizontalPodAutoscaler", "PodDisruptionBudget", "NetworkPolicy", "ClusterRole", "ClusterRoleBinding"}
+    report.equal(f"{version}: what can be turned off", default - least, optional)
+    report.equal(
+        f"{version}: what can be turned on",
+        everything - default,
+        {"Certificate", "Issuer", "ServiceMonitor", "PrometheusRule"},
+    )
+    report.equal(
+        f"{version}: rendering twice gives the same", template(version, {}).stdout, template(version, {}).stdout
+    )
+
+
+def wrong_values(report: Report, version: str) -> None:
+    for values in WRONG:
+        done, name = template(version, values), list(values)[-1]
+        is_named = name in done.stderr.replace("/", ".")
+        report.check(
+            f"{version}: {json.dumps(values)} fails with its name", done.returncode != 0 and is_named, done.stderr
+        )
+
+
+def settings(report: Report) -> None:
+    known = [name for name, _ in leaves(json.loads(polder("config", "print-default", "--json").stdout)["settings"])]
+    listed = set((CHART / "files/settings.txt").read_text().split())
+    report.equal(
+        "files/settings.txt lists Polder's settings",
+        listed ^ {n for n in known if not re.fullmatch(RESERVED, n)},
+        set(),
+    )
+    manifest = template(HELM_4, {f"settings.{name}": value for name, value in SETTINGS.items()}).stdout
+    arguments = re.findall(r'^ +- ("?--set=.*)$', manifest[manifest.index("kind: StatefulSet") :], re.MULTILINE)
+    # Kubernetes turns $$ into $.
+    arguments = [(json.loads(word) if word.startswith('"') else word).replace("$$", "$") for word in arguments]
+    with tempfile.TemporaryDirectory() as folder:
+        polder("cert", "ca", "--dir", folder)
+        polder("cert", "node", "db.example", "--dir", folder)
+        Path(folder, "password").write_text("a long password")
+        files = {
+            "tls/tls.crt": "node.crt",
+            "tls/tls.key": "node.key",
+            "tls/ca.crt": "ca.crt",
+            "root/password": "password",
+        }
+        for mounted, name in files.items():
+            arguments = [word.replace(f"/etc/polder/{mounted}", f"{folder}/{name}") for word in arguments]
+        checked = polder("config", "check", "--json", "--set=advertise_host=db.example", *arguments)
+    report.check("Polder accepts the pods' settings in protected mode", checked.returncode == 0, checked.stderr)
+    effective = dict(leaves(json.loads(checked.stdout)["settings"]))
+    report.equal("the user's settings arrive unchanged", {name: effective[name] for name in SETTINGS}, SETTINGS)
+
+
+def body(report: Report) -> None:
+    for version in (HELM_3, HELM_4):
+        rendering(report, version)
+        wrong_values(report, version)
+    settings(report)
+    rules = [path.read_text() for path in (CHART / "files/alerts.yml", ROOT / "deploy/prometheus/alerts.yml")]
+    report.check("files/alerts.yml is a copy of deploy/prometheus/alerts.yml", rules[0] == rules[1], "copy it again")
+    version = polder("--version").stdout.split()[1]
+    versions = re.findall(r'^(?:version|appVersion): "?([^"\n]+)', (CHART / "Chart.yaml").read_text(), re.MULTILINE)
+    report.equal("the chart has Polder's version", versions, [version] * 2)
+
+
+if __name__ == "__main__":
+    main("chart", body)
