@@ -8,6 +8,8 @@ name: polder
 
 x-container: &container
   image: ${POLDER_IMAGE:-polder:0.1.0}
+  # The service init provides the image for all.
+  pull_policy: never
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -44,7 +46,8 @@ services:
   # Creates the CA and the password once, and exits.
   init:
     <<: *container
-    # Used only if the image is missing.
+    # A missing image is pulled, or else built.
+    pull_policy: missing
     build: {context: ../.., dockerfile: deploy/docker/Dockerfile}
     command: [container, prepare, --export-ca, /export/ca.crt]
     environment:

@@ -17,6 +17,7 @@ from .harness.setup import Shell
 
 LISTENERS = ("redis", "redis_cluster", "peer", "http", "etcd")
 FAILED, USAGE = 1, 2
+PLAIN_TEXT = {"POLDER_TLS_CLIENTS": "prefer"}
 
 
 class Container:
@@ -90,7 +91,7 @@ def says(report: Report, name: str, outcome: tuple[int, str], code: int, *texts:
 
 def first_start(report: Report, node: Container) -> None:
     says(report, "health fails without a node", node.cli("health"), FAILED, str(node.ports["http"]), "not ready")
-    node.start()
+    node.start(**PLAIN_TEXT)
     password, trust = node.password(), node.trust()
     report.check("a password is generated and shown", len(password) == 32 and node.log().count(password) == 1)
     report.equal("a client without it is refused", node.call((), "PING"), "NOAUTH")
@@ -104,7 +105,7 @@ def first_start(report: Report, node: Container) -> None:
     )
     secrets = ["password", "default-password", "certs/ca.key", "certs/node.key"]
     report.equal("secrets are private", {stat.S_IMODE((node.volume / f).stat().st_mode) for f in secrets}, {0o600})
-    is_explained = "POLDER_TLS_CLIENTS=require" in node.log() and "protected mode is off" not in node.log()
+    is_explained = "may send it in plain text" in node.log() and "protected mode is off" not in node.log()
     report.check("the log says that plain text is accepted", is_explained, node.log())
     says(report, "a second container on the volume is refused", node.cli("container"), FAILED, "another container")
     report.equal("SIGTERM stops it cleanly", node.stop(), 0)
@@ -117,16 +118,24 @@ def first_start(report: Report, node: Container) -> None:
     report.equal("its certificate has its hosts", node.hosts(), {"localhost", "second", "db.example", "10.0.0.7"})
     node.restart()
     serial = node.certificate()["serialNumber"]
-    node.restart(POLDER_TLS_CLIENTS="require")
+    node.restart()
     report.equal("a certificate that fits is kept", node.certificate()["serialNumber"], serial)
-    report.check("with TLS required, probes cause no refusal", "refused" not in node.log(), node.log())
-    report.equal("and plain text is refused", node.call((password,), "PING"), "ERR")
+    report.check("probes cause no refusal", "refused" not in node.log(), node.log())
+    report.equal("by default, plain text is refused", node.call((password,), "PING"), "ERR")
+    report.check("and the log says how to allow it", "POLDER_TLS_CLIENTS=prefer" in node.log())
+    findings = json.JSONDecoder().raw_decode(node.cli("doctor", "--json")[1])[0]["findings"]
+    # The others depend on the machine.
+    serious = {finding["check"] for finding in findings if finding["severity"] != "info"} - {
+        "low-disk",
+        "low-file-limit",
+    }
+    report.equal("polder doctor finds nothing unsafe", serious, set())
     node.stop()
 
 
 def passwords(report: Report, node: Container) -> None:
     def accepted(*logins: tuple[str, ...]) -> list[bool]:
-        return [node.call(login, "PING") == "PONG" for login in logins]
+        return [node.call(login, "PING", tls=node.trust()) == "PONG" for login in logins]
 
     first, second, file = "pässword $1 'one'", "the second one", node.shell.folder / "password.txt"
     node.start(POLDER_PASSWORD=first)
@@ -264,7 +273,6 @@ def cluster(report: Report, shell: Shell) -> None:
         [n.call((password,), "INCR", "k", tls=trust) for n in nodes],
         [1, 2, 3],
     )
-    report.equal("a cluster requires TLS", first.call((password,), "PING"), "ERR")
     report.equal("nothing changed the secrets", {path: path.read_bytes() for path in before}, before)
 
     file = shell.folder / "token"

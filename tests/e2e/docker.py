@@ -68,7 +68,7 @@ def single_node(report: Report, engine: Engine) -> None:
         )
         wait_healthy(engine, "polder")
 
-    start(*HARDENED)
+    start("--env", "POLDER_TLS_CLIENTS=prefer", *HARDENED)
     password = re.search(r"Generated password: (\w+)", engine.logs("polder"))[1]
     report.equal(
         "redis-cli with the password from the log", engine.run("redis-cli", "-a", password, "SET", "k", "v"), "OK"
@@ -86,7 +86,8 @@ def single_node(report: Report, engine: Engine) -> None:
     report.equal("docker stop ends it cleanly", engine.inspect("polder")["State"]["ExitCode"], 0)
     engine.docker("rm", "polder")
 
-    start("--env", "POLDER_TLS_CLIENTS=require", "--env", "POLDER_ADVERTISE_HOST=db.example")
+    start("--env", "POLDER_ADVERTISE_HOST=db.example")
+    report.check("by default it requires TLS", "requires TLS" in engine.attempt("redis-cli", "PING").stdout)
     read = engine.run("redis-cli", "--tls", "--cacert", ca, "-a", password, "GET", "k")
     report.equal("a new container has the same CA, password and data", read, "v")
     report.check("and does not show the password", password not in engine.logs("polder"))
@@ -234,8 +235,11 @@ def host_clients(report: Report, cluster: Project) -> None:
     client = cluster.cluster_client()
     report.check("redis-py's cluster client writes", all(client.set(f"c:{n}", n) for n in range(200)))
     report.equal("etcdctl", cluster.etcdctl(2380, "put", "e", "v"), "OK")
-    members = json.loads(cluster.etcdctl(2379, "endpoint", "status", "--cluster", "--write-out", "json"))
-    report.equal("and it reaches every member", len(members), 3)
+    members = json.loads(cluster.etcdctl(2379, "member", "list", "--write-out", "json"))["members"]
+    urls = sorted(url for member in members for url in member["clientURLs"])
+    report.equal(
+        "its member list has the published ports", urls, [f"https://127.0.0.1:{p}" for p in (2379, 2380, 2381)]
+    )
     findings = json.loads(cluster.polder("doctor", "--json", "--fail-on", "critical"))["findings"]
     report.note(f"polder doctor finds: {sorted({finding['check'] for finding in findings})}")
 
@@ -349,8 +353,8 @@ def limits(report: Report, engine: Engine) -> None:
         cluster.up(*cluster.with_overrides(dict.fromkeys(REDIS_PORTS, LIMITS)))
         benchmark = ["redis-benchmark", "--tls", "--cacert", cluster.ca, "-a", cluster.password, "--csv", "-c", 50]
         for name, options in [
-            ("values of 4 KiB", ("-t", "set,get", "-d", 4096, "-n", 80_000, "-r", 1_000_000, "-P", 8)),
-            ("small values", ("-t", "set,get", "-d", 64, "-n", 20_000, "-r", 1_000_000)),
+            ("values of 4 KiB", ("-t", "set,get", "-d", 4096, "-n", 160_000, "-r", 100_000, "-P", 8)),
+            ("small values", ("-t", "set,get", "-d", 64, "-n", 20_000, "-r", 1000)),
             ("counters", ("-t", "incr", "-n", 20_000)),
         ]:
             done = engine.attempt(*benchmark, *options)
@@ -359,7 +363,7 @@ def limits(report: Report, engine: Engine) -> None:
             report.check(f"{name}: no error within 256 MiB and half a core", is_clean, done.stderr)
             report.note(f"{name}: " + ", ".join(f"{rate} {command}/s" for command, rate in rates.items()))
         report.equal("the counter is exact", cluster.redis_cli("-p", 6381, "GET", "counter:__rand_int__"), "20000")
-        report.check("the values exceed the limit", int(cluster.redis_cli("DBSIZE")) - 20_001 > 256 * 2**20 / 4096)
+        report.check("the values exceed the limit", int(cluster.redis_cli("DBSIZE")) - 1001 > 256 * 2**20 / 4096)
         for node in REDIS_PORTS:
             found = engine.inspect(f"polder-{node}-1")
             state, given = found["State"], found["HostConfig"]

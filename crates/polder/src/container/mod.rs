@@ -9,8 +9,8 @@
 //!   users       the default user's password, and a token for Prometheus
 //! ```
 //!
-//! Invariants: a setting that the user wrote is never overridden. No port serves a client without a login unless the user turns
-//! that off. An existing CA is never replaced. A password is printed only by the start that generated it.
+//! Invariants: a setting that the user wrote is never overridden. Every port needs TLS and a login unless the user turns
+//! one off. An existing CA is never replaced. A password is printed only by the start that generated it.
 
 mod certs;
 mod password;
@@ -94,7 +94,7 @@ fn run_node(args: &ContainerArgs) -> Result<ExitCode, Failure> {
         users::share_password_with_default(&root, health::reachable(config.listen.http), &volume)?;
     }
     if let Some(certificate) = certificate {
-        print(&tls_lines(config.tls.clients));
+        print(connection_hints(config.tls.clients));
         certificate.keep_renewed();
     }
     Ok(start::serve(config))
@@ -129,13 +129,17 @@ fn password_line(generated: Option<&str>) -> String {
     })
 }
 
-fn tls_lines(mode: TlsMode) -> String {
-    let rule = match mode {
-        TlsMode::Off => return String::new(),
-        TlsMode::Allow | TlsMode::Prefer => "Clients may use TLS or plain text",
-        TlsMode::Require => "Clients must use TLS",
-    };
-    format!("{rule}. `polder container ca` prints the CA to trust.\n")
+fn connection_hints(mode: TlsMode) -> &'static str {
+    match mode {
+        TlsMode::Off => "",
+        TlsMode::Allow | TlsMode::Prefer => "Clients may use TLS or plain text. `polder container ca` prints the CA.\n",
+        TlsMode::Require => {
+            "Clients must use TLS:\n\n    \
+             docker exec CONTAINER polder container ca > ca.crt\n    \
+             redis-cli --tls --cacert ca.crt -a PASSWORD\n\n\
+             To accept plain text too, as on your own machine, start the container with POLDER_TLS_CLIENTS=prefer.\n"
+        }
+    }
 }
 
 fn ca_text(volume: &Volume) -> Result<String, Failure> {

@@ -11,8 +11,8 @@ use std::path::PathBuf;
 
 /// The beginning of the node's warning about `protected_mode = false`.
 const UNPROTECTED: &str = "protected mode is off";
-const PLAIN_TEXT: &str = "clients need a login, but may send it in plain text; set POLDER_TLS_CLIENTS=require unless \
-                          the network between them and this node is private";
+const PLAIN_TEXT: &str = "clients need a login, but may send it in plain text; remove POLDER_TLS_CLIENTS unless the \
+                          network between them and this node is private";
 
 /// What the container adds to the user's settings.
 pub struct Plan {
@@ -30,10 +30,9 @@ impl Plan {
     pub fn new(args: &ConfigArgs, volume: &Volume, written: &Written) -> Result<Plan, Failure> {
         let is_set = |key| written.get(key).is_some();
         let joins = is_set("join.address") || is_set("join.token");
-        let has_peers = written.peer_count() > 1;
         let issues_certificate = !is_set("tls.cert") && (volume.shares_secrets() || !joins);
         let uses_tls_with_peers = !written.get("tls.peers").is_some_and(|mode| mode.eq_ignore_ascii_case("off"));
-        if has_peers && issues_certificate && uses_tls_with_peers && !volume.shares_secrets() {
+        if written.peer_count() > 1 && issues_certificate && uses_tls_with_peers && !volume.shares_secrets() {
             let remedy = "create it with `polder container prepare`, mount that volume in every node and name it in \
                           POLDER_SECRETS; or give each node POLDER_TLS_CERT, POLDER_TLS_KEY and POLDER_TLS_CA";
             return Err(Failure::usage(format!("the nodes of a cluster need one CA\n    {remedy}")));
@@ -47,9 +46,8 @@ impl Plan {
 
         let text = |path: PathBuf| path.to_string_lossy().into_owned();
         let mut assumed = vec![("auth.required", "true".to_owned()), ("data_dir", text(volume.data()))];
-        let is_alone = !joins && !has_peers;
         // Such a node is reached through ports published on its host, and no other node can find it.
-        let is_local = is_alone && written.peer_count() == 0 && !is_set("advertise_host");
+        let is_local = !joins && written.peer_count() == 0 && !is_set("advertise_host");
         assumed.extend(is_local.then(|| ("advertise_host", "127.0.0.1".to_owned())));
         assumed.extend(listeners(is_local));
         if issues_certificate {
@@ -59,7 +57,6 @@ impl Plan {
                 [("tls.ca", CA_CERT), ("tls.ca_key", CA_KEY), ("tls.crl", CRL)]
                     .map(|(key, file)| (key, text(ca.join(file)))),
             );
-            assumed.extend(is_alone.then(|| ("tls.clients", "prefer".to_owned())));
         }
         let keeps_password = !is_set("auth.root_password_file");
         assumed.extend(keeps_password.then(|| ("auth.root_password_file", text(volume.password()))));
@@ -87,7 +84,7 @@ impl Plan {
         sources
     }
 
-    /// Whether the only thing that protected mode would refuse is a password in plain text.
+    /// Whether the user chose to allow plain text, and protected mode would refuse nothing else.
     fn accepts_plain_logins(&self, config: &Config) -> bool {
         let is_peer_port_safe = config.tls.peers == TlsMode::Require || config.listen.peer.ip().is_loopback();
         !self.is_protection_written
