@@ -220,6 +220,10 @@ def mistakes(report: Report, node: Container) -> None:
             USAGE,
             "protected_mode",
         )
+    node.start(POLDER_AUTH_REQUIRED="false", POLDER_PROTECTED_MODE="false", POLDER_TLS_CLIENTS="off")
+    report.equal("with it, a node serves without a login", node.call((), "PING"), "PONG")
+    report.check("and warns", "protected mode is off" in node.log())
+    node.stop()
     (node.volume / "engine").mkdir()
     says(report, "the data of `polder start` are not passed over", node.cli("container"), USAGE, "POLDER_DATA_DIR")
 

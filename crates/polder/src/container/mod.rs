@@ -90,7 +90,8 @@ fn run_node(args: &ContainerArgs) -> Result<ExitCode, Failure> {
 
     let root = root_connection(&config);
     profile::make_current(&volume.profiles(), "container", &root)?;
-    if !plan.joins {
+    // The users of a cluster that exists are not this node's to set up.
+    if config.auth.required && !plan.joins {
         users::share_password_with_default(&root, health::reachable(config.listen.http), &volume)?;
     }
     if let Some(certificate) = certificate {
