@@ -1,9 +1,11 @@
+# The gate: on every push and pull request, and before a release.
 name: ci
 
 on:
   push:
-    branches: [main]
+    branches: ["**"]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read
@@ -14,12 +16,18 @@ concurrency:
 
 jobs:
   test:
-    runs-on: ubuntu-latest
-    # Debian 12: the packages that the tests compare with are Debian's.
-    container: rust:1.95-bookworm
+    runs-on: ubuntu-24.04
+    container:
+      # Debian 12: the packages that the tests compare with are Debian's.
+      image: rust:1.95-bookworm
+      # The tests kill supervisors, whose children need a parent that reaps them.
+      options: --init
     timeout-minutes: 85
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
       - uses: actions/cache@v4
         with:
           path: |
@@ -28,6 +36,5 @@ jobs:
             target
           key: ci-${{ hashFiles('Cargo.lock', 'tests/requirements*.txt') }}
           restore-keys: ci-
-      - run: rustup component add rustfmt clippy
       - name: cargo xtask test
         run: .ci/run

@@ -31,6 +31,7 @@ COMMON_FILES = [
     "bin/polder",
     "lib/systemd/system/polder.service",
     "share/bash-completion/completions/polder",
+    "share/doc/polder/CHANGELOG.md",
     "share/doc/polder/THIRD-PARTY-LICENSES",
     "share/fish/vendor_completions.d/polder.fish",
     "share/man/man1/polder.1*",

@@ -59,7 +59,7 @@ pub fn run(options: &Options) -> Outcome<String> {
 }
 
 /// Fails before a build of many minutes would.
-fn require_engine() -> Outcome {
+pub fn require_engine() -> Outcome {
     package::require("docker", "docker.io")?;
     let asked = command("docker", ["version"]).output().map_err(|error| format!("docker: {error}"))?;
     if asked.status.success() {

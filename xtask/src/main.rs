@@ -9,6 +9,7 @@
 //!   bench    the tables of docs/benchmarks.md, measured beside redis-server and etcd
 //!   package  a tarball and a Debian package
 //!   image    the container image
+//!   release  all artifacts of a release, their signatures, and publishing
 //! ```
 //!
 //! Invariants: `test` and `verify` write only to `.cache`, the target folder and temporary folders; only `setup` installs
@@ -21,10 +22,12 @@ mod lints;
 mod modules;
 mod mutants;
 mod package;
+mod release;
 mod setup;
 mod shell;
 mod sources;
 mod test;
+mod workflows;
 
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;
@@ -54,6 +57,10 @@ enum Task {
     Package(package::Options),
     /// Build the container image
     Image(image::Options),
+    /// Make, sign and publish the artifacts of a release
+    Release(release::Options),
+    /// Print the long parts as the jobs of the nightly workflow, in JSON
+    NightlyJobs,
 }
 
 fn main() -> ExitCode {
@@ -66,6 +73,8 @@ fn main() -> ExitCode {
         Task::Bench(options) => bench::run(&options),
         Task::Package(options) => package::run(&options),
         Task::Image(options) => image::run(&options).map(|tag| println!("{tag}")),
+        Task::Release(options) => release::run(&options),
+        Task::NightlyJobs => test::nightly::print_jobs(),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

@@ -57,6 +57,14 @@ struct Release {
     timestamp: String,
 }
 
+impl Options {
+    /// Both packages of a program that is already built.
+    pub fn of_binary(binary: &Path, out: &Path) -> Options {
+        let format = Format::value_variants().to_vec();
+        Options { profile: String::new(), binary: Some(binary.to_owned()), format, out: Some(out.to_owned()) }
+    }
+}
+
 /// Builds the packages and `SHA256SUMS`, and prints their paths.
 pub fn run(options: &Options) -> Outcome {
     options.format.iter().flat_map(|format| format.tools()).try_for_each(|(tool, package)| require(tool, package))?;
@@ -193,6 +201,7 @@ fn install(release: &Release, prefix: &Path, installed_at: &str, zsh_folder: &st
     let unit = read("deploy/systemd/polder.service")?.replace("=/usr/bin/", &format!("={installed_at}/bin/"));
     write(&prefix.join("lib/systemd/system/polder.service"), unit)?;
     copy(&root().join("docs/install.md"), &prefix.join("share/doc/polder/install.md"))?;
+    copy(&root().join("CHANGELOG.md"), &prefix.join("share/doc/polder/CHANGELOG.md"))?;
     write(&prefix.join("share/doc/polder/THIRD-PARTY-LICENSES"), licenses::third_party()?)?;
     for file in MONITORING_FILES {
         copy(&root().join("deploy").join(file), &prefix.join("share/polder").join(file))?;
@@ -217,7 +226,7 @@ fn library_dependencies(stage: &Path, binary: &Path) -> Outcome<String> {
 }
 
 /// A pre-release sorts before its release: SemVer writes that with `-`, Debian with `~`.
-fn debian_version(version: &str) -> String {
+pub fn debian_version(version: &str) -> String {
     version.replace('-', "~")
 }
 
@@ -247,7 +256,7 @@ impl Drop for Stage {
     }
 }
 
-fn read(path: &str) -> Outcome<String> {
+pub fn read(path: &str) -> Outcome<String> {
     let path = root().join(path);
     fs::read_to_string(&path).map_err(at(&path))
 }

@@ -3,7 +3,7 @@
 //! how to get it.
 
 pub mod builds;
-mod conda;
+pub mod conda;
 pub mod downloads;
 mod packages;
 
@@ -95,6 +95,10 @@ pub enum Need {
     EtcdClientSuite,
     /// The tests of Valkey 8.1.
     ValkeySource,
+    /// actionlint and shellcheck, from conda-forge.
+    Actionlint,
+    /// cosign from conda-forge, skopeo, and a registry to push to.
+    ReleaseTools,
     /// `cargo deny`.
     CargoDeny,
     /// `cargo fuzz` and a nightly toolchain.
@@ -173,6 +177,8 @@ fn provide(need: Need) -> Outcome {
         Need::ClientSuites => network_namespace().and_then(|()| downloads::client_suites()),
         Need::EtcdClientSuite => downloads::etcd_client_suite(),
         Need::ValkeySource => downloads::valkey_source(),
+        Need::Actionlint => conda::ACTIONLINT.install().and_then(|()| conda::SHELLCHECK.install()),
+        Need::ReleaseTools => conda::COSIGN.install(),
         Need::CargoDeny => require(is_installed("cargo-deny"), "run `cargo install --locked cargo-deny`"),
         Need::CargoFuzz => {
             require(succeeds(&mut nightly_cargo("--version")), "run `rustup toolchain install nightly`")?;

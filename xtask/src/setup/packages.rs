@@ -31,6 +31,9 @@ fn packages_of(need: Need) -> &'static [Package] {
         Need::UnicodeData => &[("unicode-data", UNICODE_DATA)],
         Need::Curl => &[("curl", "curl"), ("openssl", "openssl")],
         Need::Packages => &[("dpkg-dev", "dpkg-shlibdeps")],
+        Need::ReleaseTools => {
+            &[("docker-registry", "docker-registry"), ("dpkg-dev", "dpkg-shlibdeps"), ("skopeo", "skopeo")]
+        }
         Need::Browser => &[("chromium", "chromium")],
         Need::BullMq | Need::OidcProvider | Need::WebTools => &[("nodejs", "node"), ("npm", "npm")],
         Need::JobQueues => &[("ruby-sidekiq", "sidekiq")],

@@ -2,6 +2,7 @@
 //!
 //! Invariants: every selected part either runs or fails; none is skipped, and none is run a second time.
 
+pub mod nightly;
 mod parts;
 mod runners;
 mod summary;

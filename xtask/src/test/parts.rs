@@ -4,7 +4,7 @@ use super::runners;
 use crate::setup::Need::{self, *};
 use crate::setup::builds;
 use crate::shell::Outcome;
-use crate::{architecture, lints, modules, mutants, sources};
+use crate::{architecture, lints, modules, mutants, sources, workflows};
 use Body::{Check, Nemesis as Faults, Python as Py, Simulator};
 
 /// When a part runs without being named.
@@ -59,6 +59,7 @@ pub const PARTS: &[Part] = &[
     gate("ruff", Check(&[lints::ruff, lints::ruff_format]), &[Ruff], "lints and format of Python files"),
     gate("console-lint", Check(&[lints::console_types, lints::console_lints, lints::console_format]), &[WebTools],
         "types, lints and format of the console's files"),
+    gate("workflows", Check(&[workflows::lint, workflows::commands]), &[Actionlint], "actionlint on the GitHub workflows"),
     gate("clippy", Check(&[lints::clippy]), &[], "lints of all Rust targets"),
     gate("build", Check(&[builds::tests]), &[], "the one optimised build: the binary and all Rust tests"),
     gate("unit", Check(&[runners::rust_tests]), &[TestBinaries], "all Rust tests"),
@@ -183,6 +184,8 @@ pub const PARTS: &[Part] = &[
     long("install", Py("install"), &[Redis, UnicodeData, Packages], "the tarball, the .deb and cargo install"),
     long("docker", Py("docker"), &[Root, Docker, PythonClients, Redis, Etcd, Curl, PrometheusServer, Binary],
         "the image and Compose under a real engine: faults, monitoring, 256 MiB and half a core"),
+    long("release-artifacts", Py("release_artifacts"), &[Root, Docker, Helm, ReleaseTools, Curl, Binary],
+        "a release is made, signed, verified, and pushed to a registry"),
     long("migration-full", Py("migration full-disk"), &[Root, Binary], "an engine that cannot be migrated for lack of space"),
     long("traces-mixed", Py("traces mixed"), &[OtlpMessages, Binary, OldBinary], "tracing beside a node of the last release"),
     long("upgrade", Py("upgrade"), &[Binary, OldBinary], "a rolling upgrade from the last release, under load"),
