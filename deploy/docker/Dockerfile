@@ -39,6 +39,7 @@ RUN set -eu; \
         dpkg-query --status "$package" > "var/lib/dpkg/status.d/$package"; \
         install -D --mode 644 "/usr/share/doc/$package/copyright" "usr/share/doc/$package/copyright"; \
     done; \
+    gzip --best --no-name usr/share/doc/polder/*; \
     echo 'hosts: files dns' > etc/nsswitch.conf; \
     echo 'polder:x:10001:10001:Polder:/var/lib/polder:/sbin/nologin' > etc/passwd; \
     echo 'polder:x:10001:' > etc/group; \

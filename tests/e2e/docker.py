@@ -55,7 +55,7 @@ def image(report: Report, engine: Engine) -> None:
     files = set(engine.run("sh", "-c", "docker export files | tar --list").split())
     programs = {file for file in files if re.search(r"bin/.", file)}
     report.equal("its only program is polder", programs, {"usr/local/bin/polder"})
-    wanted = {"etc/ssl/certs/ca-certificates.crt", "usr/share/doc/polder/THIRD-PARTY-LICENSES"}
+    wanted = {"etc/ssl/certs/ca-certificates.crt", "usr/share/doc/polder/THIRD-PARTY-LICENSES.gz"}
     report.check("it has the public CAs and the licences", wanted <= files, files)
 
 
