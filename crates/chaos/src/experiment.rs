@@ -66,7 +66,7 @@ impl Experiment<'_> {
     /// # Errors
     /// The clients could not be started, so no fault was injected. Later failures are in the report.
     pub fn run(&mut self, plan: &Plan) -> Result<Report, String> {
-        let mut record = Record::default();
+        let mut record = Record { prefix: self.target.endpoints().prefix.clone(), ..Record::default() };
         let ran = self.target.create_scratch().and_then(|()| self.first_writes());
         let ran = ran.and_then(|()| self.under_load(plan, &mut record));
         let deleted = self.delete_scratch(&record.subjects);

@@ -212,7 +212,7 @@ impl Run<'_> {
                 Err(violation) => {
                     let label = |fault: &Fired| (fault.began, fault.ended, format!("{}: {}", fault.kind, fault.what));
                     let faults: Vec<_> = faults.iter().map(label).collect();
-                    println!("{violation}\n{}", story(&violation, &subject.history, &faults).join("\n"));
+                    println!("{violation}\n{}", story(&violation, &subject.history, &faults, "").join("\n"));
                     summary.failures.push(format!("seed {}, {} nodes: {name}: {violation}", self.seed, self.nodes));
                 }
             }

@@ -138,7 +138,8 @@ impl Etcd {
         let body = http.rest(deadline)?;
         if status != 200 {
             let error = serde_json::from_slice::<ErrorBody>(&body);
-            let message = error.map_or_else(|_| format!("HTTP status {status}"), |error| error.message);
+            let foreign = || format!("HTTP status {status} {:.200}", String::from_utf8_lossy(&body).trim());
+            let message = error.map_or_else(|_| foreign(), |error| error.message);
             return Err(Failure::of(message, self.endpoints.etcd_server));
         }
         self.http = Some(http);

@@ -25,6 +25,8 @@ const WRITES_MIN: usize = 10;
 #[derive(Default)]
 pub(crate) struct Record {
     pub subjects: Vec<Subject>,
+    /// How all keys begin.
+    pub prefix: String,
     pub faults: Vec<Injected>,
     /// Each shard's name, and when it acknowledged the probes' writes.
     pub probes: Vec<(String, Vec<Mono>)>,
@@ -108,7 +110,7 @@ pub(crate) fn judge(plan: &Plan, record: &Record) -> Report {
     let mut workloads = Vec::new();
     for (subject, anomalies) in record.subjects.iter().zip(&anomalies) {
         let name = subject.workload.name();
-        let (violation, doubts) = check(subject, &record.faults);
+        let (violation, doubts) = check(subject, record);
         let has_anomalies = anomalies.as_ref().is_some_and(|found| !found.lost.is_empty() || !found.stale.is_empty());
         workloads.push(WorkloadReport {
             name,
@@ -150,7 +152,7 @@ pub(crate) fn judge(plan: &Plan, record: &Record) -> Report {
 }
 
 /// A workload's first violation, and the reasons why its history cannot pass.
-fn check(subject: &Subject, faults: &[Injected]) -> (Option<ViolationReport>, Vec<String>) {
+fn check(subject: &Subject, record: &Record) -> (Option<ViolationReport>, Vec<String>) {
     let mut doubts = Vec::new();
     let is_acknowledged_write = |one: &&Operation| Class::of(one) == Class::Acknowledged && is_write(one);
     let writes = subject.operations().iter().filter(is_acknowledged_write).take(WRITES_MIN).count();
@@ -166,12 +168,12 @@ fn check(subject: &Subject, faults: &[Injected]) -> (Option<ViolationReport>, Ve
         }
         Err(violation) => {
             let label = |fault: &Injected| format!("{} on {}", fault.name, fault.nodes.join(", "));
-            let faults: Vec<_> = faults.iter().map(|fault| (fault.began, fault.ended, label(fault))).collect();
+            let faults: Vec<_> = record.faults.iter().map(|fault| (fault.began, fault.ended, label(fault))).collect();
             let report = ViolationReport {
                 workload: violation.workload,
                 key: violation.key.as_ref().map(|key| String::from_utf8_lossy(key).into_owned()),
-                history: story(&violation, &subject.history, &faults),
-                message: violation.what,
+                history: story(&violation, &subject.history, &faults, &record.prefix),
+                message: violation.what.replace(&record.prefix, ""),
             };
             (Some(report), doubts)
         }

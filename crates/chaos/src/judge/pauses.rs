@@ -21,10 +21,10 @@ pub(super) fn outages(times: &[Mono], from: Mono, to: Mono) -> impl Iterator<Ite
     long.map(move |(start, end)| (start.max(from), end.min(to)))
 }
 
-/// The longest time within `from..to` in which some shard acknowledged no write.
+/// The longest time in which some shard acknowledged no write, of those that overlap `from..to`. It counts from the last write before it.
 pub(super) fn longest(probes: &Probes, from: Mono, to: Mono) -> Duration {
     let all = probes.iter().flat_map(|(_, times)| gaps(times, from, to));
-    all.map(|(start, end)| end.min(to).since(start.max(from))).max().unwrap_or_default()
+    all.map(|(start, end)| end.min(to).since(start)).max().unwrap_or_default()
 }
 
 /// The share of `from..to` in which no shard had an outage, rounded down to a thousandth.
@@ -64,6 +64,6 @@ mod tests {
     fn a_shard_that_never_returns_is_down_to_the_end() {
         let probes = [shard((1000, 99_000))];
         assert_eq!(availability(&probes, ms(2000), ms(12_000)), 0.0);
-        assert_eq!(longest(&probes, ms(2000), ms(12_000)), Duration::from_secs(10));
+        assert_eq!(longest(&probes, ms(2000), ms(12_000)), Duration::from_secs(11));
     }
 }

@@ -12,12 +12,17 @@ const CONTEXT: usize = 3;
 /// A fault that ended this shortly before the first operation is shown too.
 const AFTERMATH: Duration = Duration::from_secs(3);
 /// Characters shown of a request, and of its replies.
-const SHOWN_CHARS_MAX: usize = 160;
+const SHOWN_CHARS_MAX: usize = 120;
 
 /// One line for each operation and fault, in order of time. The operations that contradict each other are marked with `!`.
-/// A fault is its beginning, its end and a label.
+/// A fault is its beginning, its end and a label. Keys are shown without `prefix`.
 #[must_use]
-pub fn story(violation: &Violation, history: &[Operation], faults: &[(Mono, Mono, String)]) -> Vec<String> {
+pub fn story(
+    violation: &Violation,
+    history: &[Operation],
+    faults: &[(Mono, Mono, String)],
+    prefix: &str,
+) -> Vec<String> {
     let has_key =
         |at: &usize| history[*at].request.commands.iter().flatten().any(|w| Some(w) == violation.key.as_ref());
     let of_key: Vec<usize> = (0..history.len()).filter(has_key).collect();
@@ -30,7 +35,7 @@ pub fn story(violation: &Violation, history: &[Operation], faults: &[(Mono, Mono
     places.dedup();
     let line = |place: &usize| {
         let (operation, mark) = (history.get(*place)?, if violation.operations.contains(place) { '!' } else { ' ' });
-        Some((operation.invoked, format!("{mark} {}", show(operation))))
+        Some((operation.invoked, format!("{mark} {}", show(operation, prefix))))
     };
     let mut lines: Vec<(Mono, String)> = places.iter().filter_map(line).collect();
     let (from, to) = (lines.first().map_or(Mono(0), |line| line.0), lines.last().map_or(Mono(0), |line| line.0));
@@ -41,19 +46,19 @@ pub fn story(violation: &Violation, history: &[Operation], faults: &[(Mono, Mono
     lines.iter().map(|(at, line)| format!("{:8.3} s {line}", seconds(*at))).collect()
 }
 
-fn show(operation: &Operation) -> String {
+fn show(operation: &Operation, prefix: &str) -> String {
     let commands = &operation.request.commands;
     let is_etcd = commands.first().and_then(|words| words.first()).is_some_and(|name| name == "COORDINATE");
     let replies = match &operation.outcome {
         Outcome::Lost => "unknown".to_owned(),
         Outcome::Answered(replies) if is_etcd && !replies.iter().any(Reply::is_error) => "ok".to_owned(),
-        Outcome::Answered(replies) => join(replies.iter().map(show_reply), "; "),
+        Outcome::Answered(replies) => shorten(&join(replies.iter().map(show_reply), "; "), prefix),
     };
     let who =
         if operation.client.0 == u64::MAX { "final read".into() } else { format!("client {}", operation.client.0) };
     let took = operation.ended.since(operation.invoked).as_millis();
     let request = join(commands.iter().map(|words| if is_etcd { show_etcd(words) } else { show_words(words) }), "; ");
-    format!("{who}, node {}: {request} → {replies} ({took} ms)", operation.node)
+    format!("{who}, node {}: {} → {replies} ({took} ms)", operation.node, shorten(&request, prefix))
 }
 
 fn show_words(words: &[Bytes]) -> String {
@@ -82,9 +87,13 @@ fn show_reply(reply: &Reply) -> String {
     }
 }
 
-/// Joins, and cuts the middle out of a long result: collections differ at their ends.
 fn join(parts: impl Iterator<Item = String>, separator: &str) -> String {
-    let chars: Vec<char> = parts.collect::<Vec<_>>().join(separator).chars().collect();
+    parts.collect::<Vec<_>>().join(separator)
+}
+
+/// Cuts the middle out of a long text: collections differ at their ends.
+fn shorten(text: &str, prefix: &str) -> String {
+    let chars: Vec<char> = text.replace(prefix, "").chars().collect();
     if chars.len() <= SHOWN_CHARS_MAX {
         return chars.into_iter().collect();
     }

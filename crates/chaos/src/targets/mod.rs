@@ -114,9 +114,9 @@ impl Shard {
     }
 }
 
-/// How the keys of a run begin.
+/// How the keys of a run begin: with the random end of its name.
 fn key_prefix(run: &str) -> String {
-    format!("{SCRATCH_PREFIX}{run}:")
+    format!("{SCRATCH_PREFIX}{}:", run.rsplit('-').next().unwrap_or(run))
 }
 
 fn soon() -> Instant {

@@ -37,7 +37,7 @@ struct Fault {
 fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
     let text = match toml::Value::deserialize(deserializer)? {
         toml::Value::String(text) => text,
-        number => format!("{number}s"),
+        number => number.to_string(),
     };
     chaos_duration(&text).map(Some).map_err(|why| de::Error::custom(format!("{text:?} is not a valid duration: {why}")))
 }

@@ -51,9 +51,10 @@ fn conduct(args: &ChaosArgs, terminal: &Terminal) -> Result<ExitCode, Failure> {
     let plan = experiment.plan(&options).map_err(Failure::usage)?;
     let timeout = if args.local { setup::START_TIMEOUT } else { HEALTH_TIMEOUT };
     experiment.wait_until_healthy(timeout).map_err(|why| {
-        let hint = "if this machine reaches a node under another address than it announces, pass --address FROM=TO";
-        let why = why.replace("; ", "\n    ");
-        Failure::failed(format!("the cluster is not healthy, so nothing was done:\n    {why}\n    {hint}"))
+        let hint =
+            "\n    if this machine reaches a node under another address than it announces, pass --address FROM=TO";
+        let (why, hint) = (why.replace("; ", "\n    "), if args.local { "" } else { hint });
+        Failure::failed(format!("the cluster is not healthy, so nothing was done:\n    {why}{hint}"))
     })?;
     if args.dry_run {
         Output { text: text::plan(&plan), json: json!({ "plan": plan }) }.print(args.json);

@@ -32,7 +32,12 @@ pub fn report(report: &Report) -> String {
     let mut all = Vec::new();
     for violation in &report.violations {
         let heading = format!("Violation in {}: {}", violation.workload, violation.message);
-        all.push([heading].into_iter().chain(violation.history.iter().cloned()).collect());
+        // The other forms also have the operations around these.
+        let marked = violation
+            .history
+            .iter()
+            .filter(|line| line.split_whitespace().nth(2).is_some_and(|mark| ["!", "*"].contains(&mark)));
+        all.push([heading].into_iter().chain(marked.cloned()).collect());
     }
     all.extend([table(&report.workload_table()), table(&report.fault_table())]);
     for (title, items) in [("Not decided:", &report.undecided), ("Left behind:", &report.left_behind)] {

@@ -1,7 +1,7 @@
 //! The arguments of `polder chaos`.
 
 use super::connection::ConnectionArgs;
-use super::values::{HttpAddress, path, seconds};
+use super::values::{HttpAddress, duration, path};
 use clap::{ArgGroup, Args};
 use server::config::Address;
 use std::path::PathBuf;
@@ -92,7 +92,8 @@ pub struct ChaosArgs {
 
 /// The duration of a run, a fault or a timeout. A bare number is seconds.
 pub fn chaos_duration(text: &str) -> Result<Duration, String> {
-    let duration = seconds(text.trim())?;
+    let text = text.trim();
+    let duration = if text.parse::<f64>().is_ok() { duration(&format!("{text}s"))? } else { duration(text)? };
     if (DURATION_MIN..=RUN_MAX).contains(&duration) { Ok(duration) } else { Err("write 100ms to 30m".to_owned()) }
 }
 
