@@ -34,6 +34,8 @@ pub struct Options {
 /// Seeds that the simulator gets for each mutant.
 const SEEDS: u64 = 10_000;
 const LIST: &str = "crates/sim/mutants.toml";
+/// The one mutant of the whole binary.
+const BINARY_LIST: &str = "crates/chaos/mutant.toml";
 const DOCUMENT: &str = "docs/internals/simulation.md";
 const BEGIN: &str = "<!-- mutants: written by `cargo xtask mutants` -->";
 const END: &str = "<!-- end of the mutants -->";
@@ -69,16 +71,16 @@ enum Verdict {
     Survived { seeds: u64 },
 }
 
-fn load() -> Outcome<Vec<Mutant>> {
-    let text = fs::read_to_string(root().join(LIST)).map_err(|e| format!("{LIST}: {e}"))?;
-    let list: List = toml::from_str(&text).map_err(|e| format!("{LIST}: {e}"))?;
+fn load(path: &str) -> Outcome<Vec<Mutant>> {
+    let text = fs::read_to_string(root().join(path)).map_err(|e| format!("{path}: {e}"))?;
+    let list: List = toml::from_str(&text).map_err(|e| format!("{path}: {e}"))?;
     Ok(list.mutant)
 }
 
 /// Every edit still has its place in the source.
 pub fn check() -> Outcome {
     let mut wrong = Vec::new();
-    for mutant in load()? {
+    for mutant in load(LIST)?.into_iter().chain(load(BINARY_LIST)?) {
         for edit in &mutant.edits {
             if let Err(why) = edit.applied_to(&root()) {
                 wrong.push(format!("mutant {}: {why}", mutant.name));
@@ -106,7 +108,7 @@ pub fn hunt_all() -> Outcome {
 
 /// `cargo xtask mutants`.
 pub fn run(options: &Options) -> Outcome {
-    let mutants = load()?;
+    let mutants = load(LIST)?;
     if options.list {
         mutants.iter().for_each(|m| println!("{:<28} {}", m.name, m.breaks));
         return Ok(());
@@ -155,6 +157,21 @@ pub fn run(options: &Options) -> Outcome {
     println!("the core itself passes all {most_seeds} seeds that were needed");
     println!("{} passed, {} failed", chosen.len() - failed.len(), failed.len());
     if failed.is_empty() { Ok(()) } else { Err(format!("not caught: {}", failed.join(", "))) }
+}
+
+/// Builds `target/mutants/polder`, which `polder chaos` must catch, unless `E2E_MUTANT_BIN` names such a build.
+pub fn binary() -> Outcome {
+    if std::env::var_os("E2E_MUTANT_BIN").is_some_and(|path| !path.is_empty()) {
+        return Ok(());
+    }
+    let (tree, folder) = (copy()?, root().join("target/mutants"));
+    for edit in load(BINARY_LIST)?.iter().flat_map(|mutant| &mutant.edits) {
+        fs::write(tree.join(&edit.file), edit.applied_to(&tree)?).map_err(|e| format!("{}: {e}", edit.file))?;
+    }
+    let mut build = cargo("build --locked --release --quiet --package polder");
+    output(build.current_dir(&tree).env("CARGO_TARGET_DIR", folder.join("binary")))?;
+    let copied = fs::copy(folder.join("binary/release/polder"), folder.join("polder"));
+    copied.map(drop).map_err(|e| format!("{}: {e}", folder.display()))
 }
 
 /// A copy of the workspace in which the core may be broken; its builds are kept between runs.

@@ -113,6 +113,8 @@ pub enum Need {
     Packages,
     /// The last release, to upgrade from.
     OldBinary,
+    /// A build of `polder` that loses writes.
+    Mutant,
     /// The example that uses the Rust crate `redis`.
     RustClient,
     /// The load generator.
@@ -189,6 +191,7 @@ fn provide(need: Need) -> Outcome {
         Need::Shipped => execute(&mut cargo("build --locked --profile dist --package polder")),
         Need::Packages => execute(&mut cargo("xtask package")),
         Need::OldBinary => builds::old_binary(),
+        Need::Mutant => crate::mutants::binary(),
         Need::RustClient => execute(&mut cargo("build --locked --package rust-client")),
         Need::Load => builds::program("load"),
         Need::Nemesis => builds::program("nemesis"),

@@ -107,6 +107,7 @@ pub const PARTS: &[Part] = &[
     gate("import-aof", Py("import_aof"), &[PythonClients, Redis, Binary], "append-only files import as Redis loads them"),
     gate("chart", Py("chart"), &[Helm, Binary], "the Helm chart renders, and wrong values fail with their name"),
     gate("export", Py("export"), &[PythonClients, Redis, Binary], "RDB exports load in Redis; their limits, refusals and logins"),
+    gate("chaos", Py("chaos"), &[Redis, Etcd, Binary], "polder chaos: a local run, the user's commands, refusals, Ctrl-C, undecided runs"),
     gate("tcl-quick", Py("tcl quick"), &[Tcl, ValkeySource, Binary], "Valkey's own tests that do not depend on timing"),
 
     long("docs", Check(&[lints::documentation]), &[], "rustdoc without warnings"),
@@ -120,6 +121,9 @@ pub const PARTS: &[Part] = &[
         "the simulator's workloads against real processes, with every fault"),
     long("nemesis-long", Faults("--runs 6 --seconds 250 --overlap"), &[Root, Namespaces, FaultTools, Binary, Nemesis],
         "the same on clusters of three and five, with overlapping faults"),
+    long("chaos-redis", Py("chaos_redis"), &[Root, Namespaces, FaultTools, Redis, Etcd, Binary],
+        "polder chaos reports the writes that a Redis Cluster loses; etcd passes"),
+    long("chaos-mutant", Py("chaos mutant"), &[Binary, Mutant], "polder chaos reports the writes that a broken Polder loses"),
     long("kills-long", Py("kills"), &[Binary], "twenty kills and ten pauses, with bounds on failover time"),
         long("failover-long", Py("failover"), &[Binary], "twenty leader kills that no client notices"),
     long("jobs", Py("jobs"), &[JobQueues, Binary], "Celery through leader kills; Sidekiq with a job of 1 MB"),
