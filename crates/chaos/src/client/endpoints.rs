@@ -45,6 +45,10 @@ pub(crate) fn split_address(address: &str) -> (&str, &str) {
     (host.trim_matches(['[', ']']), port)
 }
 
+pub(crate) fn join_address(host: &str, port: &str) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
 /// Which implementation serves etcd's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EtcdServer {

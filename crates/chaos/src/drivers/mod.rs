@@ -1,11 +1,15 @@
 //! The ways to inject faults. A driver only does and undoes a fault on a node; the experiment chooses, times and observes it.
 
 mod commands;
+mod docker;
+mod kubernetes;
 mod local;
 pub mod process;
 mod proxy;
 
 pub use commands::{CommandFault, Commands};
+pub use docker::{Containers, Docker};
+pub use kubernetes::{Kubernetes, Pods};
 pub use local::Local;
 
 use crate::Node;

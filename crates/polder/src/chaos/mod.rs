@@ -1,6 +1,7 @@
 //! `polder chaos`: shows the plan, asks, runs the experiment of crate `chaos`, and prints its report.
 
 mod fault_file;
+mod platform;
 mod setup;
 mod terminal;
 mod text;

@@ -1,13 +1,13 @@
 //! From the flags to a target and a driver.
 
-use super::fault_file;
 use super::terminal::Terminal;
+use super::{fault_file, platform};
 use crate::admin::{Failure, call, wait_for};
-use crate::cli::{ChaosArgs, ConnectionSettings, redis_address};
+use crate::cli::{ChaosArgs, ConnectionSettings, HttpAddress, redis_address};
 use api::Client;
 use api::http::{Credentials, Transport};
 use chaos::Console;
-use chaos::drivers::{Commands, Driver, Local};
+use chaos::drivers::{Commands, Docker, Driver, Kubernetes, Local, Pods};
 use chaos::targets::{EtcdCluster, Polder, Redis, Target};
 use server::config::Address;
 use std::path::PathBuf;
@@ -17,6 +17,8 @@ use tempfile::TempDir;
 /// How long a local cluster may take to start on a busy machine.
 pub const START_TIMEOUT: Duration = Duration::from_secs(60);
 const LOCAL_NODES: u8 = 3;
+/// Where the chart's pods serve the admin API.
+const POD_HTTP_PORT: u16 = 9379;
 
 /// Dropping it stops a local cluster, and then deletes its files.
 pub struct Setup {
@@ -35,11 +37,25 @@ impl Setup {
 
 /// `run` is the unique part of the scratch names.
 pub fn open(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Setup, Failure> {
+    let has_pod_flags =
+        args.kube_context.is_some() || args.kube_namespace.is_some() || args.direct || args.debug_image.is_some();
+    if has_pod_flags && args.kubernetes.is_none() {
+        let flags = "--kube-context, --kube-namespace, --direct and --debug-image";
+        return Err(Failure::usage(format!("{flags} need --kubernetes")));
+    }
     if args.local {
         return local(args, run, terminal);
     }
     if args.nodes.is_some() || args.binary.is_some() {
         return Err(Failure::usage("--nodes and --binary need --local".to_owned()));
+    }
+    if let Some(pods) = platform::pods(args) {
+        return kubernetes(args, pods, run, terminal);
+    }
+    if let Some(containers) = platform::containers(args) {
+        let target = target(args, run, terminal)?;
+        let driver = Docker::find(&containers, target.endpoints().nodes()).map_err(Failure::failed)?;
+        return Ok(Setup { target, driver: Box::new(driver), directory: None });
     }
     let Some(path) = &args.commands else { unreachable!("clap requires one driver") };
     let faults = fault_file::load(path)?;
@@ -65,6 +81,19 @@ fn local(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Setup, Fail
     let status = status.ok_or_else(|| failed(&"its first node does not answer"))?;
     let target = Polder::new(client, &status, run).map_err(Failure::failed)?;
     Ok(Setup { target: Box::new(target), driver: Box::new(driver), directory: Some(directory) })
+}
+
+/// Unless the user names an address, the admin API is reached through one of the pods.
+fn kubernetes(args: &ChaosArgs, pods: Pods, run: &str, terminal: &Terminal) -> Result<Setup, Failure> {
+    let mut settings = args.connection.resolve()?;
+    let mut driver = Kubernetes::find(pods).map_err(Failure::failed)?;
+    if settings.http.is_empty() {
+        let address = driver.forward(POD_HTTP_PORT).map_err(Failure::failed)?;
+        settings.http.push(HttpAddress { address, tls: None });
+    }
+    let target = polder(settings.client()?, run, terminal)?;
+    driver.assign(target.endpoints().nodes()).map_err(Failure::failed)?;
+    Ok(Setup { target, driver: Box::new(driver), directory: None })
 }
 
 /// The user's cluster.
@@ -95,7 +124,10 @@ fn target(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Box<dyn Ta
         let addresses: Vec<String> = args.etcd.iter().map(|member| member.address.clone()).collect();
         return Ok(Box::new(EtcdCluster::discover(&addresses, &transport, run).map_err(Failure::failed)?));
     }
-    let client = args.connection.client()?;
+    polder(args.connection.client()?, run, terminal)
+}
+
+fn polder(client: Client, run: &str, terminal: &Terminal) -> Result<Box<dyn Target>, Failure> {
     let status = call(&client, Client::status)?;
     let target = Polder::new(client, &status, run).map_err(Failure::failed)?;
     let leftovers = target.leftovers();

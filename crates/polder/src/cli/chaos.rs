@@ -14,10 +14,13 @@ const DURATION_MIN: Duration = Duration::from_millis(100);
 const ETCD_PORT: u16 = 2379;
 
 const FAULTS: &str = "Faults";
+const KUBERNETES: &str = "With --kubernetes";
 const COMPARISON: &str = "Other systems";
 
 const EXAMPLES: &str = "Examples:
   polder chaos --local --seconds 60 --html report.html
+  polder chaos --profile dev --compose polder
+  polder chaos --profile staging --kubernetes polder --kube-namespace shop
   polder chaos --profile staging --commands faults.toml
   polder chaos --redis redis1.example:6379 --commands faults.toml
 
@@ -61,6 +64,18 @@ pub struct ChaosArgs {
     /// With --local: the polder binary that the nodes run [default: this one]
     #[arg(long, value_name = "FILE", help_heading = FAULTS, value_parser = path())]
     pub binary: Option<PathBuf>,
+    /// Kill, restart, pause and disconnect the nodes' containers in this Docker Compose project
+    #[arg(long, value_name = "PROJECT", group = "driver", help_heading = FAULTS, value_parser = nonempty)]
+    #[arg(conflicts_with_all = ["redis", "etcd"])]
+    pub compose: Option<String>,
+    /// The same for these Docker containers, separated by commas
+    #[arg(long, value_name = "CONTAINER", group = "driver", help_heading = FAULTS, value_parser = nonempty)]
+    #[arg(value_delimiter = ',', conflicts_with_all = ["redis", "etcd"])]
+    pub docker: Vec<String>,
+    /// Delete and evict the nodes' pods of this Helm release, or those that match this label selector
+    #[arg(long, value_name = "RELEASE", group = "driver", help_heading = FAULTS, value_parser = nonempty)]
+    #[arg(conflicts_with_all = ["redis", "etcd"])]
+    pub kubernetes: Option<String>,
     /// Inject and undo faults with the shell commands in this TOML file
     #[arg(long, value_name = "FILE", group = "driver", help_heading = FAULTS, value_parser = path())]
     pub commands: Option<PathBuf>,
@@ -73,6 +88,19 @@ pub struct ChaosArgs {
     /// Stop if the cluster is not healthy this long after a fault was undone
     #[arg(long, value_name = "TIME", default_value = "2m", help_heading = FAULTS, value_parser = chaos_duration)]
     pub recovery_timeout: Duration,
+
+    /// The kubeconfig context [default: the current one]
+    #[arg(long, value_name = "NAME", help_heading = KUBERNETES, value_parser = nonempty)]
+    pub kube_context: Option<String>,
+    /// The Kubernetes namespace [default: the context's]
+    #[arg(long, value_name = "NAME", help_heading = KUBERNETES, value_parser = nonempty)]
+    pub kube_namespace: Option<String>,
+    /// Dial the pods' own addresses, instead of going through kubectl port-forward
+    #[arg(long, help_heading = KUBERNETES)]
+    pub direct: bool,
+    /// Also partition pods, from ephemeral containers of this image; it needs sh and ip, as busybox has
+    #[arg(long, value_name = "IMAGE", help_heading = KUBERNETES, value_parser = nonempty)]
+    pub debug_image: Option<String>,
 
     /// Test this Redis, Valkey or Redis Cluster: host:port, or redis[s]://[user:password@]host[:port]
     #[arg(long, value_name = "ADDR", conflicts_with_all = ["etcd", "http", "profile"], help_heading = COMPARISON)]
@@ -99,6 +127,11 @@ pub fn chaos_duration(text: &str) -> Result<Duration, String> {
 
 fn name(text: &str) -> Result<String, String> {
     Ok(text.trim().to_owned())
+}
+
+/// An unset shell variable must not fall back to a default context or namespace.
+fn nonempty(text: &str) -> Result<String, String> {
+    if text.trim().is_empty() { Err("it is empty".to_owned()) } else { name(text) }
 }
 
 fn workload(text: &str) -> Result<String, String> {
