@@ -10,6 +10,7 @@ import tempfile
 import urllib.request
 from collections.abc import Callable
 from pathlib import Path
+from secrets import token_hex
 
 from .harness import docker, proc
 from .harness.cluster import BINARY
@@ -89,7 +90,8 @@ def install(report: Report, kube: Kubernetes) -> Release:
         urllib.request.Request(f"https://{release.host}:9379/metrics", headers=token), context=tls
     ) as page:
         report.check("the ServiceMonitor's token reads the metrics", b"polder_shards" in page.read())
-    doctor = release.polder("doctor", "--fail-on", "critical", "--ignore", "mixed-versions")
+    # Only the nodes play an earlier release.
+    doctor = release.polder("doctor", "--fail-on", "critical", "--ignore", "mixed-versions,unfinished-upgrade")
     report.equal("polder doctor has no warning", [f for f in doctor["findings"] if f["severity"] != "info"], [])
     return release
 
@@ -140,6 +142,11 @@ def by_hand(report: Report, release: Release, _: Load) -> None:
     wait_replaced(release, "polder-2", uid)
     settle(release)
     report.equal("kubectl scale is reverted, and every claim stays", release.claims(), claims)
+    uid = uids(release)["polder-0"]
+    release.kubectl("annotate", "pod", "polder-0", "polder/restart=now")
+    wait_replaced(release, "polder-0", uid)
+    settle(release)
+    report.check("an annotation restarts a pod", "polder/restart" in release.events("Restarting")[-1]["message"])
 
 
 def eviction(report: Report, release: Release, _: Load) -> None:
@@ -209,6 +216,33 @@ def lost_volume(report: Report, release: Release, _: Load) -> None:
     )
 
 
+def lost_machine(report: Report, release: Release, _: Load) -> None:
+    pod, claim = release.pods()["polder-1"], release.claims()["data-polder-1"]
+    machine = pod["spec"]["nodeName"]
+    release.apply({"controller.replaceVolumeAfter": "5s"})
+    release.kubectl("cordon", machine)
+    try:
+        release.kubectl("delete", "pod", "polder-1", "--wait=false")
+        wait_replaced(release, "polder-1", pod["metadata"]["uid"])
+    finally:
+        release.kubectl("uncordon", machine)
+    settle(release)
+    message = release.events("ReplacingVolume")[-1]["message"]
+    report.check("a volume that no machine can mount is replaced", "no machine can mount" in message, message)
+    report.check("by a new claim", release.claims()["data-polder-1"] != claim)
+    labels = release.kube.get(f"/api/v1/nodes/{release.pods()['polder-1']['spec']['nodeName']}")["metadata"]["labels"]
+    report.equal("and the node has its new zone", release.members()[2]["zone"], labels["topology.kubernetes.io/zone"])
+    release.apply({"controller.replaceVolumeAfter": "30m"})
+
+
+def certificates(report: Report, release: Release, _: Load) -> None:
+    before, ca = uids(release), release.secret("tls", "ca.crt")
+    release.apply({"tls.extraHosts": ["db.example"]})
+    wait("the new certificate", lambda: "db.example" in release.polder("status")["tls"]["certificate"]["hosts"])
+    report.equal("nodes load a certificate with another host, without a restart", uids(release), before)
+    report.equal("from the same CA", release.secret("tls", "ca.crt"), ca)
+
+
 def old_volume(report: Report, release: Release, load: Load) -> None:
     kube, claim = release.kube, "data-polder-2"
     data, claim_uid = kube.volume(release.namespace, claim) / "data", release.claims()[claim]
@@ -272,14 +306,24 @@ def reinstall(report: Report, release: Release, _: Load) -> None:
     release.helm("uninstall", "polder", "--wait")
     wait("the pods to go", lambda: not release.pods())
     report.equal("the claims outlast helm uninstall", sorted(release.claims()), CLAIMS)
-    release.apply({})
-    report.equal("and so does root's password", release.secret("root", "password"), password)
+    tag = release.values["image.tag"]
+    release.apply({"image.tag": "broken"}, wait=False)
+    wait("a pod with the wrong image", release.pods)
+    release.apply({"image.tag": tag})
+    report.equal("an installation with a wrong image is repaired by an upgrade", images(release), [f"polder:{tag}"] * 3)
+    report.equal("root's password is the same", release.secret("root", "password"), password)
 
 
 def helm_3(report: Report, kube: Kubernetes) -> None:
-    """One node without gateways grows to three, with Helm 3."""
+    """One encrypted node without gateways grows to three, with Helm 3 and the user's own Secret."""
     release = Release(kube, HELM_3)
-    installed = release.apply({"image.tag": "old", "replicas": 1, "replicationFactor": 1, "gateways.enabled": False})
+    secrets = [f"--from-literal={key}={token_hex(32)}" for key in ("password", "master.key")]
+    release.kubectl("create", "secret", "generic", "polder-root", *secrets)
+    own = {"auth.existingSecret": "polder-root", "encryption.existingSecret": "polder-root"}
+    installed = release.apply(
+        own | {"image.tag": "old", "replicas": 1, "replicationFactor": 1, "gateways.enabled": False}
+    )
+    report.check("the node is encrypted", (kube.volume(release.namespace, CLAIMS[0]) / "data/keyring.json").exists())
     report.check(
         "the pods meet the restricted Pod Security Standard", "PodSecurity" not in installed.stderr, installed.stderr
     )
@@ -307,6 +351,8 @@ SCENARIOS = [
     broken_image,
     upgrade,
     lost_volume,
+    lost_machine,
+    certificates,
     old_volume,
     api_server,
     backup,

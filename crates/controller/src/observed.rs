@@ -179,6 +179,12 @@ impl Observed {
     }
 }
 
+impl Pod {
+    pub fn why_not_ready(&self) -> &str {
+        self.fault.as_ref().map_or("see the pod's events and its log", Fault::message)
+    }
+}
+
 impl Fault {
     pub fn message(&self) -> &str {
         let (Fault::Refused(message) | Fault::VolumeUnreachable(message) | Fault::Other(message)) = self;

@@ -124,7 +124,7 @@ pub fn allows_eviction(observed: &Observed) -> bool {
 fn health(desired: &Desired, observed: &Observed) -> Option<Decision> {
     for pod in observed.pods.values().filter(|pod| !pod.is_ready && !pod.is_terminating) {
         if pod.seconds_in_state >= desired.ready_timeout_seconds {
-            let why = pod.fault.as_ref().map_or("see its log", |fault| fault.message());
+            let why = pod.why_not_ready();
             return Some(Decision::blocked("NodeNotReady", format!("{} does not become ready", pod.name)).because(why));
         }
     }

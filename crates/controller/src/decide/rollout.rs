@@ -41,7 +41,7 @@ pub fn restart(desired: &Desired, observed: &Observed) -> Option<Decision> {
     let is_overdue = |pod: &Pod| pod.fault.is_some() || pod.seconds_in_state >= desired.ready_timeout_seconds;
     if let Some(pod) = updated().find(|pod| !pod.is_ready && is_overdue(pod)) {
         let message = format!("The rollout is halted until {} is ready or the release is rolled back", pod.name);
-        let why = pod.fault.as_ref().map_or("it runs, but is not ready; see its log", |fault| fault.message());
+        let why = pod.why_not_ready();
         return Some(Decision::blocked("RolloutHalted", message).because(why));
     }
     let waiting = |why: String| {
