@@ -118,7 +118,7 @@ impl Load {
         self.threads.stop()
     }
 
-    /// Sends the final reads of all workloads, each until it succeeds, `limit` has passed for it, or `gives_up` says so.
+    /// Sends the final reads of all workloads, each until it has run, `limit` has passed for it, or `gives_up` says so.
     pub fn conclude(&self, limit: Duration, gives_up: &(dyn Fn() -> bool + Sync)) {
         thread::scope(|scope| {
             for subject in &self.subjects {
@@ -154,7 +154,7 @@ impl Load {
                 }
                 let ended = client.send(&alone, Instant::now() + FINAL_READ_TIMEOUT.min(limit));
                 (node, connection) = (ended.node, ended.connection);
-                match ended.success() {
+                match ended.settled() {
                     Ok(reply) => break reply,
                     Err(why) if Instant::now() >= deadline => return Err(why),
                     Err(_) => client.reconnect(),

@@ -77,8 +77,17 @@ pub(crate) struct Ended {
 impl Ended {
     /// The replies, or why not every command succeeded.
     pub(crate) fn success(self) -> Result<Vec<Reply>, String> {
+        self.unless(Reply::is_error)
+    }
+
+    /// The replies, or why not every command ran. A command's own error, such as `WRONGTYPE`, is for a checker to judge.
+    pub(crate) fn settled(self) -> Result<Vec<Reply>, String> {
+        self.unless(|reply| fate(reply) != Fate::Done)
+    }
+
+    fn unless(self, is_failure: fn(&Reply) -> bool) -> Result<Vec<Reply>, String> {
         let Outcome::Answered(replies) = self.outcome else { return Err(self.cause) };
-        match replies.iter().find(|reply| reply.is_error()) {
+        match replies.iter().find(|reply| is_failure(reply)) {
             Some(Reply::Error(line)) => Err(line.trim_start_matches(REFUSAL_CODE).to_owned()),
             _ => Ok(replies),
         }
