@@ -120,6 +120,20 @@ def wrong_values(report: Report, version: str) -> None:
         )
 
 
+def finalizing(report: Report) -> None:
+    earlier, later = (f"sha256:{digit * 64}" for digit in "01")
+    for digest, value, wanted in (
+        ("", "2", True),
+        ("", "1", False),
+        (later, later, True),
+        (later, earlier, False),
+        (later, "2", False),
+    ):
+        manifest = template(HELM_4, {"image.tag": "2", "image.digest": digest, "upgrade.finalize": value}).stdout
+        found = re.findall(r'"finalize": (\w+)', manifest)
+        report.equal(f"upgrade.finalize={value[:8]} with tag 2 and digest '{digest[:8]}'", found, [json.dumps(wanted)])
+
+
 def settings(report: Report) -> None:
     known = [name for name, _ in leaves(json.loads(polder("config", "print-default", "--json").stdout)["settings"])]
     listed = set((CHART / "files/settings.txt").read_text().split())
@@ -154,6 +168,7 @@ def body(report: Report) -> None:
     for version in (HELM_3, HELM_4):
         rendering(report, version)
         wrong_values(report, version)
+    finalizing(report)
     settings(report)
     rules = [path.read_text() for path in (CHART / "files/alerts.yml", ROOT / "deploy/prometheus/alerts.yml")]
     report.check("files/alerts.yml is a copy of deploy/prometheus/alerts.yml", rules[0] == rules[1], "copy it again")

@@ -31,11 +31,11 @@ autoscaling:
   coolDown: 10m
 
 upgrade:
-  # Set it to the image's tag to finalize the upgrade to that image. It cannot be rolled back afterwards.
+  # Set it to the image's tag, or to image.digest if that is set, to finalize the upgrade to that image. It cannot be rolled back afterwards.
   finalize: ""
   # How long every node must have been ready before the next one is restarted.
   minReady: 10s
-  # How long a pod may run without being ready before the controller reports itself blocked.
+  # How long a pod may be unready, or a wait make no progress, before the controller reports itself blocked.
   readyTimeout: 10m
 
 # Settings of nodes and gateways (docs/configuration.md), such as `log: {level: debug}`. Pass secrets in extraEnv.

@@ -76,6 +76,26 @@ securityContext:
 {{- include "polder.settings" (list (.Files.Lines "files/settings.txt") "" .Values.settings) }}
 {{- end -}}
 
+{{/* Takes the paths of two probes: (dict "startup" PATH "readiness" PATH). */}}
+{{- define "polder.probes" -}}
+# Liveness asks only the process: a lost majority must not restart the survivors. Replaying a long log may take ten minutes.
+startupProbe:
+  httpGet: {path: {{ .startup }}, port: https, scheme: HTTPS}
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 300
+livenessProbe:
+  httpGet: {path: /livez, port: https, scheme: HTTPS}
+  periodSeconds: 10
+  timeoutSeconds: 5
+  failureThreshold: 6
+readinessProbe:
+  httpGet: {path: {{ .readiness }}, port: https, scheme: HTTPS}
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 3
+{{- end -}}
+
 {{/* The container of a node or a gateway. It ends within the list volumeMounts. */}}
 {{- define "polder.server" -}}
 {{- include "polder.container" . }}
@@ -100,22 +120,6 @@ ports:
   - {name: {{ .name }}, containerPort: {{ .port }}}
   {{- end }}
   - {name: peer, containerPort: 8379}
-# Liveness asks only the process: a lost majority must not restart the survivors. Replaying a long log may take ten minutes.
-startupProbe:
-  httpGet: {path: /livez, port: https, scheme: HTTPS}
-  periodSeconds: 2
-  timeoutSeconds: 5
-  failureThreshold: 300
-livenessProbe:
-  httpGet: {path: /livez, port: https, scheme: HTTPS}
-  periodSeconds: 10
-  timeoutSeconds: 5
-  failureThreshold: 6
-readinessProbe:
-  httpGet: {path: /readyz, port: https, scheme: HTTPS}
-  periodSeconds: 2
-  timeoutSeconds: 5
-  failureThreshold: 3
 {{- with include "polder.seconds" .Values.shutdownDelay | atoi }}
 lifecycle:
   preStop: {sleep: {seconds: {{ . }}}}

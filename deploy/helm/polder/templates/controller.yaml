@@ -4,7 +4,7 @@
   "checksum" $checksum
   "replicas" $values.replicas
   "replicationFactor" $values.replicationFactor
-  "finalize" (eq $values.upgrade.finalize (include "polder.tag" .))
+  "finalize" (eq $values.upgrade.finalize ($values.image.digest | default (include "polder.tag" .)))
   "metricsToken" $values.metrics.serviceMonitor.enabled
   "minReadySeconds" (include "polder.seconds" $values.upgrade.minReady | atoi)
   "readyTimeoutSeconds" (include "polder.seconds" $values.upgrade.readyTimeout | atoi)
