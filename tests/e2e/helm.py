@@ -180,6 +180,22 @@ def broken_image(report: Report, release: Release, load: Load) -> None:
     report.equal("helm rollback repairs the node", images(release), good)
 
 
+def refused_template(report: Report, release: Release, load: Load) -> None:
+    revision, values, before = release.revision(), dict(release.values), uids(release)
+    release.apply({"priorityClassName": "missing"}, wait=False)
+    message = release.wait_status(reason="RolloutHalted")["message"]
+    report.check("a template that admission refuses halts the rollout", "created no pod" in message, message)
+    release.kube.wait_ready(release.namespace, "app.kubernetes.io/component=node", 3)
+    release.kubectl("exec", "polder-0", "--", "polder", "cluster", "upgrade", "--wait")
+    after = uids(release)
+    report.equal("one node was restarted, and is back", sum(after[name] != before[name] for name in before), 1)
+    release.helm("rollback", "polder", revision)
+    release.values = values
+    release.wait_status(state="Ready")
+    report.equal("no other is restarted, nor that one again", uids(release), after)
+    report.equal("clients saw no error", load.errors, [])
+
+
 def upgrade(report: Report, release: Release, load: Load) -> None:
     revision, gateways = release.revision(), uids(release, "gateway")
     release.apply(NEW)
@@ -232,6 +248,31 @@ def lost_machine(report: Report, release: Release, _: Load) -> None:
     report.check("by a new claim", release.claims()["data-polder-1"] != claim)
     labels = release.kube.get(f"/api/v1/nodes/{release.pods()['polder-1']['spec']['nodeName']}")["metadata"]["labels"]
     report.equal("and the node has its new zone", release.members()[2]["zone"], labels["topology.kubernetes.io/zone"])
+    release.apply({"controller.replaceVolumeAfter": "30m"})
+
+
+def two_replicas(report: Report, release: Release, load: Load) -> None:
+    release.polder("namespace", "create", "pair", "--layout", "single", "--replicas", "2")
+    release.apply({"controller.replaceVolumeAfter": "20s"})
+    settle(release)
+    [holders] = [shard["replicas"] for shard in release.polder("status")["shards"] if len(shard["replicas"]) == 2]
+    name = f"polder-{max(holders) - 1}"
+    pod, claims = release.pods()[name], release.claims()
+    release.kubectl("cordon", pod["spec"]["nodeName"])
+    try:
+        release.kubectl("delete", "pod", name)
+        message = release.wait_status(reason="VolumeNeeded")["message"]
+        report.equal("the volume of one of two replicas is kept", release.claims(), claims)
+        gateways = [is_ready(gateway) for gateway in release.pods("gateway").values()]
+        report.equal("gateways stay in the Service while that shard has no leader", gateways, [True, True])
+        load.wait_for_writes()
+        release.kubectl(*message.split("`")[1].split()[1:])
+        wait_replaced(release, name, pod["metadata"]["uid"])
+    finally:
+        release.kubectl("uncordon", pod["spec"]["nodeName"])
+    settle(release)
+    report.check("the command in the event replaces it", release.claims()[f"data-{name}"] != claims[f"data-{name}"])
+    release.polder("namespace", "delete", "pair", "--accept-data-loss")
     release.apply({"controller.replaceVolumeAfter": "30m"})
 
 
@@ -308,7 +349,9 @@ def reinstall(report: Report, release: Release, _: Load) -> None:
     report.equal("the claims outlast helm uninstall", sorted(release.claims()), CLAIMS)
     tag = release.values["image.tag"]
     release.apply({"image.tag": "broken"}, wait=False)
-    wait("a pod with the wrong image", release.pods)
+    wait("the pods with the wrong image", lambda: len(release.pods()) == 3)
+    done = release.get("configmaps/polder-bootstrap")["data"]["done"]
+    report.equal("the claims rule out a second bootstrap before any node runs", done, "true")
     release.apply({"image.tag": tag})
     report.equal("an installation with a wrong image is repaired by an upgrade", images(release), [f"polder:{tag}"] * 3)
     report.equal("root's password is the same", release.secret("root", "password"), password)
@@ -349,9 +392,11 @@ SCENARIOS = [
     by_hand,
     eviction,
     broken_image,
+    refused_template,
     upgrade,
     lost_volume,
     lost_machine,
+    two_replicas,
     certificates,
     old_volume,
     api_server,

@@ -6,8 +6,9 @@
 //!   the nodes ─▶ Advisor ─▶ Membership ───────┘          └▶ a Report ─▶ the status, and an Event
 //! ```
 //!
-//! Invariants: `decide` is a pure function of what can be read again, so the process may die at any point. A write to the StatefulSet
-//! or a deletion names the version or UID on which it was decided. A claim is deleted only if the cluster does not need its data.
+//! Invariants: `decide` is a pure function of what can be read again, but for timers and retries, so the process may die at any point.
+//! A write to the StatefulSet or a deletion names the version or UID on which it was decided. A claim is deleted only if the cluster does not
+//! need its data.
 //!
 //! Not here: when a node may restart, and how many nodes a load needs. An [`Advisor`] brings the rules that plain machines use.
 

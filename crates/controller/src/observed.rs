@@ -3,10 +3,15 @@
 use crate::desired::Backup;
 use std::collections::BTreeMap;
 
+/// Kubernetes creates a missing pod within seconds, unless something refuses it.
+const CREATION_SECONDS_MAX: u64 = 60;
+
 #[derive(Clone, Debug)]
 pub struct Observed {
     pub set: StatefulSet,
     pub pods: BTreeMap<u32, Pod>,
+    /// How long the same pods have been missing, under the same strategy and revision.
+    pub seconds_missing: u64,
     pub claims: BTreeMap<u32, Claim>,
     /// The cluster, or why no node answers.
     pub cluster: Result<Membership, String>,
@@ -33,6 +38,8 @@ pub struct StatefulSet {
     pub current_revision: String,
     /// The latest revision.
     pub update_revision: String,
+    /// A revision from which Kubernetes did not create a pod.
+    pub rejected_revision: Option<String>,
 }
 
 /// The StatefulSet's update strategy.
@@ -54,8 +61,10 @@ pub struct Pod {
     pub revision: String,
     pub is_scheduled: bool,
     pub is_terminating: bool,
+    /// Whether its container runs and has passed the startup probe, which needs no majority.
+    pub has_started: bool,
     pub is_ready: bool,
-    /// Since it became ready or unready.
+    /// Since it became ready or unready. If it is terminating, since its grace period ended.
     pub seconds_in_state: u64,
     /// Why it does not run, unless it is merely starting.
     pub fault: Option<Fault>,
@@ -83,6 +92,8 @@ pub struct Claim {
     pub is_lost: bool,
     /// The controller has begun to remove its node. Only such claims are deleted with their nodes.
     pub is_leaving: bool,
+    /// It has belonged to a member of a running cluster. Unlike the ConfigMap, this outlasts the release.
+    pub is_bootstrapped: bool,
 }
 
 /// The ConfigMap `NAME-bootstrap`, which the pods read.
@@ -92,6 +103,8 @@ pub struct Bootstrap {
     pub members: u32,
     /// Once this is set, a pod with an empty volume joins, and never bootstraps another cluster.
     pub is_done: bool,
+    /// Whether every node has been healthy since the release was installed. Until then, the current revision may be a broken one.
+    pub was_healthy: bool,
 }
 
 /// The cluster, as its nodes report it.
@@ -154,6 +167,34 @@ impl Observed {
         (0..self.set.replicas).any(|ordinal| self.pods.get(&ordinal).is_none_or(|pod| pod.is_terminating))
     }
 
+    /// Whether a pod is in transit, and has not taken too long yet.
+    pub fn expects_pod(&self, timeout_seconds: u64) -> bool {
+        (0..self.set.replicas).any(|ordinal| match self.pods.get(&ordinal) {
+            None => self.seconds_missing < CREATION_SECONDS_MAX,
+            Some(pod) => pod.is_terminating && pod.seconds_in_state < timeout_seconds,
+        })
+    }
+
+    /// The ordinals that have no pod.
+    pub fn missing(&self) -> impl Iterator<Item = u32> {
+        (0..self.set.replicas).filter(|ordinal| !self.pods.contains_key(ordinal))
+    }
+
+    /// A pod that Kubernetes should have created by now.
+    pub fn uncreated(&self) -> Option<u32> {
+        self.missing().next().filter(|_| self.seconds_missing >= CREATION_SECONDS_MAX)
+    }
+
+    /// Whether this pod's claim is deleted, so that its volume goes when the pod does.
+    pub fn is_claim_terminating(&self, ordinal: u32) -> bool {
+        self.claims.get(&ordinal).is_some_and(|claim| claim.is_terminating)
+    }
+
+    /// Whether every node has been healthy with this revision.
+    pub fn is_proven(&self, revision: &str) -> bool {
+        self.bootstrap.was_healthy && revision == self.set.current_revision
+    }
+
     /// The pods that do not have the latest template.
     pub fn outdated(&self) -> impl Iterator<Item = (u32, &Pod)> {
         let pods = self.pods.iter().map(|(ordinal, pod)| (*ordinal, pod));
@@ -182,6 +223,13 @@ impl Observed {
 impl Pod {
     pub fn why_not_ready(&self) -> &str {
         self.fault.as_ref().map_or("see the pod's events and its log", Fault::message)
+    }
+}
+
+impl Claim {
+    /// Whether it holds a cluster's data, and is meant to stay.
+    pub fn forbids_bootstrap(&self) -> bool {
+        self.is_bootstrapped && !self.is_terminating
     }
 }
 

@@ -3,9 +3,10 @@
 use crate::decide::{Report, State};
 use crate::desired::Desired;
 use crate::kubernetes::{FIELD_MANAGER, Kind, Kubernetes, text};
-use crate::observed::{Bootstrap, StatefulSet};
+use crate::observed::{Bootstrap, Claim, StatefulSet};
 use crate::{Error, Release, Result};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 /// More initial members would only make the first start wait for more pods.
 const INITIAL_MEMBERS_MAX: u8 = 3;
@@ -22,13 +23,18 @@ pub struct Records<'a> {
 }
 
 impl Records<'_> {
-    /// The initial members, which are fixed when this is first called.
-    pub fn bootstrap(&self, desired: &Desired) -> Result<Bootstrap> {
+    /// The initial members, which are fixed when this is first called. The claims of an earlier installation rule out a second bootstrap.
+    pub fn bootstrap(&self, desired: &Desired, claims: &BTreeMap<u32, Claim>) -> Result<Bootstrap> {
         let members = desired.replication_factor.min(INITIAL_MEMBERS_MAX).to_string();
-        let data = self.read_or_create("bootstrap", json!({ "members": members, "done": "false" }))?;
+        let done = claims.values().any(Claim::forbids_bootstrap).to_string();
+        let data = self.read_or_create("bootstrap", json!({ "members": members, "done": done }))?;
         let invalid =
             |_| Error::Failed(format!("`members` in ConfigMap {} is no number", self.release.object("bootstrap")));
-        Ok(Bootstrap { members: text(&data, "/members").parse().map_err(invalid)?, is_done: data["done"] == "true" })
+        Ok(Bootstrap {
+            members: text(&data, "/members").parse().map_err(invalid)?,
+            is_done: data["done"] == "true",
+            was_healthy: data["wasHealthy"] == "true",
+        })
     }
 
     /// The data of the status.

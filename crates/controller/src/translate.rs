@@ -7,6 +7,10 @@ use serde_json::{Value, json};
 
 /// On a claim whose node the controller is removing.
 pub const LEAVING: &str = "polder/leaving";
+/// On a claim that has belonged to a member of a running cluster.
+pub const BOOTSTRAPPED: &str = "polder/bootstrapped";
+/// On the StatefulSet: a revision from which Kubernetes did not create a pod.
+pub const REJECTED_REVISION: &str = "polder/rejected-revision";
 /// On a pod that a user wants restarted with the latest template.
 const RESTART: &str = "polder/restart";
 /// On the StatefulSet and the Lease.
@@ -17,6 +21,10 @@ const PARTITION_HOLD: u64 = 1000;
 const EXITS_REFUSED: [i64; 2] = [5, 6];
 /// Why a container waits while nothing is wrong.
 const STARTING: [&str; 3] = ["", "ContainerCreating", "PodInitializing"];
+/// How versions of the scheduler say that a machine cannot mount the volume. It says so only in words.
+const VOLUME_ELSEWHERE: [&str; 2] = ["volume node affinity", "PersistentVolume's node affinity"];
+/// How it says that a machine is cordoned or down.
+const MACHINE_UNAVAILABLE: [&str; 2] = ["were unschedulable", "untolerated taint"];
 /// The most characters of a pod's own message that go into an event.
 const MESSAGE_CHARS_MAX: usize = 500;
 
@@ -40,6 +48,7 @@ pub fn stateful_set(object: &Value) -> StatefulSet {
         is_observed: status["observedGeneration"] == metadata["generation"],
         current_revision: text(status, "/currentRevision").to_owned(),
         update_revision: text(status, "/updateRevision").to_owned(),
+        rejected_revision: metadata["annotations"][REJECTED_REVISION].as_str().map(str::to_owned),
     }
 }
 
@@ -56,7 +65,7 @@ pub fn update_strategy(strategy: Strategy) -> Value {
 pub fn pod(object: &Value, now: Timestamp) -> Pod {
     let (metadata, status) = (&object["metadata"], &object["status"]);
     let ready = find(&status["conditions"], "type", "Ready");
-    let since = [&ready["lastTransitionTime"], &metadata["creationTimestamp"]];
+    let since = [&metadata["deletionTimestamp"], &ready["lastTransitionTime"], &metadata["creationTimestamp"]];
     let since = since.into_iter().find_map(|time| time.as_str()?.parse::<Timestamp>().ok()).unwrap_or(now);
     let is_ready = ready["status"] == "True";
     Pod {
@@ -65,6 +74,7 @@ pub fn pod(object: &Value, now: Timestamp) -> Pod {
         revision: text(metadata, "/labels/controller-revision-hash").to_owned(),
         is_scheduled: !text(object, "/spec/nodeName").is_empty(),
         is_terminating: !metadata["deletionTimestamp"].is_null(),
+        has_started: is_ready || container(status)["started"] == true,
         is_ready,
         seconds_in_state: (now.as_second() - since.as_second()).try_into().unwrap_or(0),
         fault: if is_ready { None } else { fault(status) },
@@ -80,6 +90,7 @@ pub fn claim(object: &Value) -> Claim {
         is_terminating: !metadata["deletionTimestamp"].is_null(),
         is_lost: object["status"]["phase"] == "Lost",
         is_leaving: !metadata["annotations"][LEAVING].is_null(),
+        is_bootstrapped: !metadata["annotations"][BOOTSTRAPPED].is_null(),
     }
 }
 
@@ -88,22 +99,37 @@ fn find<'a>(list: &'a Value, key: &str, value: &str) -> &'a Value {
     list.as_array().into_iter().flatten().find(|element| element[key] == value).unwrap_or(&Value::Null)
 }
 
+fn container(status: &Value) -> &Value {
+    find(&status["containerStatuses"], "name", "polder")
+}
+
+/// Whether the scheduler's message says that every machine is either unavailable or away from the volume. A machine that it rejects for
+/// another reason, such as lack of room, may be the one with the volume.
+fn is_volume_unreachable(message: &str) -> bool {
+    // 0/3 nodes are available: REASON, REASON. preemption: …
+    let reasons = message.split_once("available: ").map_or(message, |(_, rest)| rest);
+    let reasons = reasons.split_once(". ").map_or(reasons, |(reasons, _)| reasons);
+    let says = |reason: &str, phrases: [&str; 2]| phrases.iter().any(|phrase| reason.contains(phrase));
+    says(reasons, VOLUME_ELSEWHERE)
+        && reasons.split(", ").all(|reason| says(reason, VOLUME_ELSEWHERE) || says(reason, MACHINE_UNAVAILABLE))
+}
+
 fn fault(status: &Value) -> Option<Fault> {
     let scheduled = find(&status["conditions"], "type", "PodScheduled");
     if scheduled["status"] == "False" {
         let message = text(scheduled, "/message");
-        // The scheduler says this only in words, which differ between its versions. It also rejects machines for lack of room, and then
-        // the volume is not at fault.
-        let is_volume =
-            ["volume node affinity", "PersistentVolume's node affinity"].iter().any(|words| message.contains(words));
         return match message {
             // A new claim is not bound for a moment.
             _ if message.contains("unbound immediate") || message.contains("persistentvolumeclaim \"") => None,
-            _ if is_volume && !message.contains("Insufficient") => Some(Fault::VolumeUnreachable(shorten(message))),
+            _ if is_volume_unreachable(message) => Some(Fault::VolumeUnreachable(shorten(message))),
             _ => Some(Fault::Other(shorten(message))),
         };
     }
-    let container = find(&status["containerStatuses"], "name", "polder");
+    let container = container(status);
+    // Kubernetes keeps the last crash and the count of restarts for the life of the pod.
+    if container["started"] == true {
+        return None;
+    }
     let ended = [&container["state"]["terminated"], &container["lastState"]["terminated"]];
     if let Some(ended) = ended.into_iter().find(|ended| !ended.is_null() && ended["exitCode"] != 0) {
         // A container that runs again after one crash may just be recovering.
@@ -144,6 +170,9 @@ mod tests {
             |restarts: u32| json!({ "state": { "running": {} }, "lastState": killed, "restartCount": restarts });
         assert_eq!(of_container(running(1)), None);
         assert_eq!(of_container(running(2)), Some(Fault::Other("it exited with code 137 (OOMKilled)".into())));
+        let mut recovered = running(7);
+        recovered["started"] = true.into();
+        assert_eq!(of_container(recovered), None);
     }
 
     #[test]
@@ -164,8 +193,33 @@ mod tests {
         };
         let elsewhere = "2 node(s) didn't match PersistentVolume's node affinity";
         assert!(matches!(of(elsewhere), Some(Fault::VolumeUnreachable(_))));
-        assert!(matches!(of(&format!("1 Insufficient cpu, {elsewhere}")), Some(Fault::Other(_))));
+        let beside = |reason: &str| {
+            let preemption = "preemption: 0/3 nodes are available: 3 Preemption is not helpful for scheduling.";
+            of(&format!("0/3 nodes are available: 1 {reason}, {elsewhere}. no new claims to deallocate, {preemption}"))
+        };
+        for reason in ["node(s) were unschedulable", "node(s) had untolerated taint {node.kubernetes.io/unreachable: }"]
+        {
+            assert!(matches!(beside(reason), Some(Fault::VolumeUnreachable(_))), "{reason}");
+        }
+        for reason in [
+            "Insufficient cpu",
+            "Too many pods",
+            "node(s) exceed max volume count",
+            "node(s) didn't match pod anti-affinity rules",
+            "node(s) didn't match Pod's node affinity/selector",
+        ] {
+            assert!(matches!(beside(reason), Some(Fault::Other(_))), "{reason}");
+        }
+        assert!(matches!(of("0/3 nodes are available: 3 node(s) were unschedulable."), Some(Fault::Other(_))));
         assert_eq!(of("pod has unbound immediate PersistentVolumeClaims"), None);
+    }
+
+    #[test]
+    fn a_terminating_pod_is_timed_from_the_end_of_its_grace_period() {
+        let metadata =
+            json!({ "creationTimestamp": "2030-01-01T00:00:00Z", "deletionTimestamp": "2030-01-01T01:00:00Z" });
+        let at = |now: &str| pod(&json!({ "metadata": metadata }), now.parse().unwrap()).seconds_in_state;
+        assert_eq!([at("2030-01-01T00:59:30Z"), at("2030-01-01T01:00:30Z")], [0, 30]);
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! The next step, as a pure function of the desired and the observed state.
 //!
 //! Each rule is safe by itself, and says what it would do or what it waits for. The first action wins, so a rule that is blocked does not
-//! keep another from repairing the cause.
+//! keep another from repairing the cause. An action that was refused comes after the others.
 
+mod bootstrap;
 mod rollout;
 mod scaling;
 mod settings;
@@ -21,7 +22,12 @@ pub enum Action {
     DeletePod(u32),
     DeleteClaim(u32),
     MarkLeaving(u32, bool),
+    MarkBootstrapped(u32),
+    /// Holds the StatefulSet, and records that Kubernetes creates no pod from its latest revision.
+    RejectRevision,
+    ClearRejection,
     RecordBootstrap,
+    RecordHealthy,
     Drain(u32),
     Undrain(u32),
     RemoveNode(u32),
@@ -57,6 +63,8 @@ pub struct Report {
 pub struct Decision {
     pub action: Option<Action>,
     pub report: Report,
+    /// What blocks another rule. An action that keeps failing must not hide it.
+    pub warning: Option<Report>,
 }
 
 impl Report {
@@ -72,15 +80,15 @@ impl Report {
 
 impl Decision {
     fn act(action: Action, reason: &'static str, message: impl Into<String>) -> Decision {
-        Decision { action: Some(action), report: Report::new(State::Progressing, reason, message) }
+        Decision { action: Some(action), report: Report::new(State::Progressing, reason, message), warning: None }
     }
 
     fn wait(reason: &'static str, message: impl Into<String>) -> Decision {
-        Decision { action: None, report: Report::new(State::Progressing, reason, message) }
+        Decision { action: None, report: Report::new(State::Progressing, reason, message), warning: None }
     }
 
     fn blocked(reason: &'static str, message: impl Into<String>) -> Decision {
-        Decision { action: None, report: Report::new(State::Blocked, reason, message) }
+        Decision { action: None, report: Report::new(State::Blocked, reason, message), warning: None }
     }
 
     fn because(mut self, detail: impl Into<String>) -> Decision {
@@ -89,8 +97,28 @@ impl Decision {
     }
 }
 
+type Rule = fn(&Desired, &Observed) -> Option<Decision>;
+
+const RULES: [Rule; 13] = [
+    bootstrap::record,
+    bootstrap::mark_claims,
+    scaling::resize,
+    volumes::replace,
+    scaling::remove,
+    rollout::check_creation,
+    rollout::restart,
+    health,
+    settings::await_helm,
+    settings::replicate,
+    settings::create_token,
+    settings::finalize,
+    settings::schedule_backups,
+];
+
 /// Decides. `None` while Kubernetes has not caught up with the StatefulSet, whose revisions may then be stale.
-pub fn decide(desired: &Desired, observed: &Observed) -> Option<Decision> {
+///
+/// `refused` holds the actions whose last attempt failed, the most recent last. They take turns when there is no other action.
+pub fn decide(desired: &Desired, observed: &Observed, refused: &[Action]) -> Option<Decision> {
     let hold = Action::SetStrategy(Strategy::Hold);
     if observed.set.strategy == Strategy::Unmanaged {
         return Some(Decision::act(hold, "Managing", "The controller takes over the StatefulSet's rollouts"));
@@ -98,15 +126,21 @@ pub fn decide(desired: &Desired, observed: &Observed) -> Option<Decision> {
     if !observed.set.is_observed {
         return None;
     }
-    let rules = [scaling::resize, volumes::replace, scaling::remove, rollout::restart, health, settings::apply];
-    let decisions = rules.iter().filter_map(|rule| rule(desired, observed));
-    let first = decisions.min_by_key(|decision| (decision.action.is_none(), decision.report.state != State::Blocked));
-    let mut decision = first.unwrap_or_else(|| ready(observed));
+    let awaits_pod = observed.set.strategy == Strategy::Advance && observed.expects_pod(desired.ready_timeout_seconds);
+    let turn = |decision: &Decision| refused.iter().position(|action| decision.action.as_ref() == Some(action));
+    let mut decisions: Vec<_> = RULES.iter().filter_map(|rule| rule(desired, observed)).collect();
+    // Another action ends the restart under way, so one that always fails would undo every restart.
+    decisions.retain(|decision| !awaits_pod || turn(decision).is_none());
+    let is_blocked = |decision: &Decision| decision.report.state == State::Blocked;
+    let warning = decisions.iter().find(|decision| is_blocked(decision)).map(|decision| decision.report.clone());
+    let rank = |decision: &Decision| (decision.action.is_none(), turn(decision), !is_blocked(decision));
+    let mut decision =
+        Decision { warning, ..decisions.into_iter().min_by_key(rank).unwrap_or_else(|| ready(observed)) };
     let is_restarting = match decision.action {
         Some(Action::DeletePod(_)) => decision.report.reason == rollout::RESTARTING,
-        Some(Action::SetStrategy(Strategy::Advance)) => true,
+        Some(Action::SetStrategy(Strategy::Advance) | Action::RejectRevision) => true,
         Some(_) => false,
-        None => observed.has_pod_in_transit(),
+        None => awaits_pod,
     };
     // Only the pod that is being restarted may get a template that has not proved itself.
     if observed.set.strategy == Strategy::Advance && !is_restarting {
@@ -117,16 +151,25 @@ pub fn decide(desired: &Desired, observed: &Observed) -> Option<Decision> {
 
 /// Whether the disruption budget allows an eviction. Readiness alone does not say that a node has caught up.
 pub fn allows_eviction(observed: &Observed) -> bool {
-    observed.obstacle(0).is_none() && observed.outdated().next().is_none()
+    let holds_volume = observed.pods.keys().any(|ordinal| observed.is_claim_terminating(*ordinal));
+    observed.obstacle(0).is_none() && observed.outdated().next().is_none() && !holds_volume
 }
 
 /// Waits until every pod is a ready member, and the replicas are in place.
 fn health(desired: &Desired, observed: &Observed) -> Option<Decision> {
-    for pod in observed.pods.values().filter(|pod| !pod.is_ready && !pod.is_terminating) {
-        if pod.seconds_in_state >= desired.ready_timeout_seconds {
-            let why = pod.why_not_ready();
-            return Some(Decision::blocked("NodeNotReady", format!("{} does not become ready", pod.name)).because(why));
+    let not_ready = |message: String, why: &str| Some(Decision::blocked("NodeNotReady", message).because(why));
+    for pod in observed.pods.values().filter(|pod| pod.seconds_in_state >= desired.ready_timeout_seconds) {
+        if pod.is_terminating {
+            let remedy = "if its machine is lost, delete the Node or mark it out of service";
+            return not_ready(format!("{} does not stop", pod.name), remedy);
         }
+        if !pod.is_ready {
+            return not_ready(format!("{} does not become ready", pod.name), pod.why_not_ready());
+        }
+    }
+    if let Some(ordinal) = observed.uncreated() {
+        let message = format!("Kubernetes does not create {}", observed.pod_name(ordinal));
+        return not_ready(message, "see the StatefulSet's FailedCreate events");
     }
     if let Some(why) = observed.obstacle(0) {
         let fault =
@@ -134,8 +177,8 @@ fn health(desired: &Desired, observed: &Observed) -> Option<Decision> {
         let message = "Waiting until every node is ready and has caught up";
         return Some(Decision::wait("Waiting", message).because(fault.unwrap_or(why)));
     }
-    if !observed.bootstrap.is_done {
-        return Some(Decision::act(Action::RecordBootstrap, "Bootstrapped", "The cluster is running"));
+    if !observed.bootstrap.was_healthy {
+        return Some(Decision::act(Action::RecordHealthy, "Running", "The cluster is running"));
     }
     observed.cluster.as_ref().ok()?.is_rebalancing.then(|| {
         Decision::wait("Waiting", "Waiting until every node is ready and has caught up").because("replicas are moving")
@@ -146,7 +189,7 @@ fn ready(observed: &Observed) -> Decision {
     let nodes = observed.set.replicas;
     let mut message = format!("{nodes} {} ready", if nodes == 1 { "node is" } else { "nodes are" });
     if observed.cluster.as_ref().is_ok_and(|cluster| matches!(cluster.next_version, Some(Ok(_)))) {
-        message += "; the upgrade can be rolled back until upgrade.finalize names the image's tag";
+        message += "; the upgrade can be rolled back until upgrade.finalize names the image's tag, or its digest if it has one";
     }
-    Decision { action: None, report: Report::new(State::Ready, "Ready", message) }
+    Decision { action: None, report: Report::new(State::Ready, "Ready", message), warning: None }
 }

@@ -113,10 +113,7 @@ fn drain(observed: &Observed, cluster: &Membership, target: &Target) -> Option<D
     Some(if cluster.is_paused {
         Decision::blocked("PlacementPaused", "No replica moves until `polder cluster resume`")
     } else {
-        Decision::wait("Draining", message).because(format!(
-            "{} replicas are left on {}",
-            member.replicas,
-            observed.pod_name(last)
-        ))
+        let left: usize = leavers().map(|(_, member)| member.replicas).sum();
+        Decision::wait("Draining", message).because(format!("{left} replicas are left on them"))
     })
 }

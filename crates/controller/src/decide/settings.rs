@@ -7,37 +7,46 @@ use crate::observed::{Membership, Observed};
 /// The namespaces whose replication factor follows the values.
 const BUILT_IN: [&str; 3] = ["default", "cluster", "coordination"];
 
-pub fn apply(desired: &Desired, observed: &Observed) -> Option<Decision> {
-    // Helm applies the controller's ConfigMap before the StatefulSet, and may fail in between.
-    if observed.set.checksum != desired.checksum {
-        return Some(Decision::wait("Waiting", "Waiting until Helm has updated the StatefulSet"));
-    }
-    let cluster = observed.cluster.as_ref().ok().filter(|_| observed.obstacle(0).is_none())?;
-    let factor = desired.replication_factor;
-    let is_below = |name: &&str| cluster.replication_factors.get(*name).is_some_and(|own| *own < factor);
-    if let Some(name) = BUILT_IN.into_iter().find(is_below).filter(|_| cluster.members.len() >= usize::from(factor)) {
-        let message = format!("Raising the replication factor of namespace {name} to {factor}");
-        return Some(Decision::act(Action::SetReplicationFactor(name, factor), "Replicating", message));
-    }
-    if desired.metrics_token && !observed.has_metrics_token {
-        return Some(Decision::act(Action::CreateMetricsToken, "CreatingToken", "Creating a token for Prometheus"));
-    }
-    let finalizing = finalize(desired, observed, cluster);
-    if finalizing.as_ref().is_some_and(|decision| decision.action.is_some()) {
-        return finalizing;
-    }
-    // Last, because a store that is away fails this step in every round.
-    if desired.backup != observed.applied_backup || (desired.backup.is_some() && !cluster.has_backup_schedule) {
-        let message = match &desired.backup {
-            Some(backup) => format!("Scheduling backups to {}", backup.destination),
-            None => "Stopping the backup schedule".to_owned(),
-        };
-        return Some(Decision::act(Action::SetBackup(desired.backup.clone()), "SchedulingBackups", message));
-    }
-    finalizing
+/// Helm applies the controller's ConfigMap before the StatefulSet, and may fail in between.
+pub fn await_helm(desired: &Desired, observed: &Observed) -> Option<Decision> {
+    (observed.set.checksum != desired.checksum)
+        .then(|| Decision::wait("Waiting", "Waiting until Helm has updated the StatefulSet"))
 }
 
-fn finalize(desired: &Desired, observed: &Observed, cluster: &Membership) -> Option<Decision> {
+/// The cluster, if it is healthy and the StatefulSet has these values too.
+fn settled<'a>(desired: &Desired, observed: &'a Observed) -> Option<&'a Membership> {
+    let is_settled = observed.set.checksum == desired.checksum && observed.obstacle(0).is_none();
+    observed.cluster.as_ref().ok().filter(|_| is_settled)
+}
+
+pub fn replicate(desired: &Desired, observed: &Observed) -> Option<Decision> {
+    let (cluster, factor) = (settled(desired, observed)?, desired.replication_factor);
+    let is_below = |name: &&str| cluster.replication_factors.get(*name).is_some_and(|own| *own < factor);
+    let name = BUILT_IN.into_iter().find(is_below).filter(|_| cluster.members.len() >= usize::from(factor))?;
+    let message = format!("Raising the replication factor of namespace {name} to {factor}");
+    Some(Decision::act(Action::SetReplicationFactor(name, factor), "Replicating", message))
+}
+
+pub fn create_token(desired: &Desired, observed: &Observed) -> Option<Decision> {
+    settled(desired, observed)?;
+    (desired.metrics_token && !observed.has_metrics_token)
+        .then(|| Decision::act(Action::CreateMetricsToken, "CreatingToken", "Creating a token for Prometheus"))
+}
+
+pub fn schedule_backups(desired: &Desired, observed: &Observed) -> Option<Decision> {
+    let cluster = settled(desired, observed)?;
+    if desired.backup == observed.applied_backup && (desired.backup.is_none() || cluster.has_backup_schedule) {
+        return None;
+    }
+    let message = match &desired.backup {
+        Some(backup) => format!("Scheduling backups to {}", backup.destination),
+        None => "Stopping the backup schedule".to_owned(),
+    };
+    Some(Decision::act(Action::SetBackup(desired.backup.clone()), "SchedulingBackups", message))
+}
+
+pub fn finalize(desired: &Desired, observed: &Observed) -> Option<Decision> {
+    let cluster = settled(desired, observed)?;
     if cluster.is_finalizing {
         return Some(Decision::wait("Finalizing", "Waiting until every node has recorded the new cluster version"));
     }

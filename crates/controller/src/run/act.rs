@@ -3,9 +3,9 @@
 use crate::decide::Action;
 use crate::desired::Backup;
 use crate::kubernetes::Kind;
-use crate::observed::Observed;
+use crate::observed::{Observed, Strategy};
 use crate::records::{Records, owner};
-use crate::translate::{LEAVING, update_strategy};
+use crate::translate::{BOOTSTRAPPED, LEAVING, REJECTED_REVISION, update_strategy};
 use crate::{Error, Release, Result};
 use api::{
     BackupSchedule, BackupState, Client, ClientError, Command, CreateApiToken, CreateUser, ErrorCode, StartBackup,
@@ -27,6 +27,17 @@ pub fn act(records: &Records<'_>, observed: &Observed, client: Option<&Client>, 
         let patch = json!({ "metadata": { "resourceVersion": set.resource_version }, "spec": spec });
         kubernetes.patch(Kind::StatefulSet, &set.name, &patch).map(drop)
     };
+    let hold_with_rejected = |revision: Option<&str>| {
+        let metadata =
+            json!({ "resourceVersion": set.resource_version, "annotations": { REJECTED_REVISION: revision } });
+        let patch = json!({ "metadata": metadata, "spec": { "updateStrategy": update_strategy(Strategy::Hold) } });
+        kubernetes.patch(Kind::StatefulSet, &set.name, &patch).map(drop)
+    };
+    let mark_claim = |ordinal: &u32, annotation: &str, is_set: bool| {
+        let claim = &observed.claims[ordinal];
+        let metadata = json!({ "uid": claim.uid, "annotations": { annotation: is_set.then_some("true") } });
+        kubernetes.patch(Kind::PersistentVolumeClaim, &claim.name, &json!({ "metadata": metadata })).map(drop)
+    };
     let client = || client.ok_or_else(|| Error::Failed("no node answers".to_owned()));
     let submit = |command: Command| -> Result<()> { Ok(client()?.run(&command)?) };
     match action {
@@ -40,12 +51,12 @@ pub fn act(records: &Records<'_>, observed: &Observed, client: Option<&Client>, 
             let claim = &observed.claims[ordinal];
             kubernetes.delete(Kind::PersistentVolumeClaim, &claim.name, &claim.uid)
         }
-        Action::MarkLeaving(ordinal, is_leaving) => {
-            let claim = &observed.claims[ordinal];
-            let metadata = json!({ "uid": claim.uid, "annotations": { LEAVING: is_leaving.then_some("true") } });
-            kubernetes.patch(Kind::PersistentVolumeClaim, &claim.name, &json!({ "metadata": metadata })).map(drop)
-        }
+        Action::MarkLeaving(ordinal, is_leaving) => mark_claim(ordinal, LEAVING, *is_leaving),
+        Action::MarkBootstrapped(ordinal) => mark_claim(ordinal, BOOTSTRAPPED, true),
+        Action::RejectRevision => hold_with_rejected(Some(&set.update_revision)),
+        Action::ClearRejection => hold_with_rejected(None),
         Action::RecordBootstrap => records.write("bootstrap", &json!({ "done": "true" })),
+        Action::RecordHealthy => records.write("bootstrap", &json!({ "wasHealthy": "true" })),
         Action::Drain(ordinal) => submit(Command::Drain { node: Release::node_id(*ordinal) }),
         Action::Undrain(ordinal) => submit(Command::Undrain { node: Release::node_id(*ordinal) }),
         Action::RemoveNode(ordinal) => submit(Command::RemoveNode { node: Release::node_id(*ordinal) }),

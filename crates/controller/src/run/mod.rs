@@ -1,9 +1,10 @@
 //! The loop: observe, decide, act, report.
 
 mod act;
+mod memory;
 mod observe;
 
-use crate::decide::{self, Report, State};
+use crate::decide::{self, Decision, Report, State};
 use crate::desired::Desired;
 use crate::kubernetes::{Kind, Kubernetes, text};
 use crate::lease::Lease;
@@ -12,6 +13,7 @@ use crate::records::Records;
 use crate::{Error, Release, Result, secrets, translate};
 use api::http::Transport;
 use api::{Client, ScalingPolicy};
+use memory::Memory;
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
 use std::path::PathBuf;
@@ -27,8 +29,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_IDLE: Duration = Duration::from_secs(3);
 /// How often the Secrets are checked and read again.
 const SECRETS_INTERVAL: Duration = Duration::from_secs(60);
-/// Kubernetes keeps an event for an hour, so that of a lasting problem is repeated.
-const WARNING_INTERVAL: Duration = Duration::from_secs(900);
 
 /// Judges the cluster by the rules of `polder cluster upgrade` and `polder scale`.
 pub trait Advisor {
@@ -61,10 +61,7 @@ struct Controller<'a> {
     lease: Lease,
     /// Root's credentials, when they were read, and for which values.
     credentials: Option<(Transport, Instant, String)>,
-    /// The reason and message of the last event, and when it was sent.
-    announced: Option<(&'static str, String, Instant)>,
-    /// The last step, if it failed.
-    refused: Option<decide::Action>,
+    memory: Memory,
     unreachable_since: Option<Instant>,
     is_ready: bool,
 }
@@ -84,8 +81,7 @@ pub fn run(options: &Options, advisor: &mut dyn Advisor) -> Result<()> {
         advisor,
         lease,
         credentials: None,
-        announced: None,
-        refused: None,
+        memory: Memory::default(),
         unreachable_since: None,
         is_ready: false,
     };
@@ -123,7 +119,7 @@ impl Controller<'_> {
             self.become_ready()?;
         }
         if !self.lease.hold(kubernetes, &set, &desired.checksum)? {
-            (self.announced, self.unreachable_since) = (None, None);
+            (self.memory, self.unreachable_since) = (Memory::default(), None);
             return Ok(PAUSE);
         }
         if let Some(since) = self.unreachable_since {
@@ -131,29 +127,37 @@ impl Controller<'_> {
             let message =
                 format!("The API server did not answer for {seconds} s; the controller changed nothing meanwhile");
             records.announce(&Report::new(State::Blocked, "ApiServerUnreachable", message))?;
-            self.unreachable_since = None;
+            // The outage does not count towards any timeout.
+            (self.memory, self.unreachable_since) = (Memory::default(), None);
         }
         let transport = self.credentials(&records, &desired);
         let (observed, client) = self.observe(&records, &desired, &status, transport)?;
-        let Some(decision) = decide::decide(&desired, &observed) else { return Ok(PAUSE_AFTER_ACTION) };
+        let Some(decision) = decide::decide(&desired, &observed, &self.memory.refused) else {
+            return Ok(PAUSE_AFTER_ACTION);
+        };
         // Asking the nodes can take long enough for another controller to take over.
         self.lease.renew(kubernetes)?;
         act::set_budget(&records, decide::allows_eviction(&observed))?;
-        let (mut report, mut pause) = (decision.report, PAUSE);
-        let refused = self.refused.take();
-        if let Some(action) = decision.action {
+        let Decision { action, mut report, warning } = decision;
+        let mut pause = PAUSE;
+        if let Some(action) = action {
             match act::act(&records, &observed, client.as_ref(), &action) {
-                Ok(()) => pause = PAUSE_AFTER_ACTION,
+                Ok(()) => {
+                    self.memory.attempted(&action, false);
+                    pause = PAUSE_AFTER_ACTION;
+                }
                 Err(Error::Failed(why)) => {
                     // A step can fail once because a leader has just changed.
-                    if refused.as_ref() == Some(&action) {
+                    if self.memory.attempted(&action, true) {
+                        warning.map_or(Ok(()), |warning| self.announce(&records, &warning))?;
                         report = Report::new(State::Blocked, "StepFailed", format!("{} failed", report.message));
                     }
                     (report.detail, pause) = (why, PAUSE_IDLE);
-                    self.refused = Some(action);
                 }
                 Err(error) => return Err(error),
             }
+        } else {
+            report = self.memory.rested(report, Duration::from_secs(desired.ready_timeout_seconds), Instant::now());
         }
         self.publish(&records, &report, &status, summary(&desired, &observed, &report))?;
         Ok(if report.state == State::Ready { PAUSE_IDLE } else { pause })
@@ -186,16 +190,17 @@ impl Controller<'_> {
 
     /// Sends an event if the report is new, and writes the status if it has changed.
     fn publish(&mut self, records: &Records<'_>, report: &Report, before: &Value, status: Value) -> Result<()> {
-        let is_known = self.announced.as_ref().is_some_and(|(reason, message, at)| {
-            let is_fresh = report.state != State::Blocked || at.elapsed() < WARNING_INTERVAL;
-            (*reason, message) == (report.reason, &report.message) && is_fresh
-        });
-        if !is_known {
-            records.announce(report)?;
-            self.announced = Some((report.reason, report.message.clone(), Instant::now()));
-        }
+        self.announce(records, report)?;
         if status.as_object().into_iter().flatten().any(|(key, value)| before[key] != *value) {
             records.write("status", &status)?;
+        }
+        Ok(())
+    }
+
+    fn announce(&mut self, records: &Records<'_>, report: &Report) -> Result<()> {
+        if !self.memory.is_announced(report, Instant::now()) {
+            records.announce(report)?;
+            self.memory.announced(report, Instant::now());
         }
         Ok(())
     }

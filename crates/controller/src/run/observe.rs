@@ -10,6 +10,7 @@ use api::Client;
 use api::http::Transport;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 impl Controller<'_> {
     /// What there is, and a client of the node that was asked.
@@ -21,7 +22,6 @@ impl Controller<'_> {
         transport: Result<Transport>,
     ) -> Result<(Observed, Option<Client>)> {
         let Records { kubernetes, release, set } = *records;
-        let bootstrap = records.bootstrap(desired)?;
         let now = jiff::Timestamp::now();
         let pods = kubernetes.list(Kind::Pod, &set.selector)?;
         let pods = pods.iter().map(|pod| translate::pod(pod, now));
@@ -30,6 +30,7 @@ impl Controller<'_> {
         let claims = claims.iter().map(translate::claim);
         let claims =
             claims.filter_map(|claim| Some((release.ordinal(claim.name.strip_prefix("data-")?)?, claim))).collect();
+        let bootstrap = records.bootstrap(desired, &claims)?;
         let has_metrics_token =
             desired.metrics_token && kubernetes.get(Kind::Secret, &release.object("metrics"))?.is_some();
         let client = transport
@@ -37,8 +38,17 @@ impl Controller<'_> {
             .and_then(|transport| best_informed(release, &pods, &transport));
         let cluster = client.clone().and_then(|client| self.advisor.assess(&client, desired.autoscaling.as_ref()));
         let applied_backup = serde_json::from_str(text(status, "/backup")).ok();
-        let observed =
-            Observed { set: set.clone(), pods, claims, cluster, bootstrap, applied_backup, has_metrics_token };
+        let mut observed = Observed {
+            set: set.clone(),
+            pods,
+            seconds_missing: 0,
+            claims,
+            cluster,
+            bootstrap,
+            applied_backup,
+            has_metrics_token,
+        };
+        observed.seconds_missing = self.memory.seconds_missing(set, observed.missing().collect(), Instant::now());
         Ok((observed, client.ok()))
     }
 }

@@ -1,3 +1,5 @@
+mod faults;
+
 use super::*;
 use crate::observed::{Bootstrap, Claim, Fault, Member, Membership, Pod, Recommendation, StatefulSet};
 use Action::*;
@@ -10,11 +12,24 @@ const HOLD: Action = SetStrategy(Strategy::Hold);
 struct World {
     desired: Desired,
     observed: Observed,
+    refused: Vec<Action>,
 }
 
 fn pod(ordinal: u32, revision: &str) -> Pod {
     let (name, revision) = (format!("db-{ordinal}"), revision.to_owned());
-    Pod { name, revision, is_scheduled: true, is_ready: true, seconds_in_state: 60, ..Pod::default() }
+    Pod {
+        name,
+        revision,
+        is_scheduled: true,
+        has_started: true,
+        is_ready: true,
+        seconds_in_state: 60,
+        ..Pod::default()
+    }
+}
+
+fn claim() -> Claim {
+    Claim { is_bootstrapped: true, ..Claim::default() }
 }
 
 fn member() -> Member {
@@ -53,13 +68,14 @@ impl World {
         let observed = Observed {
             set,
             pods: (0..nodes).map(|ordinal| (ordinal, pod(ordinal, "old"))).collect(),
-            claims: (0..nodes).map(|ordinal| (ordinal, Claim::default())).collect(),
+            seconds_missing: 0,
+            claims: (0..nodes).map(|ordinal| (ordinal, claim())).collect(),
             cluster: Ok(cluster),
-            bootstrap: Bootstrap { members: 3, is_done: true },
+            bootstrap: Bootstrap { members: 3, is_done: true, was_healthy: true },
             applied_backup: None,
             has_metrics_token: false,
         };
-        World { desired, observed }
+        World { desired, observed, refused: Vec::new() }
     }
 
     /// Three nodes, of which the last runs the new revision and crashes.
@@ -89,18 +105,18 @@ impl World {
 
     fn stop(&mut self, ordinal: u32, fault: Option<Fault>) {
         let pod = self.pod(ordinal);
-        (pod.is_ready, pod.fault) = (false, fault);
+        (pod.is_ready, pod.has_started, pod.fault) = (false, fault.is_none(), fault);
         self.member(ordinal).is_healthy = false;
     }
 
     fn decision(&self) -> Decision {
-        decide(&self.desired, &self.observed).unwrap()
+        decide(&self.desired, &self.observed, &self.refused).unwrap()
     }
 
     /// Asserts that nothing is done, and why.
     #[track_caller]
     fn rests(&self, state: State, reason: &str) {
-        let Decision { action, report } = self.decision();
+        let Decision { action, report, .. } = self.decision();
         assert_eq!((action, report.state, report.reason), (None, state, reason));
     }
 
@@ -117,13 +133,16 @@ impl World {
 
     fn apply(&mut self, action: &Action) {
         let set = self.observed.set.clone();
+        if matches!(action, SetStrategy(_) | RejectRevision) {
+            self.observed.seconds_missing = 0;
+        }
         match *action {
             Action::SetReplicas(replicas) => {
                 self.observed.set.replicas = replicas;
                 self.observed.pods.retain(|ordinal, _| *ordinal < replicas);
                 for ordinal in set.replicas..replicas {
                     self.observed.pods.insert(ordinal, pod(ordinal, &set.current_revision));
-                    self.observed.claims.entry(ordinal).or_default();
+                    self.observed.claims.entry(ordinal).or_insert_with(claim);
                     self.cluster().members.entry(ordinal).or_insert_with(member);
                 }
             }
@@ -134,7 +153,7 @@ impl World {
                 *self.pod(ordinal) = pod(ordinal, revision);
                 self.cluster().members.insert(ordinal, member());
                 if self.claim(ordinal).is_terminating {
-                    *self.claim(ordinal) = Claim::default();
+                    *self.claim(ordinal) = claim();
                 }
                 if self.observed.outdated().next().is_none() {
                     self.observed.set.current_revision = set.update_revision;
@@ -143,6 +162,14 @@ impl World {
             Action::DeleteClaim(ordinal) if ordinal < set.replicas => self.claim(ordinal).is_terminating = true,
             Action::DeleteClaim(ordinal) => drop(self.observed.claims.remove(&ordinal)),
             Action::MarkLeaving(ordinal, is_leaving) => self.claim(ordinal).is_leaving = is_leaving,
+            Action::MarkBootstrapped(ordinal) => self.claim(ordinal).is_bootstrapped = true,
+            Action::RecordBootstrap => self.observed.bootstrap.is_done = true,
+            Action::RecordHealthy => self.observed.bootstrap.was_healthy = true,
+            Action::RejectRevision => {
+                self.observed.set.rejected_revision = Some(set.update_revision);
+                self.observed.set.strategy = Strategy::Hold;
+            }
+            Action::ClearRejection => self.observed.set.rejected_revision = None,
             Action::Drain(ordinal) => self.member(ordinal).is_draining = true,
             Action::Undrain(ordinal) => self.member(ordinal).is_draining = false,
             Action::RemoveNode(ordinal) => drop(self.cluster().members.remove(&ordinal)),
@@ -163,7 +190,7 @@ fn a_new_set_is_held_before_it_grows() {
     assert_eq!(world.settle(), [HOLD, SetReplicas(3)]);
     world.rests(Ready, "Ready");
     world.observed.set.is_observed = false;
-    assert_eq!(decide(&world.desired, &world.observed), None);
+    assert_eq!(decide(&world.desired, &world.observed, &[]), None);
 }
 
 #[test]
