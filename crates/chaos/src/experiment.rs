@@ -8,6 +8,7 @@ use crate::plan::{Plan, QUIET, Step, Victim};
 use crate::probes::Probes;
 use crate::report::Report;
 use crate::targets::{Symptom, Target};
+use crate::watches::Watches;
 use crate::{Node, Options};
 use std::panic::{self, AssertUnwindSafe};
 use std::thread;
@@ -104,8 +105,8 @@ impl Experiment<'_> {
         let probes = Probes::start(endpoints, self.target.shards(), clock)?;
         let mut load =
             Load::start(plan.make_workloads(self.target, &mut rng), endpoints, plan.clients, clock, &mut rng)?;
-        let mut run = Run { experiment: self, plan, clock, probes: &probes, record };
-        let stopped = run.faults().err();
+        let watches = if plan.has_watches() { Watches::new(endpoints) } else { Watches::default() };
+        let stopped = Run { experiment: self, plan, clock, probes: &probes, watches, record }.faults().err();
         record.end = clock.now();
         self.console.say("stopping the clients");
         record.stopped = stopped.or(load.stop().err());
@@ -183,6 +184,7 @@ struct Run<'r, 'a> {
     plan: &'r Plan,
     clock: Clock,
     probes: &'r Probes,
+    watches: Watches,
     record: &'r mut Record,
 }
 
@@ -193,7 +195,13 @@ impl Run<'_, '_> {
             self.idle_until(self.clock.now() + QUIET)?;
             self.fault(step)?;
         }
-        self.idle_until((self.clock.now() + QUIET).max(Mono(0) + Duration::from_secs_f64(self.plan.seconds)))
+        self.idle_until((self.clock.now() + QUIET).max(Mono(0) + Duration::from_secs_f64(self.plan.seconds)))?;
+        self.verify_watches()
+    }
+
+    fn verify_watches(&mut self) -> Result<(), String> {
+        let watches = &mut self.watches;
+        self.experiment.wait_for(self.plan.recovery_timeout().max(SETUP_TIMEOUT), 1, |_| watches.verify())
     }
 
     fn idle_until(&mut self, end: Mono) -> Result<(), String> {
@@ -212,6 +220,7 @@ impl Run<'_, '_> {
     fn fault(&mut self, step: &Step) -> Result<(), String> {
         let healthy = self.experiment.wait_until_healthy(self.plan.recovery_timeout().max(SETUP_TIMEOUT));
         healthy.map_err(|why| format!("the cluster was not healthy before {}: {why}", step.fault))?;
+        self.verify_watches()?;
         let victims = self.victims(step.victim)?;
         let names: Vec<String> = victims.iter().map(|(_, node)| node.name.clone()).collect();
         let label = format!("{} on {}", step.fault, names.join(", "));

@@ -22,6 +22,7 @@ mod plan;
 mod probes;
 pub mod report;
 pub mod targets;
+mod watches;
 
 pub use client::{Endpoints, Node};
 pub use experiment::{Console, Experiment};

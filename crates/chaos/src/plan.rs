@@ -123,6 +123,10 @@ impl Plan {
         Duration::from_secs_f64(self.recovery_timeout_seconds)
     }
 
+    pub(crate) fn has_watches(&self) -> bool {
+        self.workloads.contains(&COORDINATION)
+    }
+
     pub(crate) fn make_workloads(&self, target: &dyn Target, rng: &mut Rng) -> Vec<Box<dyn Workload>> {
         let mut namespaces: Vec<_> = target.shards().iter().filter_map(Shard::namespace).collect();
         namespaces.dedup();

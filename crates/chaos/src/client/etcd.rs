@@ -110,6 +110,30 @@ impl Etcd {
         Ok(Listen::reply(&responses))
     }
 
+    /// Writes a key, and waits until the stream delivers that write. Without a stream, it opens one for the key.
+    pub(crate) fn put_and_watch(&mut self, key: &str, deadline: Instant) -> Result<(), Failure> {
+        // A fault may have broken the connection since the last call.
+        self.http = None;
+        let key = Bytes::copy_from_slice(key.as_bytes());
+        let put = PutRequest { key: key.clone(), ..PutRequest::default() };
+        let revision = self.call::<PutResponse>("kv/put", &put, deadline)?.header.map_or(0, |header| header.revision);
+        let create = WatchCreateRequest { key, start_revision: revision, ..WatchCreateRequest::default() };
+        let mut stream = self.stream.take().map_or_else(|| self.watch(&[create], deadline), Ok)?;
+        let delivered = loop {
+            let Some(response) = stream.next(deadline)? else {
+                break Err(Failure::Unknown("its stream is open, but silent".to_owned()));
+            };
+            if response.canceled {
+                return Err(Failure::Unknown(format!("the watcher was canceled: {}", response.cancel_reason)));
+            }
+            if response.events.iter().filter_map(|event| event.kv.as_ref()).any(|kv| kv.mod_revision >= revision) {
+                break Ok(());
+            }
+        };
+        self.stream = Some(stream);
+        delivered
+    }
+
     /// Calls a method, such as `kv/put`, and logs in first if needed.
     pub(crate) fn call<A: DeserializeOwned>(
         &mut self,

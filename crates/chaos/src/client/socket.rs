@@ -2,6 +2,7 @@
 
 use super::endpoints::{Endpoints, split_address};
 use bytes::BytesMut;
+use rustix::net::sockopt;
 use rustls::{ClientConnection, StreamOwned};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -11,6 +12,8 @@ use std::time::{Duration, Instant};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A socket takes no timeout of zero.
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
+/// A watch stream sends nothing, so only keepalive probes show that a fault has destroyed its other end.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const READ_BYTES: usize = 16 * 1024;
 
 pub(crate) enum Socket {
@@ -23,6 +26,9 @@ impl Socket {
     pub(crate) fn open(endpoints: &Endpoints, announced: &str, deadline: Instant) -> io::Result<Socket> {
         let mut stream = connect(&endpoints.route(announced), deadline)?;
         stream.set_nodelay(true)?;
+        sockopt::set_socket_keepalive(&stream, true)?;
+        sockopt::set_tcp_keepidle(&stream, KEEPALIVE_INTERVAL)?;
+        sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
         let Some(config) = &endpoints.transport.tls else { return Ok(Socket::Plain(stream)) };
         let name = tls::server_name(split_address(announced).0)?;
         let mut connection = ClientConnection::new(config.clone(), name).map_err(io::Error::other)?;
