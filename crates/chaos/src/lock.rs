@@ -15,6 +15,8 @@ const NAME: &str = "lock";
 const RELEASE: &[u8] = b"if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0";
 /// Few, so that clients contend.
 const LOCKS: usize = 2;
+/// Fewer acquisitions prove nothing. Locks that cannot be released give at most `LOCKS`.
+const HOLDS_MIN: usize = 10;
 
 /// See the module.
 #[derive(Debug)]
@@ -124,6 +126,10 @@ impl Workload for Lock {
                 return Err(Violation { workload: NAME, what, key, operations, undecided: false });
             }
         }
+        if holds.len() < HOLDS_MIN {
+            let what = format!("locks were acquired {} times, and {HOLDS_MIN} are needed", holds.len());
+            return Err(Violation { workload: NAME, what, key: None, operations: Vec::new(), undecided: true });
+        }
         Ok(())
     }
 }
@@ -141,9 +147,19 @@ mod tests {
     fn a_lock_is_free_only_once_its_release_was_sent() {
         let lock = Lock::new(&Options::default());
         let unknown_release = operation("EVAL script 1 k t1", 20, None);
-        assert_eq!(lock.check(&[acquire("t1", 10), unknown_release.clone(), acquire("t2", 30)]), Ok(()));
+        let hold = |n: u64| {
+            [acquire(&format!("t{n}"), 20 * n), operation(&format!("EVAL script 1 k t{n}"), 20 * n + 10, None)]
+        };
+        assert_eq!(lock.check(&(0..10).flat_map(hold).collect::<Vec<_>>()), Ok(()));
         let violation = lock.check(&[acquire("t1", 10), acquire("t2", 15), unknown_release]).unwrap_err();
-        assert_eq!(violation.operations, [0, 1]);
+        assert_eq!((violation.operations, violation.undecided), (vec![0, 1], false));
+    }
+
+    #[test]
+    fn a_lock_that_is_never_released_decides_nothing() {
+        let contended = (2..50).map(|n| operation(&format!("SET k t{n} NX"), 10 * n, Some(Reply::Null)));
+        let history: Vec<_> = [acquire("t1", 10)].into_iter().chain(contended).collect();
+        assert!(Lock::new(&Options::default()).check(&history).unwrap_err().undecided);
     }
 
     #[test]
