@@ -23,7 +23,8 @@ LOCAL_FAULTS = ["kill-all", "partition", "pause"]
 SHORT = ("--seconds", 1, "--fault-seconds", 1, "--clients", 2)
 # A namespace as a killed run leaves it.
 LEFTOVER = "chaos-20200101-0000-abcdef-single"
-NO_EFFECT = {"name": "nothing", "inject": "true", "undo": "true"}
+# Without `verify`, the slow answers of a busy machine could pass for its effect.
+NO_EFFECT = {"name": "nothing", "inject": "true", "verify": "false", "undo": "true"}
 
 
 def is_stopped(pid: int) -> bool:

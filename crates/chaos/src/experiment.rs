@@ -191,7 +191,10 @@ struct Run<'r, 'a> {
 impl Run<'_, '_> {
     /// The error says why the plan was not completed.
     fn faults(&mut self) -> Result<(), String> {
-        for step in &self.plan.steps {
+        for (index, step) in self.plan.steps.iter().enumerate() {
+            if self.plan.is_over(index, self.clock.now() + QUIET) {
+                break;
+            }
             self.idle_until(self.clock.now() + QUIET)?;
             self.fault(step)?;
         }
@@ -271,18 +274,28 @@ impl Run<'_, '_> {
             injected.map_err(|why| format!("{} could not be injected on {}: {why}", step.fault, node.name))?;
         }
         let end = self.clock.now() + Duration::from_secs_f64(step.seconds);
-        let mut evidence = self.evidence(step, victims);
-        while evidence.is_none() && self.clock.now() < end {
-            self.idle_until(end.min(self.clock.now() + POLL_INTERVAL))?;
-            evidence = self.evidence(step, victims);
-        }
+        let evidence = self.evidence(step, victims, end)?;
         self.idle_until(end).map(|()| evidence)
     }
 
-    fn evidence(&mut self, step: &Step, victims: &[(usize, Node)]) -> Option<String> {
-        if victims.iter().all(|(_, node)| self.experiment.driver.is_in_effect(&step.fault, node)) {
-            return Some("confirmed by the driver".to_owned());
+    /// Polls until `end`. One slow answer can be chance, so a symptom counts only if the next poll, even after `end`, has one too.
+    fn evidence(&mut self, step: &Step, victims: &[(usize, Node)], end: Mono) -> Result<Option<String>, String> {
+        let mut is_suspected = false;
+        loop {
+            if victims.iter().all(|(_, node)| self.experiment.driver.is_in_effect(&step.fault, node)) {
+                return Ok(Some("confirmed by the driver".to_owned()));
+            }
+            let symptom = if self.experiment.driver.is_verified(&step.fault) { None } else { self.symptom(victims) };
+            match symptom {
+                Some(_) if is_suspected => return Ok(symptom),
+                None if self.clock.now() >= end => return Ok(None),
+                _ => is_suspected = symptom.is_some(),
+            }
+            self.idle_until(self.clock.now() + POLL_INTERVAL)?;
         }
+    }
+
+    fn symptom(&self, victims: &[(usize, Node)]) -> Option<String> {
         self.experiment.symptoms().into_iter().find_map(|symptom| {
             let (_, node) = victims.iter().find(|(index, _)| *index == symptom.node)?;
             Some(format!("{}: {}", node.name, symptom.text))
@@ -330,13 +343,4 @@ fn replace_address(announced: &str, replacements: &[(String, String)]) -> Option
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_whole_address_is_replaced_before_its_host() {
-        let pairs = [("db1", "10.0.0.1"), ("db1:6379", "localhost:1")].map(|(a, b)| (a.to_owned(), b.to_owned()));
-        let replaced = ["DB1:6379", "db1:2379", "db2:6379"].map(|address| replace_address(address, &pairs));
-        assert_eq!(replaced, [Some("localhost:1".to_owned()), Some("10.0.0.1:2379".to_owned()), None]);
-    }
-}
+mod tests;

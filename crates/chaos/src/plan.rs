@@ -5,7 +5,7 @@ use crate::lock::Lock;
 use crate::targets::{Shard, Target};
 use serde::Serialize;
 use std::time::Duration;
-use stdx::Rng;
+use stdx::{Mono, Rng};
 use workload::Workload;
 
 const COORDINATION: &str = "coordination";
@@ -17,7 +17,7 @@ pub const WORKLOADS: [&str; 8] = ["register", "counter", "set", "append", "queue
 pub(crate) const QUIET: Duration = Duration::from_secs(2);
 /// The default duration of a fault: longer than an election takes with Polder's or etcd's default timing.
 const FAULT_MS: (u64, u64) = (3_000, 5_000);
-/// What the plan allows for a recovery. A longer one makes the run longer.
+/// What the plan allows for a recovery. After longer ones, the last steps are dropped.
 const RECOVERY_ESTIMATE: Duration = Duration::from_secs(1);
 /// The mean pause of a client between two requests. The load is meant to find anomalies, and not to saturate a cluster.
 const THINK_TIME: Duration = Duration::from_millis(50);
@@ -121,6 +121,13 @@ impl Plan {
 
     pub(crate) fn recovery_timeout(&self) -> Duration {
         Duration::from_secs_f64(self.recovery_timeout_seconds)
+    }
+
+    /// Whether the steps from `index` on are dropped, because slow recoveries have used up the time and each kind of fault has run.
+    pub(crate) fn is_over(&self, index: usize, now: Mono) -> bool {
+        let (done, rest) = self.steps.split_at(index);
+        let has_run = |step: &Step| done.iter().any(|earlier| earlier.fault == step.fault);
+        now.since(Mono(0)).as_secs_f64() >= self.seconds && rest.iter().all(has_run)
     }
 
     pub(crate) fn has_watches(&self) -> bool {

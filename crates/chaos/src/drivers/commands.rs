@@ -84,6 +84,10 @@ impl Driver for Commands {
             .is_ok_and(|fault| fault.verify.as_ref().is_some_and(|line| self.run(fault, line, node).is_ok()))
     }
 
+    fn is_verified(&self, fault: &str) -> bool {
+        self.find(fault).is_ok_and(|fault| fault.verify.is_some())
+    }
+
     fn undo(&mut self, fault: &str, node: &Node) -> Result<(), String> {
         let fault = self.find(fault)?;
         self.run(fault, &fault.undo, node)

@@ -46,6 +46,11 @@ pub trait Driver {
         false
     }
 
+    /// Whether [`Driver::is_in_effect`] alone decides about this fault, so that an unhealthy node is no evidence.
+    fn is_verified(&self, _fault: &str) -> bool {
+        false
+    }
+
     /// Ends a fault. It need not wait for the node to recover.
     ///
     /// # Errors

@@ -43,8 +43,8 @@ pub(crate) fn record(writes: u64, kept: u64) -> Record {
     Record { subjects, faults: vec![fault], probes, end: ms(5000), ..Record::default() }
 }
 
-pub(crate) fn report(record: &Record) -> Report {
-    let plan = Plan {
+pub(crate) fn plan() -> Plan {
+    Plan {
         target: "Polder".to_owned(),
         nodes: vec!["n1".to_owned()],
         scratch: String::new(),
@@ -55,8 +55,11 @@ pub(crate) fn report(record: &Record) -> Report {
         seconds: 5.0,
         recovery_timeout_seconds: 1.0,
         steps: Vec::new(),
-    };
-    judge(&plan, record)
+    }
+}
+
+pub(crate) fn report(record: &Record) -> Report {
+    judge(&plan(), record)
 }
 
 #[track_caller]

@@ -14,7 +14,7 @@ pub fn plan(plan: &Plan) -> String {
         row([&"writes to", &format!("{}, deleted afterwards", plan.scratch)]),
         row([&"workloads", &format!("{}; {} clients each", plan.workloads.join(", "), plan.clients)]),
         row([&"faults by", &plan.driver]),
-        row([&"duration", &format!("{} s or more; {recovery}", plan.seconds)]),
+        row([&"duration", &format!("{} s, or until each kind of fault has run; {recovery}", plan.seconds)]),
         row([&"seed", &plan.seed]),
     ];
     let mut steps = vec![row([&"#", &"fault", &"on", &"for"])];

@@ -29,7 +29,7 @@ Exit codes: 0 passed · 10 failed · 11 undecided · 130 interrupted · 1 nothin
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("driver").required(true)), after_help = EXAMPLES)]
 pub struct ChaosArgs {
-    /// How long the clients run, up to 30m; slow recoveries make it longer
+    /// How long the clients run, up to 30m; longer only to finish a fault, or to run each planned kind once
     #[arg(long, value_name = "TIME", default_value = "60", value_parser = chaos_duration)]
     pub seconds: Duration,
     /// Only these workloads: register, counter, set, append, queue, bank (transactions), lock, coordination (etcd's API and watches)
