@@ -157,6 +157,7 @@ impl Experiment<'_> {
             for announced in node.addresses() {
                 let route =
                     replace_address(announced, self.addresses).map_or_else(|| self.driver.route(node, announced), Ok);
+                let route = route.and_then(|route| endpoints.check_cleartext(&route).map(|()| route));
                 endpoints.set_route(announced, route.map_err(|why| format!("{}: {why}", node.name))?);
             }
         }

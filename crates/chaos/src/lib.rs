@@ -24,7 +24,7 @@ pub mod report;
 pub mod targets;
 mod watches;
 
-pub use client::{Endpoints, Node};
+pub use client::{Cleartext, Endpoints, Node};
 pub use experiment::{Console, Experiment};
 pub use judge::{Class, is_write, story};
 pub use load::{Clock, Load, Subject};

@@ -3,6 +3,7 @@
 use api::Layout;
 use api::http::{Credentials, Transport};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// A server of the cluster under test. Addresses are `host:port` as the node announces them, and empty for a protocol that it lacks.
@@ -49,6 +50,11 @@ pub(crate) fn join_address(host: &str, port: &str) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
+pub(crate) fn is_loopback(host: &str) -> bool {
+    let is_localhost = host.rsplit('.').next().is_some_and(|label| label.eq_ignore_ascii_case("localhost"));
+    is_localhost || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
 /// Which implementation serves etcd's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EtcdServer {
@@ -59,6 +65,15 @@ pub(crate) enum EtcdServer {
     },
 }
 
+/// Where a password or token may be sent without TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cleartext {
+    /// Only to this machine.
+    LoopbackOnly,
+    /// The user asked for it with `http://` or `redis://`.
+    Anywhere,
+}
+
 /// What all clients of a run share.
 #[derive(Debug)]
 pub struct Endpoints {
@@ -66,6 +81,7 @@ pub struct Endpoints {
     /// The `prefix` option of the coordination workload.
     pub(crate) prefix: String,
     pub(crate) transport: Transport,
+    pub(crate) cleartext: Cleartext,
     /// How the names of the scratch namespaces begin. Without it, clients stay in each port's default namespace.
     pub(crate) scratch: Option<String>,
     pub(crate) etcd_server: EtcdServer,
@@ -83,6 +99,7 @@ impl Endpoints {
             nodes,
             prefix: prefix.to_owned(),
             transport: Transport::default(),
+            cleartext: Cleartext::LoopbackOnly,
             scratch: None,
             etcd_server: EtcdServer::Polder,
             routes: Mutex::default(),
@@ -102,6 +119,18 @@ impl Endpoints {
 
     pub(crate) fn route(&self, announced: &str) -> String {
         lock(&self.routes).get(announced).map_or(announced, String::as_str).to_owned()
+    }
+
+    /// Fails if dialling this address would send credentials in the clear, against the user's choice.
+    pub(crate) fn check_cleartext(&self, dialled: &str) -> Result<(), String> {
+        let is_exposed = self.transport.credentials.is_some() && self.transport.tls.is_none();
+        if is_exposed && self.cleartext == Cleartext::LoopbackOnly && !is_loopback(split_address(dialled).0) {
+            return Err(format!(
+                "a password or token would go to {dialled} unencrypted: pass --cacert or, to send it all the same, \
+                 write http:// or redis:// before the address that you give"
+            ));
+        }
+        Ok(())
     }
 
     pub(crate) fn etcd_token(&self) -> MutexGuard<'_, Option<String>> {
@@ -129,4 +158,24 @@ impl Endpoints {
 /// Locks a mutex whose content stays usable after a thread has panicked.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_leave_the_machine_unencrypted_only_on_request() {
+        let mut endpoints = Endpoints::new(Vec::new(), "");
+        assert_eq!(endpoints.check_cleartext("db.example:1"), Ok(()));
+        endpoints.transport.credentials = Some(Credentials::Token("secret".to_owned()));
+        for local in ["127.0.0.2:1", "[::1]:1", "LocalHost:1", "n1.localhost:1"] {
+            assert_eq!(endpoints.check_cleartext(local), Ok(()));
+        }
+        for remote in ["db.example:1", "192.0.2.1:1", "localhost.example:1"] {
+            assert!(endpoints.check_cleartext(remote).unwrap_err().contains("unencrypted"));
+        }
+        endpoints.cleartext = Cleartext::Anywhere;
+        assert_eq!(endpoints.check_cleartext("db.example:1"), Ok(()));
+    }
 }

@@ -8,7 +8,7 @@ mod socket;
 mod watch;
 
 pub(crate) use self::etcd::Etcd;
-pub use endpoints::{Endpoints, Node};
+pub use endpoints::{Cleartext, Endpoints, Node};
 pub(crate) use endpoints::{EtcdServer, join_address, lock, split_address};
 pub(crate) use http::Http;
 pub(crate) use resp::Resp;

@@ -24,7 +24,9 @@ pub(crate) enum Socket {
 impl Socket {
     /// Connects to the route of an announced address. The certificate must be for the announced host.
     pub(crate) fn open(endpoints: &Endpoints, announced: &str, deadline: Instant) -> io::Result<Socket> {
-        let mut stream = connect(&endpoints.route(announced), deadline)?;
+        let route = endpoints.route(announced);
+        endpoints.check_cleartext(&route).map_err(io::Error::other)?;
+        let mut stream = connect(&route, deadline)?;
         stream.set_nodelay(true)?;
         sockopt::set_socket_keepalive(&stream, true)?;
         sockopt::set_tcp_keepidle(&stream, KEEPALIVE_INTERVAL)?;

@@ -2,7 +2,7 @@
 
 use super::{Shard, Symptom, Target, key_prefix, soon};
 use crate::client::{Etcd, EtcdServer};
-use crate::{Endpoints, Node, Subject};
+use crate::{Cleartext, Endpoints, Node, Subject};
 use api::Layout;
 use api::http::Transport;
 use etcd::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RangeResponse, StatusRequest};
@@ -23,12 +23,18 @@ impl EtcdCluster {
     ///
     /// # Errors
     /// One does not answer, refuses the login, or belongs to another cluster than the first.
-    pub fn discover(addresses: &[String], transport: &Transport, run: &str) -> Result<EtcdCluster, String> {
+    pub fn discover(
+        addresses: &[String],
+        transport: &Transport,
+        cleartext: Cleartext,
+        run: &str,
+    ) -> Result<EtcdCluster, String> {
         let prefix = key_prefix(run);
         let endpoints = |first_revision| {
             let node = |(at, id): (&String, u64)| Node { id, name: at.clone(), etcd: at.clone(), ..Node::default() };
             let mut endpoints = Endpoints::new(addresses.iter().zip(1..).map(node).collect(), &prefix);
             (endpoints.transport, endpoints.etcd_server) = (transport.clone(), EtcdServer::Etcd { first_revision });
+            endpoints.cleartext = cleartext;
             Arc::new(endpoints)
         };
         let (early, mut headers) = (endpoints(1), Vec::new());

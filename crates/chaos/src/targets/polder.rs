@@ -2,7 +2,7 @@
 
 use super::{SCRATCH_PREFIX, Shard, Symptom, Target, key_prefix, soon};
 use crate::client::Http;
-use crate::{Endpoints, Node, Subject};
+use crate::{Cleartext, Endpoints, Node, Subject};
 use api::http::Credentials;
 use api::{Client, ClientError, CreateNamespace, ErrorBody, Layout, Status};
 use base64::Engine;
@@ -34,7 +34,7 @@ impl Polder {
     ///
     /// # Errors
     /// The status names no node.
-    pub fn new(admin: Client, status: &Status, run: &str) -> Result<Polder, String> {
+    pub fn new(admin: Client, cleartext: Cleartext, status: &Status, run: &str) -> Result<Polder, String> {
         let nodes = status.nodes.iter().filter(|node| node.role != "gateway").cloned().map(|node| {
             let api::NodeStatus { id, zone, redis, redis_cluster, etcd, http, peer, .. } = node;
             Node { id, name: format!("n{id}"), zone, redis, redis_cluster, etcd, http, peer }
@@ -44,7 +44,7 @@ impl Polder {
         if endpoints.nodes.is_empty() {
             return Err(format!("{} knows no node with data", admin.address()));
         }
-        endpoints.transport = admin.transport().clone();
+        (endpoints.transport, endpoints.cleartext) = (admin.transport().clone(), cleartext);
         endpoints.scratch = Some(format!("{SCRATCH_PREFIX}{run}"));
         let mut shards = vec![Shard::whole("single", Layout::Single, &prefix)];
         for index in 0..SHARDS {
@@ -94,7 +94,8 @@ impl Polder {
 
     /// Deletes through the node that the user named or, if that is not ready, through another: a paused one would take a minute to fail.
     fn delete(&self, name: &str) -> Result<(), String> {
-        let others = self.endpoints.nodes.iter().map(|node| self.admin.at(&self.endpoints.route(&node.http)));
+        let routes = self.endpoints.nodes.iter().map(|node| self.endpoints.route(&node.http));
+        let others = routes.filter(|to| self.endpoints.check_cleartext(to).is_ok()).map(|to| self.admin.at(&to));
         let is_ready = |client: &Client| client.status().is_ok_and(|one| one.ready && one.cluster == self.cluster);
         let client = [self.admin.clone()].into_iter().chain(others).find(is_ready).ok_or("no node is ready")?;
         match client.delete_namespace(name) {

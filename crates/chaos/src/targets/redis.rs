@@ -2,7 +2,7 @@
 
 use super::{Shard, Symptom, Target, key_prefix, soon};
 use crate::client::{Client, Resp, split_address};
-use crate::{Endpoints, Node, Subject};
+use crate::{Cleartext, Endpoints, Node, Subject};
 use api::Layout;
 use api::http::Transport;
 use std::collections::BTreeSet;
@@ -37,10 +37,10 @@ impl Redis {
     ///
     /// # Errors
     /// It does not answer, refuses the login, or is a replica outside of a cluster.
-    pub fn discover(address: &str, transport: Transport, run: &str) -> Result<Redis, String> {
+    pub fn discover(address: &str, transport: Transport, cleartext: Cleartext, run: &str) -> Result<Redis, String> {
         let prefix = key_prefix(run);
         let mut endpoints = Endpoints::new(Vec::new(), &prefix);
-        endpoints.transport = transport;
+        (endpoints.transport, endpoints.cleartext) = (transport, cleartext);
         let failed = |error: io::Error| format!("{address} cannot be asked: {error}");
         let mut server = Resp::open(&endpoints, address, Layout::Single, soon()).map_err(failed)?;
         let info = server.text(&["INFO"], soon()).map_err(failed)?;

@@ -6,9 +6,9 @@ use crate::admin::{Failure, call, wait_for};
 use crate::cli::{ChaosArgs, ConnectionSettings, HttpAddress, redis_address};
 use api::Client;
 use api::http::{Credentials, Transport};
-use chaos::Console;
 use chaos::drivers::{Commands, Docker, Driver, Kubernetes, Local, Pods};
 use chaos::targets::{EtcdCluster, Polder, Redis, Target};
+use chaos::{Cleartext, Console};
 use server::config::Address;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -79,7 +79,7 @@ fn local(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Setup, Fail
         if terminal.interrupts() > 0 { Err(failed(&"interrupted")) } else { Ok(client.status().ok()) }
     })?;
     let status = status.ok_or_else(|| failed(&"its first node does not answer"))?;
-    let target = Polder::new(client, &status, run).map_err(Failure::failed)?;
+    let target = Polder::new(client, Cleartext::LoopbackOnly, &status, run).map_err(Failure::failed)?;
     Ok(Setup { target: Box::new(target), driver: Box::new(driver), directory: Some(directory) })
 }
 
@@ -91,7 +91,7 @@ fn kubernetes(args: &ChaosArgs, pods: Pods, run: &str, terminal: &Terminal) -> R
         let address = driver.forward(POD_HTTP_PORT).map_err(Failure::failed)?;
         settings.http.push(HttpAddress { address, tls: None });
     }
-    let target = polder(settings.client()?, run, terminal)?;
+    let target = polder(&settings, run, terminal)?;
     driver.assign(target.endpoints().nodes()).map_err(Failure::failed)?;
     Ok(Setup { target, driver: Box::new(driver), directory: None })
 }
@@ -108,28 +108,30 @@ fn target(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Box<dyn Ta
         }
         let host = if url.host.contains(':') { format!("[{}]", url.host) } else { url.host };
         let address = format!("{host}:{}", url.port);
-        let mut transport = transport(flags, &address, text.contains("://").then_some(url.tls.is_some()))?;
-        if let Some(password) = url.password {
-            let user = url.user.unwrap_or_else(|| "default".to_owned());
-            transport.credentials = Some(Credentials::Password { user, password });
-        }
-        return Ok(Box::new(Redis::discover(&address, transport, run).map_err(Failure::failed)?));
+        let scheme = text.contains("://").then_some(url.tls.is_some());
+        let user = url.user.unwrap_or_else(|| "default".to_owned());
+        let login = url.password.map(|password| Credentials::Password { user, password });
+        let transport = transport(flags, &address, scheme, login)?;
+        return Ok(Box::new(Redis::discover(&address, transport, cleartext(scheme), run).map_err(Failure::failed)?));
     }
     if let Some(first) = args.etcd.first() {
         if args.etcd.iter().any(|other| other.tls != first.tls) {
             return Err(Failure::usage("--etcd: write all addresses with the same scheme".to_owned()));
         }
-        let transports = args.etcd.iter().map(|member| transport(flags, &member.address, member.tls));
+        let transports = args.etcd.iter().map(|member| transport(flags, &member.address, member.tls, None));
         let transport = transports.collect::<Result<Vec<_>, _>>()?.swap_remove(0);
         let addresses: Vec<String> = args.etcd.iter().map(|member| member.address.clone()).collect();
-        return Ok(Box::new(EtcdCluster::discover(&addresses, &transport, run).map_err(Failure::failed)?));
+        let cluster = EtcdCluster::discover(&addresses, &transport, cleartext(first.tls), run);
+        return Ok(Box::new(cluster.map_err(Failure::failed)?));
     }
-    polder(args.connection.client()?, run, terminal)
+    polder(&args.connection.resolve()?, run, terminal)
 }
 
-fn polder(client: Client, run: &str, terminal: &Terminal) -> Result<Box<dyn Target>, Failure> {
+fn polder(settings: &ConnectionSettings, run: &str, terminal: &Terminal) -> Result<Box<dyn Target>, Failure> {
+    let client = settings.client()?;
+    let scheme = settings.http.iter().find(|http| http.address == client.address()).and_then(|http| http.tls);
     let status = call(&client, Client::status)?;
-    let target = Polder::new(client, &status, run).map_err(Failure::failed)?;
+    let target = Polder::new(client, cleartext(scheme), &status, run).map_err(Failure::failed)?;
     let leftovers = target.leftovers();
     if !leftovers.is_empty() {
         terminal.say(&format!(
@@ -141,13 +143,23 @@ fn polder(client: Client, run: &str, terminal: &Terminal) -> Result<Box<dyn Targ
     Ok(Box::new(target))
 }
 
-/// TLS and the login for a Redis or an etcd. `scheme` says whether the address asks for TLS, if it has a scheme.
-fn transport(flags: &ConnectionSettings, address: &str, scheme: Option<bool>) -> Result<Transport, Failure> {
+/// `scheme` says whether the user's address asks for TLS, if it has a scheme.
+fn cleartext(scheme: Option<bool>) -> Cleartext {
+    if scheme == Some(false) { Cleartext::Anywhere } else { Cleartext::LoopbackOnly }
+}
+
+/// TLS and the login for a Redis or an etcd. A `login` from the address overrides that of the flags.
+fn transport(
+    flags: &ConnectionSettings,
+    address: &str,
+    scheme: Option<bool>,
+    login: Option<Credentials>,
+) -> Result<Transport, Failure> {
     if flags.token_file.is_some() {
         return Err(Failure::usage("only Polder takes --token-file; use --login".to_owned()));
     }
     let has_login = flags.login.is_some() || flags.password_file.is_some();
-    let credentials = if has_login { flags.credentials()? } else { None };
+    let credentials = if has_login && login.is_none() { flags.credentials()? } else { login };
     if scheme == Some(true) || flags.cacert.is_some() || flags.cert.is_some() {
         return Ok(Transport { credentials, ..Transport::secure(flags.tls_options().config()?) });
     }
