@@ -23,6 +23,10 @@ impl Resp {
         if let Some((user, password)) = endpoints.login(layout) {
             connection.call(&["AUTH", &user, password], deadline)?;
         }
+        if endpoints.scratch.is_some() {
+            // The user may have a weaker level, whose stale reads the checkers would report.
+            connection.call(&["POLDER", "CONSISTENCY", "linearizable"], deadline)?;
+        }
         Ok(connection)
     }
 

@@ -36,7 +36,7 @@ impl Redis {
     /// Asks the server at `address` what it is, and for the other nodes of its cluster. `run` makes the keys unique.
     ///
     /// # Errors
-    /// It does not answer, refuses the login, or is a replica outside of a cluster.
+    /// It does not answer, refuses the login, may evict keys, or is a replica outside of a cluster.
     pub fn discover(address: &str, transport: Transport, cleartext: Cleartext, run: &str) -> Result<Redis, String> {
         let prefix = key_prefix(run);
         let mut endpoints = Endpoints::new(Vec::new(), &prefix);
@@ -44,6 +44,7 @@ impl Redis {
         let failed = |error: io::Error| format!("{address} cannot be asked: {error}");
         let mut server = Resp::open(&endpoints, address, Layout::Single, soon()).map_err(failed)?;
         let info = server.text(&["INFO"], soon()).map_err(failed)?;
+        refuse_eviction(address, &info)?;
         let is_cluster = field(&info, "cluster_enabled") == Some("1");
         let mut shards = Vec::new();
         if is_cluster {
@@ -121,6 +122,15 @@ impl Target for Redis {
         &self.shards
     }
 
+    /// Creates nothing. The other nodes of a cluster have routes only by now, so their settings are checked here.
+    fn create_scratch(&mut self) -> Result<(), String> {
+        for (index, Node { name, .. }) in self.endpoints.nodes.iter().enumerate() {
+            let info = self.open(index, soon()).and_then(|mut server| server.text(&["INFO"], soon()));
+            refuse_eviction(name, &info.map_err(|error| format!("{name} cannot be asked: {error}"))?)?;
+        }
+        Ok(())
+    }
+
     fn delete_scratch(&mut self, subjects: &[Subject]) -> Result<(), String> {
         let Some(namespace) = self.shards.first().and_then(Shard::namespace) else { return Ok(()) };
         let prefix = &self.endpoints.prefix;
@@ -151,6 +161,16 @@ impl Target for Redis {
     }
 }
 
+/// An evicted key would look like lost writes. The run's keys do not expire, so the `volatile` policies spare them.
+fn refuse_eviction(server: &str, info: &str) -> Result<(), String> {
+    match (field(info, "maxmemory"), field(info, "maxmemory_policy")) {
+        (Some(limit), Some(policy)) if limit != "0" && policy.starts_with("allkeys") => Err(format!(
+            "{server} has maxmemory-policy {policy}, so evicted keys would count as lost writes; set it to noeviction"
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// A field of `INFO`.
 fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
@@ -178,6 +198,14 @@ fn members(text: &str) -> Vec<Member> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_server_that_may_evict_any_key_is_refused() {
+        let check =
+            |limit, policy| refuse_eviction("db", &format!("maxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\n"));
+        assert!(check(1000, "allkeys-lru").unwrap_err().contains("maxmemory-policy allkeys-lru"));
+        assert_eq!([check(0, "allkeys-lru"), check(1000, "volatile-lru")], [Ok(()), Ok(())]);
+    }
 
     #[test]
     fn cluster_nodes_gives_addresses_failures_and_slots() {
