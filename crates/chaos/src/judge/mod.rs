@@ -184,7 +184,9 @@ fn fault_report(record: &Record, index: usize, prompt: &[&Operation], lost: &[Mo
     let fault = &record.faults[index];
     let (from, to) = (fault.began, fault.recovered.unwrap_or(record.end));
     let next = record.faults.get(index + 1).map_or(Mono(u64::MAX), |next| next.began);
-    let until_next = |times: &[Mono]| times.iter().filter(|at| (from..next).contains(*at)).count();
+    // A crash loses writes that were acknowledged before it.
+    let previous_recovery = record.faults[..index].last().and_then(|previous| previous.recovered).unwrap_or(Mono(0));
+    let losses = previous_recovery..if index + 1 == record.faults.len() { Mono(u64::MAX) } else { to };
     FaultReport {
         fault: fault.name.clone(),
         nodes: fault.nodes.clone(),
@@ -195,7 +197,7 @@ fn fault_report(record: &Record, index: usize, prompt: &[&Operation], lost: &[Mo
         availability: pauses::availability(&record.probes, from, to),
         longest_pause_seconds: seconds(Mono(0) + pauses::longest(&record.probes, from, to)),
         operations: count(prompt.iter().copied().filter(|operation| (from..to).contains(&operation.invoked))),
-        writes_lost: until_next(lost),
-        stale_reads: until_next(stale),
+        writes_lost: lost.iter().filter(|at| losses.contains(*at)).count(),
+        stale_reads: stale.iter().filter(|at| (from..next).contains(*at)).count(),
     }
 }

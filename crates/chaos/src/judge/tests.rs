@@ -87,6 +87,24 @@ fn lost_writes_fail_a_run_even_if_it_was_stopped() {
 }
 
 #[test]
+fn a_lost_write_is_charged_to_the_fault_that_follows_it() {
+    // The writes from 300 ms to 2,000 ms are lost.
+    let mut record = record(20, 2);
+    let fault = |began, recovered| Injected {
+        name: "kill".to_owned(),
+        nodes: Vec::new(),
+        began: ms(began),
+        ended: ms(began + 10),
+        recovered: Some(ms(recovered)),
+        evidence: None,
+    };
+    record.faults = vec![fault(450, 550), fault(1050, 1150), fault(1450, 1550)];
+    assert_eq!(report(&record).faults.iter().map(|fault| fault.writes_lost).collect::<Vec<_>>(), [3, 6, 9]);
+    record.subjects.clear();
+    assert_eq!(report(&record).fault_table()[1][8..], ["-", "-"]);
+}
+
+#[test]
 fn what_could_not_be_checked_is_no_pass() {
     check_undecided(|run| *run = record(9, 9), "only 9 writes");
     check_undecided(|run| run.subjects[0].final_reads = Err("timeout".to_owned()), "the final reads failed");

@@ -117,9 +117,9 @@ pub struct FaultReport {
     pub longest_pause_seconds: f64,
     /// The workloads' operations that began meanwhile, without those that block on purpose.
     pub operations: Counts,
-    /// Lost writes that were acknowledged between this injection and the next.
+    /// Lost writes that were acknowledged between the previous recovery and this one; for the last fault, also later.
     pub writes_lost: usize,
-    /// Stale reads that began in that time.
+    /// Stale reads that began between this injection and the next.
     pub stale_reads: usize,
 }
 

@@ -33,11 +33,12 @@ impl Report {
         format!("{counted}, violations in {failed} of {workloads}, under {faults} in {:.0} s", self.seconds)
     }
 
-    /// One row for each fault.
+    /// One row for each fault. A dash means that no writes were traced.
     #[must_use]
     pub fn fault_table(&self) -> Table {
         let mut rows =
             header(&["#", "fault", "on", "at", "lasted", "recovery", "available", "longest pause", "lost", "stale"]);
+        let counted = |count: usize| if self.writes_traced == 0 { "-".to_owned() } else { count.to_string() };
         for (fault, number) in self.faults.iter().zip(1..) {
             let is_on_all = fault.nodes.len() > 1 && fault.nodes == self.plan.nodes;
             rows.push(vec![
@@ -49,8 +50,8 @@ impl Report {
                 fault.recovered_at.map_or_else(|| "none".to_owned(), |at| format!("{:.1} s", at - fault.undone_at)),
                 format!("{:.1} %", fault.availability * 100.0),
                 format!("{:.2} s", fault.longest_pause_seconds),
-                fault.writes_lost.to_string(),
-                fault.stale_reads.to_string(),
+                counted(fault.writes_lost),
+                counted(fault.stale_reads),
             ]);
         }
         rows
