@@ -15,7 +15,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub struct Terminal(Arc<AtomicUsize>);
 
 impl Terminal {
-    /// From now on SIGINT, SIGTERM and SIGHUP are counted, and do not end the process.
+    /// From now on SIGINT, SIGTERM and SIGHUP do not end the process. Only SIGINT counts more than once: one hang-up can
+    /// send several signals.
     pub fn listen() -> io::Result<Terminal> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         let count = Arc::new(AtomicUsize::new(0));
@@ -23,9 +24,12 @@ impl Terminal {
             let (mut signals, count) = (runtime.block_on(async { signal(kind) })?, Arc::clone(&count));
             runtime.spawn(async move {
                 while signals.recv().await.is_some() {
-                    write(match count.fetch_add(1, Ordering::Relaxed) {
+                    let is_ctrl_c = kind == SignalKind::interrupt();
+                    let before = if is_ctrl_c { count.fetch_add(1, Ordering::Relaxed) } else { count.fetch_max(1, Ordering::Relaxed) };
+                    write(match before {
                         0 => "\nStopping: faults are undone and scratch data is deleted. Press Ctrl-C again to wait less.\n",
-                        _ => "\nNot waiting for the cluster any more. Faults are still undone.\n",
+                        _ if is_ctrl_c => "\nNot waiting for the cluster any more. Faults are still undone.\n",
+                        _ => continue,
                     });
                 }
             });
