@@ -4,7 +4,7 @@
 use crate::client::{Client, Endpoints, lock};
 use crate::load::{Clock, Threads};
 use crate::targets::Shard;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use stdx::Mono;
 
@@ -15,7 +15,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// A probe that waits at a lost leader sees the end of a pause at most this late.
 const TIMEOUT: Duration = Duration::from_millis(300);
 /// After this many timeouts in a row a probe waits longer, in case the cluster is slow rather than down.
-const PATIENT_EVERY: u32 = 10;
+const PATIENT_AFTER: u32 = 9;
 const PATIENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Probes that run.
@@ -29,12 +29,12 @@ impl Probes {
     pub(crate) fn start(endpoints: &Arc<Endpoints>, shards: &[Shard], clock: Clock) -> Result<Probes, String> {
         let mut probes = Probes { acknowledged: Vec::new(), threads: Threads::default() };
         for (index, shard) in shards.iter().enumerate() {
-            let times = Arc::new(Mutex::new(Vec::new()));
+            let (times, patient) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Mutex::new(())));
             for node in 0..endpoints.nodes.len().min(NODES_MAX) {
                 let (mut client, request) = (Client::pinned(endpoints, index + node), shard.probe());
-                let (times, mut timeouts, mut timeout) = (Arc::clone(&times), 0, TIMEOUT);
+                let (times, patient, mut timeouts) = (Arc::clone(&times), Arc::clone(&patient), 0);
                 probes.threads.repeat(format!("probe-{index}"), move || {
-                    let began = Instant::now();
+                    let (began, (timeout, _turn)) = (Instant::now(), next_timeout(&mut timeouts, &patient));
                     if client.send(&request, began + timeout).success().is_ok() {
                         let mut times = lock(&times);
                         times.push(clock.now());
@@ -42,8 +42,6 @@ impl Probes {
                     } else if began.elapsed() >= timeout {
                         timeouts += 1;
                     }
-                    let is_patient = timeouts % PATIENT_EVERY == PATIENT_EVERY - 1;
-                    timeout = if is_patient { PATIENT_TIMEOUT } else { TIMEOUT };
                     std::thread::sleep(INTERVAL.saturating_sub(began.elapsed()));
                 })?;
             }
@@ -61,5 +59,32 @@ impl Probes {
     pub(crate) fn finish(self) -> Vec<Vec<Mono>> {
         drop(self.threads);
         self.acknowledged.iter().map(|times| std::mem::take(&mut *lock(times))).collect()
+    }
+}
+
+/// The timeout of a probe's next write. Only the probe that holds its shard's `patient` lock waits longer, so that the others still
+/// see the end of a pause in time.
+fn next_timeout<'a>(timeouts: &mut u32, patient: &'a Mutex<()>) -> (Duration, Option<MutexGuard<'a, ()>>) {
+    if *timeouts >= PATIENT_AFTER
+        && let Ok(turn) = patient.try_lock()
+    {
+        *timeouts = 0;
+        return (PATIENT_TIMEOUT, Some(turn));
+    }
+    (TIMEOUT, None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_probes_of_a_shard_take_turns_at_waiting_longer() {
+        let (patient, mut first, mut second) = (Mutex::new(()), PATIENT_AFTER, PATIENT_AFTER);
+        let (timeout, turn) = next_timeout(&mut first, &patient);
+        assert_eq!((timeout, next_timeout(&mut second, &patient).0), (PATIENT_TIMEOUT, TIMEOUT));
+        drop(turn);
+        assert_eq!(next_timeout(&mut first, &patient).0, TIMEOUT);
+        assert_eq!(next_timeout(&mut second, &patient).0, PATIENT_TIMEOUT);
     }
 }
