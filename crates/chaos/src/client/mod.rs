@@ -9,7 +9,7 @@ mod watch;
 
 pub(crate) use self::etcd::Etcd;
 pub use endpoints::{Cleartext, Endpoints, Node};
-pub(crate) use endpoints::{EtcdServer, join_address, lock, split_address};
+pub(crate) use endpoints::{EtcdServer, is_loopback, join_address, lock, split_address};
 pub(crate) use http::Http;
 pub(crate) use resp::Resp;
 

@@ -1,7 +1,7 @@
 //! What `docker container inspect` reports, and what follows from it: which node a container runs, and how to reach it.
 
 use crate::Node;
-use crate::client::{join_address, split_address};
+use crate::client::{is_loopback, join_address, split_address};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -123,6 +123,12 @@ impl Container {
         is_host(&self.config.hostname) || self.networks().iter().any(on_network)
     }
 
+    /// Whether clients that dial this address could reach it.
+    fn may_serve(&self, announced: &str) -> bool {
+        let (host, port) = split_address(announced);
+        is_loopback(host) || self.is_called(host) || self.publishes(port)
+    }
+
     fn publishes(&self, host_port: &str) -> bool {
         self.bindings().any(|(_, binding)| binding.host_port == host_port)
     }
@@ -157,12 +163,8 @@ impl Attachment {
     }
 }
 
-fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-}
-
 /// Gives each node its container: the one that its peer address names or, failing that, the one that publishes its
-/// peer port. A lone node and a lone container belong together.
+/// peer port. A lone node also belongs to a lone container that may serve its client addresses.
 pub(super) fn assign(mut containers: Vec<Container>, nodes: &[Node]) -> Result<BTreeMap<u64, Container>, String> {
     containers.sort_by(|a, b| a.name.cmp(&b.name));
     containers.dedup_by(|a, b| a.id == b.id);
@@ -174,7 +176,8 @@ pub(super) fn assign(mut containers: Vec<Container>, nodes: &[Node]) -> Result<B
         let mut matches: Vec<&Container> = containers.iter().filter(|one| one.is_called(host)).collect();
         if matches.is_empty() {
             let is_alone = nodes.len() == 1 && containers.len() == 1;
-            matches.extend(containers.iter().filter(|one| is_alone || one.publishes(port)));
+            let serves = |one: &Container| is_alone && node.addresses().any(|address| one.may_serve(address));
+            matches.extend(containers.iter().filter(|one| serves(one) || one.publishes(port)));
         }
         let which = format!("{} at {}", node.name, node.peer);
         let container = match matches[..] {
@@ -231,6 +234,18 @@ mod tests {
         for peer in ["N2:8379", "shop-n2-1:8379", "n2.shop:8379", "172.18.0.2:8379", "host.example:8380"] {
             assert_eq!(assigned(&[peer]).unwrap(), ["shop-n2-1"], "{peer}");
         }
+    }
+
+    #[test]
+    fn a_lone_node_is_not_in_an_unrelated_container() {
+        let is_assigned = |redis: &str| {
+            let node = Node { redis: redis.to_owned(), ..Node::default() };
+            assign(vec![container(1)], &[node]).is_ok()
+        };
+        assert_eq!(
+            ["127.0.0.1:1", "n1:1", "host.example:6379", "db.example:1"].map(is_assigned),
+            [true, true, true, false]
+        );
     }
 
     #[test]

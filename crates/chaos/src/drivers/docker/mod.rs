@@ -101,6 +101,10 @@ impl Driver for Docker {
     }
 
     fn is_in_effect(&mut self, fault: &str, node: &Node) -> bool {
+        // A lone node's container may be a guess, so the node itself must be seen to fail.
+        if self.containers.len() == 1 {
+            return false;
+        }
         self.current(node).is_ok_and(|now| match fault {
             KILL | RESTART => !now.state.running,
             PAUSE => now.state.paused,
