@@ -176,7 +176,7 @@ impl Load {
 }
 
 /// Threads that repeat a step until they are stopped or dropped.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Threads {
     handles: Vec<JoinHandle<()>>,
     stop: Arc<AtomicBool>,

@@ -39,6 +39,33 @@ pub fn run(command: &mut Command, timeout: Duration) -> Result<String, String> {
     Err(format!("{failure}{}", quote(err)))
 }
 
+/// A process group that is killed when it is dropped, and when this process ends in any way. Ctrl-C does not reach it.
+#[derive(Debug)]
+pub(super) struct Group {
+    /// A shell that kills its own group once its input, a pipe from this process, is closed.
+    leader: Child,
+}
+
+impl Group {
+    pub(super) fn new() -> io::Result<Group> {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", "read -r line; kill -s KILL 0"]).process_group(0);
+        Ok(Group { leader: shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()? })
+    }
+
+    /// For `Command::process_group`.
+    pub(super) fn id(&self) -> i32 {
+        Pid::from_child(&self.leader).as_raw_nonzero().get()
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        // Waiting closes the pipe.
+        let _ = self.leader.wait();
+    }
+}
+
 /// `None` if the process still runs after `timeout`.
 pub(super) fn wait(child: &mut Child, timeout: Duration) -> Option<ExitStatus> {
     let began = Instant::now();
@@ -69,6 +96,14 @@ mod tests {
 
     fn shell(line: &str, timeout: Duration) -> Result<String, String> {
         run(Command::new("sh").args(["-c", line]), timeout)
+    }
+
+    #[test]
+    fn a_group_ends_when_its_pipe_is_closed() {
+        let group = Group::new().unwrap();
+        let mut member = Command::new("sleep").arg("60").process_group(group.id()).spawn().unwrap();
+        drop(group);
+        assert_eq!(member.wait().unwrap().code(), None);
     }
 
     #[test]

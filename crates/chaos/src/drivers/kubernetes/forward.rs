@@ -1,12 +1,15 @@
 //! `kubectl port-forward` to one pod, for a run from outside the cluster's network.
 
 use super::kubectl::{Kubectl, Pod};
-use crate::drivers::process;
+use crate::client::lock;
+use crate::drivers::process::{self, Group};
+use crate::load::Threads;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Stdio};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tempfile::NamedTempFile;
 
@@ -15,15 +18,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The least time between two starts of kubectl for one pod.
 const RESTART_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Ends when it is dropped.
+/// Ends when it is dropped, or when this process ends.
 #[derive(Debug)]
 pub(super) struct Forward {
     pod: String,
     uid: String,
     /// The local port for each of the pod's.
     ports: BTreeMap<String, String>,
-    child: Child,
-    started: Instant,
+    child: Arc<Mutex<Child>>,
+    restarter: Threads,
+    /// Holds kubectl, and the real one if that is a wrapper script. After Ctrl-C, the run still needs it to read its data back.
+    group: Option<Group>,
 }
 
 impl Forward {
@@ -32,24 +37,33 @@ impl Forward {
         let (name, uid) = (pod.metadata.name.clone(), pod.metadata.uid.clone());
         let failed = |why: String| format!("`kubectl port-forward {}` {why}", pod.metadata.name);
         let start = || -> io::Result<_> {
-            let log = NamedTempFile::new()?;
+            let (group, log) = (Group::new()?, NamedTempFile::new()?);
             let pairs = ports.iter().map(|port| format!(":{port}"));
-            Ok((spawn(kubectl, &name, pairs, Some(log.as_file()))?, log))
+            Ok((spawn(kubectl, group.id(), &name, pairs, Some(log.as_file()))?, group, log))
         };
-        let (child, log) = start().map_err(|error| failed(format!("cannot be started: {error}")))?;
-        let mut forward = Forward { pod: name, uid, ports: BTreeMap::new(), child, started: Instant::now() };
+        let (child, group, log) = start().map_err(|error| failed(format!("cannot be started: {error}")))?;
+        let (began, group_id) = (Instant::now(), group.id());
+        let mut forward = Forward {
+            pod: name,
+            uid,
+            ports: BTreeMap::new(),
+            child: Arc::new(Mutex::new(child)),
+            restarter: Threads::default(),
+            group: Some(group),
+        };
         while forward.ports.len() < ports.len() {
-            if process::wait(&mut forward.child, POLL_INTERVAL).is_some() || forward.started.elapsed() > OPEN_TIMEOUT {
+            if process::wait(&mut lock(&forward.child), POLL_INTERVAL).is_some() || began.elapsed() > OPEN_TIMEOUT {
                 return Err(failed(format!("failed{}", log.reopen().map(process::quote).unwrap_or_default())));
             }
             forward.ports = listening(&fs::read_to_string(log.path()).unwrap_or_default());
         }
+        forward.keep_alive(kubectl.clone(), group_id)?;
         Ok(forward)
     }
 
     /// Whether it runs, and leads to this incarnation of the pod.
     pub fn leads_to(&mut self, pod: &Pod) -> bool {
-        self.uid == pod.metadata.uid && self.is_running()
+        self.uid == pod.metadata.uid && is_running(&self.child)
     }
 
     /// The local address that leads to a port of the pod.
@@ -58,39 +72,46 @@ impl Forward {
         Ok(format!("127.0.0.1:{local}"))
     }
 
-    /// kubectl exits when one of its connections fails. This starts it again on the same ports, without waiting for it.
-    pub fn keep_alive(&mut self, kubectl: &Kubectl) {
-        if self.is_running() || self.started.elapsed() < RESTART_INTERVAL {
-            return;
-        }
-        self.started = Instant::now();
-        let pairs = self.ports.iter().map(|(port, local)| format!("{local}:{port}"));
-        if let Ok(child) = spawn(kubectl, &self.pod, pairs, None) {
-            self.child = child;
-        }
-    }
-
-    fn is_running(&mut self) -> bool {
-        matches!(self.child.try_wait(), Ok(None))
+    /// kubectl exits when one of its connections fails. A thread starts it again on the same ports, whatever the run is waiting for.
+    fn keep_alive(&mut self, kubectl: Kubectl, group: i32) -> Result<(), String> {
+        let (pod, ports, child) = (self.pod.clone(), self.ports.clone(), Arc::clone(&self.child));
+        let mut started = Instant::now();
+        self.restarter.repeat("port-forward".to_owned(), move || {
+            if !is_running(&child) && started.elapsed() >= RESTART_INTERVAL {
+                started = Instant::now();
+                let pairs = ports.iter().map(|(port, local)| format!("{local}:{port}"));
+                if let Ok(restarted) = spawn(&kubectl, group, &pod, pairs, None) {
+                    *lock(&child) = restarted;
+                }
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        })
     }
 }
 
 impl Drop for Forward {
     fn drop(&mut self) {
-        // The whole group, because `kubectl` may be a script that wraps the real one.
-        if self.is_running() {
-            let group = rustix::process::Pid::from_child(&self.child);
-            let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
-            let _ = self.child.wait();
-        }
+        let _ = self.restarter.stop();
+        drop(self.group.take());
+        let mut child = lock(&self.child);
+        let _ = child.kill().and_then(|()| child.wait());
     }
 }
 
-/// In a process group of its own: after Ctrl-C, the run still needs it to read its data back and delete it.
-fn spawn(kubectl: &Kubectl, pod: &str, pairs: impl Iterator<Item = String>, log: Option<&File>) -> io::Result<Child> {
+fn is_running(child: &Mutex<Child>) -> bool {
+    matches!(lock(child).try_wait(), Ok(None))
+}
+
+fn spawn(
+    kubectl: &Kubectl,
+    group: i32,
+    pod: &str,
+    pairs: impl Iterator<Item = String>,
+    log: Option<&File>,
+) -> io::Result<Child> {
     let output = || log.map_or_else(|| Ok(Stdio::null()), |file| file.try_clone().map(Stdio::from));
     let mut command = kubectl.command(&["port-forward", "--address=127.0.0.1", &format!("pod/{pod}")]);
-    command.args(pairs).process_group(0).stdin(Stdio::null()).stdout(output()?).stderr(output()?).spawn()
+    command.args(pairs).process_group(group).stdin(Stdio::null()).stdout(output()?).stderr(output()?).spawn()
 }
 
 /// Reads the complete lines of the form `Forwarding from 127.0.0.1:41000 -> 6379`.

@@ -228,11 +228,6 @@ impl Driver for Kubernetes {
     fn undo(&mut self, _fault: &str, _node: &Node) -> Result<(), String> {
         self.partition.take().map_or(Ok(()), |partition| partition.heal(&self.kubectl))
     }
-
-    fn check(&mut self) -> Result<(), String> {
-        self.forwards.values_mut().chain(&mut self.entry).for_each(|forward| forward.keep_alive(&self.kubectl));
-        Ok(())
-    }
 }
 
 fn place(kubectl: &Kubectl) -> String {
