@@ -71,7 +71,7 @@ class Cluster:
             assert system.admin(0, "namespace", "create", name, "--layout", "single")[0] == 0
         with system.connect(0) as root:
             root.call("SET", "mine", "1")
-            root.call("ACL", "SETUSER", "ops", "on", ">ops-secret", "roles=admin")
+            root.call("ACL", "SETUSER", "ops", "on", ">ops-secret", "roles=admin", "consistency=eventual")
             root.call("ACL", "SETUSER", "guest", "on", ">guest-secret", "roles=viewer")
         assert system.etcdctl(0, "put mine 1") == "OK"
         self.before = self.contents()
@@ -137,6 +137,7 @@ def with_commands(report: Report, cluster: Cluster) -> None:
     login = (*cluster.http, *cluster.system.flags(None), "--login", "ops", "--workloads", "set,watches")
     code, result = run(*login, *cluster.commands(NO_EFFECT), *SHORT, POLDER_PASSWORD="ops-secret")
     report.check("a password works on both protocols", all(one["writes_traced"] for one in result["workloads"]), result)
+    report.equal("the user's weak consistency level is overridden", result["violations"], [])
     has_reason = any("no visible effect" in reason for reason in result["undecided"])
     report.check("a fault without effect is no pass", code == UNDECIDED and has_reason, findings(result))
 
@@ -180,6 +181,24 @@ def on_redis(report: Report) -> None:
         report.check("a failed command is quoted", code == UNDECIDED and "no luck" in reasons, reasons)
         report.check("and undone", (redis.data / f"undone-{redis.base}").exists())
         report.equal("Redis keeps only the user's key", ask(redis.base, "KEYS", "*"), [b"mine"])
+        redis_refusals(report, redis.base, words)
+
+
+def redis_refusals(report: Report, port: int, words: tuple) -> None:
+    """Logins that would travel unencrypted, and a server that evicts."""
+    # It leads to the test's own server, but is no loopback address.
+    wildcard = "0.0.0.0"
+    login, reroute = f"ann:secret@127.0.0.1:{port}", ("--address", f"127.0.0.1={wildcard}")
+
+    def check(name: str, target: tuple, code: int, said: str) -> None:
+        with Chaos("--redis", *target, *words, "--dry-run") as chaos:
+            report.check(name, chaos.wait() == code and said in chaos.errors() + chaos.output(), chaos.errors())
+
+    check("a password for another host needs a scheme", (f"ann:secret@{wildcard}:{port}",), USAGE, "unencrypted")
+    check("so does one for another node", (login, *reroute), 1, "unencrypted")
+    check("redis:// allows it", (f"redis://{login}", *reroute), 0, "new keys")
+    ask(port, "CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
+    check("a Redis that evicts is refused", (login,), 1, "maxmemory-policy allkeys-lru")
 
 
 def body(report: Report) -> None:
