@@ -17,6 +17,8 @@ const TIMEOUT: Duration = Duration::from_millis(300);
 /// After this many timeouts in a row a probe waits longer, in case the cluster is slow rather than down.
 const PATIENT_AFTER: u32 = 9;
 const PATIENT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A probe's first writes use a new connection each, to measure what reconnecting costs.
+const CALIBRATION_WRITES: usize = 3;
 
 /// Probes that run.
 pub(crate) struct Probes {
@@ -33,12 +35,18 @@ impl Probes {
             for node in 0..endpoints.nodes.len().min(NODES_MAX) {
                 let (mut client, request) = (Client::pinned(endpoints, index + node), shard.probe());
                 let (times, patient, mut timeouts) = (Arc::clone(&times), Arc::clone(&patient), 0);
+                let mut calibration = Vec::new();
                 probes.threads.repeat(format!("probe-{index}"), move || {
                     let (began, (timeout, _turn)) = (Instant::now(), next_timeout(&mut timeouts, &patient));
+                    let timeout = timeout.max(least_timeout(&calibration));
                     if client.send(&request, began + timeout).success().is_ok() {
                         let mut times = lock(&times);
                         times.push(clock.now());
                         timeouts = 0;
+                        if calibration.len() < CALIBRATION_WRITES {
+                            calibration.push(began.elapsed());
+                            client.reconnect();
+                        }
                     } else if began.elapsed() >= timeout {
                         timeouts += 1;
                     }
@@ -62,6 +70,11 @@ impl Probes {
     }
 }
 
+/// A timeout closes the connection, so on a slow route the next one must also cover connecting, TLS and the login.
+fn least_timeout(calibration: &[Duration]) -> Duration {
+    calibration.iter().min().map_or(PATIENT_TIMEOUT, |fastest| (*fastest * 2).clamp(TIMEOUT, PATIENT_TIMEOUT))
+}
+
 /// The timeout of a probe's next write. Only the probe that holds its shard's `patient` lock waits longer, so that the others still
 /// see the end of a pause in time.
 fn next_timeout<'a>(timeouts: &mut u32, patient: &'a Mutex<()>) -> (Duration, Option<MutexGuard<'a, ()>>) {
@@ -77,6 +90,12 @@ fn next_timeout<'a>(timeouts: &mut u32, patient: &'a Mutex<()>) -> (Duration, Op
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_timeout_covers_a_new_connection() {
+        let least = |ms: [u64; 2]| least_timeout(&ms.map(Duration::from_millis)).as_millis();
+        assert_eq!([[900, 5], [400, 500], [1500, 1800]].map(least), [300, 800, 2000]);
+    }
 
     #[test]
     fn the_probes_of_a_shard_take_turns_at_waiting_longer() {
