@@ -349,11 +349,15 @@ def reinstall(report: Report, release: Release, _: Load) -> None:
     report.equal("the claims outlast helm uninstall", sorted(release.claims()), CLAIMS)
     tag = release.values["image.tag"]
     release.apply({"image.tag": "broken"}, wait=False)
-    wait("the pods with the wrong image", lambda: len(release.pods()) == 3)
-    done = release.get("configmaps/polder-bootstrap")["data"]["done"]
-    report.equal("the claims rule out a second bootstrap before any node runs", done, "true")
+    wait("a pod with the wrong image", release.pods)
     release.apply({"image.tag": tag})
     report.equal("an installation with a wrong image is repaired by an upgrade", images(release), [f"polder:{tag}"] * 3)
+    record = release.get("configmaps/polder-bootstrap")
+    uid = record["metadata"]["ownerReferences"][0]["uid"]
+    recorded = [event for event in release.events("Bootstrapped") if event["involvedObject"]["uid"] == uid]
+    report.equal(
+        "the claims rule out a second bootstrap from the start", (record["data"]["done"], recorded), ("true", [])
+    )
     report.equal("root's password is the same", release.secret("root", "password"), password)
 
 
