@@ -176,6 +176,7 @@ declare namespace Api {
     rules: AlertRule[];
     silences: Silence[];
     receivers: Receiver[];
+    evaluator: number | null;
   }
   interface Event {
     time_ms: number;

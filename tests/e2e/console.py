@@ -261,6 +261,10 @@ def administration(report, console, system):
     console.open("alerts")
     console.submit("New silence", {"Rule": "slow-disk", "Comment": MARKUP.decode()}, "Silence")
     expect(console.main.get_by_label("Silences")).to_contain_text(MARKUP.decode())
+    unevaluated = {**api(system, "GET", "/alerts"), "evaluator": None}
+    with console.answering("/api/v1/alerts", unevaluated):
+        expect(console.main).to_contain_text("No node evaluates the rules")
+    expect(console.main).not_to_contain_text("No node evaluates the rules")
     console.open("users")
     console.submit("New user", {"Name": "<b>bob"}, "Create")
     expect(console.main.get_by_role("cell", name="<b>bob", exact=True)).to_be_visible()

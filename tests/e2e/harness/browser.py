@@ -87,6 +87,15 @@ class Console:
         """Waits until no part of the page waits for its first data."""
         expect(self.page.locator("[aria-busy], .loading")).to_have_count(0)
 
+    @contextmanager
+    def answering(self, path, document):
+        """Answers the page's requests for a path in the node's place."""
+        self.page.route(self.origin + path, lambda route: route.fulfill(json=document))
+        try:
+            yield
+        finally:
+            self.page.unroute(self.origin + path)
+
     def button(self, name, within=None):
         return (within or self.main).get_by_role("button", name=name, exact=True)
 

@@ -7,10 +7,14 @@ import { ago, duration, time } from "../lib/format.js";
 import { may } from "../lib/session.js";
 import { ask } from "../ui/dialog.js";
 import { checkField, durationField, numberField, selectField, textField } from "../ui/fields.js";
-import { ICONS, badge, button, card, empty, iconButton, loading, stacked, toneOf } from "../ui/parts.js";
+import { ICONS, badge, button, card, empty, iconButton, loading, notice, stacked, toneOf } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 
 /** @typedef {() => unknown} Refresh */
+
+const NOT_EVALUATED =
+  "No node evaluates the rules at the moment, so this list may be incomplete. That is normal just after a start, " +
+  "and until an upgrade is finalized.";
 
 /** @type {import("../pages.js").Page} */
 export const page = {
@@ -30,6 +34,7 @@ export const page = {
         button("New silence", () => silence(all.rules).then(refresh), { kind: "small", icon: ICONS.add });
       update(
         content,
+        all.evaluator === null && notice("warn", NOT_EVALUATED),
         card("Active", active(all, refresh)),
         h(
           "div",
