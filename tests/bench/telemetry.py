@@ -4,6 +4,7 @@ A request's cost is counted in instructions, by callgrind, because time varies b
 """
 
 import http.server
+import os
 import re
 import statistics
 import subprocess
@@ -68,9 +69,26 @@ class CountedNode(Nodes):
             return self.spent() / (requests // depth * depth)
 
 
+@contextmanager
+def taking_turns() -> Iterator[None]:
+    """Puts this thread and the processes that it starts on one core, where a thread that wakes preempts no other.
+
+    The node then goes to sleep after every batch. Otherwise the client's speed decides how often it does, which changes
+    the cost of a GET by a tenth.
+    """
+    cores = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, {min(cores)})
+    os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+    try:
+        yield
+    finally:
+        os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+        os.sched_setaffinity(0, cores)
+
+
 def costs(bench: Bench, settings: dict) -> list[float]:
     """The median cost per request, for each row of `WORK`."""
-    with CountedNode(settings) as node:
+    with taking_turns(), CountedNode(settings) as node:
         node.start(ready=False)
         node.wait_ready(START_SECONDS)
         with Connection(node.nodes[0].redis) as connection:
