@@ -99,6 +99,7 @@ def failures(report: Report, system: Releases) -> None:
     report.equal("its JSON has the error and the remaining nodes", seen, (False, [], len(EVERY), True))
     report.check("the command's output goes to standard error", rolling.NOISE in done.stderr, done.stderr)
 
+    system.wait_safe()
     halts(
         report, "a command that restarts nothing", rolling.run(system, lambda _: 0, *BRIEFLY), FAILED, 1, "same process"
     )

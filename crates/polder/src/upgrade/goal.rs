@@ -68,6 +68,18 @@ impl Goal {
         let last = Program { version: String::new(), knows: Level(u32::MAX) };
         Advice { obstacles: advise(map, found, &last).obstacles, ..advise(map, &pending, &last) }
     }
+
+    /// The node that a rollback takes back although it is not ready or is behind, because it is the only obstacle.
+    /// Its release may be why it does not recover, and restarting it costs no further replica.
+    pub fn stuck_node(&self, look: &Look, excluded: &BTreeSet<u64>) -> Option<u64> {
+        let Goal::Rollback(_) = self else { return None };
+        let mut recovered = Look { map: look.map.clone(), found: look.found.clone() };
+        let (&id, node) = recovered.found.iter_mut().find(|(_, node)| !node.ready || !node.behind.is_empty())?;
+        node.ready = true;
+        node.behind.clear();
+        let advice = self.advise(&recovered, excluded);
+        (advice.obstacles.is_empty() && advice.outdated.contains(&id)).then_some(id)
+    }
 }
 
 #[cfg(test)]
@@ -98,6 +110,19 @@ mod tests {
         let mut look = look(1, [1, 1, 1]);
         look.found.remove(&3);
         assert_eq!(Goal::Restart.advise(&look, &[3].into()).obstacles, ["n3 does not answer"]);
+    }
+
+    #[test]
+    fn a_rollback_begins_with_the_upgraded_node_that_is_stuck() {
+        let stuck = |goal: Goal, not_ready: &[u64]| {
+            let mut look = look(1, [1, 1, 2]);
+            not_ready.iter().for_each(|id| look.found.get_mut(id).unwrap().ready = false);
+            goal.stuck_node(&look, &BTreeSet::new())
+        };
+        assert_eq!(stuck(Goal::Rollback(release(2)), &[3]), Some(3));
+        assert_eq!(stuck(Goal::Rollback(release(2)), &[1]), None);
+        assert_eq!(stuck(Goal::Rollback(release(2)), &[1, 3]), None);
+        assert_eq!(stuck(Goal::Restart, &[3]), None);
     }
 
     #[test]

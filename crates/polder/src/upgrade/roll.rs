@@ -26,6 +26,8 @@ use std::time::{Duration, Instant};
 
 /// Shorter waits are part of every restart, and are not reported.
 const QUIET_WAIT: Duration = Duration::from_secs(3);
+const GATEWAY_HINT: &str = "\n    a stopped gateway has left the cluster map: start it yourself before you resume; in a \
+                            cluster with TLS it needs a valid token (`polder cluster token --gateways`)";
 
 struct Roll<'a> {
     client: &'a Client,
@@ -97,6 +99,9 @@ impl Roll<'_> {
         if advice.outdated.is_empty() && self.look.map.stateful_nodes().all(|id| self.look.found.contains_key(&id)) {
             return Ok(None);
         }
+        if let Some(id) = self.goal.stuck_node(&self.look, &self.excluded()) {
+            return self.turn_of_running(id, Vec::new());
+        }
         if !advice.obstacles.is_empty() {
             // A halted run may have left its node down. That node goes first, which costs no further replica.
             let down = if advice.obstacles.len() == 1 { self.node_that_is_down() } else { None };
@@ -104,8 +109,12 @@ impl Roll<'_> {
             return turn.ok_or_else(|| advice.obstacles.join("; "));
         }
         let Some(&id) = advice.outdated.first() else { return Ok(None) };
+        self.turn_of_running(id, advice.interrupted)
+    }
+
+    fn turn_of_running(&self, id: u64, interrupted: Vec<u32>) -> Result<Option<Turn>, String> {
         let process = Process::of(&self.node(id)).map_err(|error| format!("n{id} shows no metrics: {error}"))?;
-        Ok(Some(Turn { id, process: Some(process), interrupted: advice.interrupted }))
+        Ok(Some(Turn { id, process: Some(process), interrupted }))
     }
 
     /// A node with data that neither its peers nor this program can reach. One that is starting up answers with an error.
@@ -128,7 +137,7 @@ impl Roll<'_> {
         if !turn.interrupted.is_empty() {
             self.say(&format!("n{id}: too few replicas to serve {} meanwhile", names('s', &turn.interrupted)));
         }
-        let hint = if is_gateway { "\n    a stopped gateway has left the cluster map: start it yourself" } else { "" };
+        let hint = if is_gateway { GATEWAY_HINT } else { "" };
         // Standard output is kept for the result.
         shell::execute(self.command, &variables, std::io::stderr()).map_err(|why| format!("n{id}: {why}{hint}"))?;
 
