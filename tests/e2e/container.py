@@ -188,7 +188,7 @@ def own_certificate(report: Report, node: Container) -> None:
     says(report, "commands in the container work", node.cli("status"), 0)
     report.equal("TLS is required", node.call((node.password(),), "PING"), "ERR")
     cert.write_text("damaged")
-    says(report, "health needs none of the node's files", node.cli("health", POLDER_TLS_CERT=str(cert)), 0, "ready")
+    says(report, "health needs none of the node's files", node.cli("health", "--timeout", "60s", POLDER_TLS_CERT=str(cert)), 0, "ready")
     node.stop()
 
 
@@ -220,7 +220,8 @@ def mistakes(report: Report, node: Container) -> None:
             USAGE,
             "protected_mode",
         )
-    node.start(POLDER_AUTH_REQUIRED="false", POLDER_PROTECTED_MODE="false", POLDER_TLS_CLIENTS="off")
+    loopback = {f"POLDER_LISTEN_{key.upper()}": f"127.0.0.1:{port}" for key, port in node.ports.items()}
+    node.start(POLDER_AUTH_REQUIRED="false", POLDER_PROTECTED_MODE="false", POLDER_TLS_CLIENTS="off", **loopback)
     report.equal("with it, a node serves without a login", node.call((), "PING"), "PONG")
     report.check("and warns", "protected mode is off" in node.log())
     node.stop()
@@ -299,6 +300,9 @@ def cluster(report: Report, shell: Shell) -> None:
     fourth.start(POLDER_JOIN_TOKEN=first.cli("cluster", "token")[1].split()[0], **join)
     report.equal("a container joins with only a token", fourth.call((password,), "GET", "k", tls=trust), b"3")
     says(report, "and its commands work", fourth.cli("status"), 0)
+    report.check("it logs no password", "Generated password" not in fourth.log())
+    fourth.restart()
+    report.equal("it stays a member without the token", fourth.call((password,), "GET", "k", tls=trust), b"3")
 
 
 def flatten(table: dict, prefix: str = "") -> Iterator[tuple[str, object]]:

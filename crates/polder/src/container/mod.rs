@@ -82,8 +82,8 @@ fn run_node(args: &ContainerArgs) -> Result<ExitCode, Failure> {
         certificate.provide()?;
     }
     let generated = if plan.keeps_password { password::provide(&volume, given)? } else { None };
-    // Before anything else can fail: no later start shows it.
-    print(&password_line(generated.as_deref()));
+    // Before anything else can fail: no later start shows it. The clients of a node that joins have their logins already.
+    print(&password_line(generated.as_deref().filter(|_| !plan.joins)));
     let names = certificate.as_ref().map(NodeCertificate::names).unwrap_or_default();
     let Ok(mut config) = start::load(plan.complete(&draft, &names)) else { return Ok(EXIT_USAGE.into()) };
     plan.explain_plain_text(&mut config);

@@ -29,7 +29,9 @@ pub struct Plan {
 impl Plan {
     pub fn new(args: &ConfigArgs, volume: &Volume, written: &Written) -> Result<Plan, Failure> {
         let is_set = |key| written.get(key).is_some();
-        let joins = is_set("join.address") || is_set("join.token");
+        // A node that has joined needs its join settings no longer, but still its certificate.
+        let data_dir = written.get("data_dir").map_or_else(|| volume.data(), PathBuf::from);
+        let joins = is_set("join.address") || is_set("join.token") || data_dir.join("join-certs").is_dir();
         let issues_certificate = !is_set("tls.cert") && (volume.shares_secrets() || !joins);
         let uses_tls_with_peers = !written.get("tls.peers").is_some_and(|mode| mode.eq_ignore_ascii_case("off"));
         if written.peer_count() > 1 && issues_certificate && uses_tls_with_peers && !volume.shares_secrets() {
