@@ -179,7 +179,7 @@ fn debian_package(release: &Release, stage: &Path, out: &Path) -> Outcome<String
     write(&control.join("control"), fields)?;
     normalize_modes(&tree)?;
 
-    let name = format!("polder_{version}_{architecture}.deb");
+    let name = debian_file_name(&release.version, &architecture);
     let mut dpkg = command("dpkg-deb", ["--root-owner-group", "-Zxz", "--build"]);
     output(dpkg.arg(&tree).arg(out.join(&name)).env("SOURCE_DATE_EPOCH", &release.timestamp))?;
     Ok(name)
@@ -225,8 +225,13 @@ fn library_dependencies(stage: &Path, binary: &Path) -> Outcome<String> {
     Ok(printed.trim().trim_start_matches("shlibs:Depends=").to_owned())
 }
 
+/// The name has no `~`, which GitHub would replace in a release's files.
+pub fn debian_file_name(version: &str, architecture: &str) -> String {
+    format!("polder_{version}_{architecture}.deb")
+}
+
 /// A pre-release sorts before its release: SemVer writes that with `-`, Debian with `~`.
-pub fn debian_version(version: &str) -> String {
+fn debian_version(version: &str) -> String {
     version.replace('-', "~")
 }
 

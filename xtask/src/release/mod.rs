@@ -137,7 +137,7 @@ impl Artifacts {
         let mut names = vec![self.chart()];
         for &architecture in &self.architectures {
             names.extend(["tar.gz", "image.tar", "cdx.json"].map(|extension| self.name(architecture, extension)));
-            names.push(format!("polder_{}_{}.deb", package::debian_version(&self.version), architecture.short_name()));
+            names.push(package::debian_file_name(&self.version, architecture.short_name()));
         }
         names.sort();
         names
