@@ -188,7 +188,13 @@ def own_certificate(report: Report, node: Container) -> None:
     says(report, "commands in the container work", node.cli("status"), 0)
     report.equal("TLS is required", node.call((node.password(),), "PING"), "ERR")
     cert.write_text("damaged")
-    says(report, "health needs none of the node's files", node.cli("health", "--timeout", "60s", POLDER_TLS_CERT=str(cert)), 0, "ready")
+    says(
+        report,
+        "health needs none of the node's files",
+        node.cli("health", "--timeout", "60s", POLDER_TLS_CERT=str(cert)),
+        0,
+        "ready",
+    )
     node.stop()
 
 
