@@ -226,8 +226,7 @@ def mistakes(report: Report, node: Container) -> None:
             USAGE,
             "protected_mode",
         )
-    loopback = {f"POLDER_LISTEN_{key.upper()}": f"127.0.0.1:{port}" for key, port in node.ports.items()}
-    node.start(POLDER_AUTH_REQUIRED="false", POLDER_PROTECTED_MODE="false", POLDER_TLS_CLIENTS="off", **loopback)
+    node.start(POLDER_AUTH_REQUIRED="false", POLDER_PROTECTED_MODE="false", POLDER_TLS_CLIENTS="off")
     report.equal("with it, a node serves without a login", node.call((), "PING"), "PONG")
     report.check("and warns", "protected mode is off" in node.log())
     node.stop()
@@ -307,7 +306,7 @@ def cluster(report: Report, shell: Shell) -> None:
     report.equal("a container joins with only a token", fourth.call((password,), "GET", "k", tls=trust), b"3")
     says(report, "and its commands work", fourth.cli("status"), 0)
     report.check("it logs no password", "Generated password" not in fourth.log())
-    fourth.restart()
+    fourth.restart(POLDER_NODE="4")
     report.equal("it stays a member without the token", fourth.call((password,), "GET", "k", tls=trust), b"3")
 
 
