@@ -147,7 +147,9 @@ def plant_markers(system):
     polder(system, 0, "audit", "rule", "add", "--writes", "--keys", f"{MARKER}*")
     system.admin(0, "alerts", "test")
     join = polder(system, 0, "cluster", "token")["token"]
-    digest = json.loads(system.get(0, "/cluster/map")[1])["admission"]["tokens"]["4"]["digest"]
+    # A node adopts a new map shortly after the command that changed it has returned.
+    admission = proc.wait_for("the token", lambda: json.loads(system.get(0, "/cluster/map")[1]).get("admission"))
+    digest = admission["tokens"]["4"]["digest"]
     return [join, digest, polder(system, 0, "user", "token", "create", "ann")["token"]]
 
 
