@@ -25,6 +25,11 @@ const CORE: &[&str] = &[
     "node",
     "gateway",
     "telemetry",
+    "layer",
+    "registry",
+    "sessions",
+    "consul",
+    "dns",
 ];
 
 /// What gives the outside world away, and what to do instead.

@@ -99,6 +99,8 @@ coded_enum! {
         Http = 3 "http",
         /// The peer port.
         Peer = 4 "peer",
+        /// The Consul port.
+        Consul = 5 "consul",
     }
 }
 

@@ -105,6 +105,8 @@ pub enum Service {
     Etcd,
     /// The admin API: `http/1.1`.
     Http,
+    /// Consul's HTTP API: `http/1.1`.
+    Consul,
     /// Other nodes, which must present a node's certificate.
     Peer,
 }
@@ -219,7 +221,7 @@ impl Credentials {
         Some(Arc::clone(match service {
             Service::Redis => &self.redis,
             Service::Etcd => &self.etcd,
-            Service::Http => &self.http,
+            Service::Http | Service::Consul => &self.http,
             Service::Peer => &self.peers.as_ref()?.0,
         }))
     }

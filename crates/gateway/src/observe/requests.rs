@@ -37,6 +37,10 @@ pub enum Protocol {
     Etcd,
     /// The admin port.
     Admin,
+    /// Consul's HTTP API.
+    Consul,
+    /// DNS, over UDP or TCP.
+    Dns,
 }
 
 impl Protocol {
@@ -47,6 +51,8 @@ impl Protocol {
             Protocol::Redis => "redis",
             Protocol::Etcd => "etcd",
             Protocol::Admin => "admin",
+            Protocol::Consul => "consul",
+            Protocol::Dns => "dns",
         }
     }
 }
@@ -161,7 +167,7 @@ struct Table {
     /// Those of the namespace `OTHER`.
     shared: BTreeMap<RequestLabels, Arc<Series>>,
     by_namespace: BTreeMap<String, Arc<Counter>>,
-    /// The sum of the Redis and etcd series that have ended.
+    /// The sum of the ended series, except those of the admin port.
     ended: RequestCounts,
 }
 
@@ -200,7 +206,7 @@ pub struct RequestMetrics {
 
 impl RequestMetrics {
     /// The most series that a node has: the named ones, the shared ones, and a last one for each protocol.
-    pub const SERIES_MAX: usize = NAMED_MAX + SHARED_MAX + 3;
+    pub const SERIES_MAX: usize = NAMED_MAX + SHARED_MAX + 5;
 
     /// Without `is_enabled`, nothing is counted.
     #[must_use]
@@ -241,7 +247,7 @@ impl RequestMetrics {
         })
     }
 
-    /// All Redis and etcd requests since the start. `CONFIG RESETSTAT` does not affect them.
+    /// All requests since the start, except those to the admin port. `CONFIG RESETSTAT` does not affect them.
     #[must_use]
     pub fn totals(&self) -> RequestCounts {
         self.read(|table| {

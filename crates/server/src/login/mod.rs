@@ -31,6 +31,7 @@ pub enum Port {
     Redis,
     Etcd,
     Http,
+    Consul,
 }
 
 impl Port {
@@ -39,6 +40,7 @@ impl Port {
             Port::Redis => "redis",
             Port::Etcd => "etcd",
             Port::Http => "http",
+            Port::Consul => "consul",
         }
     }
 }
@@ -49,6 +51,7 @@ impl From<Port> for audit::Port {
             Port::Redis => audit::Port::Redis,
             Port::Etcd => audit::Port::Etcd,
             Port::Http => audit::Port::Http,
+            Port::Consul => audit::Port::Consul,
         }
     }
 }

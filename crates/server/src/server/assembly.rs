@@ -189,6 +189,7 @@ fn audit_refused_certificates(node: &Node) {
             tls::Service::Redis => audit::Port::Redis,
             tls::Service::Etcd => audit::Port::Etcd,
             tls::Service::Http => audit::Port::Http,
+            tls::Service::Consul => audit::Port::Consul,
             tls::Service::Peer => audit::Port::Peer,
         };
         let actor = audit::Actor { method: audit::Method::Certificate, ..audit::Actor::anonymous(&from, port) };

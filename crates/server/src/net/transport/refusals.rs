@@ -59,6 +59,7 @@ impl Refusals {
                 Service::Redis => "redis",
                 Service::Etcd => "etcd",
                 Service::Http => "http",
+                Service::Consul => "consul",
                 Service::Peer => "peer",
             };
             tracing::warn!(port, %from, cause, "TLS: a connection was refused");
@@ -105,8 +106,8 @@ pub async fn answer_plain_text(socket: &mut TcpStream, service: Service) {
     let answer = match service {
         Service::Redis => format!("-ERR {NEEDS_TLS}: connect with rediss:// or redis-cli --tls\r\n").into_bytes(),
         Service::Peer => TLS_ALERT.to_vec(),
-        Service::Etcd | Service::Http if is_http2 => http2_goaway(),
-        Service::Etcd | Service::Http => {
+        Service::Etcd | Service::Http | Service::Consul if is_http2 => http2_goaway(),
+        Service::Etcd | Service::Http | Service::Consul => {
             let body = format!("{NEEDS_TLS}: use https://\n");
             let head = "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close";
             format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).into_bytes()
