@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 pub const COMPOSE: Package = Package { folder: "compose-2.40", spec: "docker-compose==2.40.1" };
+pub const CONSUL: Package = Package { folder: "consul-1.7", spec: "consul==1.7.3" };
 pub const COREDNS: Package = Package { folder: "coredns-1.8", spec: "coredns==1.8.4" };
 pub const KUBECTL: Package = Package { folder: "kubectl-1.34", spec: "kubernetes-client==1.34.3" };
 pub const HELM_3: Package = Package { folder: "helm-3.19", spec: "kubernetes-helm==3.19.0" };
@@ -19,6 +20,7 @@ pub const REDIS_8_8: Package = Package { folder: "redis-8.8", spec: "redis-serve
 pub const ACTIONLINT: Package = Package { folder: "actionlint-1.7", spec: "actionlint==1.7.12" };
 pub const COSIGN: Package = Package { folder: "cosign-3.0", spec: "cosign==3.0.4" };
 pub const SHELLCHECK: Package = Package { folder: "shellcheck-0.11", spec: "shellcheck==0.11.0" };
+pub const TRAEFIK: Package = Package { folder: "traefik-3.7", spec: "traefik==3.7.1" };
 pub const VALKEY_9_1: Package = Package { folder: "valkey-9.1", spec: "valkey-server==9.1.0" };
 pub const VAULT: Package = Package { folder: "vault-2.0", spec: "vault==2.0.1" };
 

@@ -35,6 +35,12 @@ pub enum Need {
     Minio,
     /// Helm 3 and Helm 4, from conda-forge.
     Helm,
+    /// Consul 1.7, from conda-forge.
+    Consul,
+    /// Traefik 3.7, from conda-forge.
+    Traefik,
+    /// HAProxy.
+    HaProxy,
     /// Vault, from conda-forge.
     Vault,
     /// A Python environment with moto, a local AWS KMS.
@@ -142,6 +148,7 @@ fn provide(need: Need) -> Outcome {
         | Need::Redis
         | Need::RedisExporter
         | Need::PrometheusServer
+        | Need::HaProxy
         | Need::Valgrind
         | Need::Etcd
         | Need::OpenSsl
@@ -158,6 +165,8 @@ fn provide(need: Need) -> Outcome {
         Need::Docker => conda::COMPOSE.install(),
         Need::Minio => conda::MINIO.install(),
         Need::Helm => conda::HELM_3.install().and_then(|()| conda::HELM_4.install()),
+        Need::Consul => conda::CONSUL.install(),
+        Need::Traefik => conda::TRAEFIK.install(),
         Need::Vault => conda::VAULT.install(),
         Need::Moto => downloads::KMS.create(),
         Need::OtlpMessages => downloads::OTLP.create(),

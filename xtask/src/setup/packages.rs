@@ -25,6 +25,7 @@ fn packages_of(need: Need) -> &'static [Package] {
             ("iptables", "/usr/sbin/iptables"),
         ],
         Need::OpenSsl => &[("openssl", "openssl")],
+        Need::HaProxy => &[("haproxy", "/usr/sbin/haproxy")],
         Need::Valgrind => &[("valgrind", "valgrind")],
         Need::Tcl => &[("tcl", "tclsh")],
         Need::Alertmanager => &[("prometheus-alertmanager", "prometheus-alertmanager")],
