@@ -29,7 +29,9 @@ CLUSTER_OFFSET = 1000
 PEER_OFFSET = 2000
 HTTP_OFFSET = 3000
 ETCD_OFFSET = -4000
-KINDS = (0, CLUSTER_OFFSET, PEER_OFFSET, HTTP_OFFSET, ETCD_OFFSET)
+CONSUL_OFFSET = 2121
+DNS_OFFSET = 2221
+KINDS = (0, CLUSTER_OFFSET, PEER_OFFSET, HTTP_OFFSET, ETCD_OFFSET, CONSUL_OFFSET, DNS_OFFSET)
 
 READY_SECONDS = 60.0
 # Connections that redis-server takes in the reference run.
@@ -54,6 +56,8 @@ class Node:
     peer: int
     etcd: int = 0
     host: str = "127.0.0.1"
+    consul: int = 0
+    dns: int = 0
 
 
 def against_redis():
@@ -108,7 +112,7 @@ class _Owned:
 
 
 class DevCluster(_Owned):
-    """`polder dev` on a free port range with data in a temporary folder."""
+    """`polder dev` on a free port range with data in a temporary folder. Its Consul and DNS ports are always on."""
 
     def __init__(self, nodes=3, data=None, command=None, arguments=(), environment=None, base=None):
         super().__init__(data)
@@ -126,6 +130,8 @@ class DevCluster(_Owned):
                 self.base + HTTP_OFFSET + i,
                 self.base + PEER_OFFSET + i,
                 self.base + ETCD_OFFSET + i,
+                consul=self.base + CONSUL_OFFSET + i,
+                dns=self.base + DNS_OFFSET + i,
             )
             for i in range(nodes)
         ]

@@ -24,14 +24,20 @@ def order(system, index, *words):
 
 
 class Nodes(DevCluster):
-    """Nodes with given settings, each a process of its own that stays down once it is killed."""
+    """Nodes with given settings, each a process of its own that stays down once it is killed.
 
-    def __init__(self, settings, disks=None, nodes=3, later=0, base=None, zones=None):
+    `discovery` turns on the ports `node.consul` and `node.dns`. A subclass or a test may also set the attribute before the start.
+    """
+
+    discovery = False
+
+    def __init__(self, settings, disks=None, nodes=3, later=0, base=None, zones=None, discovery=False):
         super().__init__(nodes + later, base=base)
         self.founders = self.count = nodes
         self.settings = settings
         self.disks = disks
         self.zones = zones
+        self.discovery = self.discovery or discovery
         self.processes = {}
 
     def data_of(self, index):
@@ -88,7 +94,9 @@ class Nodes(DevCluster):
 
     def _config(self, index):
         lines = [f"node = {index + 1}", 'cluster = "disks"', f'data_dir = "{self.data_of(index)}"', "workers = 1"]
-        lines += ["[listen]", *self._endpoints(self.nodes[index])]
+        own = self.nodes[index]
+        lines += ["[listen]", *self._endpoints(own)]
+        lines += [f'consul = "{own.host}:{own.consul}"', f'dns = "{own.host}:{own.dns}"'] if self.discovery else []
         for node in {*range(self.founders), index}:
             node = self.nodes[node]
             lines += [f"[peers.{node.index + 1}]", *self._endpoints(node)]

@@ -36,11 +36,12 @@ def wait_for(what, condition, seconds=DEADLINE_SECONDS, every=0.05):
 
 
 def port_is_free(port):
-    """Whether a listener could be bound on loopback."""
-    with socket.socket() as probe:
+    """Whether a listener could be bound on loopback, for TCP and for UDP."""
+    with socket.socket() as probe, socket.socket(type=socket.SOCK_DGRAM) as datagrams:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind(("127.0.0.1", port))
+            datagrams.bind(("127.0.0.1", port))
             return True
         except OSError:
             return False

@@ -16,11 +16,14 @@ pub(super) fn check(typed: &Typed<'_>, report: &mut Report) -> Config {
         redis_cluster: typed.address("listen.redis_cluster"),
         http: typed.address("listen.http"),
         etcd: typed.address("listen.etcd"),
+        consul: typed.optional_address("listen.consul"),
+        dns: typed.optional_address("listen.dns"),
     };
     let config = typed.assemble(listen, peers::read(typed.written, &listen, report));
     let config = Config { auth: auth::read(typed, &config, report), oidc: oidc::read(typed, report), ..config };
     let config = Config { telemetry: telemetry::read(typed, report), ..config };
     let config = Config { alerts: super::alerts::read(typed, report), ..config };
+    let config = Config { registry: super::registry::read(typed, report), ..config };
     if !typed.written.incomplete {
         listeners::check(typed, &config, report);
         peers::check(typed, &config, report);

@@ -2,6 +2,7 @@
 
 use super::address::{self, AddressError, Host, quoted};
 use super::quantity::{parse_duration, parse_size, show_duration, show_size};
+use super::registry::{DOMAIN_BYTES_MAX, LABEL_BYTES_MAX, parse_domain, parse_label};
 use super::telemetry::{RATIO_PARTS, parse_endpoint, parse_ratio};
 use super::{allowed, oidc, parse_token};
 use std::fmt::Display;
@@ -44,6 +45,14 @@ pub(super) enum Kind {
     SizeOrAuto { min: u64, max: u64 },
     /// The address of a listener.
     Address,
+    /// The address of a listener with this usual port, or empty for one that is off.
+    AddressOrEmpty(u16),
+    /// One DNS label.
+    Label,
+    /// A list of DNS labels.
+    Labels,
+    /// A DNS domain.
+    Domain,
     /// A path that is not empty.
     Path,
     /// The path of a file, or empty.
@@ -125,7 +134,13 @@ impl Kind {
                 let duration = parse_duration(text).map_err(|why| wrong(&why))?;
                 within(duration, min, max).map(Value::Duration).map_err(|why| wrong(&why))
             }
-            Kind::Address => address::parse_listener(text).map(Value::Address).map_err(|why| wrong(&why)),
+            Kind::AddressOrEmpty(_) if matches!(word.as_str(), "" | "off" | "false") => Ok(Value::Text(String::new())),
+            Kind::Address | Kind::AddressOrEmpty(_) => {
+                address::parse_listener(text).map(Value::Address).map_err(|why| wrong(&why))
+            }
+            Kind::Label => parse_label(text).map(Value::Text).ok_or_else(|| wrong(&"is not a DNS label")),
+            Kind::Labels => list(text, parse_label, "is not a DNS label"),
+            Kind::Domain => parse_domain(text).map(Value::Text).ok_or_else(|| wrong(&"is not a domain")),
             Kind::EndpointOrEmpty(port) if !text.is_empty() => {
                 address::parse_endpoint(text, None, port).map(Value::Text).map_err(|why| wrong(&why))
             }
@@ -194,6 +209,10 @@ impl Kind {
                 format!("a size with its unit (B, MB, MiB, GB, GiB, …) from \"{min}\" to \"{max}\"")
             }
             Kind::Address => "an IP address and a port, such as \"127.0.0.1:6379\" or \"[::1]:6379\"".into(),
+            Kind::AddressOrEmpty(port) => format!("an IP address and a port, such as \"127.0.0.1:{port}\", or nothing"),
+            Kind::Label => format!("1 to {LABEL_BYTES_MAX} letters, digits, '_' or inner '-'"),
+            Kind::Labels => format!("a list of names, each of {}", Kind::Label.describe()),
+            Kind::Domain => format!("a domain of at most {DOMAIN_BYTES_MAX} bytes, such as \"discovery.example\""),
             Kind::Ratio => "a number from 0 to 1, such as 0.01, or a percentage such as \"1%\"".into(),
             Kind::CollectorOrEmpty => "a URL such as \"http://localhost:4318\", or nothing".into(),
             Kind::Path => "a path".into(),
@@ -219,7 +238,10 @@ impl Kind {
 
     /// Whether the value is a list: an array in TOML, or entries between commas.
     pub fn is_list(self) -> bool {
-        matches!(self, Kind::Hosts | Kind::Origins | Kind::CertificateNames | Kind::RoleMappings | Kind::MasterKeys)
+        matches!(
+            self,
+            Kind::Labels | Kind::Hosts | Kind::Origins | Kind::CertificateNames | Kind::RoleMappings | Kind::MasterKeys
+        )
     }
 
     /// A value of this kind as it is written in TOML.

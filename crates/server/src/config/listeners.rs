@@ -9,11 +9,15 @@ use super::peers::endpoints;
 use super::typed::Typed;
 use super::{Config, TlsMode};
 
+/// The listeners that every node has and announces.
 const KEYS: [&str; 5] = ["listen.redis", "listen.redis_cluster", "listen.peer", "listen.http", "listen.etcd"];
+const CONSUL: &str = "listen.consul";
+const DNS: &str = "listen.dns";
 
 pub(super) fn check(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     check_ports(typed, report);
     check_protection(typed, config, report);
+    note_open_dns(config, report);
     let node = config.node.0;
     let wildcard = KEYS.iter().find(|key| typed.address(key).ip().is_unspecified());
     let has_table = typed.written.peers.contains_key(&node);
@@ -40,12 +44,19 @@ pub(super) fn check(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     }
 }
 
+/// The keys of the listeners that are on, unless their value was rejected.
+fn enabled(typed: &Typed<'_>) -> Vec<&'static str> {
+    let keys = KEYS.into_iter().chain([CONSUL, DNS]);
+    keys.filter(|key| typed.usable(&[key]) && typed.optional_address(key).is_some()).collect()
+}
+
 fn check_ports(typed: &Typed<'_>, report: &mut Report) {
-    for (i, a) in KEYS.iter().enumerate() {
-        for b in &KEYS[i + 1..] {
+    let keys = enabled(typed);
+    for (i, a) in keys.iter().enumerate() {
+        for b in &keys[i + 1..] {
             let (x, y) = (typed.address(a), typed.address(b));
             let overlap = x.ip() == y.ip() || x.ip().is_unspecified() || y.ip().is_unspecified();
-            if typed.usable(&[a, b]) && x.port() == y.port() && overlap {
+            if x.port() == y.port() && overlap {
                 let what = format!("`{b}` ({y}) and `{a}` ({x}) share a port");
                 report.error(&typed.culprit(&[b, a]), what, "give each its own port");
             }
@@ -68,7 +79,7 @@ fn check_protection(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     if !typed.usable(&["protected_mode", "tls.cert", "tls.clients", "tls.peers", "auth.required"]) {
         return;
     }
-    let remote = KEYS.into_iter().filter(|key| typed.usable(&[key]) && !typed.address(key).ip().is_loopback());
+    let remote = enabled(typed).into_iter().filter(|key| *key != DNS && !typed.address(key).ip().is_loopback());
     let open = remote.filter_map(|key| Some((key, missing_protection(typed, config, key)?)));
     if typed.flag("protected_mode") {
         // Redis' clients have users; who speaks to the other ports need not say who it is.
@@ -94,7 +105,7 @@ fn check_protection(typed: &Typed<'_>, config: &Config, report: &mut Report) {
             open.join(", ")
         ));
     }
-    for key in KEYS.into_iter().filter(|key| typed.usable(&[key]) && typed.is_written(key) && !has_host(typed, key)) {
+    for key in enabled(typed).into_iter().filter(|key| typed.is_written(key) && !has_host(typed, key)) {
         let what = format!("`{key}` has no host, so it is {}", typed.address(key));
         let remedy = format!("write \"0.0.0.0:{}\" to listen on every interface", typed.address(key).port());
         report.warning(&typed.origin(key), what, remedy);
@@ -102,6 +113,17 @@ fn check_protection(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     for key in ["http.allowed_hosts", "http.allowed_origins"].into_iter().filter(|key| !typed.list(key).is_empty()) {
         let what = format!("`{key}` has no effect: with protected_mode = false every Host and Origin is accepted");
         report.warning(&typed.origin(key), what, "remove it");
+    }
+}
+
+/// DNS cannot be secured, so it is never refused. Operators who rely on protected mode or on logins are told of the exception.
+fn note_open_dns(config: &Config, report: &mut Report) {
+    let exposed = config.listen.dns.filter(|address| !address.ip().is_loopback());
+    if let Some(address) = exposed.filter(|_| config.protected_mode || config.auth.required) {
+        report.note(format!(
+            "DNS has no login and no TLS: whoever reaches {address} can look up the addresses of registered services, and nothing else; \
+             limit that with a firewall, or set {DNS} = \"\""
+        ));
     }
 }
 

@@ -34,6 +34,7 @@ mod peers;
 mod quantity;
 mod record;
 mod reference;
+mod registry;
 mod settings;
 mod source;
 mod telemetry;
@@ -61,6 +62,7 @@ pub use quantity::{QuantityError, parse_duration, parse_size};
 pub use record::check_name;
 pub(crate) use record::check_record;
 pub use reference::{annotated_default, markdown, plain_default};
+pub use registry::RegistrySettings;
 pub use source::Sources;
 pub use telemetry::{Collector, TelemetrySettings};
 pub(crate) use tls::certificate_warnings;
@@ -158,6 +160,8 @@ pub struct Config {
     pub coordination_quota_bytes: u64,
     /// Limits and timing of the etcd API.
     pub etcd: EtcdSettings,
+    /// The service registry.
+    pub registry: RegistrySettings,
     /// Timing of consensus.
     pub raft: Raft,
     /// Where replicas go when nodes come, go and fail.
@@ -206,10 +210,14 @@ pub struct Listen {
     pub http: SocketAddr,
     /// etcd's protocol, namespace `coordination`.
     pub etcd: SocketAddr,
+    /// Consul's HTTP API, if it is on.
+    pub consul: Option<SocketAddr>,
+    /// DNS over UDP and TCP, if it is on.
+    pub dns: Option<SocketAddr>,
 }
 
 impl Listen {
-    /// The listeners by their names in `[listen]` and `[peers.N]`.
+    /// The listeners that the cluster map records, by their names in `[listen]` and `[peers.N]`.
     fn by_field(&self) -> [(&'static str, SocketAddr); 5] {
         [
             ("redis", self.redis),

@@ -106,6 +106,11 @@ impl<'a> Typed<'a> {
         if let Value::Address(a) = self.value(key) { *a } else { SocketAddr::from(([127, 0, 0, 1], 0)) }
     }
 
+    /// `None` for a listener that is off.
+    pub fn optional_address(&self, key: &str) -> Option<SocketAddr> {
+        if let Value::Address(a) = self.value(key) { Some(*a) } else { None }
+    }
+
     pub fn list(&self, key: &str) -> Vec<String> {
         if let Value::List(entries) = self.value(key) { entries.clone() } else { Vec::new() }
     }
@@ -161,6 +166,7 @@ impl<'a> Typed<'a> {
             tls: self.tls(),
             auth: super::AuthSettings::default(),
             oidc: None,
+            registry: super::RegistrySettings::default(),
             telemetry: super::TelemetrySettings::default(),
             encryption: super::encryption::read(self),
             node: NodeId(node),

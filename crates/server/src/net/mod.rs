@@ -4,6 +4,7 @@
 //! socket under it, so transport security belongs here alone.
 
 mod connect;
+mod dns;
 mod guard;
 mod listener;
 mod session;
@@ -12,6 +13,7 @@ mod transport;
 
 pub(crate) use connect::connect;
 pub use connect::{ConnectError, connect_blocking};
+pub use dns::{BoundDns, DnsSockets};
 pub use guard::{Guard, Refusal as GuardRefusal};
 pub use listener::{BoundPort, Listener};
 pub use stream::{SharedStream, Stream};

@@ -1,4 +1,4 @@
-//! A node's five ports. All are bound before anything is created on disk: a start that fails on a busy port must not leave a
+//! A node's ports. All are bound before anything is created on disk: a start that fails on a busy port must not leave a
 //! bootstrapped cluster of one behind.
 
 use super::Signals;
@@ -6,7 +6,7 @@ use crate::admin;
 use crate::bootstrap::WaitReason;
 use crate::config::Config;
 use crate::error::StartError;
-use crate::net::{BoundPort, Listener, Transport};
+use crate::net::{BoundDns, BoundPort, DnsSockets, Listener, Transport};
 use std::future::Future;
 use tls::Service;
 use tokio::runtime::Runtime;
@@ -18,6 +18,8 @@ pub(super) struct Listeners {
     pub redis_cluster: Listener,
     pub http: Listener,
     pub etcd: Listener,
+    pub consul: Option<Listener>,
+    pub dns: Option<DnsSockets>,
 }
 
 /// The ports of a node that does not take part in its cluster yet. Other nodes ask for the status of its data directory, and operators
@@ -29,6 +31,8 @@ pub(super) struct Entrance<'a> {
     guard: crate::net::Guard,
     auth_required: bool,
     clients: [BoundPort; 3],
+    consul: Option<BoundPort>,
+    dns: Option<BoundDns>,
     signals: &'a Signals,
 }
 
@@ -51,6 +55,8 @@ impl<'a> Entrance<'a> {
             guard: crate::net::Guard::new(config),
             auth_required: config.auth.required,
             clients,
+            consul: config.listen.consul.map(|address| BoundPort::new(address, "Consul's API")).transpose()?,
+            dns: config.listen.dns.map(BoundDns::new).transpose()?,
             signals,
         })
     }
@@ -81,6 +87,8 @@ impl<'a> Entrance<'a> {
             redis: redis.listen(transport, Service::Redis)?,
             redis_cluster: redis_cluster.listen(transport, Service::Redis)?,
             etcd: etcd.listen(transport, Service::Etcd)?,
+            consul: self.consul.map(|port| port.listen(transport, Service::Consul)).transpose()?,
+            dns: self.dns.map(BoundDns::listen).transpose()?,
             http: self.http,
             peer: self.peer,
         })
