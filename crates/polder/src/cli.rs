@@ -12,6 +12,7 @@ mod kubernetes;
 mod namespace;
 mod observe;
 mod restore;
+mod session;
 mod setup;
 mod slow;
 mod time;
@@ -32,6 +33,7 @@ pub use export::ExportArgs;
 pub use kubernetes::{ControllerArgs, KubernetesCommand, PodGatewayArgs, PodNodeArgs, SmokeTestArgs};
 pub use namespace::{NamespaceArgs, NamespaceCommand, join_consistency_bound};
 pub use observe::{AlertsArgs, AlertsCommand, DebugArgs, DebugCommand, EventsArgs, LogLevelArgs};
+pub use session::{NewSessionArgs, SessionArgs, SessionCommand};
 pub use setup::{CertArgs, CertCommand, DoctorArgs, InitArgs, IssueArgs, ProfileArgs, ProfileCommand};
 pub use slow::SlowArgs;
 pub use user::{
@@ -121,6 +123,8 @@ pub enum Command {
     Top(TopArgs),
     /// Show recent slow requests, and the stages that took their time
     Slow(SlowArgs),
+    /// List, show, create and revoke the sessions of an application's users
+    Session(SessionArgs),
     /// Show the built-in alerts, change their rules, and silence them
     Alerts(AlertsArgs),
     /// List the cluster's recent events: starts, elections, failures, admin commands
@@ -205,13 +209,16 @@ pub struct DevArgs {
     /// Delete the data of an earlier development cluster first
     #[arg(long)]
     pub fresh: bool,
-    /// Require TLS and a login on every port, with certificates in DIR/certs, and encrypt the data with DIR/master.key; the data directory remembers this
+    /// Leave the Consul and DNS ports off; without this flag, only those that are taken stay off
+    #[arg(long)]
+    pub no_discovery: bool,
+    /// Require TLS and a login on every port but DNS, with certificates in DIR/certs, and encrypt the data with DIR/master.key; the data directory remembers this
     #[arg(long)]
     pub secure: bool,
     /// Where configuration, data and logs of the nodes go
     #[arg(long, value_name = "DIR", default_value = DEV_DATA, value_parser = path())]
     pub data: PathBuf,
-    /// Redis port of the first node; node i adds i, the Redis Cluster ports begin 1000 higher, peers 2000, HTTP 3000, and
+    /// Redis port of the first node; node i adds i, the Redis Cluster ports begin 1000 higher, peers 2000, Consul 2121, DNS 2221, HTTP 3000, and
     /// the etcd ports 4000 lower
     /// [default: 6379, or as the data directory was created with]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=BASE_PORT_MAX))]

@@ -2,7 +2,9 @@
 //! by the cluster.
 
 use crate::cli::{EXIT_FAILED, EXIT_USAGE, JoinArgs};
+use crate::discovery_ports;
 use crate::start::{load, serve, with_environment};
+use crate::written::Written;
 use server::config::{Config, Sources};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
@@ -33,15 +35,27 @@ pub fn run(args: &JoinArgs) -> ExitCode {
     if !sources.assumed.is_empty() && !is_secure(&sources) {
         sources.assumed.push(("protected_mode", "false".to_owned()));
     }
-    let config = match load(sources) {
+    let warnings = assume_discovery(args, &mut sources);
+    let mut config = match load(sources) {
         Ok(config) => config,
         Err(code) => return code,
     };
+    config.warnings.extend(warnings);
     if config.join.token.is_none() && !config.is_gateway() {
         eprintln!("polder: a node joins with a token: `polder cluster token` makes one, on any node of the cluster");
         return EXIT_USAGE.into();
     }
     serve(config)
+}
+
+/// Turns the Consul and DNS ports on, unless a file configures the node. Returns warnings about those that stay off.
+fn assume_discovery(args: &JoinArgs, sources: &mut Sources) -> Vec<String> {
+    let draft = server::config::load(&with_environment(sources.clone()));
+    // The caller reports a configuration that is not valid.
+    let (None, Ok(draft), Ok(written)) = (&sources.file, draft, Written::read(&args.config)) else { return Vec::new() };
+    let assumed = discovery_ports::assume(&draft.listen, &written);
+    sources.assumed.extend(assumed.settings);
+    assumed.warnings
 }
 
 /// Whether the configuration has TLS and is valid in protected mode.

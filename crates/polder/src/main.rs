@@ -20,6 +20,7 @@
 //!   polder cluster    ─▶ where replicas are to be: plan, drain, pause; who may join; rolling upgrades; recovery
 //!   polder namespace  ─▶ tenants: create, list, show, set, delete
 //!   polder keyspace   ─▶ coordination keyspaces, and how much each keeps
+//!   polder session    ─▶ the sessions of an application's users: list, show, create, revoke
 //!   polder backup     ─▶ backup jobs of the cluster; list and verify read the store itself
 //!   polder user, polder role     who may log in, and what they may do
 //!   polder audit      ─▶ the audit log: rules, queries, exports, and their verification
@@ -56,6 +57,7 @@ mod cluster;
 mod connection;
 mod container;
 mod dev;
+mod discovery_ports;
 mod doctor;
 mod encryption;
 mod enrol;
@@ -75,6 +77,7 @@ mod progress;
 mod recover;
 mod restore;
 mod scale;
+mod session;
 mod shell;
 mod sim;
 mod slow;
@@ -117,6 +120,7 @@ fn main() -> ExitCode {
         Command::Export(args) => admin::conclude(args.json, export::run(&args)),
         Command::Cluster(args) => admin::conclude(args.json, cluster::run(args)),
         Command::Namespace(args) => admin::conclude(args.json, namespace::run(args)),
+        Command::Session(args) => admin::conclude(args.json, session::run(args)),
         Command::Audit(args) => admin::conclude(args.json, audit::run(args)),
         Command::Backup(args) => admin::conclude(args.json, backup::run(args)),
         Command::Encryption(args) => admin::conclude(args.json, encryption::run(&args)),

@@ -1,4 +1,4 @@
-//! A node's five ports, as `polder init` and `polder dev` derive them from its Redis port.
+//! The five ports that every node has, as `polder init` and `polder dev` derive them from its Redis port.
 
 /// The distance between the ranges of the Redis, Redis Cluster, peer and HTTP ports.
 pub const PORT_RANGE: u16 = 1000;

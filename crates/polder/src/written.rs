@@ -42,6 +42,11 @@ impl Written {
         self.0.get(&variable(key)).map(|text| text.trim().trim_matches(['"', '\''])).filter(|text| !text.is_empty())
     }
 
+    /// Whether the user wrote a setting, even as an empty text.
+    pub fn has(&self, key: &str) -> bool {
+        self.0.contains_key(&variable(key))
+    }
+
     /// The number of `[peers.N]` tables.
     pub fn peer_count(&self) -> usize {
         let ids = self.0.keys().filter_map(|name| name.strip_prefix("POLDER_PEERS_")?.split('_').next()?.parse().ok());

@@ -25,7 +25,7 @@ pub struct InitArgs {
     /// More names and addresses for every node's certificate, such as a load balancer's
     #[arg(long, value_name = "HOSTS", num_args = 1..)]
     pub extra_hosts: Vec<String>,
-    /// The Redis port; the Redis Cluster port is 1000 higher, the peer port 2000, HTTP 3000, and the etcd port 4000 lower
+    /// The Redis port; the Redis Cluster port is 1000 higher, the peer port 2000, Consul 2121, DNS 2221, HTTP 3000, and the etcd port 4000 lower
     #[arg(long, value_name = "PORT", default_value_t = 6379, value_parser = clap::value_parser!(u16).range(1..=BASE_PORT_MAX))]
     pub base_port: u16,
     /// Where the data goes on each machine [default: beside the configuration; /var/lib/polder under the systemd service]

@@ -9,8 +9,8 @@
 //!   users       the default user's password, and a token for Prometheus
 //! ```
 //!
-//! Invariants: a setting that the user wrote is never overridden. Every port needs TLS and a login unless the user turns
-//! one off. An existing CA is never replaced. A password is printed only by the start that generated it.
+//! Invariants: a setting that the user wrote is never overridden. Every port but DNS needs TLS and a login unless the user
+//! turns one off. An existing CA is never replaced. A password is printed only by the start that generated it.
 
 mod certs;
 mod password;
@@ -27,7 +27,7 @@ use crate::cli::{
 };
 use crate::connection::read_secret;
 use crate::written::Written;
-use crate::{health, profile, start};
+use crate::{discovery_ports, health, profile, start};
 use certs::NodeCertificate;
 use server::config::{Config, TlsMode, read_text};
 use settings::Plan;
@@ -85,7 +85,10 @@ fn run_node(args: &ContainerArgs) -> Result<ExitCode, Failure> {
     // Before anything else can fail: no later start shows it. The clients of a node that joins have their logins already.
     print(&password_line(generated.as_deref().filter(|_| !plan.joins)));
     let names = certificate.as_ref().map(NodeCertificate::names).unwrap_or_default();
-    let Ok(mut config) = start::load(plan.complete(&draft, &names)) else { return Ok(EXIT_USAGE.into()) };
+    let (mut sources, discovery) = (plan.complete(&draft, &names), discovery_ports::assume(&draft.listen, &written));
+    sources.assumed.extend(discovery.settings);
+    let Ok(mut config) = start::load(sources) else { return Ok(EXIT_USAGE.into()) };
+    config.warnings.extend(discovery.warnings);
     plan.explain_plain_text(&mut config);
 
     let root = root_connection(&config);

@@ -14,12 +14,14 @@
 
 use super::{DevError, certs};
 use crate::cli::{DEV_NODES_MAX, DevArgs};
+use crate::discovery_ports::DiscoveryPort;
 use crate::ports::{PORT_RANGE, etcd_port};
 use api::http::Transport;
 use serde::{Deserialize, Serialize};
 use std::collections::hash_map::RandomState;
 use std::fs::{self, File, TryLockError};
 use std::hash::{BuildHasher, Hasher};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 const MARKER: &str = ".polder-dev";
@@ -63,6 +65,7 @@ pub struct Layout {
     pub has_data: bool,
     marker: Marker,
     fresh: bool,
+    wants_discovery: bool,
     /// Held until the process ends, however it ends.
     _lock: File,
 }
@@ -76,6 +79,10 @@ pub struct NodePlan {
     pub peer: u16,
     pub http: u16,
     pub etcd: u16,
+    /// `None` if it is off.
+    pub consul: Option<u16>,
+    /// `None` if it is off.
+    pub dns: Option<u16>,
     pub dir: PathBuf,
 }
 
@@ -90,6 +97,8 @@ impl NodePlan {
             peer: port(2),
             http: port(3),
             etcd: etcd_port(base_port) + u16::from(index),
+            consul: None,
+            dns: None,
             dir: dir.join(format!("n{id}")),
         }
     }
@@ -105,7 +114,18 @@ impl NodePlan {
         self.id > u64::from(DEV_NODES_MAX)
     }
 
-    /// Each port with what it is for.
+    /// Turns on its Consul and DNS ports. Returns a warning for each that is taken, and so stays off.
+    fn claim_discovery_ports(&mut self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        [self.consul, self.dns] = DiscoveryPort::ALL.map(|kind| {
+            let port = kind.beside(self.redis)?;
+            let warn = |why| warnings.push(format!("n{} runs without its {} port: {port} {why}", self.id, kind.name()));
+            kind.probe((Ipv4Addr::LOCALHOST, port).into()).map(|()| port).map_err(warn).ok()
+        });
+        warnings
+    }
+
+    /// Each port that it cannot run without, with what it is for.
     pub fn ports(&self) -> [(&'static str, u16); 5] {
         [
             ("redis", self.redis),
@@ -162,7 +182,14 @@ impl Layout {
             return Err(DevError::usage(format!("{what}\n    choose a lower --base-port")));
         }
         let nodes = NodePlan::all(&dir, marker.base_port, marker.nodes, args.gateways);
-        Ok(Layout { dir, shown, nodes, has_data, marker, fresh: args.fresh, _lock: lock })
+        let (fresh, wants_discovery) = (args.fresh, !args.no_discovery);
+        Ok(Layout { dir, shown, nodes, has_data, marker, fresh, wants_discovery, _lock: lock })
+    }
+
+    /// Turns on the Consul and DNS ports that are free. Returns a warning for each of the others.
+    pub fn claim_discovery_ports(&mut self) -> Vec<String> {
+        let nodes = self.nodes.iter_mut().filter(|_| self.wants_discovery);
+        nodes.flat_map(NodePlan::claim_discovery_ports).collect()
     }
 
     /// Name of the cluster.
@@ -170,7 +197,7 @@ impl Layout {
         &self.marker.cluster
     }
 
-    /// Whether every port needs TLS and a login.
+    /// Whether every port but DNS needs TLS and a login.
     pub fn is_secure(&self) -> bool {
         self.marker.format == MARKER_FORMAT_SECURE
     }
@@ -201,18 +228,20 @@ impl Layout {
         nodes.iter().flat_map(NodePlan::ports).map(|(_, port)| port).collect()
     }
 
-    /// Adds a node to a cluster that runs, and writes its files. The others learn of it when it joins.
-    pub fn add_node(&mut self) -> Result<NodePlan, DevError> {
+    /// Adds a node to a cluster that runs, and writes its files. The others learn of it when it joins. Returns it with the
+    /// warnings about its ports.
+    pub fn add_node(&mut self) -> Result<(NodePlan, Vec<String>), DevError> {
         if self.marker.nodes >= DEV_NODES_MAX {
             return Err(DevError::usage(format!("a development cluster has {DEV_NODES_MAX} nodes at most")));
         }
-        let node = NodePlan::new(&self.dir, self.marker.base_port, self.marker.nodes);
+        let mut node = NodePlan::new(&self.dir, self.marker.base_port, self.marker.nodes);
+        let warnings = if self.wants_discovery { node.claim_discovery_ports() } else { Vec::new() };
         self.marker.nodes += 1;
         self.nodes.push(node.clone());
         // What is in the directory belongs to the cluster that runs.
         self.fresh = false;
         self.prepare()?;
-        Ok(node)
+        Ok((node, warnings))
     }
 
     /// With `--fresh` empties the directory; then writes the marker and every node's directory and configuration.
@@ -268,6 +297,8 @@ impl Layout {
             self.marker.shards,
         );
         text.push_str(&endpoints(node));
+        text.extend(node.consul.map(|port| format!("consul = {:?}\n", local(port))));
+        text.extend(node.dns.map(|port| format!("dns = {:?}\n", local(port))));
         text.extend(self.is_secure().then(certs::settings));
         if self.is_secure() && self.dir.join(MASTER_KEY).exists() {
             text.push_str(&format!("\n[encryption]\nkey = \"../{MASTER_KEY}\"\n"));
@@ -288,6 +319,7 @@ impl Layout {
             serde_json::json!({
                 "id": node.id, "gateway": node.is_gateway(), "pid": pid, "redis": local(node.redis), "redis_cluster": local(node.redis_cluster),
                 "peer": local(node.peer), "http": local(node.http), "etcd": local(node.etcd), "dir": node.dir, "config": node.config(), "log": node.log(),
+                "consul": node.consul.map(local), "dns": node.dns.map(local),
             })
         });
         let nodes: Vec<_> = nodes.collect();
@@ -444,6 +476,7 @@ mod tests {
         fn open(&self, nodes: Option<u8>, fresh: bool, base_port: Option<u16>) -> Result<Layout, String> {
             Layout::open(&DevArgs {
                 secure: false,
+                no_discovery: false,
                 nodes,
                 gateways: 0,
                 fresh,
@@ -517,7 +550,7 @@ mod tests {
         let dir = Dir::new("add");
         let mut layout = dir.make(None, true, None);
         fs::write(dir.0.join("n1/kept"), "data").unwrap();
-        let node = layout.add_node().unwrap();
+        let (node, _) = layout.add_node().unwrap();
         assert_eq!((node.id, node.redis, layout.nodes.len()), (4, 6382, 4));
         assert!(node.config().is_file() && dir.0.join("n1/kept").exists());
         (5..=9).for_each(|_| drop(layout.add_node().unwrap()));
@@ -553,13 +586,14 @@ mod tests {
             gateways: 2,
             fresh: false,
             secure: false,
+            no_discovery: false,
             data,
             base_port: None,
             shards: None,
             scale: None,
         };
         let mut layout = Layout::open(&args).unwrap();
-        assert_eq!(layout.add_node().unwrap().id, 4);
+        assert_eq!(layout.add_node().unwrap().0.id, 4);
         let load = |node: &NodePlan| {
             let sources = server::config::Sources { file: Some(node.config()), ..Default::default() };
             let config = server::config::load(&sources).unwrap();

@@ -73,10 +73,13 @@ pub fn run(args: &DevArgs) -> ExitCode {
 
 fn try_run(args: &DevArgs) -> Result<u8, DevError> {
     let policy = args.scale.as_deref().map(crate::scale::read_policy).transpose()?;
-    let layout = Layout::open(args)?;
+    let mut layout = Layout::open(args)?;
     let taken = ports::taken_for_good(&layout.nodes);
     if !taken.is_empty() {
         return Err(DevError::usage(ports::explain(&layout, &taken)));
+    }
+    for warning in layout.claim_discovery_ports() {
+        eprintln!("warning: {warning}");
     }
     layout.prepare()?;
     // On this thread alone: nodes must be started from the thread that lives as long as the process.

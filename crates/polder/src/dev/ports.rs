@@ -89,8 +89,17 @@ mod tests {
     fn a_taken_port_names_its_purpose() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let node =
-            NodePlan { id: 1, redis: port, redis_cluster: 0, peer: 0, http: 0, etcd: 0, dir: Default::default() };
+        let node = NodePlan {
+            id: 1,
+            redis: port,
+            redis_cluster: 0,
+            peer: 0,
+            http: 0,
+            etcd: 0,
+            consul: None,
+            dns: None,
+            dir: Default::default(),
+        };
         let taken = taken(&[node]);
         assert_eq!(taken.len(), 1);
         assert_eq!(taken[0].purpose, "redis of n1");

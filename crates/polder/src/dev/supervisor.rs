@@ -192,7 +192,11 @@ impl Supervisor {
                 self.probes[i].reset();
                 started.push(format!("n{}", self.nodes[i].plan.id));
             } else {
-                let mut node = Node::new(self.layout.add_node()?, self.executable.clone());
+                let (plan, warnings) = self.layout.add_node()?;
+                for warning in warnings {
+                    self.screen.say(&format!("warning: {warning}"));
+                }
+                let mut node = Node::new(plan, self.executable.clone());
                 let probe = Probe::begin(node.plan.id, self.client.at(&local(node.plan.http))).map_err(failed)?;
                 node.start().map_err(failed)?;
                 started.push(format!("n{}", node.plan.id));

@@ -8,6 +8,9 @@ use crate::table::{align, row, span};
 use api::Status;
 use std::time::Duration;
 
+/// The request that is suggested for the Consul port.
+const CATALOG_PATH: &str = "/v1/catalog/services";
+
 /// The first line: what is being started, and where.
 pub fn greeting(layout: &Layout) -> String {
     let found = if layout.has_data { "with the data of" } else { "with new data in" };
@@ -17,7 +20,7 @@ pub fn greeting(layout: &Layout) -> String {
     if gateways > 0 {
         nodes = format!("{} and {nodes}", counted(gateways, "gateway"));
     }
-    let secure = if layout.is_secure() { "; every port needs TLS and a login" } else { "" };
+    let secure = if layout.is_secure() { "; every port but DNS needs TLS and a login" } else { "" };
     format!("Polder {}: starting {nodes} {found} {}{secure}", env!("CARGO_PKG_VERSION"), layout.shown)
 }
 
@@ -94,13 +97,15 @@ pub fn secure_commands(layout: &Layout) -> Option<String> {
     let first = layout.nodes.first().filter(|_| layout.is_secure())?;
     let dir = std::path::Path::new(&layout.shown).join(super::certs::DIRECTORY);
     let files = ClientFiles::of_root(&dir);
-    let commands = [
+    let mut commands = vec![
         files.redis_cli(&local(first.redis)),
         files.redis_cli(&local(first.redis_cluster)) + " -c",
         files.etcdctl(&local(first.etcd)) + " get --prefix ''",
         files.curl(&local(first.http), "/api/v1/status"),
         format!("{} status --profile {}", program(), quote(&dir)),
     ];
+    commands.extend(consul_address(layout).map(|address| files.curl(&address, CATALOG_PATH)));
+    commands.extend(dig_command(layout));
     let console = format!("The web console is at https://{}/ui/. Create a user for it:", local(first.http));
     let create = format!("{} user create me --role admin --profile {}", program(), quote(&dir));
     Some(format!("\n{console}\n\n{create}\n\nLog in as root, with its certificate:\n\n{}", commands.join("\n")))
@@ -109,11 +114,26 @@ pub fn secure_commands(layout: &Layout) -> Option<String> {
 fn commands(layout: &Layout) -> Vec<String> {
     let Some(first) = layout.nodes.first() else { return Vec::new() };
     let polder = program();
-    align(&[
+    let mut rows = vec![
         row([&format!("http://{}/ui/", local(first.http)), &"the web console"]),
         row([&format!("redis-cli -p {}", first.redis), &"any keys together, on any node"]),
         row([&format!("redis-cli -c -p {}", first.redis_cluster), &"sharded, Redis Cluster protocol"]),
         row([&format!("etcdctl --endpoints {} get --prefix ''", local(first.etcd)), &"coordination: etcd's protocol"]),
-        row([&format!("{polder} status --http {}", local(first.http)), &"every shard and its leader"]),
-    ])
+    ];
+    let curl = consul_address(layout).map(|address| format!("curl {address}{CATALOG_PATH}"));
+    rows.extend(curl.map(|command| row([&command, &"service discovery: Consul's API"])));
+    rows.extend(dig_command(layout).map(|command| row([&command, &"service discovery: DNS"])));
+    rows.push(row([&format!("{polder} status --http {}", local(first.http)), &"every shard and its leader"]));
+    align(&rows)
+}
+
+/// The Consul port of the first node that has one.
+fn consul_address(layout: &Layout) -> Option<String> {
+    layout.nodes.iter().find_map(|node| node.consul).map(local)
+}
+
+/// A query to the first node that has a DNS port.
+fn dig_command(layout: &Layout) -> Option<String> {
+    let port = layout.nodes.iter().find_map(|node| node.dns)?;
+    Some(format!("dig @127.0.0.1 -p {port} polder.service.consul SRV"))
 }

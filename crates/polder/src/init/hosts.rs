@@ -1,5 +1,6 @@
 //! From the hosts that a person typed to the addresses of each node.
 
+use crate::discovery_ports::DiscoveryPort;
 use crate::ports::Ports;
 use server::config::{Address, Host};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -18,6 +19,8 @@ pub struct Member {
     pub name: String,
     /// Its ports.
     pub ports: Ports,
+    /// Its Consul and DNS ports.
+    pub discovery: Vec<(DiscoveryPort, u16)>,
 }
 
 impl Member {
@@ -31,10 +34,17 @@ impl Member {
         }
     }
 
+    /// All its ports, each with its key in `[listen]`.
+    pub fn listeners(&self) -> impl Iterator<Item = (&'static str, u16)> {
+        self.ports.named().into_iter().chain(self.discovery.iter().map(|(kind, port)| (kind.name(), *port)))
+    }
+
+    fn shares_host_with(&self, other: &Member) -> bool {
+        self.name == other.name || (self.host.is_loopback() && self.listen_ip() == other.listen_ip())
+    }
+
     fn collides_with(&self, other: &Member) -> Option<u16> {
-        let is_same_host =
-            self.name == other.name || (self.host.is_loopback() && self.listen_ip() == other.listen_ip());
-        self.ports.all().into_iter().find(|port| is_same_host && other.ports.all().contains(port))
+        self.ports.all().into_iter().find(|port| self.shares_host_with(other) && other.ports.all().contains(port))
     }
 }
 
@@ -53,8 +63,8 @@ pub fn plan(lists: &[String], base_port: u16) -> Result<Vec<Member>, String> {
     for entry in entries(lists) {
         let (host, name, port) = parse(entry)?;
         let ports_at = |base| Ports::from_base(base).ok_or_else(|| format!("{name}: port {base} is too high"));
-        let mut member =
-            Member { id: members.len() + 1, ports: ports_at(port.unwrap_or(base_port))?, host, name: name.clone() };
+        let (id, ports) = (members.len() + 1, ports_at(port.unwrap_or(base_port))?);
+        let mut member = Member { id, ports, discovery: Vec::new(), host, name: name.clone() };
         while let Some((other, shared)) = members.iter().find_map(|other| Some((other, member.collides_with(other)?))) {
             // On loopback a repeated host is no typing error.
             if port.is_some() || !member.host.is_loopback() {
@@ -76,7 +86,22 @@ pub fn plan(lists: &[String], base_port: u16) -> Result<Vec<Member>, String> {
         let (local, remote) = (&local.host, &remote.host);
         return Err(format!("{remote} cannot reach {local}\n    name every machine as the others reach it"));
     }
+    assign_discovery_ports(&mut members);
     Ok(members)
+}
+
+/// Gives each member its usual Consul and DNS ports, or the next ones that no member on its host has.
+fn assign_discovery_ports(members: &mut [Member]) {
+    for kind in DiscoveryPort::ALL {
+        for index in 0..members.len() {
+            let member = &members[index];
+            let neighbours = members.iter().filter(|other| other.shares_host_with(member));
+            let taken: Vec<u16> = neighbours.flat_map(Member::listeners).map(|(_, port)| port).collect();
+            let usual = kind.beside(member.ports.redis);
+            let free = usual.and_then(|usual| (usual..=u16::MAX).find(|port| !taken.contains(port)));
+            members[index].discovery.extend(free.map(|port| (kind, port)));
+        }
+    }
 }
 
 fn parse(entry: &str) -> Result<(Host, String, Option<u16>), String> {
@@ -130,6 +155,18 @@ mod tests {
         ] {
             assert_eq!(planned(list).as_deref(), Ok(meant));
         }
+    }
+
+    #[test]
+    fn consul_and_dns_ports_avoid_those_of_other_members() {
+        let ports = |list: &str| {
+            let members = plan(&[list.to_owned()], 6379).unwrap();
+            members.iter().flat_map(|member| &member.discovery).map(|(_, port)| *port).collect::<Vec<_>>()
+        };
+        assert_eq!(ports("a,b"), [8500, 8600, 8500, 8600]);
+        assert_eq!(ports("localhost,localhost"), [8500, 8600, 8501, 8601]);
+        assert_eq!(ports("a:6379,a:6479"), [8500, 8601, 8600, 8700]);
+        assert_eq!(ports("a:6379,a:6500"), [8501, 8600, 8621, 8721]);
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub use hosts::entries;
 use crate::admin::{Failure, Output};
 use crate::cert::{self, CA_CERT, CA_KEY, CRL, create_dir, validity, write_failure, write_public};
 use crate::cli::{HttpAddress, InitArgs, certificate_host};
+use crate::discovery_ports::DiscoveryPort;
 use crate::ports::Ports;
 use crate::shell::{ClientFiles, program, quote};
 use crate::table::{align, row};
@@ -29,6 +30,9 @@ use tls::issue::{self, Authority, Existing, Issued};
 /// For the packaged systemd unit, which reads this file and cannot write beside its configuration.
 const ENVIRONMENT: &str = "# Read by the systemd service when this folder is /etc/polder. It overrides polder.toml.\n\
                            POLDER_DATA_DIR=/var/lib/polder\n";
+
+const DNS_COMMENT: &str =
+    "# DNS has no TLS and no login. It shows the addresses of registered services. Remove the line to turn it off.\n";
 
 /// A cluster with its certificates, of which nothing is written yet.
 struct Plan<'a> {
@@ -162,7 +166,8 @@ impl<'a> Plan<'a> {
             data_dir = toml::Value::from(data_dir),
         );
         // Writing to a String cannot fail.
-        for (key, port) in member.ports.named() {
+        for (key, port) in member.listeners() {
+            text.extend((key == DiscoveryPort::Dns.name()).then_some(DNS_COMMENT));
             let _ = writeln!(text, "{key} = \"{}\"", SocketAddr::new(member.listen_ip(), port));
         }
         if let Some(url) = &self.args.encryption_key {
@@ -193,10 +198,26 @@ impl<'a> Plan<'a> {
 
     fn instructions(&self) -> String {
         let (out, cluster, polder) = (&self.args.out, &self.args.cluster, program());
-        let mut rows = vec![row([&"folder", &"host", &"redis", &"cluster", &"etcd", &"http", &"peer"])];
+        let mut rows =
+            vec![row([&"folder", &"host", &"redis", &"cluster", &"etcd", &"http", &"peer", &"consul", &"dns"])];
         for member in &self.members {
             let Ports { redis, redis_cluster, peer, http, etcd } = member.ports;
-            rows.push(row([&self.folder(member).display(), &member.name, &redis, &redis_cluster, &etcd, &http, &peer]));
+            let [consul, dns] = DiscoveryPort::ALL.map(|wanted| {
+                let found = member.discovery.iter().find(|(kind, _)| *kind == wanted);
+                found.map_or_else(|| "-".to_owned(), |(_, port)| port.to_string())
+            });
+            let folder = self.folder(member);
+            rows.push(row([
+                &folder.display(),
+                &member.name,
+                &redis,
+                &redis_cluster,
+                &etcd,
+                &http,
+                &peer,
+                &consul,
+                &dns,
+            ]));
         }
         let first = &self.members[0];
         let start = if first.host.is_loopback() {
@@ -222,7 +243,7 @@ impl<'a> Plan<'a> {
             "Each node has a copy of the CA's key, so that new nodes can join with a token; --offline-ca leaves it out."
         };
         format!(
-            "Cluster {cluster}: every port needs TLS and a login.\n\n{table}\n\n1. {start}\n\
+            "Cluster {cluster}: every port but DNS needs TLS and a login.\n\n{table}\n\n1. {start}\n\
              2. Check the cluster from here:\n     {polder} profile add {name} {admin} --use\n     {polder} status\n     {polder} doctor\n\n\
              3. Connect as root, and create users with `polder user`:\n     {redis}\n     {etcd} endpoint health\n\n\
              Keep the folder {out} private: it holds the keys of the CA and of root.\n{key_place}\n",
@@ -239,7 +260,7 @@ impl<'a> Plan<'a> {
         let node = |member: &Member| {
             let folder = self.folder(member);
             let mut node = json!({ "id": member.id, "host": member.name, "config": path(folder.join("polder.toml")), "dir": path(folder) });
-            for (key, port) in member.ports.named() {
+            for (key, port) in member.listeners() {
                 node[key] = address(member, port).into();
             }
             node

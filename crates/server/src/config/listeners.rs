@@ -17,7 +17,6 @@ const DNS: &str = "listen.dns";
 pub(super) fn check(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     check_ports(typed, report);
     check_protection(typed, config, report);
-    note_open_dns(config, report);
     let node = config.node.0;
     let wildcard = KEYS.iter().find(|key| typed.address(key).ip().is_unspecified());
     let has_table = typed.written.peers.contains_key(&node);
@@ -79,11 +78,15 @@ fn check_protection(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     if !typed.usable(&["protected_mode", "tls.cert", "tls.clients", "tls.peers", "auth.required"]) {
         return;
     }
-    let remote = enabled(typed).into_iter().filter(|key| *key != DNS && !typed.address(key).ip().is_loopback());
+    let remote = enabled(typed).into_iter().filter(|key| !typed.address(key).ip().is_loopback());
     let open = remote.filter_map(|key| Some((key, missing_protection(typed, config, key)?)));
     if typed.flag("protected_mode") {
         // Redis' clients have users; who speaks to the other ports need not say who it is.
         for (key, missing) in open.filter(|(key, _)| !matches!(*key, "listen.redis" | "listen.redis_cluster")) {
+            if key == DNS {
+                warn_of_open_dns(typed, report);
+                continue;
+            }
             let lacks = if key != "listen.peer" && typed.flag("auth.required") {
                 "takes passwords in plain text"
             } else {
@@ -97,7 +100,7 @@ fn check_protection(typed: &Typed<'_>, config: &Config, report: &mut Report) {
         }
         return;
     }
-    let open: Vec<_> = open.map(|(key, _)| typed.address(key).to_string()).collect();
+    let open: Vec<_> = open.filter(|(key, _)| *key != DNS).map(|(key, _)| typed.address(key).to_string()).collect();
     if !open.is_empty() {
         report.note(format!(
             "protected mode is off: whoever reaches {} can read, change and delete everything, clients as long as the default user has no password; \
@@ -116,15 +119,13 @@ fn check_protection(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     }
 }
 
-/// DNS cannot be secured, so it is never refused. Operators who rely on protected mode or on logins are told of the exception.
-fn note_open_dns(config: &Config, report: &mut Report) {
-    let exposed = config.listen.dns.filter(|address| !address.ip().is_loopback());
-    if let Some(address) = exposed.filter(|_| config.protected_mode || config.auth.required) {
-        report.note(format!(
-            "DNS has no login and no TLS: whoever reaches {address} can look up the addresses of registered services, and nothing else; \
-             limit that with a firewall, or set {DNS} = \"\""
-        ));
-    }
+/// No setting secures DNS, so protected mode warns where it would refuse another listener.
+fn warn_of_open_dns(typed: &Typed<'_>, report: &mut Report) {
+    let what = format!(
+        "`{DNS}` = {} tells other machines the addresses of registered services, without a login",
+        typed.address(DNS)
+    );
+    report.warning(&typed.origin(DNS), what, "limit it with a firewall, or listen on 127.0.0.1");
 }
 
 /// Whether somebody chose the host of a listener, as opposed to leaving it at the default.

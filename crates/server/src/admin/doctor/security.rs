@@ -27,8 +27,8 @@ fn if_exposed(severity: Severity, listeners: &[SocketAddr]) -> Severity {
     if listeners.iter().all(|listener| listener.ip().is_loopback()) { Info } else { severity }
 }
 
-fn client_listeners(listen: &Listen) -> [SocketAddr; 4] {
-    [listen.redis, listen.redis_cluster, listen.etcd, listen.http]
+fn client_listeners(listen: &Listen) -> Vec<SocketAddr> {
+    [listen.redis, listen.redis_cluster, listen.etcd, listen.http].into_iter().chain(listen.consul).collect()
 }
 
 /// What the configuration alone shows.
@@ -80,7 +80,23 @@ pub fn of_settings(config: &Config) -> Vec<Finding> {
         let remedy = "remove protected_mode = false once TLS and logins are required";
         findings.push(Finding::of_node(Warning, "protected-mode-off", message, remedy));
     }
+    findings.extend(of_discovery(config));
     findings
+}
+
+/// The Consul and DNS ports, as far as other machines can use them without a login.
+fn of_discovery(config: &Config) -> impl Iterator<Item = Finding> {
+    let is_exposed = |listener: Option<SocketAddr>| listener.is_some_and(|address| !address.ip().is_loopback());
+    let consul = (is_exposed(config.listen.consul) && !config.auth.required).then(|| {
+        let message = "whoever reaches the Consul port can change the registry and make this node send health checks";
+        Finding::of_node(Critical, "consul-open", message, "set auth.required = true, or remove listen.consul")
+    });
+    let dns = is_exposed(config.listen.dns).then(|| {
+        let message =
+            "DNS has no login and no TLS: whoever reaches it can look up the addresses of registered services";
+        Finding::of_node(Info, "dns-open", message, "limit listen.dns with a firewall, or turn it off")
+    });
+    consul.into_iter().chain(dns)
 }
 
 /// Users without a password, and the audit log.

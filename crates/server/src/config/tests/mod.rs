@@ -1,5 +1,6 @@
 //! Configurations as files, and what is said about them.
 
+mod discovery;
 mod roles;
 mod spelling;
 mod topology;
