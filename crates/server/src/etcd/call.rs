@@ -159,7 +159,7 @@ impl Api {
     }
 
     /// The reply to a request, and a log index that it is no newer than.
-    async fn answer(&self, work: Coordinate, freshness: Freshness) -> Result<(Reply, u64), Fault> {
+    pub async fn answer(&self, work: Coordinate, freshness: Freshness) -> Result<(Reply, u64), Fault> {
         let writes = !work.is_read();
         let answer = self.try_answer(work, freshness).await;
         self.failed_writes.fetch_add(u64::from(writes && answer.is_err()), Relaxed);

@@ -52,6 +52,7 @@ mod unary;
 mod watch;
 mod websocket;
 
+pub use call::Api;
 pub use http_caller::HttpCaller;
 
 use crate::net::Listener;
@@ -83,6 +84,11 @@ impl Etcd {
         let port = Arc::new(Port::new(node));
         port.node.etcd_metrics.get_or_init(|| Arc::<Port>::downgrade(&port));
         Etcd { routes: routes(&port), port }
+    }
+
+    /// The keyspace of a name, if this node knows one that serves.
+    pub fn keyspace(&self, name: &str) -> Option<Arc<Api>> {
+        self.port.keyspace(name).ok()
     }
 
     /// Serves a port until `stop` is set, and then what is under way. A namespace's own port serves only its `keyspace`.

@@ -12,6 +12,7 @@ mod hosting;
 mod inbox;
 mod memory;
 mod meters;
+mod probe_meters;
 mod queries;
 mod reads;
 mod reports;
@@ -22,7 +23,7 @@ mod traces;
 mod users;
 mod version;
 
-pub use audit::{log_checkpoints, require_audit_log, system_event, write_audit_log};
+pub use audit::{PendingEvent, log_checkpoints, require_audit_log, system_event, write_audit_log};
 pub use backups::run_backups;
 pub use diagnostics::keep_diagnostics;
 pub use export::{Export, ExportError, ExportEvent};
@@ -97,6 +98,8 @@ pub struct Node {
     pub(crate) history: history::History,
     /// The etcd port's metrics, for the admin port's page.
     pub(crate) etcd_metrics: std::sync::OnceLock<std::sync::Weak<dyn telemetry::Collector>>,
+    /// The service registries, for the same page.
+    pub(crate) registries: std::sync::OnceLock<std::sync::Weak<crate::registry::Registries>>,
     /// Answers other nodes' requests for reports.
     pub(crate) reporter: std::sync::OnceLock<reports::Reporter>,
     /// The memory budget.
@@ -214,6 +217,7 @@ impl Node {
             meters: meters::Meters::default(),
             history: history::History::default(),
             etcd_metrics: Default::default(),
+            registries: Default::default(),
             reporter: Default::default(),
             port_errors: Mutex::default(),
             forwarded: Mutex::default(),
