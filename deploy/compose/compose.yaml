@@ -1,4 +1,4 @@
-# Three nodes on one machine. Every port needs TLS and a login, and is published on loopback only. See docs/docker.md.
+# Three nodes on one machine. Every port but DNS needs TLS and a login. All are published on loopback only. See docs/docker.md.
 #
 #   docker compose up --detach --wait
 #   docker compose exec -T n1 polder container ca > ca.crt
@@ -60,19 +60,40 @@ services:
     <<: *node
     environment: {<<: *settings, POLDER_NODE: "1"}
     volumes: ["n1:/var/lib/polder", "secrets:/secrets:ro"]
-    ports: ["127.0.0.1:6379:6379", "127.0.0.1:7379:7379", "127.0.0.1:2379:2379", "127.0.0.1:9379:9379"]
+    ports:
+      - "127.0.0.1:6379:6379"
+      - "127.0.0.1:7379:7379"
+      - "127.0.0.1:2379:2379"
+      - "127.0.0.1:9379:9379"
+      - "127.0.0.1:8500:8500"
+      - "127.0.0.1:8600:8600"
+      - "127.0.0.1:8600:8600/udp"
 
   n2:
     <<: *node
     environment: {<<: *settings, POLDER_NODE: "2"}
     volumes: ["n2:/var/lib/polder", "secrets:/secrets:ro"]
-    ports: ["127.0.0.1:6380:6379", "127.0.0.1:7380:7379", "127.0.0.1:2380:2379", "127.0.0.1:9380:9379"]
+    ports:
+      - "127.0.0.1:6380:6379"
+      - "127.0.0.1:7380:7379"
+      - "127.0.0.1:2380:2379"
+      - "127.0.0.1:9380:9379"
+      - "127.0.0.1:8501:8500"
+      - "127.0.0.1:8601:8600"
+      - "127.0.0.1:8601:8600/udp"
 
   n3:
     <<: *node
     environment: {<<: *settings, POLDER_NODE: "3"}
     volumes: ["n3:/var/lib/polder", "secrets:/secrets:ro"]
-    ports: ["127.0.0.1:6381:6379", "127.0.0.1:7381:7379", "127.0.0.1:2381:2379", "127.0.0.1:9381:9379"]
+    ports:
+      - "127.0.0.1:6381:6379"
+      - "127.0.0.1:7381:7379"
+      - "127.0.0.1:2381:2379"
+      - "127.0.0.1:9381:9379"
+      - "127.0.0.1:8502:8500"
+      - "127.0.0.1:8602:8600"
+      - "127.0.0.1:8602:8600/udp"
 
   # Creates a user that may only view the cluster, with a token for Prometheus, and exits.
   metrics-token:

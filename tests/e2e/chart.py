@@ -32,15 +32,18 @@ EVERYTHING = {
     "podLabels": {"team": "db"},
     "extraEnv": [{"name": "A", "value": "b"}],
     "listenAddress": "::",
+    "discovery.dnsClusterIP": "10.96.0.53",
+    "networkPolicy.egress": [{"to": [{"ipBlock": {"cidr": "192.0.2.0/24"}}]}],
 }
 LEAST = {
     "replicas": 1,
     "replicationFactor": 1,
     "tls": {"source": "existing", "nodeSecret": "node", "rootSecret": "root"},
-    **{f"{part}.enabled": False for part in ("gateways", "zones", "networkPolicy", "disruptionBudget")},
+    **{f"{part}.enabled": False for part in ("gateways", "zones", "discovery", "networkPolicy", "disruptionBudget")},
 }
 SETTINGS = {
     "raft.tick": "20ms",
+    "registry.namespaces": ["registry", "shop"],
     "limits.worker_queue": 2_000_000,
     "http.allowed_hosts": ["a.example", "b.example"],
     "oidc.scopes": "$(A): #",
@@ -69,6 +72,8 @@ WRONG = [
     {"backup.destination": "/tmp"},
     {"settings.raft.tik": "20ms"},
     {"settings.listen.redis": "0.0.0.0:1"},
+    {"service.extraPorts": [{"name": "shop", "port": 8500}]},
+    {"discovery.dnsClusterIP": "dns.example"},
     {"fullnameOverride": "a" * 41},
 ]
 
@@ -162,6 +167,35 @@ def settings(report: Report) -> None:
     report.check("Polder accepts the pods' settings in protected mode", checked.returncode == 0, checked.stderr)
     effective = dict(leaves(json.loads(checked.stdout)["settings"]))
     report.equal("the user's settings arrive unchanged", {name: effective[name] for name in SETTINGS}, SETTINGS)
+    listeners = [effective["listen.consul"], effective["listen.dns"]]
+    report.equal("the Consul and DNS ports are on", listeners, ["0.0.0.0:8500", "0.0.0.0:8600"])
+
+
+def document(manifest: str, kind: str, name: str) -> str:
+    """The text of one object; empty if there is none."""
+    found = (
+        text for text in manifest.split("\n---\n") if f"\nkind: {kind}\n" in text and f"\n  name: {name}\n" in text
+    )
+    return next(found, "")
+
+
+def discovery(report: Report) -> None:
+    manifest = template(HELM_4, {"service.type": "LoadBalancer"}).stdout
+    clients, dns = (document(manifest, "Service", name) for name in ("db-polder", "db-polder-dns"))
+    report.check("the load balancer has Consul's API and no DNS", "8500" in clients and "8600" not in clients, clients)
+    protocols = re.findall(r"port: 53, targetPort: 8600, protocol: (\w+)", dns)
+    report.check("DNS has a Service inside the cluster", protocols == ["UDP", "TCP"] and "type:" not in dns, dns)
+    policy = document(manifest, "NetworkPolicy", "db-polder")
+    admitted = ("port: 8500", "{port: 8600, protocol: UDP}", "{port: 8600, protocol: TCP}", "k8s-app: kube-dns")
+    report.check("the NetworkPolicy admits both", all(text in policy for text in admitted), policy)
+    report.check("and does not limit health checks", "Egress" not in manifest)
+    egress = document(template(HELM_4, EVERYTHING).stdout, "NetworkPolicy", "db-polder-egress")
+    report.check("egress rules can be given", "192.0.2.0/24" in egress and "port: 53" in egress, egress)
+    closed = template(HELM_4, {"networkPolicy.clients": [], "networkPolicy.dns": []}).stdout
+    policy = document(closed, "NetworkPolicy", "db-polder")
+    report.check("without sources, nobody is admitted to DNS", "8379" in policy and "8600" not in policy, policy)
+    off = template(HELM_4, {"discovery.enabled": False}).stdout
+    report.check("discovery can be turned off", "6379" in off and not re.search(r"\b8[56]00\b", off))
 
 
 def body(report: Report) -> None:
@@ -170,6 +204,7 @@ def body(report: Report) -> None:
         wrong_values(report, version)
     finalizing(report)
     settings(report)
+    discovery(report)
     rules = [path.read_text() for path in (CHART / "files/alerts.yml", ROOT / "deploy/prometheus/alerts.yml")]
     report.check("files/alerts.yml is a copy of deploy/prometheus/alerts.yml", rules[0] == rules[1], "copy it again")
     version = polder("--version").stdout.split()[1]

@@ -137,16 +137,29 @@ service:
   # The ports of namespaces (docs/namespaces.md), such as [{name: shop, port: 6400}].
   extraPorts: []
 
+# Service discovery: Consul's API on port 8500 of the Service, and DNS on port 53 of the Service NAME-dns. DNS has no TLS and no login.
+discovery:
+  enabled: true
+  # A fixed address for the DNS Service, to which CoreDNS can forward. By default, Kubernetes chooses one.
+  dnsClusterIP: ""
+
 disruptionBudget:
   enabled: true
 
 networkPolicy:
   enabled: true
-  # Who may reach the Redis, etcd and HTTP ports: by default, the pods of the release's namespace.
+  # Who may reach the Redis, etcd, Consul, DNS and HTTP ports: by default, the pods of the release's namespace.
   clients:
     - podSelector: {}
   # Who else may reach the HTTP port, such as Prometheus.
   monitoring: []
+  # Who else may reach the DNS port: by default, the cluster's CoreDNS.
+  dns:
+    - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}
+      podSelector: {matchLabels: {k8s-app: kube-dns}}
+  # Egress rules for nodes and gateways, which may always reach each other and port 53. Empty: egress is not limited.
+  # Otherwise name the targets of health checks, the API server, and any backup store, identity provider or alert receiver.
+  egress: []
 
 # Objects of the Prometheus Operator.
 metrics:

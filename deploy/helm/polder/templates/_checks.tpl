@@ -37,6 +37,12 @@
 {{- if and .encryption.existingSecret (dig "encryption" "key" "" .settings) -}}
   {{- fail "encryption.existingSecret: settings.encryption.key names another master key" -}}
 {{- end -}}
+{{- $taken := concat (list 6379 7379 8379 9379 2379) (ternary (list 8500 8600) list .discovery.enabled) -}}
+{{- range .service.extraPorts -}}
+  {{- if has (int .port) $taken -}}
+    {{- fail (printf "service.extraPorts: %v is one of the nodes' own ports" .port) -}}
+  {{- end -}}
+{{- end -}}
 {{- $positive := dict "autoscaling.coolDown" .autoscaling.coolDown "upgrade.readyTimeout" .upgrade.readyTimeout "backup.fullEvery" .backup.fullEvery "backup.keep" .backup.keep -}}
 {{- range $key, $duration := $positive -}}
   {{- if eq (include "polder.seconds" $duration) "0" -}}

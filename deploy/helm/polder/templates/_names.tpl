@@ -68,6 +68,9 @@ ports:
   - {name: redis-cluster, port: 7379}
   - {name: etcd, port: 2379}
   - {name: https, port: 9379}
+  {{- if .Values.discovery.enabled }}
+  - {name: consul, port: 8500}
+  {{- end }}
   {{- range .Values.service.extraPorts }}
   - {{ toJson . }}
   {{- end }}

@@ -65,6 +65,10 @@ securityContext:
 {{- range $listener, $port := dict "redis" 6379 "redis_cluster" 7379 "peer" 8379 "http" 9379 "etcd" 2379 }}
 - "--set=listen.{{ $listener }}={{ $host }}:{{ $port }}"
 {{- end }}
+{{- if .Values.discovery.enabled }}
+- "--set=listen.consul={{ $host }}:8500"
+- "--set=listen.dns={{ $host }}:8600"
+{{- end }}
 - --set=tls.cert=/etc/polder/tls/tls.crt
 - --set=tls.key=/etc/polder/tls/tls.key
 - --set=tls.ca=/etc/polder/tls/ca.crt
@@ -120,6 +124,10 @@ ports:
   - {name: {{ .name }}, containerPort: {{ .port }}}
   {{- end }}
   - {name: peer, containerPort: 8379}
+  {{- if .Values.discovery.enabled }}
+  - {name: dns, containerPort: 8600, protocol: UDP}
+  - {name: dns-tcp, containerPort: 8600, protocol: TCP}
+  {{- end }}
 {{- with include "polder.seconds" .Values.shutdownDelay | atoi }}
 lifecycle:
   preStop: {sleep: {seconds: {{ . }}}}

@@ -21,4 +21,22 @@ spec:
         {{- end }}
       from: {{- toYaml . | nindent 8 }}
     {{- end }}
+    {{- if and .Values.discovery.enabled (or .Values.networkPolicy.clients .Values.networkPolicy.dns) }}
+    - ports: [{port: 8600, protocol: UDP}, {port: 8600, protocol: TCP}]
+      from: {{- concat .Values.networkPolicy.clients .Values.networkPolicy.dns | toYaml | nindent 8 }}
+    {{- end }}
+{{- with .Values.networkPolicy.egress }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {{- include "polder.metadata" (list $ "-egress" "node") | nindent 2 }}
+spec:
+  podSelector: {{- merge (dict "matchExpressions" $servers) $release | toYaml | nindent 4 }}
+  policyTypes: [Egress]
+  egress:
+    - to:
+        - podSelector: {{- toYaml $release | nindent 12 }}
+    - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
+    {{- toYaml . | nindent 4 }}
+{{- end }}
 {{- end }}

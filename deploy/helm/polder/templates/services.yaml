@@ -31,6 +31,21 @@ spec:
   selector: {{- include "polder.selector" (list . "node") | nindent 4 }}
   ports:
     - {name: peer, port: 8379}
+{{- if .Values.discovery.enabled }}
+---
+# DNS has no login, so it is never part of a load balancer that service.type asks for.
+apiVersion: v1
+kind: Service
+metadata: {{- include "polder.metadata" (list . "-dns" "dns") | nindent 2 }}
+spec:
+  {{- with .Values.discovery.dnsClusterIP }}
+  clusterIP: {{ quote . }}
+  {{- end }}
+  selector: {{- include "polder.selector" (list . (ternary "gateway" "node" .Values.gateways.enabled)) | nindent 4 }}
+  ports:
+    - {name: dns, port: 53, targetPort: 8600, protocol: UDP}
+    - {name: dns-tcp, port: 53, targetPort: 8600, protocol: TCP}
+{{- end }}
 {{- if and .Values.gateways.enabled .Values.metrics.serviceMonitor.enabled }}
 ---
 # Every gateway, for Prometheus.
