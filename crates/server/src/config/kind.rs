@@ -1,6 +1,7 @@
 //! The kinds of values that settings have: how each is read, and how it is described.
 
 use super::address::{self, AddressError, Host, quoted};
+use super::check_targets::AddressRange;
 use super::quantity::{parse_duration, parse_size, show_duration, show_size};
 use super::registry::{DOMAIN_BYTES_MAX, LABEL_BYTES_MAX, parse_domain, parse_label};
 use super::telemetry::{RATIO_PARTS, parse_endpoint, parse_ratio};
@@ -51,6 +52,8 @@ pub(super) enum Kind {
     Label,
     /// A list of DNS labels.
     Labels,
+    /// A list of networks with optional ports.
+    AddressRanges,
     /// A DNS domain.
     Domain,
     /// A path that is not empty.
@@ -139,6 +142,9 @@ impl Kind {
                 address::parse_listener(text).map(Value::Address).map_err(|why| wrong(&why))
             }
             Kind::Label => parse_label(text).map(Value::Text).ok_or_else(|| wrong(&"is not a DNS label")),
+            Kind::AddressRanges => {
+                list(text, |entry| AddressRange::parse(entry).map(|_| entry.to_owned()), "is not an address range")
+            }
             Kind::Labels => list(text, parse_label, "is not a DNS label"),
             Kind::Domain => parse_domain(text).map(Value::Text).ok_or_else(|| wrong(&"is not a domain")),
             Kind::EndpointOrEmpty(port) if !text.is_empty() => {
@@ -211,6 +217,10 @@ impl Kind {
             Kind::Address => "an IP address and a port, such as \"127.0.0.1:6379\" or \"[::1]:6379\"".into(),
             Kind::AddressOrEmpty(port) => format!("an IP address and a port, such as \"127.0.0.1:{port}\", or nothing"),
             Kind::Label => format!("1 to {LABEL_BYTES_MAX} letters, digits, '_' or inner '-'"),
+            Kind::AddressRanges => {
+                "a list of IP addresses, CIDRs or *, with optional ports, such as [\"10.0.0.0/8:8000-8999\", \"*:22\"]"
+                    .into()
+            }
             Kind::Labels => format!("a list of names, each of {}", Kind::Label.describe()),
             Kind::Domain => format!("a domain of at most {DOMAIN_BYTES_MAX} bytes, such as \"discovery.example\""),
             Kind::Ratio => "a number from 0 to 1, such as 0.01, or a percentage such as \"1%\"".into(),
@@ -240,7 +250,13 @@ impl Kind {
     pub fn is_list(self) -> bool {
         matches!(
             self,
-            Kind::Labels | Kind::Hosts | Kind::Origins | Kind::CertificateNames | Kind::RoleMappings | Kind::MasterKeys
+            Kind::Labels
+                | Kind::AddressRanges
+                | Kind::Hosts
+                | Kind::Origins
+                | Kind::CertificateNames
+                | Kind::RoleMappings
+                | Kind::MasterKeys
         )
     }
 

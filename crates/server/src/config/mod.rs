@@ -21,6 +21,7 @@ mod alerts;
 mod allowed;
 mod auth;
 mod check;
+mod check_targets;
 mod data_dir;
 mod effective;
 mod encryption;
@@ -48,6 +49,7 @@ pub use address::{Address, AddressError, Host};
 pub use allowed::Allowed;
 pub(crate) use allowed::normalize_origin;
 pub use auth::{AuthSettings, password_in, read_password_file};
+pub use check_targets::{AddressRange, CheckTargets};
 /// How many shards a namespace may have, and has unless told otherwise.
 pub use cluster::{SHARDS_DEFAULT, SHARDS_MAX};
 pub use data_dir::{HomeError, expand_home};
@@ -251,6 +253,8 @@ pub struct Limits {
     pub max_clients: usize,
     /// Connections to the etcd port: as many, unless the process may not open a file for each.
     pub max_etcd_clients: usize,
+    /// Connections to the HTTP port besides its reserve: as many up to 4,096, unless the process may not open a file for each.
+    pub max_http_clients: usize,
     /// Bytes of replies a client may leave unread; then it is disconnected.
     pub client_output_buffer_bytes: usize,
     /// Commands of one connection in progress; then it is not read until one finishes.

@@ -1,5 +1,6 @@
 //! The `[registry]` table.
 
+use super::check_targets::{self, CheckTargets};
 use super::error::Report;
 use super::typed::Typed;
 use std::time::Duration;
@@ -27,6 +28,8 @@ pub struct RegistrySettings {
     pub domain: String,
     /// The time to live of DNS answers. Whole seconds.
     pub dns_ttl: Duration,
+    /// What health checks may reach.
+    pub check_targets: CheckTargets,
 }
 
 pub(super) fn read(typed: &Typed<'_>, report: &mut Report) -> RegistrySettings {
@@ -35,6 +38,7 @@ pub(super) fn read(typed: &Typed<'_>, report: &mut Report) -> RegistrySettings {
         datacenter: typed.text("registry.datacenter"),
         domain: typed.text("registry.domain"),
         dns_ttl: typed.duration(DNS_TTL),
+        check_targets: check_targets::read(typed, report),
     };
     if let Some((what, remedy)) = namespaces_error(&settings.namespaces) {
         report.error(&typed.origin(NAMESPACES), format!("`{NAMESPACES}` {what}"), remedy);

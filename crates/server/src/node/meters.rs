@@ -1,6 +1,7 @@
 //! Measurements that the node's threads record, and that metrics, history and alerts read.
 
 use super::Node;
+use super::probe_meters::ProbeMeters;
 use crate::clock;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -40,6 +41,8 @@ pub struct Meters {
     pub etcd_sent_bytes: Counter,
     /// Bytes read from them.
     pub etcd_received_bytes: Counter,
+    /// Health-check probes.
+    pub probes: ProbeMeters,
 }
 
 /// The time of its creation.

@@ -38,6 +38,7 @@ const COLLECTORS: &[fn(&Node, &mut Registry)] = &[
     super::alerts::collect,
     super::encryption::collect,
     |node, metrics| node.tracer.collect(metrics),
+    |node, metrics| node.meters.probes.collect(metrics),
 ];
 
 pub(super) async fn page(State(node): State<Arc<Node>>) -> Response {
@@ -45,6 +46,9 @@ pub(super) async fn page(State(node): State<Arc<Node>>) -> Response {
     COLLECTORS.iter().for_each(|collect| collect(&node, &mut metrics));
     if let Some(etcd) = node.etcd_metrics.get().and_then(Weak::upgrade) {
         etcd.collect(&mut metrics).await;
+    }
+    if let Some(registries) = node.registries.get().and_then(Weak::upgrade) {
+        registries.collect(&mut metrics);
     }
     machine::collect(&node, &mut metrics).await;
     ([(header::CONTENT_TYPE, telemetry::CONTENT_TYPE)], metrics.render()).into_response()
