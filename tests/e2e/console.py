@@ -20,7 +20,8 @@ ODD_KEYS = {
     "odd\u202egnp".encode(): r"odd\xe2\x80\xaegnp",
 }
 CHANGES = re.compile(
-    "New|Add|Edit|Delete|Change|Rename|Expiry|Drain|Pause|Split|Merge|Compare|Silence|Back up|Schedule|Turn"
+    "New|Add|Edit|Delete|Change|Rename|Expiry|Drain|Pause|Split|Merge|Compare|Silence|Back up|Schedule|Turn|Revoke"
+    "|Maintenance|Deregister"
 )
 
 
@@ -231,7 +232,7 @@ def command_line(report, console):
         "multi": "OK",
         "incr n": "QUEUED",
         "exec": "1) (integer) 1",
-        "blpop l 0": "(error) BLPOP needs a Redis connection",
+        "blpop l 0": "(error) over HTTP, blocking commands need timeouts above 0",
         'get "open': "(error) A quote is not closed",
     }
     for line in lines:
@@ -272,6 +273,63 @@ def administration(report, console, system):
     expect(console.main.get_by_label("Records")).to_contain_text("create-user")
 
 
+def sessions(report, console, system):
+    create = lambda user, **fields: api(system, "POST", "/sessions", {"user": user, **fields})["session"]["handle"]
+    left = lambda user: len(api(system, "POST", "/sessions/query", {"user": user})["sessions"])
+    odd = create(MARKUP.decode(), label="odd\u202egnp", data={"note": MARKUP.decode()})
+    first, *_ = (create("ann") for _ in range(3))
+    create(None)
+    console.open("sessions")
+    rows = console.main.locator("tbody tr")
+    expect(rows).to_have_count(5)
+    expect(rows.filter(has_text=odd)).to_contain_text(MARKUP.decode() + ODD_KEYS["odd\u202egnp".encode()])
+    console.button(f"Show session {odd}").click()
+    expect(console.dialog.get_by_label("Value")).to_contain_text(MARKUP.decode())
+    audit_screen(report, console, "a session")
+    console.page.keyboard.press("Escape")
+    console.submit(f"Revoke session {first}", {}, "Revoke")
+    expect(rows).to_have_count(4)
+    report.equal("one session is revoked", left("ann"), 2)
+    console.main.get_by_label("User", exact=True).fill("ann")
+    console.button("Search").click()
+    expect(rows).to_have_count(2)
+    console.submit("Revoke all", {}, "Revoke")
+    expect(console.main).to_contain_text("No sessions")
+    report.equal("and then all of one user", (left("ann"), left(None)), (0, 2))
+
+
+def services(report, console, system):
+    counts = lambda: api(system, "GET", "/services/web")["counts"]
+    console.open("services")
+    for number in (1, 2):
+        fields = {"Service": "web", "ID": f"web-{number}", "Address": "192.0.2.1", "Port": f"808{number}"}
+        console.submit("New instance", fields, "Register")
+    console.main.get_by_role("link", name="web", exact=True).click()
+    console.submit("Maintenance of web-1 on ip-192-0-2-1", {"Reason": MARKUP.decode()}, "Begin")
+    expect(console.main.get_by_role("table")).to_contain_text(MARKUP.decode())
+    report.equal("an instance is in maintenance", (counts()["maintenance"], counts()["passing"]), (1, 1))
+    console.button("passing").click()
+    expect(console.main.locator("tbody tr")).to_have_count(1)
+    console.button("all").click()
+    console.submit("End maintenance of web-1 on ip-192-0-2-1", {}, "End")
+    console.submit("Deregister web-2 on ip-192-0-2-1", {}, "Deregister")
+    report.equal("it is back, and the other is gone", (counts()["maintenance"], counts()["passing"]), (0, 1))
+
+    name = MARKUP.decode() + "\u202e#?" + "long" * 50
+    shown = name.replace("\u202e", r"\xe2\x80\xae")
+    odd = {"name": name, "node": name, "tags": [name], "meta": {"note": name}, "checks": [{"kind": "ttl"}]}
+    api(system, "POST", "/services", odd)
+    console.open("services")
+    console.main.get_by_role("link", name=shown, exact=True).click()
+    expect(console.main.locator("td[data-label='Instance']")).to_have_text(shown * 2)
+    audit_screen(report, console, "a service with a hostile name")
+    console.button(f"Show {shown} on {shown}").click()
+    expect(console.dialog).to_contain_text(f"note={shown}")
+    audit_screen(report, console, "an instance")
+    report.equal("its name stays text", console.page.locator("body script, main img, dialog img").count(), 0)
+    console.page.keyboard.press("Escape")
+
+
 def paths_in_menu(console):
     links = console.page.get_by_role("navigation").get_by_role("link")
     expect(links.first).to_be_visible()
@@ -280,7 +338,7 @@ def paths_in_menu(console):
 
 def every_page(report, console):
     paths = paths_in_menu(console)
-    report.equal("an admin has all pages", len(paths), 12)
+    report.equal("an admin has all pages", len(paths), 14)
     for path in paths:
         console.open(path)
         if path == "overview":
@@ -294,7 +352,11 @@ def viewer(report, browser, system):
         console.log_in("vic", PASSWORD)
         paths = paths_in_menu(console)
         report.equal("a viewer has no users and no audit log", {"users", "audit"} & set(paths), set())
-        for path, params in [(path, {}) for path in paths] + [("keys", {"key": key}) for key in ("h", "jobs")]:
+        for path, params in (
+            [(path, {}) for path in paths]
+            + [("keys", {"key": key}) for key in ("h", "jobs")]
+            + [("services", {"service": "web"})]
+        ):
             console.open(path, **params)
             if params:
                 expect(console.main.get_by_role("table")).to_be_visible()
@@ -348,13 +410,21 @@ def waiting(browser):
 
 
 def body(report):
-    system = SecureNodes({"auth.required": "true"}, zones=["a", "b", "c"])
+    system = SecureNodes({"auth.required": "true"}, zones=["a", "b", "c"], discovery=True)
     with chromium() as browser:
         with system.start(), system.connect(0) as redis, Console(browser, system) as console:
             set_up(system, redis)
             login(report, console)
             cases = [(case, redis) for case in (strings, collections, careful_edits, streams, odd_keys)]
-            cases += [(etcd, system), (paging,), (command_line,), (administration, system), (every_page,)]
+            cases += [
+                (etcd, system),
+                (paging,),
+                (command_line,),
+                (administration, system),
+                (sessions, system),
+                (every_page,),
+            ]
+            cases.insert(-1, (services, system))
             for case, *more in cases:
                 report.run(case.__name__, case, report, console, *more)
                 report.equal(f"{case.__name__}: the browser has no complaint", console.take_errors(), [])

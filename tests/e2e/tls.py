@@ -18,7 +18,7 @@ from .harness.report import main
 from .harness.resp import Connection, encode
 from .harness.secure import SecureNodes, client_context
 
-# This allows 100 handshakes at a time. The HTTP port serves 128 connections, and the peer port 256.
+# This allows 100 handshakes at a time. The peer port serves 256 connections.
 SETTINGS = {"limits.max_clients": 400, "auth.required": "true"}
 STALLED_PER_PORT = 270
 REFUSAL = "TLS: a connection was refused"

@@ -10,6 +10,19 @@ pub const COMMANDS_MAX: usize = 1000;
 pub const REPLY_BYTES_MAX: usize = 8 << 20;
 /// The most etcd keys of one page.
 pub const ETCD_PAGE_MAX: u32 = 1000;
+/// The most bytes of an idempotency key.
+pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
+
+/// In a request, the consistency level of its reads. In a response, the level that they met.
+pub const CONSISTENCY_HEADER: &str = "polder-consistency";
+/// In a request, a consistency token to continue from. In a response, the token that also covers the request.
+pub const CONSISTENCY_TOKEN_HEADER: &str = "polder-consistency-token";
+/// A log index that the response is no newer than.
+pub const INDEX_HEADER: &str = "polder-index";
+/// Makes a request run at most once.
+pub const IDEMPOTENCY_KEY_HEADER: &str = "idempotency-key";
+/// Marks the stored response of an earlier request with the same idempotency key.
+pub const REPLAYED_HEADER: &str = "idempotent-replayed";
 
 /// A byte string. Responses use text whenever the bytes are UTF-8.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -48,8 +61,8 @@ pub struct DataNamespace {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RedisRequest {
-    /// The namespace.
-    pub namespace: String,
+    /// The namespace. By default the user's home, as for a login on the Redis port.
+    pub namespace: Option<String>,
     /// The database. By default, 0.
     #[serde(default)]
     pub db: u16,

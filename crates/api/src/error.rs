@@ -63,6 +63,10 @@ pub enum ErrorCode {
     BackupNotFound,
     /// There is no such running restore.
     RestoreNotFound,
+    /// The session is unknown, expired or revoked.
+    SessionNotFound,
+    /// The service registry has no such service, instance or node.
+    ServiceNotFound,
     /// The path does not support the method.
     MethodNotAllowed,
     /// The body did not arrive in time.
@@ -83,10 +87,22 @@ pub enum ErrorCode {
     LimitExceeded,
     /// The cluster version does not allow this yet.
     UpgradeRequired,
+    /// The node has neither `listen.consul` nor `listen.dns`, so it takes no part in the service registry.
+    RegistryDisabled,
     /// Another change has to finish first.
     ChangeInProgress,
+    /// The session's data has another version than the update expects.
+    VersionMismatch,
+    /// The user has as many sessions as the request allows.
+    SessionLimitReached,
     /// The state of the cluster forbids this for another reason.
     Conflict,
+    /// A request with the same idempotency key is still running.
+    RequestInProgress,
+    /// The request with this idempotency key has run, but its response was too large to be stored.
+    ResponseNotStored,
+    /// The idempotency key was used for a different request.
+    IdempotencyKeyReused,
     /// The body exceeds 1 MiB.
     BodyTooLarge,
     /// The content type is not `application/json`.
@@ -123,10 +139,17 @@ impl ErrorCode {
             RestoreNotFound => 404,
             NamespaceNotEmpty => 409,
             BackupNotFound | AlertNotFound => 404,
+            SessionNotFound => 404,
+            VersionMismatch | SessionLimitReached => 409,
+            ServiceNotFound => 404,
+            RegistryDisabled => 409,
             MethodNotAllowed => 405,
             RequestTimeout => 408,
             NamespaceExists | BuiltInNamespace | PortInUse | TooFewNodes | LimitExceeded | UpgradeRequired
             | NameTaken | ChangeInProgress | Conflict => 409,
+            RequestInProgress => 409,
+            ResponseNotStored => 410,
+            IdempotencyKeyReused => 422,
             BodyTooLarge => 413,
             UnsupportedMediaType => 415,
             TooManyLogins => 429,
@@ -137,7 +160,10 @@ impl ErrorCode {
 
     fn is_retryable(self) -> bool {
         use ErrorCode::*;
-        matches!(self, RequestTimeout | ChangeInProgress | TooManyLogins | WaitingForPeers | Unavailable)
+        matches!(
+            self,
+            RequestTimeout | RequestInProgress | ChangeInProgress | TooManyLogins | WaitingForPeers | Unavailable
+        )
     }
 }
 

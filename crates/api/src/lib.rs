@@ -32,14 +32,17 @@ mod namespace;
 mod openapi;
 mod operation;
 mod plan;
+mod query;
 mod recovery;
 mod request;
 mod restore;
+mod service;
 mod session;
 mod slow;
 mod status;
 mod token;
 mod user;
+mod user_session;
 
 pub use self::audit::{
     AUDIT_PAGE_MAX, AuditKey, AuditPage, AuditPolicy, AuditQuery, AuditRule, CreateAuditRule, UpdateAuditPolicy,
@@ -53,8 +56,9 @@ pub use backup::{BackupJob, BackupList, BackupSchedule, BackupState, StartBackup
 pub use client::{Client, ClientError, READ_TIMEOUT};
 pub use command::{Command, ScalingPolicy};
 pub use data::{
-    Blob, COMMANDS_MAX, DataNamespace, DataNamespaceList, ETCD_PAGE_MAX, EtcdDelete, EtcdEntry, EtcdPage, EtcdPut,
-    EtcdRange, EtcdRevision, REPLY_BYTES_MAX, RedisReply, RedisRequest, RedisResponse,
+    Blob, COMMANDS_MAX, CONSISTENCY_HEADER, CONSISTENCY_TOKEN_HEADER, DataNamespace, DataNamespaceList, ETCD_PAGE_MAX,
+    EtcdDelete, EtcdEntry, EtcdPage, EtcdPut, EtcdRange, EtcdRevision, IDEMPOTENCY_KEY_BYTES_MAX,
+    IDEMPOTENCY_KEY_HEADER, INDEX_HEADER, REPLAYED_HEADER, REPLY_BYTES_MAX, RedisReply, RedisRequest, RedisResponse,
 };
 pub use doctor::{Finding, Findings, Severity};
 pub use encryption::{DataKeyStatus, EncryptionStatus, RotateKeys};
@@ -71,11 +75,17 @@ pub use namespace::{
 pub use openapi::openapi;
 pub use operation::{Operation, PREFIX};
 pub use plan::{PastStep, Plan, PlannedStep, Preview, PreviewMove, PreviewNode, StuckShards};
+pub use query::parse_query;
 pub use recovery::{ForceLeaders, LeaderProbe, ReplicaLog, ReplicaLogs};
 pub use request::{BODY_BYTES_MAX, parse_body};
 pub use restore::{
     AccessChanges, BeginRestore, BegunRestore, LoadedPart, LoadedShard, NameChanges, PART_BYTES_MAX, PublishRestore,
     RESTORE_BODY_BYTES_MAX, RESTORE_TIMEOUT_MS, Restore, RestoreList, RestoreNamespace, RestoreShard, RestoreUsers,
+};
+pub use service::{
+    ChangedInstance, CheckKind, DeregisterInstance, HealthCounts, InstanceQuery, RegisterCheck, RegisterInstance,
+    SERVICE_PAGE_BYTES, SERVICE_PAGE_MAX, SERVICE_TAGS_SHOWN_MAX, ServiceCheck, ServiceConsistency, ServiceDetail,
+    ServiceHealth, ServiceInstance, ServiceList, ServiceQuery, ServiceSummary, SetMaintenance,
 };
 pub use session::{BeginOidcLogin, CreateSession, NewSession, OidcCallback, OidcRedirect, SESSION_HEADER, Session};
 pub use slow::{SlowRequest, SlowRequests, Stage};
@@ -85,4 +95,9 @@ pub use user::{
     ALL_NAMESPACES, ApiToken, ApiTokenList, ChangePassword, CreateApiToken, CreateRole, CreateUser, NewApiToken,
     PASSWORD_CHARS_MAX, PASSWORD_CHARS_MIN, RevokeCertificate, RevokedCertificates, Role, RoleList, Secret, UpdateRole,
     UpdateUser, User, UserList, WhoAmI,
+};
+pub use user_session::{
+    ChangedUserSession, CreateUserSession, InspectUserSession, IssuedUserSession, OnSessionLimit, ReadUserSession,
+    RevokeAllUserSessions, RevokeUserSession, RevokedUserSessions, RotateUserSession, SESSIONS_NAMESPACE, SessionData,
+    TouchUserSession, UpdateUserSession, UserSession, UserSessionPage, UserSessionQuery, UserSessionWithData,
 };

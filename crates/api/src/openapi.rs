@@ -54,6 +54,13 @@ fn operation(spec: &Spec, requests: &mut SchemaGenerator, responses: &mut Schema
         let schema = json!({ "type": "string", "minLength": 1 });
         described["parameters"] = json!([{ "name": "name", "in": "path", "required": true, "schema": schema }]);
     }
+    if spec.operation == crate::Operation::RunRedisCommands {
+        described["parameters"] = data_headers();
+    }
+    if let Some(schema) = spec.query {
+        let in_path = described["parameters"].as_array().cloned().unwrap_or_default();
+        described["parameters"] = in_path.into_iter().chain(query_parameters(schema(requests).into())).collect();
+    }
     if let Some(schema) = spec.request {
         described["requestBody"] = json!({ "required": true, "content": json_content(schema(requests).into()) });
     }
@@ -78,6 +85,26 @@ fn operation(spec: &Spec, requests: &mut SchemaGenerator, responses: &mut Schema
             json!({ "description": "Failure: see `error.code`.", "content": content });
     }
     described
+}
+
+fn data_headers() -> Value {
+    let headers = [
+        (crate::IDEMPOTENCY_KEY_HEADER, "Makes the request run at most once. A repeat gets the stored response."),
+        (crate::CONSISTENCY_HEADER, "The level of reads: `linearizable`, `session`, `bounded:MS` or `eventual`."),
+        (crate::CONSISTENCY_TOKEN_HEADER, "The consistency token of an earlier response."),
+    ];
+    let parameter =
+        |(name, about)| json!({ "name": name, "in": "header", "description": about, "schema": { "type": "string" } });
+    headers.into_iter().map(parameter).collect()
+}
+
+fn query_parameters(object: Value) -> Vec<Value> {
+    let parameter = |(name, field): (&String, &Value)| {
+        // A parameter is left out instead of being null.
+        let schema = field["anyOf"].get(0).cloned().unwrap_or_else(|| json!({ "type": "string" }));
+        json!({ "name": name, "in": "query", "description": field["description"], "schema": schema })
+    };
+    object["properties"].as_object().into_iter().flatten().map(parameter).collect()
 }
 
 fn json_content(schema: Value) -> Value {

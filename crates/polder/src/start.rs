@@ -12,6 +12,8 @@ use std::process::ExitCode;
 const FILES_BESIDES_CLIENTS: u64 = 2_000;
 /// Where there is no room for all clients, one in so many is left to the etcd port.
 const ETCD_PART: u64 = 8;
+/// The HTTP port gets at most one in this many of the files that Redis clients leave.
+const HTTP_PART: u64 = 4;
 
 /// Runs one node until it is told to stop.
 pub fn run(args: &StartArgs) -> ExitCode {
@@ -138,9 +140,11 @@ fn keep_files_free(config: &mut Config, open_max: u64) {
              it is taken for {clients}; raise the limit (ulimit -Hn)"
         ));
     }
+    let http = (config.limits.max_http_clients as u64).min((room - clients) / HTTP_PART);
+    config.limits.max_http_clients = http as usize;
     // Those of the etcd port wait for their turn, and are not refused.
     (config.limits.max_clients, config.limits.max_etcd_clients) =
-        (clients as usize, wanted.min(room - clients) as usize);
+        (clients as usize, wanted.min(room - clients - http) as usize);
 }
 
 #[cfg(test)]
@@ -153,7 +157,7 @@ mod tests {
         (config.workers, config.limits.max_clients) = (2, 10_000);
         // Two logs of 32 segments each.
         for (open_max, clients, of_etcd) in
-            [(22_064, 10_000, 10_000), (20_000, 10_000, 7_936), (4_200, 1_869, 267), (1_024, 448, 64)]
+            [(26_160, 10_000, 10_000), (20_000, 10_000, 5_952), (4_200, 1_869, 201), (1_024, 448, 48)]
         {
             let mut config = config.clone();
             keep_files_free(&mut config, open_max);

@@ -16,6 +16,7 @@ mod backups;
 mod certificates;
 mod check;
 mod commands;
+mod connections;
 mod cookies;
 mod data;
 mod doctor;
@@ -31,7 +32,9 @@ mod recording;
 mod recovery;
 mod reports;
 mod restore;
+mod services;
 mod session;
+mod sessions;
 mod status;
 mod tokens;
 mod traces;
@@ -41,42 +44,35 @@ mod users;
 mod v1;
 mod waiting;
 
-use crate::net::{Guard, Listener, Stream};
+pub use commands::poll;
+pub use namespaces::create as create_namespace;
+
+use crate::layers::Layers;
+use crate::net::{Guard, Listener};
+use crate::registry::Registries;
 
 use crate::bootstrap::WaitReason;
 use crate::etcd::Etcd;
 use crate::node::Node;
-use access::{Caller, Remote};
+use access::Caller;
 use api::{Access, Right};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
-use hyper::server::conn::http1::Builder;
-use hyper::service::{Service as _, service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
-
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
-
-use tokio::sync::watch;
-
-/// Connections at a time; further ones wait to be accepted. Whoever asks how a node is asks rarely.
-const CONNECTIONS_MAX: usize = 128;
-
-/// How long the head of the next request may take. Then the connection ends, and its place is free.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Polder's version.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Serves until the task is dropped.
-pub async fn serve(node: Arc<Node>, etcd: Etcd, listener: Listener) {
+pub async fn serve(node: Arc<Node>, etcd: Etcd, layers: Layers, registries: Arc<Registries>, listener: Listener) {
     node.reporter.get_or_init(|| reports::report);
+    let session_stores = sessions::Stores::new(node.clone(), layers.clone());
+    tokio::spawn(session_stores.clone().sweep());
     let guard = Guard::new(&node.config);
+    let _sweeper = data::start_sweeper(node.clone(), layers.clone());
     let app = Router::new()
         .route("/livez", get(|| async { "alive\n" }))
         .route("/readyz", get(ready))
@@ -84,42 +80,16 @@ pub async fn serve(node: Arc<Node>, etcd: Etcd, listener: Listener) {
         .merge(unversioned::routes())
         .with_state(node.clone());
     let app = v1::mount(app, guard, v1::Backend::Running(node.clone())).layer(Extension(etcd));
-    accept(metrics::measure_requests(app, &node), listener).await;
+    let app = app.layer(Extension(layers)).layer(Extension(registries)).layer(Extension(session_stores));
+    let app = app.layer(Extension(data::Capacity::default()));
+    connections::accept(metrics::measure_requests(app, &node), listener, node.config.limits.max_http_clients).await;
 }
 
 /// Serves while a node waits for others before it takes part.
 pub async fn serve_waiting(reason: WaitReason, guard: Guard, auth_required: bool, listener: Listener) {
     let app = waiting::routes(reason.clone());
-    accept(v1::mount(app, guard, v1::Backend::Waiting { reason, auth_required }), listener).await;
-}
-
-/// Accepts connections until it is dropped. They end with it: whoever serves the port next has other answers.
-async fn accept(app: Router, listener: Listener) {
-    let (_serving, served) = watch::channel(());
-    listener.serve(CONNECTIONS_MAX, |stream| connection(stream, app.clone(), served.clone())).await;
-}
-
-async fn connection(stream: Stream, app: Router, mut served: watch::Receiver<()>) {
-    let mut builder = Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
-    let remote = Remote { address: stream.remote_addr(), certificate: stream.client_certificate().cloned() };
-    let app = TowerToHyperService::new(app);
-    let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
-        request.extensions_mut().insert(remote.clone());
-        app.call(request)
-    });
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
-        // Nothing is ever sent: the sender is gone.
-        _ = served.changed() => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
-        }
-    };
-    if let Err(error) = ended {
-        tracing::debug!(%error, "an HTTP connection ended");
-    }
+    let app = v1::mount(app, guard, v1::Backend::Waiting { reason, auth_required });
+    connections::accept(app, listener, connections::REGULAR_MIN).await;
 }
 
 /// Why this node cannot serve; empty when it can.
@@ -165,25 +135,4 @@ async fn ready(State(node): State<Arc<Node>>, Extension(caller): Extension<Calle
         return "ready\n".into_response();
     }
     (StatusCode::SERVICE_UNAVAILABLE, lines(&reasons)).into_response()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-    /// A client that keeps its connection would hear for what the node waited as long as it asks.
-    #[tokio::test]
-    async fn connections_end_with_who_serves_them() {
-        let (listener, address) = Listener::on_free_port();
-        let mut client = tokio::net::TcpStream::connect(address).await.unwrap();
-        let guard = Guard::new(&crate::config::load(&Default::default()).unwrap());
-        let serving = tokio::spawn(serve_waiting(WaitReason::default(), guard, false, listener));
-        client.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
-        assert!(client.read(&mut [0; 1024]).await.unwrap() > 0);
-        serving.abort();
-        let mut rest = Vec::new();
-        let end = client.read_to_end(&mut rest);
-        tokio::time::timeout(HEAD_TIMEOUT / 2, end).await.expect("the connection ends").unwrap();
-    }
 }

@@ -117,7 +117,7 @@ async fn challenge(request: Request, next: Next) -> Response {
 }
 
 /// Reads the body of a refused request for a moment: unread bytes would reset the connection before the client has the error.
-async fn discard(request: Request) {
+pub async fn discard(request: Request) {
     let mut chunks = request.into_body().into_data_stream();
     let _ = tokio::time::timeout(DISCARD_TIMEOUT, async { while let Some(Ok(_)) = chunks.next().await {} }).await;
 }
@@ -128,9 +128,7 @@ async fn handle(
     request: Request,
 ) -> Response {
     let uri = request.uri().clone();
-    let mut response = respond(&guard, &backend, &remote, request)
-        .await
-        .unwrap_or_else(|error| (status_code(error.code.status()), json(&ErrorBody { error })).into_response());
+    let mut response = respond(&guard, &backend, &remote, request).await.unwrap_or_else(error_response);
     if response.status() == StatusCode::METHOD_NOT_ALLOWED
         && let Ok(allowed) = Operation::allowed_methods(uri.path()).parse()
     {
@@ -139,6 +137,10 @@ async fn handle(
     response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
+}
+
+pub fn error_response(error: Error) -> Response {
+    (status_code(error.code.status()), json(&ErrorBody { error })).into_response()
 }
 
 impl From<GuardRefusal> for Error {
@@ -253,10 +255,30 @@ async fn execute(
         Operation::DeleteSession => Ok(session::delete(node, head.headers())),
         Operation::BeginOidcLogin => session::begin_oidc(node, head.headers(), parse_body(body)?).await,
         Operation::ListDataNamespaces => Ok(json(&data::namespaces(node, caller, head))),
-        Operation::RunRedisCommands => Ok(json(&data::run_redis(node, caller, head, parse_body(body)?).await?)),
+        Operation::RunRedisCommands => data::run_redis(node, caller, head, parse_body(body)?).await,
         Operation::ReadEtcdKeys => Ok(json(&data::read_etcd_keys(node, caller, head, parse_body(body)?).await?)),
         Operation::PutEtcdKey => Ok(json(&data::put_etcd_key(node, caller, head, parse_body(body)?).await?)),
         Operation::DeleteEtcdKey => Ok(json(&data::delete_etcd_key(node, caller, head, parse_body(body)?).await?)),
+        Operation::CreateUserSession
+        | Operation::ReadUserSession
+        | Operation::TouchUserSession
+        | Operation::UpdateUserSession
+        | Operation::RotateUserSession
+        | Operation::InspectUserSession
+        | Operation::ListUserSessions
+        | Operation::RevokeUserSession
+        | Operation::RevokeAllUserSessions => {
+            super::sessions::execute(super::sessions::Context { node, caller, head, operation }, body).await
+        }
+        Operation::ListRegistries
+        | Operation::ListServices
+        | Operation::GetService
+        | Operation::RegisterInstance
+        | Operation::DeregisterInstance
+        | Operation::SetMaintenance => {
+            let cx = super::services::Context { node, caller, head, operation };
+            Ok(json(&super::services::execute(cx, name, body).await?))
+        }
         Operation::PreviewCommand => Ok(json(&preview::preview(node, parse_body::<Command>(body)?.into()).await?)),
         Operation::GetMap => Ok(encoded_json(node.shared.table().map.to_json())),
         Operation::GetPlan => Ok(json(&placement::current_plan(node).await)),

@@ -3,11 +3,16 @@
 //! Invariant: a request runs as its caller through the same code as on the Redis or etcd port, which checks its permissions and audits
 //! it. Without `auth.required`, it is also served only to clients that could reach that port.
 
+mod answer;
+mod commands;
+mod consistency;
 mod etcd;
+mod idempotency;
 mod redis;
 
 pub use self::etcd::{delete as delete_etcd_key, put as put_etcd_key, range as read_etcd_keys};
-pub use redis::run as run_redis;
+pub use idempotency::start_sweeper;
+pub use redis::{Capacity, run as run_redis};
 
 use super::access::Caller;
 use super::cookies::require_same_origin;
@@ -70,6 +75,11 @@ fn check_audience(node: &Node, caller: &Caller, head: &Request<()>, protocol: Pr
     Err(Error::new(ErrorCode::PermissionDenied, why))
 }
 
+/// Checks that this node may serve the contents of coordination namespaces to the sender of a request.
+pub fn check_etcd_audience(node: &Node, caller: &Caller, head: &Request<()>) -> Result<(), Error> {
+    check_audience(node, caller, head, Protocol::Etcd)
+}
+
 /// Whether this node may serve the keys of a namespace with this layout to the sender of a request.
 pub fn is_served(node: &Node, caller: &Caller, head: &Request<()>, layout: Layout) -> bool {
     let protocol = if layout == Layout::Coordination { Protocol::Etcd } else { Protocol::Redis };
@@ -106,6 +116,10 @@ fn etcd_access(user: &User, namespace: &str) -> Option<bool> {
     let grants = gateway::etcd::grants(user, namespace);
     let writes = grants.is_root || grants.permissions.iter().any(|granted| granted.perm_type != Type::Read as i32);
     (writes || !grants.permissions.is_empty()).then_some(writes)
+}
+
+fn invalid(why: impl Into<String>) -> Error {
+    Error::new(ErrorCode::InvalidArgument, why)
 }
 
 fn decode(blob: Blob) -> Result<Bytes, Error> {
