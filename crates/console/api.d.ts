@@ -227,6 +227,54 @@ declare namespace Api {
     next: number;
     more: boolean;
   }
+  interface UserSession {
+    handle: string;
+    user: string | null;
+    label: string;
+    version: number;
+    created_ms: number;
+    touched_ms: number;
+    idle_timeout_seconds: number;
+    expires_ms: number;
+    absolute_deadline_ms: number;
+  }
+  interface UserSessionPage {
+    sessions: UserSession[];
+    next: string | null;
+  }
+  type ServiceHealth = "passing" | "warning" | "critical" | "maintenance";
+  type HealthCounts = Record<ServiceHealth, number>;
+  interface Service {
+    name: string;
+    tags: string[];
+    counts: HealthCounts;
+  }
+  interface ServiceDetail {
+    counts: HealthCounts;
+    writable: boolean;
+    instances: Instance[];
+    more: boolean;
+  }
+  interface Instance {
+    node: string;
+    id: string;
+    address: string;
+    port: number;
+    tags: string[];
+    meta: Labels;
+    weight: number;
+    health: ServiceHealth;
+    checks: Check[];
+  }
+  interface Check {
+    id: string;
+    kind: string;
+    of_node: boolean;
+    target: string | null;
+    interval_ms: number | null;
+    health: ServiceHealth;
+    output: string;
+  }
   interface BackupJob {
     id: number;
     state: string;

@@ -2,6 +2,8 @@
 
 mod alerts;
 mod restore;
+mod services;
+mod sessions;
 mod users;
 
 use crate::http::{HttpError, Response, Transport};

@@ -76,6 +76,36 @@ pub enum Operation {
     PutEtcdKey,
     /// `POST /data/etcd/delete`
     DeleteEtcdKey,
+    /// `POST /sessions`
+    CreateUserSession,
+    /// `POST /sessions/read`
+    ReadUserSession,
+    /// `POST /sessions/touch`
+    TouchUserSession,
+    /// `POST /sessions/update`
+    UpdateUserSession,
+    /// `POST /sessions/rotate`
+    RotateUserSession,
+    /// `POST /sessions/inspect`
+    InspectUserSession,
+    /// `POST /sessions/query`
+    ListUserSessions,
+    /// `POST /sessions/revoke`
+    RevokeUserSession,
+    /// `POST /sessions/revoke-all`
+    RevokeAllUserSessions,
+    /// `GET /registries`
+    ListRegistries,
+    /// `GET /services`
+    ListServices,
+    /// `GET /services/{name}`
+    GetService,
+    /// `POST /services`
+    RegisterInstance,
+    /// `POST /services/instances/deregister`
+    DeregisterInstance,
+    /// `POST /services/instances/maintenance`
+    SetMaintenance,
     /// `GET /users`
     ListUsers,
     /// `POST /users`
@@ -291,6 +321,8 @@ pub(crate) struct Spec {
     /// Admins only, unless the row says otherwise.
     pub access: Access,
     pub summary: &'static str,
+    /// The object whose fields are its query parameters. Each is an optional string.
+    pub query: Option<SchemaOf>,
     pub request: Option<SchemaOf>,
     pub response: Body,
     /// Error statuses besides those that any request, or any request with a body, can get.
@@ -310,6 +342,7 @@ impl Spec {
             status,
             access: Access::Guarded(Right::Admin),
             summary: "",
+            query: None,
             request: None,
             response: Body::Empty,
             errors: &[],
@@ -337,6 +370,10 @@ impl Spec {
 
     const fn summary(self, summary: &'static str) -> Spec {
         Spec { summary, ..self }
+    }
+
+    const fn query(self, schema: SchemaOf) -> Spec {
+        Spec { query: Some(schema), ..self }
     }
 
     const fn request(self, schema: SchemaOf) -> Spec {

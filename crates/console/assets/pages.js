@@ -19,6 +19,8 @@ const modules = await Promise.all([
   import("./pages/performance.js"),
   import("./pages/keys.js"),
   import("./pages/command-line.js"),
+  import("./pages/services.js"),
+  import("./pages/sessions.js"),
   import("./pages/namespaces.js"),
   import("./pages/alerts.js"),
   import("./pages/events.js"),

@@ -43,6 +43,12 @@ impl Permissions {
         self.covers(Type::Write, prefix.as_bytes(), || Span::prefix(prefix).end.to_vec())
     }
 
+    /// Whether any resource may be written.
+    #[must_use]
+    pub fn may_write_any(&self) -> bool {
+        self.0.as_ref().is_none_or(|grants| grants.permissions.iter().any(|granted| granted.perm_type() != Type::Read))
+    }
+
     /// Whether the caller has no permission at all.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -12,6 +12,7 @@ mod kubernetes;
 mod namespace;
 mod observe;
 mod restore;
+mod service;
 mod session;
 mod setup;
 mod slow;
@@ -33,6 +34,7 @@ pub use export::ExportArgs;
 pub use kubernetes::{ControllerArgs, KubernetesCommand, PodGatewayArgs, PodNodeArgs, SmokeTestArgs};
 pub use namespace::{NamespaceArgs, NamespaceCommand, join_consistency_bound};
 pub use observe::{AlertsArgs, AlertsCommand, DebugArgs, DebugCommand, EventsArgs, LogLevelArgs};
+pub use service::{RegisterArgs, ServiceArgs, ServiceCommand};
 pub use session::{NewSessionArgs, SessionArgs, SessionCommand};
 pub use setup::{CertArgs, CertCommand, DoctorArgs, InitArgs, IssueArgs, ProfileArgs, ProfileCommand};
 pub use slow::SlowArgs;
@@ -123,6 +125,8 @@ pub enum Command {
     Top(TopArgs),
     /// Show recent slow requests, and the stages that took their time
     Slow(SlowArgs),
+    /// List services and their health; register and deregister instances, and put them into maintenance
+    Service(ServiceArgs),
     /// List, show, create and revoke the sessions of an application's users
     Session(SessionArgs),
     /// Show the built-in alerts, change their rules, and silence them
@@ -186,6 +190,7 @@ impl Default for Command {
             gateways: 0,
             nodes: None,
             fresh: false,
+            no_discovery: false,
             secure: false,
             data: PathBuf::from(DEV_DATA),
             base_port: None,
@@ -445,6 +450,9 @@ pub struct SimArgs {
     /// Replay the regression seeds (crates/sim/seeds.txt)
     #[arg(long, conflicts_with_all = ["seed", "first", "seeds"])]
     pub regressions: bool,
+    /// Run a layer's code and clients instead of the workloads: sessions, registry or idempotency
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["regressions", "speed"])]
+    pub layer: Option<sim::Layer>,
     /// Measure how fast a cluster under load, without faults, is simulated
     #[arg(long, conflicts_with_all = ["seed", "seeds", "seconds", "regressions"])]
     pub speed: bool,

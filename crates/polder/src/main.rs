@@ -20,6 +20,7 @@
 //!   polder cluster    ─▶ where replicas are to be: plan, drain, pause; who may join; rolling upgrades; recovery
 //!   polder namespace  ─▶ tenants: create, list, show, set, delete
 //!   polder keyspace   ─▶ coordination keyspaces, and how much each keeps
+//!   polder service    ─▶ the service registry: list, show, register, deregister, maintenance
 //!   polder session    ─▶ the sessions of an application's users: list, show, create, revoke
 //!   polder backup     ─▶ backup jobs of the cluster; list and verify read the store itself
 //!   polder user, polder role     who may log in, and what they may do
@@ -77,6 +78,7 @@ mod progress;
 mod recover;
 mod restore;
 mod scale;
+mod service;
 mod session;
 mod shell;
 mod sim;
@@ -120,6 +122,7 @@ fn main() -> ExitCode {
         Command::Export(args) => admin::conclude(args.json, export::run(&args)),
         Command::Cluster(args) => admin::conclude(args.json, cluster::run(args)),
         Command::Namespace(args) => admin::conclude(args.json, namespace::run(args)),
+        Command::Service(args) => admin::conclude(args.json, service::run(args)),
         Command::Session(args) => admin::conclude(args.json, session::run(args)),
         Command::Audit(args) => admin::conclude(args.json, audit::run(args)),
         Command::Backup(args) => admin::conclude(args.json, backup::run(args)),

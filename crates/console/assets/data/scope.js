@@ -17,11 +17,13 @@ const LAST_ITEM = "polder.namespace";
  * @param {import("../shell/view.js").View} view
  * @param {(namespace: Api.DataNamespace) => boolean} isSupported
  * @param {(scope: Scope) => Child} render
+ * @param {string} [preferred] The page's own default, instead of the namespace that was used last.
+ * @param {string} source The operation that lists the namespaces.
  * @returns {Promise<Child>}
  */
-export async function chooseScope(view, isSupported, render) {
+export async function chooseScope(view, isSupported, render, preferred, source = "/data/namespaces") {
   /** @type {Api.DataNamespaces} */
-  const all = await get("/data/namespaces").catch((error) => {
+  const all = await get(source).catch((error) => {
     if (!(error instanceof ApiError) || error.code !== "unauthenticated") throw error;
     return { namespaces: [], refusal: "log in first: the default user has a password" };
   });
@@ -34,7 +36,7 @@ export async function chooseScope(view, isSupported, render) {
     return h("div", "card", empty("No access to data", why));
   }
   const named = view.params.get("namespace");
-  const wanted = namespaces.find(({ name }) => name === (named ?? sessionStorage.getItem(LAST_ITEM)));
+  const wanted = namespaces.find(({ name }) => name === (named ?? preferred ?? sessionStorage.getItem(LAST_ITEM)));
   const chosen = wanted ?? namespaces[0];
   const db = chosen.layout === "single" ? Number(view.params.get("db")) || 0 : 0;
   const isRefused = named !== null && !wanted;
@@ -52,6 +54,6 @@ export async function chooseScope(view, isSupported, render) {
     chosen.layout === "single" && !isRefused && h("label", "inline", "Database", databases),
   );
   if (isRefused) return notice("warn", "That namespace does not exist, or your roles allow none of its keys.");
-  sessionStorage.setItem(LAST_ITEM, chosen.name);
+  if (preferred === undefined) sessionStorage.setItem(LAST_ITEM, chosen.name);
   return render({ ...chosen, db });
 }

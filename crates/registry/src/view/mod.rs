@@ -1,6 +1,8 @@
 //! The catalog and the lock sessions in memory, as of one revision.
 
 mod apply;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use apply::Changes;
 
@@ -267,7 +269,7 @@ impl View {
     }
 
     /// The instances with an ID, on any node.
-    pub(crate) fn instances_with_id<'v>(&'v self, id: &'v str) -> impl Iterator<Item = InstanceKey> + 'v {
+    pub fn instances_with_id<'v>(&'v self, id: &'v str) -> impl Iterator<Item = InstanceKey> + 'v {
         let found = self.by_id.range((id.to_owned(), String::new())..).take_while(move |(known, _)| known == id);
         found.map(|(id, node)| InstanceKey { node: node.clone(), id: id.clone() })
     }

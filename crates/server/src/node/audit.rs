@@ -83,7 +83,8 @@ impl Drop for PendingEvent {
 /// Logs an admin command, whether or not the audit log is on. Viewers can read events, so the parameters are those of a command
 /// about placement, namespaces or alerts, and only once it was accepted: a refused one may hold a misplaced secret.
 fn log_admin_command(Change { event, trace_id, .. }: &Change, outcome: Outcome) {
-    const PRIVATE: [&str; 7] = ["user", "role", "token", "password", "audit", "backup", "restore"];
+    const PRIVATE: [&str; 9] =
+        ["user", "role", "token", "password", "audit", "backup", "restore", "instance", "maintenance"];
     let text = |bytes: &[u8]| (!bytes.is_empty()).then(|| stdx::escape(bytes).to_string());
     let action = text(&event.action).unwrap_or_default();
     let is_accepted = outcome == Outcome::Success;
