@@ -1,0 +1,125 @@
+//! `polder session`: the sessions of an application's users. Commands take handles, so that no id ends up in a shell's history.
+
+use crate::admin::{Failure, Output, call};
+use crate::cert::now;
+use crate::cli::{NewSessionArgs, SessionArgs, SessionCommand};
+use crate::table::{align, row, span};
+use api::{
+    Client, CreateUserSession, InspectUserSession, OnSessionLimit, RevokeAllUserSessions, RevokeUserSession,
+    UserSession, UserSessionPage, UserSessionQuery,
+};
+use serde_json::json;
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// The API's largest page.
+const PAGE_MAX: u32 = 1000;
+
+/// Runs the command.
+pub fn run(args: SessionArgs) -> Result<ExitCode, Failure> {
+    let (client, namespace) = (args.connection.client()?, args.namespace);
+    let output = match args.command {
+        SessionCommand::List { owner, limit, after } => {
+            list(&client, UserSessionQuery { namespace, user: owner, after, limit: None }, limit)?
+        }
+        SessionCommand::Show { handle } => show(&client, &InspectUserSession { namespace, handle })?,
+        SessionCommand::Create(new) => create(&client, namespace, new)?,
+        SessionCommand::Revoke { all: Some(user), except, .. } => {
+            let request = RevokeAllUserSessions { namespace, user, except };
+            let done = call(&client, |client| client.revoke_all_user_sessions(&request))?;
+            Output { text: format!("Revoked {}.\n", sessions(done.revoked)), json: json!(done) }
+        }
+        SessionCommand::Revoke { handle, .. } => {
+            let request = RevokeUserSession { namespace, id: None, handle };
+            let done = call(&client, |client| client.revoke_user_session(&request))?;
+            if done.revoked == 0 {
+                return Err(Failure::usage("no session has this handle; it may have ended already".to_owned()));
+            }
+            Output { text: "Revoked 1 session.\n".to_owned(), json: json!(done) }
+        }
+    };
+    output.print(args.json);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn list(client: &Client, mut query: UserSessionQuery, limit: u32) -> Result<Output, Failure> {
+    let mut all = UserSessionPage::default();
+    loop {
+        query.limit = Some(PAGE_MAX.min(limit - all.sessions.len() as u32));
+        let page = call(client, |client| client.list_user_sessions(&query))?;
+        all.sessions.extend(page.sessions);
+        all.next = page.next;
+        if all.next.is_none() || all.sessions.len() >= limit as usize {
+            return Ok(Output { text: render(&all), json: json!(all) });
+        }
+        query.after.clone_from(&all.next);
+    }
+}
+
+fn show(client: &Client, request: &InspectUserSession) -> Result<Output, Failure> {
+    let found = call(client, |client| client.inspect_user_session(request))?;
+    let session = &found.session;
+    let rows = [
+        row([&"handle", &session.handle]),
+        row([&"user", &user_of(session)]),
+        row([&"label", &session.label]),
+        row([&"created", &ago(session.created_ms)]),
+        row([&"last used", &ago(session.touched_ms)]),
+        row([&"idle timeout", &span(Duration::from_secs(session.idle_timeout_seconds))]),
+        row([&"expires in", &until(session.expires_ms)]),
+        row([&"at the latest in", &until(session.absolute_deadline_ms)]),
+        row([&"version", &session.version]),
+    ];
+    let data = stdx::escape_lines(found.data.0.get()).to_string();
+    Ok(Output { text: format!("{}\n\n{data}\n", align(&rows).join("\n")), json: json!(found) })
+}
+
+fn create(client: &Client, namespace: Option<String>, new: NewSessionArgs) -> Result<Output, Failure> {
+    let request = CreateUserSession {
+        namespace,
+        user: new.owner,
+        label: new.label.unwrap_or_default(),
+        data: new.data.unwrap_or_default(),
+        idle_timeout_seconds: new.idle_timeout,
+        absolute_timeout_seconds: new.absolute_timeout,
+        max_sessions: new.max_sessions,
+        on_limit: if new.no_evict { OnSessionLimit::Refuse } else { OnSessionLimit::EvictOldest },
+    };
+    let issued = call(client, |client| client.create_user_session(&request))?;
+    let rows = [row([&"id", &issued.id.0]), row([&"handle", &issued.session.handle])];
+    let mut text = align(&rows).join("\n") + "\n\nThe id is secret, and cannot be shown again.\n";
+    if issued.evicted > 0 {
+        text += &format!("Revoked {} to stay within the limit.\n", sessions(issued.evicted));
+    }
+    Ok(Output { text, json: json!(issued) })
+}
+
+fn render(page: &UserSessionPage) -> String {
+    if page.sessions.is_empty() {
+        return "No sessions.\n".to_owned();
+    }
+    let mut rows = vec![row([&"handle", &"user", &"created", &"last used", &"expires in", &"label"])];
+    rows.extend(page.sessions.iter().map(|session| {
+        let (created, used, left) = (ago(session.created_ms), ago(session.touched_ms), until(session.expires_ms));
+        row([&session.handle, &user_of(session), &created, &used, &left, &session.label])
+    }));
+    let more =
+        page.next.as_ref().map(|next| format!("There may be more; continue with --after {}\n", stdx::escape(next)));
+    align(&rows).join("\n") + "\n" + &more.unwrap_or_default()
+}
+
+fn user_of(session: &UserSession) -> &str {
+    session.user.as_deref().unwrap_or("(anonymous)")
+}
+
+fn sessions(count: u64) -> String {
+    format!("{count} session{}", if count == 1 { "" } else { "s" })
+}
+
+fn ago(time_ms: u64) -> String {
+    span(Duration::from_millis(now().0.saturating_sub(time_ms))) + " ago"
+}
+
+fn until(time_ms: u64) -> String {
+    span(Duration::from_millis(time_ms.saturating_sub(now().0)))
+}

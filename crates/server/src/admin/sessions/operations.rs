@@ -1,0 +1,228 @@
+//! Each operation: its body as arguments of the store, and the result as its answer.
+
+use super::guard::Guard;
+use super::{Call, Stores, failure};
+use api::{
+    ChangedUserSession, CreateUserSession, Error, ErrorCode, InspectUserSession, IssuedUserSession, OnSessionLimit,
+    ReadUserSession, RevokeAllUserSessions, RevokeUserSession, RevokedUserSessions, RotateUserSession, Secret,
+    SessionData, TouchUserSession, UpdateUserSession, UserSession, UserSessionPage, UserSessionQuery,
+    UserSessionWithData,
+};
+use bytes::Bytes;
+use sessions::{
+    Access, Authorizer as _, Cap, Handle, Issued, NewSession, Overflow, Scope, Session, SessionId, Sessions,
+};
+use std::time::Duration;
+
+const IDLE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30 * 60);
+const ABSOLUTE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(24 * 3600);
+const PAGE_DEFAULT: u32 = 100;
+
+impl Call for CreateUserSession {
+    type Answer = IssuedUserSession;
+
+    fn namespace(&self) -> Option<&str> {
+        self.namespace.as_deref()
+    }
+
+    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<IssuedUserSession, Error> {
+        let idle_timeout = self.idle_timeout_seconds.map_or(IDLE_TIMEOUT_DEFAULT, Duration::from_secs);
+        let absolute_timeout = self.absolute_timeout_seconds.map(Duration::from_secs);
+        let new = NewSession {
+            user: self.user,
+            label: self.label,
+            data: encode(self.data),
+            idle_timeout,
+            absolute_timeout: absolute_timeout.unwrap_or(ABSOLUTE_TIMEOUT_DEFAULT.max(idle_timeout)),
+            cap: cap(self.max_sessions, self.on_limit),
+        };
+        // A request that is refused must not create the namespace.
+        new.check().map_err(failure)?;
+        guard.authorize(Scope::User(new.user.as_deref().unwrap_or_default()), Access::Write).map_err(failure)?;
+        let store = stores.find_or_create(&guard.namespace).await?;
+        store.create(guard, new).await.map(issued).map_err(failure)
+    }
+}
+
+impl Call for ReadUserSession {
+    type Answer = UserSessionWithData;
+
+    fn namespace(&self) -> Option<&str> {
+        self.namespace.as_deref()
+    }
+
+    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<UserSessionWithData, Error> {
+        let (store, id) = locate(stores, guard, &self.id).await?;
+        let found =
+            if self.touch == Some(false) { store.read(guard, &id).await } else { store.touch(guard, &id).await };
+        with_data(found.map_err(failure)?)
+    }
+}
+
+impl Call for TouchUserSession {
+    type Answer = ChangedUserSession;
+
+    fn namespace(&self) -> Option<&str> {
+        self.namespace.as_deref()
+    }
+
+    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<ChangedUserSession, Error> {
+        let (store, id) = locate(stores, guard, &self.id).await?;
+        let (session, _) = store.touch(guard, &id).await.map_err(failure)?;
+        Ok(ChangedUserSession { session: describe(session) })
+    }
+}
+
+impl Call for UpdateUserSession {
+    type Answer = ChangedUserSession;
+
+    fn namespace(&self) -> Option<&str> {
+        self.namespace.as_deref()
+    }
+
+    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<ChangedUserSession, Error> {
+        let (store, id) = locate(stores, guard, &self.id).await?;
+        let session = store.update(guard, &id, encode(self.data), self.if_version).await.map_err(failure)?;
+        Ok(ChangedUserSession { session: describe(session) })
+    }
+}
+
+impl Call for RotateUserSession {
+    type Answer = IssuedUserSession;
+
+    fn namespace(&self) -> Option<&str> {
+        self.namespace.as_deref()
+    }
+
+    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<IssuedUserSession, Error> {
+        if self.user.is_none() && self.max_sessions.is_some() {
+            return Err(Error::new(ErrorCode::InvalidArgument, "`max_sessions` needs `user`"));
+        }
+        let (store, id) = locate(stores, guard, &self.id).await?;
+        let rotated = match &self.user {
+            Some(user) => store.rotate_to(guard, &id, user, cap(self.max_sessions, self.on_limit)).await,
+            None => store.rotate(guard, &id).await,
+        };
+        rotated.map(issued).map_err(failure)
+    }
+}
+
+impl Call for InspectUserSession {
+    type Answer = UserSessionWithData;
+
+    fn namespace(&self) -> Option<&str> {
+        self.namespace.as_deref()
+    }
+
+    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<UserSessionWithData, Error> {
+        let handle = parse_handle("handle", &self.handle)?;
+        let store = stores.find(&guard.namespace).await?.ok_or_else(not_found)?;
+        with_data(store.inspect(guard, handle).await.map_err(failure)?)
+    }
+}
+
+impl Call for UserSessionQuery {
+    type Answer = UserSessionPage;
+
+    fn namespace(&self) -> Option<&str> {
+        self.namespace.as_deref()
+    }
+
+    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<UserSessionPage, Error> {
+        let (user, limit) = (self.user.as_deref(), self.limit.unwrap_or(PAGE_DEFAULT));
+        let after = self.after.map(|after| parse_handle("after", &after)).transpose()?;
+        sessions::check_listing(user, limit).map_err(failure)?;
+        guard.authorize(user.map_or(Scope::All, Scope::User), Access::Read).map_err(failure)?;
+        let Some(store) = stores.find(&guard.namespace).await? else { return Ok(UserSessionPage::default()) };
+        let listing = store.list(guard, user, after, limit).await.map_err(failure)?;
+        let sessions = listing.sessions.into_iter().map(describe).collect();
+        Ok(UserSessionPage { sessions, next: listing.next.map(|next| next.to_string()) })
+    }
+}
+
+impl Call for RevokeUserSession {
+    type Answer = RevokedUserSessions;
+
+    fn namespace(&self) -> Option<&str> {
+        self.namespace.as_deref()
+    }
+
+    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<RevokedUserSessions, Error> {
+        let existed = match (self.id.map(|id| SessionId::parse(&id.0)), self.handle) {
+            (Some(None), None) => Ok(false),
+            (Some(Some(id)), None) => stores.find_or_create(&guard.namespace).await?.revoke(guard, &id).await,
+            (None, Some(handle)) => {
+                let handle = parse_handle("handle", &handle)?;
+                stores.find_or_create(&guard.namespace).await?.revoke_handle(guard, handle).await
+            }
+            _ => return Err(Error::new(ErrorCode::InvalidArgument, "give either `id` or `handle`")),
+        };
+        Ok(RevokedUserSessions { revoked: existed.map_err(failure)?.into() })
+    }
+}
+
+impl Call for RevokeAllUserSessions {
+    type Answer = RevokedUserSessions;
+
+    fn namespace(&self) -> Option<&str> {
+        self.namespace.as_deref()
+    }
+
+    async fn run(self, stores: &Stores, guard: &Guard<'_>) -> Result<RevokedUserSessions, Error> {
+        let except = self.except.map(|except| parse_handle("except", &except)).transpose()?;
+        sessions::check_user(&self.user).map_err(failure)?;
+        guard.authorize(Scope::User(&self.user), Access::Write).map_err(failure)?;
+        let store = stores.find_or_create(&guard.namespace).await?;
+        Ok(RevokedUserSessions { revoked: store.revoke_all(guard, &self.user, except).await.map_err(failure)? })
+    }
+}
+
+/// Ids come from cookies, so a malformed one is treated like an unknown one.
+async fn locate(stores: &Stores, guard: &Guard<'_>, id: &Secret) -> Result<(Sessions, SessionId), Error> {
+    stores.find(&guard.namespace).await?.zip(SessionId::parse(&id.0)).ok_or_else(not_found)
+}
+
+fn not_found() -> Error {
+    failure(sessions::Error::NotFound)
+}
+
+/// The message does not quote the text, which may be an id in the wrong field.
+fn parse_handle(field: &str, text: &str) -> Result<Handle, Error> {
+    let invalid = || Error::new(ErrorCode::InvalidArgument, format!("`{field}` must be 32 hexadecimal digits"));
+    Handle::parse(text).ok_or_else(invalid)
+}
+
+fn cap(max: Option<u32>, on_limit: OnSessionLimit) -> Option<Cap> {
+    let overflow = match on_limit {
+        OnSessionLimit::EvictOldest => Overflow::EvictOldest,
+        OnSessionLimit::Refuse => Overflow::Refuse,
+    };
+    max.map(|max| Cap { max, overflow })
+}
+
+fn encode(data: SessionData) -> Bytes {
+    Bytes::copy_from_slice(data.0.get().as_bytes())
+}
+
+fn with_data((session, data): (Session, Bytes)) -> Result<UserSessionWithData, Error> {
+    let data = SessionData::parse(&data).map_err(|_| Error::new(ErrorCode::Conflict, "the stored data is not JSON"))?;
+    Ok(UserSessionWithData { session: describe(session), data })
+}
+
+fn issued(Issued { id, session, evicted }: Issued) -> IssuedUserSession {
+    IssuedUserSession { id: Secret(id.expose()), session: describe(session), evicted: evicted as u64 }
+}
+
+fn describe(session: Session) -> UserSession {
+    UserSession {
+        handle: session.handle.to_string(),
+        user: Some(session.user).filter(|user| !user.is_empty()),
+        label: session.label,
+        version: session.version,
+        created_ms: session.created.0,
+        touched_ms: session.touched.0,
+        idle_timeout_seconds: session.idle_timeout.as_secs(),
+        expires_ms: session.expires.0,
+        absolute_deadline_ms: session.absolute_deadline.0,
+    }
+}
