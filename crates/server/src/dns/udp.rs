@@ -1,0 +1,89 @@
+//! DNS over UDP.
+//!
+//! A client drops a response that does not come from the address it asked, and a wildcard socket sends from whichever address the
+//! route prefers. So beside a wildcard socket there is one for each local address, to which the kernel gives that address's packets.
+
+use super::{Responder, local_addresses};
+use dns::{REQUEST_BYTES_MAX, Transport};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::UdpSocket;
+use tokio::task::{AbortHandle, JoinSet};
+
+/// Holds a burst of some thousand questions. The kernel caps it at `net.core.rmem_max`, and drops what does not fit.
+const RECEIVE_BUFFER_BYTES: usize = 2 << 20;
+/// Local addresses that get a socket of their own. The wildcard socket serves any others.
+const ADDRESSES_MAX: usize = 64;
+/// How often local addresses are read again, for those that are added later, such as a virtual IP.
+const RESCAN_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) async fn serve(socket: UdpSocket, responder: Arc<Responder>) {
+    let socket = Arc::new(socket);
+    let follow = async {
+        if let Some(address) = socket.local_addr().ok().filter(|address| address.ip().is_unspecified()) {
+            follow_addresses(&socket, address, &responder).await;
+        }
+    };
+    tokio::join!(answer(socket.clone(), responder.clone()), follow);
+}
+
+/// One task answers a socket, so a flood takes at most one thread from the other ports.
+async fn answer(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
+    let _ = sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER_BYTES);
+    // With one byte more, a datagram that was cut is seen to be too long.
+    let (mut request, mut response) = (vec![0; REQUEST_BYTES_MAX + 1], Vec::new());
+    let mut rng = super::seeded_rng();
+    loop {
+        // An error concerns a single datagram, and its client asks again.
+        let Ok((length, client)) = socket.recv_from(&mut request).await else { continue };
+        let Some(mut question) = responder.read(&request[..length]) else { continue };
+        if let Some(permit) = responder.should_wait(&question) {
+            let (socket, responder, mut rng) = (socket.clone(), responder.clone(), rng.fork());
+            tokio::spawn(async move {
+                let mut response = Vec::new();
+                responder.wait(&mut question, permit).await;
+                responder.respond(&question, Transport::Udp, &mut rng, &mut response);
+                let _ = socket.send_to(&response, client).await;
+            });
+        } else {
+            responder.respond(&question, Transport::Udp, &mut rng, &mut response);
+            let _ = socket.send_to(&response, client).await;
+        }
+    }
+}
+
+/// Keeps a socket for each local address that `wildcard` covers.
+async fn follow_addresses(wildcard: &UdpSocket, bound: SocketAddr, responder: &Arc<Responder>) {
+    let covers_ipv4 = bound.is_ipv4() || sockopt::ipv6_v6only(wildcard) == Ok(false);
+    let (mut tasks, mut served) = (JoinSet::new(), BTreeMap::<IpAddr, AbortHandle>::new());
+    while let Ok(mut addresses) = tokio::task::spawn_blocking(local_addresses::read).await {
+        addresses.retain(|address| if address.is_ipv4() { covers_ipv4 } else { bound.is_ipv6() });
+        served.iter().filter(|(address, _)| !addresses.contains(address)).for_each(|(_, task)| task.abort());
+        served.retain(|address, _| addresses.contains(address));
+        while tasks.try_join_next().is_some() {}
+        for address in addresses {
+            if served.len() < ADDRESSES_MAX && !served.contains_key(&address) {
+                // An IPv6 address cannot be bound until its duplicate detection is over; the next scan tries again.
+                let Ok(socket) = bind_beside(wildcard, SocketAddr::new(address, bound.port())) else { continue };
+                served.insert(address, tasks.spawn(answer(Arc::new(socket), responder.clone())));
+            }
+        }
+        tokio::time::sleep(RESCAN_INTERVAL).await;
+    }
+}
+
+/// Both sockets allow address reuse only during the bind, so that no other process can share the port.
+fn bind_beside(wildcard: &UdpSocket, address: SocketAddr) -> io::Result<UdpSocket> {
+    let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let socket =
+        rustix::net::socket_with(family, SocketType::DGRAM, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC, None)?;
+    let allow_reuse =
+        |is_on| sockopt::set_socket_reuseaddr(&socket, is_on).and(sockopt::set_socket_reuseaddr(wildcard, is_on));
+    let bound = allow_reuse(true).and_then(|()| rustix::net::bind(&socket, &address));
+    allow_reuse(false).and(bound)?;
+    UdpSocket::from_std(socket.into())
+}
