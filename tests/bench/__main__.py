@@ -5,9 +5,10 @@ import os
 import platform
 from pathlib import Path
 
+from e2e.harness import consul
 from e2e.harness.cluster import BINARY
 
-from . import coordination, structures
+from . import coordination, discovery, structures
 from .generators import KEYS, VALUE_BYTES, redis_benchmark_words
 from .results import Bench
 from .rows import ROWS
@@ -20,6 +21,7 @@ PAGES = {
     "docs/structure-benchmarks.md": ["structures", "depth", "bitmap", "delete"],
     "docs/placement-benchmarks.md": ["move", "hot", "plan"],
     "docs/etcd-benchmarks.md": ["coordination"],
+    "docs/discovery-benchmarks.md": ["registry-writes", "registry-reads", "registry-blocking", "registry-checks", "sessions"],
     "docs/tls.md": ["tls"],
     "docs/encryption.md": ["encryption"],
     "docs/backups.md": ["backups"],
@@ -41,6 +43,7 @@ LOADS = {
         "The clients' rates are medians of {runs} runs of redis-benchmark with 50 connections, while full backups follow each other."
     ),
     "docs/metrics.md": f"Medians of {{runs}} runs of one node, with one connection and values of {VALUE_BYTES} bytes. Instructions are counted by callgrind.",
+    "docs/discovery-benchmarks.md": f"Medians of {{runs}} alternating runs of {discovery.SECONDS} s, and longer with blocking queries.",
     "docs/placement-benchmarks.md": "A move is the median of {runs}; the other rows are measured once.",
     "docs/etcd-benchmarks.md": f"{VALUES}\nThe project's own closed loop (tests/load), for {coordination.SECONDS} s a run, and longer with watchers.",
 }
@@ -65,11 +68,18 @@ def table(results):
     return "\n".join(lines)
 
 
+def peers(page):
+    """The versions of the programs that a page compares with."""
+    if page == "docs/discovery-benchmarks.md":
+        return version([consul.program(), "version"])
+    return f"{version(['redis-server', '--version'])}; {version(['etcd', '--version'])}"
+
+
 def measured(page, results, runs, scale):
     """The part of a page that is written by this program."""
     facts = [
         f"Built with the profile `{BINARY.parent.name}`, measured on {machine()}.",
-        f"Peers: {version(['redis-server', '--version'])}; {version(['etcd', '--version'])}.",
+        f"Peers: {peers(page)}.",
         LOADS[page].format(runs=runs),
     ]
     if scale != 1:

@@ -7,7 +7,7 @@ import time
 
 from e2e.harness import cluster, proc
 
-from . import audit, backups, coordination, encryption, generators, hot, moves, reads, structures, telemetry, tls
+from . import audit, backups, coordination, discovery, encryption, generators, hot, moves, reads, sessions, structures, telemetry, tls
 from .generators import redis_benchmark
 from .results import Result, rates, rate
 from .systems import Etcd, Polder, Redis, serving
@@ -197,6 +197,11 @@ ROWS = {
     "hot": hot.rows,
     "plan": plan,
     "coordination": coordination.rows,
+    "registry-writes": discovery.writes,
+    "registry-reads": discovery.reads,
+    "registry-blocking": discovery.blocking,
+    "registry-checks": discovery.checks,
+    "sessions": sessions.rows,
     "tls": tls.rows,
     "encryption": encryption.rows,
     "backups": backups.rows,

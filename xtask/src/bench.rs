@@ -22,7 +22,7 @@ pub struct Options {
 
 /// Everything that a comparison needs: a peer that is missing would make half a table.
 const NEEDS: &[Need] =
-    &[Need::Python, Need::Redis, Need::Valkey91, Need::Etcd, Need::Valgrind, Need::Shipped, Need::Load];
+    &[Need::Python, Need::Redis, Need::Valkey91, Need::Etcd, Need::Consul, Need::Valgrind, Need::Shipped, Need::Load];
 
 /// `cargo xtask bench`.
 pub fn run(options: &Options) -> Outcome {

@@ -1,15 +1,21 @@
-//! The load generator of the benchmarks where redis-benchmark does not do: the same closed loop for the Redis protocol and
-//! for etcd's, and filling a server with exact numbers of keys.
+//! The load generator of the benchmarks where redis-benchmark does not do: the same closed loop for the Redis protocol,
+//! etcd's, HTTP and DNS, and filling a server with exact numbers of keys.
 //!
 //! Each client sends its next request when the last one is answered, over a connection of its own unless told otherwise. Everything runs on one
 //! thread, so that the generator takes the same share of a small machine whatever it measures. Results are one line of JSON.
 
+mod blocking;
+mod check_target;
+mod dns;
 mod etcd;
 mod histogram;
+mod http1;
 mod keys;
 mod leases;
+mod requests;
 mod resp;
 mod stream;
+mod template;
 mod watch;
 mod wire;
 
@@ -61,6 +67,16 @@ enum Job {
     RedisFill(Fill),
     /// Write every key of the key space once, in etcd transactions
     EtcdFill(Fill),
+    /// HTTP requests from templates, with keep-alive
+    Http(requests::Requests),
+    /// One such request for every key of the key space
+    HttpFill(requests::Requests),
+    /// DNS questions over UDP
+    Dns(dns::Questions),
+    /// The time from a registration to each of the blocking queries for its service
+    ConsulBlocking(Run),
+    /// Answer HTTP health checks, and print their count for each line of input
+    CheckTarget,
 }
 
 #[derive(Args)]
@@ -216,6 +232,11 @@ async fn perform(job: Job) -> Result<serde_json::Value, Failure> {
         Job::EtcdLeases(leases) => keep_leases(leases).await,
         Job::RedisFill(fill) => fill_all(fill, false).await,
         Job::EtcdFill(fill) => fill_all(fill, true).await,
+        Job::Http(requests) => requests::repeat(requests).await,
+        Job::HttpFill(requests) => requests::fill(requests).await,
+        Job::Dns(questions) => dns::repeat(questions).await,
+        Job::ConsulBlocking(run) => blocking::run(&run).await,
+        Job::CheckTarget => check_target::serve().await,
     }
 }
 
