@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from .harness import proc
-from .harness.cluster import READY_SECONDS, ROOT
+from .harness.cluster import CONSUL_OFFSET, DNS_OFFSET, READY_SECONDS, ROOT
 from .harness.report import Report, main
 from .harness.resp import Connection, NotSent, ReplyError
 from .harness.secure import Authority
@@ -25,7 +25,8 @@ class Container:
 
     def __init__(self, shell: Shell, name: str, **variables: str) -> None:
         self.shell, self.name, self.volume = shell, name, shell.folder / name
-        base = proc.free_base_port(range(len(LISTENERS)))
+        base = proc.free_base_port([*range(len(LISTENERS)), CONSUL_OFFSET, DNS_OFFSET])
+        self.consul, self.dns = base + CONSUL_OFFSET, base + DNS_OFFSET
         self.ports = {listener: base + offset for offset, listener in enumerate(LISTENERS)}
         self.variables = {f"POLDER_LISTEN_{key.upper()}": f"0.0.0.0:{port}" for key, port in self.ports.items()}
         self.variables["POLDER_LISTEN_PEER"] = f"127.0.0.1:{self.ports['peer']}"
@@ -103,6 +104,9 @@ def first_start(report: Report, node: Container) -> None:
     says(
         report, "the admin API needs a login", node.cli("status", "--http", node.ports["http"], HOME="/"), FAILED, "401"
     )
+    report.equal(
+        "the Consul and DNS ports are on", [proc.port_is_free(p) for p in (node.consul, node.dns)], [False] * 2
+    )
     secrets = ["password", "default-password", "certs/ca.key", "certs/node.key"]
     report.equal("secrets are private", {stat.S_IMODE((node.volume / f).stat().st_mode) for f in secrets}, {0o600})
     is_explained = "may send it in plain text" in node.log() and "protected mode is off" not in node.log()
@@ -178,6 +182,18 @@ def renewal(report: Report, node: Container) -> None:
     (node.volume / "certs/ca.key").unlink()
     says(report, "a CA without its key stops the start", node.cli("container"), USAGE, "ca.key", "restore")
     report.equal("and is not replaced", (node.volume / "certs/ca.crt").read_bytes(), ca)
+
+
+def discovery_ports(report: Report, node: Container) -> None:
+    with socket.socket(type=socket.SOCK_DGRAM) as other:
+        other.bind(("127.0.0.1", node.dns))
+        node.start(POLDER_LISTEN_CONSUL="off")
+        warning = f"listen.dns is off: 0.0.0.0:{node.dns} is taken"
+        report.check("a DNS port that is taken stays off, with a warning", warning in node.log(), node.log())
+        report.check("the Consul port can be turned off", proc.port_is_free(node.consul))
+        node.stop()
+        named = node.cli("container", POLDER_LISTEN_DNS=f"0.0.0.0:{node.dns}")
+        says(report, "a port that the user names must be free", named, FAILED, "DNS over UDP")
 
 
 def own_certificate(report: Report, node: Container) -> None:
@@ -356,7 +372,7 @@ def deploy_files(report: Report, shell: Shell) -> None:
 
 
 def body(report: Report) -> None:
-    for case in (first_start, passwords, renewal, own_certificate, mistakes, probes):
+    for case in (first_start, passwords, renewal, discovery_ports, own_certificate, mistakes, probes):
         with Shell() as shell:
             report.run(case.__name__, case, report, Container(shell, "first"))
     for case in (cluster, environment, deploy_files):

@@ -12,6 +12,7 @@ import time
 from contextlib import contextmanager
 
 from .harness import proc
+from .harness.cluster import KINDS
 from .harness.report import main
 from .harness.secure import client_context
 from .harness.setup import Shell
@@ -23,7 +24,7 @@ USAGE, REFUSED, FINDINGS = 2, 6, 9
 
 def free_base(nodes):
     """A Redis port from which so many nodes have all their ports free."""
-    return proc.free_base_port([4000 + offset + node for offset in RANGES.values() for node in range(nodes)]) + 4000
+    return proc.free_base_port([4000 + offset + node for offset in KINDS for node in range(nodes)]) + 4000
 
 
 def says(report, name, outcome, code, *texts):
@@ -306,9 +307,10 @@ def dev(report, shell):
     report.check("dev --secure has its files", (shell.folder / "polder-data/certs/client.root.key").exists())
     printed = [line for line in shell.log("dev").splitlines() if "polder-data/certs" in line]
     endings = [(" set k kept", "OK"), (" set k kept", "OK"), ("", ""), (" -fsS", '"ready":true'), ("", "gateway")]
+    endings.append((" -fsS", "{"))
     # The first one creates a user for the console, and would ask for its password.
     endings.insert(0, (" --no-password", ""))
-    report.equal("it prints six commands", len(printed), len(endings))
+    report.equal("it prints seven commands with certificates", len(printed), len(endings))
     for line, (ending, text) in zip(printed, endings):
         says(report, f"pasted: {line.split()[0].rsplit('/')[-1]}", shell.run("sh", "-c", line + ending), 0, text)
     nodes = shell.json("encryption", "status", "--profile", "polder-data/certs")["nodes"]

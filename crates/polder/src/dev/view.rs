@@ -135,5 +135,5 @@ fn consul_address(layout: &Layout) -> Option<String> {
 /// A query to the first node that has a DNS port.
 fn dig_command(layout: &Layout) -> Option<String> {
     let port = layout.nodes.iter().find_map(|node| node.dns)?;
-    Some(format!("dig @127.0.0.1 -p {port} polder.service.consul SRV"))
+    Some(format!("dig @127.0.0.1 -p {port} redis.polder.service.consul SRV"))
 }
