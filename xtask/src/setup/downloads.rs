@@ -29,6 +29,7 @@ pub const BROWSER: Venv = Venv { folder: "venv-console", list: "tests/requiremen
 pub const KMS: Venv = Venv { folder: "venv-kms", list: "tests/requirements-kms.txt" };
 pub const OTLP: Venv = Venv { folder: "venv-traces", list: "tests/requirements-traces.txt" };
 pub const SUITES_CLIENTS: Venv = Venv { folder: "venv-suites", list: "tests/suites/requirements.txt" };
+pub const DJANGO: Venv = Venv { folder: "venv-session-stores", list: "tests/session-stores/requirements.txt" };
 pub const JOBS: Venv = Venv { folder: "venv-jobs", list: "tests/jobs/requirements.txt" };
 pub const PATRONI: Venv = Venv { folder: "venv-patroni", list: "tests/patroni/requirements.txt" };
 

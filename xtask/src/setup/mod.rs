@@ -39,8 +39,14 @@ pub enum Need {
     Consul,
     /// Traefik 3.7, from conda-forge.
     Traefik,
+    /// Prometheus from conda-forge. Debian's build has no discovery through Consul.
+    UpstreamPrometheus,
     /// HAProxy.
     HaProxy,
+    /// `dig`.
+    Dig,
+    /// CoreDNS, from conda-forge.
+    CoreDns,
     /// Vault, from conda-forge.
     Vault,
     /// A Python environment with moto, a local AWS KMS.
@@ -71,6 +77,8 @@ pub enum Need {
     Schemathesis,
     /// Node.js with BullMQ, ioredis and Socket.IO.
     BullMq,
+    /// Node.js with Express, and a Python environment with Django.
+    SessionStores,
     /// Node.js with an OpenID Connect provider.
     OidcProvider,
     /// Node.js with TypeScript, ESLint, Prettier and axe.
@@ -149,6 +157,7 @@ fn provide(need: Need) -> Outcome {
         | Need::RedisExporter
         | Need::PrometheusServer
         | Need::HaProxy
+        | Need::Dig
         | Need::Valgrind
         | Need::Etcd
         | Need::OpenSsl
@@ -166,7 +175,9 @@ fn provide(need: Need) -> Outcome {
         Need::Minio => conda::MINIO.install(),
         Need::Helm => conda::HELM_3.install().and_then(|()| conda::HELM_4.install()),
         Need::Consul => conda::CONSUL.install(),
+        Need::CoreDns => conda::COREDNS.install(),
         Need::Traefik => conda::TRAEFIK.install(),
+        Need::UpstreamPrometheus => conda::PROMETHEUS.install(),
         Need::Vault => conda::VAULT.install(),
         Need::Moto => downloads::KMS.create(),
         Need::OtlpMessages => downloads::OTLP.create(),
@@ -175,6 +186,7 @@ fn provide(need: Need) -> Outcome {
         Need::PythonClients => downloads::CLIENTS.create(),
         Need::Schemathesis => downloads::SCHEMATHESIS.create(),
         Need::BullMq => downloads::npm_packages("bullmq"),
+        Need::SessionStores => downloads::DJANGO.create().and_then(|()| downloads::npm_packages("session-stores")),
         Need::OidcProvider => downloads::npm_packages("oidc"),
         Need::WebTools => downloads::npm_packages("console"),
         Need::Browser => downloads::BROWSER.create(),
@@ -232,6 +244,7 @@ pub fn python(needs: &[Need]) -> OsString {
     let environments = [
         (Need::ClientSuites, downloads::SUITES_CLIENTS),
         (Need::JobQueues, downloads::JOBS),
+        (Need::SessionStores, downloads::DJANGO),
         (Need::Patroni, downloads::PATRONI),
         (Need::Moto, downloads::KMS),
         (Need::OtlpMessages, downloads::OTLP),
@@ -259,6 +272,7 @@ pub fn variables() -> Vec<(&'static str, PathBuf)> {
         ("E2E_SUITES", cache().join("suites")),
         ("E2E_SUITES_RUST", cache().join("suites-rust")),
         ("E2E_BULLMQ", cache().join("bullmq")),
+        ("E2E_SESSION_STORES", cache().join("session-stores")),
         ("E2E_CONSOLE", cache().join("console")),
         ("E2E_OIDC", cache().join("oidc")),
         ("E2E_UNICODE_DATA", packages::UNICODE_DATA.into()),

@@ -25,6 +25,7 @@ fn packages_of(need: Need) -> &'static [Package] {
             ("iptables", "/usr/sbin/iptables"),
         ],
         Need::OpenSsl => &[("openssl", "openssl")],
+        Need::Dig => &[("bind9-dnsutils", "dig")],
         Need::HaProxy => &[("haproxy", "/usr/sbin/haproxy")],
         Need::Valgrind => &[("valgrind", "valgrind")],
         Need::Tcl => &[("tcl", "tclsh")],
@@ -36,7 +37,9 @@ fn packages_of(need: Need) -> &'static [Package] {
             &[("docker-registry", "docker-registry"), ("dpkg-dev", "dpkg-shlibdeps"), ("skopeo", "skopeo")]
         }
         Need::Browser => &[("chromium", "chromium")],
-        Need::BullMq | Need::OidcProvider | Need::WebTools => &[("nodejs", "node"), ("npm", "npm")],
+        Need::BullMq | Need::SessionStores | Need::OidcProvider | Need::WebTools => {
+            &[("nodejs", "node"), ("npm", "npm")]
+        }
         Need::JobQueues => &[("ruby-sidekiq", "sidekiq")],
         Need::Patroni => &[("postgresql", "/usr/lib/postgresql")],
         Need::Kubernetes => &[("openssl", "openssl")],

@@ -47,7 +47,14 @@ const fn long(name: &'static str, body: Body, needs: &'static [Need], about: &'s
 
 /// 200 seeds is the smallest batch in which the simulator demands that every kind of fault has fired.
 const FIXED_SEEDS: &[&str] = &["--regressions", "--twice --first 1 --seeds 10", "--first 1001 --seeds 200"];
-const FRESH_SEEDS: &[&str] = &["--twice --seeds 50", "--seconds 240", "--speed"];
+const FRESH_SEEDS: &[&str] = &[
+    "--twice --seeds 50",
+    "--seconds 240",
+    "--layer sessions --seconds 30",
+    "--layer registry --seconds 60",
+    "--layer idempotency --seconds 15",
+    "--speed",
+];
 
 const SUITES: &[Need] = &[ClientSuites, Etcd, EtcdClientSuite, Binary];
 
@@ -57,6 +64,7 @@ pub const PARTS: &[Part] = &[
     gate("architecture", Check(&[architecture::check, architecture::check_features, modules::check, sources::check, mutants::check]), &[],
         "edges between crates and modules, no I/O in the core, mutants still apply"),
     gate("ruff", Check(&[lints::ruff, lints::ruff_format]), &[Ruff], "lints and format of Python files"),
+    gate("mypy", Check(&[lints::python_types]), &[Ruff], "types of the Python examples"),
     gate("console-lint", Check(&[lints::console_types, lints::console_lints, lints::console_format]), &[WebTools],
         "types, lints and format of the console's files"),
     gate("workflows", Check(&[workflows::lint, workflows::commands]), &[Actionlint], "actionlint on the GitHub workflows"),
@@ -80,6 +88,10 @@ pub const PARTS: &[Part] = &[
     gate("authorization", Py("authorization"), &[Binary], "every command and route is refused to those without the right"),
     gate("secure-setup", Py("secure_setup"), &[Redis, Etcd, Curl, Binary], "init, cert, profiles, joining, doctor and dev --secure"),
     gate("container", Py("container"), &[Binary], "polder container and polder health without Docker; settings from the environment"),
+    gate("checks", Py("checks"), &[OtlpMessages, OpenSsl, Binary], "every kind of health check, hostile targets, the guard, takeover"),
+    gate("dns", Py("dns"), &[Dig, Binary], "DNS with dig: health, sizes, malformed packets, answers without a majority"),
+    gate("dns-reference", Py("dns_reference"), &[Dig, Consul, Binary], "the same DNS questions to Polder and to Consul"),
+    gate("discovery-ports", Py("discovery_ports"), &[Binary], "the Consul and DNS ports of dev, init and join; ports that are taken"),
     gate("tls", Py("tls"), &[PythonClients, Redis, Etcd, OpenSsl, Binary], "TLS on every port; bad certificates, plain text, stalls"),
     gate("tls-files", Py("tls_files"), &[Redis, Etcd, OpenSsl, Binary], "mistakes in TLS files, reloads, another CA, imports"),
     gate("tls-rotation", Py("tls_rotation"), &[Binary], "a move to TLS, new certificates and a new CA, under load"),
@@ -95,6 +107,9 @@ pub const PARTS: &[Part] = &[
     gate("bad-input", Py("bad_input"), &[Binary], "malformed, oversized and foreign input; misbehaving clients"),
     gate("admin-api", Py("admin_api"), &[Binary], "namespaces, JSON errors and --json"),
     gate("data-api", Py("data_api"), &[Binary], "browser sessions and CSRF; Redis commands and etcd keys over HTTP"),
+    gate("data-requests", Py("data_requests"), &[Binary], "consistency headers, idempotency keys, long polls, a full HTTP port"),
+    gate("services", Py("services"), &[Binary], "polder service and its API: health, maintenance, pages, permissions, audit"),
+    gate("sessions", Py("sessions"), &[Binary], "application sessions: races, caps, expiry, a leader kill, permissions, secrecy"),
     gate("console", Py("console"), &[Browser, WebTools, Binary], "every page in Chromium: edits, odd keys, a viewer, failures, axe"),
     gate("audit", Py("audit"), &[Binary], "what the audit log records; tampering is detected; leader kills lose no record"),
     gate("audit-limits", Py("audit_limits"), &[Binary], "the audit log's retention, a full queue, and no majority"),
@@ -127,6 +142,8 @@ pub const PARTS: &[Part] = &[
     long("chaos-kubernetes", Py("chaos_kubernetes"), &[Root, Docker, KubernetesCluster, Helm, Binary],
         "polder chaos on the chart: every fault, Ctrl-C, and faults without effect"),
     long("chaos-mutant", Py("chaos mutant"), &[Binary, Mutant], "polder chaos reports the writes that a broken Polder loses"),
+    long("idempotency", Py("idempotency"), &[Binary], "no request with an idempotency key runs twice while nodes are killed"),
+    long("shop", Py("shop"), &[Binary], "examples/shop loses no login or order while each of its processes is killed"),
     long("kills-long", Py("kills"), &[Binary], "twenty kills and ten pauses, with bounds on failover time"),
         long("failover-long", Py("failover"), &[Binary], "twenty leader kills that no client notices"),
     long("jobs", Py("jobs"), &[JobQueues, Binary], "Celery through leader kills; Sidekiq with a job of 1 MB"),
@@ -135,6 +152,8 @@ pub const PARTS: &[Part] = &[
     long("disks", Py("disks"), &[Root, Binary], "full disks, a lagging replica, every kind of corruption"),
     long("alerts-faults", Py("alerts faults"), &[Root, Alertmanager, Binary], "a kill, a full disk and a lost majority reach a webhook and Alertmanager"),
     long("lost-files", Check(&[runners::lost_files]), &[TestBinaries], "every file lost or cut, after each kind of stop"),
+    long("checks-partition", Py("checks_partition"), &[Root, Namespaces, FaultTools, Binary],
+        "a node that is cut off marks no healthy instance as down"),
     long("links", Py("links"), &[Namespaces, FaultTools, Binary], "peer links heal when an address drops all packets"),
     long("connections", Py("bad_input idle"), &[Binary], "10,000 idle connections"),
     long("tls-idle", Py("tls_idle"), &[Binary], "10,000 idle TLS connections within the memory budget"),
@@ -144,6 +163,7 @@ pub const PARTS: &[Part] = &[
     long("suites-all", Py("suites all"), SUITES, "the same with every protocol and with asyncio"),
     long("suites-kills", Py("suites kills"), &[ClientSuites, Binary], "RQ and django-redis while leaders are killed"),
     long("bullmq", Py("bullmq"), &[BullMq, Binary], "an application on BullMQ, also while leaders are killed"),
+    long("session-stores", Py("session_stores"), &[SessionStores, Binary], "the Redis session stores of Django and Express, through a leader kill"),
     long("redis-tools", Py("redis_tools"), &[BullMq, PythonClients, RedisExporter, Binary],
         "Sentinel clients, Socket.IO, BullMQ and redis_exporter across nodes"),
     long("console-large", Py("console_large"), &[Browser, Binary], "the console with a million keys or members, a thousand shards, and a drain"),
@@ -176,6 +196,9 @@ pub const PARTS: &[Part] = &[
     long("etcd-perf", Py("etcd_perf"), &[Etcd, Binary], "etcdctl check perf, small and medium"),
     long("patroni", Py("patroni"), &[Root, Namespaces, FaultTools, Patroni, Binary], "Patroni never has two primaries"),
     long("patroni-users", Py("patroni users"), &[Root, Namespaces, FaultTools, Patroni, Binary], "the same with a login"),
+    long("dns-clients", Py("dns_clients"), &[Namespaces, Dig, CoreDns, HaProxy, Binary], "DNS on a wildcard address, through CoreDNS, and for HAProxy"),
+    long("consul-consumers", Py("consul_consumers"), &[Root, Namespaces, UpstreamPrometheus, Traefik, HaProxy, Patroni, Binary],
+        "Prometheus, Traefik, HAProxy and Patroni on the registry, with kills"),
     long("kubernetes", Py("kubernetes"), &[Kubernetes, Binary], "a kube-apiserver loses no object in restarts"),
     long("kube-harness", Py("kube_harness"), &[Root, KubernetesCluster, Curl, Python],
         "the Kubernetes cluster of the tests works, and leaves nothing behind"),

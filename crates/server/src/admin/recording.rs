@@ -92,7 +92,8 @@ pub fn denied(node: &Node, caller: &Caller, operation: Option<Operation>) {
     node.audit(event(caller, operation).with_outcome(Outcome::Denied));
 }
 
-fn event(caller: &Caller, operation: Option<Operation>) -> Event {
+/// The record of an operation by a caller.
+pub fn event(caller: &Caller, operation: Option<Operation>) -> Event {
     let actor = match &caller.identity {
         Some(identity) => gateway::audit::actor(identity, &caller.address, Port::Http),
         None => Actor::anonymous(&caller.address, Port::Http),
