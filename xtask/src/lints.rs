@@ -20,7 +20,13 @@ pub fn ruff() -> Outcome {
     run_ruff("check --quiet")
 }
 
-/// The same files are formatted.
+/// The examples pass mypy's strict checks.
+pub fn python_types() -> Outcome {
+    let words = "--strict --python-version 3.11 --cache-dir .cache/mypy examples/shop".split(' ');
+    execute(&mut command(&downloads::RUFF.program("mypy").display().to_string(), words))
+}
+
+/// The files that `ruff.toml` covers are formatted.
 pub fn ruff_format() -> Outcome {
     run_ruff("format --quiet --check")
 }

@@ -207,7 +207,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     row("placement.check_every", duration(ms(0), ms(365 * 24 * 3_600_000)), "1d",
         "How often the replicas of each shard are compared in the background. A damaged one is rebuilt from the majority. 0: only on `polder cluster check`."),
     row("limits.max_clients", Kind::Count { min: 1, max: 1_000_000 }, "10000",
-        "Client connections, both Redis ports together. One more is answered with an error and closed. As many again may come to the etcd port; further ones wait. Fewer where the process may not open a file for each."),
+        "Client connections, both Redis ports together. One more is answered with an error and closed. As many again may come to the etcd port, five times as many to the Consul port, and up to 4096 to the HTTP port; further ones wait. Fewer where the process may not open a file for each."),
     row("limits.client_output_buffer", size(MIB, 16 * GIB), "128MiB",
         "Replies a client may leave unread; then it is disconnected. Room for the largest value, twice."),
     row("limits.connection_queue", Kind::Count { min: 1, max: 1_000_000 }, "1024",
