@@ -38,6 +38,11 @@ pub enum Operation {
         operation: api::Operation,
         status: u16,
     },
+    Consul {
+        endpoint: consul::Endpoint,
+        /// `None` if the client gave up.
+        status: Option<u16>,
+    },
 }
 
 impl Operation {
@@ -46,6 +51,7 @@ impl Operation {
             Operation::Redis { .. } => "redis",
             Operation::Etcd(_) => "etcd",
             Operation::Admin { .. } => "http",
+            Operation::Consul { .. } => "consul",
         }
     }
 
@@ -55,6 +61,7 @@ impl Operation {
             Operation::Redis { command, .. } => command.display_name(),
             Operation::Etcd(method) => method.rsplit('/').next().unwrap_or(method).to_owned(),
             Operation::Admin { operation, .. } => operation.action(),
+            Operation::Consul { endpoint, .. } => endpoint.name().to_owned(),
         }
     }
 }

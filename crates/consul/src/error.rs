@@ -1,0 +1,116 @@
+//! Failures, with the status that Consul gives them.
+
+/// Characters of the client's own text that a message repeats.
+const QUOTED_CHARS_MAX: usize = 100;
+/// Characters of a message from the registry, which may quote names.
+const MESSAGE_CHARS_MAX: usize = 1024;
+
+/// Why a request failed. Consul answers many mistakes of clients with 500, so the status does not tell.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Cause {
+    /// The request was wrong or not permitted.
+    Client,
+    /// The cluster could not serve it, and it had no effect.
+    Server,
+    /// A write may or may not take effect.
+    OutcomeUnknown,
+}
+
+/// A failed request. Its body is plain text.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Error {
+    /// The HTTP status.
+    pub status: u16,
+    /// The body.
+    pub message: String,
+    /// Why it failed.
+    pub cause: Cause,
+    /// The `Allow` header of status 405.
+    pub allow: Option<String>,
+}
+
+/// A client's text, bounded and escaped.
+pub(crate) fn quoted(text: &str) -> String {
+    format!("{:?}", text.chars().take(QUOTED_CHARS_MAX).collect::<String>())
+}
+
+impl Error {
+    /// A mistake of the client.
+    pub fn new(status: u16, message: impl Into<String>) -> Error {
+        Error { status, message: message.into(), cause: Cause::Client, allow: None }
+    }
+
+    /// Status 400.
+    pub fn bad_request(message: impl Into<String>) -> Error {
+        Error::new(400, message)
+    }
+
+    /// Status 403.
+    pub fn denied(message: impl Into<String>) -> Error {
+        Error::new(403, message)
+    }
+
+    /// Status 404.
+    pub fn not_found(message: impl Into<String>) -> Error {
+        Error::new(404, message)
+    }
+
+    /// A mistake of the client that Consul answers with status 500.
+    pub fn rejected(message: impl Into<String>) -> Error {
+        Error::new(500, message)
+    }
+
+    /// The request names another datacenter.
+    #[must_use]
+    pub fn no_datacenter() -> Error {
+        Error::rejected("No path to datacenter")
+    }
+
+    /// The cluster cannot serve now. Clients retry status 500, which Consul sends without a leader.
+    pub fn unavailable(message: impl Into<String>) -> Error {
+        Error { cause: Cause::Server, ..Error::new(500, message) }
+    }
+
+    /// The node's memory budget is used up.
+    #[must_use]
+    pub fn busy() -> Error {
+        Error { cause: Cause::Server, ..Error::new(429, "The node has no memory for this request now; try again") }
+    }
+
+    pub(crate) fn unsupported(what: &str) -> Error {
+        Error::new(501, format!("Polder does not support {what}"))
+    }
+
+    pub(crate) fn method_not_allowed(method: &str, allow: String) -> Error {
+        let method: String = method.chars().take(QUOTED_CHARS_MAX).collect();
+        Error { allow: Some(allow), ..Error::new(405, format!("method {method} not allowed")) }
+    }
+}
+
+impl From<layer::Error> for Error {
+    fn from(error: layer::Error) -> Error {
+        match error {
+            layer::Error::OutcomeUnknown(_) => {
+                Error { cause: Cause::OutcomeUnknown, ..Error::unavailable(error.to_string()) }
+            }
+            _ if error.is_too_large() => Error::new(413, error.to_string()),
+            _ if error.is_denial() => Error::denied(format!("Permission denied: {error}")),
+            _ => Error::unavailable(error.to_string()),
+        }
+    }
+}
+
+impl From<registry::Error> for Error {
+    fn from(error: registry::Error) -> Error {
+        let status = match error {
+            registry::Error::Store(error) => return error.into(),
+            registry::Error::Invalid(_) => 400,
+            registry::Error::Denied(_) => 403,
+            registry::Error::NotFound(_) => 404,
+            registry::Error::Ambiguous(_) => 409,
+            registry::Error::TooLarge(_) => 413,
+            registry::Error::Refused(_) => 500,
+        };
+        Error::new(status, error.to_string().chars().take(MESSAGE_CHARS_MAX).collect::<String>())
+    }
+}

@@ -1,0 +1,93 @@
+//! The Consul port.
+//!
+//! ```text
+//!   connection ─▶ guard ─▶ route ─▶ caller ─┬─▶ write: body, resolve, audit, apply
+//!                                           ├─▶ read: audit, block, render or cache, caller again
+//!                                           └─▶ cluster
+//! ```
+//!
+//! Invariants: every endpoint but `/v1/status/leader` is admitted by its credentials before anything is read or created. Credentials are
+//! checked again after a body has arrived and after a wait. No token, session ID or value reaches a log, a trace or the audit log.
+//!
+//! Not here: the wire format (crate `consul`) and the registry's rules (crate `registry`).
+
+mod audit;
+mod cache;
+mod call;
+mod caller;
+mod cluster;
+mod observe;
+mod read;
+mod write;
+
+use crate::net::{Guard, Listener, Stream, until, wait_until_set};
+use crate::node::Node;
+use crate::registry::Registries;
+use cache::Cache;
+use caller::Client;
+use gateway::{Protocol, RequestScope};
+use hyper::server::conn::http1::Builder;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The size of a request's head, which may hold a long filter and a JWT.
+const HEAD_BYTES_MAX: usize = 64 << 10;
+/// How long the next request's head may take. Go's clients drop an idle connection after 90 s, so they never meet a closing one.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A client that reads nothing of its response for this long is disconnected, which frees the response's memory.
+const STALL_TIMEOUT_MS: u32 = 60_000;
+
+/// What all requests of the port share.
+struct Port {
+    node: Arc<Node>,
+    registries: Arc<Registries>,
+    guard: Guard,
+    cache: Cache,
+    /// The metrics of requests that reach no namespace.
+    requests: Option<RequestScope>,
+}
+
+/// Serves until `stop` is set, and then answers what is under way. Clients beyond the limit wait to be accepted.
+pub async fn serve(node: Arc<Node>, registries: Arc<Registries>, listener: Listener, stop: watch::Receiver<bool>) {
+    let port = Arc::new(Port {
+        guard: Guard::new(&node.config),
+        cache: Cache::new(node.memory.budget.limit()),
+        requests: node.gateway.requests.scope(Protocol::Consul, "", observe::COMMANDS),
+        registries,
+        node,
+    });
+    let limit = port.node.config.limits.max_consul_clients;
+    until(stop.clone(), listener.serve(limit, |stream| connection(stream, port.clone(), stop.clone()))).await;
+}
+
+async fn connection(stream: Stream, port: Arc<Port>, mut stop: watch::Receiver<bool>) {
+    // It fails only for a connection that has already ended.
+    let _ = rustix::net::sockopt::set_tcp_user_timeout(stream.socket(), STALL_TIMEOUT_MS);
+    let client = Client::new(&stream);
+    let (port, client) = (&*port, &client);
+    // Boxed, so that an idle connection holds no room for a request.
+    let service =
+        service_fn(|request| Box::pin(async move { Ok::<_, Infallible>(call::answer(port, client, request).await) }));
+    let mut builder = Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
+    // Shell scripts look for `X-Consul-Index` in this spelling.
+    builder.title_case_headers(true);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let ended = tokio::select! {
+        biased;
+        ended = connection.as_mut() => ended,
+        () = wait_until_set(&mut stop) => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(client = %client.address, %error, "a connection of the Consul port ended");
+    }
+}
