@@ -10,7 +10,7 @@ use futures_util::future::{Either, select};
 use layer::{Consistency, Error, Span};
 use parking_lot::{Mutex, RwLock};
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::time::Duration;
 
 /// A load starts this many revisions in the past and replays them, so that recent indexes equal those of the other nodes.
@@ -19,7 +19,9 @@ const REPLAYED_REVISIONS: i64 = 10_000;
 const EVENTS_WAIT: Duration = Duration::from_secs(2);
 /// The pause after a request that failed or found its replica behind.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How long a request waits for the view.
+/// The first pause of a request that waits for the leader. Each further one is twice as long, up to [`RETRY_PAUSE`].
+const LEADER_PAUSE_MIN: Duration = Duration::from_millis(1);
+/// How long a request waits for the view, or for the leader.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The view and those who wait for it.
@@ -32,6 +34,8 @@ pub(crate) struct Mirror {
     pub has_unseen: Signal,
     /// The namespace has lost revisions that the view has, as after a forced recovery.
     is_diverged: AtomicBool,
+    /// A revision that the leader is known to have applied.
+    confirmed: AtomicI64,
 }
 
 fn revision_of(events: &WatchResponse) -> i64 {
@@ -150,11 +154,32 @@ impl Registry {
             return self.reach(1).await;
         }
         let known = self.view().revision();
-        let revision = self.keyspace.revision(Consistency::Linearizable).await?;
-        if revision < known {
-            self.mirror.is_diverged.store(true, SeqCst);
-            return Err(Error::Unavailable("this node's copy of the registry is being reloaded".to_owned()));
+        self.reach(self.leader_revision(known).await?).await
+    }
+
+    /// Waits until every later linearizable read shows a revision of the view. A follower can apply a write before the leader does.
+    pub(crate) async fn confirm(&self, revision: i64) -> Result<(), Error> {
+        if revision > self.mirror.confirmed.load(SeqCst) {
+            self.leader_revision(revision).await?;
         }
-        self.reach(revision).await
+        Ok(())
+    }
+
+    /// The leader's revision, once it is at least `known`. A leader that stays behind has lost revisions.
+    async fn leader_revision(&self, known: i64) -> Result<i64, Error> {
+        let transport = self.keyspace.transport();
+        let (mut pause, mut waited) = (LEADER_PAUSE_MIN, Duration::ZERO);
+        while waited < CATCH_UP_TIMEOUT {
+            let revision = self.keyspace.revision(Consistency::Linearizable).await?;
+            if revision >= known {
+                self.mirror.confirmed.fetch_max(revision, SeqCst);
+                return Ok(revision);
+            }
+            transport.sleep(pause).await;
+            (pause, waited) = ((pause * 2).min(RETRY_PAUSE), waited + pause);
+        }
+        self.mirror.confirmed.store(0, SeqCst);
+        self.mirror.is_diverged.store(true, SeqCst);
+        Err(Error::Unavailable("this node's copy of the registry is being reloaded".to_owned()))
     }
 }

@@ -37,10 +37,16 @@ impl Registry {
         read: impl FnOnce(&View, i64) -> T,
     ) -> Result<Indexed<T>, Error> {
         self.sync(consistency).await?;
-        let view = self.view();
-        let (index, revision) = (view.index(topic), view.revision());
+        let (value, index, revision) = {
+            let view = self.view();
+            let index = view.index(topic);
+            (read(&view, index), index, view.revision())
+        };
         assert!((1..=revision).contains(&index), "an index is a past revision");
-        Ok(Indexed { value: read(&view, index), index, revision })
+        if consistency == Consistency::Linearizable {
+            self.confirm(index).await?;
+        }
+        Ok(Indexed { value, index, revision })
     }
 
     /// A blocking query: repeats `read` until its result differs from the one at index `after`, or `until` completes.

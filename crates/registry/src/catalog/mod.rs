@@ -8,6 +8,7 @@ use crate::error::require_write;
 use crate::keys::{self, CheckKey, InstanceKey};
 use crate::model::{Check, Health, Node, Service, Status};
 use crate::resolve::Origin;
+use crate::view::Topic;
 use crate::{ATTEMPTS_MAX, Error, Registry, validate};
 use layer::{Consistency, Permissions, Span};
 use plan::{Plan, Steps};
@@ -150,7 +151,12 @@ impl Registry {
                 return Ok(false);
             }
         }
-        Ok(steps.txn.is_empty() || self.keyspace.commit(steps.txn).await?.succeeded)
+        if steps.txn.is_empty() {
+            // The write that left nothing to do must be visible on every node before this one is acknowledged.
+            let changed = [Topic::Catalog, Topic::Checks].map(|topic| self.view().index(&topic));
+            return self.confirm(changed[0].max(changed[1])).await.map(|()| true);
+        }
+        Ok(self.keyspace.commit(steps.txn).await?.succeeded)
     }
 
     /// Registers an instance on the host that `origin` and its address give.

@@ -89,7 +89,8 @@ impl Registry {
     async fn read_keys(&self, request: RangeRequest, consistency: Consistency) -> Result<Page, Error> {
         let known = self.view().revision();
         let mut page = self.keyspace.scan(request.clone(), LIST_BYTES_MAX, consistency).await?;
-        if page.revision < known && consistency == Consistency::Eventual {
+        if page.revision < known {
+            self.confirm(known).await?;
             page = self.keyspace.scan(request, LIST_BYTES_MAX, Consistency::Linearizable).await?;
         }
         if page.rest.is_some() {
