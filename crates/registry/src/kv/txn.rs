@@ -1,5 +1,8 @@
 //! KV transactions: read what the operations name, evaluate them here, and commit if none of it has changed.
 
+#[cfg(test)]
+mod tests;
+
 use super::{Entry, KEY_BYTES_MAX, Record, VALUE_BYTES_MAX};
 use crate::{ATTEMPTS_MAX, Error, Registry, keys};
 use bytes::Bytes;
