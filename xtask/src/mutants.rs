@@ -54,6 +54,8 @@ struct Mutant {
     name: String,
     /// What it breaks, in words for the table.
     breaks: String,
+    /// The layer whose plans catch it, as for `polder sim --layer`. Without one, ordinary seeds do.
+    layer: Option<String>,
     edits: Vec<Edit>,
 }
 
@@ -121,7 +123,7 @@ pub fn run(options: &Options) -> Outcome {
     let tree = copy()?;
     let document = fs::read(root().join(DOCUMENT)).map_err(|e| format!("{DOCUMENT}: {e}"))?;
     let mut failed = Vec::new();
-    let mut most_seeds = 0;
+    let mut most_seeds: BTreeMap<Option<&str>, u64> = chosen.iter().map(|m| (m.layer.as_deref(), 1)).collect();
     for mutant in &chosen {
         let verdict = match hunt_mutant(mutant, &tree, options) {
             Ok(verdict) => verdict,
@@ -134,7 +136,7 @@ pub fn run(options: &Options) -> Outcome {
         };
         match &verdict {
             Verdict::Caught { seed, seeds, milliseconds, what } => {
-                most_seeds = most_seeds.max(*seeds);
+                most_seeds.entry(mutant.layer.as_deref()).and_modify(|most| *most = (*most).max(*seeds));
                 println!("{:<28} caught by seed {seed} after {milliseconds} ms: {what}", mutant.name);
             }
             Verdict::Survived { seeds } => {
@@ -148,13 +150,14 @@ pub fn run(options: &Options) -> Outcome {
         }
     }
     // The same seeds accuse nobody who is innocent.
-    let innocent = hunt(&tree, options.first, most_seeds.max(1))?;
-    if let Verdict::Caught { seed, what, .. } = &innocent {
-        // Then the new rows prove nothing.
-        fs::write(root().join(DOCUMENT), document).map_err(|e| format!("{DOCUMENT}: {e}"))?;
-        return Err(format!("seed {seed} fails without any mutation: {what}"));
+    for (layer, seeds) in &most_seeds {
+        if let Verdict::Caught { seed, what, .. } = hunt(&tree, options.first, *seeds, *layer)? {
+            // Then the new rows prove nothing.
+            fs::write(root().join(DOCUMENT), document).map_err(|e| format!("{DOCUMENT}: {e}"))?;
+            return Err(format!("seed {seed} of {} fails without any mutation: {what}", layer.unwrap_or("the core")));
+        }
     }
-    println!("the core itself passes all {most_seeds} seeds that were needed");
+    println!("the core itself passes all {} seeds that were needed", most_seeds.values().sum::<u64>());
     println!("{} passed, {} failed", chosen.len() - failed.len(), failed.len());
     if failed.is_empty() { Ok(()) } else { Err(format!("not caught: {}", failed.join(", "))) }
 }
@@ -194,7 +197,7 @@ fn hunt_mutant(mutant: &Mutant, tree: &Path, options: &Options) -> Outcome<Verdi
         originals.push((path.clone(), fs::read_to_string(&path).map_err(|e| e.to_string())?));
         fs::write(&path, changed).map_err(|e| e.to_string())?;
     }
-    let verdict = hunt(tree, options.first, options.seeds);
+    let verdict = hunt(tree, options.first, options.seeds, mutant.layer.as_deref());
     for (path, text) in originals.into_iter().rev() {
         fs::write(path, text).map_err(|e| e.to_string())?;
     }
@@ -202,7 +205,7 @@ fn hunt_mutant(mutant: &Mutant, tree: &Path, options: &Options) -> Outcome<Verdi
 }
 
 /// Builds what stands in the tree and lets the simulator loose on it.
-fn hunt(tree: &Path, first: u64, seeds: u64) -> Outcome<Verdict> {
+fn hunt(tree: &Path, first: u64, seeds: u64, layer: Option<&str>) -> Outcome<Verdict> {
     let target = root().join("target/mutants/build");
     let mut build = cargo("build --release --quiet --offline -p sim --example hunt");
     build.current_dir(tree).env("CARGO_TARGET_DIR", &target).env("CARGO_PROFILE_RELEASE_DEBUG", "0");
@@ -212,7 +215,7 @@ fn hunt(tree: &Path, first: u64, seeds: u64) -> Outcome<Verdict> {
     output(&mut build)?;
     let program = target.join("release/examples/hunt");
     let mut hunt = Command::new(&program);
-    hunt.args([first, seeds].map(|n| n.to_string())).stderr(Stdio::null());
+    hunt.args([first, seeds].map(|n| n.to_string())).args(layer).stderr(Stdio::null());
     let text = output(&mut hunt)?;
     parse(text.trim()).ok_or_else(|| format!("the hunt ended with {text:?}"))
 }
@@ -282,7 +285,7 @@ mod tests {
 
     #[test]
     fn rows_that_were_not_run_again_stay() {
-        let mutant = |name: &str| Mutant { name: name.to_owned(), breaks: "it".to_owned(), edits: Vec::new() };
+        let mutant = |name: &str| Mutant { name: name.into(), breaks: "it".into(), layer: None, edits: Vec::new() };
         let all = [mutant("a"), mutant("a-b"), mutant("c")];
         let table = "\n| `gone` | x |\n| `a-b` | older |\n| `c` | older |\n";
         let rows = BTreeMap::from([("a", row(&all[0], &Verdict::Survived { seeds: 3 })), ("c", "newer".into())]);

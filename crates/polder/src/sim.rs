@@ -42,6 +42,10 @@ pub fn run_sim(args: &SimArgs) -> ExitCode {
     batch(args.seeds.unwrap_or(u64::MAX - first), |at| first + at, args)
 }
 
+fn plan(seed: u64, args: &SimArgs) -> Plan {
+    args.layer.map_or_else(|| Plan::draw(seed), |layer| layer.plan(seed))
+}
+
 /// Runs seeds on as many threads as asked for, until they or the time are used up, or one fails.
 fn batch(count: u64, seed: impl Fn(u64) -> u64 + Sync, args: &SimArgs) -> ExitCode {
     let budget = args.seconds.unwrap_or(Duration::MAX);
@@ -54,9 +58,9 @@ fn batch(count: u64, seed: impl Fn(u64) -> u64 + Sync, args: &SimArgs) -> ExitCo
             if at >= count {
                 break;
             }
-            let outcome = run(&Plan::draw(seed(at)));
+            let outcome = run(&plan(seed(at), args));
             if args.twice {
-                let again = run(&Plan::draw(seed(at)));
+                let again = run(&plan(seed(at), args));
                 if (again.trace, again.answered) != (outcome.trace, outcome.answered) {
                     say!(args, "seed {}: two runs differ: {:016x} and {:016x}", seed(at), outcome.trace, again.trace);
                     differ.store(true, Relaxed);
@@ -89,7 +93,7 @@ fn batch(count: u64, seed: impl Fn(u64) -> u64 + Sync, args: &SimArgs) -> ExitCo
     });
     print_summary(&sum, began.elapsed(), args);
     if let Some((seed, _)) = sum.failures.first() {
-        tell(*seed, run(&Plan::draw(*seed)), args);
+        tell(*seed, run(&plan(*seed, args)), args);
         return ExitCode::from(EXIT_FAILED);
     }
     let too_many_undecided = if args.strict { sum.undecided > 0 } else { sum.leaves_too_much_undecided() };
@@ -103,8 +107,7 @@ fn batch(count: u64, seed: impl Fn(u64) -> u64 + Sync, args: &SimArgs) -> ExitCo
     if missing.is_empty() {
         return ExitCode::SUCCESS;
     }
-    let names: Vec<_> = missing.into_iter().map(sim::Kind::name).collect();
-    say!(args, "these never happened in the whole batch: {}", names.join(", "));
+    say!(args, "these never happened in the whole batch: {}", missing.join(", "));
     ExitCode::from(EXIT_FAILED)
 }
 
@@ -128,7 +131,7 @@ fn print_summary(sum: &Summary, wall: Duration, args: &SimArgs) {
 
 /// One history again.
 fn replay(seed: u64, args: &SimArgs) -> ExitCode {
-    let outcome = run(&Plan::draw(seed));
+    let outcome = run(&plan(seed, args));
     if args.json {
         print_json(&json!({
             "seed": seed,
@@ -162,11 +165,12 @@ fn replay(seed: u64, args: &SimArgs) -> ExitCode {
 /// The story of a failure, from the smallest plan that fails alike.
 fn tell(seed: u64, outcome: Outcome, args: &SimArgs) {
     let Some(failure) = &outcome.failure else { return };
+    let layer = args.layer.map(|layer| format!(" --layer {}", layer.name())).unwrap_or_default();
     say!(
         args,
-        "\nseed {seed}: {failure}\nreplay: polder sim --seed {seed}\nlooking for the smallest plan, up to {RUNS_MAX} runs"
+        "\nseed {seed}: {failure}\nreplay: polder sim{layer} --seed {seed}\nlooking for the smallest plan, up to {RUNS_MAX} runs"
     );
-    if let Some(shrunk) = shrink(Plan::draw(seed), outcome) {
+    if let Some(shrunk) = shrink(plan(seed, args), outcome) {
         say!(args, "after {} runs:\n{}", shrunk.runs, Story { plan: &shrunk.plan, outcome: &shrunk.outcome });
     }
 }

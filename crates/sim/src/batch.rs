@@ -1,6 +1,7 @@
 //! Sums over many seeds.
 
 use crate::fault::{Counts, Kind};
+use crate::layers::Cases;
 use crate::run::{Failure, Outcome};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,6 +27,8 @@ pub struct Summary {
     pub settled_max: Duration,
     /// Faults.
     pub counts: Counts,
+    /// The cases of a layer; empty in a batch of ordinary seeds.
+    pub cases: Cases,
     /// Snapshots installed.
     pub snapshots: u64,
     /// Replicas rebuilt.
@@ -49,6 +52,7 @@ impl Summary {
         self.simulated += outcome.simulated;
         self.settled_max = self.settled_max.max(outcome.settled);
         self.counts.merge(&outcome.counts);
+        self.add_cases(&outcome.cases);
         self.snapshots += outcome.snapshots;
         self.rebuilt += outcome.rebuilt;
         self.given_up += outcome.given_up;
@@ -67,6 +71,7 @@ impl Summary {
         self.simulated += other.simulated;
         self.settled_max = self.settled_max.max(other.settled_max);
         self.counts.merge(&other.counts);
+        self.add_cases(&other.cases);
         self.snapshots += other.snapshots;
         self.rebuilt += other.rebuilt;
         self.given_up += other.given_up;
@@ -77,16 +82,26 @@ impl Summary {
         self.failures.extend(other.failures);
     }
 
+    fn add_cases(&mut self, cases: &Cases) {
+        cases.iter().for_each(|(case, n)| *self.cases.entry(case).or_default() += n);
+    }
+
     /// Whether more seeds were left undecided than a sound batch has.
     #[must_use]
     pub fn leaves_too_much_undecided(&self) -> bool {
         self.undecided > self.seeds.div_ceil(SEEDS_PER_UNDECIDED)
     }
 
-    /// Kinds of fault that should have happened in so many seeds and did not.
+    /// The names of what should have happened in so many seeds and did not: kinds of fault, or the cases of a layer.
     #[must_use]
-    pub fn missing(&self) -> Vec<Kind> {
-        if self.seeds < SEEDS_FOR_ALL_KINDS { Vec::new() } else { self.counts.silent() }
+    pub fn missing(&self) -> Vec<&'static str> {
+        if self.seeds < SEEDS_FOR_ALL_KINDS {
+            Vec::new()
+        } else if self.cases.is_empty() {
+            self.counts.silent().into_iter().map(Kind::name).collect()
+        } else {
+            self.cases.iter().filter(|(_, n)| **n == 0).map(|(case, _)| *case).collect()
+        }
     }
 }
 
@@ -103,7 +118,10 @@ impl fmt::Display for Summary {
         for (name, n) in &self.requests {
             writeln!(f, "  requests of {name:<20}{n:>12}")?;
         }
-        for kind in Kind::ALL {
+        for (case, n) in &self.cases {
+            writeln!(f, "  {case:<32}{n:>12}")?;
+        }
+        for kind in Kind::ALL.into_iter().filter(|kind| self.cases.is_empty() || self.counts.of(*kind) > 0) {
             writeln!(f, "  {:<32}{:>12}", kind.name(), self.counts.of(kind))?;
         }
         writeln!(f, "  {:<32}{:>12}", "(snapshots installed)", self.snapshots)?;

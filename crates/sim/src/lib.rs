@@ -10,6 +10,8 @@
 //!                                                     └── clients ─▶ workload::Workload ─▶ check ─▶ Failure ─▶ Story
 //! ```
 //!
+//! The plans of a [`Layer`] run its own code on every node, in place of the workloads.
+//!
 //! Invariants: no clock, no thread, no randomness but the seed's; the same plan gives the same trace hash. Faults are done by the
 //! simulated environment; the machines have no hook for them.
 //!
@@ -21,6 +23,7 @@ mod atlas;
 mod batch;
 mod fault;
 mod invariants;
+mod layers;
 mod network;
 mod node;
 mod plan;
@@ -33,6 +36,7 @@ mod world;
 
 pub use batch::{SEEDS_FOR_ALL_KINDS, Summary};
 pub use fault::{Counts, Fault, Kind};
+pub use layers::{Cases, Layer};
 pub use plan::{Load, LoadKind, Plan, Rates, Shape};
 pub use regressions::{Regression, parse_seed, regressions};
 pub use run::{Failure, Outcome, run, run_seed};

@@ -2,6 +2,7 @@
 //! that shrinking can leave something out and everything else stays as it was.
 
 use crate::fault::{Fault, Kind};
+use crate::layers::Layer;
 use crate::upkeep::{REPLICAS, Upkeep};
 use cluster::SHARDS_DEFAULT;
 use std::fmt;
@@ -57,6 +58,8 @@ pub struct Plan {
     pub workloads: Vec<Load>,
     /// What operators do meanwhile, if they do anything.
     pub upkeep: Upkeep,
+    /// The layer that runs on every node. Only [`Layer::plan`] sets it.
+    pub layer: Option<Layer>,
 }
 
 /// One workload of a plan.
@@ -170,7 +173,7 @@ impl Plan {
         shape.check = rng.one_in(2);
         let upkeep = Upkeep::draw(seed, shape.nodes, faulty);
         faults.extend(upkeep.troubles(seed, faulty));
-        let mut plan = Plan { seed, shape, rates, faults, faulty, patience, workloads, upkeep };
+        let mut plan = Plan { seed, shape, rates, faults, faulty, patience, workloads, upkeep, layer: None };
         plan.draw_placement(&mut rng.fork());
         plan.draw_weak_reads(&mut Rng::new(seed ^ WEAK_READS_STREAM));
         plan.draw_namespaces(&mut Rng::new(seed ^ NAMESPACES_STREAM));

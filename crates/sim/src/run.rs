@@ -1,6 +1,7 @@
 //! Runs one plan: a faulty phase in which only safety counts, then a healed one that must answer everybody.
 
 use crate::fault::Counts;
+use crate::layers::Cases;
 use crate::plan::Plan;
 use crate::world::{Group, Note, World};
 use std::any::Any;
@@ -75,6 +76,8 @@ pub struct Outcome {
     pub settled: Duration,
     /// What was injected.
     pub counts: Counts,
+    /// The cases of the plan's layer.
+    pub cases: Cases,
     /// Snapshots installed.
     pub snapshots: u64,
     /// Replicas rebuilt.
@@ -120,6 +123,7 @@ pub fn run(plan: &Plan) -> Outcome {
         simulated: world.elapsed(),
         settled: world.settled.saturating_sub(plan.faulty),
         counts: world.counts(),
+        cases: world.cases(),
         snapshots: world.transfers.0,
         rebuilt: world.transfers.1,
         given_up: world.given_up(),

@@ -89,6 +89,8 @@ pub const PARTS: &[Part] = &[
     gate("secure-setup", Py("secure_setup"), &[Redis, Etcd, Curl, Binary], "init, cert, profiles, joining, doctor and dev --secure"),
     gate("container", Py("container"), &[Binary], "polder container and polder health without Docker; settings from the environment"),
     gate("checks", Py("checks"), &[OtlpMessages, OpenSsl, Binary], "every kind of health check, hostile targets, the guard, takeover"),
+    gate("consul", Py("consul_api"), &[Binary], "Consul's HTTP API: any node, blocking queries, roles, audit, bad input"),
+    gate("consul-reference", Py("consul_reference"), &[Consul, Binary], "the same requests and consul commands to Polder and to Consul"),
     gate("dns", Py("dns"), &[Dig, Binary], "DNS with dig: health, sizes, malformed packets, answers without a majority"),
     gate("dns-reference", Py("dns_reference"), &[Dig, Consul, Binary], "the same DNS questions to Polder and to Consul"),
     gate("discovery-ports", Py("discovery_ports"), &[Binary], "the Consul and DNS ports of dev, init and join; ports that are taken"),

@@ -5,6 +5,7 @@ mod audit;
 mod backups;
 mod clients;
 mod connection;
+mod coordination;
 mod disks;
 mod etcd_session;
 mod identity;
@@ -73,6 +74,8 @@ pub enum Waiter {
     Cut(u64),
     /// The watchers of this node.
     Watching(Ask),
+    /// A layer's task, by the number of its request.
+    Layer(u64),
 }
 
 /// What a node asks of the world.
@@ -120,6 +123,8 @@ pub enum NodeEffect {
     RestorerAnswered(u64, Result<Reply, Fault>),
     /// The answer to the auditor's request with this number.
     Audited(u64, Result<Reply, Fault>),
+    /// The answer to a layer's request with this number.
+    LayerAnswered(u64, Result<Reply, Fault>),
 }
 
 impl NodeEffect {
@@ -388,7 +393,7 @@ impl SimNode {
         let index = match to {
             Waiter::Cut(_) => 0,
             Waiter::Client { shard, .. } | Waiter::Peer { shard, .. } => self.table().reply_index(shard),
-            Waiter::Restorer(_) => 0,
+            Waiter::Restorer(_) | Waiter::Layer(_) => 0,
             Waiter::Operator(_) | Waiter::Auditor(_) | Waiter::AuditBatch(_) | Waiter::Watching(_) => 0,
         };
         self.answer_at(to, outcome, index, out);
@@ -422,6 +427,7 @@ impl SimNode {
                 out.push(NodeEffect::send(node, PeerMessage::ForwardReply { id, outcome }));
             }
             Waiter::Restorer(number) => out.push(NodeEffect::RestorerAnswered(number, outcome)),
+            Waiter::Layer(number) => out.push(NodeEffect::LayerAnswered(number, outcome)),
             Waiter::Operator(number) => out.push(NodeEffect::Ordered(number, outcome)),
             Waiter::Auditor(number) => out.push(NodeEffect::Audited(number, outcome)),
             Waiter::AuditBatch(number) => self.audit_batch_answered(number, &outcome),

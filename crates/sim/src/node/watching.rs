@@ -7,10 +7,7 @@ use cluster::Freshness;
 use command::{Coordinate, Fault, Reply};
 use etcd::etcdserverpb::watch_request::RequestUnion;
 use etcd::etcdserverpb::{ResponseHeader, StatusResponse, WatchProgressRequest, WatchRequest, WatchResponse};
-use gateway::etcd::{self as route, Route};
-use gateway::{Context, RequestPath};
 use node::watch::{Hub, Next, StreamId};
-use node::{StateInput, Task};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -231,21 +228,8 @@ impl SimNode {
             Ask::Tail => events(self.watching.hub.as_ref().map_or(0, Hub::revision), TAIL_WAIT_MS),
             Ask::History { after, .. } => events(after, 0),
         };
-        let (to, table) = (Waiter::Watching(ask), self.table());
-        let Some(shard) = keyspace(&table) else { return self.answer(to, Err(Fault::NoLeader), out) };
         // These reads do not look at the wall clock.
-        let cx = Context { gateway: &self.gateway, table: &table, now, wall: WallMs(0) };
-        match route::route(shard.id, work, Freshness::Any, cx) {
-            Err(fault) => self.answer(to, Err(fault), out),
-            Ok(Route::Done(reply, _)) => self.answer(to, Ok(reply), out),
-            Ok(Route::Long(read)) => self.answer(to, read.run(&|| true), out),
-            Ok(Route::Send(RequestPath::Local(worker), request)) => {
-                self.state_input(worker, StateInput::Tasks(vec![Task::new(request, now, to)]), out)
-            }
-            Ok(Route::Send(RequestPath::Dispatched, request)) => {
-                self.dispatch(out, |d, o| d.submit(Task::new(request, now, to), now, o))
-            }
-        }
+        self.coordinate(Waiter::Watching(ask), work, Freshness::Any, now, WallMs(0), out);
     }
 }
 

@@ -161,6 +161,7 @@ impl SimNode {
                     | Waiter::AuditBatch(_)
                     | Waiter::Restorer(_)
                     | Waiter::Cut(_)
+                    | Waiter::Layer(_)
                     | Waiter::Watching(_) => {
                         self.dispatch(out, |d, o| d.bounced(task, now, o));
                     }

@@ -2,6 +2,7 @@
 //! would: it follows MOVED, waits a little after a refusal, and connects elsewhere when a connection breaks.
 
 use super::{Event, World};
+use crate::layers::Phase;
 use crate::plan::{Load, LoadKind, Plan};
 use bytes::Bytes;
 use command::{Command, Fault, Reply};
@@ -156,6 +157,12 @@ impl World {
         self.clients.ended
     }
 
+    /// Counts an operation that no client of a workload made.
+    pub(super) fn count_operation(&mut self, is_answered: bool) {
+        let (answered, unknown) = &mut self.clients.ended;
+        *(if is_answered { answered } else { unknown }) += 1;
+    }
+
     /// How often each cluster error was a reply.
     pub fn fault_replies(&self) -> BTreeMap<String, u64> {
         self.clients.faults.clone()
@@ -164,10 +171,12 @@ impl World {
     /// Clients begin no more operations.
     pub fn stop_clients(&mut self) {
         self.clients.stopping = true;
+        self.enter_layer_phase(Phase::Stopped);
     }
 
     /// Each group sends its concluding requests.
     pub fn conclude(&mut self) {
+        self.conclude_layer();
         for group in 0..self.clients.groups.len() {
             let requests = self.clients.groups[group].workload.conclusion();
             self.clients.groups[group].concluding = requests.into_iter().flat_map(split).collect();
@@ -179,7 +188,7 @@ impl World {
 
     /// Operations that are open, and concluding requests not answered.
     pub fn busy(&self) -> usize {
-        self.clients.busy()
+        self.clients.busy() + self.layer_clients()
     }
 
     pub(super) fn client(&mut self, number: u64) {

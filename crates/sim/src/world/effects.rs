@@ -204,6 +204,7 @@ impl World {
             // Every fault of a disk is one that checksums find: no data changes in silence.
             NodeEffect::Differ(shard, how) => self.break_rule(format!("{id} compared replicas of {shard}: {how}")),
             NodeEffect::Audited(number, answer) => self.audit_answered(number, answer),
+            NodeEffect::LayerAnswered(number, answer) => self.layer_answered(id, life, number, answer),
             NodeEffect::Ordered(number, outcome) => self.ordered(number, outcome),
             NodeEffect::RestorerAnswered(number, answer) => self.restore_answered(number, answer),
             NodeEffect::SnapshotInstalled(shard) => {
@@ -344,6 +345,7 @@ impl World {
         self.note(format!("{id} starts"));
         self.mix(id.0 << 32 | life);
         self.after(TICK, Event::Tick(id, life, 0));
+        self.start_layer(id, life);
         for peer in self.living() {
             self.relink(id, peer);
         }

@@ -5,6 +5,7 @@ use super::slot::{Doom, Slot, Stuck};
 use super::{Event, World, told};
 use crate::atlas::{NodeView, may_destroy};
 use crate::fault::{Fault, Kind};
+use crate::layers::Phase;
 use crate::node::Disks;
 use crate::plan::CLOCK_STEP_MS_MAX;
 use std::time::Duration;
@@ -328,5 +329,6 @@ impl World {
         }
         self.agenda.cancel(|event| matches!(event, Event::Roll(..)));
         self.forget_answers();
+        self.enter_layer_phase(Phase::Healed);
     }
 }

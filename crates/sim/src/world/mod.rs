@@ -7,6 +7,7 @@ mod clients;
 mod effects;
 mod faults;
 mod gateway_node;
+mod layers;
 mod membership;
 mod operators;
 mod reshape;
@@ -85,6 +86,8 @@ enum Event {
     Archive,
     /// A backup goes on in a life of a process.
     Backup(NodeId, u64, archivist::BackupStep),
+    /// A layer's tasks go on in a life of a process.
+    Layer(NodeId, u64, Box<layers::LayerStep>),
     /// A pause ends.
     Resume(NodeId),
     /// A fault of the plan begins.
@@ -135,6 +138,7 @@ pub struct World {
     invariants: Invariants,
     restorer: Option<restorer::Restorer>,
     archivist: Option<archivist::Archivist>,
+    layers: Option<layers::Layers>,
     /// The first rule that was broken.
     pub broken: Option<Broken>,
     counts: Counts,
@@ -180,6 +184,7 @@ impl World {
             restorer: None,
             latest: Arc::new(map.clone()),
             archivist: backup.map(|chore| archivist::Archivist::new(chore.dice)),
+            layers: layers::Layers::new(&plan),
             founded: Arc::new(map),
             now: BEGIN,
             agenda: Agenda::default(),
@@ -340,6 +345,7 @@ impl World {
             Event::Restore => self.restore(),
             Event::Archive => self.archive(),
             Event::Backup(id, life, step) => self.backup_step(id, life, step),
+            Event::Layer(id, life, step) => self.layer_step(id, life, *step),
             Event::Fault(number) => self.fault(number),
             Event::Silence(number) => self.silence(number),
             Event::End(number) => self.end_fault(number),
@@ -459,6 +465,7 @@ impl Event {
             | Event::Tick(id, ..)
             | Event::Wake(id, ..)
             | Event::Backup(id, ..)
+            | Event::Layer(id, ..)
             | Event::Commands { node: id, .. }
             | Event::Disconnect(id, _)
             | Event::Link(id, ..) => Some(*id),

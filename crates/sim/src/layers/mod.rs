@@ -1,0 +1,132 @@
+//! The layers' own code in a simulated cluster: sessions, the service registry and idempotency keys.
+//!
+//! ```text
+//!   a scenario's clients ─▶ the layer ─▶ Keyspace ─▶ Host ─▶ gateway::etcd::route ─▶ the cluster
+//!          └▶ checker        └──────── tasks of one process, on its Executor ────────┘
+//! ```
+//!
+//! As in the server, a layer runs inside each node: it reads that node's clocks, pauses with it and dies with it. A scenario's
+//! checker outlives the processes, and judges each answer when it arrives.
+//!
+//! Invariant: a checker assumes that an operation which failed with an unknown outcome, was cancelled, or died with its process
+//! may take effect at any later time.
+
+mod executor;
+mod host;
+mod idempotency;
+mod registry;
+mod sessions;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use executor::Executor;
+pub(crate) use host::{Answer, Clocks, Effect, Host, Phase};
+
+use crate::fault::{Fault, Kind};
+use crate::plan::Plan;
+use crate::upkeep::Work;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+use std::time::Duration;
+use stdx::{NodeId, Rng};
+
+/// Separates the random stream of a layer's plans from those of ordinary seeds.
+const STREAM: u64 = 0x006c_6179_6572;
+/// Cluster sizes: some nodes must be able to lag, and with more than three, some have no replica.
+const NODES: RangeInclusive<u64> = 3..=5;
+/// Each plan gets this many more faults that leave a replica behind.
+const LAG_FAULTS: usize = 3;
+const LAG_KINDS: [Kind; 3] = [Kind::Partition, Kind::StuckState, Kind::Pause];
+
+/// How often each case that a checker depends on has occurred.
+pub type Cases = BTreeMap<&'static str, u64>;
+
+/// A feature that is built on a coordination namespace.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Layer {
+    /// User sessions.
+    Sessions,
+    /// The service registry, with its KV store, locks and health checks.
+    Registry,
+    /// Idempotency keys.
+    Idempotency,
+}
+
+/// A layer's clients and their checker.
+pub(crate) trait Scenario {
+    /// The cases that it counts.
+    fn cases(&self) -> Vec<&'static str>;
+
+    /// Spawns the tasks of a process that has started.
+    fn start(&self, host: &Host, executor: &mut Executor);
+
+    /// Spawns the final checks. The cluster is healed, and all clients have finished.
+    fn conclude(&self, host: &Host, executor: &mut Executor);
+}
+
+impl Layer {
+    /// All of them.
+    pub const ALL: [Layer; 3] = [Layer::Sessions, Layer::Registry, Layer::Idempotency];
+
+    /// Its name in reports and on the command line.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Layer::Sessions => "sessions",
+            Layer::Registry => "registry",
+            Layer::Idempotency => "idempotency",
+        }
+    }
+
+    /// The plan of a seed: an ordinary cluster and its faults, with this layer in place of the workloads.
+    #[must_use]
+    pub fn plan(self, seed: u64) -> Plan {
+        let mut rng = Rng::new(seed ^ STREAM);
+        let mut plan = Plan::draw(rng.next_u64());
+        while !NODES.contains(&plan.shape.nodes) {
+            plan = Plan::draw(rng.next_u64());
+        }
+        plan.layer = Some(self);
+        plan.workloads.clear();
+        // Layers use no sharded namespace, need the current cluster version, and read pages that exceed the small frames.
+        (plan.shape.shards, plan.shape.frame_bytes_max, plan.shape.merge_cold) = (1, 0, false);
+        plan.faults.retain(|fault| !matches!(fault.kind, Kind::Split | Kind::Merge | Kind::Namespace));
+        plan.upkeep.chores.retain(|chore| matches!(chore.work, Work::Join(_) | Work::Leave(_) | Work::Gateway));
+        plan.upkeep.fit(plan.shape.nodes);
+        for _ in 0..LAG_FAULTS {
+            plan.faults.push(lag_fault(&plan, &mut rng));
+        }
+        plan.faults.sort_by_key(|fault| fault.at);
+        plan
+    }
+
+    pub(crate) fn scenario(self, plan: &Plan, rng: &mut Rng) -> Box<dyn Scenario> {
+        match self {
+            Layer::Sessions => Box::new(sessions::SessionsScenario::new(plan, rng)),
+            Layer::Registry => Box::new(registry::RegistryScenario::new(plan, rng)),
+            Layer::Idempotency => Box::new(idempotency::IdempotencyScenario::default()),
+        }
+    }
+}
+
+fn lag_fault(plan: &Plan, rng: &mut Rng) -> Fault {
+    let (nodes, node) = (plan.shape.nodes, 1 + rng.below(plan.shape.nodes));
+    Fault {
+        at: Duration::from_millis(rng.range(2_000, plan.faulty.as_millis() as u64)),
+        kind: LAG_KINDS[rng.below(LAG_KINDS.len() as u64) as usize],
+        node: NodeId(node),
+        peer: NodeId(1 + node % nodes),
+        lasts: Duration::from_millis(rng.range(200, 3_000)),
+        dice: rng.next_u64(),
+    }
+}
+
+impl FromStr for Layer {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Layer, String> {
+        let found = Layer::ALL.into_iter().find(|layer| layer.name() == name);
+        found.ok_or_else(|| format!("the layers are {}", Layer::ALL.map(Layer::name).join(", ")))
+    }
+}

@@ -1,0 +1,37 @@
+//! Each layer under the faults of a few fixed seeds, in which every case of its checker must occur.
+
+use super::Layer;
+use crate::{Summary, run};
+use std::ops::RangeInclusive;
+
+const SEEDS: RangeInclusive<u64> = 1..=6;
+
+fn check(layer: Layer) {
+    let mut summary = Summary::default();
+    SEEDS.for_each(|seed| summary.add(seed, &run(&layer.plan(seed))));
+    assert_eq!(summary.failures, []);
+    assert!(!summary.cases.is_empty() && summary.cases.values().all(|count| *count > 0), "{summary}");
+}
+
+#[test]
+fn revoked_sessions_stay_revoked_and_live_ones_survive() {
+    check(Layer::Sessions);
+}
+
+#[test]
+fn the_registry_keeps_its_promises() {
+    check(Layer::Registry);
+}
+
+#[test]
+fn the_work_of_an_idempotency_key_runs_at_most_once() {
+    check(Layer::Idempotency);
+}
+
+#[test]
+fn a_seed_has_one_history() {
+    for layer in Layer::ALL {
+        let [first, second] = [(); 2].map(|()| run(&layer.plan(*SEEDS.start())));
+        assert_eq!((first.trace, first.cases), (second.trace, second.cases), "{}", layer.name());
+    }
+}
