@@ -232,7 +232,7 @@ def command_line(report, console):
         "multi": "OK",
         "incr n": "QUEUED",
         "exec": "1) (integer) 1",
-        "blpop l 0": "(error) over HTTP, blocking commands need timeouts above 0",
+        "blpop l 0": "(error) Over HTTP, blocking commands need timeouts above 0",
         'get "open': "(error) A quote is not closed",
     }
     for line in lines:
