@@ -108,7 +108,9 @@ class Side:
             check=False,
             timeout=proc.DEADLINE_SECONDS,
         )
-        return done.returncode, re.sub(r"(?m)^(polder(?!-).*|.*(Create|Modify)Index.*)\n", "", done.stdout + done.stderr)
+        return done.returncode, re.sub(
+            r"(?m)^(polder(?!-).*|.*(Create|Modify)Index.*)\n", "", done.stdout + done.stderr
+        )
 
 
 def first_difference(ours: Any, theirs: Any, at: str = "") -> str:

@@ -142,9 +142,14 @@ fn keep_files_free(config: &mut Config, open_max: u64) {
     }
     let http = (config.limits.max_http_clients as u64).min((room - clients) / HTTP_PART);
     config.limits.max_http_clients = http as usize;
+    // The Consul port leaves the etcd port half of the rest, or all that it wants.
+    let rest = room - clients - http;
+    let consul = config.listen.consul.map_or(0, |_| config.limits.max_consul_clients as u64);
+    let consul = consul.min(rest - wanted.min(rest / 2));
+    config.limits.max_consul_clients = consul as usize;
     // Those of the etcd port wait for their turn, and are not refused.
     (config.limits.max_clients, config.limits.max_etcd_clients) =
-        (clients as usize, wanted.min(room - clients - http) as usize);
+        (clients as usize, wanted.min(rest - consul) as usize);
 }
 
 #[cfg(test)]

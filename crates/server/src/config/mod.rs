@@ -253,6 +253,8 @@ pub struct Limits {
     pub max_clients: usize,
     /// Connections to the etcd port: as many, unless the process may not open a file for each.
     pub max_etcd_clients: usize,
+    /// Connections to the Consul port: five times as many, since each blocking query holds one, and as far as files allow.
+    pub max_consul_clients: usize,
     /// Connections to the HTTP port besides its reserve: as many up to 4,096, unless the process may not open a file for each.
     pub max_http_clients: usize,
     /// Bytes of replies a client may leave unread; then it is disconnected.

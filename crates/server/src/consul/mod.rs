@@ -41,6 +41,7 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A client that reads nothing of its response for this long is disconnected, which frees the response's memory.
+#[cfg(target_os = "linux")]
 const STALL_TIMEOUT_MS: u32 = 60_000;
 
 /// What all requests of the port share.
@@ -68,6 +69,7 @@ pub async fn serve(node: Arc<Node>, registries: Arc<Registries>, listener: Liste
 
 async fn connection(stream: Stream, port: Arc<Port>, mut stop: watch::Receiver<bool>) {
     // It fails only for a connection that has already ended.
+    #[cfg(target_os = "linux")]
     let _ = rustix::net::sockopt::set_tcp_user_timeout(stream.socket(), STALL_TIMEOUT_MS);
     let client = Client::new(&stream);
     let (port, client) = (&*port, &client);

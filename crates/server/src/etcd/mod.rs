@@ -53,6 +53,7 @@ mod watch;
 mod websocket;
 
 pub use call::Api;
+pub use codec::counted;
 pub use http_caller::HttpCaller;
 
 use crate::net::Listener;
