@@ -133,7 +133,11 @@ impl Plan<'_> {
     /// The same for the agent API, where a check that exists keeps its status.
     pub fn register_check(&mut self, node: &str, check: &Check) -> Result<(), Error> {
         let known = self.view.find_check(node, &check.id).filter(|known| known.service_id == check.service_id);
-        let kept = known.and_then(|key| self.view.check(&key)?.check.health.clone());
+        let kept = known.and_then(|key| self.view.check(&key)).map(|known| {
+            // The output of another probe is dropped, so that the first result of this one is written.
+            let output = if known.check.probe == check.probe { known.check.output() } else { "" };
+            Health::new(known.check.status(), output)
+        });
         let health = kept.or_else(|| check.health.clone()).unwrap_or_else(|| Health::new(Status::Critical, ""));
         self.put_check(node, &Check { health: Some(health), ..check.clone() })
     }
