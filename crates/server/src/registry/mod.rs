@@ -38,6 +38,7 @@ pub struct Hosted {
     pub consul_requests: Option<RequestScope>,
     /// The same for the DNS port.
     pub dns_requests: Option<RequestScope>,
+    pub dns_cache: dns::Cache,
     /// Set when the namespace is gone or the node drains. Blocking queries must then return.
     closed: watch::Sender<bool>,
     /// When the namespace last had a leader, as [`Mono`].
@@ -149,6 +150,7 @@ impl Registries {
             namespace,
             consul_requests: scope(Protocol::Consul),
             dns_requests: scope(Protocol::Dns),
+            dns_cache: dns::Cache::default(),
             closed: watch::Sender::new(self.node.draining()),
             last_contact: AtomicU64::new(clock::now().0),
         });
