@@ -57,7 +57,7 @@ impl Origin {
     }
 
     /// Points a remote caller's probe of `localhost` at `host`. Members would otherwise probe themselves.
-    pub(crate) fn redirect(&self, probe: &mut Probe, host: &str) {
+    pub fn redirect(&self, probe: &mut Probe, host: &str) {
         if is_loopback(&self.host) {
             return;
         }

@@ -6,7 +6,7 @@
 use super::{CheckEntry, Instance, NodeEntry, SessionEntry, Stored, Topic, View, index_name};
 use crate::indexes::Indexes;
 use crate::keys::{CheckKey, InstanceKey, Key};
-use crate::model::{Assignment, Check, LockSession, Node, Service};
+use crate::model::{Assignment, Check, Health, LockSession, Node, Service, Status};
 use layer::KeyValue;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +42,22 @@ impl View {
             view.apply(&entry.key, Some(entry), revision, &mut Changes::default());
         }
         View { revision, changed: Indexes::starting_at(revision), deleted: Indexes::starting_at(revision), ..view }
+    }
+
+    /// A view without a namespace behind it. Each instance has one check with the given status.
+    pub fn of_instances(revision: i64, instances: impl IntoIterator<Item = (Node, Service, Status)>) -> View {
+        let mut records = BTreeMap::new();
+        for (node, service, status) in instances {
+            let key = InstanceKey { node: node.name.clone(), id: service.id.clone() };
+            let health = Some(Health::new(status, ""));
+            let check = Check { id: key.id.clone(), service_id: key.id.clone(), health, ..Check::default() };
+            records.insert(crate::keys::node(&node.name), node.encode_to_vec());
+            records.insert(key.path(), service.encode_to_vec());
+            records.insert(key.check(&check.id).path(), check.encode_to_vec());
+        }
+        let entry =
+            |(key, value): (String, Vec<u8>)| KeyValue { key: key.into(), value: value.into(), ..KeyValue::default() };
+        View::load(revision, &records.into_iter().map(entry).collect::<Vec<_>>())
     }
 
     /// Notes that all events up to a revision are applied.
@@ -140,7 +156,8 @@ impl Edit<'_> {
         for service in self.services_on(name) {
             self.touch([Topic::service(&service), Topic::health(&service)]);
         }
-        self.touch([Topic::Nodes, Topic::Catalog, Topic::Node(name.to_owned())]);
+        // Checks can be selected by their node's metadata.
+        self.touch([Topic::Nodes, Topic::Catalog, Topic::Checks, Topic::Node(name.to_owned())]);
     }
 
     fn instance(&mut self, key: &InstanceKey, service: Option<Stored<Service>>) {
