@@ -338,6 +338,9 @@ def body(results: Report) -> None:
         ca = openssl.self_signed(folder, "ca", "ca")
         targets = start_targets(stack, folder, ca)
         settings = {"registry.checks.deny": DENIED, "registry.checks.ca": ca[0]}
+        # The nodes have a certificate that the targets would accept.
+        cert, key = openssl.issue(folder, "node", "node", ca, openssl.NODE)
+        settings |= {"tls.cert": cert, "tls.key": key, "tls.ca": ca[0], "tls.clients": "allow", "tls.peers": "off"}
         system = stack.enter_context(Nodes(settings, discovery=True).start())
         for index in range(3):
             client = Checks(system, index).client

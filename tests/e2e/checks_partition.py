@@ -255,6 +255,23 @@ def silent_name_server(results: Report, system: Nodes, web: Target, _: Path) -> 
         checks.remove(*names)
 
 
+def single_node(results: Report, web: Target) -> None:
+    """A node that listens on every address refuses its port on each, unless `allow` names it. It decides alone."""
+    system = Nodes({"protected_mode": "false"}, nodes=1, discovery=True)
+    port = system.nodes[0].http
+    system.settings |= {"listen.http": f"0.0.0.0:{port}", "registry.checks.allow": f"127.0.0.0/24,127.0.0.6:{port}"}
+    with system.start(), Target("127.0.1.1") as outside:
+        checks = Checks(system)
+        for target, cause in ((f"127.0.0.5:{port}", "own ports"), (outside.address, "not in registry.checks")):
+            check = {"TCP": target, "Interval": "1s"}
+            answer = checks.client.request("PUT", "agent/service/register", {"Name": "no", "Check": check})
+            results.check(f"{target} is refused", answer.status == 400 and cause in answer.text, answer.text)
+        checks.add("own", TCP=f"127.0.0.6:{port}")
+        results.becomes("an exact entry allows a node's port", lambda: checks.status("own"), "passing")
+        checks.add("failing", HTTP=f"{web.url}/status/500", Status="passing")
+        results.becomes("a single node marks a failure", lambda: checks.status("failing"), "critical")
+
+
 def body(results: Report) -> None:
     """All cases, in the namespaces."""
     namespace.prepare()
@@ -266,6 +283,7 @@ def body(results: Report) -> None:
             (folder / name).write_text(text)
             subprocess.run(["mount", "--bind", folder / name, f"/etc/{name}"], check=True)
         web = stack.enter_context(Target(TARGET_HOST))
+        results.run("single_node", single_node, results, web)
         system = stack.enter_context(Nodes({"registry.checks.deny": DENIED_HOST}, discovery=True).start())
         proc.wait_for("all nodes in the registry", lambda: len(Checks(system).client.passing("consul")) == len(NODES))
         results.run("partitions", partitions, results, system, web)
