@@ -105,7 +105,13 @@ class Nodes(DevCluster):
 
     @staticmethod
     def _endpoints(node):
-        ports = {"redis": node.redis, "redis_cluster": node.cluster, "peer": node.peer, "http": node.http, "etcd": node.etcd}
+        ports = {
+            "redis": node.redis,
+            "redis_cluster": node.cluster,
+            "peer": node.peer,
+            "http": node.http,
+            "etcd": node.etcd,
+        }
         return [f'{name} = "{node.host}:{port}"' for name, port in ports.items()]
 
     def stop_node(self, index):

@@ -239,7 +239,8 @@ mod tests {
     fn node(name: &str, executable: &str) -> Node {
         let dir = std::env::temp_dir().join(format!("polder-child-{}-{name}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
-        let plan = NodePlan { id: 1, redis: 1, redis_cluster: 2, peer: 3, http: 4, etcd: 5, consul: None, dns: None, dir };
+        let plan =
+            NodePlan { id: 1, redis: 1, redis_cluster: 2, peer: 3, http: 4, etcd: 5, consul: None, dns: None, dir };
         Node::new(plan, executable.into())
     }
 
