@@ -19,14 +19,17 @@ mod admin;
 mod bootstrap;
 mod clock;
 pub mod config;
+mod consul;
 
 mod datadir;
+mod dns;
 
 mod error;
 mod etcd;
 
 mod inbox;
 mod keys;
+mod layers;
 mod link;
 mod logging;
 mod login;
@@ -35,7 +38,9 @@ mod mailbox;
 mod net;
 mod node;
 mod peer;
+mod probe;
 mod redundancy;
+mod registry;
 mod resp;
 mod server;
 mod trace;

@@ -211,6 +211,8 @@ pub(super) fn serve(runtime: Runtime, node: Arc<Node>, store: Store, hello: Hell
         redis_cluster = %node.config.listen.redis_cluster,
         http = %node.config.listen.http,
         etcd = %node.config.listen.etcd,
+        consul = node.config.listen.consul.map(tracing::field::display),
+        dns = node.config.listen.dns.map(tracing::field::display),
         peer = %node.config.listen.peer,
         tls_clients = node.config.tls.clients.name(),
         tls_peers = node.config.tls.peers.name(),
@@ -485,6 +487,15 @@ fn start_tasks(
         clients_stopped.clone(),
         super::namespace_ports::serve(node.clone(), etcd.clone(), clients_stopped.clone()),
     ));
+    let layers = crate::layers::Layers::new(node.clone(), etcd.clone());
+    let registries = crate::registry::Registries::new(node.clone(), layers.clone());
+    runtime.spawn(registries.clone().run(clients_stopped.clone()));
+    if let Some(listener) = listeners.consul {
+        runtime.spawn(crate::consul::serve(node.clone(), registries.clone(), listener, clients_stopped.clone()));
+    }
+    if let Some(sockets) = listeners.dns {
+        runtime.spawn(until(clients_stopped.clone(), crate::dns::serve(node.clone(), registries.clone(), sockets)));
+    }
     runtime.spawn(etcd.clone().serve(listeners.etcd, None, clients_stopped));
     runtime.spawn(serve_long_reads(node.clone()));
     runtime.spawn(crate::node::assemble_traces(node.clone()));
@@ -499,7 +510,7 @@ fn start_tasks(
     runtime.spawn(crate::node::keep_history(node.clone()));
     runtime.spawn(resp::sweep(node.clone()));
     runtime.spawn(count_expiring_keys(node.clone()));
-    runtime.spawn(admin::serve(node.clone(), etcd, listeners.http));
+    runtime.spawn(admin::serve(node.clone(), etcd, layers, registries, listeners.http));
     runtime.spawn(keep_time(node.clone()));
     runtime.spawn(acknowledge_versions(node.clone()));
     runtime.spawn(redundancy::log_warnings(node.clone()));
