@@ -18,6 +18,8 @@ pub struct Cache(Mutex<Entries>);
 
 #[derive(Default)]
 struct Entries {
+    /// The generation of the view that they were built from.
+    generation: u64,
     /// By name in lower case, each with its index. Names without instances are not kept.
     services: BTreeMap<String, (i64, Arc<Service>)>,
     /// The sum of [`cost`] over all services.
@@ -31,21 +33,25 @@ fn cost(service: &Service) -> usize {
 }
 
 impl Cache {
-    fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn entries(&self, view: &View) -> MutexGuard<'_, Entries> {
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if entries.generation != view.generation() {
+            *entries = Entries { generation: view.generation(), ..Entries::default() };
+        }
+        entries
     }
 
     /// `None` if the service has no instance. `name` is in lower case.
     pub(crate) fn service(&self, zone: &Zone, catalog: Catalog<'_>, name: &str) -> Option<Arc<Service>> {
         let index = catalog.view.index(&Topic::health(name));
-        let mut entries = self.entries();
+        let mut entries = self.entries(catalog.view);
         if let Some((_, service)) = entries.services.get(name).filter(|(built_at, _)| *built_at == index) {
             return Some(service.clone());
         }
         entries.cost -= entries.services.remove(name).map_or(0, |(_, outdated)| cost(&outdated));
         catalog.view.instances(name).next()?;
         if entries.cost > 2 * catalog.view.counts().0 + SPARE_INSTANCES {
-            *entries = Entries::default();
+            *entries = Entries { generation: entries.generation, ..Entries::default() };
         }
         let service = Arc::new(Service::new(zone, catalog, name));
         entries.cost += cost(&service);
@@ -59,7 +65,7 @@ impl Cache {
             return Found::Value(node);
         }
         let index = view.index(&Topic::Nodes);
-        let mut entries = self.entries();
+        let mut entries = self.entries(view);
         entries.nodes.take_if(|(built_at, _)| *built_at != index);
         match entries.nodes.get_or_insert_with(|| (index, node_names(view))).1.find(name) {
             Found::Value(spelling) => view.node(spelling).map_or(Found::Nothing, Found::Value),

@@ -106,7 +106,7 @@ impl Registry {
             apply(&mut view, &events, &mut Changes::default());
         }
         let revision = view.revision();
-        let replaced = std::mem::replace(&mut *self.mirror.view.write(), view);
+        let replaced = self.mirror.view.write().replace(view);
         drop(replaced);
         self.mirror.publish(revision, Changes { members: true, ..Changes::default() });
         self.mirror.waiters.wake_all();

@@ -1,6 +1,7 @@
 //! Connects the layers (registry, sessions, idempotency keys) to their coordination namespaces.
 
 use crate::clock;
+use crate::control::{commands, namespaces};
 use crate::etcd::{Api, Etcd};
 use crate::node::Node;
 use access::User;
@@ -85,7 +86,7 @@ impl Layers {
                 return Err(failed("it exists, and its layout is not `coordination`"));
             }
             Some(_) => {}
-            None => match crate::admin::create_namespace(&self.node, request(name)).await {
+            None => match namespaces::create(&self.node, request(name)).await {
                 Ok(_) => {
                     self.node.audit(crate::node::system_event("create-namespace").in_namespace(name));
                     tracing::info!(
@@ -99,7 +100,7 @@ impl Layers {
                 Err(error) => return Err(failed(&error.message)),
             },
         }
-        crate::admin::poll(timeout, || self.find(name)).await.ok_or_else(|| failed("it is not ready yet"))
+        commands::poll(timeout, || self.find(name)).await.ok_or_else(|| failed("it is not ready yet"))
     }
 }
 
@@ -129,16 +130,6 @@ impl LayerNamespace {
     /// The node that leads its shard, as far as this node knows.
     pub fn leader(&self) -> Option<stdx::NodeId> {
         self.api.shard(&self.api.node.shared.table())?.leader()
-    }
-
-    /// Whether it has a leader. A short election does not count.
-    pub fn has_leader(&self) -> bool {
-        self.api.has_leader()
-    }
-
-    /// Completes once it has no leader.
-    pub async fn leader_lost(&self) {
-        self.api.clone().leader_lost().await;
     }
 }
 

@@ -20,13 +20,11 @@ mod bootstrap;
 mod clock;
 pub mod config;
 mod consul;
-
+mod control;
 mod datadir;
 mod dns;
-
 mod error;
 mod etcd;
-
 mod inbox;
 mod keys;
 mod layers;

@@ -165,6 +165,7 @@ struct Summary {
 pub struct View {
     /// 0 until it is loaded.
     revision: i64,
+    generation: u64,
     nodes: BTreeMap<String, NodeEntry>,
     sessions: BTreeMap<String, SessionEntry>,
     /// The sessions that depend on a check.
@@ -211,6 +212,18 @@ impl View {
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.revision
+    }
+
+    /// How many times it has been loaded. After a forced recovery an index can recur with another result, but not in one generation.
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// Becomes a newly loaded view, and returns the old one.
+    pub(crate) fn replace(&mut self, loaded: View) -> View {
+        let generation = self.generation + 1;
+        std::mem::replace(self, View { generation, ..loaded })
     }
 
     /// An estimate of its memory, in bytes.

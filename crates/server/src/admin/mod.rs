@@ -15,7 +15,6 @@ mod audit;
 mod backups;
 mod certificates;
 mod check;
-mod commands;
 mod connections;
 mod cookies;
 mod data;
@@ -25,7 +24,6 @@ mod events;
 mod history;
 mod hot;
 mod metrics;
-mod namespaces;
 mod placement;
 mod preview;
 mod recording;
@@ -44,16 +42,13 @@ mod users;
 mod v1;
 mod waiting;
 
-pub use commands::poll;
-pub use namespaces::create as create_namespace;
-
+use crate::bootstrap::WaitReason;
+use crate::control::{commands, namespaces};
+use crate::etcd::Etcd;
 use crate::layers::Layers;
 use crate::net::{Guard, Listener};
-use crate::registry::Registries;
-
-use crate::bootstrap::WaitReason;
-use crate::etcd::Etcd;
 use crate::node::Node;
+use crate::registry::Registries;
 use access::Caller;
 use api::{Access, Right};
 use axum::extract::State;

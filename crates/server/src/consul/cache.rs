@@ -41,6 +41,8 @@ impl Rendered {
 struct Key {
     /// The address of the namespace's incarnation. Another one starts its indexes anew.
     hosted: usize,
+    /// So does a view that is loaded after a forced recovery.
+    generation: u64,
     endpoint: Endpoint,
     name: String,
     query: Query,
@@ -84,11 +86,11 @@ impl Cache {
     pub fn get(
         &self,
         (hosted, route, query): (&Arc<Hosted>, &Route, &Query),
-        index: i64,
+        (generation, index): (u64, i64),
         render: impl FnOnce() -> Result<Rendered, Error>,
     ) -> Result<Rendered, Error> {
         let (endpoint, name) = (route.endpoint, route.name.clone());
-        let key = Key { hosted: Arc::as_ptr(hosted).addr(), endpoint, name, query: query.shaping() };
+        let key = Key { hosted: Arc::as_ptr(hosted).addr(), generation, endpoint, name, query: query.shaping() };
         if let Some(entry) = self.0.get(&key).filter(|entry| entry.index == index) {
             return Ok(entry.rendered);
         }

@@ -152,7 +152,7 @@ impl Read<'_> {
         let reader = Reader { permissions, origin, datacenter: self.call.datacenter() };
         let render = || Rendered::new(&port.node, selection.render(view, reader)?);
         if selection.is_shared_with(permissions) {
-            port.cache.get((self.hosted, route, query), index, render)
+            port.cache.get((self.hosted, route, query), (view.generation(), index), render)
         } else {
             render()
         }

@@ -83,7 +83,7 @@ impl Etcd {
     /// Builds the API.
     pub fn new(node: Arc<Node>) -> Etcd {
         let port = Arc::new(Port::new(node));
-        port.node.etcd_metrics.get_or_init(|| Arc::<Port>::downgrade(&port));
+        port.node.collectors.lock().push(Arc::<Port>::downgrade(&port));
         Etcd { routes: routes(&port), port }
     }
 

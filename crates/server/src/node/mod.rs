@@ -96,10 +96,8 @@ pub struct Node {
     pub(crate) meters: meters::Meters,
     /// A day of this node's metrics.
     pub(crate) history: history::History,
-    /// The etcd port's metrics, for the admin port's page.
-    pub(crate) etcd_metrics: std::sync::OnceLock<std::sync::Weak<dyn telemetry::Collector>>,
-    /// The service registries, for the same page.
-    pub(crate) registries: std::sync::OnceLock<std::sync::Weak<crate::registry::Registries>>,
+    /// Sources of metrics in the modules above this one, for the admin port's page.
+    pub(crate) collectors: parking_lot::Mutex<Vec<std::sync::Weak<dyn telemetry::Collector>>>,
     /// Answers other nodes' requests for reports.
     pub(crate) reporter: std::sync::OnceLock<reports::Reporter>,
     /// The memory budget.
@@ -216,8 +214,7 @@ impl Node {
             flush_times: Histogram::default(),
             meters: meters::Meters::default(),
             history: history::History::default(),
-            etcd_metrics: Default::default(),
-            registries: Default::default(),
+            collectors: Default::default(),
             reporter: Default::default(),
             port_errors: Mutex::default(),
             forwarded: Mutex::default(),

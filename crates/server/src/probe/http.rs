@@ -80,10 +80,10 @@ pub(super) async fn run(
 pub(super) fn label(probe: &Probe) -> String {
     let method = if probe.method.is_empty() { "GET" } else { clip(&probe.method) }.escape_debug();
     match Url::parse(&probe.target) {
-        Ok(url) => {
+        Ok(url) if url.has_host() => {
             format!("HTTP {method} {}://{}", url.scheme(), clip(&url[Position::BeforeHost..Position::AfterQuery]))
         }
-        Err(_) => format!("HTTP {method}"),
+        _ => format!("HTTP {method}"),
     }
 }
 

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use stdx::{Mono, Rng};
-use telemetry::Registry as Metrics;
+use telemetry::{Collecting, Collector, Registry as Metrics};
 use tokio::sync::watch;
 
 /// The catalogs of all namespaces may take this fraction of the node's memory.
@@ -190,7 +190,7 @@ impl Registries {
 
     /// Starts each registry once its namespace exists, and closes all when the node drains.
     pub async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
-        self.node.registries.get_or_init(|| Arc::downgrade(&self));
+        self.node.collectors.lock().push(Arc::<Self>::downgrade(&self));
         let look = async {
             while !self.slots.is_empty() {
                 self.node.config.registry.namespaces.iter().for_each(|name| drop(self.find(Some(name))));
@@ -205,9 +205,10 @@ impl Registries {
             hosted.closed.send_replace(true);
         }
     }
+}
 
-    /// Adds the registries' gauges.
-    pub fn collect(&self, metrics: &mut Metrics) {
+impl Collector for Registries {
+    fn collect(self: Arc<Self>, metrics: &mut Metrics) -> Collecting<'_> {
         type Gauge = (&'static str, &'static str, fn(&Registry) -> usize);
         const GAUGES: [Gauge; 5] = [
             ("polder_registry_instances", "Registered instances.", |registry| registry.view().counts().0),
@@ -222,5 +223,6 @@ impl Registries {
                 gauges.set(&[("namespace", &hosted.name)], read(&hosted.registry));
             }
         }
+        Box::pin(std::future::ready(()))
     }
 }

@@ -44,11 +44,9 @@ const COLLECTORS: &[fn(&Node, &mut Registry)] = &[
 pub(super) async fn page(State(node): State<Arc<Node>>) -> Response {
     let mut metrics = Registry::default();
     COLLECTORS.iter().for_each(|collect| collect(&node, &mut metrics));
-    if let Some(etcd) = node.etcd_metrics.get().and_then(Weak::upgrade) {
-        etcd.collect(&mut metrics).await;
-    }
-    if let Some(registries) = node.registries.get().and_then(Weak::upgrade) {
-        registries.collect(&mut metrics);
+    let registered: Vec<_> = node.collectors.lock().iter().filter_map(Weak::upgrade).collect();
+    for collector in registered {
+        collector.collect(&mut metrics).await;
     }
     machine::collect(&node, &mut metrics).await;
     ([(header::CONTENT_TYPE, telemetry::CONTENT_TYPE)], metrics.render()).into_response()

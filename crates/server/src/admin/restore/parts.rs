@@ -1,7 +1,7 @@
 //! Receives the parts of a restore within the node's memory budget, and passes them to their shards.
 
 use super::{ask, invalid, number};
-use crate::admin::namespaces::catch_up;
+use crate::control::namespaces::catch_up;
 use crate::node::Node;
 use api::{Error, ErrorCode, LoadedPart, PART_BYTES_MAX};
 use axum::extract::Request;

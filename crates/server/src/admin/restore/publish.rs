@@ -4,8 +4,8 @@
 
 use super::{UsersToImport, ask, for_each_shard, invalid, names_of, not_empty, running, serving_shards};
 use crate::admin::access::Caller;
-use crate::admin::commands::{self, unavailable};
-use crate::admin::namespaces::{await_map, catch_up};
+use crate::control::commands::{self, unavailable};
+use crate::control::namespaces::{await_map, catch_up};
 use crate::node::{Node, admin_outcome};
 use api::{AccessChanges, Error, ErrorCode, PublishRestore};
 use bytes::Bytes;

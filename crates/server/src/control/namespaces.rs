@@ -66,7 +66,7 @@ fn current_map(node: &Node) -> Arc<ClusterMap> {
     node.shared.table().map.clone()
 }
 
-pub(super) fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
+pub fn settings(request: UpdateNamespace) -> Result<NamespaceSettings, Error> {
     let UpdateNamespace { replicas, regions, consistency, port } = request;
     let consistency = consistency.map(|text| text.parse::<Consistency>()).transpose();
     let consistency = consistency.map_err(|why| Error::new(ErrorCode::InvalidArgument, why.to_string()))?;
@@ -89,7 +89,7 @@ async fn commit(node: &Node, name: &str, order: &Order, has_port: bool) -> Resul
 }
 
 /// This node's map, once it is as new as those of its peers.
-pub(super) async fn catch_up(node: &Node) -> Arc<ClusterMap> {
+pub async fn catch_up(node: &Node) -> Arc<ClusterMap> {
     let newest = peer_versions(node).into_iter().max().unwrap_or(0);
     poll(MAP_LAG_MAX, || (current_map(node).version >= newest).then_some(())).await;
     current_map(node)
@@ -110,7 +110,7 @@ async fn await_everywhere(
 }
 
 /// Waits until this node has a map that `shows_change`, and every reachable peer has that map or a later one.
-pub(super) async fn await_map(
+pub async fn await_map(
     node: &Node,
     subject: &str,
     shows_change: &(dyn Fn(&ClusterMap) -> bool + Sync),
