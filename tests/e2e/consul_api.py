@@ -174,6 +174,29 @@ def bad_input(report: Report, nodes: list[Client]) -> None:
     report.equal("a truncated body is not stored", client.request("GET", "kv/cut").status, 404)
 
 
+def shortened_ttl(report: Report, nodes: list[Client]) -> None:
+    """A TTL that changes while its check is critical applies to the next heartbeat."""
+    client = nodes[0]
+    client.register("brief", Check=TTL)
+    for verb in ("pass", "fail"):
+        client.put(f"agent/check/{verb}/service:brief")
+    client.register("brief", Check={"TTL": "1s"})
+    client.put("agent/check/pass/service:brief")
+    report.becomes("the shorter TTL expires", lambda: client.passing("brief"), [])
+    client.deregister("brief")
+
+
+def huge_response(report: Report, nodes: list[Client]) -> None:
+    """Each instance repeats its node's checks, so a catalog of 1 MiB can describe a response of any size."""
+    client, node = nodes[0], {"Node": "wordy", "Address": "192.0.2.1"}
+    for n in range(32):
+        client.put("catalog/register", node | {"Check": {"Name": f"c{n}", "Notes": "x" * 30_000}})
+    for n in range(150):
+        client.put("catalog/register", node | {"Service": {"Service": "wordy", "ID": f"i{n}"}})
+    report.equal("it is refused", client.request("GET", "health/service/wordy").status, 413)
+    client.put("catalog/deregister", {"Node": "wordy"})
+
+
 def observed(report: Report, system: Nodes) -> None:
     """Requests are counted and traced under their endpoint."""
     client, labels = Client(system.nodes[2].consul), {"protocol": "consul", "command": "catalog.node"}
@@ -227,7 +250,7 @@ def body(report: Report) -> None:
     """All cases."""
     with Nodes({"registry.namespaces": "registry,staging"}, discovery=True).start() as system:
         nodes = [Client(node.consul) for node in system.nodes]
-        for case in (any_node, same_id, blocking, many_watchers, namespaces, bad_input):
+        for case in (any_node, same_id, blocking, many_watchers, namespaces, bad_input, shortened_ttl, huge_response):
             report.run(case.__name__, case, report, nodes)
         report.run("metrics", observed, report, system)
         report.run("shutdown", shutdown, report, system, nodes)

@@ -22,6 +22,8 @@ pub struct WriteRequest<'r> {
     pub body: Bytes,
     /// The caller's host.
     pub origin: &'r Origin,
+    /// What the caller may be told while IDs are looked up.
+    pub permissions: &'r Permissions,
     /// The namespace that it addresses.
     pub namespace: &'r str,
     /// The datacenter's name.
@@ -79,7 +81,7 @@ impl<'r> WriteRequest<'r> {
                 let health = self.health()?;
                 Action::Heartbeat(self.check().await?, health)
             }
-            CatalogRegister => Action::RegisterEntry(Box::new(definitions::catalog_entry(self.fields()?)?)),
+            CatalogRegister => self.catalog_entry()?,
             CatalogDeregister => self.catalog_removal().await?,
             SessionCreate => {
                 let fields = if self.body.trim_ascii().is_empty() { Fields::default() } else { self.fields()? };
@@ -112,12 +114,12 @@ impl<'r> WriteRequest<'r> {
 
     async fn instance(&self, id: &str) -> Result<InstanceKey, Error> {
         self.sync().await?;
-        Ok(self.origin.instance(&self.registry.view(), id)?)
+        Ok(self.origin.instance(&self.registry.view(), self.permissions, id)?)
     }
 
     async fn check(&self) -> Result<CheckKey, Error> {
         self.sync().await?;
-        Ok(self.origin.check(&self.registry.view(), &self.route.name)?)
+        Ok(self.origin.check(&self.registry.view(), self.permissions, &self.route.name)?)
     }
 
     async fn look_up_session(&self) -> Result<(), Error> {
@@ -130,6 +132,15 @@ impl<'r> WriteRequest<'r> {
         let mut registration = definitions::registration(self.fields()?, replaces_checks)?;
         registration.complete(self.origin)?;
         Ok(Action::Register(registration))
+    }
+
+    fn catalog_entry(&self) -> Result<Action, Error> {
+        let mut entry = definitions::catalog_entry(self.fields()?)?;
+        let host = if entry.node.address.is_empty() { &self.origin.host } else { &entry.node.address };
+        for probe in entry.checks.iter_mut().filter_map(|check| check.probe.as_mut()) {
+            self.origin.redirect(probe, host);
+        }
+        Ok(Action::RegisterEntry(Box::new(entry)))
     }
 
     async fn check_registration(&self) -> Result<Action, Error> {

@@ -3,6 +3,10 @@
 use crate::Error;
 use bytes::Bytes;
 use serde::Serialize;
+use std::io;
+
+/// The size of a JSON body. Entries repeat their node's checks and their service's tags, so a small catalog can exceed it.
+const JSON_BYTES_MAX: usize = 128 << 20;
 
 /// The header that `?hash=` repeats to wait for a change of one instance.
 pub const CONTENT_HASH: &str = "x-consul-contenthash";
@@ -29,17 +33,53 @@ impl Response {
         Response { content_type: Some("text/plain; charset=utf-8"), body: body.into(), ..Response::empty(status) }
     }
 
+    /// Status 200, or 413 if the body is too large.
     pub(crate) fn json(value: &impl Serialize, is_pretty: bool) -> Response {
-        let body = if is_pretty { serde_json::to_vec_pretty(value) } else { serde_json::to_vec(value) };
-        let mut body = body.expect("every map of a response has text as its keys");
+        let mut out = Bounded(Vec::new());
+        let written = if is_pretty {
+            serde_json::to_writer_pretty(&mut out, value)
+        } else {
+            serde_json::to_writer(&mut out, value)
+        };
+        if let Err(error) = written {
+            assert!(error.is_io(), "every map of a response has text as its keys");
+            return Response::text(
+                413,
+                format!("The response exceeds {} MiB; select fewer entries", JSON_BYTES_MAX >> 20),
+            );
+        }
+        let mut body = out.0;
         body.extend(is_pretty.then_some(b'\n'));
         // Bodies are cached and counted by their length.
         body.shrink_to_fit();
         Response { content_type: Some("application/json"), body: body.into(), ..Response::empty(200) }
     }
 
+    /// Replaces status 200.
     pub(crate) fn with_status(self, status: u16) -> Response {
-        Response { status, ..self }
+        if self.status == 200 { Response { status, ..self } } else { self }
+    }
+}
+
+/// A buffer that refuses to grow beyond [`JSON_BYTES_MAX`].
+struct Bounded(Vec<u8>);
+
+impl io::Write for Bounded {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.0.len() + bytes.len() > JSON_BYTES_MAX {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

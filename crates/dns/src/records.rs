@@ -89,7 +89,12 @@ impl Endpoint {
         let address = instance.address().parse().ok();
         let target = match address {
             None => Name::from_host(instance.address())?,
-            Some(address) if service.address.is_empty() && is_default_namespace => {
+            // A name with capitals could resolve to another node of the same name in lower case.
+            Some(address)
+                if service.address.is_empty()
+                    && is_default_namespace
+                    && !instance.node.node.name.contains(char::is_uppercase) =>
+            {
                 zone.node_name(&instance.node.node.name).or_else(|| zone.address_name(address))?
             }
             Some(address) => zone.address_name(address)?,

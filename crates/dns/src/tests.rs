@@ -100,14 +100,14 @@ impl Server {
 
 #[test]
 fn services_nodes_and_addresses() {
-    let both = "NoError, 1 1 80 20010db8000000000000000000000001.addr.dc1.consul., 1 3 80 Db.Rack1.node.dc1.consul.";
+    let both = "NoError, 1 1 80 20010db8000000000000000000000001.addr.dc1.consul., 1 3 80 c0000201.addr.dc1.consul.";
     Server::new(catalog()).check(&[
         ("WEB.service.consul", A, "NoError, 192.0.2.1"),
         ("web.service.dc1.consul", AAAA, "NoError, 2001:db8::1"),
         ("web.service.registry.dc1.consul", ANY, "NoError, 192.0.2.1, 2001:db8::1"),
         ("web.service.registry.ns.dc1.dc.consul", SRV, both),
         ("_web._tcp.consul", SRV, both),
-        ("_web._blue.service.consul", SRV, "NoError, 1 3 80 Db.Rack1.node.dc1.consul."),
+        ("_web._blue.service.consul", SRV, "NoError, 1 3 80 c0000201.addr.dc1.consul."),
         ("v1.2.web.service.consul", ANY, "NoError, 192.0.2.1"),
         ("db.rack1.node.consul", A, "NoError, 192.0.2.1"),
         ("c0000205.addr.consul", A, "NoError, 192.0.2.5"),

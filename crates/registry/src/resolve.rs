@@ -10,13 +10,16 @@
 //! So a host whose instance was removed never keeps alive or removes the instance that another host registered itself.
 
 use crate::Error;
-use crate::keys::{CheckKey, InstanceKey};
+use crate::keys::{self, CheckKey, InstanceKey};
 use crate::model::{Node, Probe, ProbeKind};
 use crate::view::View;
+use layer::Permissions;
 use std::net::IpAddr;
 
 /// The names of hosts that an ambiguity lists.
 const SHOWN_MAX: usize = 5;
+/// How the name of an IP address's node begins.
+const IP_PREFIX: &str = "ip-";
 
 /// Where a call of the agent API comes from.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,9 +38,28 @@ fn is_loopback(host: &str) -> bool {
 /// The name of a host's node. That of an IP address is one DNS label.
 fn node_name(host: &str) -> String {
     match host.parse::<IpAddr>() {
-        Ok(ip) => format!("ip-{}", ip.to_canonical().to_string().replace(['.', ':'], "-")),
+        Ok(ip) => format!("{IP_PREFIX}{}", ip.to_canonical().to_string().replace(['.', ':'], "-")),
+        Err(_) if is_name_of_address(host) => format!("host-{}", host.to_ascii_lowercase()),
         Err(_) => host.to_ascii_lowercase(),
     }
+}
+
+fn is_name_of_address(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    let spells = |rest: &str, separator| rest.replace('-', separator).parse::<IpAddr>().is_ok();
+    name.strip_prefix(IP_PREFIX).is_some_and(|rest| !rest.contains('.') && (spells(rest, ".") || spells(rest, ":")))
+}
+
+/// Whether a node has the name of another address than its own. Instances of that host would inherit its address.
+pub(crate) fn poses_as_another_host(node: &Node) -> bool {
+    is_name_of_address(&node.name) && node.name != node_name(&node.address)
+}
+
+/// Whether a caller may learn where an instance or a check is.
+fn may_know(view: &View, permissions: &Permissions, key: &CheckKey) -> bool {
+    let service = key.instance().and_then(|key| view.instance(&key)).map(|found| &found.service().name);
+    let owner = service.map_or_else(|| keys::node_resource(&key.node), |name| keys::service_resource(name));
+    permissions.may_read(&owner) || permissions.may_write(&owner)
 }
 
 impl Origin {
@@ -96,6 +118,11 @@ impl Origin {
         self.claim(view, node, service_id).is_some_and(|rule| rule < 4)
     }
 
+    /// Whether rule 1 or 2 applies. The other hosts that use the ID need no look then.
+    fn is_on_own_node(&self, view: &View, key: &CheckKey) -> bool {
+        self.claim(view, &key.node, &key.service_id).is_some_and(|rule| rule <= 2)
+    }
+
     fn choose(&self, view: &View, what: &str, id: &str, all: Vec<CheckKey>) -> Result<CheckKey, Error> {
         let claim = |key: &CheckKey| self.claim(view, &key.node, &key.service_id);
         let nodes =
@@ -121,8 +148,13 @@ impl Origin {
     ///
     /// # Errors
     /// There is none, or more than one.
-    pub fn instance(&self, view: &View, id: &str) -> Result<InstanceKey, Error> {
+    pub fn instance(&self, view: &View, permissions: &Permissions, id: &str) -> Result<InstanceKey, Error> {
+        let own = InstanceKey { node: self.node_name(), id: id.to_owned() };
+        if view.instance(&own).is_some() && self.is_on_own_node(view, &own.check("")) {
+            return Ok(own);
+        }
         let all = view.instances_with_id(id).map(|instance| instance.check(""));
+        let all = all.filter(|key| self.owns(view, &key.node, id) || may_know(view, permissions, key));
         self.choose(view, "service", id, all.collect()).map(|key| InstanceKey { node: key.node, id: key.service_id })
     }
 
@@ -130,14 +162,33 @@ impl Origin {
     ///
     /// # Errors
     /// There is none, or more than one.
-    pub fn check(&self, view: &View, id: &str) -> Result<CheckKey, Error> {
-        self.choose(view, "check", id, view.checks_with_id(id, "").collect())
+    pub fn check(&self, view: &View, permissions: &Permissions, id: &str) -> Result<CheckKey, Error> {
+        if let Some(own) = view.find_check(&self.node_name(), id).filter(|key| self.is_on_own_node(view, key)) {
+            return Ok(own);
+        }
+        let is_known = |key: &CheckKey| self.owns(view, &key.node, &key.service_id) || may_know(view, permissions, key);
+        self.choose(view, "check", id, view.checks_with_id(id, "").filter(is_known).collect())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_address_has_the_node_name_of_that_address() {
+        let poses = |name: Option<&str>, address| {
+            poses_as_another_host(&Origin { host: "192.0.2.1".into(), node: name.map(str::to_owned) }.node_for(address))
+        };
+        assert!(poses(Some("ip-192-0-2-7"), "203.0.113.9"));
+        assert!(poses(Some("ip-2001-db8--1"), ""));
+        assert!(poses(Some("ip-192-0-2-7"), "ip-192-0-2-7"));
+        for (name, address) in
+            [(None, "192.0.2.7"), (None, "ip-192-0-2-7"), (None, "2001:db8::1"), (Some("ip-phones"), "")]
+        {
+            assert!(!poses(name, address), "{name:?} at {address}");
+        }
+    }
 
     #[test]
     fn a_remote_callers_localhost_is_its_own_host() {

@@ -50,32 +50,35 @@ impl Filter {
         parser::parse(text, shape).map(Filter).map_err(failed)
     }
 
-    /// Whether the expression is true of an entry.
-    pub fn accepts(&self, entry: &impl Serialize) -> bool {
-        serde_json::to_value(entry).is_ok_and(|entry| self.0.holds(&entry))
+    /// Whether the expression is true of an entry. Once `is_late`, the work ends and the result means nothing.
+    pub fn accepts(&self, entry: &impl Serialize, is_late: &dyn Fn() -> bool) -> bool {
+        !is_late() && serde_json::to_value(entry).is_ok_and(|entry| self.0.holds(&entry, is_late))
     }
 }
 
 impl Expression {
-    fn holds(&self, entry: &Value) -> bool {
+    fn holds(&self, entry: &Value, is_late: &dyn Fn() -> bool) -> bool {
         match self {
-            Expression::Any(parts) => parts.iter().any(|part| part.holds(entry)),
-            Expression::All(parts) => parts.iter().all(|part| part.holds(entry)),
-            Expression::Not(inner) => !inner.holds(entry),
-            Expression::Comparison(comparison) => comparison.holds(entry, &comparison.selector),
+            Expression::Any(parts) => parts.iter().any(|part| part.holds(entry, is_late)),
+            Expression::All(parts) => parts.iter().all(|part| part.holds(entry, is_late)),
+            Expression::Not(inner) => !inner.holds(entry, is_late),
+            Expression::Comparison(comparison) => comparison.holds(entry, &comparison.selector, is_late),
         }
     }
 }
 
 impl Comparison {
     /// A selector that leads through a list holds if it holds for any item, also when it is negated.
-    fn holds(&self, value: &Value, selector: &[String]) -> bool {
+    fn holds(&self, value: &Value, selector: &[String], is_late: &dyn Fn() -> bool) -> bool {
         match (selector.split_first(), value) {
+            (None, _) if matches!(self.test, Test::Matches(_)) && is_late() => false,
             (None, _) => self.test.passes(value) != self.is_negated,
-            (Some(_), Value::Array(items)) => items.iter().any(|item| self.holds(item, selector)),
+            (Some(_), Value::Array(items)) => items.iter().any(|item| self.holds(item, selector, is_late)),
             // The JSON omits the kind of an ordinary service, which is empty.
-            (Some((name, [])), _) if name == "Kind" && value.get("Service").is_some() => self.holds(&"".into(), &[]),
-            (Some((name, rest)), _) => self.holds(&value[name], rest),
+            (Some((name, [])), _) if name == "Kind" && value.get("Service").is_some() => {
+                self.holds(&"".into(), &[], is_late)
+            }
+            (Some((name, rest)), _) => self.holds(&value[name], rest, is_late),
         }
     }
 }

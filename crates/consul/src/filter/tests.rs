@@ -22,7 +22,7 @@ fn expressions_are_evaluated() {
         ("Service.Port == 80 or Service.Port == 1 and Service.Port == 2", true),
         ("(Service.Port == 80 or Service.Port == 1) and Service.Port == 2", false),
     ] {
-        assert_eq!(Filter::parse(text, &shape::HEALTH).unwrap().accepts(&entry), expected, "{text}");
+        assert_eq!(Filter::parse(text, &shape::HEALTH).unwrap().accepts(&entry, &|| false), expected, "{text}");
     }
 }
 

@@ -50,18 +50,19 @@ impl Selection<'_> {
         let own = view.all_instances().filter(|found| is_own(view, reader, *found)).map(InstanceRef::service);
         let readable = own.filter(|service| reader.may_read_service(&service.name));
         let records = readable.map(|service| (&service.id, ServiceRecord::for_agent(service)));
-        self.json(&records.filter(|(_, record)| self.accepts(record)).collect::<BTreeMap<_, _>>())
+        self.json(&records.filter(|(_, record)| self.accepts(reader, record)).collect::<BTreeMap<_, _>>())
     }
 
     pub(super) fn agent_checks(&self, view: &View, reader: Reader<'_>) -> Response {
         let all = view.nodes().flat_map(|entry| checks_on(entry, reader));
-        let own = all.filter(|check| reader.origin.owns(view, check.node, check.service_id) && self.accepts(check));
+        let own =
+            all.filter(|check| reader.origin.owns(view, check.node, check.service_id) && self.accepts(reader, check));
         self.json(&own.map(|check| (check.id, check)).collect::<BTreeMap<_, _>>())
     }
 
     /// The instance that the ID in the path means.
     fn instance<'v>(&self, view: &'v View, reader: Reader<'_>) -> Result<InstanceRef<'v>, registry::Error> {
-        let key = reader.origin.instance(view, self.name)?;
+        let key = reader.origin.instance(view, reader.permissions, self.name)?;
         let found = view.instance(&key).expect("the key comes from this view");
         require_service(reader, &found.service().name).map(|()| found)
     }

@@ -37,25 +37,25 @@ impl Selection<'_> {
     pub(super) fn health_service(&self, view: &View, reader: Reader<'_>) -> Response {
         let found =
             self.instances(view, reader).filter(|found| !self.only_passing || found.status() == Status::Passing);
-        self.list(found.map(|found| HealthRecord::of(found, reader.datacenter)))
+        self.list(reader, found.map(|found| HealthRecord::of(found, reader.datacenter)))
     }
 
     pub(super) fn health_checks(&self, view: &View, reader: Reader<'_>) -> Response {
         let checks = self.instances(view, reader).flat_map(CheckRecord::all_of);
-        self.list(checks.filter(|check| !check.service_id.is_empty()))
+        self.list(reader, checks.filter(|check| !check.service_id.is_empty()))
     }
 
     pub(super) fn health_node(&self, view: &View, reader: Reader<'_>) -> Response {
-        self.list(view.node(self.name).into_iter().flat_map(|entry| checks_on(entry, reader)))
+        self.list(reader, view.node(self.name).into_iter().flat_map(|entry| checks_on(entry, reader)))
     }
 
     pub(super) fn health_state(&self, view: &View, reader: Reader<'_>) -> Response {
         let checks = view.nodes().filter(|entry| self.has_node_meta(entry)).flat_map(|entry| checks_on(entry, reader));
-        self.list(checks.filter(|check| self.name == "any" || self.name == check.status))
+        self.list(reader, checks.filter(|check| self.name == "any" || self.name == check.status))
     }
 
     pub(super) fn catalog_service(&self, view: &View, reader: Reader<'_>) -> Response {
-        self.list(self.instances(view, reader).map(|found| CatalogRecord::of(found, reader.datacenter)))
+        self.list(reader, self.instances(view, reader).map(|found| CatalogRecord::of(found, reader.datacenter)))
     }
 
     pub(super) fn catalog_services(&self, view: &View, reader: Reader<'_>) -> Response {
@@ -64,7 +64,7 @@ impl Selection<'_> {
             services.extend(view.services().map(|(name, tags)| (name, tags.collect())));
         } else {
             let is_selected = |found: &InstanceRef<'_>| {
-                self.has_node_meta(found.node) && self.accepts(&CatalogRecord::of(*found, reader.datacenter))
+                self.has_node_meta(found.node) && self.accepts(reader, &CatalogRecord::of(*found, reader.datacenter))
             };
             for service in view.all_instances().filter(is_selected).map(InstanceRef::service) {
                 services.entry(&service.name).or_default().extend(service.tags.iter().map(String::as_str));
@@ -76,7 +76,7 @@ impl Selection<'_> {
 
     pub(super) fn catalog_nodes(&self, view: &View, reader: Reader<'_>) -> Response {
         let nodes = view.nodes().filter(|entry| self.has_node_meta(entry) && reader.may_read_node(&entry.node.name));
-        self.list(nodes.map(|entry| NodeRecord::of(&entry.node, reader.datacenter)))
+        self.list(reader, nodes.map(|entry| NodeRecord::of(&entry.node, reader.datacenter)))
     }
 
     /// `/catalog/node` has a map of the instances, and `/catalog/node-services` a list.
@@ -87,7 +87,7 @@ impl Selection<'_> {
         };
         let readable = entry.instances.iter().filter(|(_, instance)| reader.may_read_service(&instance.service.name));
         let records = readable.map(|(id, instance)| (id, ServiceRecord::of(&instance.service)));
-        let services: BTreeMap<_, _> = records.filter(|(_, record)| self.accepts(record)).collect();
+        let services: BTreeMap<_, _> = records.filter(|(_, record)| self.accepts(reader, record)).collect();
         let node = Some(NodeRecord::of(&entry.node, reader.datacenter));
         if as_list {
             return self.json(&NodeServices { node, services: Some(services.into_values().collect::<Vec<_>>()) });

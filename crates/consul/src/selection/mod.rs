@@ -39,6 +39,8 @@ pub struct Reader<'a> {
     pub origin: &'a Origin,
     /// The datacenter's name.
     pub datacenter: &'a str,
+    /// Whether the time for a filter is used up. Once true, it stays true.
+    pub is_late: &'a dyn Fn() -> bool,
 }
 
 impl Reader<'_> {
@@ -139,10 +141,10 @@ impl<'r> Selection<'r> {
     /// The response.
     ///
     /// # Errors
-    /// Only in the agent API: the ID is unknown or ambiguous, or its service may not be read.
+    /// The filter takes too long. In the agent API also: the ID is unknown or ambiguous, or its service may not be read.
     pub fn render(&self, view: &View, reader: Reader<'_>) -> Result<Response, Error> {
         use Endpoint::*;
-        Ok(match self.endpoint {
+        let response = match self.endpoint {
             HealthService => self.health_service(view, reader),
             HealthChecks => self.health_checks(view, reader),
             HealthNode => self.health_node(view, reader),
@@ -158,7 +160,11 @@ impl<'r> Selection<'r> {
             AgentHealthByName => self.agent_health_by_name(view, reader)?,
             SessionInfo | SessionNode | SessionList => self.sessions(view, reader),
             other => unreachable!("{other:?} is never parsed into a selection"),
-        })
+        };
+        if self.filter.is_some() && (reader.is_late)() {
+            return Err(Error::rejected("The filter takes too long; select fewer entries, or simplify it"));
+        }
+        Ok(response)
     }
 
     fn sessions(&self, view: &View, reader: Reader<'_>) -> Response {
@@ -168,7 +174,7 @@ impl<'r> Selection<'r> {
             _ => view.sessions().collect(),
         };
         let readable = found.into_iter().filter(|session| reader.may_read(keys::session_resource, &session.node));
-        self.list(readable.map(SessionRecord::of))
+        self.list(reader, readable.map(SessionRecord::of))
     }
 
     /// Whether it selects neither by filter nor by the nodes' metadata.
@@ -176,13 +182,13 @@ impl<'r> Selection<'r> {
         self.filter.is_none() && self.node_meta.is_empty()
     }
 
-    fn accepts(&self, record: &impl Serialize) -> bool {
-        self.filter.as_ref().is_none_or(|filter| filter.accepts(record))
+    fn accepts(&self, reader: Reader<'_>, record: &impl Serialize) -> bool {
+        self.filter.as_ref().is_none_or(|filter| filter.accepts(record, reader.is_late))
     }
 
     /// The records that the filter accepts, as a JSON array.
-    fn list(&self, records: impl Iterator<Item = impl Serialize>) -> Response {
-        self.json(&records.filter(|record| self.accepts(record)).collect::<Vec<_>>())
+    fn list(&self, reader: Reader<'_>, records: impl Iterator<Item = impl Serialize>) -> Response {
+        self.json(&records.filter(|record| self.accepts(reader, record)).collect::<Vec<_>>())
     }
 
     fn json(&self, value: &impl Serialize) -> Response {

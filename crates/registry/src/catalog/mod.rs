@@ -156,7 +156,16 @@ impl Registry {
             let changed = [Topic::Catalog, Topic::Checks].map(|topic| self.view().index(&topic));
             return self.confirm(changed[0].max(changed[1])).await.map(|()| true);
         }
-        Ok(self.keyspace.commit(steps.txn).await?.succeeded)
+        if !self.keyspace.commit(steps.txn).await?.succeeded {
+            return Ok(false);
+        }
+        for lease in steps.revocations {
+            // The change has happened, and a lease that stays behind expires.
+            if self.keyspace.revoke(lease).await.is_err() {
+                break;
+            }
+        }
+        Ok(true)
     }
 
     /// Registers an instance on the host that `origin` and its address give.
@@ -176,14 +185,14 @@ impl Registry {
         self.change(permissions, false, |plan| {
             let known = plan.view.instance(&key);
             if known.is_none() {
-                plan.ensure_node(&node);
+                plan.ensure_node(&node)?;
             }
             plan.put_service(&key, service)?;
             if *replaces_checks {
                 let others = known.into_iter().flat_map(|known| known.instance.checks.values());
                 let is_replaced = |old: &Check| !old.is_maintenance() && checks.iter().all(|check| check.id != old.id);
                 for old in others.filter(|old| is_replaced(&old.check)) {
-                    plan.steps.txn.delete(Span::prefix(&key.check(&old.check.id).path()));
+                    plan.delete_check(&key.check(&old.check.id));
                 }
                 plan.steps.txn.if_not_after(Span::prefix(&key.path()), plan.view.revision());
             } else {
@@ -219,7 +228,7 @@ impl Registry {
         self.change(permissions, false, |plan| {
             plan.guard_owner(&key)?;
             if instance.is_none() && plan.view.check(&key).is_none() {
-                plan.ensure_node(&node);
+                plan.ensure_node(&node)?;
             }
             plan.limit_checks(&key.node, std::slice::from_ref(&check))?;
             plan.register_check(&key.node, &check)
@@ -271,7 +280,7 @@ impl Registry {
         self.change(permissions, false, |plan| {
             if plan.view.instance(key).is_some() {
                 plan.guard_instance(key)?;
-                plan.remove(&key.node, &key.path());
+                plan.remove_instance(key);
             }
             Ok(())
         })
@@ -284,7 +293,7 @@ impl Registry {
         self.change(&Permissions::ALL, false, |plan| {
             if plan.view.check(check).is_some_and(|entry| entry.check.modify_index == revision) {
                 plan.steps.txn.if_revision(check.path(), revision);
-                plan.remove(&check.node, &instance.path());
+                plan.remove_instance(&instance);
             }
             Ok(())
         })
@@ -299,7 +308,7 @@ impl Registry {
         self.change(permissions, false, |plan| {
             if plan.view.check(key).is_some() {
                 plan.guard_owner(key)?;
-                plan.remove(&key.node, &key.path());
+                plan.remove_check(key);
             }
             Ok(())
         })
@@ -323,6 +332,8 @@ impl Registry {
                 plan.steps.txn.if_not_after(all.clone(), plan.view.revision());
             }
             plan.steps.txn.delete(all);
+            let of_instances = entry.instances.values().flat_map(|instance| instance.checks.values());
+            plan.release(entry.checks.values().chain(of_instances).map(Box::as_ref));
             Ok(())
         })
         .await

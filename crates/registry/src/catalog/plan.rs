@@ -4,13 +4,17 @@ use crate::Error;
 use crate::error::require_write;
 use crate::keys::{self, CheckKey, InstanceKey};
 use crate::model::{Check, Health, Node, Service, Status};
+use crate::resolve::poses_as_another_host;
 use crate::validate::CHECKS_MAX;
-use crate::view::View;
+use crate::view::{CheckEntry, View};
 use bytes::Bytes;
 use layer::{Permissions, Span, Txn};
 use prost::Message as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// The lease of a check with a longer TTL is revoked when the check needs it no more. Other leases are left to expire.
+const EXPIRING_TTL_MS_MAX: u64 = 60_000;
 
 /// One attempt at a change.
 pub(crate) struct Plan<'a> {
@@ -29,16 +33,37 @@ pub(crate) struct Steps {
     /// Leases to renew before the transaction.
     pub renewals: Vec<i64>,
     pub txn: Txn,
+    /// Leases to revoke after the transaction.
+    pub revocations: Vec<i64>,
     /// The transaction makes the catalog larger.
     pub grows: bool,
 }
 
 impl Plan<'_> {
-    /// Adds an implicit node unless the node exists. Any registration may do that.
-    pub fn ensure_node(&mut self, node: &Node) {
+    /// Adds an implicit node unless the node exists. Any registration may do that, except under another host's name.
+    pub fn ensure_node(&mut self, node: &Node) -> Result<(), Error> {
+        if poses_as_another_host(node) {
+            if self.view.node(&node.name).is_some() {
+                self.steps.txn.if_present(keys::node(&node.name));
+                return Ok(());
+            }
+            require_write(self.permissions, keys::node_resource(&node.name))?;
+        }
         let mut create = Txn::default();
         create.if_revision(keys::node(&node.name), 0).put(keys::node(&node.name), node.encode_to_vec());
         self.steps.txn.nest(create);
+        Ok(())
+    }
+
+    /// Notes that the transaction deletes or replaces the heartbeats of these checks.
+    pub fn release<'c>(&mut self, checks: impl IntoIterator<Item = &'c CheckEntry>) {
+        let lasting = checks.into_iter().filter(|entry| entry.check.ttl_ms > EXPIRING_TTL_MS_MAX);
+        self.steps.revocations.extend(lasting.filter_map(|entry| entry.lease));
+    }
+
+    pub fn delete_check(&mut self, key: &CheckKey) {
+        self.release(self.view.check(key));
+        self.steps.txn.delete(Span::prefix(&key.path()));
     }
 
     pub fn put_node(&mut self, node: &Node) -> Result<(), Error> {
@@ -107,18 +132,25 @@ impl Plan<'_> {
         let key = CheckKey { node: node.to_owned(), service_id: check.service_id.clone(), id: check.id.clone() };
         if let Some(other) = self.view.find_check(node, &check.id).filter(|other| *other != key) {
             self.guard_owner(&other)?;
-            self.steps.txn.delete(Span::prefix(&other.path()));
+            self.delete_check(&other);
         }
         let known = self.view.check(&key);
         self.steps.txn.if_revision(key.path(), known.map_or(0, |known| known.check.modify_index));
         if known.is_none_or(|known| known.check.value != *check) {
-            self.steps.grows |= known.is_none();
+            // A heartbeat must succeed in a full registry, so the output does not count.
+            let size = |check: &Check| Check { health: None, ..check.clone() }.encoded_len();
+            self.steps.grows |= known.is_none_or(|known| size(&known.check) < size(check));
             self.steps.txn.put(key.path(), check.encode_to_vec());
         }
         if known.is_some_and(|known| known.assignment_index != 0 && known.check.probe != check.probe) {
             self.steps.txn.delete(Span::key(key.assignment_path()));
         }
+        let outdated = known.filter(|known| known.lease.is_some() && known.check.ttl_ms != check.ttl_ms);
+        self.release(outdated);
         if check.ttl_ms == 0 || check.status() == Status::Critical {
+            if outdated.is_some() {
+                self.steps.txn.delete(Span::key(key.alive_path()));
+            }
             return Ok(());
         }
         let current = known.filter(|known| known.check.ttl_ms == check.ttl_ms).and_then(|known| known.lease);
@@ -142,8 +174,19 @@ impl Plan<'_> {
         self.put_check(node, &Check { health: Some(health), ..check.clone() })
     }
 
+    pub fn remove_instance(&mut self, key: &InstanceKey) {
+        let found = self.view.instance(key);
+        self.release(found.iter().flat_map(|found| found.instance.checks.values().map(Box::as_ref)));
+        self.remove(&key.node, &key.path());
+    }
+
+    pub fn remove_check(&mut self, key: &CheckKey) {
+        self.release(self.view.check(key));
+        self.remove(&key.node, &key.path());
+    }
+
     /// Deletes an instance or a check by its path, and its node if that is implicit and has nothing else.
-    pub fn remove(&mut self, node: &str, path: &str) {
+    fn remove(&mut self, node: &str, path: &str) {
         let removed = Span::prefix(path);
         if let Some(entry) = self.view.node(node).filter(|entry| entry.node.is_implicit) {
             let (all, mut prune) = (Span::prefix(&keys::node(node)), Txn::default());

@@ -69,7 +69,7 @@ fn records_that_an_etcd_client_has_damaged_count_as_absent() {
 fn a_caller_never_means_the_instance_that_another_host_registered_itself() {
     let meant = |instances: &[(&str, &str)], host: &str, node: Option<&str>| {
         let origin = Origin { host: host.to_owned(), node: node.map(str::to_owned) };
-        origin.instance(&view_of(instances), "web").map(|key| key.node)
+        origin.instance(&view_of(instances), &layer::Permissions::ALL, "web").map(|key| key.node)
     };
     let all = [("a", "a"), ("b", "deployer"), ("c", "proxy")];
     assert_eq!(meant(&all, "a", Some("c")), Ok("c".into()));
@@ -78,4 +78,11 @@ fn a_caller_never_means_the_instance_that_another_host_registered_itself() {
     assert_eq!(meant(&all[..2], "other", None), Ok("b".into()));
     assert!(matches!(meant(&all, "other", None), Err(Error::Ambiguous(_))));
     assert!(matches!(meant(&all[..1], "other", None), Err(Error::NotFound(_))));
+}
+
+#[test]
+fn a_caller_without_permission_learns_no_host() {
+    let (view, origin) = (view_of(&[("a", "a")]), Origin { host: "other".to_owned(), node: None });
+    let nothing = layer::Permissions::of(Default::default());
+    assert_eq!(origin.instance(&view, &nothing, "web"), Err(Error::NotFound("Unknown service ID \"web\"".into())));
 }

@@ -63,6 +63,7 @@ async fn connection(
     port: Arc<Port>,
     mut served: watch::Receiver<()>,
 ) {
+    stream.close_when_stalled();
     let is_regular = slot.is_some();
     let mut builder = Builder::new();
     builder.timer(TokioTimer::new()).max_buf_size(BUFFER_BYTES).keep_alive(is_regular);

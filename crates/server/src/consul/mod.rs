@@ -33,16 +33,15 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 /// The size of a request's head, which may hold a long filter and a JWT.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// How long the next request's head may take. Go's clients drop an idle connection after 90 s, so they never meet a closing one.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A client that reads nothing of its response for this long is disconnected, which frees the response's memory.
-#[cfg(target_os = "linux")]
-const STALL_TIMEOUT_MS: u32 = 60_000;
+/// KV listings that are read at a time. Their memory is counted only once they are complete.
+const LISTINGS_MAX: usize = 8;
 
 /// What all requests of the port share.
 struct Port {
@@ -50,6 +49,7 @@ struct Port {
     registries: Arc<Registries>,
     guard: Guard,
     cache: Cache,
+    listings: Semaphore,
     /// The metrics of requests that reach no namespace.
     requests: Option<RequestScope>,
 }
@@ -59,6 +59,7 @@ pub async fn serve(node: Arc<Node>, registries: Arc<Registries>, listener: Liste
     let port = Arc::new(Port {
         guard: Guard::new(&node.config),
         cache: Cache::new(node.memory.budget.limit()),
+        listings: Semaphore::new(LISTINGS_MAX),
         requests: node.gateway.requests.scope(Protocol::Consul, "", observe::COMMANDS),
         registries,
         node,
@@ -68,9 +69,7 @@ pub async fn serve(node: Arc<Node>, registries: Arc<Registries>, listener: Liste
 }
 
 async fn connection(stream: Stream, port: Arc<Port>, mut stop: watch::Receiver<bool>) {
-    // It fails only for a connection that has already ended.
-    #[cfg(target_os = "linux")]
-    let _ = rustix::net::sockopt::set_tcp_user_timeout(stream.socket(), STALL_TIMEOUT_MS);
+    stream.close_when_stalled();
     let client = Client::new(&stream);
     let (port, client) = (&*port, &client);
     // Boxed, so that an idle connection holds no room for a request.

@@ -16,6 +16,8 @@ use stdx::Rng;
 const KEPT_BYTES_MAX: usize = 4 << 10;
 /// A wait is extended by up to this fraction, so that clients which began together drift apart.
 const JITTER_DIVISOR: u64 = 16;
+/// How long a filter may hold the view, which cannot follow changes meanwhile.
+const FILTER_TIME_MAX: Duration = Duration::from_secs(1);
 
 enum Source<'r> {
     View(Selection<'r>),
@@ -134,6 +136,8 @@ impl Read<'_> {
                 registry.read(&self.topic, consistency, render).await?
             }
             Source::Kv(read) => {
+                let is_listing = matches!(self.topic, Topic::Prefix(_));
+                let _turn = if is_listing { self.call.port.listings.acquire().await.ok() } else { None };
                 let found = read.read(registry, &permissions, consistency).await?;
                 found.map(|response| Rendered::new(&self.call.port.node, response))
             }
@@ -149,7 +153,9 @@ impl Read<'_> {
         index: i64,
     ) -> Result<Rendered, Error> {
         let Call { port, route, query, origin, .. } = self.call;
-        let reader = Reader { permissions, origin, datacenter: self.call.datacenter() };
+        let started = clock::now();
+        let is_late = || clock::now().since(started) > FILTER_TIME_MAX;
+        let reader = Reader { permissions, origin, datacenter: self.call.datacenter(), is_late: &is_late };
         let render = || Rendered::new(&port.node, selection.render(view, reader)?);
         if selection.is_shared_with(permissions) {
             port.cache.get((self.hosted, route, query), (view.generation(), index), render)

@@ -22,11 +22,17 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 pub async fn serve(call: &Call<'_>, hosted: &Hosted, body: Incoming) -> Result<Response, Error> {
     let bytes_max = if call.route.endpoint == Endpoint::KvPut { VALUE_BYTES_MAX } else { JSON_BYTES_MAX };
     let received = tokio::time::timeout(BODY_TIMEOUT, receive(&call.port.node, body, bytes_max)).await;
+    // The response to a transaction can be large, and cannot be refused once it has written.
+    if call.route.endpoint == Endpoint::Txn && call.port.node.memory.must_refuse(0) {
+        return Err(Error::busy());
+    }
+    let permissions = call.permissions()?;
     let request = WriteRequest {
         route: &call.route,
         query: &call.query,
         body: received.map_err(|_| Error::new(408, "The request body did not arrive in time"))??,
         origin: &call.origin,
+        permissions: &permissions,
         namespace: call.namespace,
         datacenter: call.datacenter(),
         registry: &hosted.registry,

@@ -95,6 +95,15 @@ pub async fn catch_up(node: &Node) -> Arc<ClusterMap> {
     current_map(node)
 }
 
+/// The same, for a caller that concludes from it that a namespace does not exist. A node that is cut off cannot know that.
+pub async fn catch_up_with_leader(node: &Node) -> Result<Arc<ClusterMap>, Error> {
+    let leader = || node.shared.table().shards.get(&stdx::ShardId::SYSTEM)?.leader();
+    match poll(node.config.timeouts.leader_wait, leader).await {
+        Some(_) => Ok(catch_up(node).await),
+        None => Err(Error::new(ErrorCode::Unavailable, "the system shard has no known leader")),
+    }
+}
+
 /// The map versions that the reachable peers last reported.
 fn peer_versions(node: &Node) -> Vec<u64> {
     let health = node.others().into_iter().map(|id| node.health(id, clock::now()));

@@ -56,6 +56,13 @@ impl Stream {
         &self.socket
     }
 
+    /// On Linux, ends the connection when its peer has read nothing of a response for a minute. That frees the response's memory.
+    pub fn close_when_stalled(&self) {
+        // It fails only for a connection that has already ended.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::net::sockopt::set_tcp_user_timeout(&self.socket, 60_000);
+    }
+
     /// Sets the idle seconds before TCP probes the connection; 0 turns probing off.
     pub fn set_keepalive(&self, idle_s: u64) {
         /// The most that Linux accepts.

@@ -39,7 +39,7 @@ impl Dialer {
     async fn allowed_addresses(&self, endpoint: &Endpoint) -> Result<Vec<SocketAddr>, Error> {
         let (mut allowed, mut refusal) = (Vec::new(), None);
         for address in self.addresses(endpoint).await? {
-            match self.guard.check(address, &self.resolver).await {
+            match self.guard.check(address).await {
                 Ok(()) => allowed.push(address),
                 Err(error) => refusal = refusal.or(Some(error)),
             }

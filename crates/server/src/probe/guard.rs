@@ -5,6 +5,7 @@ use super::error::Error;
 use super::policy;
 use super::resolver::Resolver;
 use crate::node::Node;
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -23,6 +24,8 @@ pub(super) struct Guard {
     node: Arc<Node>,
     members: Weak<dyn MemberPorts>,
     own_ports: Mutex<OwnPorts>,
+    /// For the nodes' names only, so that the names in checks cannot delay or evict them.
+    resolver: Resolver,
 }
 
 #[derive(Default)]
@@ -37,21 +40,18 @@ struct OwnPorts {
 
 impl Guard {
     pub fn new(node: Arc<Node>, members: Weak<dyn MemberPorts>) -> Guard {
-        Guard { node, members, own_ports: Mutex::default() }
+        Guard { node, members, own_ports: Mutex::default(), resolver: Resolver::system() }
     }
 
     /// Whether a probe may connect to `address`.
-    pub async fn check(&self, address: SocketAddr, resolver: &Resolver) -> Result<(), Error> {
-        let mut own = Vec::new();
-        for host in self.own_hosts(address.port()) {
+    pub async fn check(&self, address: SocketAddr) -> Result<(), Error> {
+        let lookups = self.own_hosts(address.port()).into_iter().map(|host| async move {
             match host {
-                Host::Domain(name) => {
-                    own.extend_from_slice(&resolver.resolve_or_last_known(&name).await.unwrap_or_default());
-                }
-                host => own.extend(literal(host)),
+                Host::Domain(name) => self.resolver.resolve_or_last_known(&name).await.unwrap_or_default().to_vec(),
+                host => Vec::from_iter(literal(host)),
             }
-        }
-        self.judge(address, &own)
+        });
+        self.judge(address, &join_all(lookups).await.concat())
     }
 
     /// As [`Guard::check`], but without the nodes that are known by name only.

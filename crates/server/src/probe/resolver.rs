@@ -78,9 +78,11 @@ impl Resolver {
         answer
     }
 
-    /// As [`Resolver::resolve`], but a name that does not resolve keeps the addresses that it had last.
+    /// As [`Resolver::resolve`], but a name that resolves slowly or not at all keeps the addresses that it had last.
     pub async fn resolve_or_last_known(&self, text: &str) -> Option<Arc<[IpAddr]>> {
-        self.resolve(text).await.ok().or_else(|| self.names.get(text)?.state.lock().last_known.clone())
+        let known = self.names.get(text).and_then(|name| name.state.lock().last_known.clone());
+        let Some(known) = known else { return self.resolve(text).await.ok() };
+        Some(timeout(SLOW, self.resolve(text)).await.ok().and_then(Result::ok).unwrap_or(known))
     }
 
     /// Starts a lookup unless one is pending, and returns since when it is.

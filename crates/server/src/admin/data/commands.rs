@@ -8,6 +8,26 @@ use std::time::Duration;
 /// The longest that the commands of one request may block together. It leaves time within the limit of a batch.
 const BLOCKING_MAX: Duration = Duration::from_secs(20);
 
+/// Commands that change nothing, although they lack the flag `readonly`. Some of their replies must not be stored.
+const UNFLAGGED_READS: &[&str] = &[
+    "acl|cat",
+    "acl|genpass",
+    "acl|getuser",
+    "acl|list",
+    "acl|users",
+    "acl|whoami",
+    "client|id",
+    "client|info",
+    "client|list",
+    "config|get",
+    "echo",
+    "info",
+    "lastsave",
+    "ping",
+    "script|exists",
+    "time",
+];
+
 /// Commands that may be sent over HTTP.
 pub struct Commands {
     pub lines: Vec<Args>,
@@ -87,7 +107,11 @@ fn is_unwritten(line: &str) -> bool {
 }
 
 fn may_have_effect(command: &Command) -> bool {
-    !command.spec.is_readonly() && !matches!(command.spec.name, "ping" | "echo" | "time" | "info")
+    let name = command.spec.name;
+    !(command.spec.is_readonly()
+        || UNFLAGGED_READS.contains(&name)
+        || name.starts_with("command")
+        || name.ends_with("|help"))
 }
 
 fn needs_connection(command: &Command) -> bool {

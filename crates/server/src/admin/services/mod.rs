@@ -8,6 +8,7 @@ mod reads;
 
 use super::access::Caller;
 use super::{data, recording};
+use crate::control::namespaces;
 use crate::layers;
 use crate::node::Node;
 use crate::registry::{Hosted, OpenError, Registries};
@@ -93,7 +94,11 @@ impl<'a> Context<'a> {
 impl Scope<'_> {
     /// The registry with a view that is recent enough; `None` while its namespace does not exist.
     async fn synced(&self, consistency: Consistency) -> Result<Option<Arc<Hosted>>, Error> {
-        let Some(hosted) = self.cx.registries().find(Some(self.namespace)).map_err(of_open)? else { return Ok(None) };
+        let find = || self.cx.registries().find(Some(self.namespace)).map_err(of_open);
+        if consistency != Consistency::Eventual && find()?.is_none() {
+            namespaces::catch_up_with_leader(self.cx.node).await?;
+        }
+        let Some(hosted) = find()? else { return Ok(None) };
         hosted.registry.sync(consistency).await.map_err(of_store)?;
         Ok(Some(hosted))
     }

@@ -158,6 +158,13 @@ fn describe_check(check: &Check) -> ServiceCheck {
 }
 
 fn without_credentials(target: &str) -> String {
+    // The parser of probes also finds credentials in `http:user:password@host`.
+    if let Ok(mut url) = url::Url::parse(target)
+        && !target.contains("://")
+        && url.set_password(None).and(url.set_username("")).is_ok()
+    {
+        return url.into();
+    }
     let Some((scheme, rest)) = target.split_once("://") else { return target.to_owned() };
     let authority = &rest[..rest.find(['/', '?', '#']).unwrap_or(rest.len())];
     format!("{scheme}://{}", &rest[authority.rfind('@').map_or(0, |at| at + 1)..])

@@ -40,6 +40,7 @@ impl Call for CreateUserSession {
         new.check().map_err(failure)?;
         guard.authorize(Scope::User(new.user.as_deref().unwrap_or_default()), Access::Write).map_err(failure)?;
         let store = stores.find_or_create(&guard.namespace).await?;
+        let _turn = stores.turn(new.cap.is_some()).await;
         store.create(guard, new).await.map(issued).map_err(failure)
     }
 }
@@ -99,6 +100,7 @@ impl Call for RotateUserSession {
             return Err(Error::new(ErrorCode::InvalidArgument, "`max_sessions` needs `user`"));
         }
         let (store, id) = locate(stores, guard, &self.id).await?;
+        let _turn = stores.turn(self.max_sessions.is_some()).await;
         let rotated = match &self.user {
             Some(user) => store.rotate_to(guard, &id, user, cap(self.max_sessions, self.on_limit)).await,
             None => store.rotate(guard, &id).await,

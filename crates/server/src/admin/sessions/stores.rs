@@ -1,7 +1,7 @@
 //! This node's session store for each namespace, and the sweeper of the namespaces that it leads.
 
 use super::failure;
-use crate::admin::{namespaces, poll};
+use crate::control::{commands::poll, namespaces};
 use crate::layers::{LayerNamespace, Layers};
 use crate::node::Node;
 use api::{Error, ErrorCode, SESSIONS_NAMESPACE};
@@ -11,12 +11,15 @@ use sessions::Sessions;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// A namespace in which this node has served no session is swept only in one of this many rounds.
 const UNUSED_ROUNDS: u64 = 30;
 /// The most batches of one namespace in a round, so that a backlog does not starve the others.
 const ROUND_BATCHES_MAX: usize = 200;
+/// Logins with a cap that run at a time. Each holds a list of its user's sessions.
+const CAPPED_LOGINS_MAX: usize = 32;
 
 /// Clones share their state.
 #[derive(Clone)]
@@ -24,11 +27,17 @@ pub struct Stores {
     node: Arc<Node>,
     layers: Layers,
     open: Arc<RwLock<HashMap<String, (LayerNamespace, Sessions)>>>,
+    capped_logins: Arc<Semaphore>,
 }
 
 impl Stores {
     pub fn new(node: Arc<Node>, layers: Layers) -> Stores {
-        Stores { node, layers, open: Arc::default() }
+        Stores { node, layers, open: Arc::default(), capped_logins: Arc::new(Semaphore::new(CAPPED_LOGINS_MAX)) }
+    }
+
+    /// Waits for the turn of a login that has a cap.
+    pub(super) async fn turn(&self, is_capped: bool) -> Option<SemaphorePermit<'_>> {
+        if is_capped { self.capped_logins.acquire().await.ok() } else { None }
     }
 
     /// The store of a namespace. `None` if that is the default one, and does not exist yet.
@@ -36,7 +45,7 @@ impl Stores {
         if let Some(store) = self.ready(name) {
             return Ok(Some(store));
         }
-        match namespaces::catch_up(&self.node).await.namespace(name).map(|(_, record)| record.layout) {
+        match namespaces::catch_up_with_leader(&self.node).await?.namespace(name).map(|(_, record)| record.layout) {
             None if name == SESSIONS_NAMESPACE => Ok(None),
             None => Err((&Refusal::NoNamespace(name.to_owned())).into()),
             Some(Layout::Coordination) => {
