@@ -24,7 +24,6 @@ const EDGES: &[(&str, &[&str])] = &[
     ("script", &["command", "stdx"]),
     ("state", &["access", "script", "storage", "command", "etcd", "stdx"]),
     ("telemetry", &[]),
-    ("tenancy", &["cluster", "stdx"]),
     ("tls", &["stdx"]),
     ("oidc", &["stdx"]),
     ("audit", &["stdx"]),
@@ -33,12 +32,13 @@ const EDGES: &[(&str, &[&str])] = &[
     ("layer", &["command", "etcd", "stdx"]),
     ("registry", &["etcd", "layer", "stdx"]),
     ("sessions", &["etcd", "layer", "stdx"]),
+    ("metering", &["layer", "stdx"]),
     ("consul", &["layer", "registry", "stdx"]),
     ("dns", &["registry", "stdx"]),
     ("backup", &["cluster", "command", "encryption", "storage", "stdx"]),
     ("remote", &["backup", "encryption", "tls", "stdx"]),
     // It translates its admin commands into those of the cluster map, for the server and for nodes of an earlier release.
-    ("api", &["audit", "cluster", "tls"]),
+    ("api", &["audit", "cluster", "metering", "tls"]),
     (
         "node",
         &[
@@ -55,10 +55,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "stdx",
         ],
     ),
-    (
-        "gateway",
-        &["access", "audit", "cluster", "node", "state", "storage", "telemetry", "tenancy", "command", "etcd", "stdx"],
-    ),
+    ("gateway", &["access", "audit", "cluster", "node", "state", "storage", "telemetry", "command", "etcd", "stdx"]),
     (
         "server",
         &[
@@ -74,6 +71,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "layer",
             "registry",
             "sessions",
+            "metering",
             "encryption",
             "remote",
             "tls",
@@ -82,7 +80,6 @@ const EDGES: &[(&str, &[&str])] = &[
             "oidc",
             "platform",
             "telemetry",
-            "tenancy",
             "protocol",
             "storage",
             "state",
@@ -105,6 +102,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "layer",
             "registry",
             "sessions",
+            "metering",
             "workload",
             "gateway",
             "node",

@@ -25,10 +25,10 @@ const CORE: &[&str] = &[
     "node",
     "gateway",
     "telemetry",
-    "tenancy",
     "layer",
     "registry",
     "sessions",
+    "metering",
     "consul",
     "dns",
 ];

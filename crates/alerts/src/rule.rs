@@ -26,8 +26,8 @@ pub enum Rule {
     CertificateExpiring,
     /// Many requests fail through the cluster's fault.
     ErrorRate,
-    /// A namespace or a user has nearly reached a quota.
-    QuotaNearlyReached,
+    /// Namespaces have spent most of their monthly budget.
+    BudgetSpent,
 }
 
 /// How urgent an alert is.
@@ -166,14 +166,14 @@ const ROWS: [Row; 10] = [
         remedy: "Look for lost leaders, full disks and overload in `polder status` and `polder events`.",
     },
     Row {
-        rule: Rule::QuotaNearlyReached,
-        name: "quota-nearly-reached",
+        rule: Rule::BudgetSpent,
+        name: "budget-spent",
         severity: Severity::Warning,
-        threshold: Some((80.0, 100.0, "percent")),
-        for_seconds: 60,
+        threshold: Some((80.0, 10_000.0, "percent")),
+        for_seconds: 0,
         is_per_node: false,
-        description: "A namespace or a user uses most of a quota.",
-        remedy: "`polder quota` shows each limit and its use. Raise the limit, or have the tenant send or store less.",
+        description: "Namespaces have spent most of their budget for this month.",
+        remedy: "`polder cost report` shows what they spent it on, and `polder cost advise` what could be saved.",
     },
 ];
 

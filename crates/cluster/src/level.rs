@@ -172,7 +172,6 @@ impl ClusterMap {
             Order::Merge { .. } => Feature::Merges,
             Order::Audit { .. } => Feature::Audit,
             Order::Alerts { .. } => Feature::Observability,
-            Order::Quotas { .. } => Feature::Tenants,
             Order::Restore { .. } => Feature::Backups,
             Order::Reside { .. } => Feature::Residency,
             Order::CreateNamespace { settings, .. } | Order::SetNamespace { settings, .. }

@@ -13,7 +13,6 @@ use crate::keyspace::Retention;
 use crate::level::Level;
 use crate::map::{ClusterMap, NodeRecord, ShardRecord};
 use crate::namespace::{DEFAULT_NAMESPACE, Layout, NamespaceRecord, NamespaceSettings};
-use crate::quota::QuotaChange;
 use crate::refused::Refused;
 use crate::restore::RestoreChange;
 use crate::scaling::Policy;
@@ -246,11 +245,6 @@ pub enum Order {
         /// The change.
         change: AlertChange,
     },
-    /// Changes a quota, or turns fair shares on or off.
-    Quotas {
-        /// The change.
-        change: QuotaChange,
-    },
     /// Begins or ends a restore.
     Restore {
         /// The change.
@@ -407,7 +401,6 @@ impl ClusterMap {
             }
             Order::Audit { change } => map.change_audit(change)?,
             Order::Alerts { change } => map.change_alerts(change, now)?,
-            Order::Quotas { change } => map.change_quotas(change)?,
             Order::Restore { change } => map.change_restore(change)?,
             Order::Raise { level } => map.raise(*level)?,
             Order::Promise { node, level } => {
@@ -417,7 +410,6 @@ impl ClusterMap {
         }
         map.settle_level();
         map.settle_namespaces(self);
-        map.settle_quotas();
         if map == *self {
             return Ok(None);
         }

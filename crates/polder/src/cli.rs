@@ -6,12 +6,12 @@ mod chaos;
 mod cluster;
 mod connection;
 mod container;
+mod cost;
 mod encryption;
 mod export;
 mod kubernetes;
 mod namespace;
 mod observe;
-mod quota;
 mod restore;
 mod service;
 mod session;
@@ -25,13 +25,13 @@ pub use self::audit::{AuditArgs, AuditCommand, FilterArgs, RecordFormat, RuleCom
 pub use self::backup::{BackupArgs, BackupCommand, JobArgs};
 pub use self::chaos::{ChaosArgs, chaos_duration};
 pub use self::encryption::{EncryptionArgs, EncryptionCommand, EncryptionScope};
-pub use self::quota::{HolderKind, QuotaArgs, QuotaCommand, Switch};
 pub use self::restore::RestoreArgs;
 pub use cluster::{
     AdmissionMode, ClusterArgs, ClusterCommand, KeyspaceArgs, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs,
 };
 pub use connection::{ConnectionArgs, ConnectionSettings};
 pub use container::{ContainerArgs, ContainerCommand, HealthArgs, VolumeArgs};
+pub use cost::{CostArgs, CostCommand, CostEditArgs, CostFormat, CostListingArgs};
 pub use export::ExportArgs;
 pub use kubernetes::{ControllerArgs, KubernetesCommand, PodGatewayArgs, PodNodeArgs, SmokeTestArgs};
 pub use namespace::{NamespaceArgs, NamespaceCommand, join_consistency_bound};
@@ -131,6 +131,8 @@ pub enum Command {
     Service(ServiceArgs),
     /// List, show, create and revoke the sessions of an application's users
     Session(SessionArgs),
+    /// Meter each namespace and user; show their cost, set prices and budgets, and get advice
+    Cost(CostArgs),
     /// Show the built-in alerts, change their rules, and silence them
     Alerts(AlertsArgs),
     /// List the cluster's recent events: starts, elections, failures, admin commands
@@ -149,8 +151,6 @@ pub enum Command {
     Cluster(ClusterArgs),
     /// Create, inspect, change and delete namespaces: the tenants of a cluster
     Namespace(NamespaceArgs),
-    /// Limit what namespaces and users may use, and show how much they do
-    Quota(QuotaArgs),
     /// Create, limit and delete keyspaces for etcd's clients
     Keyspace(KeyspaceArgs),
     /// Manage users, their passwords and API tokens, and revoke client certificates
@@ -454,7 +454,7 @@ pub struct SimArgs {
     /// Replay the regression seeds (crates/sim/seeds.txt)
     #[arg(long, conflicts_with_all = ["seed", "first", "seeds"])]
     pub regressions: bool,
-    /// Run a layer's code and clients instead of the workloads: sessions, registry or idempotency
+    /// Run a layer's code and clients instead of the workloads: sessions, registry, idempotency or metering
     #[arg(long, value_name = "NAME", conflicts_with_all = ["regressions", "speed"])]
     pub layer: Option<sim::Layer>,
     /// Measure how fast a cluster under load, without faults, is simulated

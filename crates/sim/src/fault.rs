@@ -103,8 +103,6 @@ pub enum Kind {
     Rise,
     /// An audited admin command was answered.
     Audit,
-    /// A shard's size was counted for a storage quota.
-    Quota,
     /// A restore loaded all its parts.
     Restore,
     /// A shard was split.
@@ -145,7 +143,7 @@ pub enum Kind {
 
 impl Kind {
     /// All of them, in the order of reports.
-    pub const ALL: [Kind; 66] = [
+    pub const ALL: [Kind; 65] = [
         Kind::Loss,
         Kind::Delay,
         Kind::Duplication,
@@ -193,7 +191,6 @@ impl Kind {
         Kind::Outdated,
         Kind::Rise,
         Kind::Audit,
-        Kind::Quota,
         Kind::Restore,
         Kind::Split,
         Kind::Merge,
@@ -265,7 +262,6 @@ impl Kind {
             Kind::Outdated => "earlier version refused",
             Kind::Rise => "level raised",
             Kind::Audit => "admin command audited",
-            Kind::Quota => "size counted for a quota",
             Kind::Restore => "restore loaded",
             Kind::Split => "shard split",
             Kind::Merge => "shard merged",

@@ -90,7 +90,6 @@ impl Shard {
             layout: Layout::Colocated,
             resp3: false,
             large_values: true,
-            storage_limit: None,
         };
         let done = work(&mut builder, &mut on, env).unwrap();
         if !builder.is_empty() {

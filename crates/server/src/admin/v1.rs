@@ -217,12 +217,6 @@ async fn execute(
         Operation::GetMetrics => Ok(metrics::page(State(node.clone())).await),
         Operation::QueryHistory => Ok(json(&super::history::query(node, parse_body(body)?).await?)),
         Operation::GetHot => Ok(json(&super::hot::list(node, caller, head).await)),
-        Operation::ListQuotas => Ok(json(&super::quotas::list(node))),
-        Operation::UpdateNamespaceQuota => {
-            Ok(json(&super::quotas::update_namespace(node, name, parse_body(body)?).await?))
-        }
-        Operation::UpdateUserQuota => Ok(json(&super::quotas::update_user(node, name, parse_body(body)?).await?)),
-        Operation::SetFairShares => Ok(json(&super::quotas::set_fair_shares(node, parse_body(body)?).await?)),
         Operation::ListNamespaces => Ok(json(&namespaces::list(node))),
         Operation::CreateNamespace => Ok(json(&namespaces::create(node, parse_body(body)?).await?)),
         Operation::GetNamespace => Ok(json(&namespaces::get(node, name)?)),
@@ -313,6 +307,19 @@ async fn execute(
         Operation::CreateSilence => Ok(json(&super::alerts::silence(node, caller, parse_body(body)?).await?)),
         Operation::DeleteSilence => super::alerts::unsilence(node, name).await.map(|()| empty()),
         Operation::TestAlerts => Ok(json(&super::alerts::test(node).await?)),
+        Operation::GetCostSettings
+        | Operation::UpdateMetering
+        | Operation::SetPrices
+        | Operation::DeletePrices
+        | Operation::SetBill
+        | Operation::DeleteBill
+        | Operation::SetBudget
+        | Operation::DeleteBudget
+        | Operation::QueryCost
+        | Operation::QueryUsage
+        | Operation::QueryAdvice => {
+            super::cost::execute(super::cost::Context { node, caller, head }, operation, name, body).await
+        }
         Operation::QueryEvents => Ok(json(&super::events::query(node, &parse_body(body)?).await?)),
         Operation::GetLogLevels => Ok(json(&super::events::log_levels(node, None).await?)),
         Operation::SetLogLevel => Ok(json(&super::events::log_levels(node, Some(parse_body(body)?)).await?)),

@@ -8,7 +8,6 @@
 
 use super::permit::ClusterUser;
 use crate::net::Stream;
-use crate::payer::Payer;
 use access::{ClientCertificate, Identity};
 use axum::http::{Extensions, HeaderMap, HeaderValue};
 use cluster::Consistency;
@@ -40,8 +39,6 @@ pub struct Client {
     pub user: Mutex<Option<Arc<ClusterUser>>>,
     /// The only keyspace of the port that it came by, if that is a namespace's own.
     pub keyspace: Option<String>,
-    /// Who pays for it.
-    pub payer: Arc<Payer>,
     /// What it has written and read.
     pub session: Mutex<Session>,
     /// What serves the connection after HTTP, once it has become a WebSocket.
@@ -58,7 +55,6 @@ impl Client {
             identity: None,
             user: Mutex::default(),
             keyspace,
-            payer: Arc::new(Payer::of_connection()),
             session: Mutex::default(),
             upgraded: Mutex::default(),
         }
@@ -73,7 +69,6 @@ impl Client {
             identity,
             user: Mutex::default(),
             keyspace: Some(keyspace.to_owned()),
-            payer: Arc::default(),
             session: Mutex::default(),
             upgraded: Mutex::default(),
         }

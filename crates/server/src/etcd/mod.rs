@@ -46,7 +46,6 @@ mod snapshot;
 mod splice;
 mod status;
 mod streams;
-mod tenant;
 mod trace;
 mod traffic;
 mod unary;

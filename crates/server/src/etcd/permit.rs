@@ -118,25 +118,19 @@ impl Call {
         matches!(&self.user, User::Cluster(user) if user.may_view)
     }
 
-    /// Identifies the caller, checks that it may call the method, and waits for its quotas and its fair share.
+    /// Identifies the caller, and checks that it may call the method.
     pub async fn admit(mut self, method: &'static str, need: Need) -> Result<Call, Status> {
         (self.method, self.need) = (method, need);
-        self.authorize().await?;
-        self.admit_tenant().await?;
-        Ok(self)
-    }
-
-    async fn authorize(&mut self) -> Result<(), Status> {
-        let (node, need) = (&*self.api.node, self.need);
+        let node = &*self.api.node;
         if need == Need::Nothing {
-            return Ok(());
+            return Ok(self);
         }
         if !node.config.auth.required {
             // Audit records must not name a user that the token only claims.
             if self.token.is_some() && node.gateway.audit.is_enabled() {
                 self.user = Box::pin(self.keyspace_user()).await.unwrap_or_default();
             }
-            return Ok(());
+            return Ok(self);
         }
         let admitted = match self.cached_user() {
             Some(user) => Ok(User::Cluster(user)),
@@ -145,7 +139,7 @@ impl Call {
         };
         let refusal = match admitted.map(|user| self.user = user) {
             Ok(()) if matches!(&self.user, User::Cluster(user) if !user.has(need)) => of(Error::PermissionDenied),
-            Ok(()) => return Ok(()),
+            Ok(()) => return Ok(self),
             Err(status) => status,
         };
         self.audit_refusal(&refusal, None);

@@ -19,7 +19,6 @@ mod reports;
 mod requests;
 mod return_paths;
 mod rewriting;
-mod tenants;
 mod traces;
 mod users;
 mod version;
@@ -38,7 +37,6 @@ pub use queries::count_expiring_keys;
 pub use reads::serve_long_reads;
 pub use reports::{Gathered, Reporting};
 pub use rewriting::finish_rewrites;
-pub use tenants::govern_tenants;
 pub use traces::{TIMELINES_TOPIC, assemble_traces};
 pub use users::{learn_users, users_in};
 pub use version::acknowledge_versions;
@@ -125,7 +123,6 @@ pub struct Node {
     dispatcher: Mutex<Dispatcher<Waiter>>,
     liveness: Mutex<Liveness>,
     queries: Queries,
-    unsent_executions: tenants::Unsent,
     exports: export::Exports,
     return_paths: return_paths::ReturnPaths,
     /// The forwarded requests in flight here, by peer and client ID.
@@ -205,7 +202,6 @@ impl Node {
             dispatcher: Mutex::new(Dispatcher::new(shared.clone(), config.timeouts.leader_wait, first_request())),
             liveness: Mutex::new(liveness),
             queries: Queries::new(first_request()),
-            unsent_executions: tenants::Unsent::default(),
             exports: export::Exports::default(),
             config,
             shared,

@@ -10,7 +10,6 @@ mod gateway_node;
 mod layers;
 mod membership;
 mod operators;
-mod quotas;
 mod reshape;
 mod restorer;
 mod slot;
@@ -81,8 +80,6 @@ enum Event {
     Operate,
     /// The auditor acts.
     Audit,
-    /// A storage quota changes, as this number decides.
-    Quota(u64),
     /// The restorer acts.
     Restore,
     /// The archivist acts.
@@ -344,7 +341,6 @@ impl World {
             Event::Meet(id, peer) => self.meet(id, peer),
             Event::Operate => self.operate(),
             Event::Audit => self.audit(),
-            Event::Quota(dice) => self.change_quota(dice),
             Event::Resume(id) => self.resume(id),
             Event::Restore => self.restore(),
             Event::Archive => self.archive(),

@@ -28,7 +28,6 @@ mod install;
 mod keys;
 mod merge;
 mod order;
-mod partitions;
 mod ranges;
 mod read;
 mod sharded;
@@ -48,9 +47,7 @@ pub use snapshot::{Chunk, ReplicaSnapshot};
 pub use store::{MemoryUse, Store, StoreOptions};
 
 use crate::EngineError;
-pub use partitions::CacheShare;
-
-use cache::{Cache, Owner};
+use cache::Owner;
 use keys::{Prefix, join, prefix, prefix_end};
 use merge::Part;
 use parking_lot::RwLock;
@@ -77,8 +74,6 @@ struct State {
     incarnation: u32,
     /// The live incarnation, in the cache.
     owner: Owner,
-    /// Its partition of the value cache.
-    cache: Arc<Cache>,
     /// What is remembered of walks through it.
     ranges: Arc<Ranges>,
     /// What was applied since the last freeze.
@@ -97,11 +92,10 @@ struct Frozen {
 }
 
 impl State {
-    fn new(incarnation: u32, shared: &Shared, applied: Applied) -> State {
+    fn new(incarnation: u32, owner: Owner, applied: Applied) -> State {
         State {
             incarnation,
-            owner: shared.next_owner(),
-            cache: shared.caches.common.clone(),
+            owner,
             ranges: Arc::default(),
             active: Table::default(),
             frozen: Vec::new(),

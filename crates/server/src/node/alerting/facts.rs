@@ -2,15 +2,12 @@
 
 use crate::clock;
 use crate::node::Node;
-use alerts::{Certificate, Disk, Facts, QuotaUse, Shard, Topology, Window};
+use alerts::{Certificate, Disk, Facts, Shard, Topology, Window};
 use cluster::ClusterMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use stdx::{Mono, WallMs};
-
-/// The quotas in one report.
-const QUOTAS_MAX: usize = 20;
 
 /// What is measured ahead of a poll, because it needs a history or may block.
 #[derive(Default)]
@@ -47,7 +44,8 @@ pub(super) fn topology(map: &ClusterMap) -> Topology {
     });
     let (gateways, members) = map.nodes.keys().partition(|node| map.is_gateway(**node));
     let has_backup_schedule = map.backups.running().any(|(_, spec)| spec.schedule.is_some());
-    Topology { members, gateways, shards: shards.collect(), has_backup_schedule }
+    let has_metering = map.namespace(metering::NAMESPACE).is_some();
+    Topology { members, gateways, shards: shards.collect(), has_backup_schedule, has_metering }
 }
 
 impl Node {
@@ -76,22 +74,11 @@ impl Node {
             disk: space.map(|(used_bytes, free_bytes)| Disk { used_bytes, free_bytes, is_full }),
             sync_seconds: writing.map(|since| now.since(Mono(since))).fold(mean_sync, Duration::max).as_secs_f64(),
             backup_lag_seconds: self.backup_lag(&table.map, wall),
+            budget_shares: self.alerting.budget_shares.lock().clone(),
             certificate: self.first_expiring_certificate(wall),
             requests,
             errors,
-            quotas: self.fullest_quotas(),
         }
-    }
-
-    fn fullest_quotas(&self) -> Vec<QuotaUse> {
-        let describe = |standing: tenancy::Standing| {
-            let name = format!("the {} quota of {}", standing.resource.name(), standing.holder);
-            Some(QuotaUse { name, percent: 100.0 * standing.used? as f64 / standing.limit as f64 })
-        };
-        let mut quotas: Vec<_> = self.gateway.tenants.standings().into_iter().filter_map(describe).collect();
-        quotas.sort_by(|a, b| b.percent.total_cmp(&a.percent));
-        quotas.truncate(QUOTAS_MAX);
-        quotas
     }
 
     /// A schedule without a restorable time is late from its start if something holds it up. A long first backup is not late.

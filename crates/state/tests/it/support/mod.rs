@@ -111,15 +111,7 @@ impl Shard {
         let directory = Directory::new();
         Shard {
             // One clock for all: what it says needs no proof.
-            env: Env {
-                db: 0,
-                now_ms: START_MS,
-                proven_ms: u64::MAX,
-                layout,
-                resp3: false,
-                large_values: true,
-                storage_limit: None,
-            },
+            env: Env { db: 0, now_ms: START_MS, proven_ms: u64::MAX, layout, resp3: false, large_values: true },
             pace,
             limits: Limits::default(),
             base: MapView::default(),
