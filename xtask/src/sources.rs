@@ -13,6 +13,7 @@ const CORE: &[&str] = &[
     "access",
     "alerts",
     "audit",
+    "erasure",
     "backup",
     "encryption",
     "oidc",
@@ -28,7 +29,6 @@ const CORE: &[&str] = &[
     "layer",
     "registry",
     "sessions",
-    "metering",
     "consul",
     "dns",
 ];

@@ -71,7 +71,6 @@ impl<'a> Cluster<'a> {
             Rule::BackupLate => of_cluster(self.backup_late(threshold)),
             Rule::CertificateExpiring => of_nodes(certificate_expiring),
             Rule::ErrorRate => of_cluster(self.error_rate(threshold)),
-            Rule::BudgetSpent => of_cluster(self.budget_spent(threshold)),
         }
     }
 
@@ -118,20 +117,6 @@ impl<'a> Cluster<'a> {
             _ if !self.topology.has_backup_schedule => Verdict::Clear,
             None => Verdict::Unknown,
             Some(lag) => verdict(lag as f64 >= threshold, || format!("Writes of the last {lag} s are not backed up.")),
-        }
-    }
-
-    fn budget_spent(&self, threshold: f64) -> Verdict {
-        match self.facts.values().find_map(|facts| facts.budget_shares.as_ref()) {
-            _ if !self.topology.has_metering => Verdict::Clear,
-            None => Verdict::Unknown,
-            Some(shares) => {
-                let percents = shares.iter().map(|(namespace, share)| (namespace, 100.0 * share));
-                let mut spent: Vec<_> = percents.filter(|(_, percent)| *percent >= threshold).collect();
-                spent.sort_by(|a, b| b.1.total_cmp(&a.1));
-                let named = spent.iter().map(|(namespace, percent)| format!("{percent:.0}% by {namespace}"));
-                verdict(!spent.is_empty(), || format!("Spent of this month's budget: {}.", listed(named)))
-            }
         }
     }
 
@@ -239,18 +224,6 @@ mod tests {
             cluster.error_rate(5.0)
         };
         assert_eq!([verdict(1), verdict(2)], [Verdict::Unknown, Verdict::Clear]);
-    }
-
-    #[test]
-    fn budgets() {
-        let spent = |shop: f64| {
-            move |topology: &mut Topology, reports: &mut Reports| {
-                topology.has_metering = true;
-                first(reports).budget_shares = Some([("shop".to_owned(), shop), ("web".to_owned(), 0.1)].into());
-            }
-        };
-        check(spent(0.79), &[]);
-        check(spent(1.25), &["Spent of this month's budget: 125% by shop."]);
     }
 
     #[test]

@@ -26,8 +26,6 @@ pub enum Rule {
     CertificateExpiring,
     /// Many requests fail through the cluster's fault.
     ErrorRate,
-    /// Namespaces have spent most of their monthly budget.
-    BudgetSpent,
 }
 
 /// How urgent an alert is.
@@ -74,7 +72,7 @@ struct Row {
     remedy: &'static str,
 }
 
-const ROWS: [Row; 10] = [
+const ROWS: [Row; 9] = [
     Row {
         rule: Rule::NodeDown,
         name: "node-down",
@@ -164,16 +162,6 @@ const ROWS: [Row; 10] = [
         is_per_node: false,
         description: "Many requests of the last minute failed through the cluster's fault.",
         remedy: "Look for lost leaders, full disks and overload in `polder status` and `polder events`.",
-    },
-    Row {
-        rule: Rule::BudgetSpent,
-        name: "budget-spent",
-        severity: Severity::Warning,
-        threshold: Some((80.0, 10_000.0, "percent")),
-        for_seconds: 0,
-        is_per_node: false,
-        description: "Namespaces have spent most of their budget for this month.",
-        remedy: "`polder cost report` shows what they spent it on, and `polder cost advise` what could be saved.",
     },
 ];
 

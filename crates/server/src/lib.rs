@@ -33,7 +33,6 @@ mod logging;
 mod login;
 mod login_limits;
 mod mailbox;
-mod metering;
 mod net;
 mod node;
 mod peer;

@@ -17,7 +17,6 @@ mod certificates;
 mod check;
 mod connections;
 mod cookies;
-mod cost;
 mod data;
 mod doctor;
 mod encryption;

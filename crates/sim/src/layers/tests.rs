@@ -29,8 +29,8 @@ fn the_work_of_an_idempotency_key_runs_at_most_once() {
 }
 
 #[test]
-fn usage_is_neither_doubled_nor_lost() {
-    check(Layer::Metering);
+fn a_certified_subject_is_on_no_disk() {
+    check(Layer::Erasure);
 }
 
 #[test]
