@@ -17,6 +17,7 @@ const CORE: &[&str] = &[
     "backup",
     "encryption",
     "oidc",
+    "privacy",
     "protocol",
     "cluster",
     "consensus",
