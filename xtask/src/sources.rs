@@ -17,7 +17,6 @@ const CORE: &[&str] = &[
     "backup",
     "encryption",
     "oidc",
-    "privacy",
     "protocol",
     "cluster",
     "consensus",

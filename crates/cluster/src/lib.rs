@@ -32,7 +32,6 @@ mod message;
 mod namespace;
 mod order;
 pub mod placement;
-mod privacy;
 pub mod recovery;
 mod refused;
 mod request;
@@ -64,7 +63,6 @@ pub use message::{
 };
 pub use namespace::{CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Layout, NamespaceId, NamespaceRecord, NamespaceSettings};
 pub use order::{NODES_MAX, Order, REPLICAS_MAX, Refusal, carry_out, carry_out_all};
-pub use privacy::{LegalHold, PrivacyChange, PrivacyPolicy, PrivacyRule};
 pub use refused::Refused;
 pub use request::{Freshness, Principal, Request, Work};
 pub use restore::{

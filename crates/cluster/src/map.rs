@@ -9,7 +9,6 @@ use crate::level::{Level, Rise};
 use crate::merge::Merging;
 use crate::namespace::{Layout, NamespaceId, NamespaceRecord};
 use crate::placement::Decided;
-use crate::privacy::PrivacyPolicy;
 use crate::restore::RestoreRecord;
 use crate::role::Role;
 use crate::scaling::Policy;
@@ -275,9 +274,6 @@ pub struct ClusterMap {
     /// The thresholds and silences of the built-in alerts.
     #[serde(default, skip_serializing_if = "AlertPolicy::is_default")]
     pub alerts: AlertPolicy,
-    /// Privacy rules and legal holds.
-    #[serde(default, skip_serializing_if = "PrivacyPolicy::is_default")]
-    pub privacy: PrivacyPolicy,
     /// The running restores. Their numbers are drawn from those of shards.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restores: BTreeMap<u32, RestoreRecord>,

@@ -13,7 +13,6 @@ use crate::keyspace::Retention;
 use crate::level::Level;
 use crate::map::{ClusterMap, NodeRecord, ShardRecord};
 use crate::namespace::{DEFAULT_NAMESPACE, Layout, NamespaceRecord, NamespaceSettings};
-use crate::privacy::PrivacyChange;
 use crate::refused::Refused;
 use crate::restore::RestoreChange;
 use crate::scaling::Policy;
@@ -246,11 +245,6 @@ pub enum Order {
         /// The change.
         change: AlertChange,
     },
-    /// Changes the privacy policy.
-    Privacy {
-        /// The change.
-        change: PrivacyChange,
-    },
     /// Begins or ends a restore.
     Restore {
         /// The change.
@@ -407,7 +401,6 @@ impl ClusterMap {
             }
             Order::Audit { change } => map.change_audit(change)?,
             Order::Alerts { change } => map.change_alerts(change, now)?,
-            Order::Privacy { change } => map.change_privacy(change, now)?,
             Order::Restore { change } => map.change_restore(change)?,
             Order::Raise { level } => map.raise(*level)?,
             Order::Promise { node, level } => {
@@ -417,7 +410,6 @@ impl ClusterMap {
         }
         map.settle_level();
         map.settle_namespaces(self);
-        map.settle_privacy();
         if map == *self {
             return Ok(None);
         }

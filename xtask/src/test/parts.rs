@@ -115,6 +115,7 @@ pub const PARTS: &[Part] = &[
     gate("sessions", Py("sessions"), &[Binary], "application sessions: races, caps, expiry, a leader kill, permissions, secrecy"),
     gate("console", Py("console"), &[Browser, WebTools, Binary], "every page in Chromium: edits, odd keys, a viewer, failures, axe"),
     gate("audit", Py("audit"), &[Binary], "what the audit log records; tampering is detected; leader kills lose no record"),
+    gate("erasure", Py("erasure"), &[Binary], "an erased subject is in no file and no restore; altered certificates fail"),
     gate("audit-limits", Py("audit_limits"), &[Binary], "the audit log's retention, a full queue, and no majority"),
     gate("metrics", Py("metrics"), &[Binary], "the values and the bound of metrics, their history, hot shards and keys"),
     gate("alerts", Py("alerts"), &[Binary], "alert rules, silences, failing receivers, and the hand-over of the evaluator"),

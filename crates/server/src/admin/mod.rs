@@ -20,6 +20,7 @@ mod cookies;
 mod data;
 mod doctor;
 mod encryption;
+mod erasures;
 mod events;
 mod history;
 mod hot;

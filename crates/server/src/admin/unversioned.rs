@@ -62,9 +62,6 @@ async fn run_command(
     if matches!(order, Order::Alerts { .. }) {
         return Err(refused("alert rules and silences are under /api/v1/alerts"));
     }
-    if matches!(order, Order::Privacy { .. }) {
-        return Err(refused("the privacy policy cannot be changed on this route"));
-    }
     if matches!(order, Order::Restore { .. }) {
         return Err(refused("restores are under /api/v1/restores"));
     }
