@@ -41,10 +41,9 @@ OPERATIONS = {
         GetEncryption ListAlerts QueryEvents GetLogLevels""",
     "operate": """CreateNamespace UpdateNamespace RunCommand PreviewCommand StartCheck ProbeLeader
         UpdateAlertRule CreateSilence DeleteSilence TestAlerts SetLogLevel GetDebugInfo""",
-    "audit": "QueryErasures GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey",
+    "audit": "GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey",
     "admin": """DeleteNamespace RotateKeys CreateToken ForceLeaders ListUsers CreateUser GetUser UpdateUser DeleteUser ListRoles CreateRole
         GetRole UpdateRole DeleteRole ListApiTokens CreateApiToken RevokeApiToken ListRevokedCertificates RevokeCertificate
-        EraseSubjects
         RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule StartBackup StopBackup
         BeginRestore CancelRestore RenewRestore LoadRestorePart PublishRestore""",
 }

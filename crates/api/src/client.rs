@@ -1,7 +1,6 @@
 //! The blocking client. It also steers nodes of releases without `/api/v1`, through their unversioned routes.
 
 mod alerts;
-mod erasures;
 mod restore;
 mod services;
 mod sessions;

@@ -410,6 +410,7 @@ impl ClusterMap {
         }
         map.settle_level();
         map.settle_namespaces(self);
+        map.check_backup_regions(self)?;
         if map == *self {
             return Ok(None);
         }

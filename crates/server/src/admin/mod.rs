@@ -20,7 +20,6 @@ mod cookies;
 mod data;
 mod doctor;
 mod encryption;
-mod erasures;
 mod events;
 mod history;
 mod hot;
