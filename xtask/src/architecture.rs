@@ -28,8 +28,6 @@ const EDGES: &[(&str, &[&str])] = &[
     ("oidc", &["stdx"]),
     ("audit", &["stdx"]),
     ("alerts", &["stdx"]),
-    // Its ledger lies beside the audit log, whose key signs its certificates.
-    ("erasure", &["audit", "stdx"]),
     // Layers are clients of a coordination namespace.
     ("layer", &["command", "etcd", "stdx"]),
     ("registry", &["etcd", "layer", "stdx"]),
@@ -37,17 +35,14 @@ const EDGES: &[(&str, &[&str])] = &[
     ("consul", &["layer", "registry", "stdx"]),
     ("dns", &["registry", "stdx"]),
     ("backup", &["cluster", "command", "encryption", "storage", "stdx"]),
-    // It seals and rebuilds the records of a backup, so it knows their layout.
-    ("shredding", &["backup", "cluster", "encryption", "privacy", "sessions", "state", "storage", "stdx"]),
     ("remote", &["backup", "encryption", "tls", "stdx"]),
     // It translates its admin commands into those of the cluster map, for the server and for nodes of an earlier release.
-    ("api", &["audit", "cluster", "erasure", "tls"]),
+    ("api", &["audit", "cluster", "tls"]),
     (
         "node",
         &[
             "access",
             "audit",
-            "erasure",
             "backup",
             "cluster",
             "consensus",
@@ -67,7 +62,6 @@ const EDGES: &[(&str, &[&str])] = &[
             "alerts",
             "api",
             "audit",
-            "erasure",
             "backup",
             "bolt",
             "console",
@@ -76,7 +70,6 @@ const EDGES: &[(&str, &[&str])] = &[
             "layer",
             "registry",
             "sessions",
-            "shredding",
             "encryption",
             "remote",
             "tls",
@@ -102,7 +95,6 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "alerts",
             "audit",
-            "erasure",
             "backup",
             "encryption",
             "layer",
@@ -129,7 +121,6 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "api",
             "audit",
-            "erasure",
             "backup",
             "chaos",
             "controller",
@@ -145,7 +136,7 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     // A client of the admin API. It reads the users out of a backup's system shard as a node would.
-    ("restore", &["api", "backup", "cluster", "encryption", "platform", "shredding", "state", "storage", "stdx"]),
+    ("restore", &["api", "backup", "cluster", "state", "storage", "stdx"]),
     // A client of the data ports and of the admin API, like any other.
     ("chaos", &["api", "workload", "protocol", "command", "etcd", "tls", "stdx"]),
     // A client of the admin API and of Kubernetes.

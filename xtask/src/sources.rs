@@ -13,7 +13,6 @@ const CORE: &[&str] = &[
     "access",
     "alerts",
     "audit",
-    "erasure",
     "backup",
     "encryption",
     "oidc",
@@ -29,7 +28,6 @@ const CORE: &[&str] = &[
     "layer",
     "registry",
     "sessions",
-    "shredding",
     "consul",
     "dns",
 ];

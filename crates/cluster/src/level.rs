@@ -69,8 +69,6 @@ pub enum Feature {
     Backups = 21,
     /// Reports, alert policies and trace context between nodes. An earlier release could not decode them.
     Observability = 22,
-    /// Quotas, fair shares and metering. An earlier release could not decode their admin commands and messages.
-    Tenants = 23,
 }
 
 impl Feature {
@@ -104,7 +102,6 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Encryption, "data directories use the new table format, and can be encrypted"),
     (Feature::Backups, "data can be backed up, restored and exported"),
     (Feature::Observability, "alerts, events, history and traces cover all nodes"),
-    (Feature::Tenants, "namespaces and users can have quotas, share the cluster fairly, and be metered"),
 ];
 
 impl Level {
@@ -168,11 +165,6 @@ impl ClusterMap {
             Order::Split { .. } => Feature::Splits,
             Order::CreateKeyspace { .. } | Order::LimitKeyspace { .. } => Feature::Keyspaces,
             Order::Lose { emptied, .. } if !emptied.is_empty() => Feature::Keyspaces,
-            Order::Backup { change: crate::BackupChange::Start(spec) }
-                if spec.subject_keys.is_some() || spec.region.is_some() =>
-            {
-                Feature::Tenants
-            }
             Order::Backup { .. } => Feature::Backups,
             Order::Merge { .. } => Feature::Merges,
             Order::Audit { .. } => Feature::Audit,

@@ -51,7 +51,7 @@ pub use audit::{AuditChange, AuditPolicy, AuditRule};
 pub use backup::{BackupChange, BackupEnd, BackupJob, BackupKey, BackupSchedule, BackupSpec, Backups, CutStep, Marked};
 pub use clients::{ClientMessage, Query, SettingUpdate, SubscriberCount, SubscriptionKind};
 pub use command::{Consistency, SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
-pub use control::{AuditMessage, Check, Control, ErasureMessage, Handoff, MergePayload};
+pub use control::{AuditMessage, Check, Control, Handoff, MergePayload};
 pub use export::{ExportStep, ExportedShard};
 pub use identity::{CLOCKS_APART_MAX, Doubt, Life, Skew, believe};
 pub use keyspace::{DEFAULT_KEYSPACE, Retention, SYSTEM_KEYSPACE};

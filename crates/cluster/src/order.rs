@@ -410,7 +410,6 @@ impl ClusterMap {
         }
         map.settle_level();
         map.settle_namespaces(self);
-        map.check_backup_regions(self)?;
         if map == *self {
             return Ok(None);
         }

@@ -27,7 +27,6 @@ mod liveness;
 mod memory;
 mod milestone;
 mod patience;
-pub mod purge;
 mod read;
 mod routes;
 mod safe_time;

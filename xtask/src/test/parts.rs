@@ -53,7 +53,6 @@ const FRESH_SEEDS: &[&str] = &[
     "--layer sessions --seconds 30",
     "--layer registry --seconds 60",
     "--layer idempotency --seconds 15",
-    "--layer erasure --seconds 15",
     "--speed",
 ];
 
@@ -122,7 +121,6 @@ pub const PARTS: &[Part] = &[
     gate("damage", Py("disks damage"), &[Binary], "a corrupt log, corrupt tables, an emptied data directory"),
     gate("backups", Py("backups"), &[PythonClients, Binary], "backups into folders: failover, retention, a gap, damage, wrong keys"),
     gate("restore", Py("restore"), &[PythonClients, Binary], "restores into a namespace and a new cluster; refusals, kills, revisions"),
-    gate("shredding", Py("shredding"), &[PythonClients, Binary], "an erased subject is in no backup and no restore; regions bind backups"),
     gate("import-aof", Py("import_aof"), &[PythonClients, Redis, Binary], "append-only files import as Redis loads them"),
     gate("chart", Py("chart"), &[Helm, Binary], "the Helm chart renders, and wrong values fail with their name"),
     gate("export", Py("export"), &[PythonClients, Redis, Binary], "RDB exports load in Redis; their limits, refusals and logins"),

@@ -13,14 +13,12 @@ mod inbox;
 mod memory;
 mod meters;
 mod probe_meters;
-mod purging;
 mod queries;
 mod reads;
 mod reports;
 mod requests;
 mod return_paths;
 mod rewriting;
-mod shredder;
 mod traces;
 mod users;
 mod version;
@@ -35,12 +33,10 @@ pub use hosting::{AdminOutcome, admin_outcome};
 pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
 pub use memory::{Memory, cache_bytes, large_write_bytes, manage_memory};
 pub use meters::{DiskUse, ReplicationLag};
-pub use purging::PURGE_TOPIC;
 pub use queries::count_expiring_keys;
 pub use reads::serve_long_reads;
 pub use reports::{Gathered, Reporting};
 pub use rewriting::finish_rewrites;
-pub use shredder::shred_subjects;
 pub use traces::{TIMELINES_TOPIC, assemble_traces};
 pub use users::{learn_users, users_in};
 pub use version::acknowledge_versions;
@@ -118,8 +114,6 @@ pub struct Node {
     pub unavailable_closes: requests::UnavailableCloses,
     /// Its part in backup jobs.
     pub(crate) backups: backups::Backups,
-    /// Its part in erasures.
-    pub(crate) purging: purging::Purging,
     /// Its part in the built-in alerts.
     pub(crate) alerting: alerting::Alerting,
     saved_diagnostics: diagnostics::Saved,
@@ -216,7 +210,6 @@ impl Node {
             peers,
             backups: backups::Backups::new(first_request()),
             audit_writer: audit::AuditWriter::default(),
-            purging: purging::Purging::default(),
             sync_times: Histogram::default(),
             flush_times: Histogram::default(),
             meters: meters::Meters::default(),

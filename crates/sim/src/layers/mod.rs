@@ -1,5 +1,4 @@
-//! The layers' own code in a simulated cluster: sessions, the service registry and idempotency keys. The job of erasures
-//! is `async` too, and runs here in the same way.
+//! The layers' own code in a simulated cluster: sessions, the service registry and idempotency keys.
 //!
 //! ```text
 //!   a scenario's clients ─▶ the layer ─▶ Keyspace ─▶ Host ─▶ gateway::etcd::route ─▶ the cluster
@@ -12,7 +11,6 @@
 //! Invariant: a checker assumes that an operation which failed with an unknown outcome, was cancelled, or died with its process
 //! may take effect at any later time.
 
-mod erasures;
 mod executor;
 mod host;
 mod idempotency;
@@ -21,9 +19,8 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use erasures::subjects_in;
 pub(crate) use executor::Executor;
-pub(crate) use host::{Answer, Clocks, Effect, Host, Phase, Surroundings};
+pub(crate) use host::{Answer, Clocks, Effect, Host, Phase};
 
 use crate::fault::{Fault, Kind};
 use crate::plan::Plan;
@@ -54,8 +51,6 @@ pub enum Layer {
     Registry,
     /// Idempotency keys.
     Idempotency,
-    /// The erasure of data subjects.
-    Erasure,
 }
 
 /// A layer's clients and their checker.
@@ -72,7 +67,7 @@ pub(crate) trait Scenario {
 
 impl Layer {
     /// All of them.
-    pub const ALL: [Layer; 4] = [Layer::Sessions, Layer::Registry, Layer::Idempotency, Layer::Erasure];
+    pub const ALL: [Layer; 3] = [Layer::Sessions, Layer::Registry, Layer::Idempotency];
 
     /// Its name in reports and on the command line.
     #[must_use]
@@ -81,7 +76,6 @@ impl Layer {
             Layer::Sessions => "sessions",
             Layer::Registry => "registry",
             Layer::Idempotency => "idempotency",
-            Layer::Erasure => "erasure",
         }
     }
 
@@ -99,10 +93,6 @@ impl Layer {
         (plan.shape.shards, plan.shape.frame_bytes_max, plan.shape.merge_cold) = (1, 0, false);
         plan.faults.retain(|fault| !matches!(fault.kind, Kind::Split | Kind::Merge | Kind::Namespace));
         plan.upkeep.chores.retain(|chore| matches!(chore.work, Work::Join(_) | Work::Leave(_) | Work::Gateway));
-        if self == Layer::Erasure {
-            // Its checker searches the logs' files.
-            plan.shape.key_rounds = 0;
-        }
         plan.upkeep.fit(plan.shape.nodes);
         for _ in 0..LAG_FAULTS {
             plan.faults.push(lag_fault(&plan, &mut rng));
@@ -116,7 +106,6 @@ impl Layer {
             Layer::Sessions => Box::new(sessions::SessionsScenario::new(plan, rng)),
             Layer::Registry => Box::new(registry::RegistryScenario::new(plan, rng)),
             Layer::Idempotency => Box::new(idempotency::IdempotencyScenario::default()),
-            Layer::Erasure => Box::new(erasures::ErasureScenario::default()),
         }
     }
 }

@@ -29,11 +29,6 @@ fn the_work_of_an_idempotency_key_runs_at_most_once() {
 }
 
 #[test]
-fn a_certified_subject_is_on_no_disk() {
-    check(Layer::Erasure);
-}
-
-#[test]
 fn a_seed_has_one_history() {
     for layer in Layer::ALL {
         let [first, second] = [(); 2].map(|()| run(&layer.plan(*SEEDS.start())));

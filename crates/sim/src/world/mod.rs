@@ -5,7 +5,6 @@ mod archivist;
 mod auditor;
 mod clients;
 mod effects;
-mod erasures;
 mod faults;
 mod gateway_node;
 mod layers;

@@ -24,7 +24,6 @@ mod format;
 mod head;
 mod index;
 mod pool;
-mod purge;
 mod reader;
 mod reclaim;
 mod recover;

@@ -5,7 +5,6 @@ mod encrypted;
 mod files;
 mod golden;
 mod model;
-mod purge;
 mod recycle;
 mod space;
 mod story;

@@ -4,7 +4,6 @@ mod compaction;
 mod damage;
 mod encryption;
 mod model;
-mod purge;
 
 use super::*;
 use crate::MemDisk;
