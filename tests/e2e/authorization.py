@@ -38,8 +38,9 @@ OPERATIONS = {
         ListRegistries ListServices GetService RegisterInstance DeregisterInstance SetMaintenance""",
     "view": """QueryHistory GetHot ListSlowRequests
         ListRestores ListBackups Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings
-        GetEncryption ListAlerts QueryEvents GetLogLevels""",
+        GetEncryption ListQuotas ListAlerts QueryEvents GetLogLevels""",
     "operate": """CreateNamespace UpdateNamespace RunCommand PreviewCommand StartCheck ProbeLeader
+        UpdateNamespaceQuota UpdateUserQuota SetFairShares
         UpdateAlertRule CreateSilence DeleteSilence TestAlerts SetLogLevel GetDebugInfo""",
     "audit": "GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey",
     "admin": """DeleteNamespace RotateKeys CreateToken ForceLeaders ListUsers CreateUser GetUser UpdateUser DeleteUser ListRoles CreateRole

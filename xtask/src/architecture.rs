@@ -24,6 +24,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("script", &["command", "stdx"]),
     ("state", &["access", "script", "storage", "command", "etcd", "stdx"]),
     ("telemetry", &[]),
+    ("tenancy", &["cluster", "stdx"]),
     ("tls", &["stdx"]),
     ("oidc", &["stdx"]),
     ("audit", &["stdx"]),
@@ -54,7 +55,10 @@ const EDGES: &[(&str, &[&str])] = &[
             "stdx",
         ],
     ),
-    ("gateway", &["access", "audit", "cluster", "node", "state", "storage", "telemetry", "command", "etcd", "stdx"]),
+    (
+        "gateway",
+        &["access", "audit", "cluster", "node", "state", "storage", "telemetry", "tenancy", "command", "etcd", "stdx"],
+    ),
     (
         "server",
         &[
@@ -78,6 +82,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "oidc",
             "platform",
             "telemetry",
+            "tenancy",
             "protocol",
             "storage",
             "state",

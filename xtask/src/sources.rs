@@ -25,6 +25,7 @@ const CORE: &[&str] = &[
     "node",
     "gateway",
     "telemetry",
+    "tenancy",
     "layer",
     "registry",
     "sessions",

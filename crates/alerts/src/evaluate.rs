@@ -71,6 +71,7 @@ impl<'a> Cluster<'a> {
             Rule::BackupLate => of_cluster(self.backup_late(threshold)),
             Rule::CertificateExpiring => of_nodes(certificate_expiring),
             Rule::ErrorRate => of_cluster(self.error_rate(threshold)),
+            Rule::QuotaNearlyReached => of_cluster(self.quotas(threshold)),
         }
     }
 
@@ -118,6 +119,20 @@ impl<'a> Cluster<'a> {
             None => Verdict::Unknown,
             Some(lag) => verdict(lag as f64 >= threshold, || format!("Writes of the last {lag} s are not backed up.")),
         }
+    }
+
+    /// Every node knows the use on all nodes. One that has just started knows too little, so the highest figure counts.
+    fn quotas(&self, threshold: f64) -> Verdict {
+        let mut reached: BTreeMap<&str, f64> = BTreeMap::new();
+        for quota in self.facts.values().flat_map(|facts| &facts.quotas).filter(|quota| quota.percent >= threshold) {
+            reached
+                .entry(&quota.name)
+                .and_modify(|percent| *percent = percent.max(quota.percent))
+                .or_insert(quota.percent);
+        }
+        verdict(!reached.is_empty(), || {
+            format!("In use: {}.", listed(reached.iter().map(|(name, percent)| format!("{percent:.0}% of {name}"))))
+        })
     }
 
     fn error_rate(&self, threshold: f64) -> Verdict {

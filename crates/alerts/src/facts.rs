@@ -27,6 +27,18 @@ pub struct Facts {
     pub requests: u64,
     /// Those of them that failed through the cluster's fault.
     pub errors: u64,
+    /// The limits that are used most, with their use on all nodes, the fullest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub quotas: Vec<QuotaUse>,
+}
+
+/// The use of one limit of a quota.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct QuotaUse {
+    /// Such as `the storage quota of namespace 'shop'`.
+    pub name: String,
+    /// The used percentage.
+    pub percent: f64,
 }
 
 /// The space on a disk.

@@ -26,6 +26,8 @@ pub enum Rule {
     CertificateExpiring,
     /// Many requests fail through the cluster's fault.
     ErrorRate,
+    /// A namespace or a user has nearly reached a quota.
+    QuotaNearlyReached,
 }
 
 /// How urgent an alert is.
@@ -72,7 +74,7 @@ struct Row {
     remedy: &'static str,
 }
 
-const ROWS: [Row; 9] = [
+const ROWS: [Row; 10] = [
     Row {
         rule: Rule::NodeDown,
         name: "node-down",
@@ -162,6 +164,16 @@ const ROWS: [Row; 9] = [
         is_per_node: false,
         description: "Many requests of the last minute failed through the cluster's fault.",
         remedy: "Look for lost leaders, full disks and overload in `polder status` and `polder events`.",
+    },
+    Row {
+        rule: Rule::QuotaNearlyReached,
+        name: "quota-nearly-reached",
+        severity: Severity::Warning,
+        threshold: Some((80.0, 100.0, "percent")),
+        for_seconds: 60,
+        is_per_node: false,
+        description: "A namespace or a user uses most of a quota.",
+        remedy: "`polder quota` shows each limit and its use. Raise the limit, or have the tenant send or store less.",
     },
 ];
 

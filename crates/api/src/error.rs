@@ -109,6 +109,8 @@ pub enum ErrorCode {
     UnsupportedMediaType,
     /// Too many logins from the same address have failed.
     TooManyLogins,
+    /// The namespace or the user is over a quota. The message says when to retry.
+    Throttled,
     /// The node failed.
     Internal,
     /// The node is waiting for its peers, and has no view of the cluster.
@@ -152,7 +154,7 @@ impl ErrorCode {
             IdempotencyKeyReused => 422,
             BodyTooLarge => 413,
             UnsupportedMediaType => 415,
-            TooManyLogins => 429,
+            TooManyLogins | Throttled => 429,
             Internal | Other => 500,
             WaitingForPeers | Unavailable | OutcomeUnknown | NotPropagated => 503,
         }
@@ -162,7 +164,13 @@ impl ErrorCode {
         use ErrorCode::*;
         matches!(
             self,
-            RequestTimeout | RequestInProgress | ChangeInProgress | TooManyLogins | WaitingForPeers | Unavailable
+            RequestTimeout
+                | RequestInProgress
+                | ChangeInProgress
+                | TooManyLogins
+                | Throttled
+                | WaitingForPeers
+                | Unavailable
         )
     }
 }
@@ -183,6 +191,7 @@ impl From<&Refusal> for Error {
             NoSilence(_) => ErrorCode::AlertNotFound,
             TooManyAuditRules(_) | TooManySilences(_) => ErrorCode::LimitExceeded,
             NoRestore(_) => ErrorCode::RestoreNotFound,
+            Quota(_) => ErrorCode::InvalidArgument,
             RestorePlan(_) => ErrorCode::InvalidArgument,
             Restoring { .. } => ErrorCode::ChangeInProgress,
             NoBackupJob(_) => ErrorCode::BackupNotFound,

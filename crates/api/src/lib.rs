@@ -33,6 +33,7 @@ mod openapi;
 mod operation;
 mod plan;
 mod query;
+mod quota;
 mod recovery;
 mod request;
 mod restore;
@@ -76,6 +77,7 @@ pub use openapi::openapi;
 pub use operation::{Operation, PREFIX};
 pub use plan::{PastStep, Plan, PlannedStep, Preview, PreviewMove, PreviewNode, StuckShards};
 pub use query::parse_query;
+pub use quota::{QuotaLimit, QuotaList, SetFairShares, UpdateQuota};
 pub use recovery::{ForceLeaders, LeaderProbe, ReplicaLog, ReplicaLogs};
 pub use request::{BODY_BYTES_MAX, parse_body};
 pub use restore::{

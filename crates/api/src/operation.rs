@@ -32,6 +32,14 @@ pub enum Operation {
     QueryHistory,
     /// `GET /hot`
     GetHot,
+    /// `GET /quotas`
+    ListQuotas,
+    /// `PATCH /quotas/namespaces/{name}`
+    UpdateNamespaceQuota,
+    /// `PATCH /quotas/users/{name}`
+    UpdateUserQuota,
+    /// `PUT /quotas/fair-shares`
+    SetFairShares,
     /// `GET /namespaces`
     ListNamespaces,
     /// `POST /namespaces`

@@ -50,6 +50,8 @@ pub enum ClientMessage {
         /// The client that is gone.
         target: u64,
     },
+    /// A `tenancy::Message` in JSON. Sent only from `Feature::Tenants` on.
+    Tenancy(Bytes),
 }
 
 /// A question that a node asks other nodes.

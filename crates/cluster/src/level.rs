@@ -69,6 +69,8 @@ pub enum Feature {
     Backups = 21,
     /// Reports, alert policies and trace context between nodes. An earlier release could not decode them.
     Observability = 22,
+    /// Quotas, fair shares and metering. An earlier release could not decode their admin commands and messages.
+    Tenants = 23,
 }
 
 impl Feature {
@@ -102,6 +104,7 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Encryption, "data directories use the new table format, and can be encrypted"),
     (Feature::Backups, "data can be backed up, restored and exported"),
     (Feature::Observability, "alerts, events, history and traces cover all nodes"),
+    (Feature::Tenants, "namespaces and users can have quotas, share the cluster fairly, and be metered"),
 ];
 
 impl Level {
@@ -169,6 +172,7 @@ impl ClusterMap {
             Order::Merge { .. } => Feature::Merges,
             Order::Audit { .. } => Feature::Audit,
             Order::Alerts { .. } => Feature::Observability,
+            Order::Quotas { .. } => Feature::Tenants,
             Order::Restore { .. } => Feature::Backups,
             Order::Reside { .. } => Feature::Residency,
             Order::CreateNamespace { settings, .. } | Order::SetNamespace { settings, .. }

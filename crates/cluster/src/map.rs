@@ -9,6 +9,7 @@ use crate::level::{Level, Rise};
 use crate::merge::Merging;
 use crate::namespace::{Layout, NamespaceId, NamespaceRecord};
 use crate::placement::Decided;
+use crate::quota::Quotas;
 use crate::restore::RestoreRecord;
 use crate::role::Role;
 use crate::scaling::Policy;
@@ -274,6 +275,9 @@ pub struct ClusterMap {
     /// The thresholds and silences of the built-in alerts.
     #[serde(default, skip_serializing_if = "AlertPolicy::is_default")]
     pub alerts: AlertPolicy,
+    /// The quotas of namespaces and users.
+    #[serde(default, skip_serializing_if = "Quotas::is_default")]
+    pub quotas: Quotas,
     /// The running restores. Their numbers are drawn from those of shards.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restores: BTreeMap<u32, RestoreRecord>,

@@ -13,6 +13,7 @@ use crate::keyspace::Retention;
 use crate::level::Level;
 use crate::map::{ClusterMap, NodeRecord, ShardRecord};
 use crate::namespace::{DEFAULT_NAMESPACE, Layout, NamespaceRecord, NamespaceSettings};
+use crate::quota::QuotaChange;
 use crate::refused::Refused;
 use crate::restore::RestoreChange;
 use crate::scaling::Policy;
@@ -245,6 +246,11 @@ pub enum Order {
         /// The change.
         change: AlertChange,
     },
+    /// Changes a quota, or turns fair shares on or off.
+    Quotas {
+        /// The change.
+        change: QuotaChange,
+    },
     /// Begins or ends a restore.
     Restore {
         /// The change.
@@ -401,6 +407,7 @@ impl ClusterMap {
             }
             Order::Audit { change } => map.change_audit(change)?,
             Order::Alerts { change } => map.change_alerts(change, now)?,
+            Order::Quotas { change } => map.change_quotas(change)?,
             Order::Restore { change } => map.change_restore(change)?,
             Order::Raise { level } => map.raise(*level)?,
             Order::Promise { node, level } => {
@@ -410,6 +417,7 @@ impl ClusterMap {
         }
         map.settle_level();
         map.settle_namespaces(self);
+        map.settle_quotas();
         if map == *self {
             return Ok(None);
         }

@@ -156,6 +156,19 @@ pub enum Work {
 }
 
 impl Work {
+    /// Whether it holds a scripting command.
+    #[must_use]
+    pub fn has_script(&self) -> bool {
+        let is_script = |command: &Command| command.spec.group == Group::Scripting;
+        match self {
+            Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
+                is_script(command)
+            }
+            Work::Transaction { commands, .. } => commands.iter().any(is_script),
+            _ => false,
+        }
+    }
+
     /// What it is about. Keys of different slots do not come together.
     #[must_use]
     pub fn scope(&self) -> Scope {

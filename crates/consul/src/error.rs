@@ -25,8 +25,8 @@ pub struct Error {
     pub message: String,
     /// Why it failed.
     pub cause: Cause,
-    /// The `Allow` header of status 405.
-    pub allow: Option<String>,
+    /// A header's name in lower case, and its value.
+    pub header: Option<(&'static str, String)>,
 }
 
 /// A client's text, bounded and escaped.
@@ -37,7 +37,12 @@ pub(crate) fn quoted(text: &str) -> String {
 impl Error {
     /// A mistake of the client.
     pub fn new(status: u16, message: impl Into<String>) -> Error {
-        Error { status, message: message.into(), cause: Cause::Client, allow: None }
+        Error { status, message: message.into(), cause: Cause::Client, header: None }
+    }
+
+    /// Status 429: a quota has refused the request.
+    pub fn throttled(message: impl Into<String>, retry_after_seconds: u64) -> Error {
+        Error { header: Some(("retry-after", retry_after_seconds.to_string())), ..Error::new(429, message) }
     }
 
     /// Status 400.
@@ -83,7 +88,7 @@ impl Error {
 
     pub(crate) fn method_not_allowed(method: &str, allow: String) -> Error {
         let method: String = method.chars().take(QUOTED_CHARS_MAX).collect();
-        Error { allow: Some(allow), ..Error::new(405, format!("method {method} not allowed")) }
+        Error { header: Some(("allow", allow)), ..Error::new(405, format!("method {method} not allowed")) }
     }
 }
 

@@ -85,9 +85,6 @@ impl io::Write for Bounded {
 
 impl From<Error> for Response {
     fn from(error: Error) -> Response {
-        Response {
-            header: error.allow.map(|methods| ("allow", methods)),
-            ..Response::text(error.status, error.message)
-        }
+        Response { header: error.header, ..Response::text(error.status, error.message) }
     }
 }

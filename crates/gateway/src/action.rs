@@ -8,6 +8,7 @@ use bytes::Bytes;
 use cluster::{NamespaceId, Request};
 use command::{Args, Command, Fault, Reply};
 use node::SnapshotRead;
+use stdx::Mono;
 
 /// What the connection task does for one command.
 #[derive(Debug)]
@@ -20,6 +21,8 @@ pub enum Action {
     FanOut(Vec<Request>, Finish),
     /// Clients are paused. Submit the command again later, and no other command before it.
     Paused(PausedCommand),
+    /// A quota or a fair share delays the command. Submit it again at this time, and no other command before it.
+    Delayed(Args, Mono),
     /// Submit the command again once `ConnectionState::has_nothing_in_flight`, and no other command before it.
     AwaitInFlight(Args),
     /// Submit the command again once its audit record is written or has failed, and no other command before it.
@@ -30,6 +33,14 @@ pub enum Action {
     Long(Box<SnapshotRead>),
     /// Send an RDB file after the replies to earlier commands, and then close the connection.
     Export(ExportRequest),
+}
+
+impl Action {
+    /// Whether the command has not run, and will be submitted again.
+    #[must_use]
+    pub fn is_postponed(&self) -> bool {
+        matches!(self, Action::Paused(_) | Action::Delayed(..) | Action::AwaitInFlight(_) | Action::AwaitAudit(..))
+    }
 }
 
 /// A command that runs only after the replies to all earlier commands have been emitted. This orders its side effects,

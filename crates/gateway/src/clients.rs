@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use stdx::{Mono, WallMs};
+use tenancy::Account;
 
 /// Controls a connection from another task. The server implements it by waking the connection's task.
 pub trait ConnectionHandle: Send + Sync {
@@ -95,10 +96,21 @@ pub struct Client {
     monitoring: AtomicBool,
     profile: Mutex<Profile>,
     activity: Mutex<Activity>,
+    account: Mutex<Option<Arc<Account>>>,
     handle: Box<dyn ConnectionHandle>,
 }
 
 impl Client {
+    /// The account that pays for its requests.
+    #[must_use]
+    pub fn account(&self) -> Option<Arc<Account>> {
+        self.account.lock().clone()
+    }
+
+    pub(crate) fn set_account(&self, account: Arc<Account>) {
+        *self.account.lock() = Some(account);
+    }
+
     /// The connection's namespace.
     #[must_use]
     pub fn namespace(&self) -> NamespaceId {
@@ -417,6 +429,7 @@ impl Clients {
             monitoring: AtomicBool::new(false),
             profile: Mutex::new(Profile { resp: 2, ..Profile::default() }),
             activity: Mutex::new(Activity { at: now, ..Activity::default() }),
+            account: Mutex::default(),
             handle,
         });
         live.insert(client.id, client.clone());

@@ -10,6 +10,7 @@ use super::context::{Context, Gateway};
 use super::namespaces::NamespaceState;
 use super::observe::{Call, LocalStats, TimingBatch};
 use super::pause::PausedCommand;
+use super::tenant::Tenancy;
 use super::transaction::Queue;
 use crate::pubsub::Subscriber;
 use cluster::Work;
@@ -117,6 +118,7 @@ pub struct ConnectionState {
     /// The random state that chooses the samples for hot spots.
     pub(super) hot_random: u64,
     pub(super) audit: ConnectionAudit,
+    pub(super) tenancy: Tenancy,
     /// The argument of `POLDER TRACE`, until the command that it is for has run.
     pub(super) trace_parent: Option<Box<[u8]>>,
 }
@@ -160,6 +162,7 @@ impl ConnectionState {
             batch: TimingBatch::default(),
             hot_random: id.client,
             audit: ConnectionAudit::default(),
+            tenancy: Tenancy::default(),
             trace_parent: None,
         }
     }
@@ -243,7 +246,7 @@ impl ConnectionState {
         };
         let clock = match &action {
             Action::Reply(reply) => self.record_local_reply(reply, cx),
-            Action::Paused(_) | Action::AwaitInFlight(_) | Action::AwaitAudit(..) | Action::Authenticate(_) => {
+            _ if action.is_postponed() || matches!(action, Action::Authenticate(_)) => {
                 // The command will be submitted again, so undo its effects on the state.
                 self.reply_mode = reply_mode;
                 self.reads.undo_command();
@@ -251,6 +254,7 @@ impl ConnectionState {
             }
             _ => false,
         };
+        self.tally().usage.requests += 1;
         self.expire_caching();
         let (call, deferred) = (self.call.take(), std::mem::take(&mut self.deferred));
         Outcome { action, call, clock, deferred, mute: self.mute, close: self.close }
@@ -285,6 +289,11 @@ impl ConnectionState {
                 self.namespace_state.pauses.clone(),
                 cx.now,
             ));
+        }
+        if self.needs_admission()
+            && let Some(action) = self.admit_tenant(&command, cx)
+        {
+            return action;
         }
         if spec.flags.has(Flag::NoAuth)
             && let Some(attempt) = self.login_attempt(&command, cx)

@@ -85,6 +85,8 @@ pub struct Gateway {
     pub requests: RequestMetrics,
     /// The busiest shards and keys. Off until the server sets it.
     pub hot: HotSpots,
+    /// Quotas, fair shares and usage.
+    pub tenants: Arc<tenancy::Tenants>,
     /// Pub/sub subscriptions.
     pub hub: Hub,
     /// Client-side cache tracking.
@@ -134,6 +136,7 @@ impl Gateway {
             stats: Stats::default(),
             requests: RequestMetrics::default(),
             hot: HotSpots::default(),
+            tenants: Arc::default(),
             hub: Hub::new(peers.clone()),
             tracker: Tracker::default(),
             namespaces: Namespaces::default(),

@@ -38,6 +38,7 @@ mod route;
 mod scripts;
 mod sentinel;
 mod settings;
+mod tenant;
 #[cfg(test)]
 mod tests;
 pub mod tracking;
@@ -60,3 +61,4 @@ pub use pipeline::{Answer, Blocked, Delivered, Pipeline, RequestPath};
 pub use connection::{ConnectionState, Port};
 pub use deferred::DeferredEffects;
 pub use settings::{Changed, Settings};
+pub use tenant::{crosses_zones, zone_crossings};

@@ -97,7 +97,7 @@ impl Gateway {
         self.peers.is_reachable(node)
     }
 
-    /// Applies a message from another node. Queries and their answers are the server's to route.
+    /// Applies a message from another node. Queries, their answers and loads of tenants are the server's to route.
     pub fn receive(&self, from: NodeId, message: ClientMessage, now: Mono) {
         match message {
             ClientMessage::Subscriptions { replace, counts } => self.hub.set_remote_counts(from, replace, counts),
@@ -113,7 +113,7 @@ impl Gateway {
             ClientMessage::RedirectBroken { source, target } => {
                 self.tracker.redirect_broken(source, target, self.push_context(now));
             }
-            ClientMessage::Query { .. } | ClientMessage::Answer { .. } => {}
+            ClientMessage::Query { .. } | ClientMessage::Answer { .. } | ClientMessage::Tenancy(_) => {}
         }
     }
 

@@ -157,7 +157,7 @@ impl World {
                 state.sent(request.shard);
                 format!("-> {} finish {finish:?}", request_line(&request))
             }
-            Action::AwaitInFlight(_) | Action::AwaitAudit(..) => {
+            Action::AwaitInFlight(_) | Action::AwaitAudit(..) | Action::Delayed(..) => {
                 for shard in self.table.shards.keys() {
                     (0..state.in_flight(*shard)).for_each(|_| state.answered(*shard));
                 }

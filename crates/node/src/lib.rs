@@ -32,6 +32,7 @@ mod routes;
 mod safe_time;
 
 mod shared;
+mod storage_quota;
 mod users;
 mod uses;
 pub mod watch;
@@ -50,9 +51,10 @@ pub use routes::{RouteTable, Shared};
 pub use shared::{Extent, Local, ShardHandle};
 pub use state::coordination::Limits as CoordinationLimits;
 pub use state::{Backlog, Budget, Policy, ScriptLimits, ScriptServer};
+pub use storage_quota::StorageQuota;
 pub use users::KnownUsers;
 
 pub use worker::{
-    CheckConfig, ConsensusConfig, ConsensusSide, Copied, CopyTask, FollowerLag, Loan, Placement, ReplicaBoot, Returned,
-    SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide, TransferConfig,
+    CheckConfig, ConsensusConfig, ConsensusSide, Copied, CopyTask, Execution, FollowerLag, Loan, Placement,
+    ReplicaBoot, Returned, SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide, TransferConfig,
 };

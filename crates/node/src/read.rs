@@ -158,6 +158,8 @@ pub struct SnapshotRead {
     pub shard: ShardId,
     /// The namespace of that shard.
     pub namespace: NamespaceId,
+    /// The connection that sent it.
+    pub session: command::SessionId,
     /// A log index that its reply is no newer than.
     pub index: u64,
     known_long: Arc<KnownLong>,
@@ -191,6 +193,7 @@ impl SnapshotRead {
         Ok(Some(Box::new(SnapshotRead {
             shard: handle.id,
             namespace,
+            session: request.session,
             index,
             known_long: handle.known_long.clone(),
             snapshot,

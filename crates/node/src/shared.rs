@@ -3,9 +3,10 @@
 use crate::backlog::Streams;
 use crate::known_long::KnownLong;
 use crate::safe_time::SafeTime;
+use crate::storage_quota::StorageQuota;
 use crate::uses::Uses;
 use cluster::recovery::LogEnd;
-use cluster::{ClusterMap, Feature, Freshness, Layout, Merging, NamespaceId, Retention, SlotRange};
+use cluster::{ClusterMap, Feature, Freshness, Layout, Merging, NamespaceId, Resource, Retention, SlotRange};
 use parking_lot::Mutex;
 use state::{Directory, Env};
 use std::collections::BTreeMap;
@@ -63,6 +64,8 @@ pub struct ShardHandle {
     restored_index: AtomicU64,
     /// The latest restore that sealed the shard and is known to be aborted.
     aborted_restore: AtomicU64,
+    /// Its part of its namespace's storage quota.
+    pub storage_quota: StorageQuota,
     uses: Uses,
     safe_time: SafeTime,
     pub(crate) known_long: Arc<KnownLong>,
@@ -199,6 +202,7 @@ impl ShardHandle {
             large_values: AtomicBool::new(false),
             restored_index: AtomicU64::new(0),
             aborted_restore: AtomicU64::new(0),
+            storage_quota: StorageQuota::default(),
             uses: Uses::default(),
             safe_time: SafeTime::default(),
             known_long: Arc::default(),
@@ -217,6 +221,7 @@ impl ShardHandle {
     pub(crate) fn describe(&self, extent: Extent, inherits: bool, map: &Arc<ClusterMap>) {
         self.inherits.store(inherits, Release);
         self.large_values.store(map.level.allows(Feature::LargeValues), Release);
+        self.storage_quota.set(map.namespace_limit(self.namespace, Resource::Storage));
         *self.extent.lock() = extent;
         *self.map.lock() = Some(map.clone());
     }
@@ -436,6 +441,7 @@ impl ShardHandle {
             layout,
             resp3: resp >= 3,
             large_values: self.large_values.load(Acquire),
+            storage_limit: self.storage_quota.limit(),
         }
     }
 

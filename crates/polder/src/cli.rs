@@ -11,6 +11,7 @@ mod export;
 mod kubernetes;
 mod namespace;
 mod observe;
+mod quota;
 mod restore;
 mod service;
 mod session;
@@ -24,6 +25,7 @@ pub use self::audit::{AuditArgs, AuditCommand, FilterArgs, RecordFormat, RuleCom
 pub use self::backup::{BackupArgs, BackupCommand, JobArgs};
 pub use self::chaos::{ChaosArgs, chaos_duration};
 pub use self::encryption::{EncryptionArgs, EncryptionCommand, EncryptionScope};
+pub use self::quota::{HolderKind, QuotaArgs, QuotaCommand, Switch};
 pub use self::restore::RestoreArgs;
 pub use cluster::{
     AdmissionMode, ClusterArgs, ClusterCommand, KeyspaceArgs, KeyspaceCommand, RecoverArgs, RetentionArgs, UpgradeArgs,
@@ -147,6 +149,8 @@ pub enum Command {
     Cluster(ClusterArgs),
     /// Create, inspect, change and delete namespaces: the tenants of a cluster
     Namespace(NamespaceArgs),
+    /// Limit what namespaces and users may use, and show how much they do
+    Quota(QuotaArgs),
     /// Create, limit and delete keyspaces for etcd's clients
     Keyspace(KeyspaceArgs),
     /// Manage users, their passwords and API tokens, and revoke client certificates

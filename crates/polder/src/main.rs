@@ -75,6 +75,7 @@ mod namespace;
 mod ports;
 mod profile;
 mod progress;
+mod quota;
 mod recover;
 mod restore;
 mod scale;
@@ -105,6 +106,7 @@ fn main() -> ExitCode {
         Command::Init(args) => admin::conclude(args.json, init::run(&args)),
         Command::Doctor(args) => admin::conclude(args.json, doctor::run(&args)),
         Command::Top(args) => admin::conclude(args.json, top::run(&args)),
+        Command::Quota(args) => admin::conclude(args.json, quota::run(args)),
         Command::Alerts(args) => admin::conclude(args.json, alerts::run(args)),
         Command::Events(args) => admin::conclude(args.json, events::run(args)),
         Command::LogLevel(args) => admin::conclude(args.json, events::log_level(&args)),

@@ -4,7 +4,7 @@ use crate::admin::{Failure, Output, call};
 use crate::cli::{NamespaceArgs, NamespaceCommand};
 use crate::cluster::names;
 use crate::table::{align, row};
-use api::{Client, CreateNamespace, Layout, Namespace, UpdateNamespace};
+use api::{Client, CreateNamespace, Layout, Namespace, UpdateNamespace, UpdateQuota};
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -25,8 +25,14 @@ pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
             let list = call(client, Client::namespaces)?;
             Output { text: render_list(&list.namespaces), json: json!(list) }
         }
-        NamespaceCommand::Show { name } => show(&call(client, |client| client.namespace(&name))?, is_tls),
-        NamespaceCommand::Set { name, settings, anywhere } => {
+        NamespaceCommand::Show { name } => {
+            with_quota(client, &name, show(&call(client, |client| client.namespace(&name))?, is_tls))
+        }
+        NamespaceCommand::Set { name, settings, anywhere, limits } => {
+            let quota = limits.request();
+            if quota != UpdateQuota::default() {
+                call(client, |client| client.update_namespace_quota(&name, &quota))?;
+            }
             let regions = Some(settings.regions).filter(|regions| anywhere || !regions.is_empty());
             let request = UpdateNamespace {
                 replicas: settings.replicas,
@@ -34,7 +40,7 @@ pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
                 consistency: settings.consistency,
                 port: settings.port,
             };
-            show(&call(client, |client| client.update_namespace(&name, &request))?, is_tls)
+            with_quota(client, &name, show(&call(client, |client| client.update_namespace(&name, &request))?, is_tls))
         }
         NamespaceCommand::Delete { name, .. } => {
             call(client, |client| client.delete_namespace(&name))?;
@@ -43,6 +49,17 @@ pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
     };
     output.print(args.json);
     Ok(ExitCode::SUCCESS)
+}
+
+/// Adds a namespace's limits to its description. A node of an earlier release has none to tell.
+fn with_quota(client: &Client, name: &str, mut output: Output) -> Output {
+    let mut limits = client.quotas().map(|list| list.limits).unwrap_or_default();
+    limits.retain(|limit| limit.kind == "namespace" && limit.name == name);
+    if let Some(table) = crate::quota::render(&limits) {
+        output.text = format!("{}\n{table}", output.text);
+        output.json["quota"] = json!(limits);
+    }
+    output
 }
 
 fn render_list(namespaces: &[Namespace]) -> String {

@@ -35,6 +35,7 @@ mod login_limits;
 mod mailbox;
 mod net;
 mod node;
+mod payer;
 mod peer;
 mod probe;
 mod redundancy;

@@ -103,6 +103,8 @@ pub enum Kind {
     Rise,
     /// An audited admin command was answered.
     Audit,
+    /// A shard's size was counted for a storage quota.
+    Quota,
     /// A restore loaded all its parts.
     Restore,
     /// A shard was split.
@@ -143,7 +145,7 @@ pub enum Kind {
 
 impl Kind {
     /// All of them, in the order of reports.
-    pub const ALL: [Kind; 65] = [
+    pub const ALL: [Kind; 66] = [
         Kind::Loss,
         Kind::Delay,
         Kind::Duplication,
@@ -191,6 +193,7 @@ impl Kind {
         Kind::Outdated,
         Kind::Rise,
         Kind::Audit,
+        Kind::Quota,
         Kind::Restore,
         Kind::Split,
         Kind::Merge,
@@ -262,6 +265,7 @@ impl Kind {
             Kind::Outdated => "earlier version refused",
             Kind::Rise => "level raised",
             Kind::Audit => "admin command audited",
+            Kind::Quota => "size counted for a quota",
             Kind::Restore => "restore loaded",
             Kind::Split => "shard split",
             Kind::Merge => "shard merged",

@@ -171,6 +171,7 @@ fn phases(world: &mut World) -> Result<(), Failure> {
     wait(world, CATCH_UP_MAX, |w| w.lagging().or_else(|| w.untold()))?;
     world.checkpoint();
     world.check_audit_log();
+    world.check_sizes();
     broken(world)
 }
 

@@ -47,6 +47,11 @@ const AUDIT_ONE_IN: u64 = 8;
 /// Separates the auditor's random stream from that of the other chores.
 const AUDIT_STREAM: u64 = 0x0061_7564_6974;
 
+/// One seed in so many has storage quotas.
+const QUOTAS_ONE_IN: u64 = 6;
+/// Separates their random stream from that of the other chores.
+const QUOTAS_STREAM: u64 = 0x7175_6f74_6173;
+
 /// Everything that operators do.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Upkeep {
@@ -84,6 +89,8 @@ pub enum Work {
     Restore,
     /// The audit log is turned on and used.
     Audit,
+    /// Storage quotas are set and removed.
+    Quotas,
 }
 
 impl Default for Upkeep {
@@ -112,6 +119,10 @@ impl Upkeep {
         let mut rng = Rng::new(seed ^ AUDIT_STREAM);
         if rng.one_in(AUDIT_ONE_IN) {
             upkeep.chores.push(Chore { at: Duration::from_millis(CALM_MS), work: Work::Audit, dice: rng.next_u64() });
+        }
+        let mut rng = Rng::new(seed ^ QUOTAS_STREAM);
+        if rng.one_in(QUOTAS_ONE_IN) {
+            upkeep.chores.push(Chore { at: Duration::from_millis(CALM_MS), work: Work::Quotas, dice: rng.next_u64() });
         }
         upkeep
     }
@@ -142,7 +153,13 @@ impl Upkeep {
         let joins = self.chores.iter().filter(|chore| matches!(chore.work, Work::Join(_))).count() as u64;
         let mut spare = (nodes + joins).saturating_sub(nodes.min(REPLICAS));
         self.chores.retain(|chore| match chore.work {
-            Work::Join(_) | Work::Upgrade | Work::Gateway | Work::Backup | Work::Restore | Work::Audit => true,
+            Work::Join(_)
+            | Work::Upgrade
+            | Work::Gateway
+            | Work::Backup
+            | Work::Restore
+            | Work::Audit
+            | Work::Quotas => true,
             Work::Leave(node) => {
                 let is_possible = node.0 <= nodes && spare > 0;
                 spare -= u64::from(is_possible);
@@ -162,7 +179,7 @@ impl Upkeep {
             let (node, kinds, peers): (_, &[Kind], _) = match chore.work {
                 Work::Join(node) => (node, &TROUBLES, node.0 - 1),
                 Work::Gateway => (GATEWAY, &GATEWAY_TROUBLES, 1),
-                Work::Leave(_) | Work::Upgrade | Work::Backup | Work::Restore | Work::Audit => continue,
+                Work::Leave(_) | Work::Upgrade | Work::Backup | Work::Restore | Work::Audit | Work::Quotas => continue,
             };
             let left = faulty.saturating_sub(chore.at).as_millis() as u64;
             for _ in 0..rng.below(TROUBLES_MAX + 1) {
@@ -198,6 +215,7 @@ impl fmt::Display for Work {
             Work::Leave(node) => write!(f, "{node} is drained and forgotten"),
             Work::Restore => write!(f, "namespaces are restored"),
             Work::Audit => write!(f, "an auditor starts"),
+            Work::Quotas => write!(f, "storage quotas are set and removed"),
             Work::Upgrade => write!(f, "all nodes are upgraded"),
             Work::Gateway => write!(f, "gateway {GATEWAY} joins, is killed for good, and is removed"),
         }
@@ -229,7 +247,8 @@ mod tests {
         assert!(some(|w| matches!(w, Work::Join(_))) > 10 && some(|w| matches!(w, Work::Leave(_))) > 10);
         assert!(
             some(|w| matches!(w, Work::Upgrade)) > 10
-                && some(|w| !matches!(w, Work::Gateway | Work::Backup | Work::Restore | Work::Audit)) < 100
+                && some(|w| !matches!(w, Work::Gateway | Work::Backup | Work::Restore | Work::Audit | Work::Quotas))
+                    < 100
         );
         assert!(some(|w| *w == Work::Gateway) > 10 && some(|w| *w == Work::Audit) > 10);
     }

@@ -52,6 +52,7 @@ fn main() -> Result<(), EngineError> {
         layout: Layout::Colocated,
         resp3: false,
         large_values: true,
+        storage_limit: None,
     };
     let (mut base, mut overlay, mut watches) = (Base::default(), Overlay::new(), Watches::new());
     let (directory, mut rng, mut scripts) = (Directory::new(), Rng::new(1), Scripts::default());

@@ -25,4 +25,6 @@ pub struct Env {
     pub resp3: bool,
     /// Whether every node reads long keys and chunked strings (cluster version 15), so that they may be written.
     pub large_values: bool,
+    /// The logical size at which this shard refuses to grow, if its namespace has a storage quota.
+    pub storage_limit: Option<u64>,
 }

@@ -84,7 +84,15 @@ impl<'a> ShardExport<'a> {
         let directory = Directory::new();
         directory.load(view)?;
         directory.observe(&Batch { ops: vec![split::hold(slots)] });
-        let env = Env { db: 0, now_ms: stamp_ms, proven_ms: stamp_ms, layout, resp3: false, large_values: true };
+        let env = Env {
+            db: 0,
+            now_ms: stamp_ms,
+            proven_ms: stamp_ms,
+            layout,
+            resp3: false,
+            large_values: true,
+            storage_limit: None,
+        };
         Ok(ShardExport { view, directory, env, options })
     }
 

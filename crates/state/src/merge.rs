@@ -105,7 +105,7 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, estate: Batch) -> R
             ops.push(Op::Put(in_keyspace(&key, keyspace), value));
         }
     }
-    if budget.limit > 0 {
+    if budget.is_counting() {
         budget.count_anew();
         ops.push(Op::Put(Bytes::from_static(&BUDGET_KEY), budget.encode()));
     }

@@ -51,7 +51,15 @@ pub(crate) fn reader<'a>(view: &'a dyn View, directory: &'a Directory, env: Env,
 /// When the engine cannot read.
 pub fn declares_no_writes(cmd: &Command, view: &dyn View, directory: &Directory) -> Result<bool, EngineError> {
     // What a script says depends on nothing around it.
-    let env = Env { db: 0, now_ms: 0, proven_ms: 0, layout: Layout::Colocated, resp3: false, large_values: true };
+    let env = Env {
+        db: 0,
+        now_ms: 0,
+        proven_ms: 0,
+        layout: Layout::Colocated,
+        resp3: false,
+        large_values: true,
+        storage_limit: None,
+    };
     match scripting::declares_no_writes(&reader(view, directory, env, &mut Rng::new(0)), cmd) {
         Ok(says) => Ok(says),
         Err(Stop::Reply(_)) => Ok(false),

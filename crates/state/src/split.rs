@@ -260,7 +260,7 @@ pub fn give(view: &dyn View, left: SlotRange, given: &Given) -> Result<Batch, En
     let mut ops =
         vec![hold(left), put(&GIVEN_KEY, record), Op::Put(records::garbage_slots(keyspace, given.slots), Bytes::new())];
     let mut budget = Budget::read(view)?;
-    if budget.limit > 0 {
+    if budget.is_counting() {
         let (mut part, mut whole) = (0, 0);
         for (slot, keys) in keys_by_slot(view)? {
             whole += keys;
@@ -321,7 +321,7 @@ pub fn clear(view: &dyn View) -> Result<Option<Batch>, EngineError> {
 pub fn open(view: &dyn View, slots: SlotRange) -> Result<Batch, EngineError> {
     let mut ops = vec![hold(slots), Op::Delete(Bytes::from_static(&TAKEN_KEY))];
     let mut budget = Budget::read(view)?;
-    if budget.limit > 0 {
+    if budget.is_counting() {
         budget.halve();
         budget.count_anew();
         ops.push(Op::Put(Bytes::from_static(&BUDGET_KEY), budget.encode()));

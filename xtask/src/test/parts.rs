@@ -111,6 +111,7 @@ pub const PARTS: &[Part] = &[
     gate("data-api", Py("data_api"), &[Binary], "browser sessions and CSRF; Redis commands and etcd keys over HTTP"),
     gate("data-requests", Py("data_requests"), &[Binary], "consistency headers, idempotency keys, long polls, a full HTTP port"),
     gate("services", Py("services"), &[Binary], "polder service and its API: health, maintenance, pages, permissions, audit"),
+    gate("quotas", Py("quotas"), &[Binary], "rates, connections, bandwidth, script time and storage hold across three nodes"),
     gate("sessions", Py("sessions"), &[Binary], "application sessions: races, caps, expiry, a leader kill, permissions, secrecy"),
     gate("console", Py("console"), &[Browser, WebTools, Binary], "every page in Chromium: edits, odd keys, a viewer, failures, axe"),
     gate("audit", Py("audit"), &[Binary], "what the audit log records; tampering is detected; leader kills lose no record"),

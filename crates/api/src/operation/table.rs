@@ -36,6 +36,28 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .access(VIEW)
         .summary("The busiest shards and keys of the last seconds.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Hot>)),
+    Spec::new(Operation::ListQuotas, "GET", "/quotas", 200)
+        .access(VIEW)
+        .summary("Lists the quotas and their use.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::QuotaList>)),
+    Spec::new(Operation::UpdateNamespaceQuota, "PATCH", "/quotas/namespaces/{name}", 200)
+        .access(OPERATE)
+        .summary("Changes a namespace's quota, and answers with it when every reachable node has the change.")
+        .request(SchemaGenerator::subschema_for::<crate::UpdateQuota>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::QuotaList>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::UpdateUserQuota, "PATCH", "/quotas/users/{name}", 200)
+        .access(OPERATE)
+        .summary("Changes a user's quota, and answers with it when every reachable node has the change.")
+        .request(SchemaGenerator::subschema_for::<crate::UpdateQuota>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::QuotaList>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::SetFairShares, "PUT", "/quotas/fair-shares", 200)
+        .access(OPERATE)
+        .summary("Turns fair shares on or off.")
+        .request(SchemaGenerator::subschema_for::<crate::SetFairShares>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::QuotaList>))
+        .errors(&[409]),
     Spec::new(Operation::ListNamespaces, "GET", "/namespaces", 200)
         .access(VIEW)
         .summary("Lists the namespaces.")

@@ -40,6 +40,9 @@ pub enum Refusal {
     /// The audit policy would be invalid, for this reason.
     #[error("{0}")]
     AuditPolicy(String),
+    /// A quota is invalid, for this reason.
+    #[error("{0}")]
+    Quota(String),
     /// There is no such audit rule.
     #[error("there is no audit rule {0}")]
     NoAuditRule(u64),

@@ -163,7 +163,7 @@ impl ConnectionState {
         self.enter(destination, cx);
         self.log_in(Login::new(Arc::new(identity), user, version, true, cx.gateway), true, cx.gateway);
         self.close |= before.is_some_and(|before| self.inherits_pushes(&before, cx));
-        Ok(())
+        self.open_account(cx)
     }
 
     /// Looks up the connection's user again. The connection is closed if its identity has ended or has lost the namespace.
@@ -206,7 +206,7 @@ impl ConnectionState {
         let may_administer = user.is_admin() || !gateway.process.auth_required;
         let unchecked = may_administer && rules.is_unrestricted() && user.is_unrestricted_everywhere();
         (self.profile.user, self.profile.identity) = (Some(user.clone()), Some(login.identity.clone()));
-        self.profile_changed = true;
+        (self.profile_changed, self.tenancy.is_current) = (true, false);
         self.login = Some(Login { rules, granted, unchecked, ..login });
     }
 

@@ -9,7 +9,7 @@ use crate::settings::SHARED;
 use access::{DEFAULT_USER, Denied, OIDC_PREFIX, ROOT_USER};
 use bytes::Bytes;
 use cluster::{Principal, Work};
-use command::{Command, Flag, Group, Reply};
+use command::{Command, Flag, Reply};
 
 const NEEDS_ADMIN: Reply = Reply::error(
     "NOPERM granting roles, adding API tokens or Argon2id hashes, and changing a user that has roles need the right 'admin'",
@@ -134,16 +134,8 @@ impl ConnectionState {
 
     /// The principal of a request. Only scripts need the user's ACL: the gateway cannot see the commands that they run.
     pub(crate) fn principal(&self, work: &Work) -> Principal {
-        let is_script = |command: &Command| command.spec.group == Group::Scripting;
-        let has_script = || match work {
-            Work::Single(command) | Work::Blocking { command, .. } | Work::Everywhere { command, .. } => {
-                is_script(command)
-            }
-            Work::Transaction { commands, .. } => commands.iter().any(is_script),
-            _ => false,
-        };
         match &self.login {
-            Some(login) if !login.rules.is_unrestricted() && has_script() => Principal::User(login.rules.clone()),
+            Some(login) if !login.rules.is_unrestricted() && work.has_script() => Principal::User(login.rules.clone()),
             _ => Principal::Client,
         }
     }

@@ -163,7 +163,15 @@ impl Store {
             rng: &mut self.rng,
             scripts: &mut self.scripts,
         };
-        let env = Env { db, now_ms, proven_ms: u64::MAX, layout: Layout::Colocated, resp3: false, large_values: true };
+        let env = Env {
+            db,
+            now_ms,
+            proven_ms: u64::MAX,
+            layout: Layout::Colocated,
+            resp3: false,
+            large_values: true,
+            storage_limit: None,
+        };
         let reply = builder.evaluate(&mut on, env, command)?.reply;
         if !builder.is_empty() {
             self.pending_bytes += builder.size();

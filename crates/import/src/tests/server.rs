@@ -90,6 +90,7 @@ impl Shard {
             layout: Layout::Colocated,
             resp3: false,
             large_values: true,
+            storage_limit: None,
         };
         let done = work(&mut builder, &mut on, env).unwrap();
         if !builder.is_empty() {

@@ -9,5 +9,6 @@ mod state_side;
 pub use consensus_side::forget_records;
 pub use consensus_side::{ConsensusConfig, ConsensusSide, FollowerLag, Placement, ReplicaBoot};
 pub use state_side::{
-    CheckConfig, Copied, CopyTask, Loan, Returned, SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide, TransferConfig,
+    CheckConfig, Copied, CopyTask, Execution, Loan, Returned, SWEEP_INTERVAL, SplitConfig, StateConfig, StateSide,
+    TransferConfig,
 };

@@ -1,6 +1,7 @@
 //! The command line of `polder namespace`.
 
 use super::ConnectionArgs;
+use super::quota::{LIMIT_FLAGS, LimitArgs};
 use api::Layout;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
@@ -40,8 +41,8 @@ pub enum NamespaceCommand {
         /// The namespace
         name: String,
     },
-    /// Change a namespace; settings that are not named stay as they are
-    #[command(group = ArgGroup::new("change").required(true).multiple(true).args(["replicas", "regions", "anywhere", "consistency", "port"]))]
+    /// Change a namespace or its quota; settings that are not named stay as they are
+    #[command(group = ArgGroup::new("change").required(true).multiple(true).args(["replicas", "regions", "anywhere", "consistency", "port"]).args(LIMIT_FLAGS))]
     Set {
         /// The namespace
         name: String,
@@ -50,6 +51,8 @@ pub enum NamespaceCommand {
         /// Allow replicas in any region again
         #[arg(long, conflicts_with = "regions")]
         anywhere: bool,
+        #[command(flatten)]
+        limits: LimitArgs,
     },
     /// Delete a namespace with everything in it
     Delete {

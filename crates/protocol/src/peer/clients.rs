@@ -14,6 +14,7 @@ mod tag {
     pub(super) const SETTINGS: u8 = 4;
     pub(super) const INVALIDATE: u8 = 5;
     pub(super) const REDIRECT_BROKEN: u8 = 6;
+    pub(super) const TENANCY: u8 = 7;
 }
 
 /// Wire tags of queries: never reuse one.
@@ -51,6 +52,10 @@ impl Wire for ClientMessage {
                 keys.encode(out);
             }
             ClientMessage::RedirectBroken { source, target } => (tag::REDIRECT_BROKEN, *source, *target).put(out),
+            ClientMessage::Tenancy(json) => {
+                out.put_u8(tag::TENANCY);
+                json.put(out);
+            }
         }
     }
 
@@ -65,6 +70,7 @@ impl Wire for ClientMessage {
                 ClientMessage::Invalidate { namespace, source, target, keys: Reply::decode(r)? }
             }
             tag::REDIRECT_BROKEN => ClientMessage::RedirectBroken { source: u64::read(r)?, target: u64::read(r)? },
+            tag::TENANCY => ClientMessage::Tenancy(Wire::read(r)?),
             _ => return Err(DecodeError::Malformed("kind of client message")),
         })
     }
@@ -159,6 +165,7 @@ mod tests {
             (ClientMessage::Settings(vec![update]), &[4, 1, 1, b'a', 1, b'b', 5, 2]),
             (ClientMessage::Invalidate { namespace: 1, source: 8, target: 9, keys: Reply::Null }, &[5, 1, 8, 9, 5]),
             (ClientMessage::RedirectBroken { source: 8, target: 9 }, &[6, 8, 9]),
+            (ClientMessage::Tenancy("1".into()), &[7, 1, b'1']),
         ];
         for (message, bytes) in golden {
             let mut out = Vec::new();

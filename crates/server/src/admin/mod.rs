@@ -26,6 +26,7 @@ mod hot;
 mod metrics;
 mod placement;
 mod preview;
+mod quotas;
 mod recording;
 mod recovery;
 mod reports;

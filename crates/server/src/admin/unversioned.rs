@@ -62,6 +62,9 @@ async fn run_command(
     if matches!(order, Order::Alerts { .. }) {
         return Err(refused("alert rules and silences are under /api/v1/alerts"));
     }
+    if matches!(order, Order::Quotas { .. }) {
+        return Err(refused("quotas are under /api/v1/quotas"));
+    }
     if matches!(order, Order::Restore { .. }) {
         return Err(refused("restores are under /api/v1/restores"));
     }

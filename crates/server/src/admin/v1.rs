@@ -217,6 +217,12 @@ async fn execute(
         Operation::GetMetrics => Ok(metrics::page(State(node.clone())).await),
         Operation::QueryHistory => Ok(json(&super::history::query(node, parse_body(body)?).await?)),
         Operation::GetHot => Ok(json(&super::hot::list(node, caller, head).await)),
+        Operation::ListQuotas => Ok(json(&super::quotas::list(node))),
+        Operation::UpdateNamespaceQuota => {
+            Ok(json(&super::quotas::update_namespace(node, name, parse_body(body)?).await?))
+        }
+        Operation::UpdateUserQuota => Ok(json(&super::quotas::update_user(node, name, parse_body(body)?).await?)),
+        Operation::SetFairShares => Ok(json(&super::quotas::set_fair_shares(node, parse_body(body)?).await?)),
         Operation::ListNamespaces => Ok(json(&namespaces::list(node))),
         Operation::CreateNamespace => Ok(json(&namespaces::create(node, parse_body(body)?).await?)),
         Operation::GetNamespace => Ok(json(&namespaces::get(node, name)?)),

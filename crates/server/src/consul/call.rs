@@ -2,18 +2,19 @@
 
 use super::caller::{self, Client, Login};
 use super::observe::Observation;
-use super::{Port, cluster, read, write};
+use super::{Port, cluster, read, tenant, write};
 use crate::registry::{Hosted, OpenError};
 use crate::trace::Scope;
 use ::consul::{Cluster, Endpoint, Error, Query, Response, Route};
 use ::registry::{Origin, Permissions};
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use hyper::{HeaderMap, Request, StatusCode};
 use std::sync::Arc;
 use std::time::Duration;
+use tenancy::Usage;
 
 /// A request whose credentials have been checked.
 pub struct Call<'a> {
@@ -70,7 +71,9 @@ pub async fn answer(port: &Port, client: &Client, request: Request<Incoming>) ->
         let mut observation = Observation::begin(port, request.headers());
         let answer = dispatch(port, client, request, &mut observation).await;
         observation.end(&answer);
-        encode(answer.unwrap_or_else(|error| Response::from(error).into()))
+        let answer = answer.unwrap_or_else(|error| Response::from(error).into());
+        client.payer.add(Usage { bytes_out: answer.response.body.len() as u64, ..Usage::default() });
+        encode(answer)
     })
     .await
 }
@@ -102,6 +105,8 @@ async fn dispatch(
     if Cluster::serves(endpoint) {
         return Ok(cluster::describe(&call).into());
     }
+    // A claimed length above the limit is refused without being read.
+    tenant::admit(&call, (body.size_hint().lower() as usize).min(write::JSON_BYTES_MAX)).await?;
     let hosted: Arc<Hosted> = match &observation.hosted {
         Some(hosted) => hosted.clone(),
         None => observation

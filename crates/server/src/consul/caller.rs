@@ -3,6 +3,7 @@
 use crate::login::{self, Credentials, LoginError};
 use crate::net::Stream;
 use crate::node::Node;
+use crate::payer::Payer;
 use crate::{clock, layers};
 use ::consul::{Error, Query};
 use ::registry::Permissions;
@@ -22,6 +23,7 @@ const UNKNOWN_TOKEN: &str = "ACL not found";
 /// The other end of a connection.
 pub struct Client {
     pub address: SocketAddr,
+    pub payer: Payer,
     certificate: Option<Arc<ClientCertificate>>,
     /// Its last login, so that a password is hashed and a login is recorded once for each connection.
     login: Mutex<Option<Arc<Login>>>,
@@ -46,6 +48,7 @@ impl Client {
     pub fn new(stream: &Stream) -> Client {
         Client {
             address: stream.remote_addr(),
+            payer: Payer::of_connection(),
             certificate: stream.client_certificate().cloned(),
             login: Mutex::default(),
         }

@@ -18,6 +18,7 @@ mod caller;
 mod cluster;
 mod observe;
 mod read;
+mod tenant;
 mod write;
 
 use crate::net::{Guard, Listener, Stream, until, wait_until_set};

@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use std::time::Duration;
 
 /// The size of a JSON body. A transaction can hold the largest value in base64.
-const JSON_BYTES_MAX: usize = 1 << 20;
+pub const JSON_BYTES_MAX: usize = 1 << 20;
 /// This much of a refused body is read and dropped, so that a client that is still sending gets the refusal.
 const DROPPED_BYTES_MAX: usize = 8 << 20;
 /// How long a body may take to arrive.

@@ -7,6 +7,7 @@ use super::meter::METHODS_MAX;
 use super::permit::{Need, User};
 use super::port::{Port, addressed};
 use super::status::{internal, is_refusal, no_keyspace, of, of_fault, of_text};
+use super::tenant::Pending;
 use super::watch::Watching;
 use crate::mailbox::{Delivery, Mailbox, Waiter, Wakes};
 use crate::node::Node;
@@ -73,6 +74,8 @@ pub struct Call {
     pub(super) method: &'static str,
     pub(super) need: Need,
     pub(super) user: User,
+    /// Who pays for it, if it is a call on data.
+    pub(super) account: Option<Arc<tenancy::Account>>,
     choice: Option<Arc<Choice>>,
     /// The caller's span.
     pub(super) trace_parent: Option<TraceContext>,
@@ -127,7 +130,7 @@ impl Api {
 
     /// Bytes that the keyspace may hold.
     pub fn quota_bytes(&self) -> u64 {
-        let own = self.shard(&self.node.shared.table()).and_then(|shard| shard.extent().retention.quota_bytes);
+        let own = self.shard(&self.node.shared.table()).and_then(|shard| shard.retention().quota_bytes);
         own.unwrap_or(self.node.config.coordination_quota_bytes)
     }
 
@@ -282,6 +285,7 @@ impl Call {
             method: "",
             need: Need::Root,
             user: User::Unverified,
+            account: None,
         })
     }
 
@@ -383,7 +387,9 @@ impl Call {
         let is_etcds = self.choice.is_none() && level == Consistency::Eventual;
         let status = |fault| self.api.status(&if is_etcds { fault } else { read_fault(ticket.freshness, fault) });
         let sample = node.gateway.hot.draw(&mut clock::now().0).map(|weight| (self.sampled_key(&work), weight));
+        let pending = Pending::of(&work);
         let (reply, index) = self.api.answer(self.on_behalf(work), ticket.freshness).await.map_err(status)?;
+        self.charge(pending, &reply);
         if let Some((key, weight)) = sample {
             // A refused call may lack the token that would mark its key as private.
             node.gateway.hot.add(*shard, key.filter(|_| !reply.is_error()), weight);

@@ -6,11 +6,12 @@ use super::intake::PATIENCE;
 use super::rpc::{Routes, Service};
 use super::streams::Streams;
 use super::traffic::Metered;
-use crate::net::{Listener, Stream, until, wait_until_set};
+use crate::net::{Listener, until, wait_until_set};
 use crate::node::Node;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -40,16 +41,16 @@ pub async fn serve(
     stop: watch::Receiver<bool>,
 ) {
     let accepting = listener.serve(node.config.limits.max_etcd_clients, |stream| {
-        let service = Service::new(routes.clone(), Client::new(&stream, keyspace.clone()));
-        connection(stream, node.clone(), service, stop.clone())
+        let client = Client::new(&stream, keyspace.clone());
+        let (address, stream) = (client.address, Metered::new(stream, node.clone(), client.payer.clone()));
+        connection(stream, address, Service::new(routes.clone(), client), stop.clone())
     });
     until(stop.clone(), accepting).await;
 }
 
-async fn connection(stream: Stream, node: Arc<Node>, service: Service, mut stop: watch::Receiver<bool>) {
-    let client = stream.remote_addr();
+async fn connection(stream: Metered, client: SocketAddr, service: Service, mut stop: watch::Receiver<bool>) {
     // The limits below begin only when it is known which of them apply.
-    let mut stream = authority::Connection::new(Metered::new(stream, node));
+    let mut stream = authority::Connection::new(stream);
     tokio::select! {
         greeted = tokio::time::timeout(PATIENCE, stream.greeted()) => if !matches!(greeted, Ok(Ok(()))) { return },
         () = wait_until_set(&mut stop) => return,

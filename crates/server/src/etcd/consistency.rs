@@ -8,6 +8,7 @@
 
 use super::permit::ClusterUser;
 use crate::net::Stream;
+use crate::payer::Payer;
 use access::{ClientCertificate, Identity};
 use axum::http::{Extensions, HeaderMap, HeaderValue};
 use cluster::Consistency;
@@ -39,6 +40,8 @@ pub struct Client {
     pub user: Mutex<Option<Arc<ClusterUser>>>,
     /// The only keyspace of the port that it came by, if that is a namespace's own.
     pub keyspace: Option<String>,
+    /// Who pays for it.
+    pub payer: Arc<Payer>,
     /// What it has written and read.
     pub session: Mutex<Session>,
     /// What serves the connection after HTTP, once it has become a WebSocket.
@@ -55,6 +58,7 @@ impl Client {
             identity: None,
             user: Mutex::default(),
             keyspace,
+            payer: Arc::new(Payer::of_connection()),
             session: Mutex::default(),
             upgraded: Mutex::default(),
         }
@@ -69,6 +73,7 @@ impl Client {
             identity,
             user: Mutex::default(),
             keyspace: Some(keyspace.to_owned()),
+            payer: Arc::default(),
             session: Mutex::default(),
             upgraded: Mutex::default(),
         }

@@ -61,7 +61,7 @@ pub struct Handling {
     api: Option<Arc<Api>>,
     began: Mono,
     code: Code,
-    /// Whether the client was throttled for its failed logins.
+    /// Whether the client was throttled for its failed logins or by a quota.
     is_throttled: bool,
 }
 
@@ -76,7 +76,9 @@ impl Handling {
     /// Ends the call, with an error or without.
     pub fn end(mut self, error: Option<&Status>) {
         self.code = error.map_or(Code::Ok, Status::code);
-        self.is_throttled = error.and_then(Status::source).is_some_and(|source| source.is::<LoginError>());
+        self.is_throttled = error
+            .and_then(Status::source)
+            .is_some_and(|source| source.is::<LoginError>() || source.is::<tenancy::Refusal>());
     }
 
     fn error_kind(&self, took: Duration) -> Option<ErrorKind> {

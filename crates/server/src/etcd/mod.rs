@@ -46,6 +46,7 @@ mod snapshot;
 mod splice;
 mod status;
 mod streams;
+mod tenant;
 mod trace;
 mod traffic;
 mod unary;

@@ -118,19 +118,25 @@ impl Call {
         matches!(&self.user, User::Cluster(user) if user.may_view)
     }
 
-    /// Identifies the caller, and checks that it may call the method.
+    /// Identifies the caller, checks that it may call the method, and waits for its quotas and its fair share.
     pub async fn admit(mut self, method: &'static str, need: Need) -> Result<Call, Status> {
         (self.method, self.need) = (method, need);
-        let node = &*self.api.node;
+        self.authorize().await?;
+        self.admit_tenant().await?;
+        Ok(self)
+    }
+
+    async fn authorize(&mut self) -> Result<(), Status> {
+        let (node, need) = (&*self.api.node, self.need);
         if need == Need::Nothing {
-            return Ok(self);
+            return Ok(());
         }
         if !node.config.auth.required {
             // Audit records must not name a user that the token only claims.
             if self.token.is_some() && node.gateway.audit.is_enabled() {
                 self.user = Box::pin(self.keyspace_user()).await.unwrap_or_default();
             }
-            return Ok(self);
+            return Ok(());
         }
         let admitted = match self.cached_user() {
             Some(user) => Ok(User::Cluster(user)),
@@ -139,7 +145,7 @@ impl Call {
         };
         let refusal = match admitted.map(|user| self.user = user) {
             Ok(()) if matches!(&self.user, User::Cluster(user) if !user.has(need)) => of(Error::PermissionDenied),
-            Ok(()) => return Ok(self),
+            Ok(()) => return Ok(()),
             Err(status) => status,
         };
         self.audit_refusal(&refusal, None);

@@ -1,28 +1,34 @@
-//! Counts the connections of the etcd port, and their bytes.
+//! Counts the connections of the etcd port, and their bytes for the node and for the tenant.
 
 use crate::net::Stream;
 use crate::node::Node;
+use crate::payer::Payer;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
+use tenancy::Usage;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A client's stream, above TLS.
 pub struct Metered {
     stream: Stream,
     node: Arc<Node>,
+    payer: Arc<Payer>,
 }
 
 impl Metered {
-    pub fn new(stream: Stream, node: Arc<Node>) -> Metered {
+    pub fn new(stream: Stream, node: Arc<Node>, payer: Arc<Payer>) -> Metered {
         node.meters.etcd_clients.fetch_add(1, Relaxed);
-        Metered { stream, node }
+        Metered { stream, node, payer }
     }
 
     fn count_sent(&self, written: io::Result<usize>) -> Poll<io::Result<usize>> {
-        Poll::Ready(written.inspect(|bytes| self.node.meters.etcd_sent_bytes.add(*bytes as u64)))
+        Poll::Ready(written.inspect(|bytes| {
+            self.node.meters.etcd_sent_bytes.add(*bytes as u64);
+            self.payer.add(Usage { bytes_out: *bytes as u64, ..Usage::default() });
+        }))
     }
 }
 
@@ -36,7 +42,9 @@ impl AsyncRead for Metered {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
-        self.node.meters.etcd_received_bytes.add((buffer.filled().len() - before) as u64);
+        let bytes_in = (buffer.filled().len() - before) as u64;
+        self.node.meters.etcd_received_bytes.add(bytes_in);
+        self.payer.add(Usage { bytes_in, ..Usage::default() });
         Poll::Ready(Ok(()))
     }
 }

@@ -397,6 +397,7 @@ pub(super) fn size(message: &PeerMessage) -> usize {
         PeerMessage::Clients(ClientMessage::Answer { reply, .. } | ClientMessage::Invalidate { keys: reply, .. }) => {
             reply.size_bytes()
         }
+        PeerMessage::Clients(ClientMessage::Tenancy(json)) => json.len(),
         PeerMessage::Clients(ClientMessage::Subscriptions { counts, .. }) => {
             counts.iter().map(|count| count.name.len() + 16).sum()
         }

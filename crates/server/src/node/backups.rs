@@ -123,6 +123,7 @@ impl Node {
     fn start_assignment(self: &Arc<Self>, assignment: Assignment) {
         let (node, runtime, ticket) = (Arc::downgrade(self), Handle::current(), assignment.ticket);
         let run = move || {
+            platform::lower_thread_priority();
             let Some(node) = node.upgrade() else { return };
             let result = node.run_assignment(assignment);
             if matches!(result, Err(Failure::Transient(_) | Failure::Permanent(_))) {

@@ -128,6 +128,7 @@ impl Node {
             worker.consensus.send_all(&mut inputs, Hurry::Soon);
         }
         tracing::info!(version, "cluster map adopted");
+        self.gateway.tenants.adopt_map(&table.map, clock::now());
         self.shared.replace(table);
         self.gateway.adopt_map(&self.shared.table().map);
         self.map_version.send_replace(version);

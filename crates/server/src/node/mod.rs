@@ -19,6 +19,7 @@ mod reports;
 mod requests;
 mod return_paths;
 mod rewriting;
+mod tenants;
 mod traces;
 mod users;
 mod version;
@@ -37,6 +38,7 @@ pub use queries::count_expiring_keys;
 pub use reads::serve_long_reads;
 pub use reports::{Gathered, Reporting};
 pub use rewriting::finish_rewrites;
+pub use tenants::govern_tenants;
 pub use traces::{TIMELINES_TOPIC, assemble_traces};
 pub use users::{learn_users, users_in};
 pub use version::acknowledge_versions;
@@ -123,6 +125,7 @@ pub struct Node {
     dispatcher: Mutex<Dispatcher<Waiter>>,
     liveness: Mutex<Liveness>,
     queries: Queries,
+    unsent_executions: tenants::Unsent,
     exports: export::Exports,
     return_paths: return_paths::ReturnPaths,
     /// The forwarded requests in flight here, by peer and client ID.
@@ -202,6 +205,7 @@ impl Node {
             dispatcher: Mutex::new(Dispatcher::new(shared.clone(), config.timeouts.leader_wait, first_request())),
             liveness: Mutex::new(liveness),
             queries: Queries::new(first_request()),
+            unsent_executions: tenants::Unsent::default(),
             exports: export::Exports::default(),
             config,
             shared,

@@ -136,6 +136,7 @@ impl Node {
                     let _ = asker.send(reply);
                 }
             }
+            ClientMessage::Tenancy(json) => self.tenancy_message(from, &json),
             message => self.gateway.receive(from, message, clock::now()),
         }
     }

@@ -9,7 +9,7 @@ use crate::mailbox::{Answer, Waiter, Wakes};
 use crate::trace::Hop;
 use cluster::NamespaceId;
 use command::Fault;
-use node::SnapshotRead;
+use node::{Execution, SnapshotRead};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -149,6 +149,8 @@ fn run(node: &Node, job: &Job) -> Answer {
     let began = clock::now();
     let goes_on = || node.is_wanted(job) && !node.memory.is_critical();
     let answer = if node.is_wanted(job) { job.read.run(&goes_on) } else { Err(Fault::Overloaded) };
-    node.long_reads.times.add(clock::now().since(began));
+    let time = clock::now().since(began);
+    node.long_reads.times.add(time);
+    node.charge_execution(Execution { session: job.read.session, is_script: false, time });
     answer
 }

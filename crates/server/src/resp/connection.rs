@@ -18,6 +18,7 @@ mod memory;
 mod output;
 mod paused;
 mod requests;
+mod tenant;
 mod trace;
 mod unavailable;
 
@@ -88,6 +89,8 @@ enum Event {
     Pushes,
     /// The paused command is due to be checked again.
     Resumed,
+    /// The delayed command is due.
+    DelayOver,
     /// The wait for an audit record has ended.
     Audited,
     /// The credentials of a login were checked.
@@ -130,6 +133,8 @@ struct ReplyOptions {
     call: Option<Call>,
     /// The size of the request while it is in flight.
     request_bytes: usize,
+    /// Its latency shows whether the tenant waits for others.
+    is_sampled: bool,
     /// The connection is closed in place of the reply.
     hangs_up: bool,
     /// Set on a request in flight that may be traced even if it is fast.
@@ -139,7 +144,15 @@ struct ReplyOptions {
 impl ReplyOptions {
     /// The options of a reply that is already complete and not muted.
     fn plain(version: Version) -> ReplyOptions {
-        ReplyOptions { version, mute: false, call: None, request_bytes: 0, hangs_up: false, mark: None }
+        ReplyOptions {
+            version,
+            mute: false,
+            call: None,
+            request_bytes: 0,
+            is_sampled: false,
+            hangs_up: false,
+            mark: None,
+        }
     }
 }
 
@@ -164,6 +177,10 @@ pub struct Connection {
     last_command: &'static str,
     /// A command that waits for the end of a pause. Later commands stay in the input.
     paused: Option<Paused>,
+    /// A command that waits for a quota or a fair share. Later commands stay in the input.
+    delayed: Option<tenant::Delayed>,
+    /// The same command after its delay.
+    admitted: Option<Args>,
     /// A login that is being checked. Later commands stay in the input.
     login: Option<PendingLogin>,
     /// A command that waits until no request is in flight. Later commands stay in the input.
@@ -234,6 +251,8 @@ impl Connection {
             dispatched: Vec::new(),
             last_command: "",
             paused: None,
+            delayed: None,
+            admitted: None,
             login: None,
             has_pushes: false,
             blocked: None,
@@ -274,6 +293,7 @@ impl Connection {
                 Ok(event) => event,
                 Err(_) => return End::Failed,
             };
+            let woke = clock::now();
             match event {
                 Event::Closed => return End::Killed,
                 // The client of a blocked or paused command has gone.
@@ -287,6 +307,7 @@ impl Connection {
                 Event::Unblock(number, how) => self.end_wait(Some(number), how),
                 Event::Pushes => self.has_pushes = true,
                 Event::Resumed => self.resume(),
+                Event::DelayOver => self.end_delay(),
                 Event::Verdict(verdict) => self.finish_login(verdict),
                 Event::UsersChanged => self.review_access(),
                 Event::Writable | Event::Audited | Event::Admitted(true) => {}
@@ -295,6 +316,7 @@ impl Connection {
                     self.draining = true;
                     self.end_wait(None, Unblock::Forced);
                     self.resume();
+                    self.end_delay();
                     self.grace = Some(Box::pin(tokio::time::sleep(DRAIN_GRACE)));
                 }
                 Event::CloseAfterReplies => self.close_after_replies(),
@@ -324,7 +346,7 @@ impl Connection {
                 }
             }
             self.account();
-            self.publish();
+            self.publish(woke);
             let unread = self.unread_bytes().saturating_sub(self.oversized_end.saturating_sub(self.position) as usize);
             if unread > self.node.gateway.settings.output_limit() {
                 tracing::info!(
@@ -378,6 +400,9 @@ impl Connection {
         if self.poll_paused(cx) {
             return Poll::Ready(Ok(Event::Resumed));
         }
+        if self.poll_delayed(cx) {
+            return Poll::Ready(Ok(Event::DelayOver));
+        }
         if let Poll::Ready(goes_on) = self.admission.poll(cx) {
             return Poll::Ready(Ok(Event::Admitted(goes_on)));
         }
@@ -416,13 +441,14 @@ impl Connection {
 
     /// Whether another command may be taken from the input.
     fn may_take(&self) -> bool {
-        self.awaiting_in_flight.is_none() && self.can_run()
+        self.awaiting_in_flight.is_none() && self.admitted.is_none() && self.can_run()
     }
 
     /// Whether another command may run.
     fn can_run(&self) -> bool {
         !self.closing
             && self.paused.is_none()
+            && self.delayed.is_none()
             && self.awaiting_audit.is_none()
             && self.login.is_none()
             && self.gathering.is_none()
@@ -457,7 +483,9 @@ impl Connection {
 
     /// Runs commands from the input. Returns whether there were any.
     fn run_commands(&mut self) -> bool {
-        let resumes = self.awaiting_in_flight.is_some() && self.state.has_nothing_in_flight() && self.can_run();
+        let is_due =
+            self.admitted.is_some() || (self.awaiting_in_flight.is_some() && self.state.has_nothing_in_flight());
+        let resumes = is_due && self.can_run();
         if !resumes && (self.input.is_empty() || !self.may_take()) {
             return false;
         }
@@ -465,7 +493,7 @@ impl Connection {
         let (now, wall) = self.refresh();
         self.decoder.limit_words(self.node.gateway.settings.bulk_limit());
         let mut any = resumes;
-        if let Some(args) = self.awaiting_in_flight.take() {
+        if let Some(args) = self.admitted.take().or_else(|| self.awaiting_in_flight.take()) {
             self.command(args, now, wall);
         }
         while self.may_take() {
@@ -548,10 +576,19 @@ impl Connection {
         if clock {
             self.end_batch(wall);
         }
-        let options = ReplyOptions { version: self.version(), mute, call, request_bytes: 0, hangs_up: false, mark };
+        let options = ReplyOptions {
+            version: self.version(),
+            mute,
+            call,
+            request_bytes: 0,
+            is_sampled: false,
+            hangs_up: false,
+            mark,
+        };
         match action {
             Action::Reply(reply) => return self.reply(reply, deferred, options),
             Action::Paused(command) => return self.pause(command, now),
+            Action::Delayed(args, until) => return self.delay(args, until, now),
             Action::AwaitInFlight(args) => return self.awaiting_in_flight = Some(args),
             Action::AwaitAudit(args, ticket) => return self.await_audit(args, ticket),
             Action::Authenticate(attempt) => return self.begin_login(attempt),
@@ -559,18 +596,23 @@ impl Connection {
                 return self.export = Some(Box::new(PendingExport { request, call: options.call }));
             }
             Action::Long(read) => self.read_long(read, options),
-            Action::Dispatch(request, finish) => self.dispatch(request, finish, options, now),
-            Action::FanOut(requests, finish) => self.fan_out(requests, finish, options, now),
+            Action::Dispatch(request, finish) => self.dispatch(request, finish, options, now, wall),
+            Action::FanOut(requests, finish) => self.fan_out(requests, finish, options, now, wall),
         }
         self.pipeline.attach_deferred(deferred);
     }
 
-    /// Publishes this round's activity to the registry and the node's counters.
-    fn publish(&mut self) {
+    /// Publishes the activity since the task `woke` to the registry, the node's counters and the tenant's account.
+    fn publish(&mut self, woke: Mono) {
         if let Some(name) = self.state.local_stats.last() {
             self.last_command = name;
         }
         self.flush_stats();
+        let (usage, now) = (&mut self.state.tally().usage, clock::now());
+        usage.cpu_ns += now.0.saturating_sub(woke.0);
+        usage.bytes_in += self.received;
+        usage.bytes_out += self.sent;
+        self.state.settle_tally(now);
         let stats = &self.node.gateway.stats;
         if self.received > 0 {
             stats.bytes_in.fetch_add(std::mem::take(&mut self.received), Relaxed);
@@ -579,7 +621,7 @@ impl Connection {
             stats.bytes_out.fetch_add(std::mem::take(&mut self.sent), Relaxed);
         }
         self.publish_profile();
-        self.client.touch(clock::now(), self.last_command, self.input.len(), self.output.len() - self.written);
+        self.client.touch(now, self.last_command, self.input.len(), self.output.len() - self.written);
     }
 
     /// Shuts down the sending half and discards remaining input. Closing a socket with unread bytes sends a reset,

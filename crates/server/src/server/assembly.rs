@@ -170,6 +170,7 @@ pub(super) fn new_node(
     }
     gateway.audit = Arc::new(::gateway::audit::Auditor::new(config.node, config.audit.settings));
     gateway.audit.adopt_map(&shared.table().map);
+    gateway.tenants.adopt_map(&shared.table().map, gateway.started);
     let gateway = Arc::new(gateway);
     gateway.users.doubt(gateway.started);
     let node =
@@ -506,6 +507,7 @@ fn start_tasks(
     runtime.spawn(crate::node::alerting::run_alerts(node.clone()));
     runtime.spawn(crate::node::keep_diagnostics(node.clone()));
     runtime.spawn(crate::node::finish_rewrites(node.clone()));
+    runtime.spawn(crate::node::govern_tenants(node.clone()));
     runtime.spawn(manage_memory(node.clone()));
     runtime.spawn(crate::node::keep_history(node.clone()));
     runtime.spawn(resp::sweep(node.clone()));

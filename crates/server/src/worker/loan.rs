@@ -34,12 +34,14 @@ impl LoanThread {
             let Ok((worker, loan)) = self.queue.lock().recv() else { return };
             // Nobody would hear of it, and the process is waited for.
             if !self.node.is_stopping() {
-                let returned = loan.run(|| {
+                let mut returned = loan.run(|| {
                     let now = clock::now();
                     recorder.begin_evaluation(now);
                     (now, clock::wall())
                 });
                 recorder.flush(&self.node.tracer.journal, worker, clock::now());
+                // Before the replies, so that a client's next request meets the charge.
+                returned.executions.drain(..).for_each(|execution| self.node.charge_execution(execution));
                 self.node.workers[worker].state.send(StateInput::Returned(returned));
             }
         }

@@ -163,6 +163,7 @@ impl Connection {
             Action::AwaitInFlight(args) | Action::AwaitAudit(args, _) => self.awaiting_in_flight = Some(args),
             Action::Authenticate(_) => unreachable!("logins are checked at once"),
             Action::Export(_) => unreachable!("simulated clients export nothing"),
+            Action::Delayed(..) => unreachable!("simulated tenants have only storage quotas"),
             Action::Paused(_) => unreachable!("simulated clients pause nobody"),
             Action::Dispatch(request, finish) => {
                 let (path, slot) = self.pipeline.send_one(&request, finish, mute, &mut self.state, cx.table);

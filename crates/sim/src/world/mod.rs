@@ -10,6 +10,7 @@ mod gateway_node;
 mod layers;
 mod membership;
 mod operators;
+mod quotas;
 mod reshape;
 mod restorer;
 mod slot;
@@ -80,6 +81,8 @@ enum Event {
     Operate,
     /// The auditor acts.
     Audit,
+    /// A storage quota changes, as this number decides.
+    Quota(u64),
     /// The restorer acts.
     Restore,
     /// The archivist acts.
@@ -341,6 +344,7 @@ impl World {
             Event::Meet(id, peer) => self.meet(id, peer),
             Event::Operate => self.operate(),
             Event::Audit => self.audit(),
+            Event::Quota(dice) => self.change_quota(dice),
             Event::Resume(id) => self.resume(id),
             Event::Restore => self.restore(),
             Event::Archive => self.archive(),

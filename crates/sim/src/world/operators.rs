@@ -51,6 +51,8 @@ enum State {
     Restore,
     /// The auditor has not started.
     Audit,
+    /// No quota has been set yet.
+    Quotas,
     Done,
 }
 
@@ -107,6 +109,7 @@ impl State {
             Work::Leave(node) => State::Leaving(node),
             Work::Restore => State::Restore,
             Work::Audit => State::Audit,
+            Work::Quotas => State::Quotas,
             Work::Gateway => State::Gateway(Phase::draw(&mut rng)),
             Work::Upgrade => {
                 let regrets = (!rng.one_in(3)).then(|| rng.below(6));
@@ -158,6 +161,10 @@ impl World {
                 }
                 State::Restore if self.employ_restorer(chore.dice) => State::Done,
                 State::Restore => State::Restore,
+                State::Quotas => {
+                    self.change_quota(chore.dice);
+                    State::Done
+                }
                 State::Audit => {
                     self.employ_auditor(chore.dice);
                     State::Done

@@ -154,6 +154,14 @@ pub fn revision(view: &dyn View) -> Result<i64, EngineError> {
     Ok(Keyspace::open(view)?.head.revision)
 }
 
+/// The size of a keyspace's keys, values and history, as its quota counts it.
+///
+/// # Errors
+/// When the engine cannot read.
+pub fn stored_bytes(view: &dyn View) -> Result<u64, EngineError> {
+    Ok(Keyspace::open(view)?.head.bytes)
+}
+
 /// Every lease by its number, with the seconds that it was granted. One that has ended, and whose keys are being deleted, has none.
 ///
 /// # Errors

@@ -1,6 +1,6 @@
 //! How much a namespace may hold, and how much a shard of it does: one record of the shard.
 //!
-//! What is counted is the logical size: keys and values of Meta and Sub records. It is counted only while there is a limit. When one
+//! What is counted is the logical size: keys and values of Meta and Sub records. It is counted only while there is a limit or a storage quota. When one
 //! is set, the shard is read through once in bounded steps; what is written before the place reached is counted with each change, and
 //! what lies behind it when the reading comes there. Every replica knows the sum, so the next leader goes on with it.
 
@@ -37,6 +37,8 @@ pub struct Budget {
     waste: u64,
     /// Records before this key are counted.
     reached: Bytes,
+    /// The size is counted for a storage quota, even without a limit. Needs cluster version 23.
+    has_quota: bool,
 }
 
 impl Default for Budget {
@@ -50,6 +52,7 @@ impl Default for Budget {
             bytes: 0,
             waste: 0,
             reached: Bytes::new(),
+            has_quota: false,
         }
     }
 }
@@ -90,6 +93,7 @@ impl Budget {
             bytes: r.varint().map_err(cut)?,
             waste: r.varint().map_err(cut)?,
             reached: r.bytes().map_err(cut)?,
+            has_quota: r.remaining() > 0 && r.u8().map_err(cut)? == 1,
         })
     }
 
@@ -102,6 +106,7 @@ impl Budget {
             out.put_varint(number);
         }
         out.put_bytes(&self.reached);
+        out.extend(self.has_quota.then_some(1));
         out.into()
     }
 
@@ -122,12 +127,42 @@ impl Budget {
         self.is_exceeded() && self.policy == Policy::NoEviction
     }
 
-    /// Changes the limit. Nothing is counted without one.
+    /// Whether the size is counted.
+    #[must_use]
+    pub fn is_counting(&self) -> bool {
+        self.limit > 0 || self.has_quota
+    }
+
+    /// Changes the limit.
     pub(crate) fn set_limit(&mut self, limit: u64, shards: u16) {
-        if (self.limit == 0) != (limit == 0) {
+        (self.limit, self.shards) = (limit, shards.max(1));
+        self.drop_unused_count();
+    }
+
+    /// Notes whether the namespace has a storage quota.
+    pub(crate) fn set_has_quota(&mut self, has_quota: bool) {
+        self.has_quota = has_quota;
+        self.drop_unused_count();
+    }
+
+    /// A count that misses later changes must not be continued.
+    fn drop_unused_count(&mut self) {
+        if !self.is_counting() {
             (self.bytes, self.waste, self.reached) = (0, 0, Bytes::new());
         }
-        (self.limit, self.shards) = (limit, shards.max(1));
+    }
+
+    /// The counted bytes and their real number, which are equal in a correct shard. It reads all counted records.
+    ///
+    /// # Errors
+    /// When the engine cannot read.
+    pub fn recount(&self, view: &dyn View) -> Result<(u64, u64), EngineError> {
+        let mut bytes = 0;
+        view.scan(&FIRST, &END, &mut |key, value| {
+            bytes += if self.counts(key) { key.len() + value.len() } else { 0 };
+            ControlFlow::Continue(())
+        })?;
+        Ok((self.bytes, bytes as u64))
     }
 
     /// The shard is one of two that share what it had alone.
@@ -148,12 +183,12 @@ impl Budget {
 
     /// Whether a record is among those counted so far.
     pub(crate) fn counts(&self, key: &[u8]) -> bool {
-        self.limit > 0 && FIRST[..] <= *key && *key < self.reached[..]
+        self.is_counting() && FIRST[..] <= *key && *key < self.reached[..]
     }
 
     /// Whether everything is counted.
     pub(crate) fn is_complete(&self) -> bool {
-        self.limit == 0 || self.reached == END[..]
+        !self.is_counting() || self.reached == END[..]
     }
 
     /// Records of `old` bytes became `new` ones.
@@ -222,7 +257,11 @@ mod tests {
             bytes: 2,
             waste: 3,
             reached: Bytes::from_static(b"0"),
+            has_quota: false,
         };
+        let with_quota = Budget { has_quota: true, ..budget.clone() };
+        assert_eq!(with_quota.encode(), [&budget.encode()[..], &[1]].concat());
+        assert_eq!(Budget::decode(with_quota.encode()).unwrap(), with_quota);
         assert_eq!(budget.encode(), &b"\xac\x02\x10\x07\x05\x01\x02\x03\x010"[..]);
         assert_eq!(Budget::decode(budget.encode()), Ok(budget));
         for bad in [&b""[..], b"\x00\x00\x00\x05\x00\x00\x00\x00", b"\x00\x01\x08\x05\x00\x00\x00\x00"] {

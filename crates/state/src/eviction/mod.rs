@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Invariants: only a leader evicts, and what it evicts is logged as deletes; one command removes a bounded number of keys; without a
-//! limit nothing is counted.
+//! limit or a storage quota nothing is counted.
 
 mod accesses;
 mod budget;
@@ -55,6 +55,34 @@ const PARTS_READ: usize = 16;
 
 /// What a command that needs room is told when there is none.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+
+/// The same when the namespace is at its storage quota.
+const OVER_QUOTA: &str = "OOM the namespace has reached its storage quota; reads and deletes still work";
+
+/// Scripts that Redis would let write beyond `maxmemory` may exceed a storage quota by this part (1/n) of it, plus `OVERDRAFT_BYTES`.
+/// Queue libraries need that to finish jobs, but it must not be a way around the quota.
+const OVERDRAFT_PART: u64 = 10;
+const OVERDRAFT_BYTES: u64 = 1 << 20;
+
+impl Ctx<'_> {
+    /// The bytes by which the shard exceeds its part of a storage quota, if it does.
+    fn over_quota(&self) -> Option<u64> {
+        let Access::Write(txn) = &self.access else { return None };
+        let limit = self.env.storage_limit?;
+        txn.overlay.numbers.budget.as_ref()?.size().checked_sub(limit)
+    }
+
+    /// The reply to a command that needs room while the shard is full. `usual` is that for `maxmemory`.
+    pub(crate) fn no_room(&self, usual: &'static str) -> &'static str {
+        if self.over_quota().is_some() { OVER_QUOTA } else { usual }
+    }
+
+    /// Whether the shard is so far over its storage quota that no script may add data.
+    pub(crate) fn is_overdrawn(&self) -> bool {
+        let overdraft = |limit| limit / OVERDRAFT_PART + OVERDRAFT_BYTES;
+        self.over_quota().zip(self.env.storage_limit).is_some_and(|(excess, limit)| excess > overdraft(limit))
+    }
+}
 
 impl Txn<'_> {
     /// The shard's budget, which is read once in a reign.
@@ -145,7 +173,7 @@ pub(crate) fn budget(ctx: &mut Ctx<'_>) -> Outcome<Budget> {
 /// Makes room where there is too much, before a command is carried out that may write. One that needs room when there is none is refused.
 pub(crate) fn admit(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome<()> {
     if !cmd.spec.is_readonly() && lacks_room(ctx)? && cmd.spec.flags.has(Flag::DenyOom) {
-        fail(OUT_OF_MEMORY)
+        fail(ctx.no_room(OUT_OF_MEMORY))
     } else {
         Ok(())
     }
@@ -157,13 +185,14 @@ pub(crate) fn admit_all(ctx: &mut Ctx<'_>, commands: &[Command]) -> Outcome<()> 
         && lacks_room(ctx)?
         && commands.iter().any(|cmd| cmd.spec.flags.has(Flag::DenyOom))
     {
-        return fail_with(format!("EXECABORT Transaction discarded because of: {OUT_OF_MEMORY}"));
+        return fail_with(format!("EXECABORT Transaction discarded because of: {}", ctx.no_room(OUT_OF_MEMORY)));
     }
     Ok(())
 }
 
 fn lacks_room(ctx: &mut Ctx<'_>) -> Outcome<bool> {
     ctx.full = ctx.txn()?.budget()?.is_exceeded() && !make_room(ctx, EVICTED_MAX)?;
+    ctx.full |= ctx.over_quota().is_some();
     Ok(ctx.full)
 }
 
@@ -188,10 +217,11 @@ fn make_room(ctx: &mut Ctx<'_>, max: usize) -> Outcome<bool> {
 /// A step in the background, when nothing waits for deletion: counts what a new limit has to know, and makes room. Gives how many
 /// records it dealt with.
 pub(crate) fn step(ctx: &mut Ctx<'_>, max: usize) -> Outcome<usize> {
-    if ctx.txn()?.budget()?.limit == 0 {
+    let (before, has_quota) = (ctx.txn()?.budget()?.clone(), ctx.env.storage_limit.is_some());
+    if !before.is_counting() && !has_quota {
         return Ok(0);
     }
-    let before = ctx.txn()?.budget()?.clone();
+    ctx.txn()?.budget()?.set_has_quota(has_quota);
     ctx.txn()?.budget()?.all_swept();
     let counted = ctx.txn()?.count_more(max)?;
     make_room(ctx, EVICTED_MAX.min(max))?;
@@ -213,7 +243,7 @@ pub(crate) fn discarded(ctx: &mut Ctx<'_>, name: &Name, record: &Record) -> Outc
 
 /// A database is left to background deletion: its part of the data is taken to be its part of the keys.
 pub(crate) fn flushed(ctx: &mut Ctx<'_>, db: u16) -> Outcome<()> {
-    if ctx.txn()?.budget()?.limit == 0 {
+    if !ctx.txn()?.budget()?.is_counting() {
         return Ok(());
     }
     let databases = if ctx.env.layout == Layout::Sharded { 1 } else { DATABASES };

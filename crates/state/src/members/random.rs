@@ -237,8 +237,15 @@ mod tests {
         }
     }
 
-    const ENV: Env =
-        Env { db: 0, now_ms: 0, proven_ms: 0, layout: Layout::Colocated, resp3: false, large_values: true };
+    const ENV: Env = Env {
+        db: 0,
+        now_ms: 0,
+        proven_ms: 0,
+        layout: Layout::Colocated,
+        resp3: false,
+        large_values: true,
+        storage_limit: None,
+    };
 
     #[test]
     fn a_choice_costs_what_is_chosen_and_one_look_at_the_members_at_most() {

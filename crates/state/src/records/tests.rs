@@ -204,7 +204,15 @@ impl Bench {
 
     fn run(&mut self, words: &[&str]) {
         let cmd = Command::parse(words.iter().map(|w| Bytes::copy_from_slice(w.as_bytes())).collect()).unwrap();
-        let env = Env { db: 0, now_ms: 1, proven_ms: 1, layout: Layout::Colocated, resp3: false, large_values: true };
+        let env = Env {
+            db: 0,
+            now_ms: 1,
+            proven_ms: 1,
+            layout: Layout::Colocated,
+            resp3: false,
+            large_values: true,
+            storage_limit: None,
+        };
         self.sequence += 1;
         let (mut overlay, mut watches, mut rng, mut scripts) =
             (Overlay::new(), Watches::new(), Rng::new(1), Scripts::default());

@@ -86,8 +86,9 @@ impl Caller<'_, '_> {
         if (spec.is_write() || spec.flags.has(Flag::MayReplicate)) && !self.writes {
             return refuse("ERR Write commands are not allowed from read-only scripts.");
         }
-        if self.ctx.full && spec.flags.has(Flag::DenyOom) && !self.allow_oom && !self.wrote {
-            return refuse(OUT_OF_MEMORY);
+        let is_full = self.ctx.full && !self.allow_oom && !self.wrote;
+        if spec.flags.has(Flag::DenyOom) && (is_full || self.ctx.is_overdrawn()) {
+            return refuse(self.ctx.no_room(OUT_OF_MEMORY));
         }
         let command = Command::parse(words)?;
         if self.sharded {

@@ -205,7 +205,9 @@ fn run(ctx: &mut Ctx<'_>, scripts: &mut Scripts, target: Target<'_>, call: &Call
         return fail("ERR Can not run script on cluster, 'no-cluster' flag is set.");
     }
     if ctx.full && call.writes && !(flags.undeclared || flags.allow_oom || flags.no_writes) {
-        return fail("OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'");
+        return fail(
+            ctx.no_room("OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"),
+        );
     }
     let env = ctx.env;
     ctx.txn()?.save();

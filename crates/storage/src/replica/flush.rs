@@ -1,6 +1,6 @@
 //! Moving applied state from memory to the engine.
 
-use super::cache::Owner;
+use super::cache::{Cache, Owner};
 use super::keys::{Applied, Prefix, encode_record, record_key};
 use super::merge::{Direction, Layers, Span};
 use super::ranges::Ranges;
@@ -32,6 +32,7 @@ struct Portion {
     /// Key and value of the record that says what is applied.
     record: (Prefix, Bytes),
     owner: Owner,
+    cache: Arc<Cache>,
     ranges: Arc<Ranges>,
     // Oldest first.
     tables: Vec<Arc<Frozen>>,
@@ -85,9 +86,9 @@ impl Portion {
         }
         let record = (record_key(replica.shard), encode_record(state.incarnation, &applied));
         let (prefix, owner, ranges) = (replica.prefix(&state), state.owner, Arc::clone(&state.ranges));
-        let tables = state.frozen.clone();
+        let (tables, cache) = (state.frozen.clone(), state.cache.clone());
         drop(state);
-        Some(Portion { replica, prefix, record, owner, ranges, tables, applied })
+        Some(Portion { replica, prefix, record, owner, cache, ranges, tables, applied })
     }
 
     fn layers(&self, span: Span<'_>) -> Layers<'_> {
@@ -107,7 +108,7 @@ impl Portion {
         let shared = &self.replica.shared;
         // Oldest table first, so that what a newer one says comes last.
         for slot in self.tables.iter().flat_map(|frozen| frozen.table.slots()) {
-            shared.cache.update(self.owner, slot);
+            self.cache.update(self.owner, slot);
         }
         self.ranges.absorb(&shared.ranges, |span| self.layers(span));
     }

@@ -126,18 +126,19 @@ impl Install {
             return Err(error);
         }
         self.state = Progress::Uncertain;
-        let fresh = RwLock::new(State::new(self.incarnation, replica.shared.next_owner(), self.applied.clone()));
+        let fresh = RwLock::new(State::new(self.incarnation, &replica.shared, self.applied.clone()));
         let under_lock = load(&ReadGuard::of(&replica, &fresh))?;
         self.state = Progress::Done;
         self.switch(fresh.into_inner(), under_lock);
         Ok(())
     }
 
-    fn switch(&self, fresh: State, under_lock: impl FnOnce()) {
+    fn switch(&self, mut fresh: State, under_lock: impl FnOnce()) {
         let shared = &self.replica.shared;
         let old = {
             let mut state = self.replica.state.write();
             under_lock();
+            fresh.cache = state.cache.clone();
             std::mem::replace(&mut *state, fresh)
         };
         shared.forget_tables(&old);

@@ -28,6 +28,7 @@ mod install;
 mod keys;
 mod merge;
 mod order;
+mod partitions;
 mod ranges;
 mod read;
 mod sharded;
@@ -47,7 +48,9 @@ pub use snapshot::{Chunk, ReplicaSnapshot};
 pub use store::{MemoryUse, Store, StoreOptions};
 
 use crate::EngineError;
-use cache::Owner;
+pub use partitions::CacheShare;
+
+use cache::{Cache, Owner};
 use keys::{Prefix, join, prefix, prefix_end};
 use merge::Part;
 use parking_lot::RwLock;
@@ -74,6 +77,8 @@ struct State {
     incarnation: u32,
     /// The live incarnation, in the cache.
     owner: Owner,
+    /// Its partition of the value cache.
+    cache: Arc<Cache>,
     /// What is remembered of walks through it.
     ranges: Arc<Ranges>,
     /// What was applied since the last freeze.
@@ -92,10 +97,11 @@ struct Frozen {
 }
 
 impl State {
-    fn new(incarnation: u32, owner: Owner, applied: Applied) -> State {
+    fn new(incarnation: u32, shared: &Shared, applied: Applied) -> State {
         State {
             incarnation,
-            owner,
+            owner: shared.next_owner(),
+            cache: shared.caches.common.clone(),
             ranges: Arc::default(),
             active: Table::default(),
             frozen: Vec::new(),

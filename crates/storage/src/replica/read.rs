@@ -53,7 +53,7 @@ impl<'a> ReadGuard<'a> {
         let shared = &self.replica.shared;
         let value = shared.engine.get(&join(self.replica.prefix(&self.state), probe.bytes))?;
         if let Some(value) = &value {
-            shared.cache.fill(self.state.owner, probe, value);
+            self.state.cache.fill(self.state.owner, probe, value);
         }
         Ok(value)
     }
@@ -79,7 +79,7 @@ impl View for ReadGuard<'_> {
             slot.touch();
             return Ok(slot.to_bytes());
         }
-        if let Some(value) = self.replica.shared.cache.get(self.state.owner, probe) {
+        if let Some(value) = self.state.cache.get(self.state.owner, probe) {
             return Ok(Some(value));
         }
         self.state.check()?;

@@ -1,11 +1,12 @@
 //! All replicas of a node over one engine.
 
-use super::cache::{Cache, Owner};
+use super::cache::Owner;
 use super::garbage::Garbage;
 use super::keys::{
     Applied, FIRST_INCARNATION, Record, decode_record, encode_record, is_valid_shard, local_key, prefix, prefix_end,
     record_key, split,
 };
+use super::partitions::Partitions;
 use super::ranges::RangeCache;
 use super::table::Probe;
 use super::{Replica, State};
@@ -67,7 +68,7 @@ pub(super) struct Inner {
 /// What replicas share.
 pub(super) struct Shared {
     pub(super) engine: Arc<dyn Engine>,
-    pub(super) cache: Cache,
+    pub(super) caches: Partitions,
     pub(super) ranges: RangeCache,
     hash_seed: u64,
     flush_bytes: u64,
@@ -94,7 +95,7 @@ impl Store {
         let found = survey(engine.as_ref())?;
         let shared = Arc::new(Shared {
             engine,
-            cache: Cache::new(options.cache_bytes - options.cache_bytes / RANGES_PART),
+            caches: Partitions::new(options.cache_bytes - options.cache_bytes / RANGES_PART),
             ranges: RangeCache::new(options.cache_bytes / RANGES_PART),
             hash_seed: options.hash_seed,
             flush_bytes: options.flush_bytes,
@@ -180,7 +181,7 @@ impl Store {
         };
         shared.engine.ingest(Purpose::Removal, &mut std::iter::once(Change::removal(&record_key(shard))))?;
         self.inner.replicas.write().remove(&shard);
-        let mut gone = State::new(FIRST_INCARNATION, shared.next_owner(), Applied::default());
+        let mut gone = State::new(FIRST_INCARNATION, shared, Applied::default());
         gone.removed = true;
         let old = std::mem::replace(&mut *replica.state.write(), gone);
         shared.forget_tables(&old);
@@ -227,7 +228,7 @@ impl Store {
     /// The caller must hold no `ReadGuard`.
     pub fn set_cache_bytes(&self, bytes: u64) {
         let shared = &self.inner.shared;
-        shared.cache.set_capacity(bytes - bytes / RANGES_PART);
+        shared.caches.set_capacity(bytes - bytes / RANGES_PART);
         if shared.ranges.set_capacity(bytes / RANGES_PART) {
             for replica in self.replicas() {
                 let ranges = Arc::clone(&replica.state.read().ranges);
@@ -239,13 +240,17 @@ impl Store {
     /// Bytes that the value and range caches hold, overhead included.
     #[must_use]
     pub fn cache_bytes_used(&self) -> u64 {
-        self.inner.shared.cache.memory() + self.inner.shared.ranges.memory()
+        self.inner.shared.caches.all().map(|cache| cache.memory()).sum::<u64>() + self.inner.shared.ranges.memory()
     }
 
     /// The lookups of the value cache. A key that was written since the last flush is found before it.
     #[must_use]
     pub fn cache_lookups(&self) -> crate::Lookups {
-        self.inner.shared.cache.lookups()
+        let all = self.inner.shared.caches.all().map(|cache| cache.lookups());
+        all.fold(crate::Lookups::default(), |a, b| crate::Lookups {
+            hits: a.hits + b.hits,
+            misses: a.misses + b.misses,
+        })
     }
 
     /// Whether tables have reached the limit of the options.
@@ -281,7 +286,7 @@ impl Store {
 
 impl Replica {
     fn new(shard: ShardId, incarnation: u32, applied: Applied, shared: Arc<Shared>) -> Arc<Replica> {
-        let state = State::new(incarnation, shared.next_owner(), applied);
+        let state = State::new(incarnation, &shared, applied);
         Arc::new(Replica { shard, state: RwLock::new(state), shared })
     }
 

@@ -15,6 +15,7 @@ use cluster::{Layout, PeerMessage};
 use command::{Fault, SessionId};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, ShardId, WallMs};
 
 /// A shard whose next task may take long. It may be carried out at any time, on any thread.
@@ -28,6 +29,19 @@ pub struct Returned<R> {
     pub(super) shard: Box<Shard<R>>,
     pub(super) out: Vec<StateOutput<R>>,
     pub(super) step: Step,
+    /// The long tasks that were evaluated.
+    pub executions: Vec<Execution>,
+}
+
+/// The time that one request has occupied a thread.
+#[derive(Clone, Copy, Debug)]
+pub struct Execution {
+    /// The connection that sent it.
+    pub session: SessionId,
+    /// Whether it ran a script.
+    pub is_script: bool,
+    /// The time.
+    pub time: Duration,
 }
 
 impl<R: Clone> Loan<R> {
@@ -41,9 +55,9 @@ impl<R: Clone> Loan<R> {
     #[must_use]
     pub fn run(self, clock: impl FnMut() -> (Mono, WallMs)) -> Returned<R> {
         let Loan { mut shard, mut rng } = self;
-        let mut out = Vec::new();
-        let step = shard.take_turn(clock, &mut rng, &mut out);
-        Returned { shard, out, step }
+        let (mut out, mut executions) = (Vec::new(), Vec::new());
+        let step = shard.take_turn(clock, &mut rng, &mut out, &mut executions);
+        Returned { shard, out, step, executions }
     }
 }
 

@@ -12,7 +12,7 @@ mod stored_replies;
 mod system;
 mod transfer;
 
-pub use loan::{Loan, Returned};
+pub use loan::{Execution, Loan, Returned};
 pub use shard::{CheckConfig, SplitConfig};
 pub use transfer::{Copied, CopyTask, TransferConfig};
 
@@ -410,7 +410,7 @@ impl<R: Clone> StateSide<R> {
 
     /// A shard that was lent is back, and hears what it has missed.
     fn returned(&mut self, returned: Returned<R>, now: Mono, wall: WallMs, out: &mut Vec<StateOutput<R>>) {
-        let Returned { mut shard, out: said, step } = returned;
+        let Returned { mut shard, out: said, step, .. } = returned;
         let id = shard.handle.id;
         out.extend(said);
         if let Err(error) = step {

@@ -139,6 +139,8 @@ pub struct Shard<R> {
     pub sweep_at: Mono,
     /// The position at which a sweep left nothing to do, and when a key of that state expires, in ms.
     swept: Option<(u64, Option<u64>)>,
+    /// Whether the namespace had a storage quota at the last sweep, which starts and stops the count of its size.
+    swept_with_quota: bool,
     /// Applied and flushed positions as last told to the consensus side; `None` when they shall be told again.
     pub told: Option<(u64, u64, u64)>,
 }
@@ -202,6 +204,7 @@ impl<R: Clone> Shard<R> {
             restore: None,
             sweep_at: Mono(0),
             swept: None,
+            swept_with_quota: false,
             told: None,
         }
     }

@@ -95,7 +95,9 @@ impl Commands {
             let Some(command) = command.as_ref().filter(|command| may_have_effect(command)) else { return true };
             // A script can be denied after it has written. A command without keys can fail on only some shards.
             let is_denial = |line: &str| line.starts_with("NOPERM ") && command.spec.group != Group::Scripting;
-            error(at).is_some_and(|line| is_denial(line) || (command.spec.has_keys() && is_unwritten(line)))
+            error(at).is_some_and(|line| {
+                is_denial(line) || tenancy::Refusal::is_line(line) || (command.spec.has_keys() && is_unwritten(line))
+            })
         })
     }
 }

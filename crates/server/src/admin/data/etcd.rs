@@ -116,6 +116,9 @@ fn failure(status: &Status, writes: bool) -> Error {
         }
         _ if writes && is(etcd::Error::Timeout) => ErrorCode::OutcomeUnknown,
         _ if is(etcd::Error::NoSpace) => ErrorCode::Conflict,
+        _ if std::error::Error::source(status).is_some_and(|source| source.is::<tenancy::Refusal>()) => {
+            ErrorCode::Throttled
+        }
         Code::PermissionDenied => ErrorCode::PermissionDenied,
         Code::Unauthenticated => ErrorCode::Unauthenticated,
         Code::InvalidArgument | Code::OutOfRange => ErrorCode::InvalidArgument,

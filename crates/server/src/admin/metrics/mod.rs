@@ -36,6 +36,7 @@ const COLLECTORS: &[fn(&Node, &mut Registry)] = &[
     groups::collect,
     tls::collect,
     super::alerts::collect,
+    super::quotas::collect,
     super::encryption::collect,
     |node, metrics| node.tracer.collect(metrics),
     |node, metrics| node.meters.probes.collect(metrics),

@@ -11,12 +11,15 @@ pub use stores::Stores;
 use super::access::Caller;
 use super::recording::outcome_of;
 use crate::node::Node;
+use crate::payer::{Charge, Payer};
 use api::{Error, ErrorCode, Operation, SESSIONS_NAMESPACE, parse_body};
+use axum::body::HttpBody as _;
 use axum::http::Request;
 use axum::response::{IntoResponse as _, Response};
 use guard::Guard;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenancy::{Class, Usage, shard_cost_ns};
 
 /// What a request brings besides its body.
 #[derive(Clone, Copy)]
@@ -55,9 +58,28 @@ async fn serve<C: Call>(cx: Context<'_>, body: &[u8]) -> Result<Response, Error>
     let call: C = parse_body(body)?;
     let guard = Guard::admit(cx, call.namespace().unwrap_or(SESSIONS_NAMESPACE))?;
     let stores = cx.head.extensions().get::<Stores>().expect("a running node adds its session stores to every request");
+    let payer = admit_tenant(cx, &guard.namespace, body.len()).await?;
     let answer = call.run(stores, &guard).await;
     guard.finish(outcome_of(&answer));
-    Ok(axum::Json(answer?).into_response())
+    let response = axum::Json(answer?).into_response();
+    let cpu_ns = shard_cost_ns(!cx.operation.is_read(), body.len());
+    let bytes_out = response.body().size_hint().lower();
+    payer.add(Usage { cpu_ns, bytes_in: body.len() as u64, bytes_out, ..Usage::default() });
+    Ok(response)
+}
+
+/// Counts a request, and waits for its quotas and its fair share. A revocation is never refused.
+async fn admit_tenant(cx: Context<'_>, namespace: &str, bytes: usize) -> Result<Payer, Error> {
+    let payer = Payer::default();
+    let Some(namespace) = cx.node.shared.table().map.namespace(namespace).map(|(id, _)| id) else { return Ok(payer) };
+    let class = match cx.operation {
+        Operation::RevokeUserSession | Operation::RevokeAllUserSessions => None,
+        operation if operation.is_read() => Some(Class::Read),
+        _ => Some(Class::Write(bytes)),
+    };
+    let user = cx.caller.identity.as_ref().map(|identity| &identity.name[..]);
+    let admitted = payer.admit(cx.node, Charge { namespace, user, class }).await;
+    admitted.map(|_| payer).map_err(|refusal| Error::new(ErrorCode::Throttled, refusal.to_string()))
 }
 
 fn failure(error: sessions::Error) -> Error {

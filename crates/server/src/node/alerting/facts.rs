@@ -2,12 +2,15 @@
 
 use crate::clock;
 use crate::node::Node;
-use alerts::{Certificate, Disk, Facts, Shard, Topology, Window};
+use alerts::{Certificate, Disk, Facts, QuotaUse, Shard, Topology, Window};
 use cluster::ClusterMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use stdx::{Mono, WallMs};
+
+/// The quotas in one report.
+const QUOTAS_MAX: usize = 20;
 
 /// What is measured ahead of a poll, because it needs a history or may block.
 #[derive(Default)]
@@ -76,7 +79,19 @@ impl Node {
             certificate: self.first_expiring_certificate(wall),
             requests,
             errors,
+            quotas: self.fullest_quotas(),
         }
+    }
+
+    fn fullest_quotas(&self) -> Vec<QuotaUse> {
+        let describe = |standing: tenancy::Standing| {
+            let name = format!("the {} quota of {}", standing.resource.name(), standing.holder);
+            Some(QuotaUse { name, percent: 100.0 * standing.used? as f64 / standing.limit as f64 })
+        };
+        let mut quotas: Vec<_> = self.gateway.tenants.standings().into_iter().filter_map(describe).collect();
+        quotas.sort_by(|a, b| b.percent.total_cmp(&a.percent));
+        quotas.truncate(QUOTAS_MAX);
+        quotas
     }
 
     /// A schedule without a restorable time is late from its start if something holds it up. A long first backup is not late.

@@ -62,7 +62,7 @@ impl Connection {
         if let Some(call) = call {
             self.state.finish_call(call, &reply, false, began, clock::wall(), &self.node.gateway);
         }
-        self.publish();
+        self.publish(clock::now());
     }
 
     async fn stream_export(&mut self, request: ExportRequest, position: &mut Position) -> Result<(), ExportError> {
@@ -165,7 +165,7 @@ impl Connection {
                 "the client was killed, or has lost its permission or its namespace".to_owned(),
             ));
         }
-        self.publish();
+        self.publish(clock::now());
         Ok(())
     }
 }

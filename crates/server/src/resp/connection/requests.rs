@@ -1,19 +1,30 @@
 //! A connection's requests to shards: sending them, receiving their answers, and cleaning up when it closes.
 
 use super::unavailable::unavailability;
-use super::{Connection, ReplyOptions, trace};
+use super::{Connection, ReplyOptions, tenant, trace};
 use crate::mailbox::{Delivery, Waiter, Wakes};
 use crate::trace::{Hop, Leg};
 use cluster::{PeerMessage, Request, Unblock};
 use command::{Fault, SessionId};
-use gateway::{Finish, RequestPath};
+use gateway::{Context, Finish, RequestPath};
 use node::{SnapshotRead, StateInput, Task};
-use stdx::{Mono, ShardId};
+use stdx::{Mono, ShardId, WallMs};
 
 impl Connection {
-    pub(super) fn dispatch(&mut self, request: Request, finish: Finish, mut options: ReplyOptions, now: Mono) {
+    pub(super) fn dispatch(
+        &mut self,
+        request: Request,
+        finish: Finish,
+        mut options: ReplyOptions,
+        now: Mono,
+        wall: WallMs,
+    ) {
         options.request_bytes = request.work.size_bytes();
         self.in_flight_bytes += options.request_bytes;
+        // A request behind others of its connection would measure the client's own pipeline.
+        options.is_sampled = self.pipeline.is_empty() && tenant::is_quick(&request, options.request_bytes);
+        let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
+        self.state.charge_request(&request, options.request_bytes, cx);
         let (path, slot) = self.pipeline.send_one(&request, finish, options, &mut self.state, &self.table);
         let task = self.task(request, slot, 0, now);
         self.pipeline.may_block(slot, &task);
@@ -33,9 +44,18 @@ impl Connection {
         }
     }
 
-    pub(super) fn fan_out(&mut self, requests: Vec<Request>, finish: Finish, options: ReplyOptions, now: Mono) {
+    pub(super) fn fan_out(
+        &mut self,
+        requests: Vec<Request>,
+        finish: Finish,
+        options: ReplyOptions,
+        now: Mono,
+        wall: WallMs,
+    ) {
         let (paths, slot) = self.pipeline.fan_out(&requests, finish, options, &mut self.state, &self.table);
         for ((part, request), path) in (0..).zip(requests).zip(paths) {
+            let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
+            self.state.charge_request(&request, request.work.size_bytes(), cx);
             let task = self.task(request, slot, part, now);
             self.send(task, path);
         }
@@ -79,6 +99,14 @@ impl Connection {
                 done.options.hangs_up = may_hang_up && unavailability(done.reply).is_some();
                 self.closing |= done.options.hangs_up;
                 if let Some(call) = done.options.call.take() {
+                    let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
+                    tenant::count_reply(
+                        &mut self.state,
+                        done.reply,
+                        hop,
+                        done.options.is_sampled.then(|| call.began()),
+                        cx,
+                    );
                     if done.options.mark.is_some() || self.node.tracer.is_slow(call.began(), now) {
                         let (mark, leg) = (done.options.mark.take(), Leg { hop, end: now });
                         trace::finish(&self.node, &self.state, &call, mark, done.reply, leg);

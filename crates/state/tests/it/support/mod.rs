@@ -111,7 +111,15 @@ impl Shard {
         let directory = Directory::new();
         Shard {
             // One clock for all: what it says needs no proof.
-            env: Env { db: 0, now_ms: START_MS, proven_ms: u64::MAX, layout, resp3: false, large_values: true },
+            env: Env {
+                db: 0,
+                now_ms: START_MS,
+                proven_ms: u64::MAX,
+                layout,
+                resp3: false,
+                large_values: true,
+                storage_limit: None,
+            },
             pace,
             limits: Limits::default(),
             base: MapView::default(),

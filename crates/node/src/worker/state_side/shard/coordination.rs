@@ -32,7 +32,7 @@ impl<R: Clone> Shard<R> {
     pub(super) fn limits(&self) -> Limits {
         let configured = self.coordination;
         let Retention { quota_bytes, history_ms, revisions } = match self.handle.layout {
-            Layout::Coordination => self.handle.extent().retention,
+            Layout::Coordination => self.handle.retention(),
             Layout::System => SYSTEM_RETENTION,
             Layout::Colocated | Layout::Sharded => return configured,
         };

@@ -15,8 +15,10 @@ impl<R: Clone> Shard<R> {
     /// Whether a sweep could find something: the shard changed since the last one, or a key has expired.
     pub fn may_sweep(&self, wall: WallMs) -> bool {
         let now_ms = self.handle.time_ms(wall, self.applied.stamp_ms);
+        let is_swept =
+            self.swept.is_some_and(|(at, due)| at == self.applied.index && due.is_none_or(|due| now_ms <= due));
         !self.handle.is_restoring()
-            && !self.swept.is_some_and(|(at, due)| at == self.applied.index && due.is_none_or(|due| now_ms <= due))
+            && (!is_swept || self.swept_with_quota != self.handle.storage_quota.limit().is_some())
     }
 
     /// Deletes what has expired and what was left behind, in bounded steps, when this replica leads and is not busy.
@@ -30,6 +32,7 @@ impl<R: Clone> Shard<R> {
             return Ok(false);
         }
         let env = self.env(0, 2, wall);
+        self.swept_with_quota = env.storage_limit.is_some();
         let budget = self.budget.clone();
         let (expired, collected) = self.build(rng, |builder, on| {
             builder.on_behalf_of(SessionId::default());

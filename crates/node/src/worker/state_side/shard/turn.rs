@@ -2,6 +2,7 @@
 
 use super::{Shard, Step};
 use crate::io::{StateOutput, Task};
+use crate::worker::state_side::Execution;
 use std::time::Duration;
 use stdx::{Mono, Rng, WallMs};
 
@@ -19,7 +20,7 @@ impl<R: Clone> Shard<R> {
         self.waiting.iter().next().is_some_and(|task| self.evaluates() && !self.takes(task))
     }
 
-    /// Evaluates what waits, whatever it is.
+    /// Evaluates what waits, whatever it is, and adds the times of long tasks to `timed`.
     ///
     /// # Errors
     /// When the engine fails.
@@ -28,6 +29,7 @@ impl<R: Clone> Shard<R> {
         mut clock: impl FnMut() -> (Mono, WallMs),
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
+        timed: &mut Vec<Execution>,
     ) -> Step {
         self.is_lent = true;
         let (mut now, mut wall) = clock();
@@ -37,8 +39,11 @@ impl<R: Clone> Shard<R> {
             && self.evaluates()
             && let Some(task) = self.waiting.pop_front()
         {
+            let (session, work, began) = (task.request.session, &task.request.work, now);
+            let is_script = work.may_take_long().then(|| work.has_script());
             step = self.evaluate(task, now, wall, rng, out);
             (now, wall) = clock();
+            timed.extend(is_script.map(|is_script| Execution { session, is_script, time: now.since(began) }));
         }
         self.is_lent = false;
         step

@@ -1,0 +1,51 @@
+//! A shard's part of its namespace's storage quota: whatever the other shards leave.
+
+use crate::shared::ShardHandle;
+use cluster::{Layout, Retention};
+use state::Budget;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// Written by the node's periodic exchange of sizes, and read with each command.
+#[derive(Debug, Default)]
+pub struct StorageQuota {
+    /// The namespace's quota in bytes; 0 for none.
+    total: AtomicU64,
+    elsewhere: AtomicU64,
+}
+
+impl StorageQuota {
+    pub(crate) fn set(&self, total: Option<u64>) {
+        self.total.store(total.unwrap_or(0), Relaxed);
+    }
+
+    /// Notes the last known size of the namespace's other shards.
+    pub fn set_elsewhere(&self, bytes: u64) {
+        self.elsewhere.store(bytes, Relaxed);
+    }
+
+    /// The size at which the shard refuses to grow; `None` without a quota.
+    #[must_use]
+    pub fn limit(&self) -> Option<u64> {
+        let total = self.total.load(Relaxed);
+        (total > 0).then(|| total.saturating_sub(self.elsewhere.load(Relaxed)))
+    }
+}
+
+impl ShardHandle {
+    /// How much it keeps as a coordination keyspace. Of a keyspace's quota and its namespace's, the lower one applies.
+    #[must_use]
+    pub fn retention(&self) -> Retention {
+        let own = self.extent().retention;
+        Retention { quota_bytes: own.quota_bytes.into_iter().chain(self.storage_quota.limit()).min(), ..own }
+    }
+
+    /// The logical size of the local replica, if it can be read. That of a Redis shard is counted only under a limit or a quota.
+    #[must_use]
+    pub fn logical_bytes(&self) -> Option<u64> {
+        let view = self.local.as_ref().filter(|_| !self.fenced())?.replica.read();
+        match self.layout {
+            Layout::Colocated | Layout::Sharded => Budget::read(&view).ok().map(|budget| budget.size()),
+            Layout::Coordination | Layout::System => state::coordination::stored_bytes(&view).ok(),
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Why a request or a connection is refused.
+
+use cluster::{QuotaHolder, Resource};
+use std::fmt;
+use std::time::Duration;
+
+/// A request or connection was refused, and had no effect.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Refusal {
+    /// The quota and its limit; `None` if the tenant has waited too long for its fair share.
+    pub quota: Option<(QuotaHolder, Resource, u64)>,
+    /// When another attempt may succeed.
+    pub retry_after: Duration,
+}
+
+impl Refusal {
+    /// Whether the connection is refused, rather than one request.
+    #[must_use]
+    pub fn is_of_connection(&self) -> bool {
+        matches!(self.quota, Some((_, Resource::Connections, _)))
+    }
+
+    /// `retry_after` in milliseconds, rounded up.
+    #[must_use]
+    pub fn retry_after_ms(&self) -> u64 {
+        u64::try_from(self.retry_after.as_micros().div_ceil(1000)).unwrap_or(u64::MAX)
+    }
+
+    /// The error reply on the Redis ports.
+    #[must_use]
+    pub fn line(&self) -> String {
+        format!("THROTTLED {self}")
+    }
+
+    /// Whether an error reply has the form of `line`.
+    #[must_use]
+    pub fn is_line(line: &str) -> bool {
+        let wait = line.strip_prefix("THROTTLED retry in ").and_then(|rest| rest.split_once(" ms: "));
+        wait.is_some_and(|(ms, _)| ms.parse::<u64>().is_ok())
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "retry in {} ms: ", self.retry_after_ms())?;
+        match &self.quota {
+            Some((holder, resource, limit)) => {
+                write!(f, "{holder} has reached its quota of {limit} {}", resource.unit())
+            }
+            None => f.write_str("the cluster is overloaded, and this user is above its fair share"),
+        }
+    }
+}
+
+impl std::error::Error for Refusal {}

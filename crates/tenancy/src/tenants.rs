@@ -1,0 +1,301 @@
+//! All tenants of a node, and the periodic step that reconciles them with the other nodes.
+
+use crate::account::{Account, Counters};
+use crate::limiter::Limiter;
+use crate::pacer::Contention;
+use crate::report::{QuotaLoad, Report, TenantLoad};
+use crate::usage::{Tenant, Usage};
+use cluster::{ClusterMap, NamespaceId, Quota, QuotaHolder, Resource};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+use stdx::{Mono, NodeId};
+
+/// How often `Tenants::tick` is to be called.
+pub const TICK: Duration = Duration::from_millis(100);
+/// A node's report counts for this long. An idle node sends none.
+const REPORT_LIFE: Duration = Duration::from_secs(1);
+/// The tenants in one report: the delayed ones first, then the heaviest.
+const REPORTED_TENANTS_MAX: usize = 64;
+/// An account without connections is dropped after this long. Metering has taken its usage by then.
+const ACCOUNT_IDLE_MAX: Duration = Duration::from_secs(300);
+/// The part of a node's cores below which no tenant is paced, which bounds the harm of a false alarm.
+const FLOOR_PART: f64 = 0.05;
+
+/// What a tick needs to know of its node.
+#[derive(Clone, Copy, Debug)]
+pub struct Surroundings<'a> {
+    /// The time.
+    pub now: Mono,
+    /// The other nodes that are believed to be alive.
+    pub peers: &'a [NodeId],
+    /// The cores of this node.
+    pub cores: f64,
+    /// The longest that a small request takes when it waits for nothing but disks and network.
+    pub expected_latency: Duration,
+    /// How long this tick has waited for a thread. Requests wait for the same threads.
+    pub lateness: Duration,
+    /// The logical sizes of the shards that this node leads in namespaces with a storage quota.
+    pub sizes: &'a [(u32, u64)],
+}
+
+/// One limit of one quota, and its use on all nodes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Standing {
+    /// Whose quota it is.
+    pub holder: QuotaHolder,
+    /// What is limited.
+    pub resource: Resource,
+    /// The limit.
+    pub limit: u64,
+    /// `None` for a setting that is not used up, such as a weight.
+    pub used: Option<u64>,
+}
+
+/// What this node has held back since it started.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Throttling {
+    /// Requests that waited for a quota.
+    pub delayed_by_quota: u64,
+    /// Requests that waited for their fair share.
+    pub delayed_by_fair_share: u64,
+    /// Refused requests and connections.
+    pub refused: u64,
+    /// The tenants that are paced now.
+    pub paced: Vec<Tenant>,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Tenants {
+    state: Mutex<State>,
+    counters: Arc<Counters>,
+    expected_latency_ns: AtomicU64,
+    has_zones: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    map: Option<Arc<ClusterMap>>,
+    accounts: BTreeMap<Tenant, Arc<Account>>,
+    limiters: BTreeMap<QuotaHolder, Arc<Mutex<Limiter>>>,
+    /// Each peer's latest report, and when it arrived.
+    reports: BTreeMap<NodeId, (Mono, Report)>,
+    /// The last known size of each shard. It stays while a shard has no leader.
+    sizes: BTreeMap<u32, u64>,
+    ticked: Mono,
+    had_news: bool,
+}
+
+impl Tenants {
+    /// The account of a user in a namespace. Connections keep it, since finding it takes the node's lock.
+    pub fn account(&self, namespace: NamespaceId, user: &[u8]) -> Arc<Account> {
+        let tenant = Tenant { namespace, user: String::from_utf8_lossy(user).into() };
+        let mut state = self.state.lock();
+        if let Some(account) = state.accounts.get(&tenant) {
+            return account.clone();
+        }
+        let limiters = state.holders(&tenant).map(|holder| state.limiter(holder));
+        let account = Arc::new(Account::new(tenant.clone(), limiters, self.counters.clone()));
+        state.accounts.insert(tenant, account.clone());
+        account
+    }
+
+    /// Puts the quotas of a map into force. Call it before a connection can enter one of its namespaces.
+    pub fn adopt_map(&self, map: &Arc<ClusterMap>, now: Mono) {
+        let mut state = self.state.lock();
+        let mut quotas: BTreeMap<QuotaHolder, &Quota> = map.quotas.all().collect();
+        quotas.keys().for_each(|holder| drop(state.limiter(holder.clone())));
+        for (holder, limiter) in &state.limiters {
+            limiter.lock().set_quota(quotas.remove(holder).unwrap_or(&Quota::new()), map.nodes.len().max(1), now);
+        }
+        state.accounts.values().for_each(|account| account.refresh());
+        state.map = Some(map.clone());
+        let mut zones = map.nodes.values().map(|node| (&node.region, &node.zone));
+        self.has_zones.store(zones.next().is_some_and(|first| zones.any(|zone| zone != first)), Relaxed);
+    }
+
+    /// Whether the nodes are in more than one zone.
+    #[must_use]
+    pub fn has_zones(&self) -> bool {
+        self.has_zones.load(Relaxed)
+    }
+
+    /// The latest `Surroundings::expected_latency`.
+    #[must_use]
+    pub fn expected_latency(&self) -> Duration {
+        Duration::from_nanos(self.expected_latency_ns.load(Relaxed))
+    }
+
+    /// Takes another node's report.
+    pub fn receive(&self, from: NodeId, report: Report, now: Mono) {
+        let mut state = self.state.lock();
+        state.sizes.extend(report.sizes.iter().copied());
+        state.reports.insert(from, (now, report));
+    }
+
+    /// Divides the quotas anew and adjusts the paces. Returns the report for all other nodes, unless there is nothing to tell.
+    pub fn tick(&self, cx: Surroundings<'_>) -> Option<Report> {
+        self.expected_latency_ns.store(u64::try_from(cx.expected_latency.as_nanos()).unwrap_or(u64::MAX), Relaxed);
+        let mut state = self.state.lock();
+        let elapsed = cx.now.since(std::mem::replace(&mut state.ticked, cx.now)).max(Duration::from_millis(1));
+        state.sizes.extend(cx.sizes.iter().copied());
+        state.prune(cx);
+        let (quotas, tenants) = (state.divide_quotas(cx, elapsed), state.pace(cx, elapsed));
+        let report = Report { quotas, tenants, sizes: cx.sizes.to_vec() };
+        // One empty report withdraws the previous one.
+        let has_news = report != Report::default();
+        (std::mem::replace(&mut state.had_news, has_news) || has_news).then_some(report)
+    }
+
+    /// Returns what each tenant has used on this node since the last call.
+    pub fn take_usage(&self) -> Vec<(Tenant, Usage)> {
+        let state = self.state.lock();
+        let taken =
+            state.accounts.iter().map(|(tenant, account)| (tenant, std::mem::take(&mut account.books.lock().usage)));
+        taken.filter(|(_, usage)| *usage != Usage::default()).map(|(tenant, usage)| (tenant.clone(), usage)).collect()
+    }
+
+    /// The last known size of each shard in a namespace with a storage quota.
+    #[must_use]
+    pub fn shard_sizes(&self) -> BTreeMap<u32, u64> {
+        self.state.lock().sizes.clone()
+    }
+
+    /// Every limit of every quota.
+    #[must_use]
+    pub fn standings(&self) -> Vec<Standing> {
+        let state = self.state.lock();
+        let mut standings = Vec::new();
+        for (holder, limiter) in &state.limiters {
+            let limiter = limiter.lock();
+            for (resource, limit) in limiter.quota() {
+                let used = if *resource == Resource::Storage { state.stored(holder) } else { limiter.used(*resource) };
+                standings.push(Standing { holder: holder.clone(), resource: *resource, limit: *limit, used });
+            }
+        }
+        standings
+    }
+
+    /// What this node has held back.
+    #[must_use]
+    pub fn throttling(&self) -> Throttling {
+        let state = self.state.lock();
+        let paced = state.accounts.iter().filter(|(_, account)| account.books.lock().pacer.is_pacing());
+        Throttling {
+            delayed_by_quota: self.counters.delayed_by_quota.load(Relaxed),
+            delayed_by_fair_share: self.counters.delayed_by_fair_share.load(Relaxed),
+            refused: self.counters.refused.load(Relaxed),
+            paced: paced.map(|(tenant, _)| tenant.clone()).collect(),
+        }
+    }
+}
+
+impl State {
+    fn holders(&self, tenant: &Tenant) -> [QuotaHolder; 2] {
+        let record = self.map.as_ref().and_then(|map| map.namespaces.get(&tenant.namespace));
+        let namespace = record.map(|record| record.name.clone()).unwrap_or_default();
+        [QuotaHolder::Namespace(namespace), QuotaHolder::User(tenant.user.to_string())]
+    }
+
+    fn limiter(&mut self, holder: QuotaHolder) -> Arc<Mutex<Limiter>> {
+        self.limiters
+            .entry(holder)
+            .or_insert_with_key(|holder| Arc::new(Mutex::new(Limiter::new(holder.clone()))))
+            .clone()
+    }
+
+    fn stored(&self, holder: &QuotaHolder) -> Option<u64> {
+        let map = self.map.as_ref()?;
+        let (namespace, _) = map.namespace(holder.parts().1)?;
+        Some(map.shards_of(namespace).filter_map(|(shard, _)| self.sizes.get(&shard.0)).sum())
+    }
+
+    fn prune(&mut self, cx: Surroundings<'_>) {
+        self.reports.retain(|node, (arrived, _)| cx.now.since(*arrived) < REPORT_LIFE && cx.peers.contains(node));
+        self.accounts.retain(|_, account| {
+            Arc::strong_count(account) > 1 || cx.now.since(account.books.lock().last_used) < ACCOUNT_IDLE_MAX
+        });
+        self.limiters.retain(|_, limiter| Arc::strong_count(limiter) > 1 || !limiter.lock().quota().is_empty());
+        let Some(map) = &self.map else { return };
+        let has_quota = |namespace| map.namespace_limit(namespace, Resource::Storage).is_some();
+        self.sizes.retain(|shard, _| map.shards.get(shard).is_some_and(|record| has_quota(record.namespace)));
+    }
+
+    /// Returns this node's loads.
+    fn divide_quotas(&self, cx: Surroundings<'_>, elapsed: Duration) -> Vec<(QuotaHolder, QuotaLoad)> {
+        let mut reported: BTreeMap<&QuotaHolder, Vec<QuotaLoad>> = BTreeMap::new();
+        for (holder, load) in self.reports.values().flat_map(|(_, report)| &report.quotas) {
+            reported.entry(holder).or_default().push(*load);
+        }
+        let mut loads = Vec::new();
+        for (holder, limiter) in &self.limiters {
+            let mut limiter = limiter.lock();
+            if limiter.quota().is_empty() {
+                continue;
+            }
+            let mut others = reported.remove(holder).unwrap_or_default();
+            others.resize(cx.peers.len(), QuotaLoad::default());
+            let load = limiter.tick(&others, elapsed, cx.now);
+            loads.extend((load != QuotaLoad::default()).then(|| (holder.clone(), load)));
+        }
+        loads
+    }
+
+    /// The product of the namespace's and the user's weight.
+    fn weight(&self, namespace: NamespaceId, user: &str) -> f64 {
+        let Some(map) = &self.map else { return 1.0 };
+        let of_user = map.quotas.users.get(user).and_then(|quota| quota.get(&Resource::Weight).copied());
+        (map.namespace_limit(namespace, Resource::Weight).unwrap_or(1) * of_user.unwrap_or(1)) as f64
+    }
+
+    /// Returns this node's loads, if any tenant of the cluster is delayed.
+    fn pace(&self, cx: Surroundings<'_>, elapsed: Duration) -> Vec<TenantLoad> {
+        let mut own = self.measure_tenants(cx, elapsed);
+        let mut totals: BTreeMap<(NamespaceId, &str), (f64, bool)> = BTreeMap::new();
+        for load in own.iter().chain(self.reports.values().flat_map(|(_, report)| &report.tenants)) {
+            let (cores, is_delayed) = totals.entry((load.namespace, &load.user)).or_default();
+            (*cores, *is_delayed) = (*cores + load.cores, *is_delayed || load.is_delayed);
+        }
+        let delayed = totals.iter().filter(|(_, (_, is_delayed))| *is_delayed);
+        let lightest =
+            delayed.map(|((namespace, user), (cores, _))| cores / self.weight(*namespace, user)).reduce(f64::min);
+        let is_on = self.map.as_ref().is_some_and(|map| !map.quotas.fair_shares_off);
+        for (Tenant { namespace, user }, account) in &self.accounts {
+            let contention = Contention {
+                cores: totals.get(&(*namespace, &**user)).map_or(0.0, |(cores, _)| *cores),
+                fair_cores: lightest.map(|share| share * self.weight(*namespace, user)),
+                floor_cores: FLOOR_PART * cx.cores,
+            };
+            let mut books = account.books.lock();
+            let was_pacing = books.pacer.is_pacing();
+            match is_on {
+                true => books.pacer.adjust(contention, cx.now),
+                false => books.pacer.release(),
+            }
+            if books.pacer.is_pacing() != was_pacing {
+                drop(books);
+                account.refresh();
+            }
+        }
+        own.sort_by(|a, b| b.is_delayed.cmp(&a.is_delayed).then(b.cores.total_cmp(&a.cores)));
+        own.truncate(if is_on && lightest.is_some() { REPORTED_TENANTS_MAX } else { 0 });
+        own
+    }
+
+    fn measure_tenants(&self, cx: Surroundings<'_>, elapsed: Duration) -> Vec<TenantLoad> {
+        let mut loads = Vec::new();
+        for (Tenant { namespace, user }, account) in &self.accounts {
+            let pacer = &mut account.books.lock().pacer;
+            pacer.measure(elapsed, cx.expected_latency, cx.lateness > cx.expected_latency, cx.now);
+            let (cores, is_delayed) = (pacer.cores, pacer.is_delayed(cx.now));
+            // Below a microsecond per second, a tenant is idle.
+            if cores > 1e-6 || is_delayed {
+                loads.push(TenantLoad { namespace: *namespace, user: user.to_string(), cores, is_delayed });
+            }
+        }
+        loads
+    }
+}
