@@ -291,6 +291,54 @@ declare namespace Api {
     gap: string | null;
   }
 
+  interface CostSettings {
+    enabled: boolean;
+  }
+  interface MeteredUsage {
+    requests: number;
+    cpu_ns: number;
+    bytes_in: number;
+    bytes_out: number;
+    storage_kib_seconds: number;
+  }
+  interface CostLine {
+    user: string;
+    usage: MeteredUsage;
+    cost: string;
+  }
+  interface CostDay {
+    start_ms: number;
+    usage: MeteredUsage;
+    approximate_cost: number;
+  }
+  interface NamespaceCost {
+    namespace: string;
+    usage: MeteredUsage;
+    cost: string;
+    budget: string | null;
+    lines: CostLine[];
+    days: CostDay[];
+  }
+  interface CostReport {
+    month: string;
+    currency: string;
+    basis: "unpriced" | "prices" | "bill";
+    usage: MeteredUsage;
+    cost: string;
+    namespaces: NamespaceCost[];
+  }
+  interface Advice {
+    namespace: string | null;
+    evidence: string;
+    action: string;
+    monthly_saving: string | null;
+  }
+  interface AdviceList {
+    currency: string;
+    advice: Advice[];
+    missing: number[];
+  }
+
   /** Bytes: text if they are UTF-8. */
   type Blob = string | { base64: string };
   type Reply = null | number | bigint | Blob | Reply[] | { status: string } | { error: string };

@@ -223,6 +223,21 @@ tests:
               summary: "Node 2 is 45s behind its leaders."
               runbook_url: docs/runbooks.md#replication-lag
 
+  - name: budget-spent
+    interval: 1m
+    input_series:
+      - series: 'polder_budget_spent_ratio{job="polder", instance="a", namespace="shop"}'
+        values: '0.5x9 0.9x10'
+    alert_rule_test:
+      - {alertname: PolderBudgetSpent, eval_time: 9m, exp_alerts: []}
+      - alertname: PolderBudgetSpent
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: "polder", namespace: "shop", severity: "warning"}
+            exp_annotations:
+              summary: "Namespace shop has spent 90% of this month's budget."
+              runbook_url: docs/runbooks.md#budget-spent
+
   - name: memory-over-budget
     interval: 1m
     input_series:

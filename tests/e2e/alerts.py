@@ -33,7 +33,9 @@ def metric(system, index, series):
 def rules(report, system):
     listed = polder(system, 1, "alerts", "rules")["rules"]
     runbooks = (ROOT / "docs/runbooks.md").read_text()
-    report.equal("nine rules have a runbook", sum(f"\n## {rule['name']}\n" in runbooks for rule in listed), 9)
+    report.equal(
+        "every rule has a runbook", [rule["name"] for rule in listed if f"\n## {rule['name']}\n" not in runbooks], []
+    )
     for rule, written, value in [
         ("slow-disk", "250ms", 0.25),
         ("PolderErrorRate", "2.5%", 2.5),

@@ -37,15 +37,18 @@ OPERATIONS = {
         ListUserSessions RevokeUserSession RevokeAllUserSessions
         ListRegistries ListServices GetService RegisterInstance DeregisterInstance SetMaintenance""",
     "view": """QueryHistory GetHot ListSlowRequests
+        GetCostSettings QueryCost QueryUsage QueryAdvice
         ListRestores ListBackups Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings
         GetEncryption ListQuotas ListAlerts QueryEvents GetLogLevels""",
     "operate": """CreateNamespace UpdateNamespace RunCommand PreviewCommand StartCheck ProbeLeader
         UpdateNamespaceQuota UpdateUserQuota SetFairShares
+        SetBudget DeleteBudget
         UpdateAlertRule CreateSilence DeleteSilence TestAlerts SetLogLevel GetDebugInfo""",
     "audit": "GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey",
     "admin": """DeleteNamespace RotateKeys CreateToken ForceLeaders ListUsers CreateUser GetUser UpdateUser DeleteUser ListRoles CreateRole
         GetRole UpdateRole DeleteRole ListApiTokens CreateApiToken RevokeApiToken ListRevokedCertificates RevokeCertificate
         RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule StartBackup StopBackup
+        UpdateMetering SetPrices DeletePrices SetBill DeleteBill
         BeginRestore CancelRestore RenewRestore LoadRestorePart PublishRestore""",
 }
 CLUSTER_COMMANDS = {

@@ -330,6 +330,17 @@ def services(report, console, system):
     console.page.keyboard.press("Escape")
 
 
+def cost(report, console, system):
+    console.open("cost")
+    expect(console.main).to_contain_text("This cluster does not meter")
+    api(system, "PATCH", "/cost", {"enabled": True})
+    api(system, "PUT", "/cost/budgets/default", {"amount": "10"})
+    console.open("cost")
+    console.submit("Edit budget of default", {"Monthly budget": "1.250,50"}, "Save")
+    expect(console.main).to_contain_text("of 1,250.50")
+    report.equal("a budget is saved", api(system, "GET", "/cost")["budgets"], {"default": "1250.50"})
+
+
 def paths_in_menu(console):
     links = console.page.get_by_role("navigation").get_by_role("link")
     expect(links.first).to_be_visible()
@@ -338,7 +349,7 @@ def paths_in_menu(console):
 
 def every_page(report, console):
     paths = paths_in_menu(console)
-    report.equal("an admin has all pages", len(paths), 14)
+    report.equal("an admin has all pages", len(paths), 15)
     for path in paths:
         console.open(path)
         if path == "overview":
@@ -422,6 +433,7 @@ def body(report):
                 (command_line,),
                 (administration, system),
                 (sessions, system),
+                (cost, system),
                 (every_page,),
             ]
             cases.insert(-1, (services, system))

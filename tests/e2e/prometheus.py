@@ -184,6 +184,8 @@ def body(report):
     with system.start(), Prometheus(system) as prometheus, load(system):
         code, said = system.admin(0, "backup", "schedule", "--to", str(system.data / "backups"))
         report.check("a backup schedule starts", code == 0, said)
+        codes = [system.admin(0, "cost", *line.split())[0] for line in ("enable", "budget default 100")]
+        report.equal("a budget is set", codes, [0, 0])
         report.becomes("Prometheus scrapes every node", lambda: prometheus.values("up"), [1, 1, 1])
         queries = dashboard_queries()
         report.note(f"{len(queries)} dashboard queries")

@@ -33,12 +33,13 @@ const EDGES: &[(&str, &[&str])] = &[
     ("layer", &["command", "etcd", "stdx"]),
     ("registry", &["etcd", "layer", "stdx"]),
     ("sessions", &["etcd", "layer", "stdx"]),
+    ("metering", &["layer", "stdx"]),
     ("consul", &["layer", "registry", "stdx"]),
     ("dns", &["registry", "stdx"]),
     ("backup", &["cluster", "command", "encryption", "storage", "stdx"]),
     ("remote", &["backup", "encryption", "tls", "stdx"]),
     // It translates its admin commands into those of the cluster map, for the server and for nodes of an earlier release.
-    ("api", &["audit", "cluster", "tls"]),
+    ("api", &["audit", "cluster", "metering", "tls"]),
     (
         "node",
         &[
@@ -74,6 +75,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "layer",
             "registry",
             "sessions",
+            "metering",
             "encryption",
             "remote",
             "tls",
@@ -105,6 +107,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "layer",
             "registry",
             "sessions",
+            "metering",
             "workload",
             "gateway",
             "node",

@@ -29,6 +29,7 @@ const CORE: &[&str] = &[
     "layer",
     "registry",
     "sessions",
+    "metering",
     "consul",
     "dns",
 ];

@@ -72,6 +72,7 @@ impl<'a> Cluster<'a> {
             Rule::CertificateExpiring => of_nodes(certificate_expiring),
             Rule::ErrorRate => of_cluster(self.error_rate(threshold)),
             Rule::QuotaNearlyReached => of_cluster(self.quotas(threshold)),
+            Rule::BudgetSpent => of_cluster(self.budget_spent(threshold)),
         }
     }
 
@@ -133,6 +134,20 @@ impl<'a> Cluster<'a> {
         verdict(!reached.is_empty(), || {
             format!("In use: {}.", listed(reached.iter().map(|(name, percent)| format!("{percent:.0}% of {name}"))))
         })
+    }
+
+    fn budget_spent(&self, threshold: f64) -> Verdict {
+        match self.facts.values().find_map(|facts| facts.budget_shares.as_ref()) {
+            _ if !self.topology.has_metering => Verdict::Clear,
+            None => Verdict::Unknown,
+            Some(shares) => {
+                let percents = shares.iter().map(|(namespace, share)| (namespace, 100.0 * share));
+                let mut spent: Vec<_> = percents.filter(|(_, percent)| *percent >= threshold).collect();
+                spent.sort_by(|a, b| b.1.total_cmp(&a.1));
+                let named = spent.iter().map(|(namespace, percent)| format!("{percent:.0}% by {namespace}"));
+                verdict(!spent.is_empty(), || format!("Spent of this month's budget: {}.", listed(named)))
+            }
+        }
     }
 
     fn error_rate(&self, threshold: f64) -> Verdict {
@@ -239,6 +254,18 @@ mod tests {
             cluster.error_rate(5.0)
         };
         assert_eq!([verdict(1), verdict(2)], [Verdict::Unknown, Verdict::Clear]);
+    }
+
+    #[test]
+    fn budgets() {
+        let spent = |shop: f64| {
+            move |topology: &mut Topology, reports: &mut Reports| {
+                topology.has_metering = true;
+                first(reports).budget_shares = Some([("shop".to_owned(), shop), ("web".to_owned(), 0.1)].into());
+            }
+        };
+        check(spent(0.79), &[]);
+        check(spent(1.25), &["Spent of this month's budget: 125% by shop."]);
     }
 
     #[test]

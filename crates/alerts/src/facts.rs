@@ -1,7 +1,7 @@
 //! The inputs of the rules.
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What one node measures about itself.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -21,6 +21,8 @@ pub struct Facts {
     pub sync_seconds: f64,
     /// The age of the newest restorable time, if it knows of one.
     pub backup_lag_seconds: Option<u64>,
+    /// The spent share of each namespace's monthly budget, if it is the node that checks them.
+    pub budget_shares: Option<BTreeMap<String, f64>>,
     /// Of its certificate and its CAs, the one that expires first.
     pub certificate: Option<Certificate>,
     /// Its requests of the last minute.
@@ -72,6 +74,8 @@ pub struct Topology {
     pub shards: Vec<Shard>,
     /// Whether a backup schedule runs.
     pub has_backup_schedule: bool,
+    /// Whether there are usage records, and so perhaps budgets.
+    pub has_metering: bool,
 }
 
 /// A shard and its placement.

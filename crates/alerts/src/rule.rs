@@ -28,6 +28,8 @@ pub enum Rule {
     ErrorRate,
     /// A namespace or a user has nearly reached a quota.
     QuotaNearlyReached,
+    /// Namespaces have spent most of their monthly budget.
+    BudgetSpent,
 }
 
 /// How urgent an alert is.
@@ -74,7 +76,7 @@ struct Row {
     remedy: &'static str,
 }
 
-const ROWS: [Row; 10] = [
+const ROWS: [Row; 11] = [
     Row {
         rule: Rule::NodeDown,
         name: "node-down",
@@ -174,6 +176,16 @@ const ROWS: [Row; 10] = [
         is_per_node: false,
         description: "A namespace or a user uses most of a quota.",
         remedy: "`polder quota` shows each limit and its use. Raise the limit, or have the tenant send or store less.",
+    },
+    Row {
+        rule: Rule::BudgetSpent,
+        name: "budget-spent",
+        severity: Severity::Warning,
+        threshold: Some((80.0, 10_000.0, "percent")),
+        for_seconds: 0,
+        is_per_node: false,
+        description: "Namespaces have spent most of their budget for this month.",
+        remedy: "`polder cost report` shows what they spent it on, and `polder cost advise` what could be saved.",
     },
 ];
 

@@ -2,6 +2,7 @@
 
 mod alerts;
 mod quotas;
+mod cost;
 mod restore;
 mod services;
 mod sessions;

@@ -19,6 +19,7 @@ mod audit;
 mod backup;
 mod client;
 mod command;
+mod cost;
 mod data;
 mod doctor;
 mod encryption;
@@ -56,6 +57,10 @@ pub use alerts::{
 pub use backup::{BackupJob, BackupList, BackupSchedule, BackupState, StartBackup};
 pub use client::{Client, ClientError, READ_TIMEOUT};
 pub use command::{Command, ScalingPolicy};
+pub use cost::{
+    ADVICE_SECONDS_MAX, AdviceList, AdviceQuery, CostQuery, SetAmount, SetPrices, USAGE_RECORDS_MAX, UpdateMetering,
+    UsageList, UsageQuery,
+};
 pub use data::{
     Blob, COMMANDS_MAX, CONSISTENCY_HEADER, CONSISTENCY_TOKEN_HEADER, DataNamespace, DataNamespaceList, ETCD_PAGE_MAX,
     EtcdDelete, EtcdEntry, EtcdPage, EtcdPut, EtcdRange, EtcdRevision, IDEMPOTENCY_KEY_BYTES_MAX,
@@ -70,6 +75,7 @@ pub use events::{
 pub use history::{HISTORY_POINTS_MAX, HISTORY_SECONDS_MAX, History, HistoryQuery, NodeHistory};
 pub use hot::{Hot, HotKey, HotShard};
 pub use join::{CaBundle, CertificateRequest, NodeCertificate};
+pub use metering::{CostBasis, CostReport, CostSettings, Money, Month, Resource, Usage as MeteredUsage};
 pub use namespace::{
     CreateNamespace, Endpoint, Layout, NAMESPACE_TIMEOUT, Namespace, NamespaceList, NamespaceShard, UpdateNamespace,
 };

@@ -194,6 +194,28 @@ pub enum Operation {
     DeleteSilence,
     /// `POST /alerts/test`
     TestAlerts,
+    /// `GET /cost`
+    GetCostSettings,
+    /// `PATCH /cost`
+    UpdateMetering,
+    /// `PUT /cost/prices/{name}`
+    SetPrices,
+    /// `DELETE /cost/prices/{name}`
+    DeletePrices,
+    /// `PUT /cost/bills/{name}`
+    SetBill,
+    /// `DELETE /cost/bills/{name}`
+    DeleteBill,
+    /// `PUT /cost/budgets/{name}`
+    SetBudget,
+    /// `DELETE /cost/budgets/{name}`
+    DeleteBudget,
+    /// `POST /cost/report/query`
+    QueryCost,
+    /// `POST /cost/usage/query`
+    QueryUsage,
+    /// `POST /cost/advice/query`
+    QueryAdvice,
     /// `POST /events/query`
     QueryEvents,
     /// `GET /log-level`

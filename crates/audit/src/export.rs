@@ -135,11 +135,17 @@ impl RecordLine {
             &self.count.to_string(),
             &self.hash.to_string(),
         ];
-        let mut writer =
-            csv::WriterBuilder::new().buffer_capacity(512).terminator(csv::Terminator::CRLF).from_writer(Vec::new());
-        writer.write_record(cells.map(without_formula)).expect("writing to memory cannot fail");
-        writer.into_inner().expect("writing to memory cannot fail")
+        csv_row(cells)
     }
+}
+
+/// One line of CSV in which no cell starts a formula. Names in the cells must have passed [`escape()`].
+#[must_use]
+pub fn csv_row<'a>(cells: impl IntoIterator<Item = &'a str>) -> Vec<u8> {
+    let mut writer =
+        csv::WriterBuilder::new().buffer_capacity(512).terminator(csv::Terminator::CRLF).from_writer(Vec::new());
+    writer.write_record(cells.into_iter().map(without_formula)).expect("writing to memory cannot fail");
+    writer.into_inner().expect("writing to memory cannot fail")
 }
 
 /// Escapes a character with which a spreadsheet would start a formula: at the start of the cell, and after a semicolon, which

@@ -25,7 +25,7 @@ mod verify;
 pub use chain::{Hash, Position, Record};
 pub use checkpoint::{Checkpoint, PublicKey, SEED_BYTES};
 pub use event::{Actor, Category, Event, KEYS_MAX, Method, Outcome, Port, Summary};
-pub use export::{CSV_HEADER, RecordLine};
+pub use export::{CSV_HEADER, RecordLine, csv_row};
 pub use message::{Batch, Block, Cursor, Message, Page, Seed};
 pub use recorder::{Counts, Recorder, Ticket};
 pub use text::{Time, unescape};

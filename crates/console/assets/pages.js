@@ -25,6 +25,7 @@ const modules = await Promise.all([
   import("./pages/alerts.js"),
   import("./pages/events.js"),
   import("./pages/backups.js"),
+  import("./pages/cost.js"),
   import("./pages/users.js"),
   import("./pages/audit.js"),
 ]);

@@ -6,6 +6,7 @@ mod chaos;
 mod cluster;
 mod connection;
 mod container;
+mod cost;
 mod encryption;
 mod export;
 mod kubernetes;
@@ -32,6 +33,7 @@ pub use cluster::{
 };
 pub use connection::{ConnectionArgs, ConnectionSettings};
 pub use container::{ContainerArgs, ContainerCommand, HealthArgs, VolumeArgs};
+pub use cost::{CostArgs, CostCommand, CostEditArgs, CostFormat, CostListingArgs};
 pub use export::ExportArgs;
 pub use kubernetes::{ControllerArgs, KubernetesCommand, PodGatewayArgs, PodNodeArgs, SmokeTestArgs};
 pub use namespace::{NamespaceArgs, NamespaceCommand, join_consistency_bound};
@@ -131,6 +133,8 @@ pub enum Command {
     Service(ServiceArgs),
     /// List, show, create and revoke the sessions of an application's users
     Session(SessionArgs),
+    /// Meter each namespace and user; show their cost, set prices and budgets, and get advice
+    Cost(CostArgs),
     /// Show the built-in alerts, change their rules, and silence them
     Alerts(AlertsArgs),
     /// List the cluster's recent events: starts, elections, failures, admin commands
@@ -454,7 +458,7 @@ pub struct SimArgs {
     /// Replay the regression seeds (crates/sim/seeds.txt)
     #[arg(long, conflicts_with_all = ["seed", "first", "seeds"])]
     pub regressions: bool,
-    /// Run a layer's code and clients instead of the workloads: sessions, registry or idempotency
+    /// Run a layer's code and clients instead of the workloads: sessions, registry, idempotency or metering
     #[arg(long, value_name = "NAME", conflicts_with_all = ["regressions", "speed"])]
     pub layer: Option<sim::Layer>,
     /// Measure how fast a cluster under load, without faults, is simulated

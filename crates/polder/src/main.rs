@@ -22,6 +22,7 @@
 //!   polder keyspace   ─▶ coordination keyspaces, and how much each keeps
 //!   polder service    ─▶ the service registry: list, show, register, deregister, maintenance
 //!   polder session    ─▶ the sessions of an application's users: list, show, create, revoke
+//!   polder cost       ─▶ metering: reports, prices, bills, budgets, advice
 //!   polder backup     ─▶ backup jobs of the cluster; list and verify read the store itself
 //!   polder user, polder role     who may log in, and what they may do
 //!   polder audit      ─▶ the audit log: rules, queries, exports, and their verification
@@ -57,6 +58,7 @@ mod cli;
 mod cluster;
 mod connection;
 mod container;
+mod cost;
 mod dev;
 mod discovery_ports;
 mod doctor;
@@ -126,6 +128,7 @@ fn main() -> ExitCode {
         Command::Namespace(args) => admin::conclude(args.json, namespace::run(args)),
         Command::Service(args) => admin::conclude(args.json, service::run(args)),
         Command::Session(args) => admin::conclude(args.json, session::run(args)),
+        Command::Cost(args) => admin::conclude(args.wants_json(), cost::run(args)),
         Command::Audit(args) => admin::conclude(args.json, audit::run(args)),
         Command::Backup(args) => admin::conclude(args.json, backup::run(args)),
         Command::Encryption(args) => admin::conclude(args.json, encryption::run(&args)),

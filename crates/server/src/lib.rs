@@ -33,6 +33,7 @@ mod logging;
 mod login;
 mod login_limits;
 mod mailbox;
+mod metering;
 mod net;
 mod node;
 mod payer;

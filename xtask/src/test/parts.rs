@@ -53,6 +53,7 @@ const FRESH_SEEDS: &[&str] = &[
     "--layer sessions --seconds 30",
     "--layer registry --seconds 60",
     "--layer idempotency --seconds 15",
+    "--layer metering --seconds 15",
     "--speed",
 ];
 
@@ -113,6 +114,7 @@ pub const PARTS: &[Part] = &[
     gate("services", Py("services"), &[Binary], "polder service and its API: health, maintenance, pages, permissions, audit"),
     gate("quotas", Py("quotas"), &[Binary], "rates, connections, bandwidth, script time and storage hold across three nodes"),
     gate("sessions", Py("sessions"), &[Binary], "application sessions: races, caps, expiry, a leader kill, permissions, secrecy"),
+    gate("cost", Py("cost"), &[Binary], "metering through leader kills; prices, bills, budgets, advice and CSV"),
     gate("console", Py("console"), &[Browser, WebTools, Binary], "every page in Chromium: edits, odd keys, a viewer, failures, axe"),
     gate("audit", Py("audit"), &[Binary], "what the audit log records; tampering is detected; leader kills lose no record"),
     gate("audit-limits", Py("audit_limits"), &[Binary], "the audit log's retention, a full queue, and no majority"),
@@ -166,6 +168,7 @@ pub const PARTS: &[Part] = &[
     long("suites-all", Py("suites all"), SUITES, "the same with every protocol and with asyncio"),
     long("suites-kills", Py("suites kills"), &[ClientSuites, Binary], "RQ and django-redis while leaders are killed"),
     long("bullmq", Py("bullmq"), &[BullMq, Binary], "an application on BullMQ, also while leaders are killed"),
+    long("cost-kills", Py("cost kills"), &[Binary], "metered usage against the clients' counts, while leaders are killed under steady load"),
     long("session-stores", Py("session_stores"), &[SessionStores, Binary], "the Redis session stores of Django and Express, through a leader kill"),
     long("redis-tools", Py("redis_tools"), &[BullMq, PythonClients, RedisExporter, Binary],
         "Sentinel clients, Socket.IO, BullMQ and redis_exporter across nodes"),

@@ -6,6 +6,7 @@ const COMPACT = new Intl.NumberFormat("en", { notation: "compact", maximumSignif
 const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
 const MINUTE = new Intl.DateTimeFormat(undefined, { timeStyle: "short", hourCycle: "h23" });
 const DAY = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });
+const UTC_DAY = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric", timeZone: "UTC" });
 /** @type {Record<string, number>} */
 const UNIT_SECONDS = { d: 86_400, h: 3600, m: 60, s: 1 };
 
@@ -68,6 +69,9 @@ export const clock = (ms) => CLOCK.format(ms);
 
 /** @param {number} ms */
 export const minute = (ms) => MINUTE.format(ms);
+
+/** @param {number} ms */
+export const utcDay = (ms) => UTC_DAY.format(ms);
 
 /** @param {number} ms */
 export const time = (ms) => `${DAY.format(ms)}, ${CLOCK.format(ms)}`;

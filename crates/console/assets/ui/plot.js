@@ -1,7 +1,7 @@
 // A line plot over time. The pointer or the arrow keys show the values at one time.
 
 import { h, svg, update } from "../lib/dom.js";
-import { clock, minute } from "../lib/format.js";
+import { clock, minute, utcDay } from "../lib/format.js";
 
 /** @typedef {{ name: string, color: number, values: (number | null)[] }} Line */
 /** @typedef {{ startMs: number, stepMs: number, lines: Line[] }} Data */
@@ -10,6 +10,7 @@ const HEIGHT = 132;
 const MARGIN = { top: 8, right: 6, bottom: 20, left: 54 };
 const COLORS = 8;
 const TIME_LABEL_WIDTH = 64;
+const DAY_MS = 86_400_000;
 const TICK_MINUTES = [1, 2, 5, 10, 15, 20, 30, 60, 120, 180, 360, 720];
 
 /** @param {number} index */
@@ -76,6 +77,11 @@ export class Plot {
     return Math.max(1, ...this.#data.lines.map((line) => line.values.length - 1));
   }
 
+  /** Whether each point is a day in UTC. */
+  get #isDaily() {
+    return this.#data.stepMs === DAY_MS;
+  }
+
   get #innerWidth() {
     return this.#canvas.clientWidth - MARGIN.left - MARGIN.right;
   }
@@ -110,7 +116,7 @@ export class Plot {
       svg("text", { x: MARGIN.left - 7, y: y(value) + 4, "text-anchor": "end" }, value ? format(value) : "0"),
     ]);
     const times = this.#ticks().map(({ index, ms }) =>
-      svg("text", { x: x(index), y: HEIGHT - 3, "text-anchor": "middle" }, minute(ms)),
+      svg("text", { x: x(index), y: HEIGHT - 3, "text-anchor": "middle" }, this.#isDaily ? utcDay(ms) : minute(ms)),
     );
     const paths = lines.map(({ color, values }) => {
       // `h0` draws a dot for a point between two gaps.
@@ -129,6 +135,11 @@ export class Plot {
   /** Round local times whose labels fit. */
   #ticks() {
     const [{ startMs, stepMs }, width] = [this.#data, this.#innerWidth];
+    if (this.#isDaily) {
+      const every = Math.ceil((TIME_LABEL_WIDTH * this.#lastIndex) / width);
+      const indices = Array.from({ length: Math.ceil((this.#lastIndex - 1) / every) }, (_, tick) => tick * every);
+      return indices.map((index) => ({ index, ms: startMs + index * stepMs }));
+    }
     const spanMs = stepMs * this.#lastIndex;
     const everyMs =
       60_000 * (TICK_MINUTES.find((minutes) => (width * minutes * 60_000) / spanMs >= TIME_LABEL_WIDTH) ?? 1440);
@@ -158,7 +169,7 @@ export class Plot {
     return h(
       "div",
       { class: `readout ${side}`, role: "status" },
-      h("strong", "", clock(startMs + index * stepMs)),
+      h("strong", "", (this.#isDaily ? utcDay : clock)(startMs + index * stepMs)),
       rows,
     );
   }

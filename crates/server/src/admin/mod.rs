@@ -17,6 +17,7 @@ mod certificates;
 mod check;
 mod connections;
 mod cookies;
+mod cost;
 mod data;
 mod doctor;
 mod encryption;

@@ -1,5 +1,6 @@
 //! This node's answers to [`Node::gather`], by topic. Topics are part of the peer protocol: never change one's meaning.
 
+use super::cost::survey;
 use super::traces::SLOW_TOPIC;
 use super::{events, status};
 use crate::node::alerting::{POLL_TOPIC, UPDATE_TOPIC};
@@ -17,6 +18,7 @@ pub fn report(node: Arc<Node>, topic: &str, request: Bytes) -> Reporting {
         "status" => answer(&request, |()| ready(status::status(&node))),
         "history" => answer(&request, |range| ready(node.history_series(range))),
         "hot" => answer(&request, |()| ready(super::hot::report(&node))),
+        survey::TOPIC => answer(&request, |()| survey::report(node)),
         POLL_TOPIC => answer(&request, |poll| ready(node.alert_report(&poll))),
         UPDATE_TOPIC => answer(&request, |update| {
             node.alert_update(update);

@@ -313,6 +313,19 @@ async fn execute(
         Operation::CreateSilence => Ok(json(&super::alerts::silence(node, caller, parse_body(body)?).await?)),
         Operation::DeleteSilence => super::alerts::unsilence(node, name).await.map(|()| empty()),
         Operation::TestAlerts => Ok(json(&super::alerts::test(node).await?)),
+        Operation::GetCostSettings
+        | Operation::UpdateMetering
+        | Operation::SetPrices
+        | Operation::DeletePrices
+        | Operation::SetBill
+        | Operation::DeleteBill
+        | Operation::SetBudget
+        | Operation::DeleteBudget
+        | Operation::QueryCost
+        | Operation::QueryUsage
+        | Operation::QueryAdvice => {
+            super::cost::execute(super::cost::Context { node, caller, head }, operation, name, body).await
+        }
         Operation::QueryEvents => Ok(json(&super::events::query(node, &parse_body(body)?).await?)),
         Operation::GetLogLevels => Ok(json(&super::events::log_levels(node, None).await?)),
         Operation::SetLogLevel => Ok(json(&super::events::log_levels(node, Some(parse_body(body)?)).await?)),

@@ -12,6 +12,7 @@ use alerts::{Alert, Alerter, Change, Context, Ledger, Policy, Poll, Rank, Receiv
 use cluster::{AlertPolicy, Feature};
 use facts::Measurements;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -32,6 +33,8 @@ pub struct Alerting {
     pub senders: Vec<Arc<Sender>>,
     /// Notifications that left a full queue unsent.
     pub overflowed: AtomicU64,
+    /// The spent share of each namespace's budget, while this node leads the metering shard.
+    pub budget_shares: Mutex<Option<BTreeMap<String, f64>>>,
     measurements: Mutex<Measurements>,
     /// Signalled after each round that this node has evaluated and published.
     rounds: watch::Sender<()>,
@@ -48,6 +51,7 @@ impl Alerting {
             alerter: Mutex::new(Alerter::new(rank, &receivers, takeover, ledger, clock::now())),
             senders: settings.receivers.iter().map(|receiver| Arc::new(Sender::new(receiver, config))).collect(),
             overflowed: AtomicU64::new(0),
+            budget_shares: Mutex::default(),
             measurements: Mutex::default(),
             rounds: watch::Sender::new(()),
         }

@@ -3,6 +3,7 @@
 use super::Node;
 use super::probe_meters::ProbeMeters;
 use crate::clock;
+use cluster::NamespaceId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs;
@@ -105,6 +106,18 @@ fn tree_bytes(directory: &Path) -> u64 {
 }
 
 impl Node {
+    /// The approximate size of this node's replicas, for each namespace of which it has one.
+    #[must_use]
+    pub fn replica_bytes_by_namespace(&self) -> BTreeMap<NamespaceId, u64> {
+        let mut sizes = BTreeMap::new();
+        for shard in self.shared.table().serving() {
+            if let Some(local) = &shard.local {
+                *sizes.entry(shard.namespace).or_default() += local.replica.approximate_bytes();
+            }
+        }
+        sizes
+    }
+
     /// The Redis and etcd requests that this node has finished since it started, and how many of them failed through a fault of the
     /// cluster. Both stay 0 without `metrics.requests`.
     #[must_use]

@@ -14,6 +14,7 @@ use crate::etcd;
 use crate::inbox::{Inbox, Outlet};
 use crate::keys::{NodeKeys, Unlocked};
 use crate::mailbox::Waiter;
+use crate::metering::Meter;
 use crate::net::{Transport, until};
 use crate::node::acknowledge_versions;
 use crate::node::{Memory, Node, Step, WorkerInbox, count_expiring_keys, learn_users, manage_memory, serve_long_reads};
@@ -203,7 +204,7 @@ pub(super) fn serve(runtime: Runtime, node: Arc<Node>, store: Store, hello: Hell
     let (stop_clients, clients_stopped) = watch::channel(false);
     let (stop_peers, peers_stopped) = watch::channel(false);
     runtime.spawn(learn_users(node.clone()));
-    start_tasks(&runtime, &node, hello, listeners, clients_stopped, peers_stopped);
+    let meter = start_tasks(&runtime, &node, hello, listeners, clients_stopped, peers_stopped);
     tracing::info!(
         event = "started",
         node = node.id.0,
@@ -226,6 +227,7 @@ pub(super) fn serve(runtime: Runtime, node: Arc<Node>, store: Store, hello: Hell
         workers: Vec::new(),
         aides: Vec::new(),
         flush: None,
+        meter,
         stop_clients,
         stop_peers,
         data: None,
@@ -469,6 +471,7 @@ fn transfer_config(config: &Config) -> TransferConfig {
     TransferConfig { bytes_per_second, ..TransferConfig::default() }
 }
 
+/// Returns the meter, which a stopping node flushes.
 fn start_tasks(
     runtime: &Runtime,
     node: &Arc<Node>,
@@ -476,7 +479,7 @@ fn start_tasks(
     listeners: Listeners,
     clients_stopped: watch::Receiver<bool>,
     peers_stopped: watch::Receiver<bool>,
-) {
+) -> Arc<Meter> {
     runtime.spawn(peer::loop_back(node.clone()));
     runtime.spawn(peer::keep_links(node.clone(), hello.clone(), Rng::new(entropy())));
     runtime.spawn(until(peers_stopped, peer::listen(node.clone(), listeners.peer, hello)));
@@ -489,6 +492,8 @@ fn start_tasks(
         super::namespace_ports::serve(node.clone(), etcd.clone(), clients_stopped.clone()),
     ));
     let layers = crate::layers::Layers::new(node.clone(), etcd.clone());
+    let meter = Meter::new(node.clone(), layers.clone());
+    runtime.spawn(meter.clone().run());
     let registries = crate::registry::Registries::new(node.clone(), layers.clone());
     runtime.spawn(registries.clone().run(clients_stopped.clone()));
     if let Some(listener) = listeners.consul {
@@ -516,4 +521,5 @@ fn start_tasks(
     runtime.spawn(keep_time(node.clone()));
     runtime.spawn(acknowledge_versions(node.clone()));
     runtime.spawn(redundancy::log_warnings(node.clone()));
+    meter
 }

@@ -14,6 +14,7 @@ use crate::datadir::{DataDir, write_whole};
 use crate::error::StartError;
 use crate::logging;
 use crate::mailbox::Wakes;
+use crate::metering::Meter;
 use crate::node::{End, LogSampler, Node};
 use crate::worker::FlushThread;
 use ::cluster::Fitness;
@@ -139,6 +140,7 @@ pub struct Server {
     aides: Vec<JoinHandle<()>>,
     /// `None` on a gateway.
     flush: Option<Flusher>,
+    meter: Arc<Meter>,
     /// Ends the listeners for clients.
     stop_clients: watch::Sender<bool>,
     /// Ends the listener for peers.
@@ -185,6 +187,7 @@ impl Server {
         // While the system shard still has a leader: all nodes may be stopping.
         self.node.audit(crate::node::system_event("stop"));
         self.runtime.block_on(self.node.flush_audit());
+        self.runtime.block_on(self.meter.flush_before_stop());
         self.node.begin_drain();
         self.stop_clients.send_replace(true);
         if self.node.shared.table().map.stateful_nodes().any(|id| id != self.node.id.0) {
@@ -197,6 +200,7 @@ impl Server {
         self.node.gateway.clients.close_all();
         wait(Instant::now() + CLOSE_LIMIT, || self.node.gateway.clients.is_empty());
         self.runtime.block_on(self.node.flush_audit());
+        self.runtime.block_on(self.meter.flush_before_stop());
         if self.node.config.is_gateway() {
             self.runtime.block_on(stateless::leave(&self.node));
         }

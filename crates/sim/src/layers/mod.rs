@@ -1,4 +1,4 @@
-//! The layers' own code in a simulated cluster: sessions, the service registry and idempotency keys.
+//! The layers' own code in a simulated cluster: sessions, the service registry, idempotency keys and metering.
 //!
 //! ```text
 //!   a scenario's clients ─▶ the layer ─▶ Keyspace ─▶ Host ─▶ gateway::etcd::route ─▶ the cluster
@@ -14,6 +14,7 @@
 mod executor;
 mod host;
 mod idempotency;
+mod metering;
 mod registry;
 mod sessions;
 #[cfg(test)]
@@ -51,6 +52,8 @@ pub enum Layer {
     Registry,
     /// Idempotency keys.
     Idempotency,
+    /// Usage records.
+    Metering,
 }
 
 /// A layer's clients and their checker.
@@ -67,7 +70,7 @@ pub(crate) trait Scenario {
 
 impl Layer {
     /// All of them.
-    pub const ALL: [Layer; 3] = [Layer::Sessions, Layer::Registry, Layer::Idempotency];
+    pub const ALL: [Layer; 4] = [Layer::Sessions, Layer::Registry, Layer::Idempotency, Layer::Metering];
 
     /// Its name in reports and on the command line.
     #[must_use]
@@ -76,6 +79,7 @@ impl Layer {
             Layer::Sessions => "sessions",
             Layer::Registry => "registry",
             Layer::Idempotency => "idempotency",
+            Layer::Metering => "metering",
         }
     }
 
@@ -106,6 +110,7 @@ impl Layer {
             Layer::Sessions => Box::new(sessions::SessionsScenario::new(plan, rng)),
             Layer::Registry => Box::new(registry::RegistryScenario::new(plan, rng)),
             Layer::Idempotency => Box::new(idempotency::IdempotencyScenario::default()),
+            Layer::Metering => Box::new(metering::MeteringScenario::default()),
         }
     }
 }

@@ -29,6 +29,11 @@ fn the_work_of_an_idempotency_key_runs_at_most_once() {
 }
 
 #[test]
+fn usage_is_neither_doubled_nor_lost() {
+    check(Layer::Metering);
+}
+
+#[test]
 fn a_seed_has_one_history() {
     for layer in Layer::ALL {
         let [first, second] = [(); 2].map(|()| run(&layer.plan(*SEEDS.start())));

@@ -88,6 +88,14 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the requests fail through the cluster's fault."
           runbook_url: docs/runbooks.md#error-rate
 
+      - alert: PolderBudgetSpent
+        expr: max by (job, namespace) (polder_budget_spent_ratio) >= 0.8
+        labels:
+          severity: warning
+        annotations:
+          summary: "Namespace {{ $labels.namespace }} has spent {{ $value | humanizePercentage }} of this month's budget."
+          runbook_url: docs/runbooks.md#budget-spent
+
       - alert: PolderFrequentElections
         expr: sum by (job) (increase(polder_elections_won_total[10m])) / max by (job) (polder_shards) > 3
         for: 15m

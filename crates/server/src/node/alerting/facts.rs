@@ -47,7 +47,8 @@ pub(super) fn topology(map: &ClusterMap) -> Topology {
     });
     let (gateways, members) = map.nodes.keys().partition(|node| map.is_gateway(**node));
     let has_backup_schedule = map.backups.running().any(|(_, spec)| spec.schedule.is_some());
-    Topology { members, gateways, shards: shards.collect(), has_backup_schedule }
+    let has_metering = map.namespace(metering::NAMESPACE).is_some();
+    Topology { members, gateways, shards: shards.collect(), has_backup_schedule, has_metering }
 }
 
 impl Node {
@@ -76,6 +77,7 @@ impl Node {
             disk: space.map(|(used_bytes, free_bytes)| Disk { used_bytes, free_bytes, is_full }),
             sync_seconds: writing.map(|since| now.since(Mono(since))).fold(mean_sync, Duration::max).as_secs_f64(),
             backup_lag_seconds: self.backup_lag(&table.map, wall),
+            budget_shares: self.alerting.budget_shares.lock().clone(),
             certificate: self.first_expiring_certificate(wall),
             requests,
             errors,

@@ -1,0 +1,124 @@
+//! The command line of `polder cost`.
+
+use super::ConnectionArgs;
+use super::values::{byte_count, duration, path};
+use api::Month;
+use clap::{Args, Subcommand, ValueEnum};
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[derive(Args, Debug)]
+pub struct CostArgs {
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
+    #[command(subcommand)]
+    pub command: CostCommand,
+}
+
+#[derive(Subcommand, Debug)]
+pub enum CostCommand {
+    /// Start recording the usage of each namespace and user
+    Enable,
+    /// Stop recording; the records stay
+    Disable,
+    /// Show a month's usage and cost by namespace and user
+    Report {
+        /// The month in UTC, such as 2026-03 [default: this one]
+        #[arg(long)]
+        month: Option<Month>,
+        #[command(flatten)]
+        listing: CostListingArgs,
+    },
+    /// List the hourly records
+    Usage {
+        /// How far back
+        #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = duration)]
+        last: Duration,
+        #[command(flatten)]
+        listing: CostListingArgs,
+    },
+    /// Show the price sheets, or set one
+    Prices {
+        /// A CSV file with the columns `resource` and `price`
+        #[arg(value_parser = path(), conflicts_with = "remove")]
+        file: Option<PathBuf>,
+        /// The first month in which the sheet holds [default: this one]
+        #[arg(long)]
+        month: Option<Month>,
+        #[command(flatten)]
+        edit: CostEditArgs,
+    },
+    /// Show the real bills, or give one to be divided by usage
+    Bill {
+        /// What the cluster cost in the month
+        #[arg(allow_negative_numbers = true, requires = "month", conflicts_with = "remove")]
+        amount: Option<String>,
+        /// The month, such as 2026-03
+        #[arg(long, required_if_eq("remove", "true"))]
+        month: Option<Month>,
+        #[command(flatten)]
+        edit: CostEditArgs,
+    },
+    /// Show how much of each monthly budget is spent, or set one
+    Budget {
+        /// The namespace
+        #[arg(required_if_eq("remove", "true"))]
+        namespace: Option<String>,
+        /// What it may cost in a month
+        #[arg(allow_negative_numbers = true, conflicts_with = "remove")]
+        amount: Option<String>,
+        #[command(flatten)]
+        edit: CostEditArgs,
+    },
+    /// Suggest savings, each with its evidence
+    Advise {
+        /// How far back to look [default: 7d]
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        last: Option<Duration>,
+        /// Ignore smaller prefixes, and less traffic between zones in a month [default: 100MiB]
+        #[arg(long, value_name = "SIZE", value_parser = byte_count)]
+        min_size: Option<u64>,
+    },
+}
+
+#[derive(Args, Debug)]
+pub struct CostListingArgs {
+    /// Only this namespace
+    #[arg(long, value_name = "NAME")]
+    pub namespace: Option<String>,
+    /// The form of the output
+    #[arg(long, value_enum, default_value_t = CostFormat::Table)]
+    pub format: CostFormat,
+}
+
+#[derive(Args, Debug)]
+pub struct CostEditArgs {
+    /// The currency, such as EUR
+    #[arg(long, value_name = "CODE")]
+    pub currency: Option<String>,
+    /// Remove the entry
+    #[arg(long)]
+    pub remove: bool,
+}
+
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CostFormat {
+    Table,
+    Csv,
+    Json,
+}
+
+impl CostArgs {
+    /// Whether `--json` or `--format json` was given.
+    pub fn wants_json(&self) -> bool {
+        match &self.command {
+            CostCommand::Report { listing, .. } | CostCommand::Usage { listing, .. } => {
+                self.json || listing.format == CostFormat::Json
+            }
+            _ => self.json,
+        }
+    }
+}

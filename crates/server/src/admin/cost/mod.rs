@@ -1,0 +1,179 @@
+//! `/cost`: metering, prices, bills, budgets, reports and advice.
+
+mod advice;
+pub mod survey;
+
+use super::access::Caller;
+use crate::clock;
+use crate::control::{commands, namespaces};
+use crate::layers::Layers;
+use crate::metering::find_namespace;
+use crate::node::Node;
+use api::{
+    CostQuery, Error, ErrorCode, Operation, SetAmount, SetPrices, USAGE_RECORDS_MAX, UpdateMetering, UsageList,
+    UsageQuery, parse_body,
+};
+use axum::Json;
+use axum::http::Request;
+use axum::response::{IntoResponse as _, Response};
+use cluster::{Feature, Layout, Order, Refusal, Retention};
+use metering::{Change, CostReport, CostSettings, Month, NAMESPACE, Period, Store, Usage, UsageRecord};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// How long the namespace keeps old revisions. Its journal changes several times a second, and only a running report reads the past.
+const HISTORY_MS: u64 = 300_000;
+
+/// What a request brings besides its name and body.
+#[derive(Clone, Copy)]
+pub struct Context<'a> {
+    pub node: &'a Arc<Node>,
+    pub caller: &'a Caller,
+    pub head: &'a Request<()>,
+}
+
+pub async fn execute(cx: Context<'_>, operation: Operation, name: &str, body: &[u8]) -> Result<Response, Error> {
+    Ok(match operation {
+        Operation::GetCostSettings => Json(cx.settings().await?).into_response(),
+        Operation::UpdateMetering => Json(cx.update_metering(parse_body(body)?).await?).into_response(),
+        Operation::QueryCost => Json(cx.report(parse_body(body)?).await?).into_response(),
+        Operation::QueryUsage => Json(cx.usage(parse_body(body)?).await?).into_response(),
+        Operation::QueryAdvice => Json(advice::list(cx, parse_body(body)?).await?).into_response(),
+        _ => {
+            let change = parse_change(operation, name, body)?;
+            if operation == Operation::SetBudget && namespaces::catch_up(cx.node).await.namespace(name).is_none() {
+                return Err((&Refusal::NoNamespace(name.to_owned())).into());
+            }
+            Json(cx.store().await?.change(&change).await.map_err(failure)?).into_response()
+        }
+    })
+}
+
+fn parse_change(operation: Operation, name: &str, body: &[u8]) -> Result<Change, Error> {
+    let month = || name.parse::<Month>().map_err(invalid);
+    let (change, currency) = match operation {
+        Operation::SetPrices => {
+            let SetPrices { sheet, currency } = parse_body(body)?;
+            (Change::prices(month()?, Some(&sheet)), currency)
+        }
+        Operation::SetBill => {
+            let SetAmount { amount, currency } = parse_body(body)?;
+            (Change::bill(month()?, Some(&amount)), currency)
+        }
+        Operation::SetBudget => {
+            let SetAmount { amount, currency } = parse_body(body)?;
+            (Change::budget(name, Some(&amount)), currency)
+        }
+        Operation::DeletePrices => (Change::prices(month()?, None), None),
+        Operation::DeleteBill => (Change::bill(month()?, None), None),
+        Operation::DeleteBudget => (Change::budget(name, None), None),
+        other => unreachable!("{other:?} changes no price, bill or budget"),
+    };
+    change.and_then(|change| change.in_currency(currency.as_deref())).map_err(failure)
+}
+
+impl Context<'_> {
+    fn layers(&self) -> &Layers {
+        self.head.extensions().get().expect("the port of a running node adds its layers to every request")
+    }
+
+    /// `None` if the cluster has no namespace for the records.
+    async fn find_store(&self) -> Result<Option<Store>, Error> {
+        let find = || find_namespace(self.node, self.layers()).map(|namespace| Store::new(namespace.keyspace()));
+        if let Some(store) = find() {
+            return Ok(Some(store));
+        }
+        let map = namespaces::catch_up_with_leader(self.node).await?;
+        let exists = map.namespace(NAMESPACE).is_some_and(|(_, record)| record.layout == Layout::Coordination);
+        if !exists || !map.level.allows(Feature::Tenants) {
+            return Ok(None);
+        }
+        let not_ready = || Error::new(ErrorCode::Unavailable, format!("namespace {NAMESPACE:?} is not ready"));
+        commands::poll(self.node.config.timeouts.leader_wait, find).await.map(Some).ok_or_else(not_ready)
+    }
+
+    async fn store(&self) -> Result<Store, Error> {
+        let off = || Error::new(ErrorCode::Conflict, "this cluster does not meter; start with `polder cost enable`");
+        self.find_store().await?.ok_or_else(off)
+    }
+
+    async fn settings(&self) -> Result<CostSettings, Error> {
+        let Some(store) = self.find_store().await? else { return Ok(CostSettings::default()) };
+        Ok(store.settings().await.map_err(failure)?.unwrap_or_default())
+    }
+
+    async fn update_metering(&self, UpdateMetering { enabled }: UpdateMetering) -> Result<CostSettings, Error> {
+        let store = match self.find_store().await? {
+            Some(store) => store,
+            None if enabled => self.create_store().await?,
+            None => return Ok(CostSettings::default()),
+        };
+        store.change(&Change::enabled(enabled)).await.map_err(failure)
+    }
+
+    async fn create_store(&self) -> Result<Store, Error> {
+        let map = self.node.shared.table().map.clone();
+        if !map.level.allows(Feature::Tenants) {
+            let why = "the cluster version is too low for metering; see `polder cluster upgrade`";
+            return Err(Error::new(ErrorCode::UpgradeRequired, why));
+        }
+        if map.namespace(NAMESPACE).is_some_and(|(_, record)| record.layout != Layout::Coordination) {
+            let why = format!("metering needs the namespace {NAMESPACE:?}, which exists with another layout");
+            return Err(Error::new(ErrorCode::NamespaceExists, why));
+        }
+        let namespace = self.layers().open(NAMESPACE).await.map_err(failure)?;
+        let retention = Retention { history_ms: Some(HISTORY_MS), ..Retention::default() };
+        commands::run(self.node, &Order::LimitKeyspace { name: NAMESPACE.to_owned(), retention }).await?;
+        Ok(Store::new(namespace.keyspace()))
+    }
+
+    async fn report(&self, CostQuery { month, namespace }: CostQuery) -> Result<CostReport, Error> {
+        let month = month.unwrap_or_else(|| Month::of(clock::wall()));
+        let mut report = self.store().await?.report(month).await.map_err(failure)?;
+        if let Some(name) = namespace {
+            report.retain_namespace(&name);
+            if report.namespaces.is_empty() && self.node.shared.table().map.namespace(&name).is_none() {
+                return Err((&Refusal::NoNamespace(name)).into());
+            }
+        }
+        Ok(report)
+    }
+
+    async fn usage(&self, UsageQuery { from_ms, until_ms, namespace }: UsageQuery) -> Result<UsageList, Error> {
+        let from_ms = from_ms.unwrap_or_else(|| clock::wall().0.saturating_sub(Period::Day.ms()));
+        let times_ms = Period::Hour.start_ms(from_ms)..until_ms.unwrap_or(u64::MAX);
+        if times_ms.is_empty() {
+            return Err(invalid("until_ms must be after from_ms".to_owned()));
+        }
+        let mut sums = BTreeMap::<_, Usage>::new();
+        let add = |UsageRecord { start_ms, account, usage }| {
+            if sums.len() <= USAGE_RECORDS_MAX && namespace.as_ref().is_none_or(|name| *name == account.namespace) {
+                *sums.entry((start_ms, account)).or_default() += usage;
+            }
+        };
+        self.store().await?.read(Period::Hour, times_ms, add).await.map_err(failure)?;
+        if sums.len() > USAGE_RECORDS_MAX {
+            return Err(invalid(format!(
+                "more than {USAGE_RECORDS_MAX} records match; ask for fewer hours or one namespace"
+            )));
+        }
+        let records = sums.into_iter().map(|((start_ms, account), usage)| UsageRecord { start_ms, account, usage });
+        Ok(UsageList { records: records.collect() })
+    }
+}
+
+fn invalid(why: String) -> Error {
+    Error::new(ErrorCode::InvalidArgument, why)
+}
+
+fn failure(error: impl Into<metering::Error>) -> Error {
+    use metering::Error::{Conflict, Invalid, Keyspace};
+    let error = error.into();
+    let code = match &error {
+        Invalid(_) => ErrorCode::InvalidArgument,
+        Conflict(_) | Keyspace(layer::Error::Refused(_) | layer::Error::Malformed(_)) => ErrorCode::Conflict,
+        Keyspace(layer::Error::Unavailable(_) | layer::Error::Contended) => ErrorCode::Unavailable,
+        Keyspace(layer::Error::OutcomeUnknown(_)) => ErrorCode::OutcomeUnknown,
+    };
+    Error::new(code, error.to_string())
+}

@@ -1,0 +1,60 @@
+//! The work of the node that leads the metering shard: folding the journal, retention, and checking budgets.
+//!
+//! Leadership only avoids wasted work. Every step is safe on any number of nodes at once.
+
+use super::{find_namespace, log_failure};
+use crate::clock;
+use crate::layers::Layers;
+use crate::node::Node;
+use ::metering::{Month, Store};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+/// The most folds of a round, so that a backlog does not starve the other steps.
+const ROUND_FOLDS_MAX: usize = 100;
+/// Expired records are removed in one of this many rounds.
+const EXPIRY_ROUNDS: u64 = 30;
+/// Budgets need the month's report. The next check waits this many times as long as the last one took.
+const BUDGET_PAUSE_FACTOR: u32 = 20;
+
+pub(super) async fn run(node: &Node, layers: &Layers) {
+    let mut budgets_due = Instant::now();
+    for round in 0.. {
+        sleep(ROUND_INTERVAL).await;
+        let Some(namespace) = find_namespace(node, layers).filter(|found| found.leader() == Some(node.id)) else {
+            *node.alerting.budget_shares.lock() = None;
+            continue;
+        };
+        let (store, started) = (Store::new(namespace.keyspace()), Instant::now());
+        if started >= budgets_due {
+            let shares = budget_shares(&store).await.inspect_err(log_failure).ok();
+            if shares.is_some() {
+                budgets_due = Instant::now() + BUDGET_PAUSE_FACTOR * started.elapsed();
+            }
+            *node.alerting.budget_shares.lock() = shares;
+        }
+        compact(&store, round).await.unwrap_or_else(|error| log_failure(&error));
+    }
+}
+
+async fn budget_shares(store: &Store) -> Result<BTreeMap<String, f64>, layer::Error> {
+    if store.settings().await?.is_none_or(|settings| settings.budgets.is_empty()) {
+        return Ok(BTreeMap::new());
+    }
+    Ok(store.report(Month::of(clock::wall())).await?.budget_shares())
+}
+
+async fn compact(store: &Store, round: u64) -> Result<(), layer::Error> {
+    // First, because a namespace at its quota accepts only deletions.
+    if round.is_multiple_of(EXPIRY_ROUNDS) {
+        store.expire(clock::wall()).await?;
+    }
+    for _ in 0..ROUND_FOLDS_MAX {
+        if !store.fold().await? {
+            break;
+        }
+    }
+    Ok(())
+}
