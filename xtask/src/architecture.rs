@@ -19,16 +19,19 @@ const EDGES: &[(&str, &[&str])] = &[
     ("encryption", &["stdx"]),
     ("storage", &["encryption", "platform", "stdx"]),
     ("access", &["command", "stdx"]),
-    ("cluster", &["access", "consensus", "command", "stdx"]),
+    ("cluster", &["access", "consensus", "command", "privacy", "stdx"]),
     ("protocol", &["access", "etcd", "command", "consensus", "cluster", "stdx"]),
     ("script", &["command", "stdx"]),
     ("state", &["access", "script", "storage", "command", "etcd", "stdx"]),
     ("telemetry", &[]),
     ("tenancy", &["cluster", "stdx"]),
+    ("privacy", &[]),
     ("tls", &["stdx"]),
     ("oidc", &["stdx"]),
     ("audit", &["stdx"]),
     ("alerts", &["stdx"]),
+    // Its ledger lies beside the audit log, whose key signs its certificates.
+    ("erasure", &["audit", "stdx"]),
     // Layers are clients of a coordination namespace.
     ("layer", &["command", "etcd", "stdx"]),
     ("registry", &["etcd", "layer", "stdx"]),
@@ -39,12 +42,13 @@ const EDGES: &[(&str, &[&str])] = &[
     ("backup", &["cluster", "command", "encryption", "storage", "stdx"]),
     ("remote", &["backup", "encryption", "tls", "stdx"]),
     // It translates its admin commands into those of the cluster map, for the server and for nodes of an earlier release.
-    ("api", &["audit", "cluster", "metering", "tls"]),
+    ("api", &["audit", "cluster", "erasure", "metering", "tls"]),
     (
         "node",
         &[
             "access",
             "audit",
+            "erasure",
             "backup",
             "cluster",
             "consensus",
@@ -67,6 +71,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "alerts",
             "api",
             "audit",
+            "erasure",
             "backup",
             "bolt",
             "console",
@@ -102,6 +107,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "alerts",
             "audit",
+            "erasure",
             "backup",
             "encryption",
             "layer",
@@ -129,6 +135,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "api",
             "audit",
+            "erasure",
             "backup",
             "chaos",
             "controller",

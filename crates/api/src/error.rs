@@ -208,6 +208,7 @@ impl From<&Refusal> for Error {
             | PortRange(_)
             | Policy(_)
             | AuditPolicy(_)
+            | PrivacyPolicy(_)
             | Slot { .. } => ErrorCode::InvalidArgument,
             NamespaceExists(_) | KeyspaceExists(_) => ErrorCode::NamespaceExists,
             BuiltIn(_) | DefaultKeyspace => ErrorCode::BuiltInNamespace,

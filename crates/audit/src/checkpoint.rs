@@ -10,8 +10,8 @@
 
 use crate::chain::{Hash, Position};
 use crate::message::Seed;
+use crate::signer::{Signer, is_signed};
 use crate::text::{Hex, Time};
-use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use stdx::WallMs;
@@ -61,12 +61,10 @@ impl Checkpoint {
         head: Position,
         now: WallMs,
     ) -> (Checkpoint, PublicKey) {
-        let pair = Ed25519KeyPair::from_seed_unchecked(&seed.0).expect("any 32 bytes are an Ed25519 private key");
-        let mut key = PublicKey::default();
-        key.0.copy_from_slice(pair.public_key().as_ref());
+        let signer = Signer::new(seed, cluster);
         let mut checkpoint = Checkpoint {
             tag: Tag::Checkpoint,
-            origin: format!("{cluster}/{}", &key.to_string()[..16]),
+            origin: signer.origin.clone(),
             time: Time(now),
             base_seq: base.seq,
             base_hash: base.hash,
@@ -74,15 +72,14 @@ impl Checkpoint {
             head_hash: head.hash,
             signature: Hex::default(),
         };
-        let signature = pair.sign(checkpoint.signed_text().as_bytes());
-        checkpoint.signature.0.copy_from_slice(signature.as_ref());
-        (checkpoint, key)
+        checkpoint.signature = signer.sign(&checkpoint.signed_text());
+        (checkpoint, signer.key)
     }
 
     /// Whether the holder of `key` signed it.
     #[must_use]
     pub fn is_signed_by(&self, key: &PublicKey) -> bool {
-        UnparsedPublicKey::new(&ED25519, key.0).verify(self.signed_text().as_bytes(), &self.signature.0).is_ok()
+        is_signed(key, &self.signed_text(), &self.signature)
     }
 
     /// The position before the first record that the log held.

@@ -19,6 +19,7 @@ mod limiter;
 pub mod log;
 mod message;
 mod recorder;
+mod signer;
 mod text;
 mod verify;
 
@@ -28,5 +29,6 @@ pub use event::{Actor, Category, Event, KEYS_MAX, Method, Outcome, Port, Summary
 pub use export::{CSV_HEADER, RecordLine, csv_row};
 pub use message::{Batch, Block, Cursor, Message, Page, Seed};
 pub use recorder::{Counts, Recorder, Ticket};
+pub use signer::{Signature, Signer, is_signed};
 pub use text::{Time, unescape};
 pub use verify::{Report, Verifier, Violation, parse_checkpoints};

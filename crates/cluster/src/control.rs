@@ -33,6 +33,18 @@ pub enum Control {
     Survey,
     /// To the system shard: appends to the audit log, or reads it.
     Audit(AuditMessage),
+    /// A step of erasing data subjects.
+    Erasure(ErasureMessage),
+}
+
+/// An encoded `erasure::Message`. It may hold names of people and a private key, so `Debug` shows only its size.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ErasureMessage(pub Bytes);
+
+impl std::fmt::Debug for ErasureMessage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "ErasureMessage({} bytes)", self.0.len())
+    }
 }
 
 /// An encoded `audit::Message`. It may hold a private key, so `Debug` shows only its size.
@@ -129,6 +141,7 @@ mod tag {
     pub const SURVEY: u8 = 25;
     pub const CUT: u8 = 28;
     pub const AUDIT: u8 = 32;
+    pub const ERASURE: u8 = 47;
     pub const RESTORE: u8 = 56;
     pub const JSON: u8 = b'{';
 }
@@ -159,6 +172,7 @@ impl Control {
                 records.len()
             }
             Control::Audit(message) => message.0.len(),
+            Control::Erasure(message) => message.0.len(),
             _ => 0,
         }
     }
@@ -172,6 +186,10 @@ impl Control {
             Control::Restore(message) => {
                 out.put_u8(tag::RESTORE);
                 message.put(&mut out);
+            }
+            Control::Erasure(message) => {
+                out.put_u8(tag::ERASURE);
+                out.extend_from_slice(&message.0);
             }
             Control::Ping => out.extend_from_slice(PING),
             Control::Check(check) => check.put(&mut out),
@@ -205,6 +223,7 @@ impl Control {
             tag::JSON => return serde_json::from_slice(bytes).map(Control::Admin).map_err(malformed),
             tag::SURVEY if bytes == SURVEY => return Ok(Control::Survey),
             tag::AUDIT => return Ok(Control::Audit(AuditMessage(bytes.slice(1..)))),
+            tag::ERASURE => return Ok(Control::Erasure(ErasureMessage(bytes.slice(1..)))),
             tag::CUT => return serde_json::from_slice(&bytes[1..]).map(Control::Cut).map_err(malformed),
             tag::LOAD => {
                 let (shard, load) = serde_json::from_slice(&bytes[1..]).map_err(malformed)?;
@@ -337,6 +356,13 @@ mod tests {
             assert_eq!(control.encode(), bytes);
             assert_eq!(Control::decode(&Bytes::copy_from_slice(bytes)), Ok(control));
         }
+    }
+
+    #[test]
+    fn golden_bytes_of_an_erasure_message() {
+        let control = Control::Erasure(ErasureMessage(Bytes::from_static(b"{}")));
+        assert_eq!(control.encode(), b"/{}"[..]);
+        assert_eq!(Control::decode(&control.encode()), Ok(control));
     }
 
     #[test]

@@ -71,6 +71,8 @@ pub enum Feature {
     Observability = 22,
     /// Quotas, fair shares and metering. An earlier release could not decode their admin commands and messages.
     Tenants = 23,
+    /// Privacy rules and legal holds. An earlier release could not decode their admin commands.
+    Privacy = 24,
 }
 
 impl Feature {
@@ -105,6 +107,7 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Backups, "data can be backed up, restored and exported"),
     (Feature::Observability, "alerts, events, history and traces cover all nodes"),
     (Feature::Tenants, "namespaces and users can have quotas, share the cluster fairly, and be metered"),
+    (Feature::Privacy, "keys can be mapped to data subjects"),
 ];
 
 impl Level {
@@ -174,6 +177,7 @@ impl ClusterMap {
             Order::Alerts { .. } => Feature::Observability,
             Order::Quotas { .. } => Feature::Tenants,
             Order::Restore { .. } => Feature::Backups,
+            Order::Privacy { .. } => Feature::Privacy,
             Order::Reside { .. } => Feature::Residency,
             Order::CreateNamespace { settings, .. } | Order::SetNamespace { settings, .. }
                 if settings.consistency.is_some() =>

@@ -33,6 +33,7 @@ mod namespace;
 mod order;
 pub mod placement;
 mod quota;
+mod privacy;
 pub mod recovery;
 mod refused;
 mod request;
@@ -52,7 +53,7 @@ pub use audit::{AuditChange, AuditPolicy, AuditRule};
 pub use backup::{BackupChange, BackupEnd, BackupJob, BackupKey, BackupSchedule, BackupSpec, Backups, CutStep, Marked};
 pub use clients::{ClientMessage, Query, SettingUpdate, SubscriberCount, SubscriptionKind};
 pub use command::{Consistency, SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
-pub use control::{AuditMessage, Check, Control, Handoff, MergePayload};
+pub use control::{AuditMessage, Check, Control, ErasureMessage, Handoff, MergePayload};
 pub use export::{ExportStep, ExportedShard};
 pub use identity::{CLOCKS_APART_MAX, Doubt, Life, Skew, believe};
 pub use keyspace::{DEFAULT_KEYSPACE, Retention, SYSTEM_KEYSPACE};
@@ -65,6 +66,7 @@ pub use message::{
 pub use namespace::{CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Layout, NamespaceId, NamespaceRecord, NamespaceSettings};
 pub use order::{NODES_MAX, Order, REPLICAS_MAX, Refusal, carry_out, carry_out_all};
 pub use quota::{Quota, QuotaChange, QuotaHolder, Quotas, Resource};
+pub use privacy::{LegalHold, PrivacyChange, PrivacyPolicy, PrivacyRule};
 pub use refused::Refused;
 pub use request::{Freshness, Principal, Request, Work};
 pub use restore::{

@@ -10,6 +10,7 @@ use crate::merge::Merging;
 use crate::namespace::{Layout, NamespaceId, NamespaceRecord};
 use crate::placement::Decided;
 use crate::quota::Quotas;
+use crate::privacy::PrivacyPolicy;
 use crate::restore::RestoreRecord;
 use crate::role::Role;
 use crate::scaling::Policy;
@@ -278,6 +279,9 @@ pub struct ClusterMap {
     /// The quotas of namespaces and users.
     #[serde(default, skip_serializing_if = "Quotas::is_default")]
     pub quotas: Quotas,
+    /// Privacy rules and legal holds.
+    #[serde(default, skip_serializing_if = "PrivacyPolicy::is_default")]
+    pub privacy: PrivacyPolicy,
     /// The running restores. Their numbers are drawn from those of shards.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restores: BTreeMap<u32, RestoreRecord>,

@@ -14,6 +14,7 @@ use crate::level::Level;
 use crate::map::{ClusterMap, NodeRecord, ShardRecord};
 use crate::namespace::{DEFAULT_NAMESPACE, Layout, NamespaceRecord, NamespaceSettings};
 use crate::quota::QuotaChange;
+use crate::privacy::PrivacyChange;
 use crate::refused::Refused;
 use crate::restore::RestoreChange;
 use crate::scaling::Policy;
@@ -251,6 +252,11 @@ pub enum Order {
         /// The change.
         change: QuotaChange,
     },
+    /// Changes the privacy policy.
+    Privacy {
+        /// The change.
+        change: PrivacyChange,
+    },
     /// Begins or ends a restore.
     Restore {
         /// The change.
@@ -408,6 +414,7 @@ impl ClusterMap {
             Order::Audit { change } => map.change_audit(change)?,
             Order::Alerts { change } => map.change_alerts(change, now)?,
             Order::Quotas { change } => map.change_quotas(change)?,
+            Order::Privacy { change } => map.change_privacy(change, now)?,
             Order::Restore { change } => map.change_restore(change)?,
             Order::Raise { level } => map.raise(*level)?,
             Order::Promise { node, level } => {
@@ -418,6 +425,7 @@ impl ClusterMap {
         map.settle_level();
         map.settle_namespaces(self);
         map.settle_quotas();
+        map.settle_privacy();
         if map == *self {
             return Ok(None);
         }

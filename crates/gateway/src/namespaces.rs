@@ -83,6 +83,14 @@ impl Gateway {
         }
     }
 
+    /// Empties the slow logs and the ACL logs, which quote keys and arguments.
+    pub fn forget_logged_commands(&self) {
+        for state in self.namespaces.all().iter().map(Arc::as_ref).chain([&self.namespaces.outside]) {
+            state.slow_log.reset();
+            state.access_log.reset();
+        }
+    }
+
     /// Applies a `CLIENT PAUSE` from another node. Returns whether it is newer than the known one.
     pub fn adopt_pause(&self, pause: Pause, map: &ClusterMap, now: Mono) -> bool {
         let pauses = match pause.namespace {

@@ -154,6 +154,8 @@ pub enum ConsensusInput {
     /// The log of this worker has no room (true), or has room again. Without room leaderships go to nodes that have some; if
     /// fewer than a majority have, they stay, and writes are refused.
     DiskFull(bool),
+    /// A purge needs the shard's log truncated up to this index, however few entries that frees.
+    Truncate(ShardId, u64),
 }
 
 impl ConsensusInput {

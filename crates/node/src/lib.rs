@@ -27,6 +27,7 @@ mod liveness;
 mod memory;
 mod milestone;
 mod patience;
+pub mod purge;
 mod read;
 mod routes;
 mod safe_time;

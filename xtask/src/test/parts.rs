@@ -54,6 +54,7 @@ const FRESH_SEEDS: &[&str] = &[
     "--layer registry --seconds 60",
     "--layer idempotency --seconds 15",
     "--layer metering --seconds 15",
+    "--layer erasure --seconds 15",
     "--speed",
 ];
 

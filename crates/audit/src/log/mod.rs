@@ -8,7 +8,7 @@
 //!   5                 the private key | the cluster's name
 //! ```
 //!
-//! Numbers in keys are big-endian. Retention and searches read only the small index records.
+//! Numbers in keys are big-endian. Retention and searches read only the small index records. Keys from 16 on are those of crate `erasure`.
 
 #[cfg(test)]
 mod tests;
@@ -219,7 +219,10 @@ pub fn read<S: Store>(
 }
 
 /// The stored key and cluster name. The first that are offered are stored.
-fn signer<S: Store>(store: &mut S, offered: &(Seed, String)) -> Result<(Seed, String), S::Error> {
+///
+/// # Errors
+/// The store cannot be read.
+pub fn signer<S: Store>(store: &mut S, offered: &(Seed, String)) -> Result<(Seed, String), S::Error> {
     if let Some(stored) = store.get(&[SIGNER])? {
         return Ok(read_signer(&mut Reader::new(stored))?);
     }

@@ -49,6 +49,9 @@ pub enum Refusal {
     /// The limit on audit rules is reached.
     #[error("there can be at most {0} audit rules")]
     TooManyAuditRules(usize),
+    /// The privacy policy cannot be changed so, for this reason.
+    #[error("{0}")]
+    PrivacyPolicy(String),
     /// There is no such silence.
     #[error("there is no silence {0}")]
     NoSilence(u64),

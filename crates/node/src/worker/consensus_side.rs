@@ -80,6 +80,8 @@ struct Slot<D: Disk> {
     /// The last index given to the state side as committed.
     handed_out: u64,
     flushed: (u64, u64),
+    /// A purge waits for `start` to reach this.
+    purge_mark: u64,
     active_at: Mono,
     hibernating: bool,
     balanced_at: Mono,
@@ -198,6 +200,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             applied,
             handed_out: applied,
             flushed: start,
+            purge_mark: 0,
             active_at: now,
             hibernating: false,
             balanced_at: now,
@@ -249,6 +252,7 @@ impl<D: Disk + Clone> ConsensusSide<D> {
             ConsensusInput::Abandon(shard) => self.dismiss(shard, now, out),
             ConsensusInput::DecideAlone(shard) => self.with(shard, now, |slot| slot.group.decide_alone(now)),
             ConsensusInput::Fitness(node, fitness) => self.fitness(node, fitness, now),
+            ConsensusInput::Truncate(shard, mark) => self.truncate(shard, mark),
             ConsensusInput::DiskFull(full) => {
                 self.disk_full = full;
                 // Groups that sleep give what they can of their logs, too.
@@ -461,6 +465,14 @@ impl<D: Disk + Clone> ConsensusSide<D> {
                 slot.group.applied(applied);
             }
             slot.flushed = slot.flushed.max(flushed);
+            self.touched.insert(shard);
+        }
+    }
+
+    /// A hibernating group stays asleep.
+    fn truncate(&mut self, shard: ShardId, mark: u64) {
+        if let Some(slot) = self.slots.get_mut(&shard) {
+            slot.purge_mark = mark;
             self.touched.insert(shard);
         }
     }

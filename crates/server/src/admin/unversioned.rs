@@ -65,6 +65,9 @@ async fn run_command(
     if matches!(order, Order::Quotas { .. }) {
         return Err(refused("quotas are under /api/v1/quotas"));
     }
+    if matches!(order, Order::Privacy { .. }) {
+        return Err(refused("the privacy policy cannot be changed on this route"));
+    }
     if matches!(order, Order::Restore { .. }) {
         return Err(refused("restores are under /api/v1/restores"));
     }

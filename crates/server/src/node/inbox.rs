@@ -47,6 +47,10 @@ pub struct WorkerInbox {
     pub log_free_bytes: AtomicU64,
     /// Bytes of the log's files by data key. Empty until the log thread has started.
     pub log_bytes_by_key: parking_lot::Mutex<std::collections::BTreeMap<encryption::KeyId, u64>>,
+    /// The purge that the log is to carry out; 0 for none.
+    pub purge_wanted: AtomicU64,
+    /// The latest purge that it has completed.
+    pub purged: AtomicU64,
     /// Whether to sync the log even while idle, to measure the disk.
     pub probe: AtomicBool,
     /// Whether the log's disk is full.
@@ -71,6 +75,8 @@ impl WorkerInbox {
             syncs_us: AtomicU64::new(0),
             log_free_bytes: AtomicU64::new(u64::MAX),
             log_bytes_by_key: Default::default(),
+            purge_wanted: AtomicU64::new(0),
+            purged: AtomicU64::new(0),
             probe: AtomicBool::new(false),
             full: AtomicBool::new(false),
             stalled: AtomicBool::new(false),

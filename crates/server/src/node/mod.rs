@@ -13,6 +13,7 @@ mod inbox;
 mod memory;
 mod meters;
 mod probe_meters;
+mod purging;
 mod queries;
 mod reads;
 mod reports;
@@ -34,6 +35,7 @@ pub use hosting::{AdminOutcome, admin_outcome};
 pub use inbox::{HEADROOM_MIN_BYTES, STALL_LIMIT, Step, WorkerInbox};
 pub use memory::{Memory, cache_bytes, large_write_bytes, manage_memory};
 pub use meters::{DiskUse, ReplicationLag};
+pub use purging::PURGE_TOPIC;
 pub use queries::count_expiring_keys;
 pub use reads::serve_long_reads;
 pub use reports::{Gathered, Reporting};
@@ -116,6 +118,8 @@ pub struct Node {
     pub unavailable_closes: requests::UnavailableCloses,
     /// Its part in backup jobs.
     pub(crate) backups: backups::Backups,
+    /// Its part in erasures.
+    pub(crate) purging: purging::Purging,
     /// Its part in the built-in alerts.
     pub(crate) alerting: alerting::Alerting,
     saved_diagnostics: diagnostics::Saved,
@@ -214,6 +218,7 @@ impl Node {
             peers,
             backups: backups::Backups::new(first_request()),
             audit_writer: audit::AuditWriter::default(),
+            purging: purging::Purging::default(),
             sync_times: Histogram::default(),
             flush_times: Histogram::default(),
             meters: meters::Meters::default(),

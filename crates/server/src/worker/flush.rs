@@ -42,7 +42,8 @@ impl<D: Disk> FlushThread<D> {
             let stop = !matches!(self.stop.recv_timeout(INTERVAL), Err(RecvTimeoutError::Timeout));
             let bytes = self.store.memory_bytes();
             let age_max = if self.is_pressed() { FLUSH_AGE_PRESSED } else { FLUSH_AGE_MAX };
-            if stop || self.store.needs_flush() || (bytes > 0 && flushed.elapsed() > age_max) {
+            let is_wanted = self.node.purging.take_flush_request();
+            if stop || is_wanted || self.store.needs_flush() || (bytes > 0 && flushed.elapsed() > age_max) {
                 self.flush();
                 flushed = Instant::now();
             }

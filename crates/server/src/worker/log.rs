@@ -82,6 +82,7 @@ impl<D: Disk> LogThread<D> {
             if idle || rounds >= RECLAIM_ROUNDS || written >= bytes_max || reclaimed_at.elapsed() > RECLAIM_INTERVAL {
                 (rounds, written, reclaimed_at) = (0, 0, Instant::now());
                 self.reclaim()?;
+                self.purge()?;
                 self.report_keys();
             }
             self.watch_room(&mut full);
@@ -177,6 +178,20 @@ impl<D: Disk> LogThread<D> {
             Err(LogError::Full) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    /// Starts the purge that is wanted, or reports its end. `reclaim` does the work.
+    fn purge(&mut self) -> Result<(), LogError> {
+        let wanted = self.inbox().purge_wanted.load(Relaxed);
+        if wanted == self.inbox().purged.load(Relaxed) {
+            return Ok(());
+        }
+        match self.timed(0, |writer| writer.purge(wanted)) {
+            Ok(true) => self.inbox().purged.store(wanted, Relaxed),
+            Ok(false) | Err(LogError::Full) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     fn report_keys(&self) {

@@ -2,14 +2,17 @@
 
 use super::executor::{lock, until};
 use bytes::Bytes;
+use cluster::Control;
 use command::{Coordinate, Fault, Reply};
+use erasure::PurgeRequest;
 use layer::{BoxFuture, Consistency, Error, Keyspace, Transport};
+use node::RouteTable;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 use std::time::Duration;
-use stdx::{Mono, NodeId, Rng, WallMs};
+use stdx::{Mono, NodeId, Rng, ShardId, WallMs};
 
 /// How a request ended. A timer ends with any value.
 pub type Answer = Result<Reply, Fault>;
@@ -19,6 +22,12 @@ pub type Answer = Result<Reply, Fault>;
 pub enum Effect {
     /// Send a request to the coordination namespace.
     Request(u64, Coordinate, Consistency),
+    /// Send a control message to the leader of a shard.
+    Control(u64, ShardId, Box<Control>),
+    /// Send a request to every reachable node. Their reports complete it, in JSON.
+    Purge(u64, Box<PurgeRequest>),
+    /// Fail the history if a node's disks hold one of these subjects.
+    Search(Vec<u64>),
     /// Complete after this time.
     Timer(u64, Duration),
     /// Add a line to the story.
@@ -54,6 +63,15 @@ pub struct Clocks {
     pub phase: Phase,
 }
 
+/// What a process knows of the cluster when its tasks are polled.
+#[derive(Clone)]
+pub struct Surroundings {
+    /// The cluster map and the leaders.
+    pub table: Arc<RouteTable>,
+    /// The nodes that its messages reach.
+    pub reachable: Vec<NodeId>,
+}
+
 /// One process. Clones share their state.
 #[derive(Clone)]
 pub struct Host {
@@ -64,6 +82,7 @@ pub struct Host {
 
 struct State {
     clocks: Clocks,
+    surroundings: Option<Surroundings>,
     rng: Rng,
     effects: Vec<Effect>,
     pending: BTreeMap<u64, Arc<Mutex<Completion>>>,
@@ -79,13 +98,28 @@ struct Completion {
 impl Host {
     /// A process that has just started.
     pub fn new(node: NodeId, clocks: Clocks, rng: Rng) -> Host {
-        let state = State { clocks, rng, effects: Vec::new(), pending: BTreeMap::new(), issued: 0 };
+        let state = State { clocks, surroundings: None, rng, effects: Vec::new(), pending: BTreeMap::new(), issued: 0 };
         Host { node, state: Arc::new(Mutex::new(state)) }
     }
 
     /// Advances the clocks.
     pub fn set_clocks(&self, clocks: Clocks) {
         lock(&self.state).clocks = clocks;
+    }
+
+    /// Updates what the process knows of the cluster.
+    pub fn set_surroundings(&self, surroundings: Surroundings) {
+        lock(&self.state).surroundings = Some(surroundings);
+    }
+
+    /// What the process knows of the cluster.
+    pub fn surroundings(&self) -> Surroundings {
+        lock(&self.state).surroundings.clone().expect("they are set before tasks are polled")
+    }
+
+    /// Has all disks searched for subjects that are certified as erased.
+    pub fn search(&self, subjects: Vec<u64>) {
+        lock(&self.state).effects.push(Effect::Search(subjects));
     }
 
     /// What tasks have asked for since the last call.
@@ -101,7 +135,8 @@ impl Host {
         completion.waker.take().into_iter().for_each(Waker::wake);
     }
 
-    fn issue(&self, effect: impl FnOnce(u64) -> Effect) -> BoxFuture<'static, Answer> {
+    /// Asks the world for something, and waits for its answer.
+    pub fn issue(&self, effect: impl FnOnce(u64) -> Effect) -> BoxFuture<'static, Answer> {
         let completion = Arc::<Mutex<Completion>>::default();
         let state = &mut *lock(&self.state);
         state.issued += 1;

@@ -1,4 +1,5 @@
-//! The layers' own code in a simulated cluster: sessions, the service registry, idempotency keys and metering.
+//! The layers' own code in a simulated cluster: sessions, the service registry, idempotency keys and metering. The job of erasures
+//! is `async` too, and runs here in the same way.
 //!
 //! ```text
 //!   a scenario's clients ─▶ the layer ─▶ Keyspace ─▶ Host ─▶ gateway::etcd::route ─▶ the cluster
@@ -11,6 +12,7 @@
 //! Invariant: a checker assumes that an operation which failed with an unknown outcome, was cancelled, or died with its process
 //! may take effect at any later time.
 
+mod erasures;
 mod executor;
 mod host;
 mod idempotency;
@@ -20,8 +22,9 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use erasures::subjects_in;
 pub(crate) use executor::Executor;
-pub(crate) use host::{Answer, Clocks, Effect, Host, Phase};
+pub(crate) use host::{Answer, Clocks, Effect, Host, Phase, Surroundings};
 
 use crate::fault::{Fault, Kind};
 use crate::plan::Plan;
@@ -54,6 +57,8 @@ pub enum Layer {
     Idempotency,
     /// Usage records.
     Metering,
+    /// The erasure of data subjects.
+    Erasure,
 }
 
 /// A layer's clients and their checker.
@@ -70,7 +75,7 @@ pub(crate) trait Scenario {
 
 impl Layer {
     /// All of them.
-    pub const ALL: [Layer; 4] = [Layer::Sessions, Layer::Registry, Layer::Idempotency, Layer::Metering];
+    pub const ALL: [Layer; 5] = [Layer::Sessions, Layer::Registry, Layer::Idempotency, Layer::Metering, Layer::Erasure];
 
     /// Its name in reports and on the command line.
     #[must_use]
@@ -80,6 +85,7 @@ impl Layer {
             Layer::Registry => "registry",
             Layer::Idempotency => "idempotency",
             Layer::Metering => "metering",
+            Layer::Erasure => "erasure",
         }
     }
 
@@ -97,6 +103,10 @@ impl Layer {
         (plan.shape.shards, plan.shape.frame_bytes_max, plan.shape.merge_cold) = (1, 0, false);
         plan.faults.retain(|fault| !matches!(fault.kind, Kind::Split | Kind::Merge | Kind::Namespace));
         plan.upkeep.chores.retain(|chore| matches!(chore.work, Work::Join(_) | Work::Leave(_) | Work::Gateway));
+        if self == Layer::Erasure {
+            // Its checker searches the logs' files.
+            plan.shape.key_rounds = 0;
+        }
         plan.upkeep.fit(plan.shape.nodes);
         for _ in 0..LAG_FAULTS {
             plan.faults.push(lag_fault(&plan, &mut rng));
@@ -111,6 +121,7 @@ impl Layer {
             Layer::Registry => Box::new(registry::RegistryScenario::new(plan, rng)),
             Layer::Idempotency => Box::new(idempotency::IdempotencyScenario::default()),
             Layer::Metering => Box::new(metering::MeteringScenario::default()),
+            Layer::Erasure => Box::new(erasures::ErasureScenario::default()),
         }
     }
 }

@@ -34,6 +34,11 @@ fn usage_is_neither_doubled_nor_lost() {
 }
 
 #[test]
+fn a_certified_subject_is_on_no_disk() {
+    check(Layer::Erasure);
+}
+
+#[test]
 fn a_seed_has_one_history() {
     for layer in Layer::ALL {
         let [first, second] = [(); 2].map(|()| run(&layer.plan(*SEEDS.start())));

@@ -11,6 +11,7 @@ mod etcd_session;
 mod identity;
 mod orders;
 mod peers;
+mod purging;
 mod restore;
 mod start;
 mod watching;
@@ -166,6 +167,7 @@ pub struct SimNode {
     key_rounds: u64,
     flush_bytes: u64,
     flushed_at: Mono,
+    purger: node::purge::Purger,
 }
 
 impl SimNode {

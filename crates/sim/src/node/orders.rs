@@ -23,14 +23,8 @@ impl SimNode {
         self.submit_order(ShardId::SYSTEM, order.clone().into(), Waiter::Operator(number), now, out);
     }
 
-    pub(super) fn submit_order(
-        &mut self,
-        shard: ShardId,
-        order: Control,
-        to: Waiter,
-        now: Mono,
-        out: &mut Vec<NodeEffect>,
-    ) {
+    /// Sends a control message to the leader of a shard.
+    pub fn submit_order(&mut self, shard: ShardId, order: Control, to: Waiter, now: Mono, out: &mut Vec<NodeEffect>) {
         let request = self.gateway.control(shard, order);
         self.dispatch(out, |d, o| d.submit(Task::new(request, now, to), now, o));
     }

@@ -160,6 +160,7 @@ impl Start {
             proxies: shape.proxies,
             keys: disks.keys.clone(),
             key_rounds: shape.key_rounds,
+            purger: Default::default(),
             flush_bytes: shape.flush_bytes,
             flushed_at: now,
         };

@@ -292,6 +292,17 @@ impl SimNode {
         Ok(())
     }
 
+    /// What the log thread does for a purge. Returns whether the log is done.
+    pub(super) fn purge_log(&mut self, worker: usize, pass: u64, out: &mut Vec<NodeEffect>) -> bool {
+        let purged = self.workers[worker].writer.purge(pass);
+        match purged.and_then(|is_done| self.reclaim(worker, out).map(|()| is_done)) {
+            Ok(is_done) => return is_done,
+            Err(LogError::Full) => {}
+            Err(error) => out.push(NodeEffect::Fatal(error.to_string())),
+        }
+        false
+    }
+
     fn set_full(&mut self, worker: usize, full: bool, out: &mut Vec<NodeEffect>) {
         if self.workers[worker].full != full {
             self.workers[worker].full = full;

@@ -4,12 +4,13 @@ use super::{Event, World};
 use crate::layers::{Answer, Cases, Clocks, Effect, Executor, Host, Layer, Phase, Scenario};
 use crate::node::Waiter;
 use crate::plan::Plan;
-use cluster::Freshness;
+use cluster::{Control, Freshness};
 use command::{Coordinate, Fault, Reply};
+use erasure::PurgeRequest;
 use layer::Consistency;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use stdx::{NodeId, Rng};
+use stdx::{NodeId, Rng, ShardId};
 
 /// Separates the layers' random stream from the world's.
 const STREAM: u64 = 0x0074_6173_6b73;
@@ -30,6 +31,10 @@ const DRIFT_DIVISOR: u32 = 1_000;
 pub enum LayerStep {
     /// A request reaches the gateway.
     Send(u64, Coordinate, Consistency),
+    /// A control message reaches the dispatcher.
+    Control(u64, ShardId, Box<Control>),
+    /// A request of a purge reaches the nodes.
+    Purge(u64, Box<PurgeRequest>),
     /// A request or a timer ends.
     Complete(u64, Answer),
 }
@@ -112,6 +117,16 @@ impl World {
                     node.coordinate(Waiter::Layer(number), work, freshness, now, wall, out);
                 });
             }
+            LayerStep::Control(number, shard, control) => {
+                self.with(id, Some(life), |node, now, _, out| {
+                    node.submit_order(shard, *control, Waiter::Layer(number), now, out);
+                });
+            }
+            LayerStep::Purge(number, request) if self.runs(id, life) => {
+                let reports = self.gather_purge(id, &request);
+                self.layer_answered(id, life, number, Ok(reports));
+            }
+            LayerStep::Purge(..) => {}
             LayerStep::Complete(number, answer) => {
                 self.mix(number << 8 | id.0);
                 self.mix_replies(answer.as_ref().map_or(&[], std::slice::from_ref));
@@ -133,8 +148,10 @@ impl World {
     /// Changes a running process, polls its tasks, and carries out what they ask for.
     fn poll_layer(&mut self, id: NodeId, life: u64, change: impl FnOnce(&dyn Scenario, &mut Process)) {
         let clocks = self.layer_clocks(id).filter(|_| self.runs(id, life));
+        let surroundings = self.surroundings(id);
         let (Some(clocks), Some(layers)) = (clocks, &mut self.layers) else { return };
-        let Some(process) = layers.processes.get_mut(&id) else { return };
+        let (Some(process), Some(surroundings)) = (layers.processes.get_mut(&id), surroundings) else { return };
+        process.host.set_surroundings(surroundings);
         process.host.set_clocks(clocks);
         change(&*layers.scenario, process);
         process.executor.run();
@@ -148,6 +165,11 @@ impl World {
         let (name, mut steps) = (layers.layer.name(), Vec::new());
         match effect {
             Effect::Request(number, work, level) => steps = layers.send(id, number, work, level),
+            Effect::Control(number, to, control) => {
+                steps.push((layers.delay(), LayerStep::Control(number, to, control)))
+            }
+            Effect::Purge(number, request) => steps.push((layers.delay(), LayerStep::Purge(number, request))),
+            Effect::Search(subjects) => self.search_disks(&subjects),
             Effect::Timer(number, time) => {
                 steps
                     .push((time + time / DRIFT_DIVISOR + layers.delay(), LayerStep::Complete(number, Ok(Reply::Null))));

@@ -5,6 +5,7 @@ mod archivist;
 mod auditor;
 mod clients;
 mod effects;
+mod erasures;
 mod faults;
 mod gateway_node;
 mod layers;

@@ -435,6 +435,10 @@ impl Engine for FjallEngine {
         self.compactor.signal();
     }
 
+    fn purge(&self, _: u64) -> Result<bool, EngineError> {
+        Err(EngineError::Io("the earlier engine cannot be purged; restart the node to convert its files".into()))
+    }
+
     fn close(&self) -> Result<(), EngineError> {
         self.compactor.stop();
         self.compactor.error().map_or(Ok(()), Err)

@@ -227,6 +227,10 @@ impl Engine for LongKeys<Arc<dyn Engine>> {
         self.inner.compact();
     }
 
+    fn purge(&self, id: u64) -> Result<bool, EngineError> {
+        self.inner.purge(id)
+    }
+
     fn close(&self) -> Result<(), EngineError> {
         self.inner.close()
     }

@@ -221,6 +221,10 @@ impl Engine for MemEngine {
 
     fn compact(&self) {}
 
+    fn purge(&self, _: u64) -> Result<bool, EngineError> {
+        Ok(true)
+    }
+
     fn close(&self) -> Result<(), EngineError> {
         Ok(())
     }

@@ -141,6 +141,13 @@ pub trait Engine: View + Send + Sync + 'static {
     /// Asks for compaction in the background, which also rewrites files that the active key does not seal. Returns at once.
     fn compact(&self);
 
+    /// Starts the purge `id` in the background, unless it is the latest one. Returns whether it is complete: no file holds a key or
+    /// value that was removed or replaced before it started. It waits for snapshots that can still read those.
+    ///
+    /// # Errors
+    /// Why it makes no progress. It goes on when the cause has passed.
+    fn purge(&self, id: u64) -> Result<bool, EngineError>;
+
     /// Stops background work and waits for it. Reading still works; the data is durable already.
     ///
     /// # Errors

@@ -24,6 +24,7 @@ mod format;
 mod head;
 mod index;
 mod pool;
+mod purge;
 mod reader;
 mod reclaim;
 mod recover;

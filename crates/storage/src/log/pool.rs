@@ -154,8 +154,20 @@ impl<D: Disk> Files<D> {
     /// # Errors
     /// `Io`.
     pub(crate) fn remove_stale_spares(&self, key: KeyId) -> Result<(), LogError> {
+        self.remove_spares(|spare| !spare.suits(key))
+    }
+
+    /// Removes the spare files that hold anything but zeros.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub(crate) fn remove_used_spares(&self) -> Result<(), LogError> {
+        self.remove_spares(|spare| spare.key.is_some())
+    }
+
+    fn remove_spares(&self, which: impl Fn(&Spare) -> bool) -> Result<(), LogError> {
         let mut pool = self.pool.lock();
-        while let Some(at) = pool.spare.iter().position(|spare| !spare.suits(key)) {
+        while let Some(at) = pool.spare.iter().position(&which) {
             self.disk.remove(&pool.spare[at].name).map_err(LogError::io("remove a spare segment"))?;
             pool.spare.remove(at);
         }
@@ -229,16 +241,18 @@ impl<D: Disk> Files<D> {
         Ok(NewSegment { file, length: header.length })
     }
 
-    /// Takes the files of freed segments out of use. Those under the `active` key may become segments again.
+    /// Takes the files of freed segments out of use. Those under the `active` key, from `recycle_from` on, may become
+    /// segments again.
     ///
     /// # Errors
     /// `Io`: the files stay and the next opening frees them; `Poisoned` when the directory could not be synced.
-    pub(crate) fn free(&self, segments: &[Freed], active: KeyId) -> Result<(), LogError> {
+    pub(crate) fn free(&self, segments: &[Freed], active: KeyId, recycle_from: u32) -> Result<(), LogError> {
         let mut recycled = Vec::new();
         for Freed { sequence, length, key } in segments {
             let name = Name::Segment(*sequence).text();
             let kept = self.pool.lock().spare.len() + recycled.len();
-            if *length == u64::from(self.options.segment_bytes) && kept < self.options.max_recycled && *key == active {
+            let is_reusable = *key == active && *sequence >= recycle_from;
+            if *length == u64::from(self.options.segment_bytes) && kept < self.options.max_recycled && is_reusable {
                 let spare = Name::Spare(self.number()).text();
                 self.disk.rename(&name, &spare).map_err(LogError::io("recycle a segment"))?;
                 recycled.push(Spare { name: spare, key: Some(active) });

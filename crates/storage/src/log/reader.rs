@@ -102,6 +102,14 @@ impl<D: Disk> LogReader<D> {
         self.0.read().groups.get(&shard).map_or(Position::default(), |g| g.last())
     }
 
+    /// The shards that have entries, each with the index that its log begins after.
+    #[must_use]
+    pub fn starts(&self) -> Vec<(ShardId, u64)> {
+        let log = self.0.read();
+        let groups = log.groups.iter().filter(|(_, group)| !group.entries.is_empty());
+        groups.map(|(shard, group)| (*shard, group.start.index)).collect()
+    }
+
     /// Bytes on disk of the shard's entries.
     #[must_use]
     pub fn bytes(&self, shard: ShardId) -> u64 {

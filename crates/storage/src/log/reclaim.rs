@@ -1,5 +1,5 @@
 //! Freeing segments from the oldest on, copying forward what little of them still lives. Segments under another key than the
-//! active one are freed however much of them lives.
+//! active one, and those that a purge has retired, are freed however much of them lives.
 
 use super::format::{self, Tag};
 use super::index::{Change, Location};
@@ -84,7 +84,8 @@ impl<D: Disk> LogWriter<D> {
         let old = log.segments.range(..self.current.sequence);
         let (total, live) = old.clone().fold((0, 0), |(t, l), (_, s)| (t + s.length, l + s.live));
         let wasteful = live * WASTE < total;
-        let last_stale = old.clone().rfind(|(_, segment)| segment.key != self.key()).map(|(sequence, _)| *sequence);
+        let last_stale = old.clone().rfind(|(at, segment)| segment.key != self.key() || **at < self.purge_below);
+        let last_stale = last_stale.map(|(sequence, _)| *sequence);
         // Retiring a key frees no space, so it waits while the disk is short of it.
         let retired = last_stale.filter(|_| self.files.can_create());
         let mut budget = COPY_BYTES_MAX;
@@ -232,6 +233,7 @@ impl<D: Disk> LogWriter<D> {
         let freed: Vec<_> = freed.collect();
         done.segments = freed.len() as u32;
         done.bytes = freed.iter().map(|segment| segment.length).sum();
-        self.files.free(&freed, self.key()).map_err(|e| if e == LogError::Poisoned { self.poison() } else { e })
+        let freeing = self.files.free(&freed, self.key(), self.purge_below);
+        freeing.map_err(|e| if e == LogError::Poisoned { self.poison() } else { e })
     }
 }

@@ -236,7 +236,7 @@ fn tidy<D: Disk>(
     let freed = std::mem::replace(segments, kept);
     replay.notes.extend(freed.keys().map(|segment| Note::Freed { segment: *segment }));
     let freed = freed.into_iter().map(|(sequence, found)| Freed { sequence, length: found.length, key: found.key() });
-    files.free(&freed.collect::<Vec<_>>(), active)
+    files.free(&freed.collect::<Vec<_>>(), active, 0)
 }
 
 /// A log that never was.

@@ -75,6 +75,10 @@ pub struct LogWriter<D: Disk> {
     pub(crate) locations: Vec<Location>,
     pub(crate) encoder: Encoder,
     pub(crate) keys: Arc<dyn Keys>,
+    /// The latest purge.
+    pub(crate) purge_id: Option<u64>,
+    /// Segments below this one are freed however much of them lives, and are not recycled.
+    pub(crate) purge_below: u32,
     /// Tails as they were before the round being encoded.
     undo: Vec<(ShardId, Option<Tail>)>,
     poisoned: bool,
@@ -109,6 +113,8 @@ impl<D: Disk> LogWriter<D> {
             pending: Vec::new(),
             locations: Vec::new(),
             encoder: Encoder::default(),
+            purge_id: None,
+            purge_below: 0,
             undo: Vec::new(),
             poisoned: false,
         }
@@ -234,7 +240,7 @@ impl<D: Disk> LogWriter<D> {
         if spacious || self.files.can_create() { Ok(()) } else { Err(LogError::Full) }
     }
 
-    fn rotate(&mut self, bytes: u64, need: Need) -> Result<(), LogError> {
+    pub(crate) fn rotate(&mut self, bytes: u64, need: Need) -> Result<(), LogError> {
         let sequence = self.current.sequence.checked_add(1).ok_or(LogError::Invalid("segment numbers are used up"))?;
         let key = self.key();
         let made = self.files.create(sequence, self.current.tail, bytes, need == Need::Entries, key);

@@ -1,12 +1,13 @@
 //! Removing incarnations that nobody will read again.
 
 use super::Store;
-use super::keys::{PREFIX_BYTES, Prefix, prefix_end};
+use super::keys::{PREFIX_BYTES, Prefix, encode_record, prefix_end, record_key};
 use crate::EngineError;
 use crate::engine::{Change, Purpose};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use stdx::ShardId;
 
 /// A step ends early when its keys have this many bytes.
 const STEP_BYTES: usize = 16 << 20;
@@ -24,6 +25,10 @@ pub struct GarbageReport {
 #[derive(Default)]
 pub(super) struct Garbage {
     from: BTreeMap<Prefix, Bytes>,
+    /// Snapshots that are being installed. Each may yet become garbage.
+    pub(super) installs: usize,
+    /// Incarnations whose installation failed at the switch, so that the engine may name them as live.
+    pub(super) in_doubt: Vec<(ShardId, u32)>,
 }
 
 impl Garbage {
@@ -33,6 +38,38 @@ impl Garbage {
 }
 
 impl Store {
+    /// Whether the engine holds only the live incarnations of replicas. Incarnations that were left in doubt become garbage.
+    ///
+    /// # Errors
+    /// Of the engine; the call may be repeated.
+    pub fn has_only_live_data(&self) -> Result<bool, EngineError> {
+        let shared = &self.inner.shared;
+        if !shared.garbage.lock().in_doubt.is_empty() {
+            self.resolve_doubts()?;
+        }
+        let garbage = shared.garbage.lock();
+        Ok(garbage.from.is_empty() && garbage.installs == 0 && garbage.in_doubt.is_empty())
+    }
+
+    /// Writes the record of the incarnation that is in use, after which the other one can be removed.
+    fn resolve_doubts(&self) -> Result<(), EngineError> {
+        let shared = &self.inner.shared;
+        let _exclusive = shared.maintenance.lock();
+        let in_doubt = shared.garbage.lock().in_doubt.clone();
+        for (shard, incarnation) in in_doubt {
+            if let Some(replica) = self.replica(shard) {
+                let record = {
+                    let state = replica.state.read();
+                    encode_record(state.incarnation, &state.flushed)
+                };
+                shared.engine.ingest(Purpose::State, &mut std::iter::once(Change::put(&record_key(shard), &record)))?;
+            }
+            shared.add_garbage(shard, incarnation);
+            shared.garbage.lock().in_doubt.retain(|doubt| *doubt != (shard, incarnation));
+        }
+        Ok(())
+    }
+
     /// Removes up to `max_keys` keys of incarnations that are no longer, or never became, those of a replica. Call it in
     /// the background while `more` is set.
     ///

@@ -43,6 +43,7 @@ impl Replica {
         self.state.read_recursive().check()?;
         self.shared.engine.check_room(Purpose::Copy)?;
         let incarnation = self.shared.next_incarnation(self.shard)?;
+        self.shared.garbage.lock().installs += 1;
         Ok(Install {
             incarnation,
             prefix: prefix(self.shard, incarnation),
@@ -161,8 +162,12 @@ impl Install {
 
 impl Drop for Install {
     fn drop(&mut self) {
-        if self.state == Progress::Receiving {
-            self.replica.shared.add_garbage(self.replica.shard, self.incarnation);
+        let mut garbage = self.replica.shared.garbage.lock();
+        garbage.installs -= 1;
+        match self.state {
+            Progress::Receiving => garbage.add(self.prefix),
+            Progress::Uncertain => garbage.in_doubt.push((self.replica.shard, self.incarnation)),
+            Progress::Done => {}
         }
     }
 }

@@ -148,7 +148,7 @@ impl<D: Disk + Clone> Slot<D> {
         }
         let bytes = log.bytes(self.handle.id);
         let over = bytes > bytes_kept;
-        let entries_min = if over || disk_full { 1 } else { COMPACT_ENTRIES_MIN };
+        let entries_min = if over || disk_full || self.start < self.purge_mark { 1 } else { COMPACT_ENTRIES_MIN };
         if flushed < self.start + entries_min {
             return;
         }

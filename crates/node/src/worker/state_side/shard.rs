@@ -6,6 +6,7 @@ mod audit;
 mod check;
 mod coordination;
 mod cut;
+mod erasing;
 mod evaluate;
 mod exactly_once;
 mod long_read;

@@ -8,7 +8,9 @@
 //! Invariants:
 //! - A forwarded request with effects has its reply in the same log entry.
 //! - A resend is evaluated in the same log entry as a fence for its epoch, or behind one.
-//! - A reply is deleted only when it is acknowledged or `REPLY_RETENTION` old.
+//! - A reply is deleted only when it is acknowledged or `REPLY_RETENTION` old. An erasure may empty it once it is `RESEND_WINDOW` old.
+
+mod scrub;
 
 use bytes::Bytes;
 use cluster::{Request, Work};
@@ -51,6 +53,8 @@ pub struct StoredReplies {
     unwritten_bytes: usize,
     /// When the latest of them was noted.
     noted_at: Mono,
+    /// When the records were indexed. Those of earlier leaders count as written then.
+    loaded_at: Mono,
     scratch: Vec<u8>,
 }
 
@@ -90,6 +94,8 @@ struct Unwritten {
     waits: Vec<(u64, Bytes)>,
     has_fence: bool,
     expired: Vec<Bytes>,
+    /// Records whose replies were emptied.
+    emptied: Vec<(Bytes, Bytes)>,
 }
 
 fn sender(request: &Request, forwarding: &Forwarding) -> Sender {
@@ -99,7 +105,7 @@ fn sender(request: &Request, forwarding: &Forwarding) -> Sender {
 impl StoredReplies {
     /// Indexes the records of `view`. Their retention starts anew.
     pub fn load(view: &dyn View, now: Mono) -> Result<StoredReplies, EngineError> {
-        let (mut loaded, mut result) = (StoredReplies::default(), Ok(()));
+        let (mut loaded, mut result) = (StoredReplies { loaded_at: now, ..StoredReplies::default() }, Ok(()));
         view.scan(&RANGE.0, &RANGE.1, &mut |key, value| {
             result = loaded.load_record(key, value, now);
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -264,7 +270,8 @@ impl Replies {
     }
 
     fn write(&mut self, sender: Sender, now: Mono, changes: &mut Changes) {
-        let Unwritten { batch, highest, waits, has_fence, expired } = std::mem::take(&mut self.unwritten);
+        let Unwritten { batch, highest, waits, has_fence, expired, emptied } = std::mem::take(&mut self.unwritten);
+        changes.extend(emptied.into_iter().map(|(key, value)| (key, Some(value))));
         changes.extend(expired.into_iter().map(|key| (key, None)));
         if !batch.is_empty() {
             let record = self.put(sender, &Value::Batch(batch.into()), now, changes);

@@ -20,7 +20,7 @@ use std::sync::Arc;
 const STEP_TABLES: u64 = 4;
 /// A step also ends when it has dropped this many times its size in tombstones.
 const DROPPED_FACTOR: u64 = 4;
-/// Every nth compaction rewrites a table for its key before all else, so that constant writes cannot starve a rotation.
+/// Every nth compaction serves a key rotation or a purge before all else, so that constant writes cannot starve them.
 const REWRITE_TURN: u64 = 2;
 /// During writes, a compaction that found no space waits for this many ingestions, unless the tombstones double before.
 const RETRY_INGESTIONS: u64 = 64;
@@ -35,6 +35,8 @@ struct Job {
     step_bytes: u64,
     /// The last key that its steps have written.
     written_key: Option<Bytes>,
+    /// The last key of its newest input.
+    last_key: Option<Bytes>,
 }
 
 /// The circumstances in which a compaction ran out of space.
@@ -86,7 +88,14 @@ impl Compaction {
         let Some(mut job) = resumed.or_else(|| self.start(pace, free_bytes)) else { return self.rest() };
         match step(&self.tree, &mut job, self.spare_bytes(free_bytes)) {
             Ok(is_done) => {
-                let round = if job.reason == Reason::Rewrite && !is_crowded { Round::Paced } else { Round::Step };
+                let may_wait = matches!(job.reason, Reason::Rewrite | Reason::Purge) && !is_crowded;
+                let round = if may_wait { Round::Paced } else { Round::Step };
+                if is_done
+                    && job.reason == Reason::Purge
+                    && let (Some(from), Some(key)) = (job.plan.level.checked_sub(1), job.last_key.take())
+                {
+                    self.tree.purged_up_to(from, key);
+                }
                 self.job = (!is_done).then_some(job);
                 Ok(round)
             }
@@ -127,13 +136,17 @@ impl Compaction {
         let reasons = [
             (Reason::Space, is_scarce && !self.is_pinned()),
             (Reason::Rewrite, self.jobs_started.is_multiple_of(REWRITE_TURN)),
+            (Reason::Purge, self.jobs_started.is_multiple_of(REWRITE_TURN)),
             (Reason::Size, true),
             (Reason::Rewrite, true),
+            (Reason::Purge, true),
             (Reason::Tombstones, pace == Pace::Calm),
         ];
         let mut reasons =
             reasons.into_iter().filter(|(reason, applies)| *applies && !self.failures.contains_key(reason));
-        let (reason, mut plan) = reasons.find_map(|(reason, _)| Some((reason, policy.plan(reason)?)))?;
+        let plan_for =
+            |reason| if reason == Reason::Purge { self.tree.plan_purge(&policy) } else { policy.plan(reason) };
+        let (reason, mut plan) = reasons.find_map(|(reason, _)| Some((reason, plan_for(reason)?)))?;
         self.jobs_started += 1;
 
         let mut layout = options.layout();
@@ -159,7 +172,8 @@ impl Compaction {
             Some(newest) => drop(plan.inputs.drain(..newest)),
             None => step_bytes = u64::MAX,
         }
-        Some(Job { reason, plan, layout, step_bytes, written_key: None })
+        let last_key = plan.inputs.first().and_then(|run| run.last()).map(|table| table.summary().last_key.clone());
+        Some(Job { reason, plan, layout, step_bytes, written_key: None, last_key })
     }
 }
 

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use rustix::io::Errno;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -162,6 +162,11 @@ impl Files {
 
     pub(super) fn forget_usage(&self, number: u64) {
         self.usage.lock().remove(&number);
+    }
+
+    /// The files below a number that exist, or whose removal is not durable yet.
+    pub(super) fn numbers_below(&self, number: u64) -> BTreeSet<u64> {
+        self.usage.lock().range(..number).map(|(number, _)| *number).collect()
     }
 
     pub(super) fn bytes_by_key(&self) -> BTreeMap<KeyId, u64> {

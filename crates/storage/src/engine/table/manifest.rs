@@ -64,6 +64,14 @@ impl Manifest {
         matches!(self.candidates[..], [(_, only)] if only == key)
     }
 
+    /// The file number of the manifest, unless a restart may find one of several.
+    pub(super) fn number(&self) -> Option<u64> {
+        match self.candidates[..] {
+            [(number, _)] => Some(number),
+            _ => None,
+        }
+    }
+
     /// Durably replaces version `old` by `new`. The tables that `new` lacks become obsolete with their last reader.
     ///
     /// # Errors

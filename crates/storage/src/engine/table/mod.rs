@@ -19,6 +19,7 @@ mod filter;
 mod format;
 mod manifest;
 mod policy;
+mod purge;
 mod reader;
 #[cfg(test)]
 mod tests;
@@ -194,6 +195,14 @@ impl Engine for TableEngine {
 
     fn compact(&self) {
         self.compactor.signal();
+    }
+
+    fn purge(&self, id: u64) -> Result<bool, EngineError> {
+        if self.tree.purge(id) {
+            return Ok(true);
+        }
+        self.compactor.signal();
+        self.compactor.error().map_or(Ok(false), Err)
     }
 
     fn close(&self) -> Result<(), EngineError> {

@@ -35,6 +35,8 @@ pub(super) enum Reason {
     Rewrite,
     /// Tombstones hide much of what lies below them.
     Tombstones,
+    /// A purge is in progress. It plans its compactions itself.
+    Purge,
 }
 
 /// Runs that are to be merged.
@@ -62,6 +64,7 @@ impl Policy<'_> {
             Reason::Size => self.for_size(),
             Reason::Rewrite => self.for_rewrite(),
             Reason::Tombstones => self.for_tombstones(),
+            Reason::Purge => None,
         }
     }
 
@@ -132,7 +135,7 @@ impl Policy<'_> {
         runs.max(small as f64 / SMALL_TABLES as f64).max(bytes as f64 / bytes_max as f64)
     }
 
-    fn for_rewrite(&self) -> Option<Plan> {
+    pub(super) fn for_rewrite(&self) -> Option<Plan> {
         let is_due = |table: &&Table| table.file.key() != self.active_key || table.is_trimmed;
         if self.version.ingested.iter().flatten().any(|table| is_due(&table)) {
             return self.first_level();
@@ -162,11 +165,11 @@ impl Policy<'_> {
         &next[overlapping(next, &table.first_key, table.last_key())]
     }
 
-    fn push_down(&self, level: usize, table: &Table) -> Plan {
+    pub(super) fn push_down(&self, level: usize, table: &Table) -> Plan {
         self.merge_into(level + 1, vec![vec![table.clone()]], &table.first_key, table.last_key())
     }
 
-    fn first_level(&self) -> Option<Plan> {
+    pub(super) fn first_level(&self) -> Option<Plan> {
         let tables = || self.version.ingested.iter().flatten();
         let (first, last) = (tables().map(|table| &table.first_key).min()?, tables().map(Table::last_key).max()?);
         Some(self.merge_into(self.top_level(), self.version.ingested.clone(), first, last))

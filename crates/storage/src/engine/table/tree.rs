@@ -3,6 +3,7 @@
 use super::TableOptions;
 use super::files::{Files, table_name, table_number};
 use super::manifest::{MANIFEST, Manifest, UNFINISHED};
+use super::purge::Purge;
 use super::version::{Run, Table, Version, may_contain};
 use super::writer::{Layout, RunWriter};
 use crate::{Change, EngineError, MAX_ENGINE_KEY_BYTES, Purpose};
@@ -21,6 +22,7 @@ pub(super) struct Tree {
     /// Held during an ingestion.
     ingesting: Mutex<()>,
     ingestions: AtomicU64,
+    pub(super) purge: Mutex<Option<Purge>>,
 }
 
 impl Tree {
@@ -48,7 +50,8 @@ impl Tree {
             files.directory.sync().map_err(failed)?;
         }
         let (current, manifest) = (RwLock::new(Arc::new(version)), Mutex::new(manifest));
-        Ok(Tree { files, options, current, manifest, ingesting: Mutex::new(()), ingestions: AtomicU64::new(0) })
+        let (ingesting, ingestions, purge) = (Mutex::new(()), AtomicU64::new(0), Mutex::new(None));
+        Ok(Tree { files, options, current, manifest, ingesting, ingestions, purge })
     }
 
     pub(super) fn current(&self) -> Arc<Version> {
@@ -63,6 +66,11 @@ impl Tree {
     /// Whether the manifest on disk is the current version's, under the active key.
     pub(super) fn is_manifest_settled(&self) -> bool {
         self.manifest.lock().is_settled(self.files.active_key())
+    }
+
+    /// The file number of the manifest on disk, if it is the current version's.
+    pub(super) fn settled_manifest(&self) -> Option<u64> {
+        self.manifest.lock().number()
     }
 
     /// Stores an edited version durably, and then makes it the current one.

@@ -5,6 +5,7 @@ mod encrypted;
 mod files;
 mod golden;
 mod model;
+mod purge;
 mod recycle;
 mod space;
 mod story;

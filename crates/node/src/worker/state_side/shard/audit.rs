@@ -15,9 +15,9 @@ use stdx::codec::DecodeError;
 use stdx::{Rng, WallMs};
 use storage::EngineError;
 
-struct Records<'t, 'a>(AuditRecords<'t, 'a>);
+pub(super) struct Records<'t, 'a>(AuditRecords<'t, 'a>);
 
-struct StoreError(EngineError);
+pub(super) struct StoreError(EngineError);
 
 impl From<DecodeError> for StoreError {
     fn from(error: DecodeError) -> StoreError {
@@ -89,7 +89,7 @@ impl<R: Clone> Shard<R> {
         Ok(revision(&Merged::new(&base, &self.overlay))? != revision(&base)?)
     }
 
-    fn with_audit_log(
+    pub(super) fn with_audit_log(
         &mut self,
         env: Env,
         rng: &mut Rng,

@@ -20,9 +20,10 @@ use command::Reply;
 use consensus::{Entry, EntryKind, Membership};
 use state::records::Kind;
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::time::Duration;
 use stdx::{Mono, NodeId, Rng, WallMs};
-use storage::{Batch, Checksum, EngineError, Op, Summed};
+use storage::{Batch, Checksum, EngineError, Op, Summed, View};
 
 /// How replicas are compared.
 #[derive(Clone, Copy, Debug)]
@@ -158,9 +159,23 @@ impl<R: Clone> Shard<R> {
         if self.members().voters.len() < 2 {
             return false;
         }
-        let step = CheckStep::Span { bytes: config.span_bytes, after: self.check.after.clone() };
+        let step = CheckStep::Span { bytes: config.span_bytes, after: self.span_start() };
         self.say(&step, Vec::new(), wall, rng, out);
         true
+    }
+
+    /// The last key that the previous span reached and that still exists. The name of an erased key must not enter the log again.
+    fn span_start(&self) -> Bytes {
+        let (after, mut found) = (&self.check.after, Bytes::new());
+        if after.is_empty() {
+            return found;
+        }
+        // If the replica cannot be read, the comparison starts again from the first key.
+        let _ = self.replica.read().scan_reverse(&[], &[&after[..], &[0]].concat(), &mut |key, _| {
+            found = Bytes::copy_from_slice(key);
+            ControlFlow::Break(())
+        });
+        found
     }
 
     /// The entry at `at`, the last one that is applied, says this.

@@ -104,6 +104,10 @@ impl<R: Clone> Shard<R> {
             return Ok((order, Outcome::Read(reply)));
         }
         let env = self.env(task.request.db, task.request.resp, wall);
+        if let Work::Control(Control::Erasure(message)) = &task.request.work {
+            let evaluated = self.erasure_message(&message.0, now, wall, rng, out)?;
+            return Ok((order, Outcome::Evaluated(self.audited(task, evaluated, env, rng)?)));
+        }
         if let Work::Single(command) | Work::Everywhere { command, .. } = &task.request.work
             && command.spec.is_readonly()
             && self.pending.is_empty()

@@ -66,7 +66,7 @@ impl<R: Clone> Shard<R> {
         Ok(is_due)
     }
 
-    fn load_replies(&mut self, now: Mono) -> Step {
+    pub(super) fn load_replies(&mut self, now: Mono) -> Step {
         if self.stored.is_none() {
             self.stored = Some(StoredReplies::load(&self.replica.piecemeal(), now)?);
         }

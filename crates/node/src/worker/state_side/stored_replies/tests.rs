@@ -144,3 +144,22 @@ fn unacknowledged_replies_expire_and_the_fence_later() {
     leader.pass(Duration::ZERO);
     assert!(leader.stored.senders.is_empty());
 }
+
+#[test]
+fn an_erasure_empties_replies_after_the_resend_window_and_none_runs_twice() {
+    let (mut leader, data) = (Leader::default(), Reply::Bulk(Bytes::from_static(b"marker")));
+    let holds_data = |leader: &Leader| leader.records.0.values().any(|value| value.ends_with(b"marker"));
+    let scrub = |leader: &mut Leader| {
+        let scrubbed = leader.stored.scrub(&leader.records, Mono(0), leader.now).unwrap();
+        leader.seal();
+        scrubbed.is_complete
+    };
+    leader.run(&first(1, 1), data, true);
+    leader.pass(Duration::from_secs(1));
+    leader.fail_over();
+    assert!(!scrub(&mut leader) && holds_data(&leader), "its sender may still resend it");
+    leader.pass(command::RESEND_WINDOW);
+    assert!(scrub(&mut leader) && !holds_data(&leader));
+    let resend = request(1, 1, |forwarding| (forwarding.is_resend, forwarding.epoch) = (true, 2));
+    assert_eq!(leader.admit(&resend), Admission::Replay(Fault::OutcomeUnknown.into()));
+}

@@ -4,6 +4,7 @@ mod compaction;
 mod damage;
 mod encryption;
 mod model;
+mod purge;
 
 use super::*;
 use crate::MemDisk;

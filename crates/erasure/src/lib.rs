@@ -1,0 +1,26 @@
+//! Erasing data subjects: the durable record of each erasure, the job that carries it out, and its certificate.
+//!
+//! ```text
+//!   request ─▶ Deleting ─────────▶ Shredding ───────────────▶ Purging ──────────────────────▶ Certified
+//!              keys, in all        shards settle; the key     shards settle; all nodes catch    signed by the
+//!              namespaces          of backups is destroyed    up, truncate logs, rewrite files  system shard
+//!                  ▲                   │
+//!                  └─ after a restore ─┘
+//! ```
+//!
+//! Invariants:
+//! - No clock, randomness or I/O. The job is `async` over a [`job::Cluster`], so the simulator runs the same code as the server.
+//! - Every step can be repeated, and the [`ledger`] accepts its result only in the stage that it belongs to.
+//! - A subject's name is stored only before the purge, which therefore removes it too.
+//!
+//! Not here: which keys belong to a subject (`privacy`), sealing backups (`backup`), and a node's part in a purge (`node::purge`).
+
+mod certificate;
+pub mod job;
+pub mod ledger;
+mod message;
+mod record;
+
+pub use certificate::{Certificate, Statement, VerifyError};
+pub use message::{Command, Message, Pass, PurgeReport, PurgeRequest, Queued, Settling, Step, Subject};
+pub use record::{Coverage, Erasure, Stage};
