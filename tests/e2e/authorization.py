@@ -44,9 +44,10 @@ OPERATIONS = {
         UpdateNamespaceQuota UpdateUserQuota SetFairShares
         SetBudget DeleteBudget
         UpdateAlertRule CreateSilence DeleteSilence TestAlerts SetLogLevel GetDebugInfo""",
-    "audit": "GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey",
+    "audit": "QueryErasures GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey",
     "admin": """DeleteNamespace RotateKeys CreateToken ForceLeaders ListUsers CreateUser GetUser UpdateUser DeleteUser ListRoles CreateRole
         GetRole UpdateRole DeleteRole ListApiTokens CreateApiToken RevokeApiToken ListRevokedCertificates RevokeCertificate
+        EraseSubjects
         RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule StartBackup StopBackup
         UpdateMetering SetPrices DeletePrices SetBill DeleteBill
         BeginRestore CancelRestore RenewRestore LoadRestorePart PublishRestore""",

@@ -40,6 +40,8 @@ const EDGES: &[(&str, &[&str])] = &[
     ("consul", &["layer", "registry", "stdx"]),
     ("dns", &["registry", "stdx"]),
     ("backup", &["cluster", "command", "encryption", "storage", "stdx"]),
+    // It seals and rebuilds the records of a backup, so it knows their layout.
+    ("shredding", &["backup", "cluster", "encryption", "privacy", "sessions", "state", "storage", "stdx"]),
     ("remote", &["backup", "encryption", "tls", "stdx"]),
     // It translates its admin commands into those of the cluster map, for the server and for nodes of an earlier release.
     ("api", &["audit", "cluster", "erasure", "metering", "tls"]),
@@ -81,6 +83,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "registry",
             "sessions",
             "metering",
+            "shredding",
             "encryption",
             "remote",
             "tls",
@@ -151,7 +154,7 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     // A client of the admin API. It reads the users out of a backup's system shard as a node would.
-    ("restore", &["api", "backup", "cluster", "state", "storage", "stdx"]),
+    ("restore", &["api", "backup", "cluster", "encryption", "platform", "shredding", "state", "storage", "stdx"]),
     // A client of the data ports and of the admin API, like any other.
     ("chaos", &["api", "workload", "protocol", "command", "etcd", "tls", "stdx"]),
     // A client of the admin API and of Kubernetes.

@@ -32,6 +32,7 @@ const CORE: &[&str] = &[
     "registry",
     "sessions",
     "metering",
+    "shredding",
     "consul",
     "dns",
 ];

@@ -22,6 +22,13 @@ pub struct StartBackup {
     pub rate: Option<u64>,
     /// Makes it a schedule, which replaces or changes the running one.
     pub schedule: Option<BackupSchedule>,
+    /// A folder or S3 prefix, apart from the backups, for the keys that seal each data subject's records. By default, the one that was
+    /// named last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject_keys: Option<String>,
+    /// The region that the destination is in. A namespace with a region constraint is backed up only to one of its regions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
 }
 
 /// How often a schedule takes a full backup, and how far back it can restore.
@@ -61,7 +68,11 @@ pub struct BackupJob {
     pub namespaces: Vec<String>,
     /// Whether its objects are encrypted.
     pub encrypted: bool,
-    /// Whether they are compressed.
+    /// Where the keys are that seal each data subject's records; null if it seals none.
+    pub subject_keys: Option<String>,
+    /// The region that its destination is declared to be in.
+    pub region: Option<String>,
+    /// Whether its objects are compressed.
     pub compressed: bool,
     /// Its limit in bytes per second.
     pub rate: Option<u64>,

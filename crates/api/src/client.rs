@@ -3,6 +3,7 @@
 mod alerts;
 mod quotas;
 mod cost;
+mod erasures;
 mod restore;
 mod services;
 mod sessions;

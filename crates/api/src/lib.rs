@@ -23,6 +23,7 @@ mod cost;
 mod data;
 mod doctor;
 mod encryption;
+mod erasure;
 mod error;
 mod events;
 mod history;
@@ -49,6 +50,7 @@ mod user_session;
 pub use self::audit::{
     AUDIT_PAGE_MAX, AuditKey, AuditPage, AuditPolicy, AuditQuery, AuditRule, CreateAuditRule, UpdateAuditPolicy,
 };
+pub use self::erasure::{ERASURES_MAX, EraseSubjects, Erasure, ErasureList, ErasureQuery, ErasureStage};
 pub use access::{Access, Right};
 pub use alerts::{
     ALERT_SECONDS_MAX, Alert, AlertList, AlertReceiver, AlertRule, AlertState, AlertTest, CreateSilence,

@@ -170,6 +170,10 @@ pub enum Operation {
     GetFindings,
     /// `POST /cluster/check`
     StartCheck,
+    /// `POST /privacy/erasures`
+    EraseSubjects,
+    /// `POST /privacy/erasures/query`
+    QueryErasures,
     /// `GET /audit`
     GetAuditPolicy,
     /// `PATCH /audit`

@@ -1,7 +1,7 @@
 //! A destination: its marker, its timelines and their objects.
 
 use crate::catalog::{Object, Round, Summary};
-use crate::envelope::{FORMAT, Framed, KeyRing};
+use crate::envelope::{FORMAT, Framed, KeyRing, UNSEALED_FORMAT};
 use crate::{Error, Store, StoreError, layout};
 use bytes::Bytes;
 use encryption::MasterKey;
@@ -53,7 +53,7 @@ impl Archive {
     /// # Errors
     /// It is another cluster's, or the store fails or cannot create objects conditionally.
     pub fn claim(&self, source: u64) -> Result<(), Error> {
-        let marker = serde_json::to_vec(&Marker { format: FORMAT, cluster: format!("{source:016x}") });
+        let marker = serde_json::to_vec(&Marker { format: UNSEALED_FORMAT, cluster: format!("{source:016x}") });
         let marker = Bytes::from(marker.expect("a marker has a JSON form"));
         match self.check_owner(source) {
             Err(Error::NoBackup) => {}

@@ -112,6 +112,9 @@ pub struct Summary {
     pub pauses: Vec<(u64, u64)>,
     /// Why the job's previous timeline ended, if there was one.
     pub gap: Option<String>,
+    /// The URL of the subject keys that it is sealed with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject_keys: Option<String>,
 }
 
 impl Summary {

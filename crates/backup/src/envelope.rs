@@ -19,8 +19,10 @@ use std::sync::Arc;
 use stdx::escape;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// The version of the format that this release writes, and the highest that it reads.
-pub const FORMAT: u32 = 1;
+/// The highest version of the format that this release reads. It writes it for jobs with subject keys.
+pub const FORMAT: u32 = 2;
+/// The version that all other jobs write.
+pub const UNSEALED_FORMAT: u32 = 1;
 
 const MAGIC: &[u8; 8] = b"POLDRBAK";
 const FIXED_BYTES: usize = 16;
@@ -69,7 +71,14 @@ fn data_key(secret: [u8; SECRET_BYTES]) -> DataKey {
 }
 
 /// Frames a body. The salt must be fresh.
-pub fn seal(name: &str, body: &[u8], summary: Option<Summary>, lz4: bool, key: Option<(&SealingKey, Salt)>) -> Bytes {
+pub fn seal(
+    format: u32,
+    name: &str,
+    body: &[u8],
+    summary: Option<Summary>,
+    lz4: bool,
+    key: Option<(&SealingKey, Salt)>,
+) -> Bytes {
     let encryption = key.map(|(key, salt)| Encryption {
         master_key: key.master_key.clone(),
         wrapped_key: key.wrapped.clone(),
@@ -81,7 +90,7 @@ pub fn seal(name: &str, body: &[u8], summary: Option<Summary>, lz4: bool, key: O
     let room = if lz4 { lz4_flex::block::get_maximum_output_size(body.len()) } else { body.len() };
     let mut out = vec![0; start + room + TAG_BYTES + CHECKSUM_BYTES];
     let length = u32::try_from(header.len()).expect("a header is small");
-    out[..start].copy_from_slice(&[MAGIC, &FORMAT.to_le_bytes()[..], &length.to_le_bytes(), &header].concat());
+    out[..start].copy_from_slice(&[MAGIC, &format.to_le_bytes()[..], &length.to_le_bytes(), &header].concat());
     let stored = if lz4 {
         lz4_flex::block::compress_into(body, &mut out[start..]).expect("the buffer has the maximum size")
     } else {

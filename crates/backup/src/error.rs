@@ -30,13 +30,18 @@ pub enum Error {
     /// Another cluster writes there.
     #[error("this destination holds the backups of another cluster; choose another folder or prefix")]
     Foreign,
+    /// The subject keys are missing, or are not this backup's.
+    #[error("{0}")]
+    SubjectKeys(String),
     /// What was asked for is not in the backup.
     #[error("{0}")]
     NotRestorable(String),
 }
 
 impl Error {
-    pub(crate) fn damaged(object: &str, why: impl ToString) -> Error {
+    /// [`Error::Damaged`].
+    #[must_use]
+    pub fn damaged(object: &str, why: impl ToString) -> Error {
         Error::Damaged { object: object.to_owned(), why: why.to_string() }
     }
 

@@ -43,4 +43,4 @@ pub use plan::{Plan, ShardPlan};
 pub use store::{MemStore, Store, StoreError};
 pub use task::{Failure, Lack, Message, Outcome, Progress, Task};
 pub use verify::Verified;
-pub use writer::{Scanned, Source, Writer};
+pub use writer::{Scanned, Sealer, Source, Writer};

@@ -1,7 +1,7 @@
 //! Carries out the tasks of a job on one node.
 
 use crate::catalog::{Chunk, LogObject, Object, Position, Round, Summary};
-use crate::envelope::{self, SealingKey};
+use crate::envelope::{self, FORMAT, SealingKey, UNSEALED_FORMAT};
 use crate::task::{Done, Failure, Lack, Outcome, Place, Task, Work};
 use crate::{Archive, Error, StoreError, body, layout};
 use base64::Engine;
@@ -10,7 +10,7 @@ use encryption::{MasterKey, SECRET_BYTES, Salt};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use stdx::ShardId;
-use storage::Batch;
+use storage::{Batch, View};
 
 /// A log object is closed at this size; one entry may exceed it.
 const LOG_OBJECT_BYTES: usize = 16 << 20;
@@ -43,6 +43,26 @@ pub trait Source {
         max_bytes: usize,
         visit: &mut dyn FnMut(u64, u64, &Batch),
     ) -> Result<Position, Lack>;
+
+    /// What it seals records and entries with, if the job has subject keys.
+    fn sealer(&self) -> Option<&dyn Sealer> {
+        None
+    }
+}
+
+/// Seals the records of data subjects before they are uploaded.
+///
+/// # Errors
+/// The replica or the keys cannot be read.
+pub trait Sealer {
+    /// Rewrites a chunk's puts. `view` is the snapshot that they were read from.
+    fn seal_records(&self, shard: ShardId, view: &dyn View, records: &mut Batch) -> Result<(), Lack>;
+
+    /// Rewrites consecutive entries. `view` has applied all of them.
+    fn seal_entries(&self, shard: ShardId, view: &dyn View, batches: &mut [Batch]) -> Result<(), Lack>;
+
+    /// The length of the longest prefix of a position among records that may be stored without a seal.
+    fn nameless_len(&self, position: &[u8]) -> usize;
 }
 
 /// How far a scan of records came.
@@ -86,6 +106,7 @@ impl Writer {
     /// # Errors
     /// What the job has to know about the failure.
     pub fn execute(&self, task: Task, source: &dyn Source, salt: Salt) -> Result<Outcome, Failure> {
+        let format = if source.sealer().is_some() { FORMAT } else { UNSEALED_FORMAT };
         let result = match task.0 {
             Work::Resume => self.resume()?,
             Work::Copy { place, shard, key, min_index, max_bytes } => {
@@ -94,11 +115,15 @@ impl Writer {
                 let visit = &mut |key: &[u8], value: &[u8]| body::put_record(&mut raw, key, value);
                 let scanned = source.records(ShardId(shard), &from, min_index, max_bytes as usize, visit);
                 let Scanned { index, next_key, left_bytes } = scanned.map_err(Failure::Replica)?;
-                let chunk = Chunk { shard, index, last: next_key.is_none(), object: self.upload(place, &raw, salt)? };
+                let chunk =
+                    Chunk { shard, index, last: next_key.is_none(), object: self.upload(format, place, &raw, salt)? };
                 Done::Copied { chunk, next_key: next_key.map(|key| STANDARD.encode(key)), left_bytes }
             }
-            Work::Archive { place, shards } => self.archive_logs(place, &shards, source, salt)?,
-            Work::Commit { place, summary, round } => self.commit(place, summary, &round, salt)?,
+            Work::Archive { place, shards } => self.archive_logs(format, place, &shards, source, salt)?,
+            Work::Commit { place, summary, mut round } => {
+                source.sealer().into_iter().for_each(|sealer| round.redact(sealer));
+                self.commit(format, place, summary, &round, salt)?
+            }
             Work::Prune { place, horizon_ms } => {
                 self.archive.prune((self.job, place.timeline), place.round, horizon_ms)?;
                 Done::Finished
@@ -135,6 +160,7 @@ impl Writer {
 
     fn archive_logs(
         &self,
+        format: u32,
         place: Place,
         wanted: &[(u32, Position, Position)],
         source: &dyn Source,
@@ -148,24 +174,35 @@ impl Writer {
             spans.extend(reached.iter().map(|reached| (*shard, (after.index, reached.index))));
             shards.insert(*shard, reached);
         }
-        let object = (!spans.is_empty()).then(|| self.upload(place, &raw, salt)).transpose()?;
+        let object = (!spans.is_empty()).then(|| self.upload(format, place, &raw, salt)).transpose()?;
         Ok(Done::Archived { log: object.map(|object| LogObject { spans, object }), shards })
     }
 
-    fn commit(&self, place: Place, summary: Summary, round: &Round, salt: Salt) -> Result<Done, Error> {
+    fn commit(&self, format: u32, place: Place, summary: Summary, round: &Round, salt: Salt) -> Result<Done, Error> {
         let name = layout::round(&layout::timeline(self.job, place.timeline), place.round);
         let json = serde_json::to_vec(round).expect("numbers and strings always have a JSON form");
         let key = self.key.as_ref().map(|key| (key, salt));
-        self.archive.store.create(&name, envelope::seal(&name, &json, Some(summary), self.compress, key))?;
+        self.archive.store.create(&name, envelope::seal(format, &name, &json, Some(summary), self.compress, key))?;
         Ok(Done::Finished)
     }
 
-    fn upload(&self, place: Place, raw: &[u8], salt: Salt) -> Result<Object, Error> {
+    fn upload(&self, format: u32, place: Place, raw: &[u8], salt: Salt) -> Result<Object, Error> {
         let token = xxhash_rust::xxh3::xxh3_64(&salt.0);
         let name = layout::data(&layout::timeline(self.job, place.timeline), place.round, token);
-        let bytes = envelope::seal(&name, raw, None, self.compress, self.key.as_ref().map(|key| (key, salt)));
+        let bytes = envelope::seal(format, &name, raw, None, self.compress, self.key.as_ref().map(|key| (key, salt)));
         let stored_bytes = bytes.len() as u64;
         self.archive.store.put(&name, bytes)?;
         Ok(Object { round: place.round, token, stored_bytes, raw_bytes: raw.len() as u64 })
+    }
+}
+
+impl Round {
+    /// Cuts the names out of the positions where copying goes on. A job that resumes there copies some records twice, which the log
+    /// repairs like any other difference between chunks.
+    fn redact(&mut self, sealer: &dyn Sealer) {
+        for next_key in self.tracks.values_mut().filter_map(|track| track.next_key.as_mut()) {
+            let key = STANDARD.decode(&next_key).unwrap_or_default();
+            *next_key = STANDARD.encode(&key[..sealer.nameless_len(&key)]);
+        }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The map holds what was asked for and how it ended. A job's progress is in its destination (crate `backup`).
 
+use crate::level::Feature;
 use crate::map::ClusterMap;
 use crate::namespace::{Layout, NamespaceId};
 use crate::order::Refusal;
@@ -12,6 +13,8 @@ use stdx::WallMs;
 
 /// Ended jobs that the map remembers.
 const ENDED_MAX: usize = 10;
+/// Destinations of forgotten jobs that the map remembers.
+const FORMER_DESTINATIONS_MAX: usize = 16;
 const TEXT_BYTES_MAX: usize = 2_048;
 const RATE_MIN: u64 = 64 << 10;
 const PERIOD_MS: RangeInclusive<u64> = 1_000..=100 * 365 * 86_400_000;
@@ -26,6 +29,12 @@ pub struct Backups {
     pub last_job: u32,
     /// Running and recently ended jobs, by ID.
     pub jobs: BTreeMap<u32, BackupJob>,
+    /// The URL of the subject keys: the latest that a job has named.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject_keys: Option<String>,
+    /// Where the latest of the forgotten jobs have written, oldest first. Erasures report on these too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub former_destinations: Vec<String>,
 }
 
 /// One backup, or one schedule.
@@ -54,6 +63,12 @@ pub struct BackupSpec {
     pub rate: Option<u64>,
     /// `None` for a single backup.
     pub schedule: Option<BackupSchedule>,
+    /// The URL of the keys that seal each data subject's records. Needs `Feature::Privacy`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject_keys: Option<String>,
+    /// The region that the destination is declared to be in. Needs `Feature::Privacy`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
 }
 
 /// The master key of a backup.
@@ -100,7 +115,7 @@ pub enum BackupEnd {
 pub enum BackupChange {
     /// Sets [`Backups::source`], unless it is set.
     Identify(u64),
-    /// Starts a job. A schedule replaces the running one, or changes it in place if destination, namespaces and key stay.
+    /// Starts a job. A schedule replaces the running one, or changes it in place if destination, namespaces and keys stay.
     Start(BackupSpec),
     /// Ends a job, unless it has ended.
     End(u32, BackupEnd),
@@ -124,6 +139,12 @@ impl Backups {
         self.running().find(|(_, spec)| spec.schedule.is_some() == is_schedule)
     }
 
+    /// Every destination that the map remembers.
+    #[must_use]
+    pub fn destinations(&self) -> BTreeSet<&String> {
+        self.jobs.values().map(|job| &job.spec.destination).chain(&self.former_destinations).collect()
+    }
+
     fn start(&mut self, spec: &BackupSpec, now: WallMs) -> Result<(), Refusal> {
         match self.find_running(spec.schedule.is_some()) {
             Some((id, _)) if spec.schedule.is_none() => return Err(Refusal::BackupRunning(id)),
@@ -135,6 +156,7 @@ impl Backups {
             None => {}
         }
         self.last_job += 1;
+        self.subject_keys = spec.subject_keys.clone().or(self.subject_keys.take());
         self.jobs.insert(self.last_job, BackupJob { spec: spec.clone(), started_ms: now.0, end: None });
         Ok(())
     }
@@ -143,7 +165,11 @@ impl Backups {
         self.jobs.get_mut(&id).ok_or(Refusal::NoBackupJob(id))?.end.get_or_insert_with(|| end.clone());
         let others = self.jobs.iter().rev().filter(|(other, job)| **other != id && job.end.is_some());
         let forgotten: Vec<u32> = others.skip(ENDED_MAX - 1).map(|(id, _)| *id).collect();
-        self.jobs.retain(|id, _| !forgotten.contains(id));
+        for job in forgotten.iter().filter_map(|id| self.jobs.remove(id)) {
+            self.former_destinations.retain(|known| *known != job.spec.destination);
+            self.former_destinations.push(job.spec.destination);
+        }
+        self.former_destinations.drain(..self.former_destinations.len().saturating_sub(FORMER_DESTINATIONS_MAX));
         Ok(())
     }
 }
@@ -159,13 +185,18 @@ impl BackupSpec {
 
     fn is_continued_by(&self, new: &BackupSpec) -> bool {
         (&self.destination, &self.namespaces, &self.key) == (&new.destination, &new.namespaces, &new.key)
+            && self.subject_keys == new.subject_keys
     }
 
     fn check(&self, map: &ClusterMap) -> Result<(), Refusal> {
         let invalid = |why: &str| Err(Refusal::BackupSpec(why.to_owned()));
         let key_bytes = if let BackupKey::Url(url) = &self.key { url.len() } else { 0 };
-        if self.destination.len().max(key_bytes) > TEXT_BYTES_MAX {
+        if self.destination.len().max(key_bytes).max(self.subject_keys.as_ref().map_or(0, String::len)) > TEXT_BYTES_MAX
+        {
             return invalid("a URL has at most 2,048 bytes");
+        }
+        if self.region.as_ref().is_some_and(|region| region.is_empty() || region.len() > TEXT_BYTES_MAX) {
+            return invalid("a region has 1 to 2,048 bytes");
         }
         if self.rate.is_some_and(|rate| rate < RATE_MIN) {
             return invalid("the rate is at least 64 KiB per second");
@@ -179,6 +210,33 @@ impl BackupSpec {
 }
 
 impl ClusterMap {
+    /// The running jobs and the namespaces that they write to a destination outside of the namespace's regions.
+    fn backups_outside_regions(&self) -> impl Iterator<Item = (u32, NamespaceId)> {
+        self.backups.running().flat_map(move |(job, spec)| {
+            let bound =
+                self.namespaces.iter().filter(|(id, record)| !record.regions.is_empty() && spec.covers(self, **id));
+            let outside = bound.filter(|(_, record)| spec.region.as_ref().is_none_or(|r| !record.regions.contains(r)));
+            outside.map(move |(id, _)| (job, *id))
+        })
+    }
+
+    /// Refuses a change after which a job would back a namespace up outside of its regions, unless it did so before.
+    pub(crate) fn check_backup_regions(&self, before: &ClusterMap) -> Result<(), Refusal> {
+        let mut new =
+            self.backups_outside_regions().filter(|pair| before.backups_outside_regions().all(|old| old != *pair));
+        let Some((job, namespace)) = new.next().filter(|_| self.level.allows(Feature::Tenants)) else { return Ok(()) };
+        let record = &self.namespaces[&namespace];
+        let (name, regions) = (&record.name, Vec::from_iter(record.regions.iter().map(String::as_str)).join(" or "));
+        let remedy = "declare the destination's region with --region, or choose other namespaces with --namespace";
+        Err(Refusal::BackupSpec(if before.backups.jobs.get(&job) == self.backups.jobs.get(&job) {
+            format!(
+                "backup job {job} would copy namespace {name} to a destination outside of {regions}; stop the job, or {remedy}"
+            )
+        } else {
+            format!("namespace {name} must stay in {regions}; {remedy}")
+        }))
+    }
+
     pub(crate) fn change_backups(&mut self, change: &BackupChange, now: WallMs) -> Result<(), Refusal> {
         match change {
             BackupChange::Identify(source) if self.backups.source == 0 => self.backups.source = *source,
@@ -250,7 +308,16 @@ mod tests {
 
     fn spec(destination: &str, schedule: Option<BackupSchedule>) -> BackupSpec {
         let (destination, namespaces) = (destination.to_owned(), BTreeSet::new());
-        BackupSpec { destination, namespaces, key: BackupKey::None, compress: true, rate: None, schedule }
+        BackupSpec {
+            destination,
+            namespaces,
+            key: BackupKey::None,
+            compress: true,
+            rate: None,
+            schedule,
+            subject_keys: None,
+            region: None,
+        }
     }
 
     fn after(map: &ClusterMap, change: BackupChange) -> Result<ClusterMap, Refusal> {
@@ -273,6 +340,7 @@ mod tests {
             map = after(&map, BackupChange::End(id, BackupEnd::Stopped)).unwrap();
         }
         assert_eq!(map.backups.jobs.keys().copied().collect::<Vec<_>>(), (20..30).collect::<Vec<_>>());
+        assert_eq!(map.backups.former_destinations, ["/a"]);
     }
 
     #[test]

@@ -171,6 +171,11 @@ impl ClusterMap {
             Order::Split { .. } => Feature::Splits,
             Order::CreateKeyspace { .. } | Order::LimitKeyspace { .. } => Feature::Keyspaces,
             Order::Lose { emptied, .. } if !emptied.is_empty() => Feature::Keyspaces,
+            Order::Backup { change: crate::BackupChange::Start(spec) }
+                if spec.subject_keys.is_some() || spec.region.is_some() =>
+            {
+                Feature::Tenants
+            }
             Order::Backup { .. } => Feature::Backups,
             Order::Merge { .. } => Feature::Merges,
             Order::Audit { .. } => Feature::Audit,

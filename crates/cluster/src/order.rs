@@ -426,6 +426,7 @@ impl ClusterMap {
         map.settle_namespaces(self);
         map.settle_quotas();
         map.settle_privacy();
+        map.check_backup_regions(self)?;
         if map == *self {
             return Ok(None);
         }

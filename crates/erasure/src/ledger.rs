@@ -79,7 +79,6 @@ pub fn handle<S: Store>(store: &mut S, command: Command, now: WallMs) -> Result<
     let mut ledger = Ledger { store, now: Time(now) };
     Ok(Ok(match command {
         Command::Request(subjects) => return ledger.request(subjects),
-        Command::Get(ids) => encode(&ledger.describe(ids)?),
         Command::List { pseudonym, after, limit } => {
             let prefix = pseudonym.map_or_else(|| vec![RECORD], |pseudonym| subject_prefix(&pseudonym));
             encode(&ledger.describe(ledger.ids(&prefix, after, limit)?)?)

@@ -33,8 +33,6 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
 pub enum Command {
     /// Begins an erasure of each subject. Answered with their [`crate::Erasure`]s.
     Request(Vec<Subject>),
-    /// Answered with the erasures that exist among these.
-    Get(Vec<u64>),
     /// Answered with erasures, the oldest first.
     List {
         /// Only those of this subject.

@@ -4,13 +4,13 @@ use crate::boot::worker_of;
 use crate::routes::RouteTable;
 use crate::worker::entry::Payload;
 use crate::worker::log_view::entry_from_log;
-use backup::{Lack, Position, Scanned, Source};
+use backup::{Lack, Position, Scanned, Sealer, Source};
 use consensus::EntryKind;
 use state::records::Kind;
 use std::ops::ControlFlow;
 use stdx::ShardId;
 use storage::log::{LogError, LogReader};
-use storage::{Batch, Disk, Op, View};
+use storage::{Batch, Disk, Op, Replica, ReplicaSnapshot, View};
 
 /// The kinds of records that backups leave out, in order. Neither means anything in another cluster.
 const LEFT_OUT: [u8; 2] = [Kind::Replies as u8, Kind::Audit as u8];
@@ -29,6 +29,21 @@ pub struct LocalReplicas<'a, D: Disk> {
     pub table: &'a RouteTable,
     /// The log of each worker.
     pub logs: &'a [LogReader<D>],
+    /// Set for a job with subject keys.
+    pub sealer: Option<&'a dyn Sealer>,
+}
+
+impl<D: Disk> LocalReplicas<'_, D> {
+    /// A replica, and its state at `min_index` or later.
+    fn snapshot(&self, shard: ShardId, min_index: u64) -> Result<(&Replica, ReplicaSnapshot), Lack> {
+        let handle = self.table.shards.get(&shard).filter(|handle| !handle.fenced()).ok_or(Lack::Behind)?;
+        let replica = &handle.local.as_ref().ok_or(Lack::Behind)?.replica;
+        let snapshot = replica.snapshot().map_err(unreadable)?;
+        if snapshot.applied().index < min_index || handle.fenced() {
+            return Err(Lack::Behind);
+        }
+        Ok((replica, snapshot))
+    }
 }
 
 fn unreadable(error: impl ToString) -> Lack {
@@ -44,13 +59,8 @@ impl<D: Disk> Source for LocalReplicas<'_, D> {
         max_bytes: usize,
         visit: &mut dyn FnMut(&[u8], &[u8]),
     ) -> Result<Scanned, Lack> {
-        let handle = self.table.shards.get(&shard).filter(|handle| !handle.fenced()).ok_or(Lack::Behind)?;
-        let replica = &handle.local.as_ref().ok_or(Lack::Behind)?.replica;
-        let snapshot = replica.snapshot().map_err(unreadable)?;
-        let index = snapshot.applied().index;
-        if index < min_index || handle.fenced() {
-            return Err(Lack::Behind);
-        }
+        let (replica, snapshot) = self.snapshot(shard, min_index)?;
+        let (index, mut unsealed) = (snapshot.applied().index, Batch::default());
         let (mut start, mut bytes, mut last, mut next_key) = (from.to_vec(), 0, Vec::new(), None);
         for end in LEFT_OUT.into_iter().chain([END]).filter(|end| from < &[*end][..]) {
             let take = &mut |key: &[u8], value: &bytes::Bytes| {
@@ -60,7 +70,10 @@ impl<D: Disk> Source for LocalReplicas<'_, D> {
                     next_key = Some(key[..=shared].to_vec());
                     return ControlFlow::Break(());
                 }
-                visit(key, value);
+                match self.sealer {
+                    Some(_) => unsealed.ops.push(Op::Put(bytes::Bytes::copy_from_slice(key), value.clone())),
+                    None => visit(key, value),
+                }
                 bytes += key.len() + value.len();
                 if bytes >= max_bytes {
                     last = key.to_vec();
@@ -72,6 +85,13 @@ impl<D: Disk> Source for LocalReplicas<'_, D> {
                 break;
             }
             start = vec![end.saturating_add(1)];
+        }
+        if let Some(sealer) = self.sealer {
+            sealer.seal_records(shard, &snapshot, &mut unsealed)?;
+            for op in &unsealed.ops {
+                let Op::Put(key, value) = op else { continue };
+                visit(key, value);
+            }
         }
         let left_bytes = next_key.as_ref().map_or(0, |key| replica.approximate_bytes_between(key, &[END]));
         Ok(Scanned { index, next_key, left_bytes })
@@ -107,22 +127,29 @@ impl<D: Disk> Source for LocalReplicas<'_, D> {
         let is_intact = has_last()? && entries.first().is_some_and(|first| first.index == after.index + 1);
         let end = entries.last().filter(|_| is_intact).ok_or(Lack::Behind)?;
         let reached = Position { index: end.index, term: end.term };
-        let mut payloads = Vec::with_capacity(entries.len());
+        let (mut places, mut batches) = (Vec::new(), Vec::new());
         for entry in entries {
             let entry = entry_from_log(entry).map_err(unreadable)?;
             if entry.kind == EntryKind::Normal && !entry.data.is_empty() {
-                payloads.push((entry.index, Payload::decode(entry.data).map_err(unreadable)?));
+                let Payload { stamp, mut batch, .. } = Payload::decode(entry.data).map_err(unreadable)?;
+                batch.ops.retain(|op| match op {
+                    Op::Put(key, _) | Op::Delete(key) => is_backed_up(key),
+                    Op::DeleteRange(..) => true,
+                });
+                if !batch.is_empty() {
+                    places.push((entry.index, stamp.0));
+                    batches.push(batch);
+                }
             }
         }
-        for (index, Payload { stamp, mut batch, .. }) in payloads {
-            batch.ops.retain(|op| match op {
-                Op::Put(key, _) | Op::Delete(key) => is_backed_up(key),
-                Op::DeleteRange(..) => true,
-            });
-            if !batch.is_empty() {
-                visit(index, stamp.0, &batch);
-            }
+        if let Some(sealer) = self.sealer {
+            sealer.seal_entries(shard, &self.snapshot(shard, reached.index)?.1, &mut batches)?;
         }
+        places.into_iter().zip(&batches).for_each(|((index, stamp_ms), batch)| visit(index, stamp_ms, batch));
         Ok(reached)
+    }
+
+    fn sealer(&self) -> Option<&dyn Sealer> {
+        self.sealer
     }
 }

@@ -7,6 +7,7 @@ use ::restore::{Control, Error, Options, Progress, Report, UserMode};
 use api::{AccessChanges, Client, NameChanges};
 use backup::show_time;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use remote::{Destination, Patience};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -78,7 +79,13 @@ fn options(args: &RestoreArgs) -> Result<Options, Failure> {
         () if args.users || (namespaces.is_empty() && !args.no_users) => UserMode::Add,
         () => UserMode::Skip,
     };
+    let subject_keys = args.subject_keys.as_deref().map(|url| {
+        let store =
+            Destination::parse(url).and_then(|place| place.open(Patience::Long).map_err(|error| error.to_string()));
+        store.map_err(|why| Failure::usage(format!("--subject-keys: {why}")))
+    });
     Ok(Options {
+        subject_keys: subject_keys.transpose()?,
         at: args.at.and_then(|at| at.0).map(WallMs),
         namespaces,
         replace: args.replace,
@@ -94,9 +101,9 @@ fn failure(client: &Client, error: Error) -> Failure {
     let nothing = |error: &dyn std::fmt::Display| format!("{error}; nothing was restored");
     match error {
         Error::Usage(why) => Failure::usage(why),
-        Error::Backup(error @ (backup::Error::NotRestorable(_) | backup::Error::NoBackup)) => {
-            Failure::usage(error.to_string())
-        }
+        Error::Backup(
+            error @ (backup::Error::NotRestorable(_) | backup::Error::NoBackup | backup::Error::SubjectKeys(_)),
+        ) => Failure::usage(error.to_string()),
         Error::Backup(error @ backup::Error::Key(_)) if !error.is_transient() => Failure::usage(format!(
             "{error}\n    name the master key that the backup was written with: --master-key URL"
         )),
@@ -111,7 +118,7 @@ fn failure(client: &Client, error: Error) -> Failure {
         Error::OutcomeUnknown(_) => {
             Failure::failed(format!("{error}\n    `polder namespace list` and the data tell which"))
         }
-        Error::Backup(_) | Error::Failed(_) => Failure::failed(nothing(&error)),
+        Error::Backup(_) | Error::Scratch(_) | Error::Failed(_) => Failure::failed(nothing(&error)),
     }
 }
 

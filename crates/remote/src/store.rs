@@ -109,6 +109,16 @@ impl Destination {
         Ok(Destination::Folder(path.components().collect()))
     }
 
+    /// Whether one of the two lies within the other, as far as their names tell.
+    #[must_use]
+    pub fn overlaps(&self, other: &Destination) -> bool {
+        let path = |place: &Destination| match place {
+            Destination::Folder(path) => path.clone(),
+            Destination::S3 { bucket, prefix, .. } => Path::new(bucket).join(prefix),
+        };
+        path(self).starts_with(path(other)) || path(other).starts_with(path(self))
+    }
+
     /// Creates the folder, for its owner only, unless it exists. A bucket is never created.
     ///
     /// # Errors

@@ -14,6 +14,7 @@ mod connection;
 mod control;
 mod load;
 mod request;
+mod sealed;
 mod users;
 
 pub use control::{Control, Progress};
@@ -23,8 +24,9 @@ use backup::{Archive, Plan};
 use connection::Connection;
 use load::Loader;
 use serde::Serialize;
+use shredding::{KeyStore, LeftOut};
 use std::collections::BTreeMap;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 use stdx::{ShardId, WallMs};
@@ -41,6 +43,8 @@ pub struct Options {
     pub replace: bool,
     /// What becomes of the backup's users.
     pub users: UserMode,
+    /// The store of the backup's subject keys.
+    pub subject_keys: Option<Arc<dyn backup::Store>>,
     /// Only check, and report what would be done.
     pub dry_run: bool,
     /// How long the cluster may be unavailable, and how long it waits for this client.
@@ -82,7 +86,7 @@ pub struct Report {
     pub namespaces: Vec<RestoredNamespace>,
     /// Users and roles; `None` if they are left out.
     pub access: Option<AccessChanges>,
-    /// The settings of the backup that do not fit the cluster.
+    /// The settings of the backup that do not fit the cluster, and what was left out because of erasures.
     pub notes: Vec<String>,
 }
 
@@ -110,6 +114,9 @@ pub enum Error {
     /// The cluster refused, or was unavailable for too long.
     #[error(transparent)]
     Cluster(#[from] ClientError),
+    /// The temporary store of a backup with subject keys has failed.
+    #[error("in the temporary folder (TMPDIR): {0}")]
+    Scratch(#[from] storage::EngineError),
     /// The options do not fit the backup.
     #[error("{0}")]
     Usage(String),
@@ -133,21 +140,29 @@ pub fn run(archive: &Archive, client: &Client, options: &Options, control: &Cont
     let sources: Vec<String> = options.namespaces.iter().map(|selection| selection.source.clone()).collect();
     let plan = archive.plan(options.at, &sources)?;
     control.set_plan(plan.time, plan.bytes);
+    let subject_keys = sealed::open_keys(archive, &plan, options)?;
     let selections = request::selections(&plan, options)?;
     let mut request = request::begin(&plan, &selections, options);
     let connection = Connection::open(client, options.timeout, control)?;
 
-    let (begun, access) = if options.dry_run {
+    let (begun, (access, left_out)) = if options.dry_run {
         request.users = read_users(archive, &plan, options.users, control)?;
         let begun = client.begin_restore(&request)?;
         let access = begun.access.clone();
-        (begun, access)
+        (begun, (access, LeftOut::default()))
     } else {
         control.set_phase("Creating shards");
         let begun = connection.begin(&request)?;
-        let job = Job { archive, plan: &plan, selections: &selections, users: options.users, connection: &connection };
-        let access = job.run(&begun.restore, control)?;
-        (begun, access)
+        let job = Job {
+            archive,
+            plan: &plan,
+            selections: &selections,
+            users: options.users,
+            connection: &connection,
+            subject_keys,
+        };
+        let done = job.run(&begun.restore, control)?;
+        (begun, done)
     };
     let BegunRestore { restore, replaces, .. } = begun;
     let describe = |(selection, wanted): (Selection, api::RestoreNamespace)| RestoredNamespace {
@@ -163,7 +178,7 @@ pub fn run(archive: &Archive, client: &Client, options: &Options, control: &Cont
         bytes: plan.bytes,
         namespaces: selections.into_iter().zip(request.namespaces).map(describe).collect(),
         access: Some(access).filter(|_| options.users != UserMode::Skip),
-        notes: restore.notes,
+        notes: restore.notes.into_iter().chain(sealed::notes(left_out)).collect(),
     })
 }
 
@@ -191,38 +206,44 @@ struct Job<'a> {
     selections: &'a [Selection],
     users: UserMode,
     connection: &'a Connection<'a>,
+    subject_keys: Option<KeyStore>,
 }
 
 impl Job<'_> {
     /// Loads and publishes the restore while another thread renews it, or cancels it.
-    fn run(&self, restore: &Restore, control: &Control) -> Result<AccessChanges, Error> {
+    fn run(&self, restore: &Restore, control: &Control) -> Result<(AccessChanges, LeftOut), Error> {
         thread::scope(|scope| {
             let (_running, ended) = mpsc::channel::<()>();
             let connection = self.connection;
             scope.spawn(move || connection.keep_alive(restore.id, &ended));
             let loaded = connection.await_shards(restore).and_then(|restore| self.load(&restore, control));
             // After an interruption, the error of a part is only its consequence.
-            let request = control.check().and(loaded).inspect_err(|_| _ = connection.cancel(restore.id))?;
+            let (request, left_out) = control.check().and(loaded).inspect_err(|_| _ = connection.cancel(restore.id))?;
             control.set_phase("Publishing");
-            self.publish(restore.id, &request)
+            Ok((self.publish(restore.id, &request)?, left_out))
         })
     }
 
-    fn load(&self, restore: &Restore, control: &Control) -> Result<PublishRestore, Error> {
+    fn load(&self, restore: &Restore, control: &Control) -> Result<(PublishRestore, LeftOut), Error> {
         control.set_phase("Loading");
         let targets: BTreeMap<ShardId, u32> = request::targets(self.plan, self.selections, restore)?;
         let mut system = SystemRecords::new(self.users);
+        let mut left_out = LeftOut::default();
         let shards = Loader::run(self.connection, targets.values().copied(), |loader| {
-            self.archive.replay(self.plan, &mut |source, batch, done| {
+            let apply = &mut |source, batch, done| {
                 control.set_done(done);
                 match targets.get(&source) {
                     Some(shard) => loader.add(*shard, batch)?,
                     None => system.apply(batch),
                 }
                 control.check()
-            })
+            };
+            match &self.subject_keys {
+                Some(keys) => sealed::replay(self.archive, self.plan, keys, apply).map(|found| left_out = found),
+                None => self.archive.replay(self.plan, apply),
+            }
         })?;
-        Ok(PublishRestore { shards, users: system.into_users()? })
+        Ok((PublishRestore { shards, users: system.into_users()? }, left_out))
     }
 
     fn publish(&self, id: u32, request: &PublishRestore) -> Result<AccessChanges, Error> {

@@ -30,6 +30,7 @@ mod list;
 mod record;
 mod revoke;
 mod store;
+mod stored;
 mod sweep;
 
 pub use authorize::{Access, Authorizer, Scope};
@@ -39,4 +40,5 @@ pub use id::{Handle, SessionId};
 pub use list::{Listing, PAGE_MAX, check_listing};
 pub use record::{DATA_BYTES_MAX, LABEL_BYTES_MAX, Session, TIMEOUT_MAX, USER_BYTES_MAX, check_user};
 pub use store::Sessions;
+pub use stored::{keys_of_session, user_of_record};
 pub use sweep::SWEEP_GRACE;

@@ -97,6 +97,16 @@ pub fn finish_sharded(slots: SlotRange) -> Batch {
     Batch { ops: vec![split::hold(slots)] }
 }
 
+/// A Budget record with the same settings, whose shard counts its bytes again.
+///
+/// # Errors
+/// When it does not decode.
+pub fn uncounted_budget(record: Bytes) -> Result<Bytes, EngineError> {
+    let mut budget = crate::Budget::decode(record)?;
+    budget.count_anew();
+    Ok(budget.encode())
+}
+
 /// What the first revision of a restored etcd namespace depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct RevisionClock {

@@ -406,6 +406,19 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .access(OPERATE)
         .summary("Starts comparing the replicas of every shard.")
         .errors(&[409]),
+    Spec::new(Operation::EraseSubjects, "POST", "/privacy/erasures", 201)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Begins to erase data subjects.")
+        .request(SchemaGenerator::subschema_for::<crate::EraseSubjects>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::ErasureList>))
+        .errors(&[409]),
+    Spec::new(Operation::QueryErasures, "POST", "/privacy/erasures/query", 200)
+        .read_only()
+        .access(Access::Guarded(Right::Audit))
+        .summary("Lists erasures, with their progress or their certificates.")
+        .request(SchemaGenerator::subschema_for::<crate::ErasureQuery>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::ErasureList>))
+        .errors(&[409]),
     Spec::new(Operation::GetAuditPolicy, "GET", "/audit", 200)
         .access(Access::Guarded(Right::Audit))
         .summary("What the audit log records and keeps.")

@@ -31,7 +31,8 @@ impl Ledger {
     /// A new timeline, which begins with a full backup.
     pub fn begin(timeline: u32, gap: Option<String>, spec: &BackupSpec, map: &ClusterMap, now_ms: u64) -> Ledger {
         let (scheduled, namespaces) = (spec.schedule.is_some(), spec.namespaces.clone());
-        let summary = Summary { scheduled, namespaces, gap, ..Summary::default() };
+        let summary =
+            Summary { scheduled, namespaces, gap, subject_keys: spec.subject_keys.clone(), ..Summary::default() };
         let mut ledger = Ledger::resume(Place { timeline, round: 0 }, summary, BTreeMap::new());
         ledger.follow(spec, map);
         ledger.tracks.values_mut().for_each(|track| track.archived = None);

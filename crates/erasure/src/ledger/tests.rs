@@ -35,7 +35,7 @@ impl Records {
     }
 
     fn stage(&mut self, id: u64) -> Stage {
-        self.run::<Vec<Erasure>>(Command::Get(vec![id]))[0].stage
+        self.run::<Vec<Erasure>>(Command::List { pseudonym: None, after: id - 1, limit: 1 })[0].stage
     }
 
     fn delete(&mut self, id: u64, last_restored: Option<u32>) {

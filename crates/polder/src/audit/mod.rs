@@ -3,6 +3,8 @@
 mod records;
 mod verify;
 
+pub use verify::public_key;
+
 use crate::admin::{Failure, Output, call};
 use crate::cli::{AuditArgs, AuditCommand, RecordFormat, RuleCommand, print};
 use crate::table::{align, row, span};

@@ -31,7 +31,7 @@ pub fn verifier(key: &str, checkpoint_files: &[PathBuf]) -> Result<Verifier, Fai
 }
 
 /// The key itself, or a file with the output of `polder audit key`, as text or JSON.
-fn public_key(argument: &str) -> Result<PublicKey, Failure> {
+pub fn public_key(argument: &str) -> Result<PublicKey, Failure> {
     if let Ok(key) = argument.trim().parse() {
         return Ok(key);
     }

@@ -80,6 +80,7 @@ fn timeline_json(Timeline { name, summary, .. }: &Timeline) -> Value {
         "full_backups": fulls.collect::<Vec<_>>(),
         "stored_bytes": summary.stored_bytes(),
         "master_keys": summary.keys(),
+        "subject_keys": summary.subject_keys,
     })
 }
 

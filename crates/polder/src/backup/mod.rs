@@ -51,6 +51,8 @@ fn latest_destination(client: &Client) -> Result<String, Failure> {
 
 fn start(client: &Client, args: JobArgs, schedule: Option<BackupSchedule>) -> Result<Output, Failure> {
     let destination = Destination::parse(&args.to).map_err(|why| Failure::usage(format!("--to: {why}")))?;
+    let subject_keys = args.subject_keys.as_deref().map(Destination::parse).transpose();
+    let subject_keys = subject_keys.map_err(|why| Failure::usage(format!("--subject-keys: {why}")))?;
     let absolute = |path: &std::path::Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let request = StartBackup {
         destination: destination.to_string(),
@@ -60,6 +62,8 @@ fn start(client: &Client, args: JobArgs, schedule: Option<BackupSchedule>) -> Re
         compress: Some(!args.no_compression),
         rate: args.rate,
         schedule,
+        subject_keys: subject_keys.map(|place| place.to_string()),
+        region: args.region,
     };
     let started = call(client, |client| client.start_backup(&request))?;
     let job = if args.detach { started } else { watch(client, started)? };
@@ -125,6 +129,8 @@ fn describe(job: &BackupJob) -> String {
     let mut rows = vec![row([&format!("{kind} {}", job.id), &state]), row([&"  to", &job.destination])];
     let namespaces = if job.namespaces.is_empty() { "all".to_owned() } else { job.namespaces.join(", ") };
     rows.push(row([&"  namespaces", &namespaces]));
+    rows.extend(job.region.iter().map(|region| row([&"  region", region])));
+    rows.extend(job.subject_keys.iter().map(|url| row([&"  subject keys", url])));
     rows.extend(job.schedule.map(|BackupSchedule { full_every_ms, keep_ms }| {
         let [every, keep] = [full_every_ms, keep_ms].map(|ms| span(Duration::from_millis(ms)));
         row([&"  policy", &format!("a full backup every {every}, restorable for {keep}")])

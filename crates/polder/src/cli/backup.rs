@@ -69,6 +69,13 @@ pub struct JobArgs {
     /// Do not encrypt, although the nodes are encrypted
     #[arg(long, conflicts_with = "master_key")]
     pub no_encryption: bool,
+    /// Seal each data subject's records with a key of its own, which an erasure destroys. The keys are kept in this folder or S3 prefix,
+    /// apart from the backups [default: the place that was named last]
+    #[arg(long, value_name = "URL")]
+    pub subject_keys: Option<String>,
+    /// The region that the destination is in; namespaces with a region constraint need it
+    #[arg(long, value_name = "REGION")]
+    pub region: Option<String>,
     /// Do not compress
     #[arg(long)]
     pub no_compression: bool,

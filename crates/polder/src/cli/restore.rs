@@ -13,8 +13,19 @@ const EXAMPLES: &str = "Examples:
   polder restore --from /mnt/backups --at '10m ago' --namespace default --as rescued";
 
 /// The flags that only a restore takes, and not `--list` or `--cancel`.
-const RESTORING: [&str; 10] =
-    ["at", "namespace", "as", "replace", "users", "no_users", "replace_users", "master_keys", "dry_run", "timeout"];
+const RESTORING: [&str; 11] = [
+    "at",
+    "namespace",
+    "as",
+    "replace",
+    "users",
+    "no_users",
+    "replace_users",
+    "master_keys",
+    "subject_keys",
+    "dry_run",
+    "timeout",
+];
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, group = ArgGroup::new("action").required(true))]
@@ -43,6 +54,9 @@ pub struct RestoreArgs {
     /// The master key of an encrypted backup: a file, awskms:KEY or vault:URL (may be repeated)
     #[arg(long = "master-key", value_name = "URL")]
     pub master_keys: Vec<String>,
+    /// The subject keys of a backup that has them: a folder, or an S3 URL. Erased subjects are left out
+    #[arg(long, value_name = "URL")]
+    pub subject_keys: Option<String>,
     /// Show what would be restored, and change nothing
     #[arg(long)]
     pub dry_run: bool,

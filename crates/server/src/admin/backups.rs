@@ -30,6 +30,8 @@ fn describe(node: &Node, id: u32, job: &cluster::BackupJob) -> BackupJob {
         destination: spec.destination.clone(),
         namespaces: spec.namespaces.iter().cloned().collect(),
         encrypted: spec.key != BackupKey::None,
+        subject_keys: spec.subject_keys.clone(),
+        region: spec.region.clone(),
         compressed: spec.compress,
         rate: spec.rate,
         schedule: spec.schedule.map(|s| api::BackupSchedule { full_every_ms: s.full_every_ms, keep_ms: s.keep_ms }),
@@ -83,9 +85,15 @@ pub async fn start(node: &Arc<Node>, request: StartBackup) -> Result<BackupJob, 
 }
 
 fn spec_of(node: &Node, request: StartBackup) -> Result<BackupSpec, String> {
-    let StartBackup { destination, namespaces, key, encrypt, compress, rate, schedule } = request;
-    if !destination.contains("://") && !destination.trim_start().starts_with('/') {
-        return Err("the destination is an absolute path, or s3://BUCKET/PREFIX".into());
+    let StartBackup { destination, namespaces, key, encrypt, compress, rate, schedule, subject_keys, region } = request;
+    let destination = place("the destination", &destination)?;
+    let backups = node.shared.table().map.backups.clone();
+    let subject_keys = subject_keys.or(backups.subject_keys.clone());
+    let subject_keys = subject_keys.map(|url| place("the place of the subject keys", &url)).transpose()?;
+    let mut destinations = backups.destinations().into_iter().flat_map(|url| Destination::parse(url));
+    if subject_keys.as_ref().is_some_and(|keys| keys.overlaps(&destination) || destinations.any(|d| keys.overlaps(&d)))
+    {
+        return Err("the subject keys must be kept apart from the backups; choose another folder or prefix".into());
     }
     let key = match (key, encrypt) {
         (Some(_), Some(false)) => return Err("`key` contradicts `encrypt: false`".into()),
@@ -94,13 +102,22 @@ fn spec_of(node: &Node, request: StartBackup) -> Result<BackupSpec, String> {
         (None, _) => BackupKey::None,
     };
     Ok(BackupSpec {
-        destination: Destination::parse(&destination)?.to_string(),
+        destination: destination.to_string(),
         namespaces: namespaces.into_iter().collect(),
         key,
         compress: compress.unwrap_or(true),
         rate,
         schedule: schedule.map(|s| BackupSchedule { full_every_ms: s.full_every_ms, keep_ms: s.keep_ms }),
+        subject_keys: subject_keys.map(|place| place.to_string()),
+        region,
     })
+}
+
+fn place(what: &str, url: &str) -> Result<Destination, String> {
+    if !url.contains("://") && !url.trim_start().starts_with('/') {
+        return Err(format!("{what} is an absolute path, or s3://BUCKET/PREFIX"));
+    }
+    Destination::parse(url)
 }
 
 /// Gives the cluster the number that marks its destinations, unless it has one.
@@ -123,7 +140,8 @@ async fn identify(node: &Node) -> Result<(), Error> {
 /// Finds a wrong URL, key or permission before the job exists.
 async fn check_destination(node: &Arc<Node>, spec: &BackupSpec) -> Result<(), Error> {
     let (checker, spec, (sender, receiver)) = (node.clone(), spec.clone(), tokio::sync::oneshot::channel());
-    let check = move || sender.send(checker.open_writer(0, &spec, true).map(drop));
+    let check =
+        move || sender.send(checker.open_writer(0, &spec, true).and_then(|_| checker.create_subject_keys(&spec)));
     let started = std::thread::Builder::new().name("backup".into()).spawn(check);
     started.map_err(|error| Error::new(ErrorCode::Unavailable, format!("no thread can be started: {error}")))?;
     let Ok(Ok(checked)) = tokio::time::timeout(CHECK_TIMEOUT, receiver).await else {

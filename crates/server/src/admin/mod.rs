@@ -21,6 +21,7 @@ mod cost;
 mod data;
 mod doctor;
 mod encryption;
+mod erasures;
 mod events;
 mod history;
 mod hot;

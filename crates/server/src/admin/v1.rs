@@ -301,6 +301,8 @@ async fn execute(
         Operation::RotateKeys => Ok(json(&super::encryption::rotate(node, parse_body(body)?).await?)),
         Operation::GetFindings => Ok(json(&super::doctor::findings(node).await)),
         Operation::StartCheck => check::begin(node).await.map(|()| empty()),
+        Operation::EraseSubjects => Ok(json(&super::erasures::erase(node, parse_body(body)?).await?)),
+        Operation::QueryErasures => Ok(json(&super::erasures::query(node, parse_body(body)?).await?)),
         Operation::GetAuditPolicy => Ok(json(&audit::policy(node))),
         Operation::UpdateAuditPolicy => Ok(json(&audit::update(node, parse_body(body)?).await?)),
         Operation::AddAuditRule => Ok(json(&audit::add_rule(node, parse_body(body)?).await?)),

@@ -11,6 +11,7 @@ use encryption::{KeyError, MasterKey, Salt};
 use node::LocalReplicas;
 use parking_lot::Mutex;
 use remote::{Destination, Patience};
+use shredding::{KeyStore, SubjectSealer};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -28,6 +29,8 @@ pub struct Backups {
     /// The log of each worker. A gateway has none.
     pub logs: OnceLock<Vec<LogReader<SharedDisk>>>,
     writers: Mutex<BTreeMap<u32, OpenWriter>>,
+    /// The key store that was used last, and its URL.
+    subject_keys: Mutex<Option<(String, Arc<KeyStore>)>>,
 }
 
 /// A writer, and what it was opened for.
@@ -44,6 +47,7 @@ impl Backups {
             agent: Mutex::new(Agent::new(Rng::new(seed), None)),
             logs: OnceLock::new(),
             writers: Mutex::default(),
+            subject_keys: Mutex::default(),
         }
     }
 
@@ -129,6 +133,7 @@ impl Node {
             if matches!(result, Err(Failure::Transient(_) | Failure::Permanent(_))) {
                 // The next task reads the credentials and finds the folder anew.
                 node.backups.writers.lock().remove(&ticket.job);
+                node.backups.subject_keys.lock().take();
             }
             runtime.spawn(async move { node.with_agent(|agent, cx| agent.finished(cx, ticket, result)) });
         };
@@ -141,7 +146,34 @@ impl Node {
     fn run_assignment(&self, Assignment { ticket, spec, task }: Assignment) -> Result<Outcome, Failure> {
         let writer = self.writer(ticket.job, &spec)?;
         let logs = self.backups.logs.get().map_or(&[][..], Vec::as_slice);
-        writer.execute(task, &LocalReplicas { table: &self.shared.table(), logs }, Salt(random()?))
+        let (table, keys) =
+            (self.shared.table(), spec.subject_keys.as_deref().map(|url| self.subject_keys(url)).transpose()?);
+        let sealer = keys.as_deref().map(|keys| SubjectSealer::new(keys, &table.map, Salt(random()?), spec.compress));
+        let sealer = sealer.transpose()?;
+        let replicas = LocalReplicas { table: &table, logs, sealer: sealer.as_ref().map(|sealer| sealer as _) };
+        writer.execute(task, &replicas, Salt(random()?))
+    }
+
+    fn subject_keys(&self, url: &str) -> Result<Arc<KeyStore>, Error> {
+        if let Some((_, keys)) = self.backups.subject_keys.lock().as_ref().filter(|(open, _)| open == url) {
+            return Ok(keys.clone());
+        }
+        let keys = Arc::new(KeyStore::open(open_store(url)?, self.shared.table().map.backups.source)?);
+        *self.backups.subject_keys.lock() = Some((url.to_owned(), keys.clone()));
+        Ok(keys)
+    }
+
+    /// Creates the key store that a job names, unless the cluster has one there: a lost store must not be replaced silently. Blocks.
+    ///
+    /// # Errors
+    /// It cannot be used.
+    pub fn create_subject_keys(&self, spec: &BackupSpec) -> Result<(), Error> {
+        let (Some(url), backups) = (&spec.subject_keys, &self.shared.table().map.backups) else { return Ok(()) };
+        if backups.subject_keys == spec.subject_keys {
+            return KeyStore::open(open_store(url)?, backups.source)?.read().map(drop);
+        }
+        Destination::parse(url).map_err(StoreError::Refused)?.prepare()?;
+        KeyStore::create(open_store(url)?, backups.source, &mut random).map(drop)
     }
 
     fn writer(&self, job: u32, spec: &BackupSpec) -> Result<Arc<Writer>, Error> {
@@ -184,7 +216,11 @@ impl Node {
     }
 }
 
-fn random<const N: usize>() -> Result<[u8; N], Error> {
+pub(super) fn open_store(url: &str) -> Result<Arc<dyn backup::Store>, StoreError> {
+    Destination::parse(url).map_err(StoreError::Refused)?.open(Patience::Brief)
+}
+
+pub(super) fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
     let none = || KeyError::Unavailable("the system gives no random numbers".into()).into();
     platform::fill_secret(&mut bytes).then_some(bytes).ok_or_else(none)

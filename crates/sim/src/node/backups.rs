@@ -83,6 +83,6 @@ impl SimNode {
 
     /// Does a task with this node's replicas.
     pub fn run_backup_task(&self, writer: &Writer, task: Task, salt: Salt) -> Result<Outcome, Failure> {
-        writer.execute(task, &LocalReplicas { table: &self.table(), logs: &self.backups.logs }, salt)
+        writer.execute(task, &LocalReplicas { table: &self.table(), logs: &self.backups.logs, sealer: None }, salt)
     }
 }

@@ -136,6 +136,8 @@ impl World {
                 compress: true,
                 rate: None,
                 schedule,
+                subject_keys: None,
+                region: None,
             })
         };
         let change = match map.backups.last_job {
@@ -158,7 +160,11 @@ impl World {
         let is_ready =
             |by: &NodeId| self.nodes[by].process.as_ref().is_some_and(|p| p.table().map.level.allows(Feature::Backups));
         if let Some((by, change)) = by.filter(is_ready).zip(change) {
-            self.with(by, None, |node, now, _, out| node.suggest(&Order::Backup { change }, now, out));
+            // The store is in no region, so a job starts only while no namespace has a constraint.
+            let bound = map.namespaces.values().find(|namespace| !namespace.regions.is_empty());
+            let free = bound.map(|bound| Order::Reside { namespace: bound.name.clone(), regions: Default::default() });
+            let order = free.unwrap_or(Order::Backup { change });
+            self.with(by, None, |node, now, _, out| node.suggest(&order, now, out));
         }
         self.after(INTERVAL, Event::Archive);
     }

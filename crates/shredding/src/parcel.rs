@@ -1,0 +1,159 @@
+//! A parcel: consecutive changes of one subject, sealed with its key, in the form of one put.
+//!
+//! ```text
+//!   key    ff
+//!   value  subject u64 │ generation │ salt, 16 bytes │ counter │ count, collections │ ciphertext │ tag
+//! ```
+//! Numbers without a type are LEB128. All that precedes the ciphertext is authenticated. The collections are those whose Sub records
+//! are in the parcel; a restore that cannot open it knows that they are incomplete. The plaintext is `00` and a batch, or `01`, a length
+//! and the batch as an LZ4 block.
+
+use crate::key_store::SubjectKeys;
+use crate::owners::{COLLECTION_BYTES, Collection, collection_of};
+use crate::tree::SubjectId;
+use backup::Error;
+use bytes::Bytes;
+use encryption::{Cipher, DataKey, Salt};
+use std::collections::{BTreeMap, BTreeSet};
+use stdx::codec::{DecodeError, Put, Reader};
+use storage::{Batch, Op};
+
+/// No record has this key.
+pub const KEY: &[u8] = &[0xff];
+const PURPOSE: &str = "subject";
+/// Shorter batches are not worth compressing.
+const COMPRESS_BYTES_MIN: usize = 256;
+/// LZ4 expands no input further.
+const EXPANSION_MAX: u64 = 255;
+/// Derived keys that are kept. When there are more, all are dropped.
+const CACHED_MAX: usize = 16_384;
+
+/// Derives subjects' keys, and caches them because each takes 59 hashes.
+struct Derived {
+    keys: SubjectKeys,
+    cache: BTreeMap<SubjectId, DataKey>,
+}
+
+impl Derived {
+    fn key(&mut self, id: SubjectId) -> &DataKey {
+        if self.cache.len() >= CACHED_MAX {
+            self.cache.clear();
+        }
+        self.cache.entry(id).or_insert_with(|| self.keys.key(id))
+    }
+}
+
+/// Makes parcels.
+pub struct Packer {
+    derived: Derived,
+    salt: Salt,
+    counter: u64,
+    compress: bool,
+}
+
+impl Packer {
+    /// `salt` must be random.
+    pub fn new(keys: SubjectKeys, salt: Salt, compress: bool) -> Packer {
+        Packer { derived: Derived { keys, cache: BTreeMap::new() }, salt, counter: 0, compress }
+    }
+
+    pub fn keys(&self) -> &SubjectKeys {
+        &self.derived.keys
+    }
+
+    pub fn pack(&mut self, subject: SubjectId, batch: &Batch) -> Op {
+        let collections: BTreeSet<_> = batch.ops.iter().filter_map(collection_of).collect();
+        let (key, mut out) = (self.derived.key(subject), Vec::new());
+        self.counter += 1;
+        out.put_u64(subject.0);
+        out.put_varint(key.id.0.into());
+        out.extend(self.salt.0);
+        out.put_varint(self.counter);
+        out.put_varint(collections.len() as u64);
+        out.extend(collections.iter().flatten());
+        let header = out.len();
+        out.put_u8(0);
+        batch.encode(&mut out);
+        if self.compress && out.len() - header > COMPRESS_BYTES_MIN {
+            let raw = out.split_off(header + 1);
+            out[header] = 1;
+            out.put_varint(raw.len() as u64);
+            out.extend(lz4_flex::block::compress(&raw));
+        }
+        let (context, data) = out.split_at_mut(header);
+        let tag = key.cipher(PURPOSE, &self.salt).seal(self.counter, context, data);
+        out.extend(tag);
+        Op::Put(Bytes::from_static(KEY), out.into())
+    }
+}
+
+/// What a parcel turns out to be.
+pub enum Opened {
+    Changes(Batch),
+    /// Its key is destroyed. These collections lack records.
+    Shredded(Vec<Collection>),
+}
+
+/// Opens parcels.
+pub struct Opener(Derived);
+
+struct Header {
+    subject: SubjectId,
+    generation: u64,
+    salt: Salt,
+    counter: u64,
+    collections: Vec<Collection>,
+}
+
+impl Header {
+    fn read(r: &mut Reader) -> Result<Header, DecodeError> {
+        let (subject, generation) = (SubjectId(r.u64()?), r.varint()?);
+        let salt = Salt(r.take(size_of::<Salt>())?[..].try_into().expect("as many bytes as a salt has"));
+        let (counter, count) = (r.varint()?, r.varint()?);
+        let read = |_| Ok(r.take(COLLECTION_BYTES)?[..].try_into().expect("as many bytes as a collection has"));
+        Ok(Header { subject, generation, salt, counter, collections: (0..count).map(read).collect::<Result<_, _>>()? })
+    }
+}
+
+impl Opener {
+    pub fn new(keys: SubjectKeys) -> Opener {
+        Opener(Derived { keys, cache: BTreeMap::new() })
+    }
+
+    pub fn keys(&self) -> &SubjectKeys {
+        &self.0.keys
+    }
+
+    pub fn open(&mut self, parcel: Bytes) -> Result<Opened, Error> {
+        let damaged = |why: DecodeError| Error::damaged("with a subject's records", why);
+        let mut r = Reader::new(parcel.clone());
+        let header = Header::read(&mut r).map_err(damaged)?;
+        let key = self.0.key(header.subject);
+        if header.generation < key.id.0.into() {
+            return Ok(Opened::Shredded(header.collections));
+        }
+        let (context, sealed) = parcel.split_at(parcel.len() - r.remaining());
+        let plain = decrypt(&key.cipher(PURPOSE, &header.salt), header.counter, context, sealed).ok_or_else(|| {
+            Error::SubjectKeys("these subject keys do not open the backup: they are others, or an outdated copy".into())
+        })?;
+        decompress(plain).map(Opened::Changes).map_err(damaged)
+    }
+}
+
+fn decrypt(cipher: &Cipher, counter: u64, context: &[u8], sealed: &[u8]) -> Option<Bytes> {
+    let mut data = sealed.to_vec();
+    let length = cipher.open(counter, context, &mut data).ok()?.len();
+    data.truncate(length);
+    Some(data.into())
+}
+
+fn decompress(plain: Bytes) -> Result<Batch, DecodeError> {
+    let mut r = Reader::new(plain);
+    if r.u8()? != 0 {
+        let (length, block) = (r.varint()?, r.take(r.remaining())?);
+        let is_possible = length <= block.len() as u64 * EXPANSION_MAX;
+        let raw = is_possible.then(|| lz4_flex::block::decompress(&block, length as usize).ok()).flatten();
+        r = Reader::new(raw.ok_or(DecodeError::Malformed("an LZ4 block"))?.into());
+    }
+    Batch::decode(&mut r)
+}
