@@ -44,10 +44,12 @@ OPERATIONS = {
         UpdateNamespaceQuota UpdateUserQuota SetFairShares
         SetBudget DeleteBudget
         UpdateAlertRule CreateSilence DeleteSilence TestAlerts SetLogLevel GetDebugInfo""",
-    "audit": "QueryErasures GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey",
+    "audit": """GetAuditPolicy QueryAudit GetAuditCheckpoint GetAuditKey
+        GetPrivacyPolicy GetPrivacyReport QueryErasures""",
     "admin": """DeleteNamespace RotateKeys CreateToken ForceLeaders ListUsers CreateUser GetUser UpdateUser DeleteUser ListRoles CreateRole
         GetRole UpdateRole DeleteRole ListApiTokens CreateApiToken RevokeApiToken ListRevokedCertificates RevokeCertificate
-        EraseSubjects
+        EraseSubjects ExportSubject TagKey FindErased AddPrivacyRule RemovePrivacyRule
+        SetRetention RemoveRetention AddLegalHold RemoveLegalHold
         RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule StartBackup StopBackup
         UpdateMetering SetPrices DeletePrices SetBill DeleteBill
         BeginRestore CancelRestore RenewRestore LoadRestorePart PublishRestore""",

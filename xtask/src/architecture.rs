@@ -22,7 +22,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("cluster", &["access", "consensus", "command", "privacy", "stdx"]),
     ("protocol", &["access", "etcd", "command", "consensus", "cluster", "stdx"]),
     ("script", &["command", "stdx"]),
-    ("state", &["access", "script", "storage", "command", "etcd", "stdx"]),
+    ("state", &["access", "privacy", "script", "storage", "command", "etcd", "stdx"]),
     ("telemetry", &[]),
     ("tenancy", &["cluster", "stdx"]),
     ("privacy", &[]),
@@ -31,7 +31,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("audit", &["stdx"]),
     ("alerts", &["stdx"]),
     // Its ledger lies beside the audit log, whose key signs its certificates.
-    ("erasure", &["audit", "stdx"]),
+    ("erasure", &["audit", "privacy", "stdx"]),
     // Layers are clients of a coordination namespace.
     ("layer", &["command", "etcd", "stdx"]),
     ("registry", &["etcd", "layer", "stdx"]),
@@ -50,7 +50,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "access",
             "audit",
-            "erasure",
+            "erasure","privacy", "sessions", 
             "backup",
             "cluster",
             "consensus",
@@ -73,7 +73,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "alerts",
             "api",
             "audit",
-            "erasure",
+            "erasure","privacy", 
             "backup",
             "bolt",
             "console",
@@ -110,7 +110,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "alerts",
             "audit",
-            "erasure",
+            "erasure","privacy", 
             "backup",
             "encryption",
             "layer",
@@ -166,7 +166,7 @@ const EDGES: &[(&str, &[&str])] = &[
 ];
 
 /// Further edges, for tests only, and why.
-const TEST_EDGES: &[(&str, &str, &str)] = &[
+const TEST_EDGES: &[(&str, &str, &str)] = &[("shredding", "command", "its tests drive the real evaluator"), ("shredding", "etcd", "its tests drive the real evaluator"),
     ("state", "workload", "the evaluator is compared with the reference model that judges real clusters"),
     ("node", "gateway", "some scenarios read through a connection"),
 ];

@@ -3,7 +3,7 @@
 mod alerts;
 mod quotas;
 mod cost;
-mod erasures;
+mod privacy;
 mod restore;
 mod services;
 mod sessions;

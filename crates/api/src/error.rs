@@ -57,6 +57,8 @@ pub enum ErrorCode {
     CredentialNotFound,
     /// There is no audit rule with this ID.
     AuditRuleNotFound,
+    /// There is no privacy rule, retention rule or legal hold with this ID.
+    PrivacyRuleNotFound,
     /// There is no such alert rule or silence.
     AlertNotFound,
     /// There is no such backup job.
@@ -95,6 +97,8 @@ pub enum ErrorCode {
     VersionMismatch,
     /// The user has as many sessions as the request allows.
     SessionLimitReached,
+    /// A legal hold blocks the erasure.
+    LegalHold,
     /// The state of the cluster forbids this for another reason.
     Conflict,
     /// A request with the same idempotency key is still running.
@@ -138,7 +142,8 @@ impl ErrorCode {
             PermissionDenied | ForbiddenHost | ForbiddenOrigin | InvalidJoinToken => 403,
             UnknownRoute | NamespaceNotFound | NodeNotFound | ShardNotFound => 404,
             UserNotFound | RoleNotFound | CredentialNotFound | AuditRuleNotFound => 404,
-            RestoreNotFound => 404,
+            RestoreNotFound | PrivacyRuleNotFound => 404,
+            LegalHold => 409,
             NamespaceNotEmpty => 409,
             BackupNotFound | AlertNotFound => 404,
             SessionNotFound => 404,

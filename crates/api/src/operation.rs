@@ -58,6 +58,8 @@ pub enum Operation {
     CancelRestore,
     /// `POST /restores/renew/{name}`
     RenewRestore,
+    /// `POST /restores/erased`
+    FindErased,
     /// `PUT /restores/parts/{name}`
     LoadRestorePart,
     /// `POST /restores/publish/{name}`
@@ -170,6 +172,26 @@ pub enum Operation {
     GetFindings,
     /// `POST /cluster/check`
     StartCheck,
+    /// `GET /privacy`
+    GetPrivacyPolicy,
+    /// `GET /privacy/report`
+    GetPrivacyReport,
+    /// `POST /privacy/rules`
+    AddPrivacyRule,
+    /// `DELETE /privacy/rules/{name}`
+    RemovePrivacyRule,
+    /// `POST /privacy/retention`
+    SetRetention,
+    /// `DELETE /privacy/retention/{name}`
+    RemoveRetention,
+    /// `POST /privacy/holds`
+    AddLegalHold,
+    /// `DELETE /privacy/holds/{name}`
+    RemoveLegalHold,
+    /// `POST /privacy/tags`
+    TagKey,
+    /// `POST /privacy/export`
+    ExportSubject,
     /// `POST /privacy/erasures`
     EraseSubjects,
     /// `POST /privacy/erasures/query`

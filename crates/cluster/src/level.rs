@@ -71,7 +71,7 @@ pub enum Feature {
     Observability = 22,
     /// Quotas, fair shares and metering. An earlier release could not decode their admin commands and messages.
     Tenants = 23,
-    /// Privacy rules and legal holds. An earlier release could not decode their admin commands.
+    /// Privacy rules, erasures and sealed backups. An earlier release could not decode their messages, or keep their index.
     Privacy = 24,
 }
 
@@ -107,7 +107,7 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Backups, "data can be backed up, restored and exported"),
     (Feature::Observability, "alerts, events, history and traces cover all nodes"),
     (Feature::Tenants, "namespaces and users can have quotas, share the cluster fairly, and be metered"),
-    (Feature::Privacy, "keys can be mapped to data subjects"),
+    (Feature::Privacy, "the data of a person can be exported and erased, also from backups"),
 ];
 
 impl Level {

@@ -66,7 +66,7 @@ pub use message::{
 pub use namespace::{CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Layout, NamespaceId, NamespaceRecord, NamespaceSettings};
 pub use order::{NODES_MAX, Order, REPLICAS_MAX, Refusal, carry_out, carry_out_all};
 pub use quota::{Quota, QuotaChange, QuotaHolder, Quotas, Resource};
-pub use privacy::{LegalHold, PrivacyChange, PrivacyPolicy, PrivacyRule};
+pub use privacy::{LegalHold, PrivacyChange, PrivacyPolicy, PrivacyRule, RetentionRule};
 pub use refused::Refused;
 pub use request::{Freshness, Principal, Request, Work};
 pub use restore::{

@@ -1,11 +1,11 @@
-//! The privacy policy: the rules that map keys to data subjects, and legal holds.
+//! The privacy policy: the rules that map keys to data subjects, retention rules, and legal holds.
 //!
 //! Many can read the cluster map, so it names subjects by keyed pseudonym only.
 
 use crate::map::ClusterMap;
 use crate::namespace::{Layout, NamespaceId};
 use crate::order::Refusal;
-use privacy::{Pattern, Pseudonym};
+use privacy::{Pattern, Pseudonym, Retention, Rules, Selector, Target};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use stdx::WallMs;
@@ -13,6 +13,10 @@ use stdx::WallMs;
 /// Rules and holds together. Every node holds the map, and every change rewrites it.
 const ENTRIES_MAX: usize = 1_024;
 const REASON_BYTES_MAX: usize = 512;
+/// Rules of each kind in one namespace. Every write is compared with them.
+const NAMESPACE_RULES_MAX: usize = 64;
+/// From a second to a hundred years.
+const AGES_MS: std::ops::RangeInclusive<u64> = 1_000..=36_525 * 86_400_000;
 
 /// Rules and holds, by ID.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -20,10 +24,14 @@ const REASON_BYTES_MAX: usize = 512;
 pub struct PrivacyPolicy {
     /// No two rules of a namespace overlap.
     pub rules: BTreeMap<u64, PrivacyRule>,
+    /// A namespace has one for each pattern.
+    pub retention: BTreeMap<u64, RetentionRule>,
     /// A subject may have several.
     pub holds: BTreeMap<u64, LegalHold>,
     /// The ID of the latest rule or hold. None is used twice.
     pub last_id: u64,
+    /// Rises with every change. It follows the clock, so it also rises after a recovery has lost changes.
+    pub version: u64,
 }
 
 /// Maps the keys of a namespace to subjects.
@@ -35,6 +43,15 @@ pub struct PrivacyRule {
     pub pattern: String,
     /// When it was added, in milliseconds since the epoch.
     pub since_ms: u64,
+}
+
+/// Limits the life of keys in a namespace.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RetentionRule {
+    /// The namespace.
+    pub namespace: NamespaceId,
+    /// The keys and their longest life.
+    pub limit: Retention,
 }
 
 /// Forbids erasing a subject.
@@ -57,6 +74,13 @@ pub enum PrivacyChange {
         /// The text of a [`Pattern`].
         pattern: String,
     },
+    /// Adds a retention rule, or changes the age of the one with the same pattern.
+    SetRetention {
+        /// The name of the namespace.
+        namespace: String,
+        /// The keys and their longest life.
+        limit: Retention,
+    },
     /// Adds a hold unless an equal one exists.
     AddHold(LegalHold),
     /// Removes the rule or hold with this ID.
@@ -76,14 +100,51 @@ impl PrivacyPolicy {
         own.filter_map(|(id, rule)| Some((*id, Pattern::parse(&rule.pattern).ok()?)))
     }
 
-    /// The holds on a subject.
-    pub fn holds_on(&self, subject: Pseudonym) -> impl Iterator<Item = &LegalHold> {
-        let pseudonym = subject.to_string();
-        self.holds.values().filter(move |hold| hold.pseudonym == pseudonym)
+    /// All rules of a namespace, the oldest first.
+    #[must_use]
+    pub fn rules_of(&self, namespace: NamespaceId) -> Rules {
+        let subjects = self.rules.values().filter(|rule| rule.namespace == namespace);
+        let retention = self.retention.values().filter(|rule| rule.namespace == namespace);
+        Rules {
+            subjects: subjects.map(|rule| rule.pattern.clone()).collect(),
+            retention: retention.map(|rule| rule.limit.clone()).collect(),
+        }
+    }
+
+    /// Gives a restored namespace the rules of its backup. Where they conflict with its own, those stay.
+    ///
+    /// # Errors
+    /// A rule is malformed, or there would be too many.
+    pub fn adopt(&mut self, namespace: NamespaceId, rules: &Rules, now: WallMs) -> Result<(), String> {
+        let own = self.rules_of(namespace).retention;
+        self.change(now, |policy| {
+            for text in &rules.subjects {
+                let pattern = Pattern::parse(text).map_err(|why| why.to_string())?;
+                if !policy.patterns(namespace).any(|(_, known)| known.overlaps(&pattern)) {
+                    policy.add_rule(PrivacyRule { namespace, pattern: text.clone(), since_ms: now.0 })?;
+                }
+            }
+            let mut new = rules.retention.iter().filter(|limit| own.iter().all(|own| own.pattern != limit.pattern));
+            new.try_for_each(|limit| policy.set_retention(namespace, limit))
+        })
+    }
+
+    /// The holds on a subject, with their IDs.
+    pub fn holds_on(&self, pseudonym: &str) -> impl Iterator<Item = (&u64, &LegalHold)> {
+        self.holds.iter().filter(move |(_, hold)| hold.pseudonym == pseudonym)
+    }
+
+    fn change(&mut self, now: WallMs, change: impl FnOnce(&mut Self) -> Result<(), String>) -> Result<(), String> {
+        let before = self.clone();
+        change(self)?;
+        if *self != before {
+            self.version = now.0.max(self.version + 1);
+        }
+        Ok(())
     }
 
     fn next_id(&mut self) -> Result<u64, String> {
-        if self.rules.len() + self.holds.len() >= ENTRIES_MAX {
+        if self.rules.len() + self.retention.len() + self.holds.len() >= ENTRIES_MAX {
             return Err(format!("there can be at most {ENTRIES_MAX} privacy rules and holds"));
         }
         self.last_id += 1;
@@ -97,6 +158,7 @@ impl PrivacyPolicy {
             Some((_, known)) if known == pattern => {}
             Some((id, _)) => return Err(format!("the pattern overlaps rule {id}, {:?}", self.rules[&id].pattern)),
             None => {
+                check_room(self.patterns(rule.namespace).count())?;
                 let id = self.next_id()?;
                 self.rules.insert(id, rule);
             }
@@ -104,11 +166,25 @@ impl PrivacyPolicy {
         Ok(())
     }
 
+    fn set_retention(&mut self, namespace: NamespaceId, limit: &Retention) -> Result<(), String> {
+        Selector::parse(&limit.pattern).map_err(|why| why.to_string())?;
+        if !AGES_MS.contains(&limit.max_age_ms) {
+            return Err("the longest life of a key is from 1 second to 100 years".to_owned());
+        }
+        let is_same = |rule: &RetentionRule| rule.namespace == namespace && rule.limit.pattern == limit.pattern;
+        let id = match self.retention.iter().find(|(_, rule)| is_same(rule)) {
+            Some((id, _)) => *id,
+            None => check_room(self.rules_of(namespace).retention.len()).and_then(|()| self.next_id())?,
+        };
+        self.retention.insert(id, RetentionRule { namespace, limit: limit.clone() });
+        Ok(())
+    }
+
     fn add_hold(&mut self, hold: &LegalHold) -> Result<(), String> {
         if !u128::from_str_radix(&hold.pseudonym, 16).is_ok_and(|n| Pseudonym(n).to_string() == hold.pseudonym) {
             return Err("a hold names its subject by pseudonym".to_owned());
         }
-        if !(1..=REASON_BYTES_MAX).contains(&hold.reason.len()) {
+        if hold.reason.trim().is_empty() || hold.reason.len() > REASON_BYTES_MAX {
             return Err(format!("the reason for a hold has 1 to {REASON_BYTES_MAX} bytes"));
         }
         if !self.holds.values().any(|known| known == hold) {
@@ -119,30 +195,68 @@ impl PrivacyPolicy {
     }
 
     fn remove(&mut self, id: u64) -> Result<(), String> {
-        let was_known = self.rules.remove(&id).is_some() || self.holds.remove(&id).is_some();
+        let was_known = self.rules.remove(&id).is_some() || self.retention.remove(&id).is_some() || self.holds.remove(&id).is_some();
         if was_known { Ok(()) } else { Err(format!("there is no privacy rule or hold {id}")) }
     }
 }
 
+fn check_room(rules: usize) -> Result<(), String> {
+    if rules >= NAMESPACE_RULES_MAX {
+        return Err(format!("a namespace can have at most {NAMESPACE_RULES_MAX} such rules"));
+    }
+    Ok(())
+}
+
 impl ClusterMap {
+    /// The shards that hold clients' data, by the name of their namespace and their slots.
+    #[must_use]
+    pub fn privacy_targets(&self) -> Vec<Target> {
+        // Until a split is complete, its parent answers for all slots.
+        let serving = self.shards.iter().filter(|(_, shard)| !shard.is_hidden() && shard.parent().is_none());
+        let targets = serving.filter_map(|(id, shard)| {
+            let namespace = self.namespaces.get(&shard.namespace).filter(|record| record.layout != Layout::System)?;
+            Some(Target {
+                shard: *id,
+                namespace: namespace.name.clone(),
+                is_coordination: namespace.layout == Layout::Coordination,
+                slots: (shard.slots.start, shard.slots.end),
+                patterns: self.privacy.rules_of(shard.namespace).subjects,
+            })
+        });
+        let mut targets: Vec<Target> = targets.collect();
+        targets.sort_by(|a, b| (&a.namespace, a.slots).cmp(&(&b.namespace, b.slots)));
+        targets
+    }
+
     pub(crate) fn change_privacy(&mut self, change: &PrivacyChange, now: WallMs) -> Result<(), Refusal> {
         let changed = match change {
-            PrivacyChange::AddRule { namespace: name, pattern } => {
-                let (namespace, record) = self.namespace(name).ok_or_else(|| Refusal::NoNamespace(name.clone()))?;
-                if record.layout == Layout::System {
-                    return Err(Refusal::PrivacyPolicy("the system namespace cannot have privacy rules".to_owned()));
-                }
-                self.privacy.add_rule(PrivacyRule { namespace, pattern: pattern.clone(), since_ms: now.0 })
+            PrivacyChange::AddRule { namespace, pattern } => {
+                let namespace = self.namespace_for_rules(namespace)?;
+                let rule = PrivacyRule { namespace, pattern: pattern.clone(), since_ms: now.0 };
+                self.privacy.change(now, |policy| policy.add_rule(rule))
             }
-            PrivacyChange::AddHold(hold) => self.privacy.add_hold(hold),
-            PrivacyChange::Remove(id) => self.privacy.remove(*id),
+            PrivacyChange::SetRetention { namespace, limit } => {
+                let namespace = self.namespace_for_rules(namespace)?;
+                self.privacy.change(now, |policy| policy.set_retention(namespace, limit))
+            }
+            PrivacyChange::AddHold(hold) => self.privacy.change(now, |policy| policy.add_hold(hold)),
+            PrivacyChange::Remove(id) => self.privacy.change(now, |policy| policy.remove(*id)),
         };
         changed.map_err(Refusal::PrivacyPolicy)
+    }
+
+    fn namespace_for_rules(&self, name: &str) -> Result<NamespaceId, Refusal> {
+        let (namespace, record) = self.namespace(name).ok_or_else(|| Refusal::NoNamespace(name.to_owned()))?;
+        if record.layout == Layout::System {
+            return Err(Refusal::PrivacyPolicy("the system namespace cannot have privacy rules".to_owned()));
+        }
+        Ok(namespace)
     }
 
     /// Removes the rules of deleted namespaces.
     pub(crate) fn settle_privacy(&mut self) {
         self.privacy.rules.retain(|_, rule| self.namespaces.contains_key(&rule.namespace));
+        self.privacy.retention.retain(|_, rule| self.namespaces.contains_key(&rule.namespace));
     }
 }
 
@@ -172,7 +286,7 @@ mod tests {
         };
         assert!(map(&[""]).after(&hold("ada".to_owned())).is_err());
         let held = after(&map(&[""]), hold(Pseudonym(1).to_string()));
-        assert_eq!([1, 2].map(|n| held.privacy.holds_on(Pseudonym(n)).count()), [1, 0]);
+        assert_eq!([1, 2].map(|n| held.privacy.holds_on(&Pseudonym(n).to_string()).count()), [1, 0]);
         assert!(after(&held, Order::Privacy { change: PrivacyChange::Remove(1) }).privacy.holds.is_empty());
     }
 

@@ -2,8 +2,9 @@
 //! up no deletion. A worker keeps nothing that its successor needs, and may be dropped at any point.
 
 use crate::{
-    Command, Coverage, Erasure, Message, Pass, PurgeReport, PurgeRequest, Queued, Settling, Stage, Step, Subject,
+    Command, Coverage, Erasure, Message, Pass, PurgeReport, PurgeRequest, Queued, Settling, Stage, Step, Subject, shards,
 };
+use privacy::{Action, Binary, Target};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -14,6 +15,8 @@ const SYSTEM: u32 = 0;
 const REASONS_MAX: usize = 16;
 /// Erasures whose stage one log entry changes.
 const BATCH_MAX: usize = 250;
+/// Pauses between a deletion and its compaction, in which watchers receive it.
+const WATCH_PAUSES: usize = 5;
 
 /// What the job needs to know of the cluster map.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,8 +52,8 @@ pub trait Cluster {
     fn random(&self) -> Result<[u8; 32], String>;
     /// Sends an encoded [`Message`] to a shard's leader, and returns the answer.
     fn ask(&self, shard: u32, message: Bytes) -> impl Future<Output = Result<Bytes, String>>;
-    /// Deletes a subject's keys and compacts their history. Returns how many they were, and by which rules they were found.
-    fn delete(&self, subject: &Subject) -> impl Future<Output = Result<(u64, Coverage), String>>;
+    /// The shards that hold clients' data.
+    fn targets(&self) -> Vec<Target>;
     /// Makes subjects unreadable in all backups.
     fn shred(&self, subjects: &[Subject]) -> impl Future<Output = Result<Coverage, String>>;
     /// Sends a request to all nodes, and returns the answers that arrive.
@@ -78,12 +81,14 @@ pub struct Worker<'a, C> {
     stage: Stage,
     /// What the ledger says that the stage waits for, if that is known.
     recorded: Option<Blocked>,
+    /// By erasure, the keys that were deleted in rounds that failed.
+    deleted: BTreeMap<u64, u64>,
 }
 
 impl<'a, C: Cluster> Worker<'a, C> {
     /// The worker of a stage.
     pub fn new(cluster: &'a C, stage: Stage) -> Worker<'a, C> {
-        Worker { cluster, stage, recorded: None }
+        Worker { cluster, stage, recorded: None, deleted: BTreeMap::new() }
     }
 
     /// Takes the erasures that are in its stage to the next one. If it cannot, it records why and returns.
@@ -97,36 +102,44 @@ impl<'a, C: Cluster> Worker<'a, C> {
         self.record(result.err().unwrap_or_default()).await;
     }
 
-    async fn delete(&self) -> Result<(), Blocked> {
-        let mut failures = Blocked::new();
+    async fn delete(&mut self) -> Result<(), Blocked> {
+        let mut blocked = Blocked::new();
         for Queued { id, subject } in self.queue().await? {
             let Some(subject) = subject.filter(|subject| !self.cluster.is_held(subject)) else { continue };
-            let last_restored = self.without_restore()?.last_restored;
-            match self.cluster.delete(&subject).await {
-                Ok((count, coverage)) => {
-                    self.ledger::<()>(Command::Deleted { id, count, coverage, last_restored }).await?;
-                }
-                // The cause may concern only this subject.
-                Err(why) => failures.push(format!("a deletion that failed: {why}")),
+            let (last_restored, targets) = (self.without_restore()?.last_restored, self.cluster.targets());
+            let (count, failures) = shards::apply(self.cluster, &targets, &subject.name, Action::Delete).await;
+            *self.deleted.entry(id).or_default() += count;
+            if failures.is_empty() {
+                let (count, coverage) = (self.deleted[&id], shards::coverage(&targets));
+                self.ledger::<()>(Command::Deleted { id, count, coverage, last_restored }).await?;
+                self.deleted.remove(&id);
+            } else {
+                // The other shards still delete the next subjects.
+                blocked = failures;
+                self.record(blocked.clone()).await;
             }
         }
-        failures.dedup();
-        if failures.is_empty() { Ok(()) } else { Err(failures) }
+        if blocked.is_empty() { Ok(()) } else { Err(blocked) }
     }
 
-    /// Backups first archive the deletion, or they could upload the subject's data after its key is destroyed.
+    /// Backups first archive the deletion, or they could upload the subject's data after its key is destroyed. Until then they
+    /// need the tags, to tell whose records they seal.
     async fn shred(&mut self) -> Result<(), Blocked> {
-        let queue = self.queue().await?;
+        let queue = self.queue().await?.into_iter().filter_map(|queued| Some((queued.id, queued.subject?)));
+        let mut queue: Vec<_> = queue.filter(|(_, subject)| !self.cluster.is_held(subject)).collect();
         if queue.is_empty() {
             return Ok(());
         }
-        self.settle().await?;
-        let (mut ids, mut subjects) = (Vec::new(), Vec::new());
-        for Queued { id, subject } in queue {
-            let Some(subject) = subject.filter(|subject| !self.cluster.is_held(subject)) else { continue };
-            ids.push(id);
-            subjects.push(subject);
+        for _ in 0..WATCH_PAUSES {
+            self.cluster.pause().await;
         }
+        let mut with_history = self.cluster.targets();
+        with_history.retain(|target| target.is_coordination);
+        self.apply(&with_history, &queue, Action::Compact).await?;
+        self.settle().await?;
+        queue.retain(|(_, subject)| !self.cluster.is_held(subject));
+        self.apply(&self.cluster.targets(), &queue, Action::DropTags).await?;
+        let (ids, subjects): (Vec<_>, Vec<_>) = queue.into_iter().unzip();
         for (ids, subjects) in ids.chunks(BATCH_MAX).zip(subjects.chunks(BATCH_MAX)) {
             let coverage = match self.cluster.shred(subjects).await {
                 Ok(coverage) => coverage,
@@ -134,6 +147,21 @@ impl<'a, C: Cluster> Worker<'a, C> {
             };
             let last_restored = self.without_restore()?.last_restored;
             self.ledger::<()>(Command::Shredded { ids: ids.to_vec(), coverage, last_restored }).await?;
+        }
+        Ok(())
+    }
+
+    async fn apply(
+        &self,
+        targets: &[Target],
+        queue: &[(u64, Subject)],
+        action: fn(Option<Binary>) -> Action,
+    ) -> Result<(), Blocked> {
+        for (_, subject) in queue {
+            let (_, failures) = shards::apply(self.cluster, targets, &subject.name, action).await;
+            if !failures.is_empty() {
+                return Err(failures);
+            }
         }
         Ok(())
     }

@@ -7,6 +7,8 @@
 //!   19 | pseudonym | 0 | id  empty: the index by subject
 //!   20 | stage               what the stage waits for
 //!   21                       the pass in progress
+//!   22                       the key of pseudonyms
+//!   23 | pseudonym           when the subject was last erased; without a pseudonym, when any was. Kept for ever, for restores.
 //! ```
 //!
 //! Numbers in keys are big-endian, and values are JSON.
@@ -32,6 +34,8 @@ const QUEUE: u8 = 18;
 const BY_SUBJECT: u8 = 19;
 const WAITING: u8 = 20;
 const PASS: u8 = 21;
+const PSEUDONYM_KEY: u8 = 22;
+const ERASED: u8 = 23;
 
 /// Erasures that may be open at once. Further requests are refused. A stage reads its whole queue in one message.
 pub const OPEN_MAX: u64 = 10_000;
@@ -61,6 +65,10 @@ fn queue_key(stage: Stage, id: u64) -> Vec<u8> {
     numbered(&[QUEUE, stage as u8], id)
 }
 
+fn erased_key(pseudonym: &str) -> Vec<u8> {
+    [&[ERASED], pseudonym.as_bytes()].concat()
+}
+
 fn subject_prefix(pseudonym: &str) -> Vec<u8> {
     [&[BY_SUBJECT], pseudonym.as_bytes(), &[0]].concat()
 }
@@ -78,10 +86,18 @@ pub fn queue_range(stage: Stage) -> ([u8; 2], [u8; 2]) {
 pub fn handle<S: Store>(store: &mut S, command: Command, now: WallMs) -> Result<Result<Bytes, String>, S::Error> {
     let mut ledger = Ledger { store, now: Time(now) };
     Ok(Ok(match command {
+        Command::PseudonymKey(offered) => encode(&ledger.load(&[PSEUDONYM_KEY])?.unwrap_or_else(|| {
+            ledger.save(&[PSEUDONYM_KEY], &offered);
+            offered
+        })),
         Command::Request(subjects) => return ledger.request(subjects),
         Command::List { pseudonym, after, limit } => {
             let prefix = pseudonym.map_or_else(|| vec![RECORD], |pseudonym| subject_prefix(&pseudonym));
             encode(&ledger.describe(ledger.ids(&prefix, after, limit)?)?)
+        }
+        Command::ErasedAt(pseudonyms) => {
+            let times = pseudonyms.iter().map(|pseudonym| ledger.load::<u64>(&erased_key(pseudonym)));
+            encode(&times.collect::<Result<Vec<_>, _>>()?)
         }
         Command::Queue(stage) => encode(&ledger.queue(stage)?),
         Command::Waiting(stage, reasons) => {
@@ -173,6 +189,11 @@ impl<S: Store> Ledger<'_, S> {
         let (id, from) = (record.erasure.id, std::mem::replace(&mut record.erasure.stage, to));
         let subject = self.load::<Queued>(&queue_key(from, id))?.and_then(|queued| queued.subject);
         self.store.set(&queue_key(from, id), None);
+        if matches!(to, Stage::Shredding | Stage::Purging) {
+            let Time(WallMs(now_ms)) = self.now;
+            self.save(&erased_key(""), &now_ms);
+            self.save(&erased_key(&record.erasure.pseudonym), &now_ms);
+        }
         if to != Stage::Certified {
             self.save(&queue_key(to, id), &Queued { id, subject: subject.filter(|_| to < Stage::Purging) });
         }

@@ -20,6 +20,7 @@ pub mod job;
 pub mod ledger;
 mod message;
 mod record;
+pub mod shards;
 
 pub use certificate::{Certificate, Statement, VerifyError};
 pub use message::{Command, Message, Pass, PurgeReport, PurgeRequest, Queued, Settling, Step, Subject};

@@ -13,6 +13,8 @@ pub enum Message {
     Ledger(Command),
     /// To any shard: advances its settling, and is answered with the next [`Settling`].
     Settle(Settling),
+    /// To a shard with clients' data: answered with a [`privacy::Answer`].
+    Subject(privacy::Request),
 }
 
 impl Message {
@@ -31,6 +33,8 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
+    /// Answered with the key of pseudonyms. The offered one is stored if the cluster has none yet.
+    PseudonymKey([u8; 32]),
     /// Begins an erasure of each subject. Answered with their [`crate::Erasure`]s.
     Request(Vec<Subject>),
     /// Answered with erasures, the oldest first.
@@ -42,6 +46,8 @@ pub enum Command {
         /// How many at most.
         limit: usize,
     },
+    /// Answered with the time of each pseudonym's last erasure, if it had one. The empty pseudonym stands for all.
+    ErasedAt(Vec<String>),
     /// Answered with all [`Queued`] erasures of a stage.
     Queue(Stage),
     /// Records what a stage waits for.

@@ -66,6 +66,7 @@ pub struct ShardHandle {
     aborted_restore: AtomicU64,
     /// Its part of its namespace's storage quota.
     pub storage_quota: StorageQuota,
+    privacy_version: AtomicU64,
     uses: Uses,
     safe_time: SafeTime,
     pub(crate) known_long: Arc<KnownLong>,
@@ -203,6 +204,7 @@ impl ShardHandle {
             restored_index: AtomicU64::new(0),
             aborted_restore: AtomicU64::new(0),
             storage_quota: StorageQuota::default(),
+            privacy_version: AtomicU64::new(0),
             uses: Uses::default(),
             safe_time: SafeTime::default(),
             known_long: Arc::default(),
@@ -224,6 +226,12 @@ impl ShardHandle {
         self.storage_quota.set(map.namespace_limit(self.namespace, Resource::Storage));
         *self.extent.lock() = extent;
         *self.map.lock() = Some(map.clone());
+        self.privacy_version.store(map.privacy.version, Release);
+    }
+
+    /// The version of the privacy policy in the cluster map; 0 if there has never been one.
+    pub(crate) fn privacy_version(&self) -> u64 {
+        self.privacy_version.load(Acquire)
     }
 
     /// Takes over from which log index on the shard's state may be served.

@@ -12,6 +12,7 @@ mod export;
 mod kubernetes;
 mod namespace;
 mod observe;
+mod privacy;
 mod quota;
 mod restore;
 mod service;
@@ -26,6 +27,7 @@ pub use self::audit::{AuditArgs, AuditCommand, FilterArgs, RecordFormat, RuleCom
 pub use self::backup::{BackupArgs, BackupCommand, JobArgs};
 pub use self::chaos::{ChaosArgs, chaos_duration};
 pub use self::encryption::{EncryptionArgs, EncryptionCommand, EncryptionScope};
+pub use self::privacy::{ErasureCommand, HoldCommand, PrivacyArgs, PrivacyCommand, PrivacyRuleCommand, RetentionCommand, TagArgs};
 pub use self::quota::{HolderKind, QuotaArgs, QuotaCommand, Switch};
 pub use self::restore::RestoreArgs;
 pub use cluster::{
@@ -155,6 +157,8 @@ pub enum Command {
     Namespace(NamespaceArgs),
     /// Limit what namespaces and users may use, and show how much they do
     Quota(QuotaArgs),
+    /// Find, export and erase a person's data; retention rules and legal holds
+    Privacy(PrivacyArgs),
     /// Create, limit and delete keyspaces for etcd's clients
     Keyspace(KeyspaceArgs),
     /// Manage users, their passwords and API tokens, and revoke client certificates

@@ -75,6 +75,7 @@ mod kubernetes;
 mod manual;
 mod namespace;
 mod ports;
+mod privacy;
 mod profile;
 mod progress;
 mod quota;
@@ -108,6 +109,7 @@ fn main() -> ExitCode {
         Command::Init(args) => admin::conclude(args.json, init::run(&args)),
         Command::Doctor(args) => admin::conclude(args.json, doctor::run(&args)),
         Command::Top(args) => admin::conclude(args.json, top::run(&args)),
+        Command::Privacy(args) => admin::conclude(args.json, privacy::run(args)),
         Command::Quota(args) => admin::conclude(args.json, quota::run(args)),
         Command::Alerts(args) => admin::conclude(args.json, alerts::run(args)),
         Command::Events(args) => admin::conclude(args.json, events::run(args)),

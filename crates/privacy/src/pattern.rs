@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-const PLACEHOLDER: &str = "{subject}";
+pub(crate) const PLACEHOLDER: &str = "{subject}";
 /// The search for an overlap is quadratic in this.
 const PATTERN_BYTES_MAX: usize = 256;
 
@@ -26,6 +26,9 @@ pub enum InvalidPattern {
     /// It is too long.
     #[error("a pattern has at most {PATTERN_BYTES_MAX} bytes")]
     TooLong,
+    /// It has characters that were probably pasted by mistake.
+    #[error("a pattern is not empty, has no control character, and neither begins nor ends with a space or a quote")]
+    Blank,
     /// It has no placeholder, or several.
     #[error("a pattern contains {PLACEHOLDER} exactly once")]
     Placeholder,
@@ -37,21 +40,28 @@ pub enum InvalidPattern {
     NoDelimiter,
 }
 
+/// A pattern without its final `*`, and whether it had one.
+pub(crate) fn split_wildcard(text: &str) -> Result<(&str, bool), InvalidPattern> {
+    if text.len() > PATTERN_BYTES_MAX {
+        return Err(InvalidPattern::TooLong);
+    }
+    let is_stray = |c: char| c.is_whitespace() || "'\"‘’“”\u{feff}".contains(c);
+    if text.is_empty() || text.trim_matches(is_stray) != text || text.contains(char::is_control) {
+        return Err(InvalidPattern::Blank);
+    }
+    let (body, is_open) = text.strip_suffix('*').map_or((text, false), |body| (body, true));
+    if body.contains('*') { Err(InvalidPattern::InnerWildcard) } else { Ok((body, is_open)) }
+}
+
 impl Pattern {
     /// Parses a pattern. Every character but the placeholder and a final `*` is literal.
     ///
     /// # Errors
     /// The text is not a pattern.
     pub fn parse(text: &str) -> Result<Pattern, InvalidPattern> {
-        if text.len() > PATTERN_BYTES_MAX {
-            return Err(InvalidPattern::TooLong);
-        }
-        let (body, is_open) = text.strip_suffix('*').map_or((text, false), |body| (body, true));
+        let (body, is_open) = split_wildcard(text)?;
         let parts = body.split_once(PLACEHOLDER).filter(|(_, suffix)| !suffix.contains(PLACEHOLDER));
         let (prefix, suffix) = parts.ok_or(InvalidPattern::Placeholder)?;
-        if body.contains('*') {
-            return Err(InvalidPattern::InnerWildcard);
-        }
         let (before, after) = (prefix.bytes().next_back(), suffix.bytes().next());
         let delimiter = if is_open {
             Some(after.ok_or(InvalidPattern::NoDelimiter)?)
@@ -74,6 +84,20 @@ impl Pattern {
                 .filter(|subject| delimiter_at.is_none_or(|at| at >= subject.len()))
         };
         subject.filter(|subject| !subject.is_empty())
+    }
+
+    /// What all of its keys begin with.
+    #[must_use]
+    pub fn prefix(&self) -> &[u8] {
+        &self.prefix
+    }
+
+    /// A subject's shortest key, and whether every key that begins with it is the subject's too. `None` if the subject contains
+    /// the delimiter: such keys belong to another subject.
+    #[must_use]
+    pub fn keys_of(&self, subject: &[u8]) -> Option<(Vec<u8>, bool)> {
+        let key = [&self.prefix, subject, &self.suffix].concat();
+        (self.subject_of(&key) == Some(subject)).then_some((key, self.is_open))
     }
 
     /// Whether some key matches both patterns. It searches the product of their automata.

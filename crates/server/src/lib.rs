@@ -38,6 +38,7 @@ mod net;
 mod node;
 mod payer;
 mod peer;
+mod privacy;
 mod probe;
 mod redundancy;
 mod registry;

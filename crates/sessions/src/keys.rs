@@ -4,6 +4,7 @@ use crate::id::{Handle, UserTag};
 use layer::{Error, Span, Txn};
 use stdx::WallMs;
 
+/// The key of the salt from which the keys of users' sessions are derived.
 pub const SALT: &str = "\0sessions/salt";
 const RECORD: &str = "\0sessions/record/";
 const DATA: &str = "\0sessions/data/";
@@ -34,6 +35,12 @@ pub fn deadlines_before(time: WallMs) -> Span {
 /// The records of one user, or of all.
 pub fn records(tag: Option<UserTag>) -> Span {
     Span::prefix(&tag.map_or_else(|| RECORD.to_owned(), |tag| format!("{RECORD}{tag}")))
+}
+
+/// What the keys of a user's records, and those of their data, begin with.
+#[must_use]
+pub fn prefixes_of_user(salt: &[u8], user: &str) -> [String; 2] {
+    [RECORD, DATA].map(|prefix| format!("{prefix}{}", UserTag::new(salt, user)))
 }
 
 /// The handle at the end of a key.

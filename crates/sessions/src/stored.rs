@@ -16,3 +16,9 @@ pub fn keys_of_session(key: &[u8]) -> Option<[String; 2]> {
 pub fn user_of_record(value: &[u8]) -> Option<String> {
     Record::decode(value).ok().map(|record| record.user).filter(|user| !user.is_empty())
 }
+
+/// The session that a record's key and value describe.
+#[must_use]
+pub fn session_of_record(key: &[u8], value: &[u8]) -> Option<crate::Session> {
+    Some(Record::decode(value).ok()?.into_session(keys::handle_of(key).ok()?))
+}

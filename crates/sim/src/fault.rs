@@ -105,6 +105,8 @@ pub enum Kind {
     Audit,
     /// A shard's size was counted for a storage quota.
     Quota,
+    /// A shard's keys were indexed by data subject.
+    SubjectIndex,
     /// A restore loaded all its parts.
     Restore,
     /// A shard was split.
@@ -145,7 +147,7 @@ pub enum Kind {
 
 impl Kind {
     /// All of them, in the order of reports.
-    pub const ALL: [Kind; 66] = [
+    pub const ALL: [Kind; 67] = [
         Kind::Loss,
         Kind::Delay,
         Kind::Duplication,
@@ -194,6 +196,7 @@ impl Kind {
         Kind::Rise,
         Kind::Audit,
         Kind::Quota,
+        Kind::SubjectIndex,
         Kind::Restore,
         Kind::Split,
         Kind::Merge,
@@ -266,6 +269,7 @@ impl Kind {
             Kind::Rise => "level raised",
             Kind::Audit => "admin command audited",
             Kind::Quota => "size counted for a quota",
+Kind::SubjectIndex => "keys indexed by subject",
             Kind::Restore => "restore loaded",
             Kind::Split => "shard split",
             Kind::Merge => "shard merged",

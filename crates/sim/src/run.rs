@@ -172,6 +172,7 @@ fn phases(world: &mut World) -> Result<(), Failure> {
     world.checkpoint();
     world.check_audit_log();
     world.check_sizes();
+    world.check_subject_indexes();
     broken(world)
 }
 

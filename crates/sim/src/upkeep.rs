@@ -47,10 +47,10 @@ const AUDIT_ONE_IN: u64 = 8;
 /// Separates the auditor's random stream from that of the other chores.
 const AUDIT_STREAM: u64 = 0x0061_7564_6974;
 
-/// One seed in so many has storage quotas.
-const QUOTAS_ONE_IN: u64 = 6;
+/// One seed in so many has storage quotas and privacy rules.
+const POLICIES_ONE_IN: u64 = 6;
 /// Separates their random stream from that of the other chores.
-const QUOTAS_STREAM: u64 = 0x7175_6f74_6173;
+const POLICIES_STREAM: u64 = 0x7175_6f74_6173;
 
 /// Everything that operators do.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,8 +89,8 @@ pub enum Work {
     Restore,
     /// The audit log is turned on and used.
     Audit,
-    /// Storage quotas are set and removed.
-    Quotas,
+    /// Storage quotas and privacy rules are set and removed.
+    Policies,
 }
 
 impl Default for Upkeep {
@@ -120,9 +120,9 @@ impl Upkeep {
         if rng.one_in(AUDIT_ONE_IN) {
             upkeep.chores.push(Chore { at: Duration::from_millis(CALM_MS), work: Work::Audit, dice: rng.next_u64() });
         }
-        let mut rng = Rng::new(seed ^ QUOTAS_STREAM);
-        if rng.one_in(QUOTAS_ONE_IN) {
-            upkeep.chores.push(Chore { at: Duration::from_millis(CALM_MS), work: Work::Quotas, dice: rng.next_u64() });
+        let mut rng = Rng::new(seed ^ POLICIES_STREAM);
+        if rng.one_in(POLICIES_ONE_IN) {
+            upkeep.chores.push(Chore { at: Duration::from_millis(CALM_MS), work: Work::Policies, dice: rng.next_u64() });
         }
         upkeep
     }
@@ -159,7 +159,7 @@ impl Upkeep {
             | Work::Backup
             | Work::Restore
             | Work::Audit
-            | Work::Quotas => true,
+            | Work::Policies => true,
             Work::Leave(node) => {
                 let is_possible = node.0 <= nodes && spare > 0;
                 spare -= u64::from(is_possible);
@@ -179,7 +179,7 @@ impl Upkeep {
             let (node, kinds, peers): (_, &[Kind], _) = match chore.work {
                 Work::Join(node) => (node, &TROUBLES, node.0 - 1),
                 Work::Gateway => (GATEWAY, &GATEWAY_TROUBLES, 1),
-                Work::Leave(_) | Work::Upgrade | Work::Backup | Work::Restore | Work::Audit | Work::Quotas => continue,
+                Work::Leave(_) | Work::Upgrade | Work::Backup | Work::Restore | Work::Audit | Work::Policies => continue,
             };
             let left = faulty.saturating_sub(chore.at).as_millis() as u64;
             for _ in 0..rng.below(TROUBLES_MAX + 1) {
@@ -215,7 +215,7 @@ impl fmt::Display for Work {
             Work::Leave(node) => write!(f, "{node} is drained and forgotten"),
             Work::Restore => write!(f, "namespaces are restored"),
             Work::Audit => write!(f, "an auditor starts"),
-            Work::Quotas => write!(f, "storage quotas are set and removed"),
+            Work::Policies => write!(f, "storage quotas and privacy rules are set and removed"),
             Work::Upgrade => write!(f, "all nodes are upgraded"),
             Work::Gateway => write!(f, "gateway {GATEWAY} joins, is killed for good, and is removed"),
         }
@@ -247,7 +247,7 @@ mod tests {
         assert!(some(|w| matches!(w, Work::Join(_))) > 10 && some(|w| matches!(w, Work::Leave(_))) > 10);
         assert!(
             some(|w| matches!(w, Work::Upgrade)) > 10
-                && some(|w| !matches!(w, Work::Gateway | Work::Backup | Work::Restore | Work::Audit | Work::Quotas))
+                && some(|w| !matches!(w, Work::Gateway | Work::Backup | Work::Restore | Work::Audit | Work::Policies))
                     < 100
         );
         assert!(some(|w| *w == Work::Gateway) > 10 && some(|w| *w == Work::Audit) > 10);

@@ -1,5 +1,5 @@
 //! What a command works on: located keys, decoded records, and the bookkeeping every change of a key entails (counts,
-//! expiry index, garbage, watches), so that no command can forget it.
+//! expiry index, subject index, retention, garbage, watches), so that no command can forget it.
 
 use crate::directory::Directory;
 use crate::env::{Env, Layout};
@@ -248,8 +248,8 @@ impl Ctx<'_> {
     }
 
     /// Writes a key whose sub-records, if any, stay its own.
-    pub(crate) fn update(&mut self, name: &Name, old: Option<&Record>, head: Head, body: &[&[u8]]) -> Outcome<()> {
-        let slot = self.counted_slot(name);
+    pub(crate) fn update(&mut self, name: &Name, old: Option<&Record>, mut head: Head, body: &[&[u8]]) -> Outcome<()> {
+        let (slot, now_ms) = (self.counted_slot(name), self.env.now_ms);
         if old.is_none() {
             self.note_use(name);
         }
@@ -257,8 +257,16 @@ impl Ctx<'_> {
         if old.is_none() {
             txn.adjust(name.keyspace(), slot, 1)?;
             txn.notify(Event::NEW, name.db(), name.user())?;
+            if let Some(index_key) = txn.matcher()?.index_key(name.record()) {
+                txn.put(index_key, Bytes::new());
+            }
         }
-        index_expiry(txn, name, old.and_then(|r| r.head.due_ms()), head.due_ms());
+        let mut was_due_ms = old.and_then(|r| r.head.due_ms());
+        if let Some(max_age_ms) = txn.matcher()?.max_age_ms(name.user()) {
+            head.expire_ms = Some(head.expire_ms.unwrap_or(u64::MAX).min(now_ms.saturating_add(max_age_ms)));
+            was_due_ms = if old.is_some() { stored_due_ms(txn, name)? } else { None };
+        }
+        index_expiry(txn, name, was_due_ms, head.due_ms());
         // Key and value share one allocation: both live exactly as long as the overlay and the batch need them.
         let key_len = name.record().len();
         let mut buf = Vec::with_capacity(key_len + HEAD_BYTES_MAX + body.iter().map(|b| b.len()).sum::<usize>());
@@ -325,7 +333,12 @@ impl Ctx<'_> {
         let slot = self.counted_slot(name);
         let txn = self.txn()?;
         txn.adjust(name.keyspace(), slot, -1)?;
-        index_expiry(txn, name, record.head.due_ms(), None);
+        let is_retained = txn.matcher()?.max_age_ms(name.user()).is_some();
+        let due_ms = if is_retained { stored_due_ms(txn, name)? } else { record.head.due_ms() };
+        index_expiry(txn, name, due_ms, None);
+        if let Some(index_key) = txn.matcher()?.index_key(name.record()) {
+            txn.delete(index_key);
+        }
         txn.delete(Bytes::copy_from_slice(name.record()));
         Ok(())
     }
@@ -379,6 +392,11 @@ impl Ctx<'_> {
 
 /// The longest head of a META value: tag, expiry and times of fields, bytes.
 const HEAD_BYTES_MAX: usize = 25;
+
+/// A key's time in the expiry index. A command that writes a key twice does not know that a retention rule has capped it.
+fn stored_due_ms(txn: &Txn<'_>, name: &Name) -> Result<Option<u64>, EngineError> {
+    Ok(txn.get(name.record())?.as_ref().map(Record::decode).transpose()?.and_then(|record| record.head.due_ms()))
+}
 
 /// Moves a key's record in the expiry index.
 fn index_expiry(txn: &mut Txn<'_>, name: &Name, old: Option<u64>, fresh: Option<u64>) {

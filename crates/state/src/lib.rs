@@ -25,6 +25,7 @@ pub mod rdb;
 pub mod records;
 pub mod restore;
 pub mod split;
+pub mod subjects;
 
 mod awaited;
 mod directory;

@@ -12,6 +12,8 @@ use crate::directory::read_directory;
 use crate::eviction::{BUDGET_KEY, Budget};
 use crate::records::{self, Garbage, Kind, System, in_keyspace, keyspace_of_record, replies, slot_of_record};
 use crate::split;
+use crate::records::privacy::POLICY_KEY;
+use crate::subjects::Policy;
 use crate::txn::decode_number;
 use bytes::Bytes;
 use command::SlotRange;
@@ -27,7 +29,7 @@ pub fn estate(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Result<Opt
     // A sharded namespace has one database.
     let keyspace = read_directory(view)?[0];
     let (mut ops, mut bytes) = (Vec::new(), 0);
-    view.scan(&[], &[Kind::Expiry as u8 + 1], &mut |key, value| {
+    view.scan(&[], &records::REDIS_END, &mut |key, value| {
         let goes = match slot_of_record(key) {
             Some(slot) => {
                 bytes += key.len() + value.len();
@@ -37,7 +39,7 @@ pub fn estate(view: &dyn View, slots: SlotRange, max_bytes: usize) -> Result<Opt
                 bytes += key.len() + value.len();
                 true
             }
-            None => *key == records::system_key(System::NextVersion) || *key == BUDGET_KEY,
+            None => *key == records::system_key(System::NextVersion) || *key == BUDGET_KEY || *key == POLICY_KEY,
         };
         ops.extend(goes.then(|| Op::Put(Bytes::copy_from_slice(key), value.clone())));
         if bytes > max_bytes { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -87,6 +89,7 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, estate: Batch) -> R
     let keyspace = read_directory(view)?[0];
     let mut budget = Budget::read(view)?;
     let mut ops = [vec![split::hold(held)], close(number).ops, split::forget_given().ops].concat();
+    let mut policy = None;
     for op in estate.ops {
         let Op::Put(key, value) = op else { continue };
         if *key == BUDGET_KEY {
@@ -95,6 +98,8 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, estate: Batch) -> R
             // No collection that is made here from now on may have the number of one that came.
             let own = view.get(&key)?.map_or(Ok(0), |own| decode_number(&own))?;
             ops.extend((decode_number(&value)? > own).then_some(Op::Put(key, value)));
+        } else if *key == POLICY_KEY {
+            policy = Some(value);
         } else if replies::is_key(&key) {
             ops.push(Op::Put(replies::merged_key(&key, number), value));
         } else {
@@ -105,6 +110,7 @@ pub fn absorb(view: &dyn View, number: u32, held: SlotRange, estate: Batch) -> R
             ops.push(Op::Put(in_keyspace(&key, keyspace), value));
         }
     }
+    ops.extend(Policy::merged(view, policy.as_deref())?);
     if budget.is_counting() {
         budget.count_anew();
         ops.push(Op::Put(Bytes::from_static(&BUDGET_KEY), budget.encode()));

@@ -223,6 +223,7 @@ impl ProposalBuilder {
         env: Env,
         work: impl FnOnce(&mut Ctx<'_>) -> Result<Reply, Stop>,
     ) -> Result<Evaluated, EngineError> {
+        self.draft.wrote_sub = false;
         let before = self.draft.writes;
         let mut txn = Txn {
             base: on.base,

@@ -10,7 +10,9 @@ use crate::records::{self, Garbage, KeyBuf, Kind, Name, Record, expiry_key};
 use crate::reply::{Outcome, Stop};
 use crate::split;
 use bytes::Bytes;
-use command::Reply;
+use command::{Reply, SlotRange};
+use crate::records::privacy::{Tag, tagged_key};
+use crate::subjects::Matcher;
 use std::ops::ControlFlow;
 use storage::EngineError;
 
@@ -145,25 +147,25 @@ fn collect(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Collected> {
         let (step, rest) = match Garbage::of_key(&task) {
             Some(Garbage::Collection(prefix)) => {
                 let end = Bytes::copy_from_slice(&records::successor(&prefix));
-                let step = sweep(ctx, &prefix, &end, left, false)?;
+                let step = sweep(ctx, &prefix, &end, left)?;
                 let rest = step.reached.as_ref().map(|reached| (records::garbage_span(reached), end));
                 (step, rest)
             }
             Some(Garbage::Span(start)) => {
-                let step = sweep(ctx, &start, &value, left, false)?;
+                let step = sweep(ctx, &start, &value, left)?;
                 let rest = step.reached.as_ref().map(|reached| (records::garbage_span(reached), value));
                 (step, rest)
             }
             Some(Garbage::Keyspace(keyspace)) => {
                 let ranges =
-                    [records::meta_range(keyspace, 0), records::sub_range(keyspace), records::count_range(keyspace)];
+                    [records::meta_range(keyspace, 0), records::sub_range(keyspace), records::count_range(keyspace), records::slots_range(Kind::Tag, keyspace, SlotRange::ALL)];
                 let step = sweep_ranges(ctx, &ranges, &value, left)?;
                 let rest = step.reached.as_ref().map(|reached| (task.clone(), reached.clone()));
                 (step, rest)
             }
             Some(Garbage::Slots(keyspace, slots)) => {
                 let ranges =
-                    [Kind::Meta, Kind::Sub, Kind::Count].map(|kind| records::slots_range(kind, keyspace, slots));
+                    [Kind::Meta, Kind::Sub, Kind::Count, Kind::Tag].map(|kind| records::slots_range(kind, keyspace, slots));
                 let step = sweep_ranges(ctx, &ranges, &value, left)?;
                 let rest = step.reached.as_ref().map(|reached| (task.clone(), reached.clone()));
                 (step, rest)
@@ -209,13 +211,13 @@ struct Step {
     reached: Option<Bytes>,
 }
 
-/// Deletes what lies in these ranges, of which the first has keys that may expire.
-fn sweep_ranges(ctx: &mut Ctx<'_>, ranges: &[(KeyBuf, KeyBuf); 3], reached: &[u8], max: usize) -> Outcome<Step> {
+/// Deletes what lies in these ranges.
+fn sweep_ranges(ctx: &mut Ctx<'_>, ranges: &[(KeyBuf, KeyBuf); 4], reached: &[u8], max: usize) -> Outcome<Step> {
     let begun = ranges.iter().position(|(start, end)| &start[..] <= reached && reached <= &end[..]);
     let mut records = 0;
     for (at, (start, end)) in ranges.iter().enumerate().skip(begun.unwrap_or(0)) {
         let from = if begun == Some(at) { reached } else { start };
-        let step = sweep(ctx, from, end, max - records, at == 0)?;
+        let step = sweep(ctx, from, end, max - records)?;
         records += step.records;
         if step.reached.is_some() {
             return Ok(Step { records, ..step });
@@ -224,13 +226,14 @@ fn sweep_ranges(ctx: &mut Ctx<'_>, ranges: &[(KeyBuf, KeyBuf); 3], reached: &[u8
     Ok(Step { records, reached: None })
 }
 
-/// Deletes the first `max` records of a range with one range delete; with `indexed`, their expiry records too.
-fn sweep(ctx: &mut Ctx<'_>, start: &[u8], end: &[u8], max: usize, indexed: bool) -> Outcome<Step> {
+/// Deletes the first `max` records of a range with one range delete, and their records in indexes.
+fn sweep(ctx: &mut Ctx<'_>, start: &[u8], end: &[u8], max: usize) -> Outcome<Step> {
     let mut records = 0;
     let mut reached = None;
     let mut index: Vec<Bytes> = Vec::new();
     let mut bad = None;
     let budget = ctx.txn()?.budget()?.clone();
+    let matcher = ctx.txn()?.matcher()?.clone();
     let mut counted = 0;
     ctx.scan(start, end, &mut |key, value| {
         if records == max {
@@ -241,11 +244,9 @@ fn sweep(ctx: &mut Ctx<'_>, start: &[u8], end: &[u8], max: usize, indexed: bool)
         if budget.counts(key) {
             counted += (key.len() + value.len()) as u64;
         }
-        if indexed {
-            match Record::decode(value) {
-                Ok(r) => index.extend(r.head.due_ms().map(|at| owned(&expiry_key(at, &key[1..])))),
-                Err(e) => bad = Some(e),
-            }
+        match index_keys(&matcher, key, value) {
+            Ok(keys) => index.extend(keys.into_iter().flatten()),
+            Err(e) => bad = Some(e),
         }
         ControlFlow::Continue(())
     })?;
@@ -266,6 +267,17 @@ fn sweep(ctx: &mut Ctx<'_>, start: &[u8], end: &[u8], max: usize, indexed: bool)
     // Everything before it is deleted, so the next step may begin a little earlier.
     let reached = reached.map(|key| Bytes::copy_from_slice(&key[..key.len().min(POSITION_BYTES)]));
     Ok(Step { records, reached })
+}
+
+/// The records of indexes that point to a record.
+fn index_keys(matcher: &Matcher, key: &[u8], value: &Bytes) -> Result<[Option<Bytes>; 2], EngineError> {
+    Ok(if key[0] == Kind::Meta as u8 {
+        [Record::decode(value)?.head.due_ms().map(|at| owned(&expiry_key(at, &key[1..]))), matcher.index_key(key)]
+    } else if key[0] == Kind::Tag as u8 {
+        [Some(tagged_key(&Tag::decode(value)?.subject, key)), None]
+    } else {
+        [None, None]
+    })
 }
 
 /// How many records one of `bytes` counts as, so that a step that is bounded in records is bounded in bytes, too.

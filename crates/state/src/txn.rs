@@ -22,6 +22,8 @@ pub(crate) struct Draft {
     size: usize,
     /// Changes written so far, coalesced ones included: tells whether a command had effects.
     pub(crate) writes: u64,
+    /// Whether a Sub record was written since this was last reset.
+    pub(crate) wrote_sub: bool,
     /// Changes before this one precede a range delete and may not be replaced in place.
     sealed: usize,
     counts: BTreeSet<(u32, Option<u16>)>,
@@ -269,6 +271,7 @@ impl Txn<'_> {
         self.weigh(&key, value.as_ref());
         let draft = &mut *self.draft;
         draft.writes += 1;
+        draft.wrote_sub |= key.first() == Some(&(records::Kind::Sub as u8));
         let next = draft.batch.ops.len();
         match self.overlay.insert(draft.sequence, next, key.clone(), value) {
             Some(earlier) if draft.replace(earlier, &op) => {}

@@ -21,7 +21,7 @@ mod cost;
 mod data;
 mod doctor;
 mod encryption;
-mod erasures;
+mod privacy;
 mod events;
 mod history;
 mod hot;

@@ -52,7 +52,7 @@ pub async fn recorded<T>(
 fn has_public_body(operation: Operation) -> bool {
     use Operation::*;
     matches!(operation, StartBackup | UpdateAlertRule | CreateSilence | SetLogLevel)
-        || matches!(operation, UpdateMetering | SetPrices | SetBill | SetBudget)
+        || matches!(operation, UpdateMetering | SetPrices | SetBill | SetBudget | AddPrivacyRule | SetRetention)
         || matches!(
             operation,
             CreateNamespace

@@ -6,7 +6,7 @@ use super::{
     audit, check, commands, metrics, namespaces, placement, reasons, recording, recovery, restore, status, tokens,
     users, visible, waiting,
 };
-use super::{data, preview, session, ui};
+use super::{data, preview, privacy, session, ui};
 use crate::bootstrap::WaitReason;
 use crate::net::{Guard, GuardRefusal};
 use crate::node::Node;
@@ -231,7 +231,7 @@ async fn execute(
         Operation::ListRestores
         | Operation::BeginRestore
         | Operation::CancelRestore
-        | Operation::RenewRestore
+        | Operation::RenewRestore | Operation::FindErased
         | Operation::LoadRestorePart
         | Operation::PublishRestore => {
             Ok(restore::execute(node, caller, operation, name, body).await?.map_or_else(empty, |body| json(&body)))
@@ -301,8 +301,18 @@ async fn execute(
         Operation::RotateKeys => Ok(json(&super::encryption::rotate(node, parse_body(body)?).await?)),
         Operation::GetFindings => Ok(json(&super::doctor::findings(node).await)),
         Operation::StartCheck => check::begin(node).await.map(|()| empty()),
-        Operation::EraseSubjects => Ok(json(&super::erasures::erase(node, parse_body(body)?).await?)),
-        Operation::QueryErasures => Ok(json(&super::erasures::query(node, parse_body(body)?).await?)),
+        Operation::GetPrivacyPolicy => Ok(json(&privacy::policy::get(node))),
+        Operation::GetPrivacyReport => Ok(json(&privacy::report::report(node).await?)),
+        Operation::AddPrivacyRule => Ok(json(&privacy::policy::add_rule(node, parse_body(body)?).await?)),
+        Operation::RemovePrivacyRule => privacy::policy::remove_rule(node, name).await.map(|()| empty()),
+        Operation::SetRetention => Ok(json(&privacy::policy::set_retention(node, parse_body(body)?).await?)),
+        Operation::RemoveRetention => privacy::policy::remove_retention(node, name).await.map(|()| empty()),
+        Operation::AddLegalHold => Ok(json(&privacy::policy::add_hold(node, parse_body(body)?).await?)),
+        Operation::RemoveLegalHold => privacy::policy::remove_hold(node, name).await.map(|()| empty()),
+        Operation::TagKey => Ok(json(&privacy::tags::tag(node, parse_body(body)?).await?)),
+        Operation::ExportSubject => Ok(json(&privacy::export::page(node, parse_body(body)?).await?)),
+        Operation::EraseSubjects => Ok(json(&privacy::erasures::erase(node, parse_body(body)?).await?)),
+        Operation::QueryErasures => Ok(json(&privacy::erasures::query(node, parse_body(body)?).await?)),
         Operation::GetAuditPolicy => Ok(json(&audit::policy(node))),
         Operation::UpdateAuditPolicy => Ok(json(&audit::update(node, parse_body(body)?).await?)),
         Operation::AddAuditRule => Ok(json(&audit::add_rule(node, parse_body(body)?).await?)),

@@ -1,5 +1,5 @@
 //! Clients on every node write keys and values that name a subject, and ask for most subjects to be erased. The system shard's leader
-//! runs the job. Subjects live in the coordination namespace, where the scenario deletes them itself, and have no backups.
+//! runs the job. Subjects live in the coordination namespace, under a rule and a tag, and have no backups.
 //!
 //! - When a certificate is issued, no log file and no engine of any node names its subject, whether the node runs or not.
 //! - Every acknowledged request ends with a certificate, and the other subjects keep their keys.
@@ -7,12 +7,12 @@
 use super::executor::until;
 use super::{Effect, Executor, Host, Phase, Scenario};
 use bytes::Bytes;
-use cluster::{Control, ErasureMessage};
-use command::{Coordinate, Reply};
+use cluster::{Control, ErasureMessage, Order, PrivacyChange};
+use privacy::Action;
+use command::Reply;
 use erasure::job::{Cluster, Topology, Worker};
 use erasure::{Command, Coverage, Erasure, Message, PurgeReport, PurgeRequest, Stage, Step, Subject};
-use etcd::etcdserverpb::CompactionRequest;
-use layer::{Consistency, Error, Span, Transport, Txn};
+use layer::{Consistency, Span, Transport, Txn};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -27,6 +27,7 @@ const REWRITTEN: &str = "node reports its files as rewritten";
 /// What begins a subject's name. Its number and a slash follow.
 const PREFIX: &str = "@subject-";
 const KEYS: usize = 3;
+const NAMESPACE: &str = "coordination";
 const THINK_MS_MAX: u64 = 600;
 const KEPT_ONE_IN: u64 = 4;
 const PAUSE: Duration = Duration::from_millis(100);
@@ -94,9 +95,15 @@ impl Scenario for ErasureScenario {
 impl ErasureScenario {
     async fn use_a_subject(&self, process: &Process) {
         let (host, subject) = (&process.0, self.draw());
+        let Some(target) = process.target_with_rule().await else { return };
+        let tagged = format!("tagged-{subject}");
+        let tag = Action::Tag(0, tagged.as_bytes().into());
+        if erasure::shards::ask(process, &target, &name(subject), tag).await.is_err() {
+            return;
+        }
         // A key is written twice, so it has history. The reads put the values into stored replies.
-        for key in (0..KEYS).chain([0]) {
-            let (key, mut txn) = (format!("{}{key}", name(subject)), Txn::default());
+        for key in (0..KEYS).chain([0]).map(|key| format!("{}:{key}", name(subject))).chain([tagged]) {
+            let mut txn = Txn::default();
             txn.put(key.clone(), name(subject)).read(Span::key(key));
             // A write with an unknown outcome might arrive after the erasure.
             if host.keyspace().commit(txn).await.is_err() {
@@ -148,6 +155,17 @@ impl Process {
         }
     }
 
+    /// The shard of the subjects, once this node knows their rule. Until then it proposes the rule.
+    async fn target_with_rule(&self) -> Option<privacy::Target> {
+        let target = self.targets().into_iter().find(|target| !target.patterns.is_empty());
+        if target.is_none() {
+            let change = PrivacyChange::AddRule { namespace: NAMESPACE.to_owned(), pattern: "{subject}:*".to_owned() };
+            let control = Box::new(Control::Admin(Order::Privacy { change }.into()));
+            let _ = self.0.issue(|number| Effect::Control(number, ShardId::SYSTEM, control)).await;
+        }
+        target
+    }
+
     async fn ledger(&self, command: Command) -> Option<Vec<Erasure>> {
         serde_json::from_slice(&self.ask(ShardId::SYSTEM.0, Message::Ledger(command).encode()).await.ok()?).ok()
     }
@@ -197,19 +215,8 @@ impl Cluster for Process {
         }
     }
 
-    async fn delete(&self, subject: &Subject) -> Result<(u64, Coverage), String> {
-        let (keyspace, failed) = (self.0.keyspace(), |error: Error| error.to_string());
-        let (mut deletion, mut filler) = (Txn::default(), Txn::default());
-        deletion.delete(Span::prefix(&subject.name));
-        let deleted = keyspace.commit(deletion).await.map_err(failed)?.deleted;
-        // Compaction keeps the changes of the revision that it ends at.
-        filler.put("filler", "");
-        let revision = keyspace.commit(filler).await.map_err(failed)?.revision;
-        let compaction = Coordinate::Compact(CompactionRequest { revision, physical: false });
-        match self.0.ask(compaction, Consistency::Linearizable).await {
-            Ok(_) | Err(Error::Refused(etcd::Error::Compacted)) => Ok((deleted, Coverage::default())),
-            Err(error) => Err(failed(error)),
-        }
+    fn targets(&self) -> Vec<privacy::Target> {
+        self.0.surroundings().table.map.privacy_targets()
     }
 
     async fn shred(&self, _: &[Subject]) -> Result<Coverage, String> {

@@ -11,6 +11,7 @@ mod gateway_node;
 mod layers;
 mod membership;
 mod operators;
+mod privacy;
 mod quotas;
 mod reshape;
 mod restorer;
@@ -84,6 +85,8 @@ enum Event {
     Audit,
     /// A storage quota changes, as this number decides.
     Quota(u64),
+    /// A privacy rule is added or removed, as this number decides.
+    PrivacyRule(u64),
     /// The restorer acts.
     Restore,
     /// The archivist acts.
@@ -346,6 +349,7 @@ impl World {
             Event::Operate => self.operate(),
             Event::Audit => self.audit(),
             Event::Quota(dice) => self.change_quota(dice),
+Event::PrivacyRule(dice) => self.change_privacy_rule(dice),
             Event::Resume(id) => self.resume(id),
             Event::Restore => self.restore(),
             Event::Archive => self.archive(),

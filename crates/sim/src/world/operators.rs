@@ -51,8 +51,8 @@ enum State {
     Restore,
     /// The auditor has not started.
     Audit,
-    /// No quota has been set yet.
-    Quotas,
+    /// No quota or privacy rule has been set yet.
+    Policies,
     Done,
 }
 
@@ -109,7 +109,7 @@ impl State {
             Work::Leave(node) => State::Leaving(node),
             Work::Restore => State::Restore,
             Work::Audit => State::Audit,
-            Work::Quotas => State::Quotas,
+            Work::Policies => State::Policies,
             Work::Gateway => State::Gateway(Phase::draw(&mut rng)),
             Work::Upgrade => {
                 let regrets = (!rng.one_in(3)).then(|| rng.below(6));
@@ -161,8 +161,9 @@ impl World {
                 }
                 State::Restore if self.employ_restorer(chore.dice) => State::Done,
                 State::Restore => State::Restore,
-                State::Quotas => {
+                State::Policies => {
                     self.change_quota(chore.dice);
+self.change_privacy_rule(!chore.dice);
                     State::Done
                 }
                 State::Audit => {

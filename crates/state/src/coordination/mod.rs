@@ -13,6 +13,7 @@
 
 mod auth;
 mod compaction;
+mod erasure;
 mod events;
 mod hash;
 mod keyspace;
@@ -22,6 +23,7 @@ mod lengths;
 mod outline;
 mod page;
 mod range;
+mod retention;
 mod revision;
 mod span;
 mod system;
@@ -30,12 +32,15 @@ mod txn;
 mod write;
 
 pub use auth::is_for_onlookers;
+pub use erasure::value_of;
 pub use hash::KeyHash;
 pub use range::{is_in_key_order, is_plain_range};
 pub use system::Document;
 pub use tend::{Tended, Watched};
 
+pub(crate) use erasure::{compact_past, delete_keys, deleted_in, oldest_changes};
 pub(crate) use leases::Leases;
+pub(crate) use retention::{RetentionPass, enforce_retention};
 
 use crate::ctx::Ctx;
 use crate::env::Env;

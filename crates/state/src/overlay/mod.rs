@@ -73,6 +73,12 @@ pub(crate) struct Numbers {
     pub(crate) leases: Option<Leases>,
     /// How the entries of sorted sets are counted.
     pub(crate) outlines: Outlines,
+    /// The privacy rules.
+    pub(crate) matcher: Option<crate::subjects::Matcher>,
+    /// Whether the shard has had a tag in this term.
+    pub(crate) has_tags: Option<bool>,
+    /// How far a retention rule has come in deleting old etcd keys.
+    pub(crate) retention_pass: Option<crate::coordination::RetentionPass>,
 }
 
 /// What the overlay knows of a key.

@@ -7,6 +7,7 @@ pub mod auth;
 pub mod coordination;
 mod hash;
 mod key;
+pub mod privacy;
 pub mod replies;
 mod value;
 
@@ -50,12 +51,20 @@ pub enum Kind {
     Replies = 0x0a,
     /// How far a restore has loaded the shard, or which one is replacing it; see `crate::restore`.
     Restore = 0x0c,
+    /// The shard's copy of its namespace's privacy rules; see [`privacy`](self::privacy).
+    Privacy = 0x0d,
+    /// Assigns the name of a key to a data subject. It sorts before the key, so a split copies it first.
+    Tag = 0x0e,
     /// A user key: its type, its expiry, and its value or where the value is.
     Meta = 0x10,
     /// A part of a collection or of a fragmented string.
     Sub = 0x20,
     /// Keys by the time when they, or the first of their fields, expire.
     Expiry = 0x30,
+    /// Keys by the data subject that a rule gives them to.
+    Subject = 0x31,
+    /// Tags by their subject.
+    Tagged = 0x32,
     /// A coordination keyspace's own numbers.
     Head = 0x40,
     /// A key of a coordination keyspace: what it holds.
@@ -81,6 +90,9 @@ pub enum Kind {
     /// The audit log, in the system shard; see `audit::log`.
     Audit = 0x50,
 }
+
+/// Every record of a Redis shard lies below this key.
+pub const REDIS_END: [u8; 1] = [Kind::Head as u8];
 
 /// The second byte of a [`Kind::System`] key. The value is a number, eight bytes, big-endian.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -25,7 +25,7 @@ use access::User;
 use bytes::Bytes;
 use command::{Command, Reply, slot_of};
 use host::Caller;
-use script::{Flags, Interpreter, Ran, Script, Sha, header};
+use script::{Ended, Flags, Interpreter, Ran, Script, Sha, header};
 use server::Served;
 use std::fmt;
 use std::sync::Arc;
@@ -216,7 +216,10 @@ fn run(ctx: &mut Ctx<'_>, scripts: &mut Scripts, target: Target<'_>, call: &Call
     let (writes, user) = (call.writes && !flags.no_writes, scripts.user.clone());
     let allow_oom = flags.allow_oom;
     let served = scripts.served.clone();
-    let limits = served.as_ref().map_or(scripts.limits, |served| scripts.limits.with_time(served.server.time_limit()));
+    let (reduced_time, throttled) =
+        served.as_ref().and_then(|served| served.server.reduced_limit(served.namespace, user.as_deref())).unzip();
+    let time = reduced_time.or_else(|| served.as_ref().map(|served| served.server.time_limit()));
+    let limits = time.map_or(scripts.limits, |time| scripts.limits.with_time(time));
     let mut caller =
         Caller { ctx: &mut *ctx, served, user, writes, allow_oom, wrote: false, sharded, slot, failure: None };
     let script = Script { sha, function, keys: call.keys, arguments: call.arguments, seed };
@@ -234,7 +237,10 @@ fn run(ctx: &mut Ctx<'_>, scripts: &mut Scripts, target: Target<'_>, call: &Call
         (Ran::Ended(why), None) => {
             ctx.txn()?.undo();
             scripts.rest();
-            fail_with(why.to_string())
+            if let (Ended::Time, None, Some(served)) = (why, &throttled, &scripts.served) {
+                served.server.timed_out(served.namespace, scripts.user.as_deref());
+            }
+            fail_with(throttled.filter(|_| why == Ended::Time).unwrap_or_else(|| why.to_string()))
         }
         (Ran::Halted, None) => {
             ctx.txn()?.undo();

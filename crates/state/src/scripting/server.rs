@@ -1,6 +1,7 @@
 //! What scripts can ask of the server that runs them.
 
 use crate::stats::DataStats;
+use access::User;
 use bytes::Bytes;
 use command::{Command, Reply};
 use std::fmt::Debug;
@@ -13,6 +14,14 @@ use std::time::Duration;
 pub trait ScriptServer: Debug + Send + Sync {
     /// How long a script may run.
     fn time_limit(&self) -> Duration;
+
+    /// A shorter limit for this user's next script, and the error line for exceeding it.
+    fn reduced_limit(&self, _namespace: u32, _user: Option<&User>) -> Option<(Duration, String)> {
+        None
+    }
+
+    /// Notes that a script of this user was ended at `time_limit`.
+    fn timed_out(&self, _namespace: u32, _user: Option<&User>) {}
 
     /// The number of subscribers that a message to this channel would reach.
     fn receivers(&self, namespace: u32, channel: &Bytes, sharded: bool) -> usize;

@@ -18,3 +18,4 @@ mod replies;
 mod restore;
 mod scripts;
 mod split;
+mod subjects;

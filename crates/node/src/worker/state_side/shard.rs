@@ -15,6 +15,7 @@ mod queue;
 mod reign;
 mod restore;
 mod split;
+mod subjects;
 mod sweep;
 mod told;
 mod turn;
@@ -140,8 +141,8 @@ pub struct Shard<R> {
     pub sweep_at: Mono,
     /// The position at which a sweep left nothing to do, and when a key of that state expires, in ms.
     swept: Option<(u64, Option<u64>)>,
-    /// Whether the namespace had a storage quota at the last sweep, which starts and stops the count of its size.
-    swept_with_quota: bool,
+    /// The `sweep_settings` of the last sweep.
+    swept_with: (bool, u64),
     /// Applied and flushed positions as last told to the consensus side; `None` when they shall be told again.
     pub told: Option<(u64, u64, u64)>,
 }
@@ -205,7 +206,7 @@ impl<R: Clone> Shard<R> {
             restore: None,
             sweep_at: Mono(0),
             swept: None,
-            swept_with_quota: false,
+            swept_with: (false, 0),
             told: None,
         }
     }

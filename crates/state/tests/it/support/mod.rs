@@ -138,7 +138,7 @@ impl Shard {
         }
     }
 
-    fn lead<T>(&mut self, work: impl FnOnce(&mut ProposalBuilder, &mut Leading<'_>, Env) -> T) -> T {
+    pub fn lead<T>(&mut self, work: impl FnOnce(&mut ProposalBuilder, &mut Leading<'_>, Env) -> T) -> T {
         if self.open.is_none() {
             self.sequence += 1;
             self.open = Some((ProposalBuilder::new(self.sequence), 0));

@@ -126,6 +126,7 @@ impl<R: Clone> Shard<R> {
         let env = self.env(0, 2, wall);
         let limits = self.limits();
         let tended = self.build(rng, |builder, on| builder.tend(on, env, &limits, watched))?;
+        let is_applying_rules = self.apply_privacy_rules(env, rng)?;
         self.drop_empty_builder();
         self.seal_if_large(wall, rng, out);
         if tended.doubt {
@@ -135,6 +136,6 @@ impl<R: Clone> Shard<R> {
             out.push(StateOutput::Consensus(ConsensusInput::Barrier { shard: self.handle.id, token }));
         }
         // Writers may keep the pipeline full for as long as they like: then the work goes on, but leaves them most of the time.
-        Ok(tended.more && self.pending.len() < IN_FLIGHT_MAX)
+        Ok((tended.more || is_applying_rules) && self.pending.len() < IN_FLIGHT_MAX)
     }
 }

@@ -43,7 +43,11 @@ impl<R: Clone> Shard<R> {
                 let reply = Reply::Bulk(serde_json::to_vec(&settling).expect("numbers have a JSON form").into());
                 return Ok(Evaluated { reply, effects: false, observed: None, unproven: is_proposed, wait: None });
             }
-            Ok(_) => Reply::error("ERR the shard cannot take this step of an erasure now"),
+            Ok(Message::Subject(request)) if is_ready && self.handle.layout != Layout::System => {
+                let env = self.env(0, 2, wall);
+                return self.serve_subject(&request, env, rng);
+            }
+            Ok(_) => Reply::error("ERR it is being split, merged or restored"),
             Err(_) => Reply::error("ERR the erasure message does not decode"),
         };
         Ok(Evaluated { reply, effects: false, observed: None, unproven: false, wait: None })

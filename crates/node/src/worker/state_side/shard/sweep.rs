@@ -18,7 +18,12 @@ impl<R: Clone> Shard<R> {
         let is_swept =
             self.swept.is_some_and(|(at, due)| at == self.applied.index && due.is_none_or(|due| now_ms <= due));
         !self.handle.is_restoring()
-            && (!is_swept || self.swept_with_quota != self.handle.storage_quota.limit().is_some())
+            && (!is_swept || self.swept_with != self.sweep_settings())
+    }
+
+    /// What gives an unchanged shard work when it changes: having a storage quota, and the privacy policy.
+    fn sweep_settings(&self) -> (bool, u64) {
+        (self.handle.storage_quota.limit().is_some(), self.handle.privacy_version())
     }
 
     /// Deletes what has expired and what was left behind, in bounded steps, when this replica leads and is not busy.
@@ -31,8 +36,9 @@ impl<R: Clone> Shard<R> {
         {
             return Ok(false);
         }
+        self.swept_with = self.sweep_settings();
         let env = self.env(0, 2, wall);
-        self.swept_with_quota = env.storage_limit.is_some();
+        let is_applying_rules = self.apply_privacy_rules(env, rng)?;
         let budget = self.budget.clone();
         let (expired, collected) = self.build(rng, |builder, on| {
             builder.on_behalf_of(SessionId::default());
@@ -45,7 +51,7 @@ impl<R: Clone> Shard<R> {
             ))
         })?;
         self.drop_empty_builder();
-        let more = collected.more || expired.next_due_ms.is_some_and(|at| at < env.now_ms);
+        let more = is_applying_rules || collected.more || expired.next_due_ms.is_some_and(|at| at < env.now_ms);
         self.swept = (!more).then_some((self.applied.index, expired.next_due_ms));
         Ok(more)
     }

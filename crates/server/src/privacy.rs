@@ -1,0 +1,125 @@
+//! Runs the job of erasures on the leader of the system shard, and gives it access to the cluster.
+
+use crate::node::{Node, PURGE_TOPIC, shred_subjects, system_event};
+use bytes::Bytes;
+use cluster::{Control, ErasureMessage, Feature};
+use command::Reply;
+use erasure::job::{Cluster, Topology, Worker};
+use erasure::{Coverage, Erasure, PurgeReport, PurgeRequest, Stage, Subject, ledger};
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+use stdx::{NodeId, ShardId};
+use storage::View as _;
+
+/// The time between two looks at a stage's queue, and between two questions to a shard or a node that is not done.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Never returns.
+pub async fn run_erasures(node: Arc<Node>) {
+    let cluster = LiveCluster(node);
+    join_all(Stage::OPEN.map(|stage| cluster.work(stage))).await;
+}
+
+/// The cluster as one node reaches it.
+pub struct LiveCluster(pub Arc<Node>);
+
+impl LiveCluster {
+    async fn work(&self, stage: Stage) {
+        loop {
+            let rounds = async {
+                let mut worker = Worker::new(self, stage);
+                loop {
+                    if self.has_work(stage) {
+                        worker.round().await;
+                    }
+                    self.pause().await;
+                }
+            };
+            let deposed = async {
+                while self.leads() {
+                    self.pause().await;
+                }
+            };
+            tokio::select! { biased; () = deposed => {}, () = rounds => {} }
+            self.pause().await;
+        }
+    }
+
+    fn leads(&self) -> bool {
+        let table = self.0.shared.table();
+        table.map.level.allows(Feature::Privacy)
+            && table.shards.get(&ShardId::SYSTEM).and_then(|shard| shard.leader()) == Some(self.0.id)
+    }
+
+    /// Reads the local replica, so that a cluster without erasures sends no requests.
+    fn has_work(&self, stage: Stage) -> bool {
+        let table = self.0.shared.table();
+        let Some(local) = table.shards.get(&ShardId::SYSTEM).and_then(|shard| shard.local.as_ref()) else {
+            return false;
+        };
+        let ((start, end), mut is_found) = (ledger::queue_range(stage), false);
+        let [start, end] = [start, end].map(|key| [&[state::records::Kind::Audit as u8], &key[..]].concat());
+        let scanned = local.replica.read().scan(&start, &end, &mut |_, _| {
+            is_found = true;
+            ControlFlow::Break(())
+        });
+        scanned.is_ok() && is_found
+    }
+}
+
+impl Cluster for LiveCluster {
+    fn topology(&self) -> Topology {
+        node::purge::topology(&self.0.shared.table().map)
+    }
+
+    fn is_reachable(&self, node: u64) -> bool {
+        NodeId(node) == self.0.id || self.0.alive(NodeId(node))
+    }
+
+    fn is_held(&self, subject: &Subject) -> bool {
+        self.0.shared.table().map.privacy.holds_on(&subject.pseudonym).next().is_some()
+    }
+
+    fn name(&self) -> String {
+        self.0.config.cluster.clone()
+    }
+
+    fn random(&self) -> Result<[u8; 32], String> {
+        crate::keys::random().map_err(|error| format!("random bytes: {error}"))
+    }
+
+    async fn ask(&self, shard: u32, message: Bytes) -> Result<Bytes, String> {
+        match self.0.ask_leader(ShardId(shard), Control::Erasure(ErasureMessage(message))).await {
+            Ok(Reply::Bulk(answer)) => Ok(answer),
+            Ok(Reply::Error(why)) => Err(why.trim_start_matches("ERR ").to_owned()),
+            Ok(_) => Err("a malformed answer".to_owned()),
+            Err(fault) => Err(fault.to_string()),
+        }
+    }
+
+    fn targets(&self) -> Vec<privacy::Target> {
+        self.0.shared.table().map.privacy_targets()
+    }
+
+    async fn shred(&self, subjects: &[Subject]) -> Result<Coverage, String> {
+        shred_subjects(&self.0, subjects).await
+    }
+
+    async fn purge(&self, request: &PurgeRequest) -> BTreeMap<u64, PurgeReport> {
+        self.0.gather(PURGE_TOPIC, request).await.reports.into_iter().map(|(node, report)| (node.0, report)).collect()
+    }
+
+    async fn pause(&self) {
+        tokio::time::sleep(PAUSE).await;
+    }
+
+    fn certified(&self, erasures: &[Erasure]) {
+        for Erasure { id, pseudonym, .. } in erasures {
+            self.0.audit(system_event("certify-erasure").with_key(pseudonym).with_detail(format!("erasure {id}")));
+            tracing::info!(event = "erasure-certified", erasure = id, "certified an erasure");
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! An operator keeps adding and removing privacy rules over the workloads' keys, so shards build and clean their subject index
+//! among faults, splits, merges and restores. On every replica that has finished, the index must equal what its keys and rules give.
+
+use super::{Event, World};
+use crate::fault::Kind;
+use cluster::{Feature, Order, PrivacyChange};
+use std::time::Duration;
+use stdx::Rng;
+
+const INTERVAL: Duration = Duration::from_millis(700);
+/// They give the same keys to different subjects.
+const PATTERNS: [&str; 3] = ["{subject}", "{subject}.*", "{subject}0"];
+
+impl World {
+    /// One step of the operator. `dice` seeds it and the next one.
+    pub(super) fn change_privacy_rule(&mut self, dice: u64) {
+        if self.healed {
+            return;
+        }
+        self.check_subject_indexes();
+        let mut rng = Rng::new(dice);
+        let running: Vec<_> = self.living().into_iter().filter(|id| !self.nodes[id].paused).collect();
+        let by = running.get(rng.below(running.len().max(1) as u64) as usize).copied();
+        let map = by.and_then(|by| Some(self.nodes[&by].process.as_ref()?.table().map.clone()));
+        if let Some((by, map)) = by.zip(map).filter(|(_, map)| map.level.allows(Feature::Privacy)) {
+            let namespace = if rng.one_in(2) { "default" } else { "cluster" }.to_owned();
+            let pattern = PATTERNS[rng.below(PATTERNS.len() as u64) as usize].to_owned();
+            let change = match map.namespace(&namespace).and_then(|(id, _)| map.privacy.patterns(id).next()) {
+                Some((rule, _)) => PrivacyChange::Remove(rule),
+                None => PrivacyChange::AddRule { namespace, pattern },
+            };
+            self.with(by, None, |node, now, _, out| node.suggest(&Order::Privacy { change }, now, out));
+        }
+        self.after(INTERVAL, Event::PrivacyRule(rng.next_u64()));
+    }
+
+    /// Checks the subject indexes of all replicas that serve.
+    pub fn check_subject_indexes(&mut self) {
+        let mut verdicts = Vec::new();
+        let tables = self.nodes.values().filter_map(|slot| Some(slot.process.as_ref()?.table()));
+        for table in tables.filter(|table| !table.map.privacy.is_default()) {
+            for shard in table.serving().filter(|shard| shard.layout.is_redis() && !shard.fenced()) {
+                let Some(view) = shard.local.as_ref().map(|local| local.replica.read()) else { continue };
+                // A replica that lags may still be receiving its half of a split.
+                if matches!(state::split::taken(&view), Ok(None)) && !shard.awaits_slots() {
+                    verdicts.extend(state::subjects::verify_index(&view).map(|verdict| (shard.id, verdict)));
+                }
+            }
+        }
+        for (shard, verdict) in verdicts {
+            match verdict {
+                Ok(0) => {}
+                Ok(_) => self.counts.hit(Kind::SubjectIndex),
+                Err(why) => self.break_rule(format!("in {shard}, {why}")),
+            }
+        }
+    }
+}
