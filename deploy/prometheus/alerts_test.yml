@@ -185,6 +185,29 @@ tests:
               summary: "10% of the requests fail through the cluster's fault."
               runbook_url: docs/runbooks.md#error-rate
 
+  - name: quota-nearly-reached
+    interval: 1m
+    input_series:
+      - series: 'polder_quota_limit{job="polder", instance="a", kind="namespace", name="shop", resource="storage"}'
+        values: '1000x10'
+      - series: 'polder_quota_used{job="polder", instance="a", kind="namespace", name="shop", resource="storage"}'
+        values: '790x4 900x5'
+      - series: 'polder_quota_limit{job="polder", instance="b", kind="namespace", name="shop", resource="storage"}'
+        values: '1000x10'
+      - series: 'polder_quota_used{job="polder", instance="b", kind="namespace", name="shop", resource="storage"}'
+        values: '790x4 850x5'
+      - series: 'polder_quota_limit{job="polder", instance="a", kind="namespace", name="shop", resource="weight"}'
+        values: '3x10'
+    alert_rule_test:
+      - {alertname: PolderQuotaNearlyReached, eval_time: 5m, exp_alerts: []}
+      - alertname: PolderQuotaNearlyReached
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {job: "polder", kind: "namespace", name: "shop", resource: "storage", severity: "warning"}
+            exp_annotations:
+              summary: "The namespace shop uses 90% of its storage quota."
+              runbook_url: docs/runbooks.md#quota-nearly-reached
+
   - name: frequent-elections
     interval: 1m
     input_series:

@@ -26,6 +26,9 @@ PAGES = {
     "docs/encryption.md": ["encryption"],
     "docs/backups.md": ["backups"],
     "docs/metrics.md": ["telemetry"],
+    "docs/fair-shares.md": ["tenants"],
+    "docs/quotas.md": ["tenant-cost"],
+    "docs/privacy.md": ["privacy"],
 }
 PAGES["docs/benchmarks.md"] = [name for name in ROWS if name not in sum(PAGES.values(), [])]
 # What each page says of its load, where a row says nothing else.
@@ -43,6 +46,12 @@ LOADS = {
         "The clients' rates are medians of {runs} runs of redis-benchmark with 50 connections, while full backups follow each other."
     ),
     "docs/metrics.md": f"Medians of {{runs}} runs of one node, with one connection and values of {VALUE_BYTES} bytes. Instructions are counted by callgrind.",
+    "docs/quotas.md": f"Medians of {{runs}} runs of one node, with one connection and values of {VALUE_BYTES} bytes. Instructions are counted by callgrind.",
+    "docs/privacy.md": (
+        "Instructions are counted by callgrind on one node, with pipelines of 16 and values of 128 bytes (medians of {runs}). "
+        "Times are measured once, on three nodes with 18 data shards and one key for each subject."
+    ),
+    "docs/fair-shares.md": "Three nodes and their clients share the cores and the disk. Each row is measured once.",
     "docs/discovery-benchmarks.md": f"Medians of {{runs}} alternating runs of {discovery.SECONDS} s, and longer with blocking queries.",
     "docs/placement-benchmarks.md": "A move is the median of {runs}; the other rows are measured once.",
     "docs/etcd-benchmarks.md": f"{VALUES}\nThe project's own closed loop (tests/load), for {coordination.SECONDS} s a run, and longer with watchers.",

@@ -7,7 +7,7 @@ import time
 
 from e2e.harness import cluster, proc
 
-from . import audit, backups, coordination, discovery, encryption, generators, hot, moves, reads, sessions, structures, telemetry, tls
+from . import audit, backups, coordination, discovery, encryption, generators, hot, moves, privacy, reads, sessions, structures, telemetry, tenant_cost, tenants, tls
 from .generators import redis_benchmark
 from .results import Result, rates, rate
 from .systems import Etcd, Polder, Redis, serving
@@ -206,4 +206,7 @@ ROWS = {
     "encryption": encryption.rows,
     "backups": backups.rows,
     "telemetry": telemetry.rows,
+    "tenants": tenants.rows,
+    "tenant-cost": tenant_cost.rows,
+    "privacy": privacy.rows,
 }

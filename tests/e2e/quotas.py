@@ -12,16 +12,10 @@ from .harness import proc
 from .harness.nodes import Nodes
 from .harness.report import Report, main
 from .harness.resp import Connection, ReplyError
+from .harness.tenants import polder
 
 SETTINGS = {"namespaces.cluster.shards": 2}
-LOOP = "local n = 0 for i = 1, 20000000 do n = n + i end return 1"
-
-
-def polder(system, *words):
-    code, said = system.admin(0, *words)
-    if code != 0:
-        raise RuntimeError(f"polder {words}: {said}")
-    return said
+LOOP = "local n = 0 for i = 1, 2000000 do n = n + i end return 1"
 
 
 def used(system, resource):

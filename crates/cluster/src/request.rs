@@ -31,6 +31,14 @@ pub struct Request {
 }
 
 impl Request {
+    /// Whether it may use the reserve of a queue that clients have filled. The cluster's own work, admin commands and lease
+    /// renewals may.
+    #[must_use]
+    pub fn is_essential(&self) -> bool {
+        self.shard == ShardId::SYSTEM
+            || matches!(&self.work, Work::Coordinate(request) if matches!(request.asked().1, Coordinate::LeaseRenew(_)))
+    }
+
     /// A request for the leader, on database 0 and with RESP3 replies.
     #[must_use]
     pub fn new(shard: ShardId, session: SessionId, principal: Principal, work: Work, timeout_ms: u32) -> Request {

@@ -290,7 +290,7 @@ impl ConnectionState {
                 cx.now,
             ));
         }
-        if self.needs_admission()
+        if !self.admit_tenant_at_once(spec)
             && let Some(action) = self.admit_tenant(&command, cx)
         {
             return action;

@@ -4,11 +4,11 @@ use crate::action::Action;
 use crate::connection::{ConnectionState, served_by};
 use crate::context::Context;
 use cluster::{ClusterMap, Request};
-use command::{Command, Flag, Group, Reply};
+use command::{Command, Flag, Group, Reply, Spec};
 use node::RouteTable;
 use std::sync::Arc;
 use stdx::{Mono, NodeId, ShardId};
-use tenancy::{Account, Admission, Class, Refusal, Seat, Tally, Ticket, shard_cost_ns};
+use tenancy::{Account, Admission, Class, Refusal, Seat, Tally, Ticket};
 
 /// The tenant's side of a connection.
 #[derive(Debug, Default)]
@@ -73,12 +73,25 @@ impl ConnectionState {
     /// Adds what a request costs beyond this gateway.
     #[inline]
     pub fn charge_request(&mut self, request: &Request, bytes: usize, cx: Context<'_>) {
-        let (usage, is_write) = (&mut self.tenancy.tally.usage, !request.work.is_read());
-        usage.cpu_ns += shard_cost_ns(is_write, bytes);
+        let (tally, is_write) = (&mut self.tenancy.tally, !request.work.is_read());
+        tally.add_shard_request(is_write, bytes);
         if cx.gateway.tenants.has_zones() {
-            usage.bytes_between_zones +=
+            tally.usage.bytes_between_zones +=
                 bytes as u64 * zone_crossings(cx.table, cx.gateway.node, request.shard, is_write);
         }
+    }
+
+    /// Adds the latency of a small request.
+    #[inline]
+    pub fn sample_latency(&mut self, began: Mono, now: Mono) {
+        if let Some(account) = &self.tenancy.account {
+            account.sample_latency(&mut self.tenancy.tally, began, now);
+        }
+    }
+
+    /// See `Account::shares_namespace`.
+    pub(crate) fn shares_namespace(&self) -> bool {
+        self.tenancy.account.as_ref().is_some_and(|account| account.shares_namespace())
     }
 
     /// Takes the account of the connection's user and namespace. A connection that exceeds a quota on connections is closed.
@@ -104,14 +117,23 @@ impl ConnectionState {
         Ok(())
     }
 
-    /// Whether `admit_tenant` has anything to decide.
-    #[inline]
-    pub(crate) fn needs_admission(&self) -> bool {
-        let Tenancy { account, is_current, ticket, .. } = &self.tenancy;
-        !is_current || ticket.is_some() || account.as_ref().is_some_and(|account| account.is_restricted())
+    /// Admits a command without a lock, unless `admit_tenant` has to decide. Not inlined, so that profiles show its cost.
+    #[inline(never)]
+    pub(crate) fn admit_tenant_at_once(&mut self, spec: &Spec) -> bool {
+        let Tenancy { account: Some(account), is_current: true, ticket: None, tally, .. } = &mut self.tenancy else {
+            return false;
+        };
+        if !account.is_restricted() {
+            return true;
+        }
+        let is_plain = spec.has_keys() && !matches!(spec.group, Group::Scripting | Group::Transactions | Group::PubSub);
+        let is_on_credit = is_plain && account.has_credit();
+        tally.requests_on_credit += u64::from(is_on_credit);
+        is_on_credit
     }
 
     /// Applies quotas and fair shares. Returns the action if the command may not run now. Logins and admin commands always may.
+    #[inline(never)]
     pub(crate) fn admit_tenant(&mut self, command: &Command, cx: Context<'_>) -> Option<Action> {
         let (flags, ticket) = (command.spec.flags, self.tenancy.ticket.take());
         if flags.has(Flag::NoAuth) {

@@ -263,7 +263,13 @@ impl Admission {
     /// Admits `n` more, or none.
     #[must_use]
     pub fn admit(&self, n: usize) -> bool {
-        if self.queued.fetch_add(n, Relaxed) + n <= self.limit {
+        self.admit_with_reserve(n, 0)
+    }
+
+    /// The same under a limit that is higher by `reserve`.
+    #[must_use]
+    pub fn admit_with_reserve(&self, n: usize, reserve: usize) -> bool {
+        if self.queued.fetch_add(n, Relaxed) + n <= self.limit + reserve {
             return true;
         }
         self.queued.fetch_sub(n, Relaxed);

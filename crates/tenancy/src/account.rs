@@ -1,10 +1,11 @@
 //! One tenant on one node: admits its requests and connections, and counts what they use.
 
 use crate::limiter::{BYTES, Limiter, REQUESTS, SCRIPT_MS};
-use crate::pacer::{Pacer, Place};
-use crate::refusal::Refusal;
+use crate::line::Place;
+use crate::pacer::{Lane, Pacer};
+use crate::refusal::{Cause, Refusal};
 use crate::report::Spent;
-use crate::usage::{Tally, Tenant, Usage, Waits, shard_cost_ns};
+use crate::usage::{Tally, Tenant, Usage, Waits};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -15,8 +16,8 @@ use stdx::Mono;
 const RECHECK: Duration = Duration::from_millis(100);
 /// A paced request is refused after this long. Its client may be gone, and holds a connection meanwhile.
 const PACED_WAIT_MAX: Duration = Duration::from_secs(30);
-/// The estimated CPU time of a request that is served from the local replica.
-const LOCAL_NS: u64 = 1_000;
+/// The least credit in requests and in bytes. A connection may overdraw it by one batch, which a smaller quota would feel.
+const CREDIT_MIN: [u64; 2] = [1_000, 1 << 20];
 
 /// The kind of a request, which decides what limits it and what it is expected to cost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,7 +51,7 @@ pub struct Ticket {
     /// When to ask again.
     pub until: Mono,
     since: Mono,
-    place: Option<Place>,
+    place: Option<(Lane, Place)>,
 }
 
 /// Counts of all tenants of a node, for metrics.
@@ -67,9 +68,9 @@ pub(crate) struct Books {
     pub usage: Usage,
     pub pacer: Pacer,
     pub last_used: Mono,
-    /// The recent cost of one script, and of one long read.
-    script_ns: u64,
-    scan_ns: u64,
+    /// The requests and bytes that the limiters have not been charged yet, and how many those may become.
+    owed: [u64; 2],
+    credit: [u64; 2],
 }
 
 /// See the module. Its locks are never held together.
@@ -81,6 +82,9 @@ pub struct Account {
     pub(crate) books: Mutex<Books>,
     /// Whether a limiter limits its requests, or it is paced.
     is_restricted: AtomicBool,
+    has_credit: AtomicBool,
+    shares_namespace: AtomicBool,
+    tolerance_ns: AtomicU64,
     counters: Arc<Counters>,
 }
 
@@ -96,9 +100,8 @@ impl Drop for Seat {
 
 impl Account {
     pub(crate) fn new(tenant: Tenant, limiters: [Arc<Mutex<Limiter>>; 2], counters: Arc<Counters>) -> Account {
-        let account = Account { tenant, limiters, books: Mutex::default(), is_restricted: false.into(), counters };
-        account.refresh();
-        account
+        let (books, is_restricted, has_credit, shares_namespace, tolerance_ns) = Default::default();
+        Account { tenant, limiters, books, is_restricted, has_credit, shares_namespace, tolerance_ns, counters }
     }
 
     /// Whose it is.
@@ -120,10 +123,55 @@ impl Account {
         self.is_restricted.load(Relaxed)
     }
 
-    /// Follows a change of its quotas or its pace.
-    pub(crate) fn refresh(&self) {
-        let has_quota = self.limiters.iter().any(|limiter| limiter.lock().limits_requests());
-        self.is_restricted.store(has_quota || self.books.lock().pacer.is_pacing(), Relaxed);
+    /// Whether it is far from its quotas and not paced. A request other than a script may then skip `admit`, and be counted in
+    /// `Tally::requests_on_credit`.
+    #[inline]
+    #[must_use]
+    pub fn has_credit(&self) -> bool {
+        self.has_credit.load(Relaxed)
+    }
+
+    /// Whether fair shares are on and another user writes to its namespace. Shards then need to know whose scripts they run.
+    #[inline]
+    #[must_use]
+    pub fn shares_namespace(&self) -> bool {
+        self.shares_namespace.load(Relaxed)
+    }
+
+    /// Adds the latency of a small request to a tally.
+    #[inline]
+    pub fn sample_latency(&self, tally: &mut Tally, began: Mono, now: Mono) {
+        let latency_ns = now.0.saturating_sub(began.0);
+        let excess_ns = latency_ns.saturating_sub(self.tolerance_ns.load(Relaxed));
+        tally.waits += Waits { samples: 1, latency_ns, excess_ns };
+    }
+
+    /// Publishes what its connections read without a lock, and renews its credit.
+    pub(crate) fn refresh(&self, expected_latency: Duration, shares_namespace: bool, now: Mono) {
+        let (mut has_quota, mut credit) = (false, [u64::MAX; 2]);
+        for shared in &self.limiters {
+            // The accounts of a limiter divide half of its tokens. `Tenants` holds one more reference.
+            let (parts, mut limiter) = (2.0 * (Arc::strong_count(shared) - 1) as f64, shared.lock());
+            has_quota |= limiter.limits_requests();
+            credit = [REQUESTS, BYTES].map(|flow| credit[flow].min((limiter.available(flow, now) / parts) as u64));
+        }
+        let mut books = self.books.lock();
+        let is_pacing = books.pacer.is_pacing();
+        let has_credit = !is_pacing && credit.iter().zip(CREDIT_MIN).all(|(credit, least)| *credit >= least);
+        books.credit = if has_credit || !has_quota { credit } else { [0; 2] };
+        self.has_credit.store(has_credit, Relaxed);
+        self.is_restricted.store(has_quota || is_pacing, Relaxed);
+        self.shares_namespace.store(shares_namespace, Relaxed);
+        let tolerance = books.pacer.detector.tolerance(expected_latency);
+        self.tolerance_ns.store(u64::try_from(tolerance.as_nanos()).unwrap_or(u64::MAX), Relaxed);
+    }
+
+    /// Charges the limiters with what was used on credit.
+    pub(crate) fn pay(&self, now: Mono) {
+        let owed = std::mem::take(&mut self.books.lock().owed);
+        for flow in [REQUESTS, BYTES].into_iter().filter(|flow| owed[*flow] > 0) {
+            self.take(flow, owed[flow] as f64, now);
+        }
     }
 
     /// Counts a connection.
@@ -145,15 +193,7 @@ impl Account {
             Ok(wait) => wait,
             Err(refusal) => return Admission::Refused(self.refuse(refusal)),
         };
-        let mut books = self.books.lock();
-        let estimate_ns = match class {
-            Class::Connection | Class::Read => LOCAL_NS,
-            Class::Scan => books.scan_ns,
-            Class::Write(bytes) => shard_cost_ns(true, bytes),
-            Class::Script => books.script_ns,
-        };
-        let place = books.pacer.enqueue(estimate_ns as f64 * 1e-9, now);
-        drop(books);
+        let place = self.books.lock().pacer.enqueue(class, now);
         let admission = self.resume(Ticket { until: now + wait, since: now, place }, now);
         if let Admission::Delayed(_) = admission {
             let Counters { delayed_by_quota, delayed_by_fair_share, .. } = &*self.counters;
@@ -167,15 +207,15 @@ impl Account {
         if now < ticket.until {
             return Admission::Delayed(ticket);
         }
-        let Some(place) = ticket.place else { return Admission::Granted };
-        let wait = self.books.lock().pacer.wait_for(place, now);
+        let Some((lane, place)) = ticket.place else { return Admission::Granted };
+        let wait = self.books.lock().pacer.line(lane).wait_for(place, now);
         if wait.is_zero() {
             Admission::Granted
         } else if now.since(ticket.since) < PACED_WAIT_MAX {
             Admission::Delayed(Ticket { until: now + wait.min(RECHECK), ..ticket })
         } else {
-            self.books.lock().pacer.cancel(place);
-            Admission::Refused(self.refuse(Refusal { quota: None, retry_after: wait.min(PACED_WAIT_MAX) }))
+            self.books.lock().pacer.line(lane).cancel(place);
+            Admission::Refused(self.refuse(Refusal { cause: Cause::Overload, retry_after: wait.min(PACED_WAIT_MAX) }))
         }
     }
 
@@ -205,24 +245,26 @@ impl Account {
     pub fn record(&self, tally: &Tally, now: Mono) {
         let mut books = self.books.lock();
         books.usage += tally.usage;
-        books.pacer.record(tally.usage.cpu_ns, tally.waits, now);
+        books.pacer.record(tally, now);
         books.last_used = now;
-        drop(books);
-        if self.is_restricted() {
-            self.take(BYTES, (tally.usage.bytes_in + tally.usage.bytes_out) as f64, now);
+        books.owed[REQUESTS] += tally.requests_on_credit;
+        books.owed[BYTES] += tally.usage.bytes_in + tally.usage.bytes_out;
+        if books.owed[REQUESTS] > books.credit[REQUESTS] || books.owed[BYTES] > books.credit[BYTES] {
+            books.credit = [0; 2];
+            self.has_credit.store(false, Relaxed);
+            drop(books);
+            self.pay(now);
         }
     }
 
     /// Adds the time that a shard has spent on one of its requests.
-    pub fn record_spent(&self, Spent { is_script, nanos, .. }: Spent, now: Mono) {
+    pub fn record_spent(&self, spent: Spent, now: Mono) {
         let mut books = self.books.lock();
-        books.usage.cpu_ns += nanos;
-        books.pacer.record(nanos, Waits::default(), now);
-        let recent = if is_script { &mut books.script_ns } else { &mut books.scan_ns };
-        *recent = u64::midpoint(*recent, nanos);
+        books.usage.cpu_ns += spent.nanos;
+        books.pacer.record_spent(spent, now);
         drop(books);
-        if is_script && self.is_restricted() {
-            self.take(SCRIPT_MS, nanos as f64 * 1e-6, now);
+        if spent.is_script && self.is_restricted() {
+            self.take(SCRIPT_MS, spent.nanos as f64 * 1e-6, now);
         }
     }
 }

@@ -52,6 +52,12 @@ impl Bucket {
         self.wait_for(self.spent, now)
     }
 
+    /// Negative while it is overdrawn.
+    pub fn available(&mut self, now: Mono) -> f64 {
+        self.refill(now);
+        self.earned - self.spent
+    }
+
     pub fn take(&mut self, tokens: f64, now: Mono) {
         self.refill(now);
         self.spent += tokens;

@@ -10,14 +10,18 @@
 //!
 //! A tenant is a user in a namespace. No request waits for another node: each node decides alone, from the latest reports.
 //!
-//! Invariants: no clock, thread or I/O. A tenant without a quota that is not paced is admitted by one atomic load.
+//! Invariants: no clock, thread or I/O. A tenant that is neither paced nor near a quota is admitted without a lock.
 //!
 //! Not here: storage quotas, which shards enforce (`state`), and cache shares (`storage`).
 
 mod account;
 mod bucket;
+mod contention;
+mod delay;
 mod limiter;
+mod line;
 mod pacer;
+mod probation;
 mod refusal;
 mod report;
 mod shares;
@@ -27,7 +31,8 @@ mod tests;
 mod usage;
 
 pub use account::{Account, Admission, Class, Seat, Ticket};
-pub use refusal::Refusal;
+pub use probation::PROBATION_SCRIPT_TIME;
+pub use refusal::{Cause, Refusal};
 pub use report::{Message, Report, Spent};
 pub use tenants::{Standing, Surroundings, TICK, Tenants, Throttling};
 pub use usage::{Tally, Tenant, Usage, WAIT_SAMPLE_BYTES_MAX, shard_cost_ns};

@@ -1,7 +1,7 @@
 //! Enforces this node's share of one namespace's or user's quota.
 
 use crate::bucket::Bucket;
-use crate::refusal::Refusal;
+use crate::refusal::{Cause, Refusal};
 use crate::report::{Demand, QuotaLoad};
 use crate::shares::share;
 use cluster::{Quota, QuotaHolder, Resource};
@@ -114,6 +114,11 @@ impl Limiter {
         }
     }
 
+    /// What could be taken from a flow without a wait.
+    pub fn available(&mut self, flow: usize, now: Mono) -> f64 {
+        self.flows[flow].as_mut().map_or(f64::INFINITY, |flow| flow.bucket.available(now))
+    }
+
     pub fn connect(&mut self) -> Result<(), Refusal> {
         let open = self.connections + self.connections_elsewhere;
         if let Some(limit) = self.quota.get(&Resource::Connections).filter(|limit| open >= **limit) {
@@ -128,7 +133,7 @@ impl Limiter {
     }
 
     fn refusal(&self, resource: Resource, limit: u64, retry_after: Duration) -> Refusal {
-        Refusal { quota: Some((self.holder.clone(), resource, limit)), retry_after }
+        Refusal { cause: Cause::Quota(self.holder.clone(), resource, limit), retry_after }
     }
 
     /// Measures the last `elapsed`, and takes this node's share given the loads of the other reachable nodes.

@@ -1,141 +1,189 @@
-//! Fair shares: slows a tenant down while a lighter one is delayed.
+//! Measures one tenant on one node, and slows it down while a lighter one is delayed.
 //!
-//! Nobody knows the cluster's capacity, so the pace follows feedback as in TCP: it falls quickly while a tenant that uses less
-//! for its weight waits behind other work, and rises slowly otherwise.
+//! The cluster's capacity is unknown, so the pace follows feedback as in TCP: it falls quickly while a tenant that uses less
+//! for its weight waits behind other work, and rises slowly otherwise. Long scripts are too few for feedback, and their harm is
+//! known beforehand, so they get a line of their own with a fixed pace.
 
-use crate::bucket::Bucket;
+use crate::account::Class;
+use crate::contention::{BUSY_CORES, Contention};
+use crate::delay::{Delay, DelayDetector};
 use crate::limiter::{SMOOTHING, smooth};
-use crate::usage::Waits;
+use crate::line::{Line, Place};
+use crate::report::{Load, Spent};
+use crate::tenants::Surroundings;
+use crate::usage::{Tally, Waits, shard_cost_ns};
 use std::time::Duration;
 use stdx::Mono;
 
-/// A tenant is delayed when its requests exceed the expected latency by this part (1/n) of it on average.
-const EXCESS_PART: u32 = 20;
-/// A tenant counts as delayed for as long as its worst request was, up to this. A client that waits sends few samples.
-const DELAYED_FOR_MAX: Duration = Duration::from_secs(2);
-/// A tenant may use this multiple of a delayed one's share. Without the margin, two heavy tenants would slow each other to a halt.
-const MARGIN: f64 = 1.2;
 /// The factors that change the pace in one tick.
 const DECREASE: f64 = 0.7;
 const INCREASE: f64 = 1.04;
-/// The increase while requests wait for over a second. Each of them is long, so harm shows only seconds later.
-const SLOW_INCREASE: f64 = 1.01;
+/// The increase once nobody has been delayed for `RECOVERY_AFTER`.
+const RECOVERY: f64 = 1.1;
+const RECOVERY_AFTER: Duration = Duration::from_secs(3);
 /// Pacing ends when the pace is this multiple of what the tenant uses.
 const RELEASE: f64 = 4.0;
-/// The work that a paced tenant may begin at once, in seconds of its pace. It covers the resolution of timers.
-const BURST_SECONDS: f64 = 0.002;
+/// The lowest pace on all nodes together and on one node, in cores.
+const FLOOR_CORES: f64 = 0.04;
+const NODE_FLOOR_CORES: f64 = 0.01;
+/// The estimated CPU time of a request that is served from the local replica.
+const LOCAL_NS: u64 = 1_000;
+/// A script that runs for so long delays the other writes of its shard noticeably.
+const LONG_NS: u64 = 10_000_000;
+/// The time constant of the mean time in long scripts. One script of half a second must not count as overload.
+const STALL_SMOOTHING: Duration = Duration::from_secs(2);
+/// The line of scripts is released when it has been empty for so long.
+const SCRIPTS_RELEASE_AFTER: Duration = Duration::from_secs(1);
+/// The work on shards that one timely sample vouches for.
+const SAMPLE_COVERS_NS: u64 = 1_000_000;
 
-/// What a tick has found out about the cluster, for one tenant.
+/// Which of a tenant's lines a request waits in.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Contention {
-    /// The cores that the tenant uses on all nodes.
-    pub cores: f64,
-    /// The cores that it would use with the share of the lightest delayed tenant, if there is one.
-    pub fair_cores: Option<f64>,
-    /// The lowest pace on this node.
-    pub floor_cores: f64,
+pub(crate) enum Lane {
+    Requests,
+    Scripts,
 }
 
-/// One tenant's load and pace on one node. Amounts are CPU seconds.
+/// What a tenant has done since the last tick.
+#[derive(Debug, Default)]
+struct Activity {
+    cost_ns: u64,
+    shard_ns: u64,
+    stall_ns: u64,
+    waits: Waits,
+}
+
+/// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Pacer {
-    /// `None` while the tenant is not paced.
-    bucket: Option<Bucket>,
-    /// Counts the times that pacing began, so that a place in an earlier line is void.
-    episode: u64,
-    /// Estimates that were taken at admission, and are set off against the real costs.
-    prepaid: f64,
-    cost: f64,
-    waits: Waits,
-    delayed_until: Mono,
-    /// The recent cost per second.
-    pub cores: f64,
+    requests: Line,
+    scripts: Line,
+    pub detector: DelayDetector,
+    activity: Activity,
+    /// See `Load`.
+    cores: f64,
+    stall: f64,
+    /// The recent cost of one script, and of one long read.
+    script_ns: u64,
+    scan_ns: u64,
+    /// When the pace last fell, and the lowest pace that it could have fallen to.
+    decreased: Mono,
+    lowest: f64,
+    scripts_waited: Mono,
 }
 
-/// A request's place in a pacer's line.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
-    episode: u64,
-    position: f64,
-    estimate: f64,
+fn seconds(nanos: u64) -> f64 {
+    nanos as f64 * 1e-9
+}
+
+/// The part of a script's time that counts as holding up its shard.
+fn stall_ns(nanos: u64) -> u64 {
+    if nanos >= LONG_NS { nanos } else { 0 }
 }
 
 impl Pacer {
     pub fn is_pacing(&self) -> bool {
-        self.bucket.is_some()
+        self.requests.pace().is_some() || self.scripts.pace().is_some()
     }
 
-    pub fn is_delayed(&self, now: Mono) -> bool {
-        now <= self.delayed_until
-    }
-
-    /// Queues a request. Its estimated cost is taken now, so that those behind it are spread out.
-    pub fn enqueue(&mut self, estimate: f64, now: Mono) -> Option<Place> {
-        let bucket = self.bucket.as_mut()?;
-        let position = bucket.end_of_line();
-        bucket.take(estimate, now);
-        self.prepaid += estimate;
-        Some(Place { episode: self.episode, position, estimate })
-    }
-
-    pub fn wait_for(&mut self, place: Place, now: Mono) -> Duration {
-        let bucket = self.bucket.as_mut().filter(|_| place.episode == self.episode);
-        bucket.map_or(Duration::ZERO, |bucket| bucket.wait_for(place.position, now))
-    }
-
-    /// Takes a request that will not run out of the line.
-    pub fn cancel(&mut self, place: Place) {
-        if let Some(bucket) = self.bucket.as_mut().filter(|_| place.episode == self.episode) {
-            let refund = place.estimate.min(self.prepaid);
-            bucket.give_back(refund);
-            self.prepaid -= refund;
+    pub fn line(&mut self, lane: Lane) -> &mut Line {
+        match lane {
+            Lane::Requests => &mut self.requests,
+            Lane::Scripts => &mut self.scripts,
         }
     }
 
-    pub fn record(&mut self, cost_ns: u64, waits: Waits, now: Mono) {
-        let cost = cost_ns as f64 * 1e-9;
-        self.cost += cost;
-        self.waits += waits;
-        if let Some(bucket) = &mut self.bucket {
-            let covered = cost.min(self.prepaid);
-            self.prepaid -= covered;
-            bucket.take(cost - covered, now);
-        }
-    }
-
-    /// Measures the last `elapsed`. `is_node_late` says that every request on this node has waited.
-    pub fn measure(&mut self, elapsed: Duration, expected: Duration, is_node_late: bool, now: Mono) {
-        let (cost, waits) = (std::mem::take(&mut self.cost), std::mem::take(&mut self.waits));
-        smooth(&mut self.cores, cost / elapsed.as_secs_f64(), elapsed, SMOOTHING);
-        if waits.excess > expected / EXCESS_PART * waits.samples || (is_node_late && cost > 0.0) {
-            self.delayed_until = self.delayed_until.max(now + waits.worst.min(DELAYED_FOR_MAX));
-        }
-    }
-
-    pub fn adjust(&mut self, Contention { cores, fair_cores, floor_cores }: Contention, now: Mono) {
-        let allowed = fair_cores.map(|fair| MARGIN * fair).filter(|allowed| cores > *allowed);
-        let backlog = self.bucket.as_mut().map_or(Duration::ZERO, |bucket| bucket.wait(now));
-        let pace = match (self.bucket.as_ref().map(Bucket::rate), allowed) {
-            (None, Some(_)) if self.cores <= floor_cores => return,
-            (None, None) => return,
-            (pace, Some(allowed)) => {
-                let fair_here = allowed * self.cores / cores;
-                (DECREASE * pace.unwrap_or(self.cores).min(self.cores)).max(fair_here).max(floor_cores)
-            }
-            (Some(pace), None) if backlog.is_zero() && pace > RELEASE * self.cores => return self.release(),
-            (Some(pace), None) if backlog > Duration::from_secs(1) => pace * SLOW_INCREASE,
-            (Some(pace), None) => pace * INCREASE,
+    /// Queues a request, if its kind is paced.
+    pub fn enqueue(&mut self, class: Class, now: Mono) -> Option<(Lane, Place)> {
+        let (lane, estimate_ns) = match class {
+            Class::Script if self.scripts.pace().is_some() => (Lane::Scripts, stall_ns(self.script_ns)),
+            Class::Script => (Lane::Requests, self.script_ns),
+            Class::Connection | Class::Read => (Lane::Requests, LOCAL_NS),
+            Class::Scan => (Lane::Requests, self.scan_ns),
+            Class::Write(bytes) => (Lane::Requests, shard_cost_ns(true, bytes)),
         };
-        match &mut self.bucket {
-            Some(bucket) => bucket.set_rate(pace, pace * BURST_SECONDS, now),
-            None => {
-                self.episode += 1;
-                self.bucket = Some(Bucket::new(pace, pace * BURST_SECONDS, now));
-            }
+        Some((lane, self.line(lane).join(seconds(estimate_ns), now)?))
+    }
+
+    #[inline]
+    pub fn record(&mut self, tally: &Tally, now: Mono) {
+        self.activity.cost_ns += tally.usage.cpu_ns;
+        self.activity.shard_ns += tally.shard_ns;
+        self.activity.waits += tally.waits;
+        self.requests.charge(seconds(tally.usage.cpu_ns), now);
+    }
+
+    pub fn record_spent(&mut self, Spent { is_script, nanos, .. }: Spent, now: Mono) {
+        self.activity.cost_ns += nanos;
+        self.activity.shard_ns += nanos;
+        let recent = if is_script { &mut self.script_ns } else { &mut self.scan_ns };
+        *recent = u64::midpoint(*recent, nanos);
+        if nanos >= LONG_NS {
+            self.detector.note_own_long_request(now);
+            self.activity.stall_ns += if is_script { nanos } else { 0 };
         }
+        match self.scripts.pace() {
+            Some(_) if is_script => self.scripts.settle(seconds(stall_ns(nanos)), now),
+            _ => self.requests.charge(seconds(nanos), now),
+        }
+    }
+
+    /// Measures the last `elapsed`.
+    pub fn measure(&mut self, elapsed: Duration, cx: Surroundings<'_>) -> Load {
+        let Activity { cost_ns, shard_ns, stall_ns, waits } = std::mem::take(&mut self.activity);
+        smooth(&mut self.cores, seconds(cost_ns) / elapsed.as_secs_f64(), elapsed, SMOOTHING);
+        smooth(&mut self.stall, seconds(stall_ns) / elapsed.as_secs_f64(), elapsed, STALL_SMOOTHING);
+        if cost_ns > 0 || waits.samples > 0 {
+            self.detector.judge(waits, cx.lateness, cx.expected_latency, cx.now);
+        }
+        let (delay, pace) = (self.detector.delay(cx.now), self.requests.pace());
+        // Rounding ends the decay, so that an idle tenant is left out of reports.
+        let rounded = |mean: f64, steps: f64| (mean * steps).floor() / steps;
+        Load {
+            cores: rounded(self.cores, 1e5),
+            stall: rounded(self.stall, 1e2),
+            delay,
+            may_queue: delay != Delay::None || shard_ns > u64::from(waits.samples) * SAMPLE_COVERS_NS,
+            is_writer: self.detector.is_writer(cx.now),
+            is_paced: pace.is_some(),
+            is_above_lowest_pace: pace.is_some() && self.cores * DECREASE > self.lowest,
+            script_lines: self.scripts.pace().is_some().into(),
+        }
+    }
+
+    pub fn adjust(&mut self, contention: Contention, now: Mono) {
+        self.adjust_requests(contention, now);
+        if contention.is_stalling || !self.scripts.backlog(now).is_zero() {
+            self.scripts_waited = now;
+        }
+        let goes_on = self.scripts.pace().is_some() && now.since(self.scripts_waited) < SCRIPTS_RELEASE_AFTER;
+        match contention.script_pace {
+            Some(pace) if goes_on || contention.is_stalling => self.scripts.set_pace(pace, now),
+            _ => self.scripts.release(),
+        }
+    }
+
+    fn adjust_requests(&mut self, Contention { load, allowed_cores, .. }: Contention, now: Mono) {
+        let may_begin = (load.cores >= BUSY_CORES || load.is_paced) && self.cores > NODE_FLOOR_CORES;
+        let pace = match (self.requests.pace(), allowed_cores.filter(|allowed| load.cores > *allowed)) {
+            (pace, Some(allowed)) if pace.is_some() || may_begin => {
+                let part_here = (self.cores / load.cores).min(1.0);
+                self.lowest = (allowed.max(FLOOR_CORES) * part_here).max(NODE_FLOOR_CORES);
+                self.decreased = now;
+                (DECREASE * pace.unwrap_or(self.cores).min(self.cores)).max(self.lowest)
+            }
+            (None, _) => return,
+            (Some(pace), _) if pace > RELEASE * self.cores && self.requests.backlog(now).is_zero() => {
+                return self.requests.release();
+            }
+            (Some(pace), _) if now.since(self.decreased) > RECOVERY_AFTER => pace * RECOVERY,
+            (Some(pace), _) => pace * INCREASE,
+        };
+        self.requests.set_pace(pace, now);
     }
 
     pub fn release(&mut self) {
-        (self.bucket, self.prepaid) = (None, 0.0);
+        self.requests.release();
+        self.scripts.release();
     }
 }

@@ -1,5 +1,6 @@
 //! Why a request or a connection is refused.
 
+use crate::probation::PROBATION_SCRIPT_TIME;
 use cluster::{QuotaHolder, Resource};
 use std::fmt;
 use std::time::Duration;
@@ -7,17 +8,28 @@ use std::time::Duration;
 /// A request or connection was refused, and had no effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal {
-    /// The quota and its limit; `None` if the tenant has waited too long for its fair share.
-    pub quota: Option<(QuotaHolder, Resource, u64)>,
+    /// Why.
+    pub cause: Cause,
     /// When another attempt may succeed.
     pub retry_after: Duration,
+}
+
+/// The reason for a refusal.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Cause {
+    /// A quota with this limit.
+    Quota(QuotaHolder, Resource, u64),
+    /// The request has waited too long for its fair share.
+    Overload,
+    /// A script has exceeded `PROBATION_SCRIPT_TIME`, and was undone.
+    Probation,
 }
 
 impl Refusal {
     /// Whether the connection is refused, rather than one request.
     #[must_use]
     pub fn is_of_connection(&self) -> bool {
-        matches!(self.quota, Some((_, Resource::Connections, _)))
+        matches!(self.cause, Cause::Quota(_, Resource::Connections, _))
     }
 
     /// `retry_after` in milliseconds, rounded up.
@@ -43,11 +55,17 @@ impl Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "retry in {} ms: ", self.retry_after_ms())?;
-        match &self.quota {
-            Some((holder, resource, limit)) => {
+        match &self.cause {
+            Cause::Quota(holder, resource, limit) => {
                 write!(f, "{holder} has reached its quota of {limit} {}", resource.unit())
             }
-            None => f.write_str("the cluster is overloaded, and this user is above its fair share"),
+            Cause::Probation => write!(
+                f,
+                "a script of this user reached the time limit while other users waited, so its scripts may run for only {} ms; \
+                 nothing was written",
+                PROBATION_SCRIPT_TIME.as_millis()
+            ),
+            Cause::Overload => f.write_str("the cluster is overloaded, and this user is above its fair share"),
         }
     }
 }

@@ -1,7 +1,9 @@
 //! The messages between nodes. They travel as JSON, and a lost one is replaced by the next.
 
+use crate::delay::Delay;
 use cluster::{NamespaceId, QuotaHolder};
 use serde::{Deserialize, Serialize};
+use std::ops::AddAssign;
 
 /// A message to another node's `Tenants`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -56,8 +58,37 @@ pub(crate) struct Demand {
 pub(crate) struct TenantLoad {
     pub namespace: NamespaceId,
     pub user: String,
+    pub load: Load,
+}
+
+/// A tenant's load on one node, or the sum over several.
+#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Load {
     /// CPU seconds per second.
     pub cores: f64,
-    /// Whether its small requests wait behind other work.
-    pub is_delayed: bool,
+    /// Seconds per second in long scripts.
+    pub stall: f64,
+    pub delay: Delay,
+    /// False if its samples show that its work meets no queue.
+    pub may_queue: bool,
+    /// See `DelayDetector::is_writer`.
+    pub is_writer: bool,
+    pub is_paced: bool,
+    pub is_above_lowest_pace: bool,
+    /// The nodes that pace its long scripts.
+    pub script_lines: u32,
+}
+
+impl AddAssign for Load {
+    fn add_assign(&mut self, other: Load) {
+        self.cores += other.cores;
+        self.stall += other.stall;
+        self.delay = self.delay.max(other.delay);
+        self.may_queue |= other.may_queue;
+        self.is_writer |= other.is_writer;
+        self.is_paced |= other.is_paced;
+        self.is_above_lowest_pace |= other.is_above_lowest_pace;
+        self.script_lines = self.script_lines.saturating_add(other.script_lines);
+    }
 }

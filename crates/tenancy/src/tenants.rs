@@ -1,15 +1,17 @@
 //! All tenants of a node, and the periodic step that reconciles them with the other nodes.
 
 use crate::account::{Account, Counters};
+use crate::contention::{Loads, Writers};
 use crate::limiter::Limiter;
-use crate::pacer::Contention;
-use crate::report::{QuotaLoad, Report, TenantLoad};
+use crate::probation::Probations;
+use crate::refusal::{Cause, Refusal};
+use crate::report::{Load, QuotaLoad, Report, TenantLoad};
 use crate::usage::{Tenant, Usage};
-use cluster::{ClusterMap, NamespaceId, Quota, QuotaHolder, Resource};
+use cluster::{ClusterMap, Feature, NamespaceId, Quota, QuotaHolder, Resource};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use stdx::{Mono, NodeId};
 
@@ -21,8 +23,6 @@ const REPORT_LIFE: Duration = Duration::from_secs(1);
 const REPORTED_TENANTS_MAX: usize = 64;
 /// An account without connections is dropped after this long. Metering has taken its usage by then.
 const ACCOUNT_IDLE_MAX: Duration = Duration::from_secs(300);
-/// The part of a node's cores below which no tenant is paced, which bounds the harm of a false alarm.
-const FLOOR_PART: f64 = 0.05;
 
 /// What a tick needs to know of its node.
 #[derive(Clone, Copy, Debug)]
@@ -31,8 +31,6 @@ pub struct Surroundings<'a> {
     pub now: Mono,
     /// The other nodes that are believed to be alive.
     pub peers: &'a [NodeId],
-    /// The cores of this node.
-    pub cores: f64,
     /// The longest that a small request takes when it waits for nothing but disks and network.
     pub expected_latency: Duration,
     /// How long this tick has waited for a thread. Requests wait for the same threads.
@@ -72,7 +70,8 @@ pub struct Throttling {
 pub struct Tenants {
     state: Mutex<State>,
     counters: Arc<Counters>,
-    expected_latency_ns: AtomicU64,
+    /// Spares scripts the lock.
+    has_probations: AtomicBool,
     has_zones: AtomicBool,
 }
 
@@ -85,6 +84,9 @@ struct State {
     reports: BTreeMap<NodeId, (Mono, Report)>,
     /// The last known size of each shard. It stays while a shard has no leader.
     sizes: BTreeMap<u32, u64>,
+    writers: Writers,
+    probations: Probations,
+    expected_latency: Duration,
     ticked: Mono,
     had_news: bool,
 }
@@ -92,13 +94,14 @@ struct State {
 impl Tenants {
     /// The account of a user in a namespace. Connections keep it, since finding it takes the node's lock.
     pub fn account(&self, namespace: NamespaceId, user: &[u8]) -> Arc<Account> {
-        let tenant = Tenant { namespace, user: String::from_utf8_lossy(user).into() };
+        let tenant = Tenant::new(namespace, user);
         let mut state = self.state.lock();
         if let Some(account) = state.accounts.get(&tenant) {
             return account.clone();
         }
         let limiters = state.holders(&tenant).map(|holder| state.limiter(holder));
         let account = Arc::new(Account::new(tenant.clone(), limiters, self.counters.clone()));
+        state.refresh(&account, state.ticked);
         state.accounts.insert(tenant, account.clone());
         account
     }
@@ -106,27 +109,43 @@ impl Tenants {
     /// Puts the quotas of a map into force. Call it before a connection can enter one of its namespaces.
     pub fn adopt_map(&self, map: &Arc<ClusterMap>, now: Mono) {
         let mut state = self.state.lock();
+        state.accounts.values().for_each(|account| account.pay(now));
         let mut quotas: BTreeMap<QuotaHolder, &Quota> = map.quotas.all().collect();
         quotas.keys().for_each(|holder| drop(state.limiter(holder.clone())));
         for (holder, limiter) in &state.limiters {
             limiter.lock().set_quota(quotas.remove(holder).unwrap_or(&Quota::new()), map.nodes.len().max(1), now);
         }
-        state.accounts.values().for_each(|account| account.refresh());
+        state.accounts.values().for_each(|account| state.refresh(account, now));
         state.map = Some(map.clone());
         let mut zones = map.nodes.values().map(|node| (&node.region, &node.zone));
         self.has_zones.store(zones.next().is_some_and(|first| zones.any(|zone| zone != first)), Relaxed);
     }
 
     /// Whether the nodes are in more than one zone.
+    #[inline]
     #[must_use]
     pub fn has_zones(&self) -> bool {
         self.has_zones.load(Relaxed)
     }
 
-    /// The latest `Surroundings::expected_latency`.
+    /// Notes that a shard of this node has ended a user's script at the time limit.
+    pub fn script_timed_out(&self, namespace: NamespaceId, user: &[u8], now: Mono) {
+        let (tenant, mut state) = (Tenant::new(namespace, user), self.state.lock());
+        if state.writers.beside(&tenant).is_some() {
+            state.probations.begin(tenant, now);
+            self.has_probations.store(true, Relaxed);
+        }
+    }
+
+    /// The refusal for a script that exceeds `PROBATION_SCRIPT_TIME`, if that limit applies to this user now.
     #[must_use]
-    pub fn expected_latency(&self) -> Duration {
-        Duration::from_nanos(self.expected_latency_ns.load(Relaxed))
+    pub fn probation(&self, namespace: NamespaceId, user: &[u8], now: Mono) -> Option<Refusal> {
+        if !self.has_probations.load(Relaxed) {
+            return None;
+        }
+        let (tenant, state) = (Tenant::new(namespace, user), self.state.lock());
+        state.writers.beside(&tenant)?;
+        Some(Refusal { cause: Cause::Probation, retry_after: state.probations.left(&tenant, now)? })
     }
 
     /// Takes another node's report.
@@ -138,12 +157,15 @@ impl Tenants {
 
     /// Divides the quotas anew and adjusts the paces. Returns the report for all other nodes, unless there is nothing to tell.
     pub fn tick(&self, cx: Surroundings<'_>) -> Option<Report> {
-        self.expected_latency_ns.store(u64::try_from(cx.expected_latency.as_nanos()).unwrap_or(u64::MAX), Relaxed);
         let mut state = self.state.lock();
+        state.expected_latency = cx.expected_latency;
         let elapsed = cx.now.since(std::mem::replace(&mut state.ticked, cx.now)).max(Duration::from_millis(1));
         state.sizes.extend(cx.sizes.iter().copied());
         state.prune(cx);
+        self.has_probations.store(!state.probations.is_empty(), Relaxed);
+        state.accounts.values().for_each(|account| account.pay(cx.now));
         let (quotas, tenants) = (state.divide_quotas(cx, elapsed), state.pace(cx, elapsed));
+        state.accounts.values().for_each(|account| state.refresh(account, cx.now));
         let report = Report { quotas, tenants, sizes: cx.sizes.to_vec() };
         // One empty report withdraws the previous one.
         let has_news = report != Report::default();
@@ -194,6 +216,10 @@ impl Tenants {
 }
 
 impl State {
+    fn refresh(&self, account: &Account, now: Mono) {
+        account.refresh(self.expected_latency, self.writers.beside(account.tenant()).is_some(), now);
+    }
+
     fn holders(&self, tenant: &Tenant) -> [QuotaHolder; 2] {
         let record = self.map.as_ref().and_then(|map| map.namespaces.get(&tenant.namespace));
         let namespace = record.map(|record| record.name.clone()).unwrap_or_default();
@@ -214,6 +240,7 @@ impl State {
     }
 
     fn prune(&mut self, cx: Surroundings<'_>) {
+        self.probations.prune(cx.now);
         self.reports.retain(|node, (arrived, _)| cx.now.since(*arrived) < REPORT_LIFE && cx.peers.contains(node));
         self.accounts.retain(|_, account| {
             Arc::strong_count(account) > 1 || cx.now.since(account.books.lock().last_used) < ACCOUNT_IDLE_MAX
@@ -244,58 +271,34 @@ impl State {
         loads
     }
 
-    /// The product of the namespace's and the user's weight.
-    fn weight(&self, namespace: NamespaceId, user: &str) -> f64 {
-        let Some(map) = &self.map else { return 1.0 };
-        let of_user = map.quotas.users.get(user).and_then(|quota| quota.get(&Resource::Weight).copied());
-        (map.namespace_limit(namespace, Resource::Weight).unwrap_or(1) * of_user.unwrap_or(1)) as f64
-    }
-
-    /// Returns this node's loads, if any tenant of the cluster is delayed.
-    fn pace(&self, cx: Surroundings<'_>, elapsed: Duration) -> Vec<TenantLoad> {
-        let mut own = self.measure_tenants(cx, elapsed);
-        let mut totals: BTreeMap<(NamespaceId, &str), (f64, bool)> = BTreeMap::new();
-        for load in own.iter().chain(self.reports.values().flat_map(|(_, report)| &report.tenants)) {
-            let (cores, is_delayed) = totals.entry((load.namespace, &load.user)).or_default();
-            (*cores, *is_delayed) = (*cores + load.cores, *is_delayed || load.is_delayed);
-        }
-        let delayed = totals.iter().filter(|(_, (_, is_delayed))| *is_delayed);
-        let lightest =
-            delayed.map(|((namespace, user), (cores, _))| cores / self.weight(*namespace, user)).reduce(f64::min);
-        let is_on = self.map.as_ref().is_some_and(|map| !map.quotas.fair_shares_off);
+    /// Returns this node's loads.
+    fn pace(&mut self, cx: Surroundings<'_>, elapsed: Duration) -> Vec<TenantLoad> {
+        let mut own = Vec::new();
         for (Tenant { namespace, user }, account) in &self.accounts {
-            let contention = Contention {
-                cores: totals.get(&(*namespace, &**user)).map_or(0.0, |(cores, _)| *cores),
-                fair_cores: lightest.map(|share| share * self.weight(*namespace, user)),
-                floor_cores: FLOOR_PART * cx.cores,
-            };
-            let mut books = account.books.lock();
-            let was_pacing = books.pacer.is_pacing();
-            match is_on {
-                true => books.pacer.adjust(contention, cx.now),
-                false => books.pacer.release(),
-            }
-            if books.pacer.is_pacing() != was_pacing {
-                drop(books);
-                account.refresh();
+            let load = account.books.lock().pacer.measure(elapsed, cx);
+            if load != Load::default() {
+                own.push(TenantLoad { namespace: *namespace, user: user.to_string(), load });
             }
         }
-        own.sort_by(|a, b| b.is_delayed.cmp(&a.is_delayed).then(b.cores.total_cmp(&a.cores)));
-        own.truncate(if is_on && lightest.is_some() { REPORTED_TENANTS_MAX } else { 0 });
+        let Some(map) =
+            self.map.as_ref().filter(|map| map.level.allows(Feature::Tenants) && !map.quotas.fair_shares_off)
+        else {
+            self.accounts.values().for_each(|account| account.books.lock().pacer.release());
+            self.writers = Writers::default();
+            return Vec::new();
+        };
+        let loads = Loads::sum(map, own.iter().chain(self.reports.values().flat_map(|(_, report)| &report.tenants)));
+        for (tenant, account) in &self.accounts {
+            let (contention, pacer) = (loads.contention(tenant), &mut account.books.lock().pacer);
+            pacer.detector.learn(!loads.can_yield, cx.expected_latency, cx.now);
+            match contention {
+                Some(contention) => pacer.adjust(contention, cx.now),
+                None => pacer.release(),
+            }
+        }
+        self.writers = loads.writers;
+        own.sort_by(|a, b| b.load.delay.cmp(&a.load.delay).then(b.load.cores.total_cmp(&a.load.cores)));
+        own.truncate(REPORTED_TENANTS_MAX);
         own
-    }
-
-    fn measure_tenants(&self, cx: Surroundings<'_>, elapsed: Duration) -> Vec<TenantLoad> {
-        let mut loads = Vec::new();
-        for (Tenant { namespace, user }, account) in &self.accounts {
-            let pacer = &mut account.books.lock().pacer;
-            pacer.measure(elapsed, cx.expected_latency, cx.lateness > cx.expected_latency, cx.now);
-            let (cores, is_delayed) = (pacer.cores, pacer.is_delayed(cx.now));
-            // Below a microsecond per second, a tenant is idle.
-            if cores > 1e-6 || is_delayed {
-                loads.push(TenantLoad { namespace: *namespace, user: user.to_string(), cores, is_delayed });
-            }
-        }
-        loads
     }
 }

@@ -18,6 +18,8 @@ struct Client {
     next: Mono,
     ticket: Option<Ticket>,
     queued: Option<Mono>,
+    /// It shares no queue with other clients.
+    has_own_cpu: bool,
     latencies: Vec<Duration>,
     refused: u64,
 }
@@ -30,6 +32,8 @@ struct World {
     clients: Vec<Client>,
     /// When the CPU has served everything that was admitted, in order of arrival.
     busy_until: Mono,
+    /// What every request takes after the CPU, whatever the load.
+    sync: Duration,
     in_flight: VecDeque<(Mono, usize, Report)>,
 }
 
@@ -38,8 +42,16 @@ impl World {
         let records = (1..=3).map(|id| (id, NodeRecord::at("host", [id as u16; 5]))).collect();
         let (map, nodes) = (cluster::bootstrap(records, 1), (0..3).map(|_| Tenants::default()).collect());
         let (now, rng) = (Mono(1_000_000_000), Rng::new(seed));
-        let mut world =
-            World { now, rng, map, nodes, clients: Vec::new(), busy_until: now, in_flight: VecDeque::new() };
+        let mut world = World {
+            now,
+            rng,
+            map,
+            nodes,
+            clients: Vec::new(),
+            busy_until: now,
+            sync: Duration::ZERO,
+            in_flight: VecDeque::new(),
+        };
         world.adopt();
         world
     }
@@ -62,6 +74,7 @@ impl World {
                 next: self.now,
                 ticket: None,
                 queued: None,
+                has_own_cpu: false,
                 latencies: Vec::new(),
                 refused: 0,
             });
@@ -90,7 +103,7 @@ impl World {
     fn tick(&mut self, node: usize) {
         let peers: Vec<NodeId> = (0..3).filter(|peer| *peer != node as u64).map(NodeId).collect();
         let (now, lateness) = (self.now, Duration::ZERO);
-        let cx = Surroundings { now, peers: &peers, cores: 1.0, expected_latency: EXPECTED, lateness, sizes: &[] };
+        let cx = Surroundings { now, peers: &peers, expected_latency: EXPECTED, lateness, sizes: &[] };
         self.in_flight.extend(self.nodes[node].tick(cx).map(|report| (now + Duration::from_millis(20), node, report)));
     }
 
@@ -101,9 +114,7 @@ impl World {
         }
         if let Some(queued) = client.queued.take() {
             let mut tally = Tally::default();
-            if client.cost < EXPECTED {
-                tally.sample_latency(now.since(queued), EXPECTED);
-            }
+            client.account.sample_latency(&mut tally, queued, now);
             client.account.record(&tally, now);
             client
                 .account
@@ -118,9 +129,10 @@ impl World {
             .take()
             .map_or_else(|| account.admit(Class::Script, now), |ticket| account.resume(ticket, now))
         {
+            Admission::Granted if client.has_own_cpu => (client.queued, client.next) = (Some(now), now + client.cost),
             Admission::Granted => {
                 self.busy_until = self.busy_until.max(now) + client.cost;
-                (client.queued, client.next) = (Some(now), self.busy_until);
+                (client.queued, client.next) = (Some(now), self.busy_until + self.sync);
             }
             Admission::Delayed(ticket) => (client.ticket, client.next) = (Some(ticket), ticket.until),
             Admission::Refused(refusal) => {
@@ -131,6 +143,10 @@ impl World {
 
     fn of<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a Client> {
         self.clients.iter().filter(move |client| &*client.account.tenant().user == user)
+    }
+
+    fn has_paced(&self) -> bool {
+        self.nodes.iter().any(|node| node.throttling().delayed_by_fair_share > 0)
     }
 
     fn served(&self, user: &str) -> f64 {
@@ -244,7 +260,100 @@ fn a_tenant_that_is_alone_is_never_paced() {
     world.connect(0, "ada", 64, 0, 500);
     world.connect(1, "ada", 1, 0, 500);
     world.run(5);
-    assert!(world.nodes.iter().all(|node| node.throttling().delayed_by_fair_share == 0));
+    assert!(!world.has_paced());
     assert_eq!(world.nodes[1].take_usage()[0].1.cpu_ns, world.clients[64].latencies.len() as u64 * 500_000);
     assert_eq!(world.nodes[1].take_usage(), []);
+}
+
+/// A light and a heavy tenant that leave the CPU half idle.
+fn below_capacity() -> World {
+    let mut world = World::new(11);
+    world.connect(0, "quiet", 2, 5_000, 20);
+    world.connect(1, "heavy", 50, 10_000, 100);
+    world.run(3);
+    world
+}
+
+#[test]
+fn a_failover_paces_nobody() {
+    let mut world = below_capacity();
+    world.busy_until = world.now + Duration::from_millis(1_500);
+    world.run(5);
+    assert!(!world.has_paced());
+}
+
+#[test]
+fn pacing_that_does_not_help_against_a_slow_disk_ends() {
+    let mut world = below_capacity();
+    world.sync = Duration::from_millis(15);
+    world.run(12);
+    world.run(60);
+    let unpaced = 50.0 / 0.025 * 60.0;
+    assert!(world.served("heavy") > 0.8 * unpaced, "{} of {unpaced}", world.served("heavy"));
+}
+
+#[test]
+fn a_tenant_that_overloads_its_own_shard_does_not_slow_a_heavier_one_elsewhere() {
+    let mut world = World::new(12);
+    world.connect(0, "large", 8, 0, 500);
+    world.clients.iter_mut().for_each(|client| client.has_own_cpu = true);
+    world.connect(1, "crowded", 64, 0, 500);
+    world.run(5);
+    assert!(!world.has_paced());
+}
+
+#[test]
+fn long_scripts_are_paced_only_when_they_take_much_of_a_shared_namespace() {
+    let run = |clients, think_us| {
+        let mut world = World::new(13);
+        world.connect(0, "quiet", 1, 5_000, 20);
+        world.run(1);
+        let alone = world.served("quiet");
+        world.connect(1, "batch", clients, think_us, 100_000);
+        world.run(3);
+        world.run(60);
+        assert!(world.served("batch") > 10.0);
+        (world.served("quiet") / 60.0 / alone, world.has_paced())
+    };
+    assert!(!run(1, 1_000_000).1);
+    let (kept, _) = run(8, 0);
+    assert!(kept > 0.93, "{kept}");
+}
+
+#[test]
+fn a_script_that_times_out_beside_a_writer_starts_a_probation() {
+    let mut world = World::new(14);
+    let time_out = |world: &World| world.nodes[1].script_timed_out(DEFAULT_NAMESPACE, b"ada", world.now);
+    let left = |world: &World, user: &[u8]| {
+        world.nodes[1].probation(DEFAULT_NAMESPACE, user, world.now).map(|refusal| refusal.retry_after.as_secs())
+    };
+    time_out(&world);
+    world.connect(0, "quiet", 1, 5_000, 20);
+    world.run(1);
+    assert_eq!(left(&world, b"ada"), None);
+    time_out(&world);
+    assert_eq!([left(&world, b"ada"), left(&world, b"bob")], [Some(20), None]);
+    world.run(21);
+    assert_eq!(left(&world, b"ada"), None);
+    time_out(&world);
+    assert_eq!(left(&world, b"ada"), Some(120));
+    world.clients.clear();
+    world.run(12);
+    assert_eq!(left(&world, b"ada"), None);
+}
+
+#[test]
+fn requests_on_credit_count_against_the_rate() {
+    let mut world = World::new(15);
+    world.limit("ada", Resource::Rate, 30_000);
+    let (account, mut served) = (world.nodes[0].account(DEFAULT_NAMESPACE, b"ada"), 0);
+    while account.has_credit() && served < 30_000 {
+        account.record(&Tally { requests_on_credit: 1, ..Tally::default() }, world.now);
+        served += 1;
+    }
+    assert_eq!(served, 5_001);
+    while matches!(account.admit(Class::Read, world.now), Admission::Granted) {
+        served += 1;
+    }
+    assert_eq!(served, 10_001);
 }

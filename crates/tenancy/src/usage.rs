@@ -3,7 +3,6 @@
 use cluster::NamespaceId;
 use std::ops::AddAssign;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The CPU time of a read that a shard's worker or another node serves.
 const READ_NS: u64 = 3_000;
@@ -16,6 +15,7 @@ const WRITE_BYTE_NS: u64 = 5;
 pub const WAIT_SAMPLE_BYTES_MAX: usize = 16 << 10;
 
 /// The estimated CPU time that a request of `bytes` takes on its shard, apart from scripts and long reads, which are timed.
+#[inline]
 #[must_use]
 pub fn shard_cost_ns(is_write: bool, bytes: usize) -> u64 {
     if is_write { WRITE_NS + WRITE_BYTE_NS * bytes as u64 } else { READ_NS }
@@ -28,6 +28,12 @@ pub struct Tenant {
     pub namespace: NamespaceId,
     /// The user's name. Bytes that are not UTF-8 are replaced.
     pub user: Arc<str>,
+}
+
+impl Tenant {
+    pub(crate) fn new(namespace: NamespaceId, user: &[u8]) -> Tenant {
+        Tenant { namespace, user: String::from_utf8_lossy(user).into() }
+    }
 }
 
 /// What a tenant has used.
@@ -48,6 +54,7 @@ pub struct Usage {
 }
 
 impl AddAssign for Usage {
+    #[inline]
     fn add_assign(&mut self, other: Usage) {
         self.requests += other.requests;
         self.cpu_ns += other.cpu_ns;
@@ -63,6 +70,10 @@ impl AddAssign for Usage {
 pub struct Tally {
     /// Its usage.
     pub usage: Usage,
+    /// The requests that ran without `Account::admit`, because of `Account::has_credit`.
+    pub requests_on_credit: u64,
+    /// The part of the CPU time that is spent on shards.
+    pub(crate) shard_ns: u64,
     pub(crate) waits: Waits,
 }
 
@@ -70,30 +81,32 @@ impl Tally {
     /// A tally without latencies.
     #[must_use]
     pub fn of(usage: Usage) -> Tally {
-        Tally { usage, waits: Waits::default() }
+        Tally { usage, ..Tally::default() }
     }
 
-    /// Adds the latency of a small request. `expected` is `Tenants::expected_latency`.
+    /// Adds the estimated cost of a request to a shard.
     #[inline]
-    pub fn sample_latency(&mut self, latency: Duration, expected: Duration) {
-        let excess = latency.saturating_sub(expected);
-        self.waits += Waits { samples: 1, excess, worst: excess };
+    pub fn add_shard_request(&mut self, is_write: bool, bytes: usize) {
+        let cost_ns = shard_cost_ns(is_write, bytes);
+        self.usage.cpu_ns += cost_ns;
+        self.shard_ns += cost_ns;
     }
 }
 
-/// How much longer small requests took than disks and network explain.
+/// How much longer small requests took than is tolerated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Waits {
     pub samples: u32,
-    /// The sum over all samples.
-    pub excess: Duration,
-    pub worst: Duration,
+    /// The sums over all samples.
+    pub latency_ns: u64,
+    pub excess_ns: u64,
 }
 
 impl AddAssign for Waits {
+    #[inline]
     fn add_assign(&mut self, other: Waits) {
         self.samples = self.samples.saturating_add(other.samples);
-        self.excess += other.excess;
-        self.worst = self.worst.max(other.worst);
+        self.latency_ns = self.latency_ns.saturating_add(other.latency_ns);
+        self.excess_ns = self.excess_ns.saturating_add(other.excess_ns);
     }
 }

@@ -133,9 +133,12 @@ impl ConnectionState {
     }
 
     /// The principal of a request. Only scripts need the user's ACL: the gateway cannot see the commands that they run.
+    /// In a shared namespace, the shard also needs the user's name for fair shares.
     pub(crate) fn principal(&self, work: &Work) -> Principal {
         match &self.login {
-            Some(login) if !login.rules.is_unrestricted() && work.has_script() => Principal::User(login.rules.clone()),
+            Some(login) if (!login.rules.is_unrestricted() || self.shares_namespace()) && work.has_script() => {
+                Principal::User(login.rules.clone())
+            }
             _ => Principal::Client,
         }
     }

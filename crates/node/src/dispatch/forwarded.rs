@@ -8,6 +8,9 @@ use std::collections::btree_map::Entry;
 use std::time::Duration;
 use stdx::{Mono, NodeId};
 
+/// Essential requests that may be under way beyond `FORWARDED_MAX`.
+const ESSENTIAL_RESERVE: usize = 4_096;
+
 /// How long a deposed leader has to answer before its requests are resent to its successor.
 const DEPOSED_GRACE: Duration = Duration::from_millis(500);
 
@@ -59,7 +62,8 @@ impl<R> Flight<R> {
 
 impl<R> Dispatcher<R> {
     pub(super) fn forward(&mut self, to: NodeId, mut flight: Flight<R>, now: Mono, out: &mut Vec<DispatchOutput<R>>) {
-        if self.forwarded.len() >= FORWARDED_MAX {
+        let reserve = if flight.task.request.is_essential() { ESSENTIAL_RESERVE } else { 0 };
+        if self.forwarded.len() >= FORWARDED_MAX + reserve {
             return self.fail(flight, Fault::Overloaded, out);
         }
         if flight.doubted_since.is_some_and(|since| now.since(since) >= RESEND_WINDOW) {

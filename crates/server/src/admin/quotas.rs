@@ -10,6 +10,9 @@ use telemetry::Registry;
 use tenancy::Standing;
 use tokio::time::Instant;
 
+/// The limits that have metrics: those that are used most.
+const LIMIT_SERIES_MAX: usize = 200;
+
 pub fn list(node: &Node) -> QuotaList {
     let describe = |Standing { holder, resource, limit, used }| {
         let (kind, name) = holder.parts();
@@ -57,7 +60,10 @@ async fn commit(node: &Node, change: QuotaChange) -> Result<(), Error> {
 
 /// Adds the limits, their use, and what this node has held back.
 pub fn collect(node: &Node, metrics: &mut Registry) {
-    let limits = list(node).limits;
+    let mut limits = list(node).limits;
+    let part_used = |limit: &QuotaLimit| limit.used.unwrap_or(0) as f64 / limit.limit as f64;
+    limits.sort_by(|a, b| part_used(b).total_cmp(&part_used(a)));
+    limits.truncate(LIMIT_SERIES_MAX);
     let mut gauges = metrics.gauges("polder_quota_limit", "The limits of namespaces and users.");
     limits.iter().for_each(|limit| gauges.set(&labels(limit), limit.limit));
     let mut gauges = metrics.gauges("polder_quota_used", "The use of those limits on all nodes together.");

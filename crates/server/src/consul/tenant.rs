@@ -23,6 +23,8 @@ pub async fn admit(call: &Call<'_>, bytes: usize) -> Result<(), Error> {
     let admitted = call.client.payer.admit(node, Charge { namespace, user, class: class_of(endpoint, bytes) }).await;
     admitted.map_err(|refusal| Error::throttled(refusal.to_string(), refusal.retry_after_ms().div_ceil(1000)))?;
     let cpu_ns = shard_cost_ns(endpoint.is_write(), bytes);
-    call.client.payer.add(Usage { bytes_in: bytes as u64, cpu_ns, ..Usage::default() });
+    let bytes_between_zones =
+        if endpoint.is_write() { node.write_bytes_between_zones(call.namespace, bytes) } else { 0 };
+    call.client.payer.add(Usage { bytes_in: bytes as u64, bytes_between_zones, cpu_ns, ..Usage::default() });
     Ok(())
 }

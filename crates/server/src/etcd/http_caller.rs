@@ -13,6 +13,7 @@ use etcd::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest, RangeResponse, Tx
 use prost::Message as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use tenancy::Usage;
 use tonic::Status;
 
 /// A client of the admin API, in one keyspace.
@@ -35,7 +36,7 @@ impl HttpCaller {
     /// Reads linearizably, until the keys take about `page_bytes`.
     pub async fn range(&self, request: RangeRequest, page_bytes: u32) -> Result<RangeResponse, Status> {
         let call = self.0.clone().admit("etcdserverpb.KV/Range", Need::Data).await?;
-        kv::read(&call, request, page_bytes, Consistency::Linearizable).await
+        self.metered(request.encoded_len(), kv::read(&call, request, page_bytes, Consistency::Linearizable).await)
     }
 
     /// Runs a transaction whose response is small.
@@ -44,7 +45,14 @@ impl HttpCaller {
         if request.encoded_len() > call.api.node.config.etcd.max_request_bytes {
             return Err(of(etcd::Error::RequestTooLarge));
         }
-        call.ask(Coordinate::Txn(request)).await
+        self.metered(request.encoded_len(), call.ask(Coordinate::Txn(request)).await)
+    }
+
+    /// Charges the sizes that the request and its response would have on the etcd port.
+    fn metered<T: prost::Message>(&self, request_bytes: usize, response: Result<T, Status>) -> Result<T, Status> {
+        let bytes_out = response.as_ref().map_or(0, T::encoded_len) as u64;
+        self.0.client.payer.add(Usage { bytes_in: request_bytes as u64, bytes_out, ..Usage::default() });
+        response
     }
 
     /// The seconds that a lease has left, or -1 if it has expired.

@@ -7,7 +7,7 @@ use crate::payer::Charge;
 use command::{Coordinate, Reply};
 use std::sync::Arc;
 use stdx::{Mono, ShardId};
-use tenancy::{Class, Refusal, Tally, WAIT_SAMPLE_BYTES_MAX, shard_cost_ns};
+use tenancy::{Class, Refusal, Tally, WAIT_SAMPLE_BYTES_MAX};
 use tonic::Status;
 
 /// Methods that keep or release a lease or a lock. Other clients wait for them, so they are never delayed or refused.
@@ -57,9 +57,9 @@ impl Call {
     pub(super) fn charge(&self, Pending { began, bytes, is_write, is_quick }: Pending, reply: &Reply) {
         let (Some(account), node) = (&self.account, &self.api.node) else { return };
         let (tenants, now, mut tally) = (&node.gateway.tenants, clock::now(), Tally::default());
-        tally.usage.cpu_ns = shard_cost_ns(is_write, bytes);
+        tally.add_shard_request(is_write, bytes);
         if is_quick && reply.size_bytes() <= WAIT_SAMPLE_BYTES_MAX {
-            tally.sample_latency(now.since(began), tenants.expected_latency());
+            account.sample_latency(&mut tally, began, now);
         }
         if tenants.has_zones() {
             let crossings = |is_write| gateway::zone_crossings(&node.shared.table(), node.id, self.api.shard, is_write);

@@ -31,7 +31,7 @@ use tokio::sync::{Notify, mpsc};
 
 /// The approximate size of a message without its payload. Used only for the lanes' bounds.
 const MESSAGE_OVERHEAD: usize = 64;
-/// Answers up to this size are queued even if the lane is full, so that clients get their replies. The peer's limit on
+/// Answers and essential requests up to this size are queued even if the lane is full. The limit on
 /// requests in flight bounds their number.
 const SMALL_ANSWER_BYTES: usize = 4 * 1024;
 /// The most that a sender writes on its own thread.
@@ -357,7 +357,8 @@ impl Messages {
     fn push_request(&mut self, message: PeerMessage, limit: usize) -> Option<u64> {
         let size = size(&message);
         let limit = self.limit_for(&message, limit);
-        let fits = self.bytes + size <= limit;
+        let is_essential = || matches!(&message, PeerMessage::Forward { request, .. } if request.is_essential());
+        let fits = self.bytes + size <= limit || (size <= SMALL_ANSWER_BYTES && is_essential());
         match message {
             PeerMessage::Forward { id, .. } if !fits => return Some(id),
             PeerMessage::ForwardReply { id, .. } if !fits && size > SMALL_ANSWER_BYTES => {

@@ -2,6 +2,7 @@
 
 use super::Node;
 use crate::clock;
+use access::User;
 use bytes::Bytes;
 use cluster::{ClientMessage, PeerMessage, Publication, Query};
 use command::{Command, Reply};
@@ -210,6 +211,17 @@ struct ScriptGateway {
 impl ScriptServer for ScriptGateway {
     fn time_limit(&self) -> Duration {
         self.gateway.settings.script_time()
+    }
+
+    fn reduced_limit(&self, namespace: u32, user: Option<&User>) -> Option<(Duration, String)> {
+        let refusal = self.gateway.tenants.probation(namespace, &user?.name, clock::now())?;
+        Some((tenancy::PROBATION_SCRIPT_TIME, refusal.line()))
+    }
+
+    fn timed_out(&self, namespace: u32, user: Option<&User>) {
+        if let Some(user) = user {
+            self.gateway.tenants.script_timed_out(namespace, &user.name, clock::now());
+        }
     }
 
     fn receivers(&self, namespace: u32, channel: &Bytes, sharded: bool) -> usize {

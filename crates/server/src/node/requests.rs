@@ -15,6 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use stdx::NodeId;
 
+/// Essential requests that may wait for a worker beyond `limits.worker_queue`.
+const ESSENTIAL_RESERVE: usize = 16_384;
+
 /// The requests that one connection of a peer has in flight here.
 #[derive(Debug, Default)]
 pub(super) struct Forwards {
@@ -52,16 +55,22 @@ impl Node {
         mailbox.answer().await
     }
 
-    /// Hands tasks to a worker with one send. If its queue is full, all are refused.
+    /// Hands tasks to a worker with one send. If its queue is full, all but the essential ones are refused.
     pub fn submit_local(&self, worker: usize, mut tasks: Vec<Task<Waiter>>, wakes: &mut Wakes) {
         let inbox = &self.workers[worker];
-        if inbox.tasks.admit(tasks.len()) {
-            let now = clock::now();
-            tasks.iter_mut().for_each(|task| task.to.stamp_queued(task.request.shard, now));
-            inbox.state.send(StateInput::Tasks(tasks));
-        } else {
-            tasks.into_iter().for_each(|task| self.refuse(task.to, Fault::Overloaded, wakes));
+        if !inbox.tasks.admit(tasks.len()) {
+            let is_admitted =
+                |request: &Request| request.is_essential() && inbox.tasks.admit_with_reserve(1, ESSENTIAL_RESERVE);
+            for task in tasks.extract_if(.., |task| !is_admitted(&task.request)) {
+                self.refuse(task.to, Fault::Overloaded, wakes);
+            }
+            if tasks.is_empty() {
+                return;
+            }
         }
+        let now = clock::now();
+        tasks.iter_mut().for_each(|task| task.to.stamp_queued(task.request.shard, now));
+        inbox.state.send(StateInput::Tasks(tasks));
     }
 
     /// Hands tasks to the dispatcher, which finds their leader or replica.

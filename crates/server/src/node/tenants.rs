@@ -15,8 +15,8 @@ use tenancy::{Message, Spent, Standing, Surroundings, TICK};
 
 /// The latency that threads and timers may add to a request on an idle node.
 const SCHEDULING: Duration = Duration::from_millis(2);
-/// How fast the lowest known sync time and round trip may rise, per tick. They double in a minute.
-const BASELINE_GROWTH: f64 = 1.0012;
+/// How fast the lowest known sync time and round trip may rise, per tick. They double in 10 s.
+const BASELINE_GROWTH: f64 = 1.007;
 /// Execution times for a peer's clients are sent once they add up to this, and otherwise with the next tick.
 const SEND_AT_NS: u64 = 1_000_000;
 /// A quota is logged when its use reaches the first percentage, and again only after it has fallen below the second.
@@ -37,24 +37,13 @@ struct Ticker {
 
 /// Runs a tick every `TICK`.
 pub async fn govern_tenants(node: Arc<Node>) {
-    let (mut ticker, cores) = (Ticker::default(), platform::cpu_limit());
+    let mut ticker = Ticker::default();
     loop {
         let due = clock::now() + TICK;
         tokio::time::sleep(TICK).await;
         // A woken request waits behind the other tasks, and so does this one after it has yielded.
         tokio::task::yield_now().await;
-        let (table, now) = (node.shared.table(), clock::now());
-        let peers: Vec<NodeId> = node.others().into_iter().filter(|peer| node.gateway.alive(*peer)).collect();
-        let (expected_latency, sizes) = (ticker.expected_latency(&node, &peers, now), led_sizes(&node, &table));
-        let cx = Surroundings { now, peers: &peers, cores, expected_latency, lateness: now.since(due), sizes: &sizes };
-        if let Some(report) = node.gateway.tenants.tick(cx) {
-            node.send_tenancy(None, &Message::Report(report));
-        }
-        let unsent = std::mem::take(&mut *node.unsent_executions.0.lock());
-        unsent.into_iter().for_each(|(peer, spent)| node.send_tenancy(Some(peer), &Message::Spent(spent)));
-        share_storage(&node, &table);
-        ticker.warn(&node, &table);
-        ticker.share_cache(&node, &table);
+        ticker.tick(&node, due);
     }
 }
 
@@ -78,6 +67,23 @@ fn share_storage(node: &Node, table: &RouteTable) {
 }
 
 impl Ticker {
+    /// Not inlined, so that profiles show its cost.
+    #[inline(never)]
+    fn tick(&mut self, node: &Arc<Node>, due: Mono) {
+        let (table, now) = (node.shared.table(), clock::now());
+        let peers: Vec<NodeId> = node.others().into_iter().filter(|peer| node.gateway.alive(*peer)).collect();
+        let (expected_latency, sizes) = (self.expected_latency(node, &peers, now), led_sizes(node, &table));
+        let cx = Surroundings { now, peers: &peers, expected_latency, lateness: now.since(due), sizes: &sizes };
+        if let Some(report) = node.gateway.tenants.tick(cx) {
+            node.send_tenancy(None, &Message::Report(report));
+        }
+        let unsent = std::mem::take(&mut *node.unsent_executions.0.lock());
+        unsent.into_iter().for_each(|(peer, spent)| node.send_tenancy(Some(peer), &Message::Spent(spent)));
+        share_storage(node, &table);
+        self.warn(node, &table);
+        self.share_cache(node, &table);
+    }
+
     /// A forwarded write takes two round trips and up to two syncs. Twice that is allowed.
     fn expected_latency(&mut self, node: &Node, peers: &[NodeId], now: Mono) -> Duration {
         let healths: Vec<_> = peers.iter().chain([&node.id]).map(|id| node.health(*id, now)).collect();

@@ -68,6 +68,10 @@ const BUFFER_KEEP_BYTES: usize = 4 * 1024;
 /// The most buffer space reserved at once for an incoming argument, so that a claimed length alone takes little memory.
 const RESERVE_BYTES_MAX: usize = 1024 * 1024;
 
+/// After a batch of this size and duration, other connections and peer links run first. The runtime alone would let a
+/// client that keeps sending have the thread for over a hundred batches.
+const YIELD_BYTES: u64 = 4 * 1024;
+const TIME_SLICE: Duration = Duration::from_micros(250);
 /// How long commands are refused during a shutdown before the connection is closed.
 const DRAIN_GRACE: Duration = Duration::from_millis(200);
 /// How long the end of the stream may take to reach the client.
@@ -293,7 +297,7 @@ impl Connection {
                 Ok(event) => event,
                 Err(_) => return End::Failed,
             };
-            let woke = clock::now();
+            let woke = tenant::begin_wake();
             match event {
                 Event::Closed => return End::Killed,
                 // The client of a blocked or paused command has gone.
@@ -346,6 +350,7 @@ impl Connection {
                 }
             }
             self.account();
+            let has_used_time_slice = self.received >= YIELD_BYTES && clock::now().since(woke) >= TIME_SLICE;
             self.publish(woke);
             let unread = self.unread_bytes().saturating_sub(self.oversized_end.saturating_sub(self.position) as usize);
             if unread > self.node.gateway.settings.output_limit() {
@@ -363,6 +368,9 @@ impl Connection {
             let is_answered = self.pipeline.is_empty() && self.gathering.is_none();
             if self.closing && (self.has_hung_up || is_answered) && self.output.is_empty() {
                 return End::Orderly;
+            }
+            if has_used_time_slice {
+                tokio::task::yield_now().await;
             }
         }
     }
@@ -608,11 +616,8 @@ impl Connection {
             self.last_command = name;
         }
         self.flush_stats();
-        let (usage, now) = (&mut self.state.tally().usage, clock::now());
-        usage.cpu_ns += now.0.saturating_sub(woke.0);
-        usage.bytes_in += self.received;
-        usage.bytes_out += self.sent;
-        self.state.settle_tally(now);
+        let now = clock::now();
+        tenant::count_wake(&mut self.state, self.received, self.sent, woke, now);
         let stats = &self.node.gateway.stats;
         if self.received > 0 {
             stats.bytes_in.fetch_add(std::mem::take(&mut self.received), Relaxed);

@@ -22,6 +22,7 @@ mod pace;
 mod raft_meter;
 mod stage;
 mod state;
+mod tenant;
 
 pub use consensus::{ConsensusMachine, ConsensusStage};
 pub use copy::{CopyQueue, CopyThread};

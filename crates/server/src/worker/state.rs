@@ -6,6 +6,7 @@ use crate::mailbox::{Waiter, Wakes};
 use crate::node::Node;
 use crate::trace::Recorder;
 use crate::worker::pace::Pace;
+use crate::worker::tenant::BatchTimer;
 use crate::worker::{CopyQueue, LoanQueue};
 use node::{ConsensusInput, StateEvent, StateInput, StateOutput, StateSide, Task};
 use std::sync::Arc;
@@ -49,6 +50,7 @@ impl StateThread {
         let mut effects = Effects::default();
         let mut tick_at = clock::now() + TICK;
         let mut pace = Pace::new(clock::now());
+        let mut timer = BatchTimer::default();
         loop {
             let (node, side) = (&self.node, &mut self.side);
             let inbox = &node.workers[self.worker];
@@ -66,9 +68,14 @@ impl StateThread {
                 if let StateInput::Tasks(batch) = &input {
                     inbox.tasks.release(batch.len());
                     tasks += batch.len();
+                    timer.begin_batch(batch);
                 }
                 let applies = matches!(input, StateInput::Event(StateEvent::Committed(..)));
+                let evaluates = matches!(input, StateInput::Tasks(_));
                 side.handle(input, now, wall, &mut out);
+                if evaluates {
+                    timer.end_batch(node, now);
+                }
                 if applies && node.config.metrics.requests {
                     node.meters.applies.add(clock::now().since(now));
                 }

@@ -88,6 +88,15 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the requests fail through the cluster's fault."
           runbook_url: docs/runbooks.md#error-rate
 
+      - alert: PolderQuotaNearlyReached
+        expr: max by (job, kind, name, resource) (polder_quota_used / polder_quota_limit) >= 0.8
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.kind }} {{ $labels.name }} uses {{ $value | humanizePercentage }} of its {{ $labels.resource }} quota."
+          runbook_url: docs/runbooks.md#quota-nearly-reached
+
       - alert: PolderBudgetSpent
         expr: max by (job, namespace) (polder_budget_spent_ratio) >= 0.8
         labels:

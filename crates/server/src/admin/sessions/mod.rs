@@ -59,12 +59,15 @@ async fn serve<C: Call>(cx: Context<'_>, body: &[u8]) -> Result<Response, Error>
     let guard = Guard::admit(cx, call.namespace().unwrap_or(SESSIONS_NAMESPACE))?;
     let stores = cx.head.extensions().get::<Stores>().expect("a running node adds its session stores to every request");
     let payer = admit_tenant(cx, &guard.namespace, body.len()).await?;
+    let written = if cx.operation.is_read() { 0 } else { body.len() };
+    let bytes_between_zones = cx.node.write_bytes_between_zones(&guard.namespace, written);
+    payer.add(Usage { bytes_in: body.len() as u64, bytes_between_zones, ..Usage::default() });
     let answer = call.run(stores, &guard).await;
     guard.finish(outcome_of(&answer));
     let response = axum::Json(answer?).into_response();
     let cpu_ns = shard_cost_ns(!cx.operation.is_read(), body.len());
     let bytes_out = response.body().size_hint().lower();
-    payer.add(Usage { cpu_ns, bytes_in: body.len() as u64, bytes_out, ..Usage::default() });
+    payer.add(Usage { cpu_ns, bytes_out, ..Usage::default() });
     Ok(response)
 }
 

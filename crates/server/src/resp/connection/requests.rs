@@ -21,10 +21,10 @@ impl Connection {
     ) {
         options.request_bytes = request.work.size_bytes();
         self.in_flight_bytes += options.request_bytes;
-        // A request behind others of its connection would measure the client's own pipeline.
-        options.is_sampled = self.pipeline.is_empty() && tenant::is_quick(&request, options.request_bytes);
         let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
-        self.state.charge_request(&request, options.request_bytes, cx);
+        let is_small = tenant::count_request(&mut self.state, &request, options.request_bytes, cx);
+        // A request behind others of its connection would measure the client's own pipeline.
+        options.is_sampled = is_small && self.pipeline.is_empty();
         let (path, slot) = self.pipeline.send_one(&request, finish, options, &mut self.state, &self.table);
         let task = self.task(request, slot, 0, now);
         self.pipeline.may_block(slot, &task);

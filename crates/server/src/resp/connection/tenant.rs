@@ -1,13 +1,16 @@
 //! A connection's duties as a tenant: waiting for a quota or a fair share, and sampling how long its requests wait for others.
+//!
+//! The functions on the path of every request are not inlined, so that profiles show their cost.
 
 use super::Connection;
+use crate::clock;
 use crate::trace::Hop;
 use cluster::{Request, Work};
-use command::{Args, Flag, Reply};
+use command::{Args, Reply};
 use gateway::{ConnectionState, Context};
 use std::pin::Pin;
 use std::task;
-use stdx::Mono;
+use stdx::{Mono, ShardId};
 use tenancy::WAIT_SAMPLE_BYTES_MAX;
 use tokio::time::Sleep;
 
@@ -17,15 +20,33 @@ pub(super) struct Delayed {
     timer: Pin<Box<Sleep>>,
 }
 
-/// Whether a request takes no time of its own, so that its latency shows how long it has waited for others.
-pub(super) fn is_quick(request: &Request, bytes: usize) -> bool {
-    let Work::Single(command) = &request.work else { return false };
-    let is_slow_read = command.spec.is_readonly() && !command.spec.flags.has(Flag::Fast);
-    bytes <= WAIT_SAMPLE_BYTES_MAX && !is_slow_read && !request.work.may_take_long()
+/// Counts a request to a shard. Returns whether it is small, so that its latency shows how long it has waited for others.
+#[inline(never)]
+pub(super) fn count_request(state: &mut ConnectionState, request: &Request, bytes: usize, cx: Context<'_>) -> bool {
+    state.charge_request(request, bytes, cx);
+    let is_data =
+        matches!(request.work, Work::Single(_) | Work::Transaction { .. }) && request.shard != ShardId::SYSTEM;
+    is_data && bytes <= WAIT_SAMPLE_BYTES_MAX
+}
+
+/// Reads the clock for `count_wake`.
+#[inline(never)]
+pub(super) fn begin_wake() -> Mono {
+    clock::now()
+}
+
+/// Charges everything since the connection's task `woke`.
+#[inline(never)]
+pub(super) fn count_wake(state: &mut ConnectionState, bytes_in: u64, bytes_out: u64, woke: Mono, now: Mono) {
+    let usage = &mut state.tally().usage;
+    usage.cpu_ns += now.0.saturating_sub(woke.0);
+    usage.bytes_in += bytes_in;
+    usage.bytes_out += bytes_out;
+    state.settle_tally(now);
 }
 
 /// Counts a shard's reply. `sampled_since` is the start of a request whose latency is a sample.
-#[inline]
+#[inline(never)]
 pub(super) fn count_reply(
     state: &mut ConnectionState,
     reply: &Reply,
@@ -34,8 +55,13 @@ pub(super) fn count_reply(
     cx: Context<'_>,
 ) {
     let tenants = &cx.gateway.tenants;
-    if let Some(since) = sampled_since.filter(|_| !reply.is_error() && reply.size_bytes() <= WAIT_SAMPLE_BYTES_MAX) {
-        state.tally().sample_latency(cx.now.since(since), tenants.expected_latency());
+    // Other errors may have waited for a leader, which no tenant is to blame for.
+    let is_sample = || match reply {
+        Reply::Error(line) => line.starts_with("BUSY "),
+        _ => reply.size_bytes() <= WAIT_SAMPLE_BYTES_MAX,
+    };
+    if let Some(since) = sampled_since.filter(|_| is_sample()) {
+        state.sample_latency(since, cx.now);
     }
     if let Hop::Forwarded { node, .. } = hop
         && tenants.has_zones()

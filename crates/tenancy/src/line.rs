@@ -1,0 +1,92 @@
+//! A queue of requests that are admitted at a pace. Amounts are seconds of work.
+
+use crate::bucket::Bucket;
+use std::time::Duration;
+use stdx::Mono;
+
+/// The work that may begin at once, in seconds of the pace. It covers the resolution of timers.
+const BURST_SECONDS: f64 = 0.002;
+
+/// A request's estimated cost is taken when it joins, so that those behind it are spread out. Its real cost follows later.
+#[derive(Debug, Default)]
+pub(crate) struct Line {
+    /// `None` while there is no pace.
+    bucket: Option<Bucket>,
+    /// Counts the releases, each of which voids all places.
+    episode: u64,
+    /// The estimates that are not set off against real costs yet, and their number.
+    prepaid: f64,
+    unsettled: u64,
+}
+
+/// A request's place in a line.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Place {
+    episode: u64,
+    position: f64,
+    estimate: f64,
+}
+
+impl Line {
+    /// Seconds of work per second.
+    pub fn pace(&self) -> Option<f64> {
+        self.bucket.as_ref().map(Bucket::rate)
+    }
+
+    pub fn set_pace(&mut self, pace: f64, now: Mono) {
+        let burst = pace * BURST_SECONDS;
+        self.bucket.get_or_insert_with(|| Bucket::new(pace, burst, now)).set_rate(pace, burst, now);
+    }
+
+    pub fn release(&mut self) {
+        *self = Line { episode: self.episode + 1, ..Line::default() };
+    }
+
+    /// How long a request would wait.
+    pub fn backlog(&mut self, now: Mono) -> Duration {
+        self.bucket.as_mut().map_or(Duration::ZERO, |bucket| bucket.wait(now))
+    }
+
+    /// Returns `None` without a pace.
+    pub fn join(&mut self, estimate: f64, now: Mono) -> Option<Place> {
+        let bucket = self.bucket.as_mut()?;
+        let position = bucket.end_of_line();
+        bucket.take(estimate, now);
+        (self.prepaid, self.unsettled) = (self.prepaid + estimate, self.unsettled + 1);
+        Some(Place { episode: self.episode, position, estimate })
+    }
+
+    pub fn wait_for(&mut self, place: Place, now: Mono) -> Duration {
+        let bucket = self.bucket.as_mut().filter(|_| place.episode == self.episode);
+        bucket.map_or(Duration::ZERO, |bucket| bucket.wait_for(place.position, now))
+    }
+
+    /// Takes out a request that will not run.
+    pub fn cancel(&mut self, place: Place) {
+        if let Some(bucket) = self.bucket.as_mut().filter(|_| place.episode == self.episode) {
+            let refund = place.estimate.min(self.prepaid);
+            bucket.give_back(refund);
+            (self.prepaid, self.unsettled) = (self.prepaid - refund, self.unsettled.saturating_sub(1));
+        }
+    }
+
+    /// Charges the cost of any number of requests, as far as estimates do not cover it.
+    #[inline]
+    pub fn charge(&mut self, cost: f64, now: Mono) {
+        if let Some(bucket) = &mut self.bucket {
+            let covered = cost.min(self.prepaid);
+            self.prepaid -= covered;
+            bucket.take(cost - covered, now);
+        }
+    }
+
+    /// Replaces one request's estimate by its cost, which may be lower.
+    pub fn settle(&mut self, cost: f64, now: Mono) {
+        if let Some(bucket) = &mut self.bucket {
+            let estimate = self.prepaid / self.unsettled.max(1) as f64;
+            (self.prepaid, self.unsettled) = (self.prepaid - estimate, self.unsettled.saturating_sub(1));
+            bucket.take((cost - estimate).max(0.0), now);
+            bucket.give_back((estimate - cost).max(0.0));
+        }
+    }
+}
