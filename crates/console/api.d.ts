@@ -299,6 +299,7 @@ declare namespace Api {
     cpu_ns: number;
     bytes_in: number;
     bytes_out: number;
+    bytes_between_zones: number;
     storage_kib_seconds: number;
   }
   interface CostLine {

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from decimal import Decimal
+from functools import partial
 
 from .admin_api import call, error_of, polder
 from .harness import proc
@@ -36,31 +37,43 @@ SHOP_ADVICE = ["never-expiring-prefix", "large-prefix", "zone-traffic"]
 KILLS_SECONDS, KILL_EVERY_SECONDS = 60, 12
 
 
+def reply_bytes(reply: object) -> int:
+    """The size of a bulk string, a null, a status or an error on the wire."""
+    if isinstance(reply, bytes):
+        return len(f"${len(reply)}\r\n\r\n") + len(reply)
+    return len("$-1\r\n" if reply is None else f"+{reply}\r\n")
+
+
 class Client:
-    """One user's connection to one node. It counts the requests that were answered, with their bytes."""
+    """One user's connection to one node. `counts` has the answered requests and their bytes, and `sent` all requests."""
 
     def __init__(self, system: Nodes, index: int, user: str) -> None:
         self.port, self.user = system.nodes[index].redis, user
         self.connection: Connection | None = None
         self.counts: Counter = Counter()
+        self.sent = 0
+
+    def exchange(self, commands: list) -> None:
+        self.sent += len(commands)
+        replies = self.connection.pipeline(commands)
+        size = sum(len(encode(*command)) for command in commands)
+        self.counts.update(requests=len(commands), bytes_in=size, bytes_out=sum(map(reply_bytes, replies)))
 
     def round(self) -> bool:
         """Sends one pipeline, and returns whether it was answered."""
-        commands = [["SET", f"cart:{self.user}", VALUE], ["GET", f"cart:{self.user}"]] * (PIPELINE // 2)
         try:
             if not self.connection:
                 self.connection = Connection(self.port)
-                self.connection.call("AUTH", f"shop/{self.user}", "secret")
-            replies = self.connection.pipeline(commands)
+                # A refused login belongs to no user.
+                login = ["AUTH", f"shop/{self.user}", "secret"]
+                self.sent += 1
+                reply = self.connection.call(*login)
+                self.counts.update(requests=1, bytes_in=len(encode(*login)), bytes_out=reply_bytes(reply))
+            self.exchange([["SET", f"cart:{self.user}", VALUE], ["GET", f"cart:{self.user}"]] * (PIPELINE // 2))
         except (Lost, NotSent, ReplyError):
             self.connection = None
             time.sleep(0.05)
             return False
-        size = lambda reply: (
-            len(f"${len(reply)}\r\n\r\n") + len(reply) if isinstance(reply, bytes) else len(f"+{reply}\r\n")
-        )
-        sent = sum(len(encode(*command)) for command in commands)
-        self.counts.update(requests=len(commands), bytes_in=sent, bytes_out=sum(map(size, replies)))
         return True
 
     def run(self, rounds: int) -> None:
@@ -80,11 +93,25 @@ def cost(system: Nodes, line: str) -> dict:
     return answer
 
 
-def metered(system: Nodes, users: Iterable[str] = USERS) -> Counter:
-    """The sum of these users' hourly records in `shop`; empty while they cannot be read."""
-    status, answer = call(system.nodes[min(system.processes)], "POST", "/cost/usage/query", {"namespace": "shop"})
-    records = [record for record in answer["records"] if record["user"] in users] if status == 200 else []
-    return Counter({name: sum(record["usage"][name] for record in records) for name in COUNTED})
+def usage(system: Nodes, namespace: str, users: Iterable[str]) -> Counter:
+    """The sum of these users' hourly records; empty while they cannot be read."""
+    status, answer = call(system.nodes[min(system.processes)], "POST", "/cost/usage/query", {"namespace": namespace})
+    records = answer["records"] if status == 200 else []
+    return sum((Counter(record["usage"]) for record in records if record["user"] in users), Counter())
+
+
+def metered(system: Nodes, users: Iterable[str] = USERS, namespace: str = "shop") -> Counter:
+    """The quantities that a client can count too."""
+    found = usage(system, namespace, users)
+    return Counter({name: found[name] for name in COUNTED})
+
+
+def wait_flushed(system: Nodes, index: int) -> None:
+    """Waits until a node has written what it has counted so far: a later request is in the records."""
+    before = proc.wait_for("the records", lambda: usage(system, "shop", ["", "marker"]))["requests"]
+    marker = Client(system, index, "marker")
+    marker.run(1)
+    proc.wait_for("a flush", lambda: metered(system, ["marker"])["requests"] >= before + marker.counts["requests"])
 
 
 def counted(clients: list[Client]) -> Counter:
@@ -99,6 +126,8 @@ def deviations(system: Nodes, clients: list[Client]) -> dict[str, float]:
 def check_counts(report: Report, name: str, system: Nodes, clients: list[Client]) -> None:
     beyond = lambda: {name: off for name, off in deviations(system, clients).items() if abs(off) > 0.01}
     report.becomes(f"{name}: requests and bytes are within 1 % of the clients' counts", beyond, {})
+    found, sent = metered(system)["requests"], sum(client.sent for client in clients)
+    report.check(f"{name}: no more requests than were sent", found <= sent, f"{found} of {sent}")
     shown = ", ".join(f"{name} {off:+.3%}" for name, off in deviations(system, clients).items())
     report.note(f"{name}: {counted(clients)['requests']} requests; {shown}")
 
@@ -121,7 +150,7 @@ def set_up(system: Nodes) -> list[Client]:
     for name in ("shop", "attic"):
         assert polder(system, f"namespace create {name} --layout single")[0] == 0
     with Connection(system.nodes[0].redis) as root:
-        for user in [*USERS, "loader"]:
+        for user in [*USERS, "loader", "marker"]:
             root.call("ACL", "SETUSER", user, "on", ">secret", "allnamespaces", "~*", "+@all")
     return [Client(system, index, user) for index, user in enumerate(USERS)]
 
@@ -154,12 +183,12 @@ def kills(report: Report, system: Nodes, clients: list[Client]) -> None:
     """A killed node may lose what it has not flushed. Here that is a few pipelines, so the result does not depend on timing."""
     at_once(clients, lambda client: client.run(300))
     for client in clients:
-        check_counts(report, f"{client.user} before any kill", system, [client])
+        own = partial(metered, system, [client.user])
+        report.becomes(f"before any kill, the records of {client.user} are exact", own, client.counts)
     for namespace in ("metering", "shop"):
         victim = system.wait_leader(namespace)
         survivors = [client for index, client in enumerate(clients) if index != victim]
-        is_flushed = lambda own=clients[victim]: deviations(system, [own])["requests"] > -0.004
-        proc.wait_for("the leader's usage to be durable", is_flushed)
+        wait_flushed(system, victim)
         with ThreadPoolExecutor(1) as pool:
             load = pool.submit(at_once, survivors, lambda client: client.run(100))
             clients[victim].run(1)
@@ -236,13 +265,14 @@ def advice(report: Report, system: Nodes) -> None:
 
 def history(report: Report, system: Nodes) -> None:
     """Records of the past are written through the etcd API, in the documented format."""
-    day = 1_772_323_200_000  # 2026-03-01
+    year = datetime.now(UTC).year - 1
+    day = int(datetime(year, 3, 1, tzinfo=UTC).timestamp()) * 1000
     for start, requests in ((day - DAY_MS, 1), (day, 1_000_000), (day + 30 * DAY_MS, 500_000), (day + 31 * DAY_MS, 1)):
         key, value = f"\0metering/day/{start:020}/gone/ann", json.dumps({"requests": requests})
         call(system.nodes[0], "POST", "/data/etcd/put", {"namespace": "metering", "key": key, "value": value})
-    march = lambda: cost(system, "report --month 2026-03 --namespace gone")
+    march = lambda: cost(system, f"report --month {year}-03 --namespace gone")
     report.equal("later prices leave a month alone", (march()["basis"], march()["cost"]), ("unpriced", "0.00"))
-    call(system.nodes[0], "PUT", "/cost/prices/2026-01", {"sheet": "resource,price\nrequests,3"})
+    call(system.nodes[0], "PUT", f"/cost/prices/{year}-01", {"sheet": "resource,price\nrequests,3"})
     report.equal("it has its own days and prices", (march()["usage"]["requests"], march()["cost"]), (1_500_000, "4.50"))
 
 
@@ -262,11 +292,13 @@ def bad_input(report: Report, system: Nodes) -> None:
     for line, cause in [
         ("budget shop -5", "is negative"),
         ("budget shop 0", "above zero"),
+        ("prices --currency USD", "nothing is converted"),
         ("budget nowhere 5", "nowhere"),
         ("budget attic --remove", "no budget"),
         ("bill 1,234 --month 2026-03", "is ambiguous"),
         ("report --month 2026-13", "not a month"),
         ("report --namespace nowhere", "nowhere"),
+        ("usage --namespace nowhere", "nowhere"),
         ("advise --last 90d", "31 days"),
     ]:
         code, said = ask(system, *line.split())

@@ -186,6 +186,7 @@ def body(report):
         report.check("a backup schedule starts", code == 0, said)
         codes = [system.admin(0, "cost", *line.split())[0] for line in ("enable", "budget default 100")]
         report.equal("a budget is set", codes, [0, 0])
+        report.equal("and a quota", system.admin(0, "namespace", "set", "default", "--rate", "1000000")[0], 0)
         report.becomes("Prometheus scrapes every node", lambda: prometheus.values("up"), [1, 1, 1])
         queries = dashboard_queries()
         report.note(f"{len(queries)} dashboard queries")

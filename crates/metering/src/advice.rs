@@ -187,7 +187,9 @@ impl Evidence<'_> {
         let (usage, is_metered) = self.activity.namespaces.get(&namespace.name)?;
         // An hour without even a record of storage was not metered. The current hour may have none yet.
         let is_covered = is_metered.iter().rev().skip(1).all(|is_metered| *is_metered);
-        (namespace.may_be_idle && is_covered && usage.requests == 0).then(|| Advice {
+        // A watch, a subscription or a lease can be in use for weeks after its one request.
+        let is_unused = [usage.requests, usage.bytes_in, usage.bytes_out] == [0; 3];
+        (namespace.may_be_idle && is_covered && is_unused).then(|| Advice {
             kind: AdviceKind::IdleNamespace,
             namespace: Some(namespace.name.clone()),
             evidence: format!(
@@ -308,6 +310,7 @@ mod tests {
         assert_eq!(advice(&[0, 1, 2], none, |_| {}), ["IdleNamespace 1.00"]);
         assert!(advice(&[0, 2, 3], none, |_| {}).is_empty());
         assert!(advice(&[0, 1, 2], Usage { requests: 1, ..none }, |_| {}).is_empty());
+        assert!(advice(&[0, 1, 2], Usage { bytes_out: 1, ..none }, |_| {}).is_empty());
         assert!(advice(&[0, 1, 2], none, |evidence| evidence.namespaces[0].may_be_idle = false).is_empty());
     }
 

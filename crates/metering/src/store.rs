@@ -27,6 +27,12 @@ impl Store {
         stored.as_ref().map(keys::decode).transpose()
     }
 
+    /// Whether an application has keys in the namespace. Those of layers begin with a zero byte.
+    pub async fn has_foreign_keys(&self) -> Result<bool, layer::Error> {
+        let request = Span::between(vec![1_u8], vec![u8::MAX; 2]).request();
+        Ok(!self.keyspace.page(request, 0, Consistency::Linearizable).await?.entries.is_empty())
+    }
+
     /// Applies a change, and returns the new settings.
     pub async fn change(&self, change: &Change) -> Result<CostSettings, Error> {
         for _ in 0..CHANGE_ATTEMPTS_MAX {

@@ -99,7 +99,7 @@ function latestMonths() {
 }
 
 /**
- * One line for each namespace, over the days of a month.
+ * One line for each namespace, over the days of a month. A past day without records is zero.
  * @param {string} month
  * @param {Api.NamespaceCost[]} namespaces
  * @param {(day: Api.CostDay, seconds: number) => number} value
@@ -110,7 +110,7 @@ function series(month, namespaces, value) {
   const length = (Date.UTC(year, number) - startMs) / DAY_MS;
   const lines = namespaces.map(({ namespace, days }, color) => {
     /** @type {(number | null)[]} */
-    const values = Array.from({ length }, () => null);
+    const values = Array.from({ length }, (_, day) => (startMs + day * DAY_MS <= Date.now() ? 0 : null));
     for (const day of days) {
       const seconds = Math.max(1, Math.min(DAY_MS, Date.now() - day.start_ms) / 1000);
       values[(day.start_ms - startMs) / DAY_MS] = value(day, seconds);
@@ -130,6 +130,12 @@ const USAGE_COLUMNS = [
   { title: "CPU", kind: "number", sort: (row) => row.usage.cpu_ns, cell: (row) => cpuTime(row.usage.cpu_ns / 1e9) },
   { title: "In", kind: "number", sort: (row) => row.usage.bytes_in, cell: (row) => size(row.usage.bytes_in) },
   { title: "Out", kind: "number", sort: (row) => row.usage.bytes_out, cell: (row) => size(row.usage.bytes_out) },
+  {
+    title: "Cross-zone",
+    kind: "number",
+    sort: (row) => row.usage.bytes_between_zones,
+    cell: (row) => size(row.usage.bytes_between_zones),
+  },
   {
     title: "Storage",
     kind: "number",

@@ -4,6 +4,8 @@ use crate::Money;
 
 /// Signs that several currencies share, so they name none.
 const SHARED_SIGNS: [char; 2] = ['$', '¥'];
+/// Abbreviations of thousands, millions and billions that look like currency codes.
+const MAGNITUDES: [&str; 6] = ["tsd", "mil", "mio", "mln", "mrd", "bln"];
 const MARKS: [char; 2] = ['.', ','];
 
 /// An amount whose decimal mark may still be in doubt.
@@ -27,6 +29,7 @@ pub(crate) fn currency_code(text: &str) -> Option<String> {
     match text.trim() {
         "€" => Some("EUR".to_owned()),
         "£" => Some("GBP".to_owned()),
+        word if MAGNITUDES.iter().any(|magnitude| word.eq_ignore_ascii_case(magnitude)) => None,
         code => (code.len() == 3 && code.bytes().all(|b| b.is_ascii_alphabetic())).then(|| code.to_ascii_uppercase()),
     }
 }

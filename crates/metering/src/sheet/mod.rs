@@ -11,6 +11,9 @@ use amount::Amount;
 use std::collections::BTreeSet;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
+/// Titles of columns as [`letters`] gives them. An earlier one is preferred.
+const RESOURCE_TITLES: [&str; 3] = ["resource", "item", "metric"];
+const PRICE_SYNONYMS: [&str; 3] = ["unitprice", "priceperunit", "rate"];
 
 /// The cells of a line, trimmed, with its number.
 struct Row {
@@ -38,14 +41,16 @@ struct Columns {
 impl Columns {
     fn of_header(row: &Row) -> Option<Columns> {
         let find = |name: &str| row.cells.iter().position(|cell| letters(cell) == name);
-        let with_currency = || {
-            row.cells.iter().enumerate().find_map(|(at, cell)| {
-                let rest = cell.to_lowercase().strip_prefix("price")?.replace(" in ", "").replace(['(', ')', '_'], "");
-                Some((at, Some(currency_code(&rest)?)))
-            })
+        let currency_in = |title: &str| {
+            currency_code(&title.to_lowercase().strip_prefix("price")?.replace(" in ", "").replace(['(', ')', '_'], ""))
         };
-        let (price, price_currency) = find("price").map(|at| (at, None)).or_else(with_currency)?;
-        let (resource, unit, currency) = (find("resource")?, find("unit").or_else(|| find("per")), find("currency"));
+        let with_currency = || row.cells.iter().enumerate().find_map(|(at, cell)| Some((at, Some(currency_in(cell)?))));
+        let any = |names: &[&str]| names.iter().find_map(|name| find(name));
+        let (price, price_currency) = match find("price") {
+            Some(at) => (at, currency_in(row.cell(at))),
+            None => with_currency().or_else(|| Some((any(&PRICE_SYNONYMS)?, None)))?,
+        };
+        let (resource, unit, currency) = (any(&RESOURCE_TITLES)?, any(&["unit", "per"]), find("currency"));
         Some(Columns { resource, price, unit, currency, price_currency, count: row.cells.len() })
     }
 }
@@ -64,7 +69,8 @@ pub(crate) fn read_sheet(text: &str) -> Result<(PriceSheet, Option<String>), Str
 
     let mut currencies = BTreeSet::from_iter(columns.price_currency.clone());
     let mut entries = Vec::new();
-    for row in rows.iter().filter(|row| Columns::of_header(row).is_none()) {
+    let is_total = |row: &Row| letters(row.cell(columns.resource)) == "total";
+    for row in rows.iter().filter(|row| Columns::of_header(row).is_none() && !is_total(row)) {
         let (resource, amount) =
             read_row(row, &columns, delimiter).map_err(|why| format!("line {}: {why}", row.line))?;
         currencies.extend(amount.currency.clone());
@@ -74,9 +80,10 @@ pub(crate) fn read_sheet(text: &str) -> Result<(PriceSheet, Option<String>), Str
         return Err(format!("the sheet mixes the currencies {}", Vec::from_iter(currencies).join(" and ")));
     }
 
-    // A spreadsheet that writes decimal commas does not separate cells with commas.
+    // Commas between cells imply decimal points, unless a quoted amount has a comma too.
+    let implies_points = delimiter == b',' && rows.iter().all(|row| !row.cell(columns.price).contains(','));
     let marks: BTreeSet<char> = entries.iter().filter_map(|(.., amount)| amount.decimal_mark()).collect();
-    let mark = marks.first().copied().or((delimiter == b',').then_some('.')).filter(|_| marks.len() <= 1);
+    let mark = marks.first().copied().or(implies_points.then_some('.')).filter(|_| marks.len() <= 1);
     let mut sheet = PriceSheet::default();
     for (line, resource, amount) in entries {
         let price = amount.value(mark).map_err(|why| format!("line {line}: {why}"))?;

@@ -15,6 +15,7 @@ fn the_forms_of_spreadsheets_give_the_same_prices() {
     for text in [
         "resource,price\nrequests,0.2\nnode,1250",
         "\u{feff}Prices 2026;;\r\n;;\r\nResource;Price;Unit\r\nRequests;0,20;per million\r\nNode;1.250;month\r\n;;\r\n",
+        "Item,Unit price ($)\nrequests,0.2\nnode,1250\nTotal,1250.2",
         "sep=;\nprice;note;resource\n2E-01;cheap;requests\n1 250,00;;node\n",
         "resource\tprice\rrequests\t$0.20\rnode\t1,250.00\r",
         "# list prices\n\"resource\", \"price\"\n\nrequests,\"0,2\"\nnode, 1'250\n",
@@ -25,7 +26,12 @@ fn the_forms_of_spreadsheets_give_the_same_prices() {
 
 #[test]
 fn the_currency_may_stand_in_a_cell_a_column_or_the_header() {
-    for text in ["resource;price\ncpu;3 €", "resource,price,currency\ncpu,3,eur", "resource,Price (EUR)\ncpu,3"] {
+    for text in [
+        "resource;price\ncpu;3 €",
+        "resource,price,currency\ncpu,3,eur",
+        "resource,Price (EUR)\ncpu,3",
+        "resource,Price (€)\ncpu,3",
+    ] {
         assert_eq!(read(text), "cpu=3.00 EUR", "{text:?}");
     }
 }
@@ -42,6 +48,7 @@ fn errors_name_the_line_and_the_value() {
         ("resource,price\ncpu,", "is not a number"),
         ("resource,price\ncpu,0.0000001", "six decimal places"),
         ("resource;price\ncpu;1.234", "line 2: \"1.234\" is ambiguous; write 1234 or 1.2340"),
+        ("resource,price\ncpu,\"1,234\"", "is ambiguous"),
         ("resource,price,note\ncpu,0,20", "split into two cells"),
         ("resource,price\ncpu,0,20 EUR", "more cells"),
         ("resource,price\nram,1", "line 2: \"ram\" is not a resource"),
@@ -59,7 +66,7 @@ fn an_amount_alone_must_be_unambiguous() {
     for text in ["1234.5", "1,234.50", "1.234,50", "1234,500", "EUR 1 234,5"] {
         assert_eq!(value(text).as_deref(), Some("1234.50"), "{text}");
     }
-    for text in ["1,234", "1.234", "1.2.3", "12,34.5", "", ".", "(5)", "1-2", "1000000000001"] {
+    for text in ["1,234", "1.234", "1.2.3", "12,34.5", "", ".", "(5)", "1-2", "5 Mio", "1000000000001"] {
         assert_eq!(value(text), None, "{text}");
     }
 }

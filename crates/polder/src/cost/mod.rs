@@ -20,6 +20,13 @@ const SHEET_BYTES_MAX: u64 = 64 << 10;
 /// Runs the command.
 pub fn run(args: CostArgs) -> Result<ExitCode, Failure> {
     let (client, as_json) = (args.connection.client()?, args.wants_json());
+    if let CostCommand::Prices { file: None, edit, .. }
+    | CostCommand::Bill { amount: None, edit, .. }
+    | CostCommand::Budget { amount: None, edit, .. } = &args.command
+        && edit.currency.is_some()
+    {
+        return Err(Failure::usage("--currency needs a price sheet or an amount; nothing is converted".to_owned()));
+    }
     let output = match args.command {
         CostCommand::Enable => switch(&client, true)?,
         CostCommand::Disable => switch(&client, false)?,
@@ -46,7 +53,13 @@ fn switch(client: &Client, enabled: bool) -> Result<Output, Failure> {
 
 fn report(client: &Client, month: Option<Month>, listing: CostListingArgs) -> Result<Output, Failure> {
     let report = call(client, |client| client.cost_report(&CostQuery { month, namespace: listing.namespace }))?;
-    let text = if listing.format == CostFormat::Csv { csv::report(&report) } else { text::report(&report) };
+    let text = match listing.format {
+        CostFormat::Csv => csv::report(&report),
+        CostFormat::Table if !call(client, Client::cost_settings)?.enabled => {
+            text::report(&report) + "\nMetering is off. `polder cost enable` turns it on.\n"
+        }
+        _ => text::report(&report),
+    };
     Ok(Output { text, json: json!(report) })
 }
 

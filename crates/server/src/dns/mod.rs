@@ -14,6 +14,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{Mono, Rng};
+use tenancy::{Tally, Usage};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How long a question waits for its namespace to be created or loaded. Resolvers usually give up after 2 to 5 seconds.
@@ -52,6 +53,7 @@ struct Question {
     query: Query,
     hosted: Result<Arc<Hosted>, Missing>,
     began: Mono,
+    bytes: usize,
 }
 
 impl Responder {
@@ -60,7 +62,7 @@ impl Responder {
         let began = clock::now();
         let query = self.zone.read(packet)?;
         let hosted = if query.needs_catalog() { self.find(&query) } else { Err(Missing::Unknown) };
-        Some(Question { query, hosted, began })
+        Some(Question { query, hosted, began, bytes: packet.len() })
     }
 
     fn find(&self, query: &Query) -> Result<Arc<Hosted>, Missing> {
@@ -106,6 +108,11 @@ impl Responder {
         };
         if let Some(requests) = requests {
             count(requests, question, verdict);
+        }
+        if let Some(account) = question.hosted.as_ref().ok().and_then(|hosted| hosted.dns_account.as_ref()) {
+            // Without CPU time: DNS is never paced, so it would only slow this user's other requests.
+            let (bytes_in, bytes_out) = (question.bytes as u64, packet.len() as u64);
+            account.record(&Tally::of(Usage { requests: 1, bytes_in, bytes_out, ..Usage::default() }), question.began);
         }
     }
 }

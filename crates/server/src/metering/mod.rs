@@ -75,7 +75,7 @@ impl Meter {
             }
             return IDLE_PAUSE;
         };
-        recorder.measure_storage(&self.node);
+        recorder.measure_storage(&self.node).await;
         let records = recorder.writer.backlog() as u32;
         if let Err(error) = recorder.writer.flush(&Store::new(namespace.keyspace())).await {
             log_failure(&error);

@@ -48,14 +48,16 @@ impl Recorder {
     }
 
     /// Charges each namespace for its replicas on this node since the last measurement, if the next one is due.
-    pub fn measure_storage(&mut self, node: &Node) {
+    pub async fn measure_storage(&mut self, node: &Arc<Node>) {
         let (table, now) = (node.shared.table(), clock::now());
         let elapsed = now.since(self.storage_measured);
         if elapsed < STORAGE_INTERVAL.max(STORAGE_INTERVAL_PER_NAMESPACE * table.map.namespaces.len() as u32) {
             return;
         }
+        let node = node.clone();
+        let Ok(sizes) = tokio::task::spawn_blocking(move || node.replica_bytes_by_namespace()).await else { return };
         self.storage_measured = now;
-        for (id, bytes) in node.replica_bytes_by_namespace() {
+        for (id, bytes) in sizes {
             // The cluster's own data is overhead, which a divided bill spreads over the tenants.
             let record = table.map.namespaces.get(&id);
             let Some(namespace) = record.filter(|it| !it.hidden && it.layout != Layout::System && it.name != NAMESPACE)

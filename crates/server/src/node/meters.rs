@@ -106,16 +106,27 @@ fn tree_bytes(directory: &Path) -> u64 {
 }
 
 impl Node {
-    /// The approximate size of this node's replicas, for each namespace of which it has one.
+    /// The size of this node's replicas, for each namespace of which it has one. Blocks on file I/O.
     #[must_use]
     pub fn replica_bytes_by_namespace(&self) -> BTreeMap<NamespaceId, u64> {
         let mut sizes = BTreeMap::new();
         for shard in self.shared.table().serving() {
             if let Some(local) = &shard.local {
-                *sizes.entry(shard.namespace).or_default() += local.replica.approximate_bytes();
+                *sizes.entry(shard.namespace).or_default() += local.replica.measured_bytes();
             }
         }
         sizes
+    }
+
+    /// The bytes that cross between zones when this node writes `bytes` to a coordination namespace.
+    #[must_use]
+    pub fn write_bytes_between_zones(&self, namespace: &str, bytes: usize) -> u64 {
+        if bytes == 0 || !self.gateway.tenants.has_zones() {
+            return 0;
+        }
+        let table = self.shared.table();
+        let shard = table.map.namespace(namespace).and_then(|(id, _)| table.shards_of(id).next());
+        shard.map_or(0, |shard| bytes as u64 * gateway::zone_crossings(&table, self.id, shard.id, true))
     }
 
     /// The Redis and etcd requests that this node has finished since it started, and how many of them failed through a fault of the

@@ -39,6 +39,8 @@ pub struct Hosted {
     /// The same for the DNS port.
     pub dns_requests: Option<RequestScope>,
     pub dns_cache: dns::Cache,
+    /// DNS has no login, so the default user pays for it. `None` if the namespace is gone already.
+    pub dns_account: Option<Arc<tenancy::Account>>,
     /// Set when the namespace is gone or the node drains. Blocking queries must then return.
     closed: watch::Sender<bool>,
     /// When the namespace last had a leader, as [`Mono`].
@@ -144,6 +146,7 @@ impl Registries {
     fn host(self: &Arc<Self>, name: &str, namespace: LayerNamespace) -> Arc<Hosted> {
         let bytes_max = self.node.config.limits.memory.total_bytes / MEMORY_DIVISOR / self.slots.len();
         let scope = |protocol| self.node.gateway.requests.scope(protocol, name, OPERATIONS_MAX);
+        let id = self.node.shared.table().map.namespace(name).map(|(id, _)| id);
         let hosted = Arc::new(Hosted {
             name: name.to_owned(),
             registry: Registry::new(namespace.keyspace(), bytes_max),
@@ -151,6 +154,7 @@ impl Registries {
             consul_requests: scope(Protocol::Consul),
             dns_requests: scope(Protocol::Dns),
             dns_cache: dns::Cache::default(),
+            dns_account: id.map(|id| self.node.gateway.tenants.account(id, access::DEFAULT_USER)),
             closed: watch::Sender::new(self.node.draining()),
             last_contact: AtomicU64::new(clock::now().0),
         });

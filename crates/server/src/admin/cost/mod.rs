@@ -94,7 +94,8 @@ impl Context<'_> {
 
     async fn store(&self) -> Result<Store, Error> {
         let off = || Error::new(ErrorCode::Conflict, "this cluster does not meter; start with `polder cost enable`");
-        self.find_store().await?.ok_or_else(off)
+        let store = self.find_store().await?.ok_or_else(off)?;
+        store.settings().await.map_err(failure)?.map(|_| store).ok_or_else(off)
     }
 
     async fn settings(&self) -> Result<CostSettings, Error> {
@@ -108,7 +109,24 @@ impl Context<'_> {
             None if enabled => self.create_store().await?,
             None => return Ok(CostSettings::default()),
         };
+        if store.settings().await.map_err(failure)?.is_none() {
+            if !enabled {
+                return Ok(CostSettings::default());
+            }
+            self.prepare_namespace(&store).await?;
+        }
         store.change(&Change::enabled(enabled)).await.map_err(failure)
+    }
+
+    /// Precedes the first settings, so a repeated request completes an interrupted one.
+    async fn prepare_namespace(&self, store: &Store) -> Result<(), Error> {
+        if store.has_foreign_keys().await.map_err(failure)? {
+            let why = format!("metering needs the namespace {NAMESPACE:?}, which holds other data");
+            return Err(Error::new(ErrorCode::NamespaceExists, why));
+        }
+        let retention = Retention { history_ms: Some(HISTORY_MS), ..Retention::default() };
+        commands::run(self.node, &Order::LimitKeyspace { name: NAMESPACE.to_owned(), retention }).await?;
+        Ok(())
     }
 
     async fn create_store(&self) -> Result<Store, Error> {
@@ -122,8 +140,6 @@ impl Context<'_> {
             return Err(Error::new(ErrorCode::NamespaceExists, why));
         }
         let namespace = self.layers().open(NAMESPACE).await.map_err(failure)?;
-        let retention = Retention { history_ms: Some(HISTORY_MS), ..Retention::default() };
-        commands::run(self.node, &Order::LimitKeyspace { name: NAMESPACE.to_owned(), retention }).await?;
         Ok(Store::new(namespace.keyspace()))
     }
 
@@ -156,6 +172,10 @@ impl Context<'_> {
             return Err(invalid(format!(
                 "more than {USAGE_RECORDS_MAX} records match; ask for fewer hours or one namespace"
             )));
+        }
+        let is_unknown = |name: &String| sums.is_empty() && self.node.shared.table().map.namespace(name).is_none();
+        if let Some(name) = namespace.filter(is_unknown) {
+            return Err((&Refusal::NoNamespace(name)).into());
         }
         let records = sums.into_iter().map(|((start_ms, account), usage)| UsageRecord { start_ms, account, usage });
         Ok(UsageList { records: records.collect() })

@@ -56,7 +56,7 @@ fn survey(node: &Node) -> Survey {
     let (table, mut rng) = (node.shared.table(), Rng::new(clock::now().0));
     let led = table.serving().filter(|shard| shard.layout.is_redis() && shard.leader() == Some(node.id));
     let mut sized: Vec<_> =
-        led.filter_map(|shard| Some((shard.local.as_ref()?.replica.approximate_bytes(), shard))).collect();
+        led.filter_map(|shard| Some((shard.local.as_ref()?.replica.measured_bytes(), shard))).collect();
     sized.sort_by_key(|(bytes, _)| Reverse(*bytes));
     let mut samples = Vec::new();
     for (shard_bytes, shard) in sized.into_iter().take(SAMPLED_SHARDS_MAX) {
