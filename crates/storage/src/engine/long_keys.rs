@@ -211,6 +211,15 @@ impl Engine for LongKeys<Arc<dyn Engine>> {
         short + ranges.iter().map(|(from, to)| self.inner.approximate_bytes(from, to)).sum::<u64>()
     }
 
+    fn measured_bytes(&self, start: &[u8], end: &[u8]) -> u64 {
+        let short = self.inner.measured_bytes(start, end.min(&REGION));
+        if !self.in_use.load(SeqCst) || !has_long_keys(self.inner.as_ref(), start, end).unwrap_or(true) {
+            return short;
+        }
+        let ranges = Part::ALL.map(|part| part.range(start, end));
+        short + ranges.iter().map(|(from, to)| self.inner.measured_bytes(from, to)).sum::<u64>()
+    }
+
     fn bytes_by_key(&self) -> BTreeMap<KeyId, u64> {
         self.inner.bytes_by_key()
     }

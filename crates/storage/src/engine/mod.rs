@@ -124,6 +124,11 @@ pub trait Engine: View + Send + Sync + 'static {
     /// Bytes on disk of `start..end`, roughly: tables that are only partly inside count half.
     fn approximate_bytes(&self, start: &[u8], end: &[u8]) -> u64;
 
+    /// Bytes on disk of `start..end`, as exactly as the engine can tell without a scan. It may read a few blocks.
+    fn measured_bytes(&self, start: &[u8], end: &[u8]) -> u64 {
+        self.approximate_bytes(start, end)
+    }
+
     /// Bytes on disk by the data key that seals them. A key that is not listed is not needed to read any of the engine's files.
     fn bytes_by_key(&self) -> BTreeMap<KeyId, u64>;
 

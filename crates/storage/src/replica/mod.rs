@@ -160,12 +160,20 @@ impl Replica {
     /// Bytes this replica takes, roughly: tables in memory and its part of the engine.
     #[must_use]
     pub fn approximate_bytes(&self) -> u64 {
-        let (memory, prefix) = {
-            let state = self.state.read_recursive();
-            let memory: usize = state.tables().map(Table::memory).sum();
-            (memory as u64, self.prefix(&state))
-        };
+        let (memory, prefix) = self.memtable_bytes_and_prefix();
         memory + self.shared.engine.approximate_bytes(&prefix, &prefix_end(prefix))
+    }
+
+    /// The same without the data of other replicas that share its table files. It may read from the disk.
+    #[must_use]
+    pub fn measured_bytes(&self) -> u64 {
+        let (memory, prefix) = self.memtable_bytes_and_prefix();
+        memory + self.shared.engine.measured_bytes(&prefix, &prefix_end(prefix))
+    }
+
+    fn memtable_bytes_and_prefix(&self) -> (u64, Prefix) {
+        let state = self.state.read_recursive();
+        (state.tables().map(Table::memory).sum::<usize>() as u64, self.prefix(&state))
     }
 
     /// Bytes that the engine has for the keys `start..end`, roughly: tables that are only partly inside count half.

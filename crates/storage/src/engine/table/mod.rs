@@ -172,6 +172,10 @@ impl Engine for TableEngine {
         self.tree.current().approximate_bytes(start, end)
     }
 
+    fn measured_bytes(&self, start: &[u8], end: &[u8]) -> u64 {
+        self.tree.current().measured_bytes(start, end)
+    }
+
     fn bytes_by_key(&self) -> BTreeMap<KeyId, u64> {
         self.tree.files.bytes_by_key()
     }

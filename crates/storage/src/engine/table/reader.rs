@@ -130,6 +130,24 @@ impl TableFile {
         self.value(&data, &self.well_formed(data.entry(index))?).map(Some)
     }
 
+    /// About how many bytes of the file belong to the keys below `key`.
+    pub(super) fn offset_of(&self, key: &[u8]) -> Result<u64, EngineError> {
+        let root = self.block(self.root, Caching::Uncounted)?;
+        let partition = self.child(&root, self.well_formed(root.floor(key))?, Caching::Uncounted)?;
+        let entry = self.well_formed(partition.floor(key).and_then(|index| partition.entry(index)))?;
+        let handle = self.well_formed(Handle::take(&mut partition.value(&entry)))?;
+        let data = self.block(handle, Caching::Uncounted)?;
+        let (Ok(below) | Err(below)) = self.well_formed(data.search(key))?;
+        // Large values precede the block that names them.
+        let large = (below..data.len()).filter_map(|index| data.entry(index)).find(|entry| entry.kind == Kind::Large);
+        let first_piece = large.and_then(|entry| {
+            let mut location = data.value(&entry);
+            take_length(&mut location)?;
+            Handle::take(&mut location)
+        });
+        Ok(first_piece.unwrap_or(handle).offset + (handle.len * below / data.len().max(1)) as u64)
+    }
+
     /// An entry's value in an allocation of its own; `None` for a tombstone.
     pub(super) fn value(&self, block: &Block, entry: &Entry) -> Result<Option<Bytes>, EngineError> {
         match entry.kind {

@@ -123,6 +123,17 @@ impl Version {
         tables.map(|table| if is_inside(table) { table.bytes() } else { table.bytes() / 2 }).sum()
     }
 
+    /// See [`crate::Engine::measured_bytes`]. A table that cannot be read is left out.
+    pub(super) fn measured_bytes(&self, start: &[u8], end: &[u8]) -> u64 {
+        let part = |table: &Table| {
+            let is_from_top = !table.is_trimmed && &table.first_key[..] >= start;
+            let from = if is_from_top { 0 } else { table.file.offset_of(start.max(&table.first_key[..])).ok()? };
+            let to = if table.last_key() < end { table.bytes() } else { table.file.offset_of(end).ok()? };
+            to.checked_sub(from)
+        };
+        self.runs_between(start, end).flatten().filter_map(part).sum()
+    }
+
     /// Of each run, the tables that overlap `start..end`.
     fn runs_between<'a>(&'a self, start: &[u8], end: &[u8]) -> impl Iterator<Item = &'a [Table]> {
         self.runs().filter(move |_| start < end).map(move |run| {

@@ -116,3 +116,17 @@ impl Fixture {
         assert!(read_all(self.tree.current().as_ref()).unwrap() == self.expected, "the contents differ");
     }
 }
+
+#[test]
+fn a_range_is_measured_without_its_neighbours_in_the_table() {
+    for value_bytes in [1_000, 20_000] {
+        let mut fixture = Fixture::new(TableOptions { table_bytes: 64 << 20, ..options() });
+        let changes = (0..300).map(|number| (key(number), Some(noise(&mut fixture.rng, value_bytes)))).collect();
+        fixture.write(Purpose::State, &changes);
+        for (start, end) in [(0, 300), (0, 10), (100, 101), (40, 290), (299, 400)] {
+            let measured = fixture.tree.current().measured_bytes(&key(start), &key(end));
+            let stored = (end.min(300) - start) * value_bytes as u64;
+            assert!(measured.abs_diff(stored) < 4_096 + stored / 20, "{start}..{end}: {measured}, not {stored}");
+        }
+    }
+}
