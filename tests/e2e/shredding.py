@@ -1,167 +1,124 @@
-"""Subject keys: an erased subject is in no backup object and in no restore, the others are whole, and regions bind destinations."""
+"""Backups that an erasure cannot shred, or only in part: what restores and certificates make of them. Regions bind destinations."""
 
 import shutil
-import time
-from pathlib import Path
 
-from .harness import contents, proc
-from .harness.contents import Etcd, connect, differing
+from .harness import contents, subjects
+from .harness.contents import Etcd, connect
 from .harness.nodes import Nodes
 from .harness.report import main
-from .harness.restores import polder, succeeds
-from .harness.sessions import Sessions
+from .harness.restores import succeeds
+from .harness.subjects import check_restore, dumps, files_with, marker, refused, restorable, traces, without, write
 
-SETTINGS = {"namespaces.cluster.shards": 2, "region": "eu"}
+SETTINGS = subjects.SETTINGS | {"region": "eu"}
 # One name is a prefix of the other.
 ERASED, KEPT = "person-1", "person-12"
-RULES = {"default": "user:{subject}:*", "cluster": "user:{subject}:*", "coordination": "/users/{subject}/*"}
-# Enough members for a collection to be stored in records of their own.
-MEMBERS = 60
+LEFT_OUT, BROUGHT_BACK = "erased subjects was left out", "brings them back"
 
 
-def marker(subject):
-    return f"<secret of {subject}>"
+def erase(node, subject):
+    """The statement of an erasure's certificate."""
+    return succeeds(node, "privacy", "erase", subject)["erasures"][0]["certificate"]["statement"]
 
 
-def write(system, subject, name):
-    """Writes a subject's marker as a value, field and member of every type, and edits large values in place. Returns a session."""
-    node, secret = system.nodes[0], marker(subject)
-    for client in (connect(node), connect(node, sharded=True)):
-        key = f"user:{subject}:{name}"
-        client.set(f"{key}:string", secret, ex=contents.LATER)
-        client.append(f"{key}:pages", secret * 1000)
-        client.setrange(f"{key}:pages", 9000, secret)
-        for size, count in (("small", 2), ("large", MEMBERS)):
-            words = [f"{secret} {n:020}" for n in range(count)]
-            client.rpush(f"{key}:{size}:list", *words)
-            client.lset(f"{key}:{size}:list", 1, words[0])
-            client.sadd(f"{key}:{size}:set", *words)
-            client.srem(f"{key}:{size}:set", words[0])
-            client.zadd(f"{key}:{size}:zset", dict.fromkeys(words, 1))
-            client.hset(f"{key}:{size}:hash", mapping=dict.fromkeys(words, "first"))
-            client.hset(f"{key}:{size}:hash", words[1], secret)
-        client.xadd(f"{key}:stream", {secret: secret}, id="1-1")
-        client.xgroup_create(f"{key}:stream", secret, "0")
-        client.xreadgroup(secret, secret, {f"{key}:stream": ">"})
-    # The records of a renamed collection stay in the slot of its first name.
-    connect(node).rename(f"user:{subject}:{name}:large:set", f"user:{subject}:{name}:renamed")
-    etcd = Etcd(node)
-    lease = etcd.call("lease/grant", TTL=contents.LATER)["ID"]
-    for repeats in (1, 100, 1, 100):
-        etcd.put(f"/users/{subject}/{name}/{repeats}", secret * repeats, lease=lease)
-    return Sessions(system).create(subject, label=secret * 20, data={"note": secret})
+def verdicts(statement, timeline):
+    """What a certificate says about a timeline."""
+    return [(field, line) for field in ("covered", "not_covered") for line in statement[field] if timeline in line]
 
 
-def dumps(node):
-    return {
-        "single": contents.dump(connect(node)),
-        "sharded": contents.dump(connect(node, sharded=True)),
-        "etcd": Etcd(node).dump(),
-    }
+def check_files(report, system):
+    found = [files_with(traces(subject), system.data_of(0)) for subject in (ERASED, KEPT)]
+    report.check("only the other subject is in that cluster's files", not found[0] and found[1], found)
 
 
-def without(subject, dump):
-    """A dump as it is without a subject's keys."""
-    kept = {key: v for key, v in dump.items() if key is None or not any(name in key for name in names(subject))}
-    if isinstance(kept[None], tuple):
-        kept[None] = (len(kept) - 1, kept[None][1])
-    return kept
+def without_keys(report, source, other, folder):
+    node, backups = source.nodes[0], folder / "plain"
+    sessions = [write(source, subject, "old") for subject in (ERASED, KEPT)]
+    # More subjects than one request to the cluster can name.
+    connect(node).mset({f"user:{n}:name": n for n in range(2000)})
+    succeeds(node, "backup", "create", "--to", backups)
+    subjects.add_rules(node)
+    succeeds(node, "privacy", "retention", "set", "default", "log:*", "30d")
+    succeeds(node, "namespace", "set", "default", "--storage", "1GiB")
+    statement = erase(node, ERASED)
+    report.equal("an unsealed backup is not covered", [v[0] for v in verdicts(statement, "job-")], ["not_covered"])
+
+    for name in ("default", "rescued"):
+        restored = succeeds(node, "restore", "--from", backups, "--replace", "--namespace", "default", "--as", name)
+        client = connect(node, name)
+        found = [len(client.keys(pattern)) for pattern in (f"*:{ERASED}:*", f"*:{KEPT}:*", "user:*:name")]
+        report.equal(f"yet its own cluster restores it as {name} without the subject", found, [0, 14, 2000])
+        report.check("and says so", LEFT_OUT in str(restored["notes"]), restored)
+        client.set("log:1", "line")
+        report.becomes("the retention rule applies there", lambda client=client: client.ttl("log:1") > 0, True)
+    report.check("the rule has come along", "rescued" in str(succeeds(node, "privacy", "export", KEPT)))
+    report.check("the quota has stayed", str(1 << 30) in str(succeeds(node, "quota", "list")))
+    succeeds(node, "restore", "--from", backups, "--replace")
+    report.equal("only the other's session is back", subjects.session_notes(source, sessions), [None, marker(KEPT)])
+    check_files(report, source)
+
+    notes = succeeds(other.nodes[0], "restore", "--from", backups, "--dry-run")["notes"]
+    report.check("a restore into another cluster warns", BROUGHT_BACK in str(notes), notes)
 
 
-def names(subject):
-    return [f"user:{subject}:".encode(), f"/users/{subject}/".encode(), marker(subject).encode()]
-
-
-def files_naming(subject, folder):
-    files = (path for path in Path(folder).rglob("*") if path.is_file())
-    return [str(path) for path in files if any(name in path.read_bytes() for name in names(subject))]
-
-
-def restorable(node):
-    """Waits until the schedule has everything that was written so far, and returns such a time."""
-    now_ms = int(time.time() * 1000) + 500
-
-    def until_ms():
-        return succeeds(node, "backup", "status")["jobs"][-1]["restorable_until_ms"] or 0
-
-    proc.wait_for("a restore point", lambda: until_ms() > now_ms)
-    return until_ms()
-
-
-def check_restore(report, what, target, expected, *words):
-    restored = succeeds(target.nodes[0], "restore", "--replace", *words)
-    found = dumps(target.nodes[0])
-    report.equal(what, {name: differing(expected[name], found[name]) for name in found}, {name: [] for name in found})
-    return restored
-
-
-def refused(report, what, node, hint, *words):
-    code, output = polder(node, *words)
-    report.check(what, code != 0 and hint in str(output), output)
-
-
-def shredding(report, source, target, folder):
+def with_keys(report, source, target, folder):
     node, backups, keys = source.nodes[0], folder / "backups", folder / "keys"
     sealed = ("--from", backups, "--subject-keys", keys)
     contents.fill(connect(node), "nobody:")
     Etcd(node).fill("/nobody/")
-    sessions = {subject: [write(source, subject, "old")] for subject in (ERASED, KEPT)}
+    sessions = [write(source, subject, "old") for subject in (ERASED, KEPT)]
     early_ms = succeeds(node, "backup", "create", "--to", backups, "--no-compression")["restorable_until_ms"]
     early = dumps(node)
-    report.check("the search finds a subject in a backup without subject keys", files_naming(ERASED, backups))
-
-    for namespace, pattern in RULES.items():
-        succeeds(node, "privacy", "rule", "add", namespace, pattern)
     schedule = ("backup", "schedule", "--to", backups, "--no-compression", "--subject-keys")
     refused(report, "the keys cannot lie among the backups", node, "apart", *schedule, backups / "keys")
     succeeds(node, *schedule, keys)
-    for subject, ids in sessions.items():
-        ids.append(write(source, subject, "new"))
-    before, before_ms = dumps(node), restorable(node)
-    check_restore(report, "a sealed backup restores whole", target, before, *sealed, "--at", before_ms)
-    report.equal("with its sessions", [Sessions(target).is_live(s) for s in sessions[ERASED]], [True, True])
+    subjects.add_rules(node)
+    for subject in (ERASED, KEPT):
+        write(source, subject, "new")
+    before, before_ms = dumps(node), restorable(source)
+    succeeds(node, "backup", "create", "--to", backups, "--no-compression")
     shutil.copytree(keys, folder / "outdated")
 
-    erasure = str(succeeds(node, "privacy", "erase", ERASED))
-    report.check("the certificate covers the sealed backup", "job-000002-001 at" in erasure, erasure)
-    report.check("and names the older one", "job-000001-001 at" in erasure and "not sealed" in erasure, erasure)
-    report.equal("no sealed object names a subject", files_naming(ERASED, backups / "job-000002-001"), [])
+    statement = erase(node, ERASED)
+    for timeline, field, phrase in (
+        ("job-000001-001", "not_covered", "not sealed"),
+        ("job-000002-001", "not_covered", "before a privacy rule"),
+        ("job-000003-001", "covered", "key is destroyed"),
+    ):
+        said = [(where, phrase in line) for where, line in verdicts(statement, timeline)]
+        report.equal(f"the certificate has {timeline} as {field}: {phrase}", said, [(field, True)])
+        report.equal("and a search agrees", not files_with(traces(ERASED), backups / timeline), field == "covered")
     report.equal("the erasure has left one version of each bucket", len(list((keys / "keys").iterdir())), 32)
     write(source, ERASED, "returned")
-    after, after_ms = dumps(node), restorable(node)
+    after = dumps(node)
 
-    with Nodes({}, nodes=1).start() as fresh:
-        for what, dump, at in (("before the rule", early, early_ms), ("before the erasure", before, before_ms)):
-            expected = {name: without(ERASED, found) for name, found in dump.items()}
-            restored = check_restore(report, f"a restore to {what} lacks it", fresh, expected, *sealed, "--at", at)
-            report.equal("and says so", restored["notes"][-1:], ["the data of erased subjects was left out"])
-            live = [Sessions(fresh).is_live(sessions[subject][0]) for subject in (ERASED, KEPT)]
-            report.equal("only the other subject's session is back", live, [False, True])
-        found = [bool(files_naming(subject, fresh.data_of(0))) for subject in (ERASED, KEPT)]
-        report.equal("only the other subject is in the files of that cluster", found, [False, True])
-        exported = str(restored_export(fresh))
-        report.check("where a rule finds the other subject's keys", f"user:{KEPT}:new:renamed" in exported)
-    check_restore(report, "a subject who returns is backed up again", target, after, *sealed, "--at", after_ms)
+    for what, dump, at in (("an unsealed backup", early, early_ms), ("one older than the rule", before, before_ms)):
+        notes = check_restore(report, f"{what} restores without it", target, without(ERASED, dump), *sealed, "--at", at)
+        report.check("and says so", LEFT_OUT in notes and BROUGHT_BACK not in notes, notes)
+        report.equal("only the other's session is back", subjects.session_notes(target, sessions), [None, marker(KEPT)])
+    check_files(report, target)
+    check_restore(
+        report, "a subject who returns is backed up again", target, after, *sealed, "--at", restorable(source)
+    )
+    erase(target.nodes[0], ERASED)
+    subjects.check_contents(report, "rules and tags serve the new cluster", target.nodes[0], without(ERASED, after))
+    check_files(report, target)
+    wrong_keys(report, target.nodes[0], folder, early_ms)
 
+
+def wrong_keys(report, node, folder, unsealed_ms):
+    backups, keys = folder / "backups", folder / "keys"
     restore = ("restore", "--replace", "--from", backups)
     for what, hint, words in (
         ("a restore needs the subject keys", "--subject-keys", ()),
-        ("also of the older backup", "--subject-keys", ("--at", early_ms)),
+        ("also of the unsealed backup", "--subject-keys", ("--at", unsealed_ms)),
         ("a folder without keys is refused", "no subject keys", ("--subject-keys", backups)),
-        ("and so is an outdated copy", "outdated copy", ("--subject-keys", folder / "outdated")),
+        ("and so is an outdated copy", "outdated copy", ("--subject-keys", folder / "outdated", "--at", unsealed_ms)),
     ):
-        refused(report, what, target.nodes[0], hint, *restore, *words)
+        refused(report, what, node, hint, *restore, *words)
     bucket = min((keys / "keys").iterdir())
     bucket.write_bytes(bucket.read_bytes()[:-1])
-    refused(report, "damaged keys are named", target.nodes[0], bucket.name, *restore, "--subject-keys", keys)
+    refused(report, "damaged keys are named", node, bucket.name, *restore, "--subject-keys", keys)
     report.check("verify needs no subject keys", succeeds(node, "backup", "verify", "--from", backups)["ok"])
-
-
-def restored_export(system):
-    """The export of the remaining subject from a cluster that has only been restored into."""
-    node = system.nodes[0]
-    polder(node, "privacy", "rule", "add", "default", RULES["default"])
-    return succeeds(node, "privacy", "export", KEPT)
 
 
 def residency(report, system, folder):
@@ -179,9 +136,11 @@ def residency(report, system, folder):
 
 def body(report):
     """The part."""
-    with Nodes(SETTINGS).start() as source, Nodes(SETTINGS, nodes=1).start() as target:
-        folder = source.folder(0).parent / "stores"
-        shredding(report, source, target, folder)
+    with Nodes(SETTINGS, nodes=1).start() as target:
+        folder = target.folder(0).parent / "stores"
+        for case in (without_keys, with_keys):
+            with Nodes(SETTINGS, nodes=1).start() as source:
+                report.run(case.__name__, case, report, source, target, folder)
         report.run("residency", residency, report, target, folder)
 
 

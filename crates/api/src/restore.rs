@@ -5,6 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 /// The largest part, in bytes. A part holds at least one record, and no log entry is larger than 240 MiB.
@@ -67,6 +68,12 @@ pub struct RestoreNamespace {
     /// How many revisions an etcd namespace keeps.
     #[serde(default)]
     pub revisions: Option<u64>,
+    /// The patterns of its privacy rules.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub privacy_rules: Vec<String>,
+    /// The longest life of its keys in milliseconds, by pattern.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub retention_rules: BTreeMap<String, u64>,
 }
 
 /// The users, roles and revoked certificates of a backup.
@@ -190,4 +197,22 @@ pub struct NameChanges {
     pub replaced: Vec<String>,
     /// The cluster's version stays in force.
     pub kept: Vec<String>,
+}
+
+/// Asks which of a backup's data subjects this cluster has erased.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FindErased {
+    /// Up to 1,000 subjects.
+    #[schemars(length(max = 1_000))]
+    pub subjects: Vec<String>,
+}
+
+/// The times of erasures, in milliseconds since the epoch.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FoundErased {
+    /// The latest erasure of any subject.
+    pub latest_ms: Option<u64>,
+    /// The latest erasure of each subject of the request, in order.
+    pub erased_ms: Vec<Option<u64>>,
 }

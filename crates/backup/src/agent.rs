@@ -2,7 +2,7 @@
 //! latest reports.
 
 use crate::job::{Job, Question};
-use crate::task::{Content, Failure, Message, Outcome, Progress, Task};
+use crate::task::{Content, Failure, Lack, Message, Outcome, Progress, Task};
 use cluster::{BackupSpec, ClusterMap, Order};
 use command::Reply;
 use std::collections::BTreeMap;
@@ -49,6 +49,8 @@ pub struct Assignment {
     pub spec: BackupSpec,
     /// What to do.
     pub task: Task,
+    /// When the job issued it, by the clock of the system shard's leader.
+    pub issued: WallMs,
 }
 
 /// What the shell is to do.
@@ -132,28 +134,30 @@ impl Agent {
         } else {
             self.tasks.insert(ticket, Some((result.clone(), cx.now + RESULT_LIFETIME)));
         }
-        let message = Message { job: ticket.job, content: Content::Done(ticket.id, result) };
+        let message = Message { job: ticket.job, content: Content::Done(ticket.id, result), issued: None };
         self.deliver(cx, vec![Output::Send(ticket.from, message)])
     }
 
     fn handle(&mut self, cx: &Surroundings<'_>, from: NodeId, message: Message, out: &mut Vec<Output>) {
-        let Message { job, content } = message;
+        let Message { job, content, issued } = message;
         let Some(spec) = spec_of(cx, job) else { return };
         match content {
             Content::Run(id, task) => {
-                let ticket = Ticket { from, id, job };
+                let (ticket, issued) = (Ticket { from, id, job }, issued.unwrap_or_default());
                 let result = match self.tasks.get(&ticket) {
                     Some(Some((result, _))) => result.clone(),
                     Some(None) => return,
+                    None if cx.map.privacy.last_id < issued.last_rule => Err(Failure::Replica(Lack::Behind)),
                     None if self.tasks.values().filter(|kept| kept.is_none()).count() >= TASKS_MAX => {
                         Err(Failure::Transient("the store does not answer earlier requests".into()))
                     }
                     None => {
                         self.tasks.insert(ticket, None);
-                        return out.push(Output::Run(Assignment { ticket, spec: spec.clone(), task }));
+                        let issued = WallMs(issued.time_ms);
+                        return out.push(Output::Run(Assignment { ticket, spec: spec.clone(), task, issued }));
                     }
                 };
-                out.push(Output::Send(from, Message { job, content: Content::Done(id, result) }));
+                out.push(Output::Send(from, Message { job, content: Content::Done(id, result), issued: None }));
             }
             Content::Done(id, result) => {
                 if let Some(running) = self.jobs.get_mut(&job) {

@@ -115,6 +115,18 @@ pub struct Summary {
     /// The URL of the subject keys that it is sealed with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject_keys: Option<String>,
+    /// The privacy rules that it is sealed by.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sealed_rules: Option<SealedRules>,
+}
+
+/// The data objects from a round on were sealed by all privacy rules up to an ID.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SealedRules {
+    /// The ID.
+    pub last_rule: u64,
+    /// The round.
+    pub from_round: u64,
 }
 
 impl Summary {

@@ -12,13 +12,14 @@
 //! A chunk holds a key range of a shard as of whatever entry its replica had applied. Entries are blind writes, so replaying the log from
 //! the oldest chunk to a cut behind the newest gives the exact state at that cut. docs/internals/backups.md has the format.
 //!
-//! Invariants: no clock, randomness or thread; the store and the replicas are behind traits. No object is ever overwritten.
+//! Invariants: no clock, randomness or thread; the store and the replicas are behind traits. No round or data object is ever overwritten.
 
 mod agent;
 mod archive;
 mod body;
 mod catalog;
 mod envelope;
+mod erasures;
 mod error;
 mod job;
 mod layout;
@@ -35,7 +36,7 @@ mod writer;
 
 pub use agent::{Agent, Assignment, Output, Surroundings, Ticket};
 pub use archive::{Archive, Timeline};
-pub use catalog::{Full, Position, Summary};
+pub use catalog::{Full, Position, SealedRules, Summary};
 pub use envelope::FORMAT;
 pub use error::{Error, show_time};
 pub use job::Question;

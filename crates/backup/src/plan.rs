@@ -192,6 +192,15 @@ impl Point {
 }
 
 impl Plan {
+    /// When its full backup began. No change in the restore is older.
+    #[must_use]
+    pub fn started(&self) -> WallMs {
+        let mut fulls = self.timeline.summary.fulls.iter();
+        WallMs(
+            fulls.rfind(|full| full.from_ms.is_some_and(|from| from <= self.time.0)).map_or(0, |full| full.started_ms),
+        )
+    }
+
     /// Moves the plan on to `at` if at most one shard changed before the next cut: any prefix of its log is then consistent.
     fn extend(&mut self, next: &Point, at: WallMs) {
         let is_same = |(plan, (_, CutShard(id, _, start, end))): (&ShardPlan, &(NamespaceId, CutShard))| {

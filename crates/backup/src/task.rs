@@ -11,6 +11,17 @@ use std::collections::BTreeMap;
 pub struct Message {
     pub(crate) job: u32,
     pub(crate) content: Content,
+    /// Comes with a task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) issued: Option<Issued>,
+}
+
+/// What the job knew when it issued a task.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Issued {
+    pub time_ms: u64,
+    /// The last ID in the privacy policy. A node does the task only once it knows those rules.
+    pub last_rule: u64,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]

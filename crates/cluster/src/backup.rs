@@ -210,23 +210,24 @@ impl BackupSpec {
 }
 
 impl ClusterMap {
-    /// The running jobs and the namespaces that they write to a destination outside of the namespace's regions.
-    fn backups_outside_regions(&self) -> impl Iterator<Item = (u32, NamespaceId)> {
+    /// Each running job with the namespaces that it writes outside of their regions, or of those that a restore will give them.
+    fn backups_outside_regions(&self) -> impl Iterator<Item = (u32, NamespaceId, &BTreeSet<String>)> {
         self.backups.running().flat_map(move |(job, spec)| {
-            let bound =
-                self.namespaces.iter().filter(|(id, record)| !record.regions.is_empty() && spec.covers(self, **id));
-            let outside = bound.filter(|(_, record)| spec.region.as_ref().is_none_or(|r| !record.regions.contains(r)));
-            outside.map(move |(id, _)| (job, *id))
+            let restored = self.restores.values().flat_map(|restore| &restore.namespaces);
+            let coming = restored.filter_map(|(id, settings)| Some((*id, settings.regions.as_ref()?)));
+            let all = self.namespaces.iter().map(|(id, record)| (*id, &record.regions)).chain(coming);
+            let bound = all.filter(|(id, regions)| !regions.is_empty() && spec.covers(self, *id));
+            let outside = bound.filter(|(_, regions)| spec.region.as_ref().is_none_or(|own| !regions.contains(own)));
+            outside.map(move |(id, regions)| (job, id, regions))
         })
     }
 
     /// Refuses a change after which a job would back a namespace up outside of its regions, unless it did so before.
     pub(crate) fn check_backup_regions(&self, before: &ClusterMap) -> Result<(), Refusal> {
-        let mut new =
-            self.backups_outside_regions().filter(|pair| before.backups_outside_regions().all(|old| old != *pair));
-        let Some((job, namespace)) = new.next().filter(|_| self.level.allows(Feature::Tenants)) else { return Ok(()) };
-        let record = &self.namespaces[&namespace];
-        let (name, regions) = (&record.name, Vec::from_iter(record.regions.iter().map(String::as_str)).join(" or "));
+        let known: BTreeSet<_> = before.backups_outside_regions().map(|(job, id, _)| (job, id)).collect();
+        let new = self.backups_outside_regions().find(|(job, id, _)| !known.contains(&(*job, *id)));
+        let Some((job, id, regions)) = new.filter(|_| self.level.allows(Feature::Privacy)) else { return Ok(()) };
+        let (name, regions) = (&self.namespaces[&id].name, Vec::from_iter(regions.iter().cloned()).join(" or "));
         let remedy = "declare the destination's region with --region, or choose other namespaces with --namespace";
         Err(Refusal::BackupSpec(if before.backups.jobs.get(&job) == self.backups.jobs.get(&job) {
             format!(
@@ -341,6 +342,28 @@ mod tests {
         }
         assert_eq!(map.backups.jobs.keys().copied().collect::<Vec<_>>(), (20..30).collect::<Vec<_>>());
         assert_eq!(map.backups.former_destinations, ["/a"]);
+    }
+
+    #[test]
+    fn a_region_constraint_binds_new_jobs_from_its_cluster_version_on() {
+        let mut map = cluster();
+        let (id, _) = map.namespace("default").unwrap();
+        map.namespaces.get_mut(&id).unwrap().regions.insert("eu".into());
+        let start = |region: Option<&str>| {
+            BackupChange::Start(BackupSpec { region: region.map(Into::into), ..spec("/a", None) })
+        };
+        assert_eq!(
+            [None, Some("us"), Some("eu")].map(|region| after(&map, start(region)).is_ok()),
+            [false, false, true]
+        );
+
+        let mut running = ClusterMap { level: Level(Feature::Privacy as u32 - 1), ..map.clone() };
+        running.change_backups(&start(None), WallMs(1)).unwrap();
+        assert_eq!(running.check_backup_regions(&map), Ok(()));
+        assert!(
+            after(&ClusterMap { level: Level::LATEST, ..running }, BackupChange::Identify(1)).is_ok(),
+            "it goes on"
+        );
     }
 
     #[test]

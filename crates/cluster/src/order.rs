@@ -415,7 +415,7 @@ impl ClusterMap {
             Order::Alerts { change } => map.change_alerts(change, now)?,
             Order::Quotas { change } => map.change_quotas(change)?,
             Order::Privacy { change } => map.change_privacy(change, now)?,
-            Order::Restore { change } => map.change_restore(change)?,
+            Order::Restore { change } => map.change_restore(change, now)?,
             Order::Raise { level } => map.raise(*level)?,
             Order::Promise { node, level } => {
                 self.known(*node)?;

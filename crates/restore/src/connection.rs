@@ -3,6 +3,7 @@
 use crate::{Control, Error};
 use api::http::HttpError;
 use api::{BeginRestore, BegunRestore, Client, ClientError, ErrorCode, Restore};
+use cluster::ClusterMap;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -49,20 +50,11 @@ fn is_transient(error: &ClientError) -> bool {
 }
 
 impl<'a> Connection<'a> {
-    /// Fails at once if the node cannot be asked.
-    pub fn open(entry: &'a Client, timeout: Duration, control: &'a Control) -> Result<Connection<'a>, Error> {
-        let advertised = entry.map()?.nodes.into_iter().map(|(id, node)| (id, node.http)).collect();
+    /// `map` is the cluster map of `entry`.
+    pub fn new(entry: &'a Client, map: &ClusterMap, timeout: Duration, control: &'a Control) -> Connection<'a> {
+        let advertised = map.nodes.iter().map(|(id, node)| (*id, node.http.clone())).collect();
         let (verified, leaders, is_cancelled) = Default::default();
-        Ok(Connection {
-            entry,
-            advertised,
-            verified,
-            turn: AtomicUsize::new(0),
-            leaders,
-            is_cancelled,
-            timeout,
-            control,
-        })
+        Connection { entry, advertised, verified, turn: AtomicUsize::new(0), leaders, is_cancelled, timeout, control }
     }
 
     /// Calls the leader of `shard` if that is known, or else any node, until the call succeeds or the timeout has passed.

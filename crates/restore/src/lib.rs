@@ -12,9 +12,9 @@
 
 mod connection;
 mod control;
+mod erasures;
 mod load;
 mod request;
-mod sealed;
 mod users;
 
 pub use control::{Control, Progress};
@@ -22,9 +22,10 @@ pub use control::{Control, Progress};
 use api::{AccessChanges, BegunRestore, Client, ClientError, ErrorCode, PublishRestore, Restore, RestoreUsers};
 use backup::{Archive, Plan};
 use connection::Connection;
+use erasures::SourceErasures;
 use load::Loader;
 use serde::Serialize;
-use shredding::{KeyStore, LeftOut};
+use shredding::LeftOut;
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 use std::thread;
@@ -114,7 +115,7 @@ pub enum Error {
     /// The cluster refused, or was unavailable for too long.
     #[error(transparent)]
     Cluster(#[from] ClientError),
-    /// The temporary store of a backup with subject keys has failed.
+    /// The temporary store in which erased subjects are left out has failed.
     #[error("in the temporary folder (TMPDIR): {0}")]
     Scratch(#[from] storage::EngineError),
     /// The options do not fit the backup.
@@ -140,10 +141,12 @@ pub fn run(archive: &Archive, client: &Client, options: &Options, control: &Cont
     let sources: Vec<String> = options.namespaces.iter().map(|selection| selection.source.clone()).collect();
     let plan = archive.plan(options.at, &sources)?;
     control.set_plan(plan.time, plan.bytes);
-    let subject_keys = sealed::open_keys(archive, &plan, options)?;
+    let erasures = SourceErasures::open(archive, &plan, options)?;
     let selections = request::selections(&plan, options)?;
-    let mut request = request::begin(&plan, &selections, options);
-    let connection = Connection::open(client, options.timeout, control)?;
+    let target = client.map()?;
+    let warnings = [erasures.warning(&plan, &target), request::privacy_note(&plan, &target)];
+    let mut request = request::begin(&plan, &selections, &target, options);
+    let connection = Connection::new(client, &target, options.timeout, control);
 
     let (begun, (access, left_out)) = if options.dry_run {
         request.users = read_users(archive, &plan, options.users, control)?;
@@ -159,7 +162,7 @@ pub fn run(archive: &Archive, client: &Client, options: &Options, control: &Cont
             selections: &selections,
             users: options.users,
             connection: &connection,
-            subject_keys,
+            erasures,
         };
         let done = job.run(&begun.restore, control)?;
         (begun, done)
@@ -178,7 +181,12 @@ pub fn run(archive: &Archive, client: &Client, options: &Options, control: &Cont
         bytes: plan.bytes,
         namespaces: selections.into_iter().zip(request.namespaces).map(describe).collect(),
         access: Some(access).filter(|_| options.users != UserMode::Skip),
-        notes: restore.notes.into_iter().chain(sealed::notes(left_out)).collect(),
+        notes: restore
+            .notes
+            .into_iter()
+            .chain(erasures::notes(left_out))
+            .chain(warnings.into_iter().flatten())
+            .collect(),
     })
 }
 
@@ -206,7 +214,7 @@ struct Job<'a> {
     selections: &'a [Selection],
     users: UserMode,
     connection: &'a Connection<'a>,
-    subject_keys: Option<KeyStore>,
+    erasures: SourceErasures,
 }
 
 impl Job<'_> {
@@ -238,10 +246,8 @@ impl Job<'_> {
                 }
                 control.check()
             };
-            match &self.subject_keys {
-                Some(keys) => sealed::replay(self.archive, self.plan, keys, apply).map(|found| left_out = found),
-                None => self.archive.replay(self.plan, apply),
-            }
+            left_out = self.erasures.replay(self.archive, self.plan, self.selections, self.connection, apply)?;
+            Ok(())
         })?;
         Ok((PublishRestore { shards, users: system.into_users()? }, left_out))
     }

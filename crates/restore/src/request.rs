@@ -3,7 +3,7 @@
 use crate::{Error, Options, Selection};
 use api::{BeginRestore, Restore, RestoreNamespace, UpdateNamespace};
 use backup::{Plan, ShardPlan};
-use cluster::{Layout, NamespaceRecord, Policies};
+use cluster::{ClusterMap, Feature, Layout, NamespaceRecord, Policies};
 use std::collections::{BTreeMap, BTreeSet};
 use stdx::{ShardId, escape};
 
@@ -37,7 +37,7 @@ fn source<'a>(
     (record, plan.shards.iter().filter(move |shard| shard.namespace == id))
 }
 
-pub fn begin(plan: &Plan, selections: &[Selection], options: &Options) -> BeginRestore {
+pub fn begin(plan: &Plan, selections: &[Selection], target: &ClusterMap, options: &Options) -> BeginRestore {
     let policies = Policies { audit: plan.map.audit.clone(), scaling: plan.map.scaling };
     BeginRestore {
         request_id: options.request_id,
@@ -45,13 +45,31 @@ pub fn begin(plan: &Plan, selections: &[Selection], options: &Options) -> BeginR
         timeout_ms: u64::try_from(options.timeout.as_millis()).unwrap_or(u64::MAX),
         replace: options.replace,
         dry_run: options.dry_run,
-        namespaces: selections.iter().map(|selection| namespace(plan, selection)).collect(),
+        namespaces: selections.iter().map(|selection| namespace(plan, selection, target)).collect(),
         policies: options.namespaces.is_empty().then_some(policies),
         users: None,
     }
 }
 
-fn namespace(plan: &Plan, selection: &Selection) -> RestoreNamespace {
+/// Whether the target cluster wrote the backup.
+pub fn is_own_backup(plan: &Plan, target: &ClusterMap) -> bool {
+    plan.map.backups.source == target.backups.source
+}
+
+/// Names the part of the backup's privacy policy that the target does not get.
+pub fn privacy_note(plan: &Plan, target: &ClusterMap) -> Option<String> {
+    let policy = &plan.map.privacy;
+    if !policy.is_default() && !target.level.allows(Feature::Privacy) {
+        return Some(
+            "privacy rules, retention rules and legal holds are left out, because the cluster version is too low"
+                .into(),
+        );
+    }
+    (!policy.holds.is_empty() && !is_own_backup(plan, target))
+        .then(|| format!("legal holds are not restored, so place them again; the backup has {}", policy.holds.len()))
+}
+
+fn namespace(plan: &Plan, selection: &Selection, target: &ClusterMap) -> RestoreNamespace {
     let (record, shards) = source(plan, selection);
     let shards: Vec<_> = shards.collect();
     let first = shards.first().and_then(|shard| plan.map.shards.get(&shard.id.0));
@@ -65,6 +83,10 @@ fn namespace(plan: &Plan, selection: &Selection) -> RestoreNamespace {
         port: record.port.filter(|_| selection.source == selection.target),
     };
     let count = u16::try_from(shards.len()).unwrap_or(u16::MAX);
+    // While the namespace exists, its present rules apply to its older data too.
+    let id = plan.map.namespace(&selection.source).map(|(id, _)| id).filter(|_| target.level.allows(Feature::Privacy));
+    let still_exists = |id| is_own_backup(plan, target) && target.namespaces.contains_key(&id);
+    let rules = id.map(|id| if still_exists(id) { target } else { &plan.map }.privacy.rules_of(id)).unwrap_or_default();
     RestoreNamespace {
         name: selection.target.clone(),
         layout: record.layout.into(),
@@ -74,6 +96,8 @@ fn namespace(plan: &Plan, selection: &Selection) -> RestoreNamespace {
         quota_bytes: retention.quota_bytes,
         history_ms: retention.history_ms,
         revisions: retention.revisions,
+        privacy_rules: rules.subjects,
+        retention_rules: rules.retention.into_iter().map(|rule| (rule.pattern, rule.max_age_ms)).collect(),
     }
 }
 

@@ -3,11 +3,12 @@
 //! ```text
 //!   polder-subject-keys.json     the marker: format, cluster, and the key of subjects' IDs
 //!   keys/07-0000000012           version 12 of bucket 7: the key tree of the IDs that begin with those five bits
-//!   rules.json                   the privacy rules at the latest erasure
+//!   rules.json                   the privacy rules that erasures went by
 //! ```
 //!
 //! A bucket's next version is created conditionally, and then the earlier ones are deleted. One listing tells a reader what has changed.
 
+use crate::subjects::UsedRules;
 use crate::tree::{Secret, SubjectId, Tree};
 use backup::{Error, Store, StoreError};
 use bytes::Bytes;
@@ -58,6 +59,12 @@ impl SubjectKeys {
         self.buckets[&bucket_of(id)].1.shredded(id)
     }
 
+    /// When any subject's key was last destroyed.
+    #[must_use]
+    pub fn last_shredded(&self) -> Option<WallMs> {
+        self.shredded(SubjectId::UNKNOWN)
+    }
+
     pub(crate) fn is_same(&self, other: &SubjectKeys) -> bool {
         self.buckets.values().zip(other.buckets.values()).all(|(own, other)| own.0 == other.0)
     }
@@ -66,7 +73,7 @@ impl SubjectKeys {
 /// See the module.
 pub struct KeyStore {
     store: Arc<dyn Store>,
-    pub(crate) id_key: hmac::Key,
+    id_key: hmac::Key,
     cached: Mutex<SubjectKeys>,
 }
 
@@ -134,6 +141,18 @@ impl KeyStore {
             }
         }
         KeyStore::open(store, source)
+    }
+
+    /// A subject's place in the tree. It is keyed, so that a backup without the key store does not confirm a guessed name.
+    pub(crate) fn id(&self, name: &[u8]) -> SubjectId {
+        let digest = hmac::sign(&self.id_key, name);
+        SubjectId(u64::from_be_bytes(*digest.as_ref().first_chunk().expect("a digest has 32 bytes")))
+    }
+
+    /// Tells this store and its copies from other key stores: the ID of the empty name, which no subject has.
+    #[must_use]
+    pub fn fingerprint(&self) -> String {
+        format!("{:016x}", self.id(b"").0)
     }
 
     /// The bucket and the version of every stored tree.
@@ -216,14 +235,14 @@ impl KeyStore {
         Err(contended())
     }
 
-    pub(crate) fn put_rules(&self, rules: &impl Serialize) -> Result<(), Error> {
+    pub(crate) fn put_rules(&self, rules: &UsedRules) -> Result<(), Error> {
         Ok(self.store.put(RULES, serde_json::to_vec(rules).expect("patterns have a JSON form").into())?)
     }
 
-    pub(crate) fn rules<T: serde::de::DeserializeOwned>(&self) -> Result<Option<T>, Error> {
+    pub(crate) fn rules(&self) -> Result<UsedRules, Error> {
         match self.store.get(RULES) {
-            Err(StoreError::NotFound(_)) => Ok(None),
-            read => serde_json::from_slice(&read?).map(Some).map_err(|why| Error::damaged(RULES, why)),
+            Err(StoreError::NotFound(_)) => Ok(UsedRules::default()),
+            read => serde_json::from_slice(&read?).map_err(|why| Error::damaged(RULES, why)),
         }
     }
 }

@@ -12,6 +12,7 @@
 //! Not here: jobs and objects (`backup`), and when a subject is shredded (`erasure`). docs/internals/backups.md has the formats.
 
 mod key_store;
+mod names;
 mod owners;
 mod parcel;
 mod rebuild;
@@ -19,10 +20,13 @@ mod redact;
 mod replay;
 mod seal;
 mod subjects;
+#[cfg(test)]
+mod tests;
 mod tree;
+mod unseal;
 
 pub use key_store::{KeyStore, Random, SubjectKeys};
-pub use replay::{Apply, LeftOut, replay};
+pub use replay::{Apply, Erasures, FindErased, LeftOut, replay};
 pub use seal::SubjectSealer;
-pub use subjects::{predates_a_rule, shred};
+pub use subjects::shred;
 pub use tree::Secret;

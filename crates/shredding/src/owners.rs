@@ -1,91 +1,55 @@
 //! Finds the subject that a change belongs to.
 //!
-//! A Meta or etcd record has its key's name. A Sub record names only its collection, and a session's data only its handle, so their
-//! owner comes from the Meta record or the session's record: the latest one in the batches, or else the one in the replica.
+//! A Meta or etcd record has its key's name, which a rule or else a tag gives to a subject. A Sub record names only its collection,
+//! and a session's data only its handle. Tags, Meta records and sessions' records are looked for in the batches, then in the replica.
 
-use crate::redact::is;
-use crate::subjects::Subjects;
+use crate::key_store::KeyStore;
+use crate::names::{self, Collection, KEYSPACE_BYTES, collection_of, collection_of_meta, collection_of_sub, is};
+use crate::subjects::subjects_of;
 use crate::tree::SubjectId;
 use bytes::Bytes;
-use state::records::coordination::{Current, Former, current_key, former_key, user_key};
-use state::records::{Kind, Record, user_key_of_meta};
+use privacy::Pattern;
+use state::records::Kind;
+use state::records::privacy::Tag;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use storage::{Batch, EngineError, Op, View};
 
-/// Keyspace, home slot and version: what the keys of a collection's Sub records have after their kind.
-pub type Collection = [u8; COLLECTION_BYTES];
-pub const COLLECTION_BYTES: usize = 14;
-const KEYSPACE_BYTES: usize = 4;
-const KEYSPACE_AND_SLOT_BYTES: usize = 6;
+const KEYSPACE_AND_SLOT_BYTES: usize = KEYSPACE_BYTES + 2;
 
 /// `None` for what belongs to no subject.
 pub type Owner = Option<SubjectId>;
 
-pub fn collection_of_sub(key: &[u8]) -> Option<Collection> {
-    key.get(1..=COLLECTION_BYTES).filter(|_| is(key, Kind::Sub))?.try_into().ok()
-}
-
-/// The collection whose Sub record a change writes.
-pub fn collection_of(op: &Op) -> Option<Collection> {
-    let (Op::Put(key, _) | Op::Delete(key)) = op else { return None };
-    collection_of_sub(key)
-}
-
-/// The collection that a Meta record points to.
-pub fn collection_of_meta(key: &[u8], value: &Bytes) -> Option<Collection> {
-    let home = Record::decode(value).ok()?.home().ok()??;
-    [key.get(1..=KEYSPACE_BYTES)?, &home.encode()].concat().try_into().ok()
-}
-
-/// The etcd key of a Current or a Former record.
-pub fn etcd_key(record: &[u8]) -> Option<&[u8]> {
-    if is(record, Kind::Former) {
-        return record.get(1 + size_of::<u32>()..record.len().checked_sub(size_of::<i64>())?);
-    }
-    is(record, Kind::Current).then(|| user_key(record))
-}
-
-/// The etcd value in a Current or a Former record, if it holds one.
-fn etcd_value(record: &[u8], value: &Bytes) -> Option<Bytes> {
-    if is(record, Kind::Former) {
-        return Some(Former::decode(value).ok()?.stored?.value);
-    }
-    if let Ok(Current::Inline(stored)) = Current::decode(value) { Some(stored.value) } else { None }
-}
-
-/// If a put holds a session's record: that record's etcd key, and the session's owner.
-pub fn session_in(subjects: &Subjects, record: &[u8], value: &Bytes) -> Option<(String, Owner)> {
-    let key = etcd_key(record)?;
-    let [record_key, _] = sessions::keys_of_session(key).filter(|[own, _]| own.as_bytes() == key)?;
-    let user = sessions::user_of_record(&etcd_value(record, value)?);
-    Some((record_key, user.map(|user| subjects.id(user.as_bytes()))))
-}
-
-/// The owner of a Meta or etcd record by the rules.
-pub fn named_owner(subjects: &Subjects, record: &[u8]) -> Owner {
-    subjects.of_key(if is(record, Kind::Meta) { user_key_of_meta(record) } else { etcd_key(record)? })
-}
-
 /// The owners of the changes in one shard's batches.
 pub struct Owners<'a> {
-    subjects: &'a Subjects,
+    store: &'a KeyStore,
+    patterns: &'a [Pattern],
     view: &'a dyn View,
+    has_tags: bool,
+    tags: BTreeMap<Bytes, Owner>,
     collections: BTreeMap<Collection, Owner>,
     sessions: BTreeMap<String, Owner>,
 }
 
 impl<'a> Owners<'a> {
     /// `view` is the shard as of the last of the batches, or later.
-    pub fn new(subjects: &'a Subjects, view: &'a dyn View, batches: &[Batch]) -> Result<Owners<'a>, EngineError> {
-        let mut owners = Owners { subjects, view, collections: BTreeMap::new(), sessions: BTreeMap::new() };
-        if subjects.has_rules() {
+    pub fn new(
+        store: &'a KeyStore,
+        patterns: &'a [Pattern],
+        view: &'a dyn View,
+        batches: &[Batch],
+    ) -> Result<Owners<'a>, EngineError> {
+        let mut ops = batches.iter().flat_map(|batch| &batch.ops);
+        let has_tags = names::has_tags(view)? || ops.any(|op| matches!(op, Op::Put(key, _) if is(key, Kind::Tag)));
+        let (tags, collections, sessions) = Default::default();
+        let mut owners = Owners { store, patterns, view, has_tags, tags, collections, sessions };
+        if owners.has_owned_keys() {
             let mut wanted = BTreeSet::new();
             for batch in batches {
-                owners.learn(batch);
-                wanted
-                    .extend(batch.ops.iter().filter_map(collection_of).filter(|c| !owners.collections.contains_key(c)));
+                owners.learn(batch)?;
+                wanted.extend(batch.ops.iter().filter_map(collection_of));
             }
+            wanted.retain(|collection| !owners.collections.contains_key(collection));
             // A collection is in its home slot unless it was renamed.
             for prefix_bytes in [KEYSPACE_AND_SLOT_BYTES, KEYSPACE_BYTES] {
                 let prefixes: BTreeSet<_> =
@@ -96,54 +60,99 @@ impl<'a> Owners<'a> {
         Ok(owners)
     }
 
+    fn has_owned_keys(&self) -> bool {
+        self.has_tags || !self.patterns.is_empty()
+    }
+
     /// Reads Meta records for the collections that are wanted.
     fn search(&mut self, prefix: &[u8], wanted: &mut BTreeSet<Collection>) -> Result<(), EngineError> {
-        let start = [&[Kind::Meta as u8], prefix].concat();
+        let (start, mut found) = ([&[Kind::Meta as u8], prefix].concat(), Vec::new());
         self.view.scan(&start, &state::records::successor(&start), &mut |key, value| {
-            if let Some(found) = collection_of_meta(key, value).filter(|collection| wanted.remove(collection)) {
-                self.collections.insert(found, named_owner(self.subjects, key));
+            if let Some(collection) = collection_of_meta(key, value).filter(|collection| wanted.remove(collection)) {
+                found.push((collection, key.to_vec()));
             }
             if wanted.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })
+        })?;
+        for (collection, key) in found {
+            self.collections.insert(collection, self.of_key(&key)?);
+        }
+        Ok(())
     }
 
     /// Must be shown each batch before [`Owners::of`] is asked about its changes.
-    pub fn learn(&mut self, batch: &Batch) {
+    pub fn learn(&mut self, batch: &Batch) -> Result<(), EngineError> {
+        for op in &batch.ops {
+            if let Op::Put(key, _) | Op::Delete(key) = op
+                && is(key, Kind::Tag)
+            {
+                self.tags.insert(key.clone(), self.of(op)?);
+            }
+        }
         for op in &batch.ops {
             let Op::Put(key, value) = op else { continue };
-            if is(key, Kind::Meta) {
-                let collection = collection_of_meta(key, value);
-                self.collections.extend(collection.map(|collection| (collection, named_owner(self.subjects, key))));
+            if let Some(collection) = collection_of_meta(key, value) {
+                self.collections.insert(collection, self.of_key(key)?);
+            } else if let Some([record, _]) = names::session_of(key)
+                && names::key_of(key) == Some(record.as_bytes())
+                && let Some(value) = names::etcd_value(key, value)
+            {
+                self.sessions.insert(record, self.of_session_record(&value));
             }
-            self.sessions.extend(session_in(self.subjects, key, value));
         }
+        Ok(())
     }
 
     pub fn of(&self, op: &Op) -> Result<Owner, EngineError> {
-        let (Op::Put(key, _) | Op::Delete(key)) = op else { return Ok(None) };
+        let key = match op {
+            Op::Put(key, value) if is(key, Kind::Tag) => return self.of_tag(value),
+            Op::Put(key, _) | Op::Delete(key) => key,
+            Op::DeleteRange(..) => return Ok(None),
+        };
         if let Some(collection) = collection_of_sub(key) {
-            let unknown = self.subjects.has_rules().then_some(SubjectId::UNKNOWN);
+            let unknown = self.has_owned_keys().then_some(SubjectId::UNKNOWN);
             return Ok(self.collections.get(&collection).copied().unwrap_or(unknown));
         }
-        match etcd_key(key).and_then(sessions::keys_of_session) {
+        match names::session_of(key) {
             // A handle names nobody, and a revocation must be restored whatever was shredded.
             Some(_) if matches!(op, Op::Delete(_)) => Ok(None),
             Some([record, _]) => self.of_session(&record),
-            None => Ok(named_owner(self.subjects, key)),
+            None => self.of_key(key),
         }
+    }
+
+    /// For a Meta or Current record that has an owner: the key of its Tag record, unless the owner is that of a rule or a session.
+    pub fn deciding_tag(&self, record: &[u8]) -> Option<Bytes> {
+        let is_key = self.has_tags && !is(record, Kind::Former) && names::session_of(record).is_none();
+        (is_key && self.by_rule(record).is_none()).then(|| names::tag_of(record))?
+    }
+
+    fn by_rule(&self, record: &[u8]) -> Owner {
+        subjects_of(self.patterns, names::key_of(record)?).next().map(|subject| self.store.id(subject))
+    }
+
+    fn of_key(&self, record: &[u8]) -> Result<Owner, EngineError> {
+        let by_rule = self.by_rule(record);
+        let tag = (by_rule.is_none() && self.has_tags).then(|| names::tag_of(record)).flatten();
+        let Some(tag) = tag else { return Ok(by_rule) };
+        match self.tags.get(&tag) {
+            Some(owner) => Ok(*owner),
+            None => self.view.get(&tag)?.map_or(Ok(None), |value| self.of_tag(&value)),
+        }
+    }
+
+    fn of_tag(&self, value: &Bytes) -> Result<Owner, EngineError> {
+        Ok(Some(self.store.id(&Tag::decode(value)?.subject)))
     }
 
     fn of_session(&self, record: &str) -> Result<Owner, EngineError> {
         if let Some(owner) = self.sessions.get(record) {
             return Ok(*owner);
         }
-        let mut key = current_key(record.as_bytes());
-        let mut value = self.view.get(&key)?;
-        if let Some(Current::Outside(stored, _)) = value.as_ref().map(Current::decode).transpose()? {
-            key = former_key(record.as_bytes(), stored.modified);
-            value = self.view.get(&key)?;
-        }
-        let found = value.and_then(|value| session_in(self.subjects, &key, &value));
-        Ok(found.map_or(Some(SubjectId::UNKNOWN), |(_, owner)| owner))
+        let value = names::read_etcd_value(self.view, record.as_bytes())?;
+        Ok(value.map_or(Some(SubjectId::UNKNOWN), |value| self.of_session_record(&value)))
+    }
+
+    fn of_session_record(&self, value: &[u8]) -> Owner {
+        sessions::user_of_record(value).map(|user| self.store.id(user.as_bytes()))
     }
 }

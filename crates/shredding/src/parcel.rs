@@ -2,14 +2,13 @@
 //!
 //! ```text
 //!   key    ff
-//!   value  subject u64 │ generation │ salt, 16 bytes │ counter │ count, collections │ ciphertext │ tag
+//!   value  subject u64 │ generation │ salt, 16 bytes │ counter │ contents │ ciphertext │ authentication tag
 //! ```
-//! Numbers without a type are LEB128. All that precedes the ciphertext is authenticated. The collections are those whose Sub records
-//! are in the parcel; a restore that cannot open it knows that they are incomplete. The plaintext is `00` and a batch, or `01`, a length
-//! and the batch as an LZ4 block.
+//! Numbers without a type are LEB128. All that precedes the ciphertext is authenticated. The plaintext is `00` and a batch, or `01`, a
+//! length and the batch as an LZ4 block.
 
 use crate::key_store::SubjectKeys;
-use crate::owners::{COLLECTION_BYTES, Collection, collection_of};
+use crate::names::{COLLECTION_BYTES, Collection};
 use crate::tree::SubjectId;
 use backup::Error;
 use bytes::Bytes;
@@ -27,6 +26,43 @@ const COMPRESS_BYTES_MIN: usize = 256;
 const EXPANSION_MAX: u64 = 255;
 /// Derived keys that are kept. When there are more, all are dropped.
 const CACHED_MAX: usize = 16_384;
+
+/// What a parcel changes, without names. A restore that cannot open the parcel learns from it what is incomplete or outdated.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Contents {
+    /// The collections whose Sub records it changes.
+    pub collections: BTreeSet<Collection>,
+    /// The keys of the Tag records that it writes.
+    pub tags: BTreeSet<Bytes>,
+    /// The tagged keys that it changes, by the keys of their Tag records.
+    pub tagged_keys: BTreeSet<Bytes>,
+}
+
+impl Contents {
+    fn write(&self, out: &mut Vec<u8>) {
+        out.put_varint(self.collections.len() as u64);
+        out.extend(self.collections.iter().flatten());
+        for keys in [&self.tags, &self.tagged_keys] {
+            out.put_varint(keys.len() as u64);
+            keys.iter().for_each(|key| out.put_bytes(key));
+        }
+    }
+
+    fn read(r: &mut Reader) -> Result<Contents, DecodeError> {
+        let mut contents = Contents::default();
+        for _ in 0..r.varint()? {
+            let collection = r.take(COLLECTION_BYTES)?[..].try_into().expect("as many bytes as a collection has");
+            contents.collections.insert(collection);
+        }
+        for keys in [&mut contents.tags, &mut contents.tagged_keys] {
+            for _ in 0..r.varint()? {
+                // Copied, because a slice would keep the whole object of the backup in memory.
+                keys.insert(Bytes::copy_from_slice(&r.bytes()?));
+            }
+        }
+        Ok(contents)
+    }
+}
 
 /// Derives subjects' keys, and caches them because each takes 59 hashes.
 struct Derived {
@@ -61,16 +97,14 @@ impl Packer {
         &self.derived.keys
     }
 
-    pub fn pack(&mut self, subject: SubjectId, batch: &Batch) -> Op {
-        let collections: BTreeSet<_> = batch.ops.iter().filter_map(collection_of).collect();
+    pub fn pack(&mut self, subject: SubjectId, contents: &Contents, batch: &Batch) -> Op {
         let (key, mut out) = (self.derived.key(subject), Vec::new());
         self.counter += 1;
         out.put_u64(subject.0);
         out.put_varint(key.id.0.into());
         out.extend(self.salt.0);
         out.put_varint(self.counter);
-        out.put_varint(collections.len() as u64);
-        out.extend(collections.iter().flatten());
+        contents.write(&mut out);
         let header = out.len();
         out.put_u8(0);
         batch.encode(&mut out);
@@ -90,8 +124,8 @@ impl Packer {
 /// What a parcel turns out to be.
 pub enum Opened {
     Changes(Batch),
-    /// Its key is destroyed. These collections lack records.
-    Shredded(Vec<Collection>),
+    /// Its key is destroyed.
+    Shredded(Contents),
 }
 
 /// Opens parcels.
@@ -102,16 +136,14 @@ struct Header {
     generation: u64,
     salt: Salt,
     counter: u64,
-    collections: Vec<Collection>,
+    contents: Contents,
 }
 
 impl Header {
     fn read(r: &mut Reader) -> Result<Header, DecodeError> {
         let (subject, generation) = (SubjectId(r.u64()?), r.varint()?);
         let salt = Salt(r.take(size_of::<Salt>())?[..].try_into().expect("as many bytes as a salt has"));
-        let (counter, count) = (r.varint()?, r.varint()?);
-        let read = |_| Ok(r.take(COLLECTION_BYTES)?[..].try_into().expect("as many bytes as a collection has"));
-        Ok(Header { subject, generation, salt, counter, collections: (0..count).map(read).collect::<Result<_, _>>()? })
+        Ok(Header { subject, generation, salt, counter: r.varint()?, contents: Contents::read(r)? })
     }
 }
 
@@ -120,17 +152,13 @@ impl Opener {
         Opener(Derived { keys, cache: BTreeMap::new() })
     }
 
-    pub fn keys(&self) -> &SubjectKeys {
-        &self.0.keys
-    }
-
     pub fn open(&mut self, parcel: Bytes) -> Result<Opened, Error> {
         let damaged = |why: DecodeError| Error::damaged("with a subject's records", why);
         let mut r = Reader::new(parcel.clone());
         let header = Header::read(&mut r).map_err(damaged)?;
         let key = self.0.key(header.subject);
         if header.generation < key.id.0.into() {
-            return Ok(Opened::Shredded(header.collections));
+            return Ok(Opened::Shredded(header.contents));
         }
         let (context, sealed) = parcel.split_at(parcel.len() - r.remaining());
         let plain = decrypt(&key.cipher(PURPOSE, &header.salt), header.counter, context, sealed).ok_or_else(|| {

@@ -1,32 +1,51 @@
-//! Reads a consistent shard out of the records that could be opened.
+//! Reads a consistent shard out of the records that could be opened, without the keys, tags and sessions of erased subjects.
 //!
-//! Counts, the expiry index and the keys of leases are derived from the keys that are left. A collection or a session comes whole or
-//! not at all, and etcd's history is left out, which a restore compacts anyway.
+//! Counts, indexes and the keys of leases are derived from the keys that are left. A collection or a session comes whole or not at
+//! all, and etcd's history is left out, which a restore compacts anyway.
+//!
+//! A record comes after those that name its owner, because a backup of the target cluster may be sealing them as they arrive.
 
-use crate::owners::{Collection, collection_of_meta, collection_of_sub};
-use crate::redact::{DERIVED, is};
+use crate::names::{self, Collection, collection_of_meta, collection_of_sub, is};
+use crate::replay::{FindErased, LeftOut};
+use crate::subjects::subjects_of;
 use bytes::Bytes;
+use privacy::Pattern;
 use state::records::coordination::{Current, HEAD_KEY, Head, attached_key, current_key, former_key, user_key};
-use state::records::{self, Kind, Record};
-use std::collections::BTreeMap;
+use state::records::privacy::{Tag, tagged_key};
+use state::records::{self, Garbage, Kind, Record};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use stdx::ShardId;
 use storage::{Applied, Batch, EngineError, Op, Replica, Store, View};
 
-/// Kinds that exist only in the temporary store. Each is followed by a collection.
+/// A kind that exists only in the temporary store: a collection whose Meta record is restored.
 const LIVE: u8 = 0xfd;
-const INCOMPLETE: u8 = 0xfe;
+/// A part of Sub records that exists only there. Deleting the collection deletes this mark too.
+const INCOMPLETE: u8 = 0xff;
 /// The records that are read for one batch.
 const PAGE_BYTES: usize = 1 << 20;
 
-fn mark(kind: u8, collection: &Collection) -> Bytes {
-    [&[kind], &collection[..]].concat().into()
+const _: () = assert!((Kind::Tag as u8) < Kind::Meta as u8, "restores and splits send a tag before its key");
+
+type Page = Vec<(Bytes, Bytes)>;
+
+fn live_key(collection: &Collection) -> Bytes {
+    [&[LIVE], &collection[..]].concat().into()
+}
+
+fn incomplete_key(collection: &Collection) -> Bytes {
+    [&[Kind::Sub as u8], &collection[..], &[INCOMPLETE]].concat().into()
 }
 
 /// Notes that a collection lacks records.
 pub fn mark_incomplete(collection: &Collection) -> Op {
-    Op::Put(mark(INCOMPLETE, collection), Bytes::new())
+    Op::Put(incomplete_key(collection), Bytes::new())
+}
+
+/// Notes that a tag gives its key to an erased subject. No real Tag record is empty.
+pub fn mark_erased_tag(record: Bytes) -> Op {
+    Op::Put(record, Bytes::new())
 }
 
 fn replica(scratch: &Store, shard: ShardId) -> Arc<Replica> {
@@ -48,48 +67,66 @@ pub struct Rebuild<'a> {
     scratch: &'a Store,
     shard: ShardId,
     is_sharded: bool,
-    /// `None` after the last batch.
+    patterns: Vec<Pattern>,
+    /// The tagged keys whose latest change is shredded, by the keys of their Tag records.
+    lost: BTreeSet<Bytes>,
+    has_tags: bool,
+    /// The keyspaces of flushed databases.
+    flushed: BTreeSet<u32>,
+    /// `None` after the last page.
     next: Option<Vec<u8>>,
     counts: BTreeMap<[u8; 7], u64>,
     /// What an etcd namespace's quota counts.
     etcd_bytes: u64,
-    pub incomplete_keys: u64,
+    pub left_out: LeftOut,
 }
 
 impl<'a> Rebuild<'a> {
-    pub fn new(scratch: &'a Store, shard: ShardId, is_sharded: bool) -> Rebuild<'a> {
-        let (next, counts) = (Some(Vec::new()), BTreeMap::new());
-        Rebuild { scratch, shard, is_sharded, next, counts, etcd_bytes: 0, incomplete_keys: 0 }
-    }
-
-    pub fn next_batch(&mut self) -> Result<Option<Batch>, EngineError> {
-        let Some(start) = self.next.take() else { return Ok(None) };
-        let replica = replica(self.scratch, self.shard);
-        let (view, mut page, mut bytes) = (replica.read(), Vec::<(Bytes, Bytes)>::new(), 0);
-        view.scan(&start, &[LIVE], &mut |key, value| {
-            // A page has one kind, so the marks of live collections are written before their Sub records are read.
-            if bytes >= PAGE_BYTES || page.first().is_some_and(|(first, _)| first.first() != key.first()) {
-                self.next = Some(key.to_vec());
-                return ControlFlow::Break(());
+    pub fn new(
+        scratch: &'a Store,
+        shard: ShardId,
+        is_sharded: bool,
+        patterns: Vec<Pattern>,
+        lost: BTreeSet<Bytes>,
+    ) -> Result<Rebuild<'a>, EngineError> {
+        let (replica, mut flushed) = (replica(scratch, shard), BTreeSet::new());
+        let view = replica.read();
+        view.scan(&[Kind::Garbage as u8], &[Kind::Garbage as u8 + 1], &mut |key, _| {
+            if let Some(Garbage::Keyspace(keyspace)) = Garbage::of_key(key) {
+                flushed.insert(keyspace);
             }
-            bytes += key.len() + value.len() + outside_bytes(key, value);
-            page.push((Bytes::copy_from_slice(key), value.clone()));
             ControlFlow::Continue(())
         })?;
+        let (has_tags, next) = (!lost.is_empty() || names::has_tags(&view)?, Some(Vec::new()));
+        let (counts, etcd_bytes, left_out) = Default::default();
+        Ok(Rebuild {
+            scratch,
+            shard,
+            is_sharded,
+            patterns,
+            lost,
+            has_tags,
+            flushed,
+            next,
+            counts,
+            etcd_bytes,
+            left_out,
+        })
+    }
+
+    pub fn next_batch<E: From<EngineError>>(&mut self, find_erased: FindErased<'_, E>) -> Result<Option<Batch>, E> {
+        let replica = replica(self.scratch, self.shard);
+        let view = replica.read();
+        let Some(page) = self.next_page(&view)? else { return Ok(None) };
+        let subjects = page.iter().map(|(key, value)| self.subjects(&view, key, value));
+        let subjects = subjects.collect::<Result<Vec<_>, _>>()?;
+        let erased = find_erased(&subjects.iter().flatten().flatten().cloned().collect())?;
         let (mut ops, mut marks) = (Vec::new(), Vec::new());
-        for (key, value) in page {
-            if is(&key, Kind::Meta) {
-                self.add_key(&view, key, value, &mut ops, &mut marks)?;
-            } else if is(&key, Kind::Current) {
-                self.add_etcd_key(&view, key, value, &mut ops)?;
-            } else if let Some(collection) = collection_of_sub(&key) {
-                ops.extend(view.get(&mark(LIVE, &collection))?.map(|_| Op::Put(key, value)));
-            } else if is(&key, Kind::Budget) {
-                ops.push(Op::Put(key, state::restore::uncounted_budget(value)?));
-            } else if is(&key, Kind::User) || is(&key, Kind::Role) {
-                ops.push(self.counted(key, value));
-            } else if !DERIVED.iter().chain(&[Kind::Former, Kind::Head]).any(|kind| is(&key, *kind)) {
-                ops.push(Op::Put(key, value));
+        for ((key, value), subjects) in page.into_iter().zip(subjects) {
+            if subjects.is_none_or(|subjects| subjects.iter().any(|subject| erased.contains(subject))) {
+                self.left_out.erased = true;
+            } else {
+                self.add(&view, key, value, &mut ops, &mut marks)?;
             }
         }
         if self.next.is_none() {
@@ -98,6 +135,99 @@ impl<'a> Rebuild<'a> {
         drop(view);
         write(self.scratch, self.shard, Batch { ops: marks })?;
         Ok(Some(Batch { ops }))
+    }
+
+    /// A page has one kind, so the marks of live collections are written before their Sub records are read.
+    fn next_page(&mut self, view: &dyn View) -> Result<Option<Page>, EngineError> {
+        let Some(start) = self.next.take() else { return Ok(None) };
+        let (mut page, mut bytes) = (Page::new(), 0);
+        view.scan(&start, &[LIVE], &mut |key, value| {
+            if bytes >= PAGE_BYTES || page.first().is_some_and(|(first, _)| first.first() != key.first()) {
+                self.next = Some(key.to_vec());
+                return ControlFlow::Break(());
+            }
+            bytes += key.len() + value.len() + outside_bytes(key, value);
+            page.push((Bytes::copy_from_slice(key), value.clone()));
+            ControlFlow::Continue(())
+        })?;
+        Ok(Some(page))
+    }
+
+    /// The subjects of a Tag, Meta or Current record; `None` if one is known only by its shredded parcels.
+    fn subjects(&self, view: &dyn View, record: &[u8], value: &Bytes) -> Result<Option<Vec<Bytes>>, EngineError> {
+        if is(record, Kind::Tag) {
+            let tag = (!value.is_empty()).then(|| Tag::decode(value)).transpose()?;
+            // The tag holds its key's name, in which a rule may find another subject.
+            return Ok(tag.map(|tag| [self.by_rules(&tag.key), vec![tag.subject]].concat()));
+        }
+        let Some(key) = names::key_of(record).filter(|_| !is(record, Kind::Former)) else {
+            return Ok(Some(Vec::new()));
+        };
+        if let Some([session, _]) = names::session_of(record) {
+            let user = names::read_etcd_value(view, session.as_bytes())?.and_then(|v| sessions::user_of_record(&v));
+            return Ok(Some(Vec::from_iter(user.map(Bytes::from))));
+        }
+        if let Some(tag) = self.has_tags.then(|| names::tag_of(record)).flatten() {
+            if self.lost.contains(&tag) {
+                return Ok(None);
+            }
+            if let Some(value) = view.get(&tag)? {
+                return self.subjects(view, &tag, &value);
+            }
+        }
+        Ok(Some(self.by_rules(key)))
+    }
+
+    fn by_rules(&self, key: &[u8]) -> Vec<Bytes> {
+        let can_be_erased = |name: &&[u8]| str::from_utf8(name).is_ok_and(|name| privacy::check_subject(name).is_ok());
+        subjects_of(&self.patterns, key).filter(can_be_erased).map(Bytes::copy_from_slice).collect()
+    }
+
+    fn add(
+        &mut self,
+        view: &dyn View,
+        key: Bytes,
+        value: Bytes,
+        ops: &mut Vec<Op>,
+        marks: &mut Vec<Op>,
+    ) -> Result<(), EngineError> {
+        let has_keyspace = is(&key, Kind::Meta) || is(&key, Kind::Tag);
+        if has_keyspace && names::keyspace_of(&key).is_some_and(|keyspace| self.flushed.contains(&keyspace)) {
+            return Ok(());
+        }
+        if is(&key, Kind::Meta) {
+            self.add_key(view, key, value, ops, marks)?;
+        } else if is(&key, Kind::Tag) {
+            let index = tagged_key(&Tag::decode(&value)?.subject, &key);
+            ops.extend([Op::Put(key, value), Op::Put(index, Bytes::new())]);
+        } else if is(&key, Kind::Current) {
+            match names::session_of(&key) {
+                Some([record, data]) if user_key(&key) == data.as_bytes() => {
+                    self.add_session(view, [record, data], ops)?;
+                }
+                Some(_) => {}
+                None => self.add_etcd_key(view, key, value, ops)?,
+            }
+        } else if let Some(collection) = collection_of_sub(&key) {
+            ops.extend(view.get(&live_key(&collection))?.map(|_| Op::Put(key, value)));
+        } else if is(&key, Kind::User) || is(&key, Kind::Role) {
+            ops.push(self.counted(key, value));
+        } else if !is(&key, Kind::Former) && !is(&key, Kind::Head) {
+            ops.push(Op::Put(key, value));
+        }
+        Ok(())
+    }
+
+    fn add_session(&mut self, view: &dyn View, keys: [String; 2], ops: &mut Vec<Op>) -> Result<(), EngineError> {
+        for key in &keys {
+            if names::read_etcd_value(view, key.as_bytes())?.is_none() {
+                return Ok(());
+            }
+        }
+        for key in keys.map(|key| current_key(key.as_bytes())) {
+            view.get(&key)?.map_or(Ok(()), |value| self.add_etcd_key(view, key, value, ops))?;
+        }
+        Ok(())
     }
 
     fn add_key(
@@ -109,11 +239,11 @@ impl<'a> Rebuild<'a> {
         marks: &mut Vec<Op>,
     ) -> Result<(), EngineError> {
         if let Some(collection) = collection_of_meta(&key, &value) {
-            if view.get(&mark(INCOMPLETE, &collection))?.is_some() {
-                self.incomplete_keys += 1;
+            if view.get(&incomplete_key(&collection))?.is_some() {
+                self.left_out.incomplete_keys += 1;
                 return Ok(());
             }
-            marks.push(Op::Put(mark(LIVE, &collection), Bytes::new()));
+            marks.push(Op::Put(live_key(&collection), Bytes::new()));
         }
         let name = records::meta_of_locator(0, &key[1..]);
         *self.counts.entry(records::count_key(name.keyspace(), self.is_sharded.then(|| name.slot()))).or_default() += 1;
@@ -131,17 +261,12 @@ impl<'a> Rebuild<'a> {
         ops: &mut Vec<Op>,
     ) -> Result<(), EngineError> {
         let name = user_key(&key);
-        for part in sessions::keys_of_session(name).into_iter().flatten() {
-            if !is_whole(view, part.as_bytes())? {
-                return Ok(());
-            }
-        }
         let stored = match Current::decode(&value)? {
             Current::Inline(stored) => stored,
             Current::Outside(stored, _) => {
                 let at = former_key(name, stored.modified);
                 let Some(former) = view.get(&at)? else {
-                    self.incomplete_keys += 1;
+                    self.left_out.incomplete_keys += 1;
                     return Ok(());
                 };
                 ops.push(self.counted(at, former));
@@ -176,12 +301,4 @@ fn outside_bytes(key: &[u8], value: &Bytes) -> usize {
         Some(Ok(Current::Outside(_, bytes))) => bytes as usize,
         _ => 0,
     }
-}
-
-/// Whether an etcd key exists, with its value.
-fn is_whole(view: &dyn View, name: &[u8]) -> Result<bool, EngineError> {
-    Ok(match view.get(&current_key(name))?.as_ref().map(Current::decode).transpose()? {
-        Some(Current::Outside(stored, _)) => view.get(&former_key(name, stored.modified))?.is_some(),
-        current => current.is_some(),
-    })
 }

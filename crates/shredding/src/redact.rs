@@ -1,20 +1,25 @@
 //! Removes names from the changes that belong to no one subject, and drops those that a restore can do without.
 
-use crate::owners::COLLECTION_BYTES;
+use crate::names::{COLLECTION_BYTES, is};
 use bytes::Bytes;
 use state::records::coordination::{Former, INLINE_BYTES_MAX};
 use state::records::{Garbage, Kind, Part, garbage_span};
 use storage::{EngineError, Op};
 
-/// A restore derives these records from others, or compacts them away.
-pub const DERIVED: [Kind; 5] = [Kind::Count, Kind::Expiry, Kind::Revision, Kind::Deleted, Kind::Attached];
+/// A restore or the restored shard derives these records from others, or compacts them away.
+const DERIVED: [Kind; 8] = [
+    Kind::Privacy,
+    Kind::Subject,
+    Kind::Tagged,
+    Kind::Count,
+    Kind::Expiry,
+    Kind::Revision,
+    Kind::Deleted,
+    Kind::Attached,
+];
 
 /// Kind, keyspace and slot.
 const SLOT_PREFIX_BYTES: usize = 7;
-
-pub fn is(key: &[u8], kind: Kind) -> bool {
-    key.first() == Some(&(kind as u8))
-}
 
 /// The length of the longest prefix of a position among records that holds no name of a key, field, member or consumer.
 ///
@@ -26,6 +31,7 @@ pub fn nameless_len(key: &[u8]) -> usize {
         Some(part) if *part == Part::Consumer as u8 => 2 + COLLECTION_BYTES + size_of::<u64>(),
         _ if is(key, Kind::Sub) => 2 + COLLECTION_BYTES,
         _ if is(key, Kind::Meta) || is(key, Kind::Count) => SLOT_PREFIX_BYTES,
+        _ if is(key, Kind::Tag) => key.len(),
         _ => 1,
     };
     length.min(key.len())

@@ -1,16 +1,16 @@
-//! Replays a sealed backup into a temporary store, without what is shredded, and reads consistent shards out of that.
+//! Replays a backup into a temporary store, and reads consistent shards without erased subjects out of that.
 
 use crate::key_store::KeyStore;
-use crate::owners::{named_owner, session_in};
-use crate::parcel::{self, Opened, Opener};
 use crate::rebuild::{self, Rebuild};
-use crate::subjects::{Rules, Subjects};
-use backup::{Archive, Error, Plan, ShardPlan};
+use crate::subjects::patterns;
+use crate::unseal::{Keys, Unsealer};
+use backup::{Archive, Error, Plan};
 use bytes::Bytes;
-use cluster::Layout;
-use std::collections::BTreeMap;
+use cluster::{ClusterMap, Layout, NamespaceId};
+use privacy::Pattern;
+use std::collections::{BTreeMap, BTreeSet};
 use stdx::{ShardId, WallMs};
-use storage::{Applied, Batch, EngineError, Op, Store};
+use storage::{Applied, Batch, EngineError, Store};
 
 /// What a restore has left out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -24,75 +24,96 @@ pub struct LeftOut {
 /// Takes a shard's next batch, and how many of [`Plan::bytes`] have been read.
 pub type Apply<'a, E> = &'a mut dyn FnMut(ShardId, Batch, u64) -> Result<(), E>;
 
-/// As [`Archive::replay`], for a destination that has subject keys. `scratch` is an empty store with room for the restored data.
-/// While the backup is being read into it, `apply` gets empty batches.
+/// Returns those of some subjects that were erased at or after the restored time.
+pub type FindErased<'a, E> = &'a dyn Fn(&BTreeSet<Bytes>) -> Result<BTreeSet<Bytes>, E>;
+
+/// Where a restore learns of erasures.
+pub struct Erasures<'a, E> {
+    /// The subject keys of the cluster that wrote the backup.
+    pub keys: Option<&'a KeyStore>,
+    /// Asks the cluster that is restored into.
+    pub in_target: FindErased<'a, E>,
+    /// The patterns of that cluster's rules, by the backup's namespace.
+    pub target_patterns: BTreeMap<NamespaceId, Vec<Pattern>>,
+}
+
+/// As [`Archive::replay`], without erased subjects. `scratch` is an empty store with space for the restored data. While the backup is
+/// being read into it, `apply` gets empty batches.
 ///
 /// # Errors
-/// Those of reading the backup and the keys, of `scratch`, and of `apply`.
+/// Those of reading the backup and the keys, of `scratch`, and of the two callbacks.
 pub fn replay<E: From<Error> + From<EngineError>>(
     archive: &Archive,
     plan: &Plan,
-    keys: &KeyStore,
+    erasures: &Erasures<'_, E>,
     scratch: &Store,
     apply: Apply<'_, E>,
 ) -> Result<LeftOut, E> {
-    // The rules are stored before the keys change, so these are at least as new as the keys.
-    let (opener, rules) = (Opener::new(keys.read()?), keys.rules::<Rules>()?.unwrap_or_default());
-    let started = plan.timeline.summary.fulls.iter().rfind(|full| full.from_ms.is_some_and(|from| from <= plan.time.0));
-    let mut filter = Filter { opener, started: WallMs(started.map_or(0, |full| full.started_ms)), erased: false };
-    let shards: Vec<&ShardPlan> = plan.shards.iter().filter(|shard| shard.id != ShardId::SYSTEM).collect();
-    scratch.create_replicas(&Vec::from_iter(shards.iter().map(|shard| (shard.id, Applied::default()))))?;
-    let subjects: BTreeMap<_, _> =
-        shards.iter().map(|shard| (shard.id, rules.subjects(keys, shard.namespace))).collect();
-    archive.replay::<E>(plan, &mut |shard, batch, done| {
-        let Some(subjects) = subjects.get(&shard) else { return apply(shard, batch, done) };
-        rebuild::write(scratch, shard, filter.open(subjects, batch)?)?;
-        apply(shard, Batch::default(), done)
-    })?;
-    let mut left_out = LeftOut { erased: filter.erased, incomplete_keys: 0 };
-    for shard in shards {
-        let is_sharded = plan.map.namespaces.get(&shard.namespace).is_some_and(|n| n.layout == Layout::Sharded);
-        let mut rebuild = Rebuild::new(scratch, shard.id, is_sharded);
-        while let Some(batch) = rebuild.next_batch()? {
-            apply(shard.id, batch, plan.bytes)?;
-        }
-        left_out.incomplete_keys += rebuild.incomplete_keys;
-    }
-    Ok(left_out)
+    let shards = plan.shards.iter().filter(|shard| shard.id != ShardId::SYSTEM);
+    let point = Point {
+        map: &plan.map,
+        shards: shards.map(|shard| (shard.id, shard.namespace)).collect(),
+        is_sealed: plan.timeline.summary.subject_keys.is_some(),
+        started: plan.started(),
+        time: plan.time,
+    };
+    point.replay(|apply| archive.replay(plan, apply), erasures, scratch, apply)
 }
 
-struct Filter {
-    opener: Opener,
-    /// When the full backup began. No change in the restore is older.
-    started: WallMs,
-    erased: bool,
+/// A restore point.
+pub struct Point<'a> {
+    pub map: &'a ClusterMap,
+    pub shards: BTreeMap<ShardId, NamespaceId>,
+    pub is_sealed: bool,
+    /// When its full backup began.
+    pub started: WallMs,
+    pub time: WallMs,
 }
 
-impl Filter {
-    fn open(&mut self, subjects: &Subjects, batch: Batch) -> Result<Batch, Error> {
-        let mut ops = Vec::with_capacity(batch.ops.len());
-        for op in batch.ops {
-            match op {
-                Op::Put(key, value) if key == parcel::KEY => match self.opener.open(value)? {
-                    Opened::Changes(changes) => ops.extend(changes.ops),
-                    Opened::Shredded(collections) => {
-                        self.erased = true;
-                        ops.extend(collections.iter().map(rebuild::mark_incomplete));
-                    }
-                },
-                Op::Put(key, value) if self.is_erased(subjects, &key, &value) => {
-                    self.erased = true;
-                    ops.push(Op::Delete(key));
-                }
-                other => ops.push(other),
+impl Point<'_> {
+    /// `read` passes the backup's batches to its argument.
+    pub fn replay<E: From<Error> + From<EngineError>>(
+        &self,
+        read: impl FnOnce(Apply<'_, E>) -> Result<(), E>,
+        erasures: &Erasures<'_, E>,
+        scratch: &Store,
+        apply: Apply<'_, E>,
+    ) -> Result<LeftOut, E> {
+        let mut keys = erasures.keys.map(Keys::read).transpose()?;
+        scratch.create_replicas(&Vec::from_iter(self.shards.keys().map(|shard| (*shard, Applied::default()))))?;
+        let unsealer = |namespace| {
+            let used = keys.as_ref().filter(|_| self.is_sealed).map(|keys| keys.rules.since(namespace, self.started));
+            Unsealer::new(self.started, used.unwrap_or_default())
+        };
+        let mut unsealers: BTreeMap<_, _> = self.shards.iter().map(|(shard, id)| (*shard, unsealer(*id))).collect();
+        let mut read_bytes = 0;
+        read(&mut |shard, batch, done| {
+            read_bytes = done;
+            let Some(unsealer) = unsealers.get_mut(&shard) else { return apply(shard, batch, done) };
+            rebuild::write(scratch, shard, unsealer.unseal::<E>(keys.as_mut(), batch)?)?;
+            apply(shard, Batch::default(), done)
+        })?;
+
+        let find_erased = |subjects: &BTreeSet<Bytes>| {
+            let is_shredded = |name: &&Bytes| keys.as_ref().is_some_and(|keys| keys.is_shredded_since(name, self.time));
+            let mut erased = (erasures.in_target)(subjects)?;
+            erased.extend(subjects.iter().filter(is_shredded).cloned());
+            Ok::<_, E>(erased)
+        };
+        let mut left_out = LeftOut::default();
+        for (shard, unsealer) in unsealers {
+            let namespace = self.shards[&shard];
+            let mut patterns = patterns(self.map, namespace);
+            patterns.extend(erasures.target_patterns.get(&namespace).into_iter().flatten().cloned());
+            patterns.extend(keys.iter().flat_map(|keys| keys.rules.since(namespace, self.time)));
+            let is_sharded = self.map.namespaces.get(&namespace).is_some_and(|n| n.layout == Layout::Sharded);
+            let mut rebuild = Rebuild::new(scratch, shard, is_sharded, patterns, unsealer.lost)?;
+            while let Some(batch) = rebuild.next_batch(&find_erased)? {
+                apply(shard, batch, read_bytes)?;
             }
+            left_out.erased |= unsealer.has_skipped || rebuild.left_out.erased;
+            left_out.incomplete_keys += rebuild.left_out.incomplete_keys;
         }
-        Ok(Batch { ops })
-    }
-
-    /// Whether a record that was backed up without a seal belongs to a subject who has been erased since.
-    fn is_erased(&self, subjects: &Subjects, key: &[u8], value: &Bytes) -> bool {
-        let owner = session_in(subjects, key, value).map_or_else(|| named_owner(subjects, key), |(_, owner)| owner);
-        owner.and_then(|owner| self.opener.keys().shredded(owner)).is_some_and(|shredded| shredded >= self.started)
+        Ok(left_out)
     }
 }

@@ -1,56 +1,77 @@
 //! Seals what one task of a backup uploads.
 
 use crate::key_store::KeyStore;
+use crate::names::{collection_of_sub, is};
 use crate::owners::Owners;
-use crate::parcel::Packer;
+use crate::parcel::{Contents, Packer};
 use crate::redact::{nameless_len, redact};
-use crate::subjects::{Rules, Subjects};
+use crate::subjects::patterns;
+use crate::tree::SubjectId;
 use backup::{Error, Lack, Sealer};
 use cluster::ClusterMap;
 use encryption::Salt;
+use privacy::Pattern;
+use state::records::Kind;
 use std::cell::RefCell;
-use stdx::ShardId;
-use storage::{Batch, EngineError, View};
+use stdx::{ShardId, WallMs};
+use storage::{Batch, EngineError, Op, View};
 
 /// See the module.
 pub struct SubjectSealer<'a> {
     store: &'a KeyStore,
     map: &'a ClusterMap,
+    /// An erasure came after the task was issued. The task could seal the subject's old records with the new key.
+    is_overtaken: bool,
     packer: RefCell<Packer>,
 }
 
 impl<'a> SubjectSealer<'a> {
-    /// Reads the current keys. That happens before any record is read, so a task that is delayed past an erasure seals the subject's
-    /// records with the destroyed key. `salt` must be random.
+    /// Reads the current keys, before any record is read. `issued` is when the job issued the task, and `salt` must be random.
     ///
     /// # Errors
     /// The keys cannot be read.
     pub fn new(
         store: &'a KeyStore,
         map: &'a ClusterMap,
+        issued: WallMs,
+        clock: fn() -> WallMs,
         salt: Salt,
         compress: bool,
     ) -> Result<SubjectSealer<'a>, Error> {
-        Ok(SubjectSealer { store, map, packer: RefCell::new(Packer::new(store.read()?, salt, compress)) })
+        let keys = store.read()?;
+        // An erasure by a clock that was far ahead must not stop backups until that time.
+        let is_overtaken = keys.last_shredded().is_some_and(|shredded| (issued..=clock()).contains(&shredded));
+        Ok(SubjectSealer { store, map, is_overtaken, packer: RefCell::new(Packer::new(keys, salt, compress)) })
     }
 
-    fn seal_with(&self, subjects: &Subjects, view: &dyn View, batches: &mut [Batch]) -> Result<(), EngineError> {
-        let (mut owners, mut packer) = (Owners::new(subjects, view, batches)?, self.packer.borrow_mut());
+    fn seal_with(&self, patterns: &[Pattern], view: &dyn View, batches: &mut [Batch]) -> Result<(), EngineError> {
+        let mut owners = Owners::new(self.store, patterns, view, batches)?;
         for batch in batches {
-            owners.learn(batch);
+            owners.learn(batch)?;
             let (mut owner, mut run) = (None, Batch::default());
             for op in std::mem::take(&mut batch.ops) {
                 let Some(op) = redact(op)? else { continue };
                 let next = owners.of(&op)?;
                 if let Some(ended) = owner.filter(|_| next != owner) {
-                    batch.ops.push(packer.pack(ended, &std::mem::take(&mut run)));
+                    batch.ops.push(self.pack(&owners, ended, &std::mem::take(&mut run)));
                 }
                 owner = next;
                 if owner.is_some() { &mut run.ops } else { &mut batch.ops }.push(op);
             }
-            batch.ops.extend(owner.map(|owner| packer.pack(owner, &run)));
+            batch.ops.extend(owner.map(|owner| self.pack(&owners, owner, &run)));
         }
         Ok(())
+    }
+
+    fn pack(&self, owners: &Owners<'_>, owner: SubjectId, changes: &Batch) -> Op {
+        let mut contents = Contents::default();
+        for op in &changes.ops {
+            let (Op::Put(key, _) | Op::Delete(key)) = op else { continue };
+            contents.collections.extend(collection_of_sub(key));
+            contents.tags.extend(is(key, Kind::Tag).then(|| key.clone()));
+            contents.tagged_keys.extend(owners.deciding_tag(key));
+        }
+        self.packer.borrow_mut().pack(owner, &contents, changes)
     }
 }
 
@@ -59,8 +80,11 @@ impl Sealer for SubjectSealer<'_> {
         if shard == ShardId::SYSTEM {
             return Ok(());
         }
+        if self.is_overtaken {
+            return Err(Lack::Behind);
+        }
         let namespace = self.map.shards.get(&shard.0).ok_or(Lack::Behind)?.namespace;
-        let sealed = self.seal_with(&Rules::of(self.map).subjects(self.store, namespace), view, batches);
+        let sealed = self.seal_with(&patterns(self.map, namespace), view, batches);
         sealed.map_err(|error| Lack::Unreadable(error.to_string()))
     }
 

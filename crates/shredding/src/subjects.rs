@@ -1,51 +1,33 @@
-//! Maps keys to subjects by the privacy rules, and subjects to their places in the key tree.
+//! Maps keys to subjects by the privacy rules, and keeps the rules that erasures went by.
 
 use crate::key_store::{KeyStore, Random};
-use crate::tree::SubjectId;
 use backup::Error;
 use cluster::{ClusterMap, NamespaceId};
-use ring::hmac;
+use privacy::Pattern;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use stdx::WallMs;
 
-/// The patterns of each namespace's privacy rules.
+/// The patterns of a namespace's rules.
+pub fn patterns(map: &ClusterMap, namespace: NamespaceId) -> Vec<Pattern> {
+    map.privacy.patterns(namespace).map(|(_, pattern)| pattern).collect()
+}
+
+/// The subjects of a key. Patterns from different times may overlap, so it can have several.
+pub fn subjects_of<'a>(patterns: &'a [Pattern], key: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+    patterns.iter().filter_map(move |pattern| pattern.subject_of(key))
+}
+
+/// By namespace and pattern, the time of the latest erasure under that rule. A rule stays here after it is removed.
 #[derive(Default, Serialize, Deserialize)]
-pub struct Rules(BTreeMap<NamespaceId, Vec<String>>);
+pub struct UsedRules(BTreeMap<NamespaceId, BTreeMap<String, u64>>);
 
-impl Rules {
-    pub fn of(_map: &ClusterMap) -> Rules {
-        Rules::default()
+impl UsedRules {
+    /// The patterns that an erasure has used at or after a time.
+    pub fn since(&self, namespace: NamespaceId, time: WallMs) -> Vec<Pattern> {
+        let used = self.0.get(&namespace).into_iter().flatten().filter(|(_, used_ms)| **used_ms >= time.0);
+        used.filter_map(|(pattern, _)| Pattern::parse(pattern).ok()).collect()
     }
-
-    pub fn subjects(&self, store: &KeyStore, namespace: NamespaceId) -> Subjects {
-        Subjects { id_key: store.id_key.clone(), patterns: self.0.get(&namespace).cloned().unwrap_or_default() }
-    }
-}
-
-/// The subjects of one namespace.
-pub struct Subjects {
-    id_key: hmac::Key,
-    patterns: Vec<String>,
-}
-
-impl Subjects {
-    pub fn has_rules(&self) -> bool {
-        !self.patterns.is_empty()
-    }
-
-    pub fn id(&self, name: &[u8]) -> SubjectId {
-        id(&self.id_key, name)
-    }
-
-    pub fn of_key(&self, _key: &[u8]) -> Option<SubjectId> {
-        None
-    }
-}
-
-/// Keyed, so that a backup without the key store does not confirm a guessed name.
-fn id(key: &hmac::Key, name: &[u8]) -> SubjectId {
-    SubjectId(u64::from_be_bytes(*hmac::sign(key, name).as_ref().first_chunk().expect("a digest has 32 bytes")))
 }
 
 /// Destroys the keys of subjects, by their names. It also stores the rules, by which a restore leaves these subjects out of the backups
@@ -60,12 +42,11 @@ pub fn shred(
     now: WallMs,
     random: Random<'_>,
 ) -> Result<(), Error> {
-    store.put_rules(&Rules::of(map))?;
-    store.shred(&Vec::from_iter(names.iter().map(|name| id(&store.id_key, name.as_bytes()))), now, random)
-}
-
-/// Whether a timeline may hold records that it did not seal because their rule came later.
-#[must_use]
-pub fn predates_a_rule(_summary: &backup::Summary, _map: &ClusterMap) -> bool {
-    false
+    let mut used = store.rules()?;
+    for rule in map.privacy.rules.values() {
+        let used_ms = used.0.entry(rule.namespace).or_default().entry(rule.pattern.clone()).or_default();
+        *used_ms = now.0.max(*used_ms);
+    }
+    store.put_rules(&used)?;
+    store.shred(&Vec::from_iter(names.iter().map(|name| store.id(name.as_bytes()))), now, random)
 }

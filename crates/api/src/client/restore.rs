@@ -1,7 +1,10 @@
 //! The calls of a restore.
 
 use super::{Client, Result, WRITE_TIMEOUT, decode, encode, interpret};
-use crate::{AccessChanges, BeginRestore, BegunRestore, LoadedPart, Operation, PublishRestore, Restore, RestoreList};
+use crate::{
+    AccessChanges, BeginRestore, BegunRestore, FindErased, FoundErased, LoadedPart, Operation, PublishRestore, Restore,
+    RestoreList,
+};
 use std::time::Duration;
 
 /// A part waits for memory, for a leader and for the part before it.
@@ -25,6 +28,11 @@ impl Client {
         let spec = Operation::RenewRestore.spec();
         let (path, timeout) = (spec.path_with(&id.to_string()), timeout.min(WRITE_TIMEOUT));
         decode(&interpret(self.transport.request(&self.address, spec.method, &path, Some(""), timeout)?)?)
+    }
+
+    /// When the cluster last erased some data subjects.
+    pub fn find_erased(&self, request: &FindErased) -> Result<FoundErased> {
+        decode(&self.call_namespaces(Operation::FindErased, "", Some(&encode(request)))?)
     }
 
     /// Sends a part to a hidden shard. `body` begins with the header of `cluster::RestoreMessage::frame_part`.

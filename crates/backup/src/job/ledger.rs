@@ -49,6 +49,7 @@ impl Ledger {
     /// Tracks the shards of a map. A new shard needs no chunks, because its whole log is archived. Returns a shard whose history a
     /// recovery has rewritten.
     pub fn follow(&mut self, spec: &BackupSpec, map: &ClusterMap) -> Option<u32> {
+        self.summary.follow_rules(map, self.place.round);
         self.tracks.retain(|shard, _| !map.is_gone(ShardId(*shard)));
         let mut rewritten = None;
         for (shard, record) in map.shards.iter().filter(|(_, record)| spec.covers(map, record.namespace)) {

@@ -12,7 +12,7 @@ pub use cuts::Question;
 
 use crate::agent::{Output, Surroundings};
 use crate::catalog::{Position, Summary, Track};
-use crate::task::{Content, Message, Place, Progress, Task, Work};
+use crate::task::{Content, Issued, Message, Place, Progress, Task, Work};
 use cluster::{BackupChange, BackupEnd, BackupSpec, Order};
 use command::Reply;
 use cuts::Cutter;
@@ -48,6 +48,14 @@ struct Running {
     work: Work,
     began: Mono,
     repeat_at: Mono,
+    issued: Issued,
+}
+
+impl Running {
+    fn send(&self, job: u32, id: u64) -> Output {
+        let content = Content::Run(id, Task(self.work.clone()));
+        Output::Send(self.node, Message { job, content, issued: Some(self.issued) })
+    }
 }
 
 /// See the module.
@@ -196,10 +204,7 @@ impl Job {
         }
         for (id, task) in self.running.iter_mut().filter(|(_, task)| task.node != cx.node && cx.now >= task.repeat_at) {
             task.repeat_at = cx.now + REPEAT;
-            out.push(Output::Send(
-                task.node,
-                Message { job: self.id, content: Content::Run(*id, Task(task.work.clone())) },
-            ));
+            out.push(task.send(self.id, *id));
         }
     }
 
@@ -241,11 +246,10 @@ impl Job {
 
     fn start(&mut self, cx: &Surroundings<'_>, node: NodeId, work: Work, out: &mut Vec<Output>) {
         self.next_task += 1;
-        out.push(Output::Send(
-            node,
-            Message { job: self.id, content: Content::Run(self.next_task, Task(work.clone())) },
-        ));
-        self.running.insert(self.next_task, Running { node, work, began: cx.now, repeat_at: cx.now + REPEAT });
+        let issued = Issued { time_ms: cx.wall.0, last_rule: cx.map.privacy.last_id };
+        let task = Running { node, work, began: cx.now, repeat_at: cx.now + REPEAT, issued };
+        out.push(task.send(self.id, self.next_task));
+        self.running.insert(self.next_task, task);
     }
 
     fn next_round(&mut self, cx: &Surroundings<'_>, spec: &BackupSpec) -> Option<Work> {
@@ -333,7 +337,7 @@ impl Job {
             let archived = self.committed.iter().flat_map(|(_, archived)| archived);
             let hosted = archived.filter(|(shard, _)| cx.map.hosts(node, stdx::ShardId(**shard)));
             let content = Content::Report(progress.clone(), hosted.map(|(shard, index)| (*shard, *index)).collect());
-            out.push(Output::Send(node, Message { job: self.id, content }));
+            out.push(Output::Send(node, Message { job: self.id, content, issued: None }));
         }
     }
 

@@ -24,9 +24,10 @@ use crate::namespace::{
 use crate::order::{Order, Refusal};
 use crate::scaling::Policy;
 use crate::{SLOT_COUNT, SlotRange};
+use privacy::Rules;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use stdx::ShardId;
+use stdx::{ShardId, WallMs};
 
 /// The suffix of an etcd namespace whose keyspace has the name of another namespace.
 const ETCD_SUFFIX: &str = ".etcd";
@@ -75,6 +76,9 @@ pub struct NamespacePlan {
     pub retention: Retention,
     /// See [`NamespaceRecord::initial_shards`].
     pub initial_shards: u16,
+    /// Its privacy and retention rules. Needs `Feature::Privacy`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub privacy: Option<Rules>,
 }
 
 /// The policies of a whole cluster.
@@ -114,6 +118,9 @@ pub struct RestoreRecord {
     pub policies: Option<Policies>,
     /// The settings of the backup that do not fit this cluster, for people.
     pub notes: Vec<String>,
+    /// The privacy and retention rules that its visible namespaces get when it is published.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub privacy: BTreeMap<NamespaceId, Rules>,
 }
 
 impl From<RestoreChange> for Order {
@@ -175,11 +182,11 @@ impl ClusterMap {
         }
     }
 
-    pub(crate) fn change_restore(&mut self, change: &RestoreChange) -> Result<(), Refusal> {
+    pub(crate) fn change_restore(&mut self, change: &RestoreChange, now: WallMs) -> Result<(), Refusal> {
         match change {
             RestoreChange::Begin(plan) if self.restore_of_request(plan.request_id).is_some() => Ok(()),
-            RestoreChange::Begin(plan) => self.begin_restore(plan),
-            RestoreChange::Publish(publication) => self.publish_restore(publication),
+            RestoreChange::Begin(plan) => self.begin_restore(plan, now),
+            RestoreChange::Publish(publication) => self.publish_restore(publication, now),
             RestoreChange::Abort(restore) => {
                 self.restores.remove(restore);
                 self.shards.retain(|_, shard| shard.restore != Some(*restore));
@@ -188,20 +195,29 @@ impl ClusterMap {
         }
     }
 
-    fn begin_restore(&mut self, plan: &RestorePlan) -> Result<(), Refusal> {
+    fn begin_restore(&mut self, plan: &RestorePlan, now: WallMs) -> Result<(), Refusal> {
         let names: BTreeSet<&str> = plan.namespaces.iter().map(|namespace| namespace.name.as_str()).collect();
         if names.is_empty() || names.len() < plan.namespaces.len() {
             return Err(Refusal::RestorePlan("a restore needs at least one namespace, and each name once".to_owned()));
         }
         let id = self.next_number();
         let RestorePlan { request_id, time_ms, timeout_ms, replace, .. } = *plan;
-        let (mut namespaces, mut notes) = (BTreeMap::new(), Vec::new());
+        let (mut namespaces, mut privacy, mut notes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         for wanted in &plan.namespaces {
             let (namespace, settings) = self.add_hidden_shards(id, wanted, &mut notes)?;
             namespaces.insert(namespace, settings);
+            if let Some(rules) = &wanted.privacy {
+                let policy = self.fit_privacy(namespace, rules, now, &mut notes)?;
+                // A hidden namespace has its rules at once, so that a running backup seals what is loaded.
+                if self.namespaces[&namespace].hidden {
+                    self.privacy = policy;
+                } else {
+                    privacy.insert(namespace, rules.clone());
+                }
+            }
         }
         let policies = plan.policies.as_ref().map(|policies| self.fit_policies(policies, &mut notes));
-        let record = RestoreRecord { request_id, time_ms, timeout_ms, replace, namespaces, policies, notes };
+        let record = RestoreRecord { request_id, time_ms, timeout_ms, replace, namespaces, policies, notes, privacy };
         self.restores.insert(id, record);
         Ok(())
     }
@@ -267,7 +283,7 @@ impl ClusterMap {
         Ok(id)
     }
 
-    fn publish_restore(&mut self, publication: &Publication) -> Result<(), Refusal> {
+    fn publish_restore(&mut self, publication: &Publication, now: WallMs) -> Result<(), Refusal> {
         let id = publication.restore;
         let restore = self.restores.remove(&id).ok_or(Refusal::NoRestore(id))?;
         let replaced: Vec<u32> = self.replaced_shards(&restore).map(|(shard, _)| shard.0).collect();
@@ -286,6 +302,9 @@ impl ClusterMap {
         }
         for (namespace, settings) in &restore.namespaces {
             self.publish_namespace(*namespace, settings);
+        }
+        for (namespace, rules) in &restore.privacy {
+            self.privacy.adopt(*namespace, rules, now).map_err(Refusal::PrivacyPolicy)?;
         }
         if let Some(policies) = &restore.policies {
             self.apply_policies(policies);

@@ -7,6 +7,9 @@ use crate::audit::{AuditChange, AuditPolicy};
 use crate::map::ClusterMap;
 use crate::namespace::{NamespaceId, NamespaceSettings};
 use crate::order::{REPLICAS_MAX, Refusal};
+use crate::{Feature, PrivacyPolicy};
+use privacy::Rules;
+use stdx::WallMs;
 
 impl ClusterMap {
     /// The settings of a namespace that the restore changes.
@@ -69,6 +72,28 @@ impl ClusterMap {
 
     fn try_port(&mut self, id: NamespaceId, port: u16) -> Result<(), Refusal> {
         self.configure(id, &NamespaceSettings { port: Some(port), ..NamespaceSettings::default() })
+    }
+
+    /// The privacy policy with the rules of a restored namespace.
+    pub(super) fn fit_privacy(
+        &self,
+        id: NamespaceId,
+        rules: &Rules,
+        now: WallMs,
+        notes: &mut Vec<String>,
+    ) -> Result<PrivacyPolicy, Refusal> {
+        if !self.level.allows(Feature::Privacy) {
+            return Err(Refusal::NotYet(Feature::Privacy));
+        }
+        let mut policy = self.privacy.clone();
+        policy.adopt(id, rules, now).map_err(Refusal::PrivacyPolicy)?;
+        let (name, adopted) = (&self.namespaces[&id].name, policy.rules_of(id).subjects);
+        for pattern in rules.subjects.iter().filter(|pattern| !adopted.contains(pattern)) {
+            notes.push(format!(
+                "namespace {name}: the privacy rule {pattern:?} is left out, because it overlaps another"
+            ));
+        }
+        Ok(policy)
     }
 
     pub(super) fn fit_policies(&self, backup: &Policies, notes: &mut Vec<String>) -> Policies {

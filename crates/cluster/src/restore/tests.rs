@@ -10,6 +10,7 @@ fn namespace(name: &str, layout: Layout, first_slots: &[u16]) -> NamespacePlan {
         settings: NamespaceSettings::default(),
         retention: Retention::default(),
         initial_shards: 1,
+        privacy: None,
     }
 }
 
@@ -136,4 +137,19 @@ fn golden_bytes() {
     assert_eq!(control.encode(), &b"\x38\x13{\"load\":{\"part\":3}}secret"[..]);
     assert!(!format!("{control:?}").contains("secret"));
     assert_eq!(Control::decode(&control.encode()), Ok(control));
+}
+
+#[test]
+fn privacy_rules_come_with_a_namespace_and_go_with_an_abort() {
+    let retention = vec![privacy::Retention { pattern: "log:*".into(), max_age_ms: 5_000 }];
+    let rules = Rules { subjects: vec!["user:{subject}:*".into()], retention };
+    let wanted = |name| NamespacePlan { privacy: Some(rules.clone()), ..namespace(name, Layout::Colocated, &[0]) };
+    let (hidden, id) = begun(&map(&[""]), vec![wanted("default"), wanted("shop")]);
+    let have_rules = |map: &ClusterMap| {
+        Vec::from_iter(hidden.restores[&id].namespaces.keys().map(|id| map.privacy.rules_of(*id) == rules))
+    };
+    assert_eq!(ClusterMap::from_json(&hidden.to_json()).unwrap(), hidden);
+    assert_eq!(have_rules(&hidden), [false, true], "retention must not touch the live data");
+    assert_eq!(have_rules(&after(&hidden, publish(&hidden, id))), [true, true]);
+    assert_eq!(have_rules(&after(&hidden, RestoreChange::Abort(id).into())), [false, false]);
 }

@@ -143,12 +143,14 @@ impl Node {
         }
     }
 
-    fn run_assignment(&self, Assignment { ticket, spec, task }: Assignment) -> Result<Outcome, Failure> {
+    fn run_assignment(&self, Assignment { ticket, spec, task, issued }: Assignment) -> Result<Outcome, Failure> {
         let writer = self.writer(ticket.job, &spec)?;
         let logs = self.backups.logs.get().map_or(&[][..], Vec::as_slice);
         let (table, keys) =
             (self.shared.table(), spec.subject_keys.as_deref().map(|url| self.subject_keys(url)).transpose()?);
-        let sealer = keys.as_deref().map(|keys| SubjectSealer::new(keys, &table.map, Salt(random()?), spec.compress));
+        let sealer = keys
+            .as_deref()
+            .map(|keys| SubjectSealer::new(keys, &table.map, issued, clock::wall, Salt(random()?), spec.compress));
         let sealer = sealer.transpose()?;
         let replicas = LocalReplicas { table: &table, logs, sealer: sealer.as_ref().map(|sealer| sealer as _) };
         writer.execute(task, &replicas, Salt(random()?))

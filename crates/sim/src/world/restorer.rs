@@ -167,8 +167,15 @@ impl Round {
             (Stage::Create, _) => order(Order::CreateNamespace { name, layout, shards: None, settings }),
             (Stage::Begin, _) => {
                 let (first_slots, retention) = (vec![0], Retention::default());
-                let namespaces =
-                    vec![NamespacePlan { name, layout, first_slots, settings, retention, initial_shards: 1 }];
+                let namespaces = vec![NamespacePlan {
+                    name,
+                    layout,
+                    first_slots,
+                    settings,
+                    retention,
+                    initial_shards: 1,
+                    privacy: None,
+                }];
                 let (request_id, timeout_ms) = (self.number, TIMEOUT_MS);
                 let plan =
                     RestorePlan { request_id, time_ms: 0, timeout_ms, replace: false, namespaces, policies: None };

@@ -1,5 +1,6 @@
 //! Restores in the admin API: beginning, renewing, listing and cancelling one. The client reads the backup and drives the restore.
 
+mod erased;
 mod parts;
 mod publish;
 
@@ -43,6 +44,7 @@ pub async fn execute(
         Operation::ListRestores => json!(list(node)),
         Operation::BeginRestore => json!(begin(node, caller, parse_body(body)?).await?),
         Operation::RenewRestore => json!(renew(node, number(name)?).await?),
+        Operation::FindErased => json!(erased::find(node, parse_body(body)?).await?),
         Operation::PublishRestore => json!(publish::publish(node, caller, number(name)?, parse_body(body)?).await?),
         Operation::CancelRestore => return cancel(node, number(name)?).await.map(|()| None),
         _ => return Err(Error::new(ErrorCode::Internal, format!("{operation:?} is not about a restore"))),
@@ -118,10 +120,23 @@ async fn begin(node: &Node, caller: &Caller, request: BeginRestore) -> Result<Be
 }
 
 fn namespace_plan(namespace: RestoreNamespace) -> Result<NamespacePlan, Error> {
-    let RestoreNamespace { name, layout, first_slots, settings, initial_shards, quota_bytes, history_ms, revisions } =
-        namespace;
+    let RestoreNamespace {
+        name,
+        layout,
+        first_slots,
+        settings,
+        initial_shards,
+        quota_bytes,
+        history_ms,
+        revisions,
+        ..
+    } = namespace;
     let (settings, retention) = (namespaces::settings(settings)?, Retention { quota_bytes, history_ms, revisions });
-    Ok(NamespacePlan { name, layout: layout.into(), first_slots, settings, retention, initial_shards })
+    let limits =
+        namespace.retention_rules.into_iter().map(|(pattern, max_age_ms)| privacy::Retention { pattern, max_age_ms });
+    let rules = privacy::Rules { subjects: namespace.privacy_rules, retention: limits.collect() };
+    let privacy = Some(rules).filter(|rules| *rules != privacy::Rules::default());
+    Ok(NamespacePlan { name, layout: layout.into(), first_slots, settings, retention, initial_shards, privacy })
 }
 
 /// The namespaces of a restore that hold data. With `replace`, one that cannot be asked counts as such.
