@@ -187,8 +187,8 @@ function showUsers({ namespace, lines, currency }) {
   /** @type {import("../ui/table.js").Column<Api.CostLine>[]} */
   const columns = [
     { title: "User", cell: ({ user }) => (user ? visible(user) : "–") },
-    ...USAGE_COLUMNS,
     { title: "Cost", kind: "number", cell: (line) => money(line.cost, currency) },
+    ...USAGE_COLUMNS,
   ];
   inform(`Users of ${namespace}`, h("div", "card", table("Users", columns, lines)));
 }
