@@ -50,7 +50,9 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "access",
             "audit",
-            "erasure","privacy", "sessions", 
+            "erasure",
+            "privacy",
+            "sessions",
             "backup",
             "cluster",
             "consensus",
@@ -73,7 +75,8 @@ const EDGES: &[(&str, &[&str])] = &[
             "alerts",
             "api",
             "audit",
-            "erasure","privacy", 
+            "erasure",
+            "privacy",
             "backup",
             "bolt",
             "console",
@@ -110,7 +113,8 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "alerts",
             "audit",
-            "erasure","privacy", 
+            "erasure",
+            "privacy",
             "backup",
             "encryption",
             "layer",
@@ -166,7 +170,9 @@ const EDGES: &[(&str, &[&str])] = &[
 ];
 
 /// Further edges, for tests only, and why.
-const TEST_EDGES: &[(&str, &str, &str)] = &[("shredding", "command", "its tests drive the real evaluator"), ("shredding", "etcd", "its tests drive the real evaluator"),
+const TEST_EDGES: &[(&str, &str, &str)] = &[
+    ("shredding", "command", "its tests drive the real evaluator"),
+    ("shredding", "etcd", "its tests drive the real evaluator"),
     ("state", "workload", "the evaluator is compared with the reference model that judges real clusters"),
     ("node", "gateway", "some scenarios read through a connection"),
 ];

@@ -1,9 +1,9 @@
 //! The blocking client. It also steers nodes of releases without `/api/v1`, through their unversioned routes.
 
 mod alerts;
-mod quotas;
 mod cost;
 mod privacy;
+mod quotas;
 mod restore;
 mod services;
 mod sessions;

@@ -85,14 +85,18 @@ pub use namespace::{
 pub use openapi::openapi;
 pub use operation::{Operation, PREFIX};
 pub use plan::{PastStep, Plan, PlannedStep, Preview, PreviewMove, PreviewNode, StuckShards};
-pub use privacy::{AddLegalHold, AddPrivacyRule, BackupPrivacy, ExportSubject, LegalHold, NamespacePrivacy, PrivacyPolicy, PrivacyReport, PrivacyRule, RetentionRule, SetRetention, SubjectItem, SubjectPage, TagKey, TagResult};
+pub use privacy::{
+    AddLegalHold, AddPrivacyRule, BackupPrivacy, ExportSubject, LegalHold, NamespacePrivacy, PrivacyPolicy,
+    PrivacyReport, PrivacyRule, RetentionRule, SetRetention, SubjectItem, SubjectPage, TagKey, TagResult,
+};
 pub use query::parse_query;
 pub use quota::{QuotaLimit, QuotaList, SetFairShares, UpdateQuota};
 pub use recovery::{ForceLeaders, LeaderProbe, ReplicaLog, ReplicaLogs};
 pub use request::{BODY_BYTES_MAX, parse_body};
-pub use restore::{FindErased, FoundErased, 
-    AccessChanges, BeginRestore, BegunRestore, LoadedPart, LoadedShard, NameChanges, PART_BYTES_MAX, PublishRestore,
-    RESTORE_BODY_BYTES_MAX, RESTORE_TIMEOUT_MS, Restore, RestoreList, RestoreNamespace, RestoreShard, RestoreUsers,
+pub use restore::{
+    AccessChanges, BeginRestore, BegunRestore, FindErased, FoundErased, LoadedPart, LoadedShard, NameChanges,
+    PART_BYTES_MAX, PublishRestore, RESTORE_BODY_BYTES_MAX, RESTORE_TIMEOUT_MS, Restore, RestoreList, RestoreNamespace,
+    RestoreShard, RestoreUsers,
 };
 pub use service::{
     ChangedInstance, CheckKind, DeregisterInstance, HealthCounts, InstanceQuery, RegisterCheck, RegisterInstance,

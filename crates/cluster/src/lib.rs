@@ -32,8 +32,8 @@ mod message;
 mod namespace;
 mod order;
 pub mod placement;
-mod quota;
 mod privacy;
+mod quota;
 pub mod recovery;
 mod refused;
 mod request;
@@ -65,8 +65,8 @@ pub use message::{
 };
 pub use namespace::{CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Layout, NamespaceId, NamespaceRecord, NamespaceSettings};
 pub use order::{NODES_MAX, Order, REPLICAS_MAX, Refusal, carry_out, carry_out_all};
-pub use quota::{Quota, QuotaChange, QuotaHolder, Quotas, Resource};
 pub use privacy::{LegalHold, PrivacyChange, PrivacyPolicy, PrivacyRule, RetentionRule};
+pub use quota::{Quota, QuotaChange, QuotaHolder, Quotas, Resource};
 pub use refused::Refused;
 pub use request::{Freshness, Principal, Request, Work};
 pub use restore::{

@@ -138,7 +138,7 @@ impl PrivacyPolicy {
         let before = self.clone();
         change(self)?;
         if *self != before {
-            self.version = now.0.max(self.version + 1);
+            self.version = now.0.max(self.version.saturating_add(1));
         }
         Ok(())
     }
@@ -195,7 +195,9 @@ impl PrivacyPolicy {
     }
 
     fn remove(&mut self, id: u64) -> Result<(), String> {
-        let was_known = self.rules.remove(&id).is_some() || self.retention.remove(&id).is_some() || self.holds.remove(&id).is_some();
+        let was_known = self.rules.remove(&id).is_some()
+            || self.retention.remove(&id).is_some()
+            || self.holds.remove(&id).is_some();
         if was_known { Ok(()) } else { Err(format!("there is no privacy rule or hold {id}")) }
     }
 }

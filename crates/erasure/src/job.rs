@@ -2,10 +2,11 @@
 //! up no deletion. A worker keeps nothing that its successor needs, and may be dropped at any point.
 
 use crate::{
-    Command, Coverage, Erasure, Message, Pass, PurgeReport, PurgeRequest, Queued, Settling, Stage, Step, Subject, shards,
+    Command, Coverage, Erasure, Message, Pass, PurgeReport, PurgeRequest, Queued, Settling, Stage, Step, Subject,
+    shards,
 };
-use privacy::{Action, Binary, Target};
 use bytes::Bytes;
+use privacy::{Action, Binary, Target};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 

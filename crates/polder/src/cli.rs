@@ -27,7 +27,9 @@ pub use self::audit::{AuditArgs, AuditCommand, FilterArgs, RecordFormat, RuleCom
 pub use self::backup::{BackupArgs, BackupCommand, JobArgs};
 pub use self::chaos::{ChaosArgs, chaos_duration};
 pub use self::encryption::{EncryptionArgs, EncryptionCommand, EncryptionScope};
-pub use self::privacy::{ErasureCommand, HoldCommand, PrivacyArgs, PrivacyCommand, PrivacyRuleCommand, RetentionCommand, TagArgs};
+pub use self::privacy::{
+    ErasureCommand, HoldCommand, PrivacyArgs, PrivacyCommand, PrivacyRuleCommand, RetentionCommand, TagArgs,
+};
 pub use self::quota::{HolderKind, QuotaArgs, QuotaCommand, Switch};
 pub use self::restore::RestoreArgs;
 pub use cluster::{

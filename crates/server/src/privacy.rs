@@ -5,14 +5,12 @@ use bytes::Bytes;
 use cluster::{Control, ErasureMessage, Feature};
 use command::Reply;
 use erasure::job::{Cluster, Topology, Worker};
-use erasure::{Coverage, Erasure, PurgeReport, PurgeRequest, Stage, Subject, ledger};
+use erasure::{Coverage, Erasure, PurgeReport, PurgeRequest, Stage, Subject};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{NodeId, ShardId};
-use storage::View as _;
 
 /// The time between two looks at a stage's queue, and between two questions to a shard or a node that is not done.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -32,7 +30,7 @@ impl LiveCluster {
             let rounds = async {
                 let mut worker = Worker::new(self, stage);
                 loop {
-                    if self.has_work(stage) {
+                    if node::purge::has_erasures(&self.0.store, stage) {
                         worker.round().await;
                     }
                     self.pause().await;
@@ -52,21 +50,6 @@ impl LiveCluster {
         let table = self.0.shared.table();
         table.map.level.allows(Feature::Privacy)
             && table.shards.get(&ShardId::SYSTEM).and_then(|shard| shard.leader()) == Some(self.0.id)
-    }
-
-    /// Reads the local replica, so that a cluster without erasures sends no requests.
-    fn has_work(&self, stage: Stage) -> bool {
-        let table = self.0.shared.table();
-        let Some(local) = table.shards.get(&ShardId::SYSTEM).and_then(|shard| shard.local.as_ref()) else {
-            return false;
-        };
-        let ((start, end), mut is_found) = (ledger::queue_range(stage), false);
-        let [start, end] = [start, end].map(|key| [&[state::records::Kind::Audit as u8], &key[..]].concat());
-        let scanned = local.replica.read().scan(&start, &end, &mut |_, _| {
-            is_found = true;
-            ControlFlow::Break(())
-        });
-        scanned.is_ok() && is_found
     }
 }
 

@@ -269,7 +269,7 @@ impl Kind {
             Kind::Rise => "level raised",
             Kind::Audit => "admin command audited",
             Kind::Quota => "size counted for a quota",
-Kind::SubjectIndex => "keys indexed by subject",
+            Kind::SubjectIndex => "keys indexed by subject",
             Kind::Restore => "restore loaded",
             Kind::Split => "shard split",
             Kind::Merge => "shard merged",

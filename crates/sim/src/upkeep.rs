@@ -122,7 +122,11 @@ impl Upkeep {
         }
         let mut rng = Rng::new(seed ^ POLICIES_STREAM);
         if rng.one_in(POLICIES_ONE_IN) {
-            upkeep.chores.push(Chore { at: Duration::from_millis(CALM_MS), work: Work::Policies, dice: rng.next_u64() });
+            upkeep.chores.push(Chore {
+                at: Duration::from_millis(CALM_MS),
+                work: Work::Policies,
+                dice: rng.next_u64(),
+            });
         }
         upkeep
     }
@@ -179,7 +183,9 @@ impl Upkeep {
             let (node, kinds, peers): (_, &[Kind], _) = match chore.work {
                 Work::Join(node) => (node, &TROUBLES, node.0 - 1),
                 Work::Gateway => (GATEWAY, &GATEWAY_TROUBLES, 1),
-                Work::Leave(_) | Work::Upgrade | Work::Backup | Work::Restore | Work::Audit | Work::Policies => continue,
+                Work::Leave(_) | Work::Upgrade | Work::Backup | Work::Restore | Work::Audit | Work::Policies => {
+                    continue;
+                }
             };
             let left = faulty.saturating_sub(chore.at).as_millis() as u64;
             for _ in 0..rng.below(TROUBLES_MAX + 1) {

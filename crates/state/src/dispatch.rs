@@ -86,7 +86,8 @@ pub(crate) fn run(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     match find(cmd) {
         Some(row) => {
             ctx.touches = !row.quiet;
-            let outcome = if cmd.size_bytes() > SHORT_NAME_BYTES { run_large(ctx, row, cmd) } else { (row.run)(ctx, cmd) };
+            let outcome =
+                if cmd.size_bytes() > SHORT_NAME_BYTES { run_large(ctx, row, cmd) } else { (row.run)(ctx, cmd) };
             if row.writes && outcome.is_ok() && std::mem::take(&mut ctx.txn()?.draft.wrote_sub) {
                 crate::subjects::log_owners(ctx, cmd)?;
             }

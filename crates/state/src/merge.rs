@@ -10,9 +10,9 @@
 
 use crate::directory::read_directory;
 use crate::eviction::{BUDGET_KEY, Budget};
+use crate::records::privacy::POLICY_KEY;
 use crate::records::{self, Garbage, Kind, System, in_keyspace, keyspace_of_record, replies, slot_of_record};
 use crate::split;
-use crate::records::privacy::POLICY_KEY;
 use crate::subjects::Policy;
 use crate::txn::decode_number;
 use bytes::Bytes;

@@ -22,7 +22,8 @@ use storage::{Batch, EngineError, Op, View};
 const PROGRESS_KEY: [u8; 1] = [Kind::Restore as u8];
 
 /// Records that describe the source cluster rather than its data. A restored shard builds its subject index anew.
-const LEFT_BEHIND: [Kind; 7] = [Kind::Privacy, Kind::Subject, Kind::Check, Kind::Split, Kind::Replies, Kind::Restore, Kind::Audit];
+const LEFT_BEHIND: [Kind; 7] =
+    [Kind::Privacy, Kind::Subject, Kind::Check, Kind::Split, Kind::Replies, Kind::Restore, Kind::Audit];
 
 /// A restored etcd namespace starts at this many revisions for each millisecond since the epoch. No namespace is written that fast,
 /// so none ever overtakes the clock. The result stays below 2^53 until the year 2255.

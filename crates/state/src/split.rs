@@ -117,14 +117,17 @@ pub fn goes_with(key: &[u8], slots: SlotRange) -> bool {
     }
     let is = |kind: Kind| key.first() == Some(&(kind as u8));
     let is_shared =
-        [Kind::System, Kind::Directory, Kind::Script, Kind::Library, Kind::Budget, Kind::Replies, Kind::Privacy].into_iter().any(is);
+        [Kind::System, Kind::Directory, Kind::Script, Kind::Library, Kind::Budget, Kind::Replies, Kind::Privacy]
+            .into_iter()
+            .any(is);
     // A database that was flushed left something in every slot.
     is_shared || is(Kind::Garbage) && matches!(records::Garbage::of_key(key), Some(records::Garbage::Keyspace(_)))
 }
 
 /// Where records go on that may go with the slots, behind one that does not.
 fn next_of(key: &[u8], slots: SlotRange) -> Option<KeyBuf> {
-    let by_slot = [Kind::Count, Kind::Meta, Kind::Sub, Kind::Tag].into_iter().find(|kind| key.first() == Some(&(*kind as u8)))?;
+    let by_slot =
+        [Kind::Count, Kind::Meta, Kind::Sub, Kind::Tag].into_iter().find(|kind| key.first() == Some(&(*kind as u8)))?;
     let (slot, keyspace) = (slot_of_record(key)?, key.get(1..5)?);
     if slot > Slot(slots.end) {
         return Some(successor(&key[..5]));

@@ -6,13 +6,13 @@ use crate::env::Env;
 use crate::eviction;
 use crate::hashes;
 use crate::proposal::{Leading, ProposalBuilder};
+use crate::records::privacy::{Tag, tagged_key};
 use crate::records::{self, Garbage, KeyBuf, Kind, Name, Record, expiry_key};
 use crate::reply::{Outcome, Stop};
 use crate::split;
+use crate::subjects::Matcher;
 use bytes::Bytes;
 use command::{Reply, SlotRange};
-use crate::records::privacy::{Tag, tagged_key};
-use crate::subjects::Matcher;
 use std::ops::ControlFlow;
 use storage::EngineError;
 
@@ -157,15 +157,19 @@ fn collect(ctx: &mut Ctx<'_>, max: usize) -> Outcome<Collected> {
                 (step, rest)
             }
             Some(Garbage::Keyspace(keyspace)) => {
-                let ranges =
-                    [records::meta_range(keyspace, 0), records::sub_range(keyspace), records::count_range(keyspace), records::slots_range(Kind::Tag, keyspace, SlotRange::ALL)];
+                let ranges = [
+                    records::meta_range(keyspace, 0),
+                    records::sub_range(keyspace),
+                    records::count_range(keyspace),
+                    records::slots_range(Kind::Tag, keyspace, SlotRange::ALL),
+                ];
                 let step = sweep_ranges(ctx, &ranges, &value, left)?;
                 let rest = step.reached.as_ref().map(|reached| (task.clone(), reached.clone()));
                 (step, rest)
             }
             Some(Garbage::Slots(keyspace, slots)) => {
-                let ranges =
-                    [Kind::Meta, Kind::Sub, Kind::Count, Kind::Tag].map(|kind| records::slots_range(kind, keyspace, slots));
+                let ranges = [Kind::Meta, Kind::Sub, Kind::Count, Kind::Tag]
+                    .map(|kind| records::slots_range(kind, keyspace, slots));
                 let step = sweep_ranges(ctx, &ranges, &value, left)?;
                 let rest = step.reached.as_ref().map(|reached| (task.clone(), reached.clone()));
                 (step, rest)

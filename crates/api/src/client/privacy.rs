@@ -1,58 +1,61 @@
 //! The client's calls about personal data.
 
 use super::{Client, Result, decode, encode};
-use crate::{AddLegalHold, AddPrivacyRule, ExportSubject, PrivacyPolicy, PrivacyReport, SetRetention, SubjectPage, TagKey, TagResult, EraseSubjects, ErasureList, ErasureQuery, Operation};
+use crate::{
+    AddLegalHold, AddPrivacyRule, EraseSubjects, ErasureList, ErasureQuery, ExportSubject, Operation, PrivacyPolicy,
+    PrivacyReport, SetRetention, SubjectPage, TagKey, TagResult,
+};
 
 impl Client {
     /// The privacy rules, retention rules and legal holds.
     pub fn privacy_policy(&self) -> Result<PrivacyPolicy> {
- decode(&self.call_namespaces(Operation::GetPrivacyPolicy, "", None)?)
-}
+        decode(&self.call_namespaces(Operation::GetPrivacyPolicy, "", None)?)
+    }
 
     /// Which personal data is where, and for how long.
     pub fn privacy_report(&self) -> Result<PrivacyReport> {
- decode(&self.call_namespaces(Operation::GetPrivacyReport, "", None)?)
-}
+        decode(&self.call_namespaces(Operation::GetPrivacyReport, "", None)?)
+    }
 
     /// Adds a rule that maps keys to data subjects.
     pub fn add_privacy_rule(&self, request: &AddPrivacyRule) -> Result<PrivacyPolicy> {
- decode(&self.call_namespaces(Operation::AddPrivacyRule, "", Some(&encode(request)))?)
-}
+        decode(&self.call_namespaces(Operation::AddPrivacyRule, "", Some(&encode(request)))?)
+    }
 
     /// Removes the privacy rule with this ID.
     pub fn remove_privacy_rule(&self, id: u64) -> Result<()> {
- self.call_namespaces(Operation::RemovePrivacyRule, &id.to_string(), None).map(drop)
-}
+        self.call_namespaces(Operation::RemovePrivacyRule, &id.to_string(), None).map(drop)
+    }
 
     /// Limits the life of the keys that match a pattern.
     pub fn set_retention(&self, request: &SetRetention) -> Result<PrivacyPolicy> {
- decode(&self.call_namespaces(Operation::SetRetention, "", Some(&encode(request)))?)
-}
+        decode(&self.call_namespaces(Operation::SetRetention, "", Some(&encode(request)))?)
+    }
 
     /// Removes the retention rule with this ID.
     pub fn remove_retention(&self, id: u64) -> Result<()> {
- self.call_namespaces(Operation::RemoveRetention, &id.to_string(), None).map(drop)
-}
+        self.call_namespaces(Operation::RemoveRetention, &id.to_string(), None).map(drop)
+    }
 
     /// Blocks the erasure of a data subject.
     pub fn add_legal_hold(&self, request: &AddLegalHold) -> Result<PrivacyPolicy> {
- decode(&self.call_namespaces(Operation::AddLegalHold, "", Some(&encode(request)))?)
-}
+        decode(&self.call_namespaces(Operation::AddLegalHold, "", Some(&encode(request)))?)
+    }
 
     /// Removes the legal hold with this ID.
     pub fn remove_legal_hold(&self, id: u64) -> Result<()> {
- self.call_namespaces(Operation::RemoveLegalHold, &id.to_string(), None).map(drop)
-}
+        self.call_namespaces(Operation::RemoveLegalHold, &id.to_string(), None).map(drop)
+    }
 
     /// Assigns a key to a data subject, or takes that back.
     pub fn tag_key(&self, request: &TagKey) -> Result<TagResult> {
- decode(&self.call_namespaces(Operation::TagKey, "", Some(&encode(request)))?)
-}
+        decode(&self.call_namespaces(Operation::TagKey, "", Some(&encode(request)))?)
+    }
 
     /// A page of a data subject's keys and sessions.
     pub fn export_subject(&self, request: &ExportSubject) -> Result<SubjectPage> {
- decode(&self.call_namespaces(Operation::ExportSubject, "", Some(&encode(request)))?)
-}
+        decode(&self.call_namespaces(Operation::ExportSubject, "", Some(&encode(request)))?)
+    }
 
     /// Begins an erasure of each subject.
     pub fn erase_subjects(&self, request: &EraseSubjects) -> Result<ErasureList> {

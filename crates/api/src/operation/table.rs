@@ -96,9 +96,13 @@ pub(crate) const OPERATIONS: &[Spec] = &[
     Spec::new(Operation::CancelRestore, "DELETE", "/restores/{name}", 204)
         .summary("Aborts the restore with this number, and deletes its hidden shards.")
         .errors(&[400, 404, 409]),
-Spec::new(Operation::FindErased, "POST", "/restores/erased", 200).read_only().body_bytes_max(crate::RESTORE_BODY_BYTES_MAX)
-           .summary("Tells when data subjects were last erased, so that a restore can leave them out.")
-           .request(SchemaGenerator::subschema_for::<crate::FindErased>).response(Body::Json(SchemaGenerator::subschema_for::<crate::FoundErased>)).errors(&[409]),
+    Spec::new(Operation::FindErased, "POST", "/restores/erased", 200)
+        .read_only()
+        .body_bytes_max(crate::RESTORE_BODY_BYTES_MAX)
+        .summary("Tells when data subjects were last erased, so that a restore can leave them out.")
+        .request(SchemaGenerator::subschema_for::<crate::FindErased>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::FoundErased>))
+        .errors(&[409]),
     Spec::new(Operation::RenewRestore, "POST", "/restores/renew/{name}", 200)
         .summary("Keeps the restore with this number from timing out.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Restore>))
@@ -409,16 +413,57 @@ Spec::new(Operation::FindErased, "POST", "/restores/erased", 200).read_only().bo
         .access(OPERATE)
         .summary("Starts comparing the replicas of every shard.")
         .errors(&[409]),
-    Spec::new(Operation::GetPrivacyPolicy, "GET", "/privacy", 200).access(Access::Guarded(Right::Audit)).summary("The privacy rules, retention rules and legal holds.").response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyPolicy>)),
-    Spec::new(Operation::GetPrivacyReport, "GET", "/privacy/report", 200).access(Access::Guarded(Right::Audit)).summary("Which personal data is where, and for how long.").response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyReport>)).errors(&[409]),
-    Spec::new(Operation::AddPrivacyRule, "POST", "/privacy/rules", 200).access(Access::Guarded(Right::Admin)).summary("Adds a rule that maps keys to data subjects.").request(SchemaGenerator::subschema_for::<crate::AddPrivacyRule>).response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyPolicy>)).errors(&[404, 409]),
-    Spec::new(Operation::RemovePrivacyRule, "DELETE", "/privacy/rules/{name}", 204).access(Access::Guarded(Right::Admin)).summary("Removes the privacy rule with this ID.").errors(&[404, 409]),
-    Spec::new(Operation::SetRetention, "POST", "/privacy/retention", 200).access(Access::Guarded(Right::Admin)).summary("Limits the life of the keys that match a pattern.").request(SchemaGenerator::subschema_for::<crate::SetRetention>).response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyPolicy>)).errors(&[404, 409]),
-    Spec::new(Operation::RemoveRetention, "DELETE", "/privacy/retention/{name}", 204).access(Access::Guarded(Right::Admin)).summary("Removes the retention rule with this ID.").errors(&[404, 409]),
-    Spec::new(Operation::AddLegalHold, "POST", "/privacy/holds", 200).access(Access::Guarded(Right::Admin)).summary("Blocks the erasure of a data subject.").request(SchemaGenerator::subschema_for::<crate::AddLegalHold>).response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyPolicy>)).errors(&[409]),
-    Spec::new(Operation::RemoveLegalHold, "DELETE", "/privacy/holds/{name}", 204).access(Access::Guarded(Right::Admin)).summary("Removes the legal hold with this ID.").errors(&[404, 409]),
-    Spec::new(Operation::TagKey, "POST", "/privacy/tags", 200).access(Access::Guarded(Right::Admin)).summary("Assigns a key to a data subject, or takes that back.").request(SchemaGenerator::subschema_for::<crate::TagKey>).response(Body::Json(SchemaGenerator::subschema_for::<crate::TagResult>)).errors(&[404, 409]),
-    Spec::new(Operation::ExportSubject, "POST", "/privacy/export", 200).access(Access::Guarded(Right::Admin)).summary("A page of a data subject's keys and sessions.").request(SchemaGenerator::subschema_for::<crate::ExportSubject>).response(Body::Json(SchemaGenerator::subschema_for::<crate::SubjectPage>)).errors(&[409]),
+    Spec::new(Operation::GetPrivacyPolicy, "GET", "/privacy", 200)
+        .access(Access::Guarded(Right::Audit))
+        .summary("The privacy rules, retention rules and legal holds.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyPolicy>)),
+    Spec::new(Operation::GetPrivacyReport, "GET", "/privacy/report", 200)
+        .access(Access::Guarded(Right::Audit))
+        .summary("Which personal data is where, and for how long.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyReport>))
+        .errors(&[409]),
+    Spec::new(Operation::AddPrivacyRule, "POST", "/privacy/rules", 200)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Adds a rule that maps keys to data subjects.")
+        .request(SchemaGenerator::subschema_for::<crate::AddPrivacyRule>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyPolicy>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::RemovePrivacyRule, "DELETE", "/privacy/rules/{name}", 204)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Removes the privacy rule with this ID.")
+        .errors(&[404, 409]),
+    Spec::new(Operation::SetRetention, "POST", "/privacy/retention", 200)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Limits the life of the keys that match a pattern.")
+        .request(SchemaGenerator::subschema_for::<crate::SetRetention>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyPolicy>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::RemoveRetention, "DELETE", "/privacy/retention/{name}", 204)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Removes the retention rule with this ID.")
+        .errors(&[404, 409]),
+    Spec::new(Operation::AddLegalHold, "POST", "/privacy/holds", 200)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Blocks the erasure of a data subject.")
+        .request(SchemaGenerator::subschema_for::<crate::AddLegalHold>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::PrivacyPolicy>))
+        .errors(&[409]),
+    Spec::new(Operation::RemoveLegalHold, "DELETE", "/privacy/holds/{name}", 204)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Removes the legal hold with this ID.")
+        .errors(&[404, 409]),
+    Spec::new(Operation::TagKey, "POST", "/privacy/tags", 200)
+        .access(Access::Guarded(Right::Admin))
+        .summary("Assigns a key to a data subject, or takes that back.")
+        .request(SchemaGenerator::subschema_for::<crate::TagKey>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::TagResult>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::ExportSubject, "POST", "/privacy/export", 200)
+        .access(Access::Guarded(Right::Admin))
+        .summary("A page of a data subject's keys and sessions.")
+        .request(SchemaGenerator::subschema_for::<crate::ExportSubject>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::SubjectPage>))
+        .errors(&[409]),
     Spec::new(Operation::EraseSubjects, "POST", "/privacy/erasures", 201)
         .access(Access::Guarded(Right::Admin))
         .summary("Begins to erase data subjects.")

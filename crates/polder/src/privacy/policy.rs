@@ -10,7 +10,9 @@ use std::time::Duration;
 pub fn rule(client: &Client, command: Option<PrivacyRuleCommand>) -> Result<Output, Failure> {
     let policy = call(client, |client| match command.unwrap_or(PrivacyRuleCommand::List) {
         PrivacyRuleCommand::List => client.privacy_policy(),
-        PrivacyRuleCommand::Add { namespace, pattern } => client.add_privacy_rule(&AddPrivacyRule { namespace, pattern }),
+        PrivacyRuleCommand::Add { namespace, pattern } => {
+            client.add_privacy_rule(&AddPrivacyRule { namespace, pattern })
+        }
         PrivacyRuleCommand::Remove { id } => client.remove_privacy_rule(id).and_then(|()| client.privacy_policy()),
     })?;
     let mut rows = vec![row([&"id", &"namespace", &"pattern", &"since"])];
@@ -27,7 +29,9 @@ pub fn retention(client: &Client, command: Option<RetentionCommand>) -> Result<O
         RetentionCommand::Remove { id } => client.remove_retention(id).and_then(|()| client.privacy_policy()),
     })?;
     let mut rows = vec![row([&"id", &"namespace", &"pattern", &"longest life"])];
-    rows.extend(policy.retention.iter().map(|rule| row([&rule.id, &rule.namespace, &rule.pattern, &age(rule.max_age_seconds)])));
+    rows.extend(
+        policy.retention.iter().map(|rule| row([&rule.id, &rule.namespace, &rule.pattern, &age(rule.max_age_seconds)])),
+    );
     Ok(Output { text: table(&rows, "retention rules"), json: json!({ "retention": policy.retention }) })
 }
 

@@ -29,7 +29,8 @@ fn facts(namespace: &NamespacePrivacy, policy: &PrivacyPolicy) -> Vec<Vec<String
     let retention = policy.retention.iter().filter(|rule| rule.namespace == namespace.name);
     let retention = retention.map(|rule| format!("{} for at most {}", rule.pattern, age(rule.max_age_seconds)));
     let nodes: Vec<String> = namespace.nodes.iter().map(|node| format!("n{node}")).collect();
-    let regions = if namespace.regions.is_empty() { String::new() } else { format!(" in {}", namespace.regions.join(", ")) };
+    let regions =
+        if namespace.regions.is_empty() { String::new() } else { format!(" in {}", namespace.regions.join(", ")) };
 
     let mut rows = Vec::new();
     for (label, values, otherwise) in [
@@ -47,6 +48,11 @@ fn facts(namespace: &NamespacePrivacy, policy: &PrivacyPolicy) -> Vec<Vec<String
 
 fn backup(backup: &BackupPrivacy) -> String {
     let region = backup.region.as_ref().map(|region| format!(" in {region}")).unwrap_or_default();
-    let kept = backup.keep_seconds.map_or_else(|| "until deleted".to_owned(), |seconds| format!("for {}", age(seconds)));
-    format!("{}{region}, kept {kept}, {} subject keys", backup.destination, if backup.sealed { "with" } else { "without" })
+    let kept =
+        backup.keep_seconds.map_or_else(|| "until deleted".to_owned(), |seconds| format!("for {}", age(seconds)));
+    format!(
+        "{}{region}, kept {kept}, {} subject keys",
+        backup.destination,
+        if backup.sealed { "with" } else { "without" }
+    )
 }

@@ -153,7 +153,7 @@ mod tests {
         let ask = |query| ClientMessage::Query { id: 7, query };
         let count = SubscriberCount { namespace: 1, kind: SubscriptionKind::Shard, name: "c".into(), count: 3 };
         let update = SettingUpdate { name: "a".into(), value: "b".into(), stamp: 5, node: NodeId(2) };
-        let golden: [(ClientMessage, &[u8]); 11] = [
+        let golden: [(ClientMessage, &[u8]); 12] = [
             (ask(Query::Barrier), &[1, 7, 1]),
             (ask(Query::Command { namespace: 1, args: vec!["x".into()] }), &[1, 7, 2, 1, 1, 1, b'x']),
             (ask(Query::Redirect { namespace: 1, client: 9 }), &[1, 7, 3, 1, 9]),

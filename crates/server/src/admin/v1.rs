@@ -231,7 +231,8 @@ async fn execute(
         Operation::ListRestores
         | Operation::BeginRestore
         | Operation::CancelRestore
-        | Operation::RenewRestore | Operation::FindErased
+        | Operation::RenewRestore
+        | Operation::FindErased
         | Operation::LoadRestorePart
         | Operation::PublishRestore => {
             Ok(restore::execute(node, caller, operation, name, body).await?.map_or_else(empty, |body| json(&body)))

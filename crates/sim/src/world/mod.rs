@@ -349,7 +349,7 @@ impl World {
             Event::Operate => self.operate(),
             Event::Audit => self.audit(),
             Event::Quota(dice) => self.change_quota(dice),
-Event::PrivacyRule(dice) => self.change_privacy_rule(dice),
+            Event::PrivacyRule(dice) => self.change_privacy_rule(dice),
             Event::Resume(id) => self.resume(id),
             Event::Restore => self.restore(),
             Event::Archive => self.archive(),

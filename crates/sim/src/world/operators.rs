@@ -163,7 +163,7 @@ impl World {
                 State::Restore => State::Restore,
                 State::Policies => {
                     self.change_quota(chore.dice);
-self.change_privacy_rule(!chore.dice);
+                    self.change_privacy_rule(!chore.dice);
                     State::Done
                 }
                 State::Audit => {

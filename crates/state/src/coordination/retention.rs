@@ -41,7 +41,8 @@ pub(crate) fn enforce_retention(ctx: &mut Ctx<'_>, policy: &mut Policy, max: usi
         if notes.is_empty() {
             notes.push((0, 0));
         }
-        let is_wanted = |(at_ms, noted): &Note| *noted < revision && (*at_ms == 0 || now_ms >= at_ms + max_age_ms / NOTES);
+        let is_wanted =
+            |(at_ms, noted): &Note| *noted < revision && (*at_ms == 0 || now_ms >= at_ms + max_age_ms / NOTES);
         if notes.last().is_some_and(is_wanted) && notes.len() as u64 <= 2 * NOTES {
             notes.push((now_ms, revision));
         }

@@ -23,9 +23,9 @@ pub use search::SessionKeys;
 pub(crate) use policy::{Matcher, Note, Policy};
 
 use crate::coordination;
+use crate::ctx::Ctx;
 use crate::env::Env;
 use crate::proposal::{Evaluated, Leading, ProposalBuilder};
-use crate::ctx::Ctx;
 use crate::records::{Flags, Record};
 use crate::reply::{Outcome, fail};
 use bytes::Bytes;
@@ -100,7 +100,9 @@ impl ProposalBuilder {
             let matcher = Matcher::new(&policy.rules)?;
             let search = Search { subject, matcher: &matcher, is_coordination: target.is_coordination, sessions };
             let answer = match &request.action {
-                Action::Status => Answer { has_tags: tags::exist(ctx.txn()?)?, has_sessions: sessions.is_some(), ..Answer::default() },
+                Action::Status => {
+                    Answer { has_tags: tags::exist(ctx.txn()?)?, has_sessions: sessions.is_some(), ..Answer::default() }
+                }
                 Action::Find(from) => search.find(ctx, from.as_ref())?,
                 Action::Delete(from) => search.delete(ctx, from.as_ref())?,
                 Action::Compact(from) => search.compact(ctx, from.as_ref())?,

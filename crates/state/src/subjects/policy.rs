@@ -89,7 +89,8 @@ pub(crate) struct Matcher {
 impl Matcher {
     pub fn new(rules: &Rules) -> Result<Matcher, EngineError> {
         let subjects: Option<_> = rules.subjects.iter().map(|text| Pattern::parse(text).ok()).collect();
-        let retention = rules.retention.iter().map(|rule| Some((Selector::parse(&rule.pattern).ok()?, rule.max_age_ms)));
+        let retention =
+            rules.retention.iter().map(|rule| Some((Selector::parse(&rule.pattern).ok()?, rule.max_age_ms)));
         let (subjects, retention) =
             subjects.zip(retention.collect()).ok_or_else(|| damaged("a privacy rule does not parse"))?;
         Ok(Matcher { subjects, retention })

@@ -46,7 +46,9 @@ impl Governed {
 
     /// Finishes all background work, and returns the size of the index.
     fn finish(&mut self) -> usize {
-        while self.step() || self.shard.collect(20).more || (self.published.is_coordination && self.shard.tend(1).more) {}
+        while self.step() || self.shard.collect(20).more || (self.published.is_coordination && self.shard.tend(1).more)
+        {
+        }
         self.shard.settle();
         integrity::check(&self.shard.base, self.shard.env.layout);
         verify_index(&self.shard.base).unwrap().unwrap()
@@ -84,7 +86,9 @@ impl Governed {
 
     fn find(&mut self, subject: &str) -> Vec<Bytes> {
         let found = self.pages(subject, Action::Find).into_iter().flat_map(|page| page.found);
-        let mut keys = Vec::from_iter(found.map(|(_, Found::Redis { key, .. } | Found::Etcd(key, _) | Found::Session(key, ..))| key.0));
+        let mut keys = Vec::from_iter(
+            found.map(|(_, Found::Redis { key, .. } | Found::Etcd(key, _) | Found::Session(key, ..))| key.0),
+        );
         keys.sort();
         keys
     }
@@ -110,7 +114,8 @@ impl Governed {
 }
 
 fn random_command(rng: &mut Rng) -> String {
-    let mut key = || format!("{}:{}:{}", ["u", "x"][rng.below(2) as usize], [1, 12, 2][rng.below(3) as usize], rng.below(8));
+    let mut key =
+        || format!("{}:{}:{}", ["u", "x"][rng.below(2) as usize], [1, 12, 2][rng.below(3) as usize], rng.below(8));
     let (key, other) = (key(), key());
     match rng.below(18) {
         0..3 => format!("SET {key} v"),
@@ -138,7 +143,10 @@ fn the_index_finds_what_a_scan_finds() {
         for _ in 0..800 {
             it.shard.env.now_ms += rng.below(5);
             match rng.below(60) {
-                0 => it.publish(&[[USERS, "x:{subject}:*", "u:{subject}:1"][rng.below(3) as usize]], &[("u:1*", 200 + rng.below(500))]),
+                0 => it.publish(
+                    &[[USERS, "x:{subject}:*", "u:{subject}:1"][rng.below(3) as usize]],
+                    &[("u:1*", 200 + rng.below(500))],
+                ),
                 1 => it.shard.lose(),
                 2..10 => drop(it.step()),
                 10 => drop((it.shard.collect(3), it.shard.expire(3))),
@@ -212,7 +220,11 @@ fn an_erasure_leaves_no_etcd_history() {
         it.put("/p/ad", "v");
         it.tag("/invoice", "ada");
         assert_eq!(it.find("ad"), ["/p/ad", "/u/ad/x/1"]);
-        assert_eq!((it.erase("ad/x"), it.erase("nobody"), it.shard.revision()), (0, 0, 7), "nothing is compacted for them");
+        assert_eq!(
+            (it.erase("ad/x"), it.erase("nobody"), it.shard.revision()),
+            (0, 0, 7),
+            "nothing is compacted for them"
+        );
         if is_compacted_at_deletion {
             it.pages("ada", Action::Delete);
             it.shard.coordinate(&Coordinate::Compact(CompactionRequest { revision: 8, physical: false }));
@@ -239,7 +251,8 @@ fn the_index_and_tags_follow_a_split_and_a_merge() {
     let mut new = Governed { published: old.published.clone(), slots: right, ..Governed::new(Layout::Sharded) };
     new.shard.say(&Copying::new(right).part(&old.shard.base, usize::MAX).unwrap());
     new.shard.say(&open(&new.shard.base, right).unwrap());
-    old.shard.say(&give(&old.shard.base, left, &Given { to: ShardId(9), last: Mark::default(), slots: right }).unwrap());
+    old.shard
+        .say(&give(&old.shard.base, left, &Given { to: ShardId(9), last: Mark::default(), slots: right }).unwrap());
     assert_eq!(old.finish() + new.finish(), 30);
     assert!(old.ask("ada", Action::Delete(None)).is_none(), "the sender's map is from before the split");
     old.slots = left;
@@ -289,9 +302,14 @@ fn retention_deletes_etcd_keys_soon_after_their_time_and_never_before() {
         it.step();
         it.shard.failover();
         it.finish();
-        for (written, (prefix, life, slack)) in (0..50.min(tick)).flat_map(|at| [(at, ("c", 32, 1)), (at, ("d", 96, 3))]) {
+        for (written, (prefix, life, slack)) in
+            (0..50.min(tick)).flat_map(|at| [(at, ("c", 32, 1)), (at, ("d", 96, 3))])
+        {
             let exists = value_of(&it.shard.base, format!("{prefix}/{written}").as_bytes()).unwrap().is_some();
-            assert!(if exists { tick - written < life + slack } else { tick - written >= life }, "{prefix}/{written} at {tick}");
+            assert!(
+                if exists { tick - written < life + slack } else { tick - written >= life },
+                "{prefix}/{written} at {tick}"
+            );
         }
         it.shard.env.now_ms += 100;
     }

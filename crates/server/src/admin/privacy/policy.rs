@@ -31,11 +31,15 @@ pub(super) fn describe(map: &ClusterMap) -> PrivacyPolicy {
         max_age_seconds: rule.limit.max_age_ms / 1_000,
     });
     let holds = map.privacy.holds.iter();
-    let holds = holds.map(|(&id, hold)| LegalHold { id, pseudonym: hold.pseudonym.clone(), reason: hold.reason.clone() });
+    let holds =
+        holds.map(|(&id, hold)| LegalHold { id, pseudonym: hold.pseudonym.clone(), reason: hold.reason.clone() });
     PrivacyPolicy { rules: rules.collect(), retention: retention.collect(), holds: holds.collect() }
 }
 
-pub async fn add_rule(node: &Node, AddPrivacyRule { namespace, pattern }: AddPrivacyRule) -> Result<PrivacyPolicy, Error> {
+pub async fn add_rule(
+    node: &Node,
+    AddPrivacyRule { namespace, pattern }: AddPrivacyRule,
+) -> Result<PrivacyPolicy, Error> {
     commit(node, PrivacyChange::AddRule { namespace, pattern }).await
 }
 

@@ -24,10 +24,15 @@ pub async fn report(node: &Arc<Node>) -> Result<PrivacyReport, Error> {
     for (name, answers) in answers {
         let Some((id, _)) = map.namespace(name) else { continue };
         let namespace = describe(&map, id, &answers);
-        warnings.extend(answers.into_iter().find_map(Result::err).map(|why| format!("Exports and erasures wait for {why}.")));
+        warnings.extend(
+            answers.into_iter().find_map(Result::err).map(|why| format!("Exports and erasures wait for {why}.")),
+        );
         if namespace.has_tags || namespace.has_sessions || map.privacy.patterns(id).next().is_some() {
             warnings.extend(namespace.backups.iter().filter(|backup| !backup.sealed).map(|backup| {
-                format!("Erasures do not reach the backups of {name} at {}: they have no subject keys.", backup.destination)
+                format!(
+                    "Erasures do not reach the backups of {name} at {}: they have no subject keys.",
+                    backup.destination
+                )
             }));
         }
         namespaces.push(namespace);
@@ -38,7 +43,8 @@ pub async fn report(node: &Arc<Node>) -> Result<PrivacyReport, Error> {
 
 fn describe(map: &ClusterMap, id: NamespaceId, answers: &[Result<Answer, String>]) -> NamespacePrivacy {
     let record = &map.namespaces[&id];
-    let nodes: BTreeSet<u64> = map.shards_of(id).flat_map(|(_, shard)| shard.replicas.iter().chain(&shard.from)).copied().collect();
+    let nodes: BTreeSet<u64> =
+        map.shards_of(id).flat_map(|(_, shard)| shard.replicas.iter().chain(&shard.from)).copied().collect();
     let regions: BTreeSet<&String> = nodes.iter().filter_map(|node| Some(&map.nodes.get(node)?.region)).collect();
     let mut backups = Vec::new();
     for spec in map.backups.jobs.values().map(|job| &job.spec).filter(|spec| spec.covers(map, id)) {

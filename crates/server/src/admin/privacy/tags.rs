@@ -12,7 +12,9 @@ pub async fn tag(node: &Arc<Node>, request: TagKey) -> Result<TagResult, Error> 
     let TagKey { namespace, db, key, subject, remove } = request;
     let key = match key {
         Blob::Text(text) => text.into_bytes(),
-        Blob::Binary { base64 } => base64::prelude::BASE64_STANDARD.decode(base64).map_err(|_| invalid("the key is not Base64"))?,
+        Blob::Binary { base64 } => {
+            base64::prelude::BASE64_STANDARD.decode(base64).map_err(|_| invalid("the key is not Base64"))?
+        }
     };
     let map = current_map(node).await?;
     let (_, record) = map.namespace(&namespace).ok_or_else(|| Error::from(&Refusal::NoNamespace(namespace.clone())))?;
@@ -24,7 +26,8 @@ pub async fn tag(node: &Arc<Node>, request: TagKey) -> Result<TagResult, Error> 
     }
     let slot = command::slot_of(&key).0;
     let mut own = map.privacy_targets().into_iter().filter(|target| target.namespace == namespace);
-    let target = own.find(|target| record.layout != Layout::Sharded || (target.slots.0..=target.slots.1).contains(&slot));
+    let target =
+        own.find(|target| record.layout != Layout::Sharded || (target.slots.0..=target.slots.1).contains(&slot));
     let target = target.ok_or_else(|| invalid(format!("namespace {namespace:?} holds no data of clients")))?;
 
     identify(node, &subject).await?;

@@ -24,7 +24,9 @@ pub async fn read(node: &Node, target: &Target, found: Found) -> Result<Option<(
         value,
     };
     Ok(match found {
-        Found::Etcd(key, value) => Some((item(&key.0, "etcd", None, json!(blob(&value.0))), key.0.len() + value.0.len())),
+        Found::Etcd(key, value) => {
+            Some((item(&key.0, "etcd", None, json!(blob(&value.0))), key.0.len() + value.0.len()))
+        }
         Found::Session(key, record, data) => sessions::session_of_record(&key.0, &record.0).map(|session| {
             let value = json!({
                 "label": session.label,
@@ -74,8 +76,12 @@ fn blob(bytes: &[u8]) -> Blob {
 fn contents(kind: &str, reply: Reply) -> Value {
     let pairs = |reply| elements(reply).into_iter().filter_map(|pair| <[Reply; 2]>::try_from(elements(pair)).ok());
     match kind {
-        "zset" => pairs(reply).map(|[member, score]| json!({"member": scalar(&member), "score": scalar(&score)})).collect(),
-        "stream" => pairs(reply).map(|[id, entry]| json!({"id": scalar(&id), "fields": fields(&elements(entry))})).collect(),
+        "zset" => {
+            pairs(reply).map(|[member, score]| json!({"member": scalar(&member), "score": scalar(&score)})).collect()
+        }
+        "stream" => {
+            pairs(reply).map(|[id, entry]| json!({"id": scalar(&id), "fields": fields(&elements(entry))})).collect()
+        }
         "hash" => fields(&elements(reply)),
         "list" | "set" => elements(reply).iter().map(scalar).collect(),
         _ => scalar(&reply),
@@ -102,7 +108,8 @@ fn scalar(reply: &Reply) -> Value {
 /// Alternating names and values as an object, or as a list where a name is binary or repeated.
 fn fields(flat: &[Reply]) -> Value {
     let pairs = || flat.chunks_exact(2).map(|pair| (scalar(&pair[0]), scalar(&pair[1])));
-    let object: serde_json::Map<_, _> = pairs().filter_map(|(name, value)| Some((name.as_str()?.to_owned(), value))).collect();
+    let object: serde_json::Map<_, _> =
+        pairs().filter_map(|(name, value)| Some((name.as_str()?.to_owned(), value))).collect();
     if object.len() == flat.len() / 2 {
         return object.into();
     }

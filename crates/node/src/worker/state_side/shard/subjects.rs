@@ -14,7 +14,8 @@ const RULES_STEP: usize = 500;
 impl<R: Clone> Shard<R> {
     /// Takes one step of applying the rules. Returns whether more is due.
     pub(super) fn apply_privacy_rules(&mut self, env: Env, rng: &mut Rng) -> Result<bool, EngineError> {
-        let has_policy = self.handle.privacy_version() > 0 && self.handle.layout != Layout::System && !self.handle.is_restoring();
+        let has_policy =
+            self.handle.privacy_version() > 0 && self.handle.layout != Layout::System && !self.handle.is_restoring();
         let Some(map) = has_policy.then(|| self.handle.map()).flatten() else { return Ok(false) };
         let published = Published {
             version: map.privacy.version,

@@ -17,8 +17,7 @@ impl<R: Clone> Shard<R> {
         let now_ms = self.handle.time_ms(wall, self.applied.stamp_ms);
         let is_swept =
             self.swept.is_some_and(|(at, due)| at == self.applied.index && due.is_none_or(|due| now_ms <= due));
-        !self.handle.is_restoring()
-            && (!is_swept || self.swept_with != self.sweep_settings())
+        !self.handle.is_restoring() && (!is_swept || self.swept_with != self.sweep_settings())
     }
 
     /// What gives an unchanged shard work when it changes: having a storage quota, and the privacy policy.
