@@ -4,6 +4,7 @@ import json
 import math
 import re
 import shutil
+import socket
 import subprocess
 import threading
 import urllib.parse
@@ -174,14 +175,25 @@ def pages(report, system):
     report.equal("and no other", sorted(documented().keys() - {name for s in scrapes for name in s.types}), [])
 
 
+def probe(report, system, port):
+    """Probes have metrics only after the first one. Its result does not matter."""
+    node = system.nodes[0]
+    service = json.dumps({"Name": "web", "Check": {"TCP": f"127.0.0.1:{port}", "Interval": "1s"}})
+    answer = system.request(0, "PUT", "/v1/agent/service/register", service, port=node.consul)
+    report.check("a health check is registered", answer[0] == 200, answer)
+    has_run = lambda: any("polder_probes_total" in Scrape(system, index).types for index in range(system.count))
+    report.becomes("and runs", has_run, True)
+
+
 def body(report):
     """The part."""
     used_by_rules = rules(report)
-    system = SecureNodes({"auth.required": "true", "limits.memory.active_table": "1MiB"})
+    system = SecureNodes({"auth.required": "true", "limits.memory.active_table": "1MiB"}, discovery=True)
     key = system.data / "master.key"
     subprocess.run([BINARY, "encryption", "new-key", key], check=True, capture_output=True)
     system.settings["encryption.key"] = key
-    with system.start(), Prometheus(system) as prometheus, load(system):
+    target = socket.create_server(("127.0.0.1", 0))
+    with target, system.start(), Prometheus(system) as prometheus, load(system):
         code, said = system.admin(0, "backup", "schedule", "--to", str(system.data / "backups"))
         report.check("a backup schedule starts", code == 0, said)
         codes = [system.admin(0, "cost", *line.split())[0] for line in ("enable", "budget default 100")]
@@ -195,6 +207,7 @@ def body(report):
         report.equal("Prometheus has what etcd's mixin reads", prometheus.without_data(ETCD_MIXIN), [])
         health = {rule["health"] for group in prometheus.get("rules")["groups"] for rule in group["rules"]}
         report.equal("Prometheus evaluates every rule", health, {"ok"})
+        probe(report, system, target.getsockname()[1])
         pages(report, system)
         system.kill_node(2)
         firing = 'ALERTS{alertname="PolderNodeDown", alertstate="firing"}'
