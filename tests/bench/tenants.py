@@ -84,8 +84,8 @@ def beside(system: Nodes, alone: Service, number: int) -> Result:
     longest = service(quiet, onset, ONSET).longest
     return Result(
         f"Quiet tenant beside {what}",
-        f"{fair} (GET {fair.get_p99:.1f}) · onset {longest:,.0f} ms · noisy {paced:,.0f}/s",
-        f"without fair shares: {unfair} · noisy {unpaced:,.0f}/s",
+        f"{fair} (GET {fair.get_p99:.1f}) · onset {longest:,.0f} ms · noisy {paced:,.1f}/s",
+        f"without fair shares: {unfair} · noisy {unpaced:,.1f}/s",
         f"{kept:.0%} of its rate, {slower:.1f} × its p99",
         f"{RATE_KEPT_MIN:.0%}, ≤ {P99_RATIO_MAX} ×",
         kept >= RATE_KEPT_MIN and slower <= P99_RATIO_MAX,

@@ -38,8 +38,8 @@ def pacing(report: Report, system: Nodes) -> None:
 def endless_scripts(report: Report, system: Nodes) -> None:
     script = ("EVAL", f"redis.call('SET', KEYS[1], 1) {ENDLESS}", 1, "looped")
     follower = system.wait_leader() + 1
-    with log_in(system, follower, "looper") as looper, log_in(system, follower, "noisy") as other:
-        said = [attempt(looper, *script) for _ in range(2)]
+    with log_in(system, follower, "looper") as looper, log_in(system, follower, "loner") as other:
+        said = [attempt(other, *script) for _ in range(2)]
         report.check("a user who is alone keeps the time limit", all("ran for longer" in each for each in said), said)
         with Quiet(system, "quiet") as quiet:
             proc.wait_for("the quiet tenant's requests", lambda: len(quiet.requests) > 300)
@@ -50,7 +50,8 @@ def endless_scripts(report: Report, system: Nodes) -> None:
             )
             report.equal("they are undone", other.call("GET", "looped"), None)
             report.becomes("its short scripts still run", lambda: attempt(looper, "EVAL", "return 7", 0), "7")
-            report.equal("other users keep the time limit", other.call(*counting_script(2_000_000)), 1)
+            said = attempt(other, *script)
+            report.check("other users keep the time limit", "ran for longer" in said, said)
 
 
 def full_queue(report: Report) -> None:
@@ -60,7 +61,7 @@ def full_queue(report: Report) -> None:
         polder(system, "quota", "fair-shares", "off")
         add_user(system, "noisy")
         with log_in(system, 0, "noisy") as connection:
-            connection.call("RPUSH", "list", *range(2_000))
+            connection.call("RPUSH", "list", *range(5_000))
         lease = json.dumps({"ID": json.loads(http(port, "POST", "/v3/lease/grant", b'{"TTL": 600}')[2])["ID"]}).encode()
         puts, renewals, changes = [], [], []
         offer = Offer([("LREM", "list", 0, "missing")] * 64)
@@ -137,8 +138,9 @@ def cache_shares(report: Report, system: Nodes) -> None:
 
 def body(report: Report) -> None:
     """The part."""
-    with Nodes(SETTINGS).start() as system:
-        for user in ("quiet", "noisy", "looper"):
+    # A paced user waits 25 times as long as its scripts ran.
+    with Nodes({**SETTINGS, "limits.script.time": "200ms"}).start() as system:
+        for user in ("quiet", "noisy", "loner", "looper"):
             add_user(system, user)
         for case in (endless_scripts, pacing):
             report.run(case.__name__, case, report, system)
