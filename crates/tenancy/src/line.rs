@@ -6,6 +6,15 @@ use stdx::Mono;
 
 /// The work that may begin at once, in seconds of the pace. It covers the resolution of timers.
 const BURST_SECONDS: f64 = 0.002;
+/// A slow line admits this much work together, so that writes share log entries. One by one, each would cost a round of consensus.
+const BATCH_SECONDS: f64 = 0.0008;
+/// The longest time that it gathers a batch for.
+const SLICE_SECONDS_MAX: f64 = 0.012;
+
+/// The time between two batches; 0 if the burst holds a batch anyway.
+fn slice_seconds(pace: f64) -> f64 {
+    (BATCH_SECONDS / pace - BURST_SECONDS).clamp(0.0, SLICE_SECONDS_MAX)
+}
 
 /// A request's estimated cost is taken when it joins, so that those behind it are spread out. Its real cost follows later.
 #[derive(Debug, Default)]
@@ -34,7 +43,7 @@ impl Line {
     }
 
     pub fn set_pace(&mut self, pace: f64, now: Mono) {
-        let burst = pace * BURST_SECONDS;
+        let burst = pace * (BURST_SECONDS + slice_seconds(pace));
         self.bucket.get_or_insert_with(|| Bucket::new(pace, burst, now)).set_rate(pace, burst, now);
     }
 
@@ -57,8 +66,14 @@ impl Line {
     }
 
     pub fn wait_for(&mut self, place: Place, now: Mono) -> Duration {
-        let bucket = self.bucket.as_mut().filter(|_| place.episode == self.episode);
-        bucket.map_or(Duration::ZERO, |bucket| bucket.wait_for(place.position, now))
+        let Some(bucket) = self.bucket.as_mut().filter(|_| place.episode == self.episode) else {
+            return Duration::ZERO;
+        };
+        let (wait, slice_ns) = (bucket.wait_for(place.position, now), (slice_seconds(bucket.rate()) * 1e9) as u64);
+        if wait.is_zero() || slice_ns == 0 {
+            return wait;
+        }
+        wait.max(Duration::from_nanos(slice_ns - now.0 % slice_ns))
     }
 
     /// Takes out a request that will not run.
