@@ -68,8 +68,11 @@ pub fn boot<D: Disk>(
     for replica in store.replicas().iter().filter(|replica| map.is_gone(replica.shard())) {
         store.remove_replica(replica.shard())?;
     }
+    // A crash may come between the removal of a replica and that of its log, which nothing would truncate again.
+    let has_left =
+        |shard: ShardId| map.shards.contains_key(&shard.0) && !map.hosts(node, shard) && store.replica(shard).is_none();
     for (worker, (_, recovered)) in workers.iter_mut().zip(logs) {
-        let abandoned = recovered.groups.keys().filter(|shard| map.is_gone(**shard));
+        let abandoned = recovered.groups.keys().filter(|shard| map.is_gone(**shard) || has_left(**shard));
         worker.first.records.extend(abandoned.map(|shard| Record::Remove { shard: *shard }));
     }
     for (id, record) in &map.shards {

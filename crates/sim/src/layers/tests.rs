@@ -45,3 +45,11 @@ fn a_seed_has_one_history() {
         assert_eq!((first.trace, first.cases), (second.trace, second.cases), "{}", layer.name());
     }
 }
+
+/// In this seed a node dies between removing a replica and removing its log.
+#[test]
+fn a_purge_does_not_wait_for_the_log_of_a_removed_replica() {
+    let mut summary = Summary::default();
+    summary.add(251, &run(&Layer::Erasure.plan(251)));
+    assert_eq!(summary.failures, []);
+}
