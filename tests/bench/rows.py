@@ -7,7 +7,7 @@ import time
 
 from e2e.harness import cluster, proc
 
-from . import audit, backups, coordination, discovery, encryption, generators, hot, moves, privacy, reads, sessions, structures, telemetry, tenant_cost, tenants, tls
+from . import audit, backups, coordination, discovery, encryption, generators, hot, privacy, reads, sessions, structures, telemetry, tenant_cost, tenants, tls
 from .generators import redis_benchmark
 from .results import Result, rates, rate
 from .systems import Etcd, Polder, Redis, serving
@@ -193,7 +193,6 @@ ROWS = {
     "memory": memory,
     "idle": idle,
     "reopen": reopen,
-    "move": moves.rows,
     "hot": hot.rows,
     "plan": plan,
     "coordination": coordination.rows,

@@ -6,7 +6,7 @@
 //!   setup    installs the Debian packages that `test` needs
 //!   fix      formats, and applies the linters' suggestions
 //!   mutants  plants faults in the core and shows that the simulator catches them
-//!   bench    the tables of docs/benchmarks.md, measured beside redis-server and etcd
+//!   bench    the tables of docs/benchmarks.md, measured beside Valkey, Redis, etcd and Consul
 //!   package  a tarball and a Debian package
 //!   image    the container image
 //!   release  all artifacts of a release, their signatures, and publishing
@@ -51,7 +51,7 @@ enum Task {
     Fix,
     /// Break the core on purpose, one way at a time, and show that the simulator notices
     Mutants(mutants::Options),
-    /// Measure beside redis-server and etcd, and write docs/benchmarks.md
+    /// Measure beside Valkey and etcd, and write docs/benchmarks.md
     Bench(bench::Options),
     /// Build a tarball and a Debian package
     Package(package::Options),

@@ -75,6 +75,7 @@ pub const PARTS: &[Part] = &[
     gate("unit", Check(&[runners::rust_tests]), &[TestBinaries], "all Rust tests"),
     gate("sim", Simulator(FIXED_SEEDS), &[Binary], "simulated clusters with faults, from fixed seeds"),
     gate("harness", Py("harness_test"), &[], "the checkers of the end-to-end tests"),
+    gate("bench-report", Py("bench_report"), &[], "the verdicts of the benchmarks, and the updates of their page"),
     gate("release", Py("release"), &[Binary], "the data and the interfaces of each release still work"),
     gate("migration", Py("migration"), &[Binary], "a release's engine becomes tables, with kill -9 and with encryption"),
     gate("main-job", Py("main_job"), &[Redis, Binary], "start, use, lose a node, stop, start again"),

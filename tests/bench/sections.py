@@ -1,0 +1,70 @@
+"""Which rows outside the speed table are published on docs/benchmarks.md, and in which section."""
+
+import os
+import platform
+import re
+from pathlib import Path
+
+from e2e.harness import consul
+from e2e.harness.cluster import BINARY
+
+from . import page
+from .results import Result
+from .systems import version
+
+HEADINGS = [("work", "Polder", "peer", "ratio", "target", "verdict")]
+VERDICTS = {True: "reached", False: "**falls short**", None: ""}
+SECTIONS = [
+    page.Section("strings", ("one", "sharded", "reads", "etcd", "memory", "idle", "reopen"), HEADINGS),
+    page.Section("structures", ("structures", "depth", "bitmap", "delete"), HEADINGS),
+    page.Section("coordination", ("coordination",), HEADINGS),
+    page.Section("placement", ("hot", "plan"), HEADINGS),
+    page.Section(
+        "discovery", ("registry-writes", "registry-reads", "registry-blocking", "registry-checks", "sessions"), HEADINGS
+    ),
+]
+# The speed table publishes the same work, so these results are only printed: by row, how their descriptions begin.
+SUPERSEDED = {"sharded": "SET,", "reads": "GET, pipeline 16,", "coordination": "put, 64 clients"}
+# The programs that each row compares with.
+PEERS = {
+    "redis-server": ("one", "sharded", "reads", "memory", "reopen", "structures", "depth", "delete"),
+    "etcd": ("etcd", "reopen", "coordination"),
+    "Consul": ("registry-writes", "registry-reads", "registry-blocking", "registry-checks"),
+}
+
+
+def machine() -> str:
+    """The hardware and the kernel."""
+    model = re.search(r"^model name\s*: (.+)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    memory_gib = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / (1 << 30)
+    kernel = platform.release().split("-")[0]
+    return f"{os.cpu_count()} cores ({model[1] if model else '?'}), {memory_gib:.0f} GiB, Linux {kernel}"
+
+
+def peer(name: str, *command: str) -> str:
+    """A program's name and the version that `command` prints."""
+    printed = version(command)
+    number = re.search(r"\d+\.\d+\.\d+", printed)
+    return f"{name} {number[0] if number else printed}"
+
+
+def setup(peers: list[str], runs: int) -> str:
+    """The conditions of a measurement, in one line."""
+    repeats = "one run" if runs == 1 else f"medians of {runs} runs"
+    return "; ".join([f"Profile `{BINARY.parent.name}`", machine(), *peers, repeats])
+
+
+def publish(row: str, results: list[Result], runs: int) -> None:
+    """Writes a row's results into its section, if it has one."""
+    section = next((section for section in SECTIONS if row in section.rows), None)
+    if section is None:
+        return
+    current = [r for r in results if row not in SUPERSEDED or not r.work.startswith(SUPERSEDED[row])]
+    lines = [[r.work, r.ours, r.beside, r.ratio, r.least, VERDICTS[r.reached]] for r in current]
+    peers = [
+        peer(name, consul.program(), "version") if name == "Consul" else peer(name, name, "--version")
+        for name, rows in PEERS.items()
+        if row in rows
+    ]
+    page.update(section, row, page.Entry([lines], f"{setup(peers, runs)}."))
+    print(f"  written to docs/{page.PAGE.name}", flush=True)
