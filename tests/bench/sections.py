@@ -25,6 +25,8 @@ SECTIONS = [
 ]
 # The speed table publishes the same work, so these results are only printed: by row, how their descriptions begin.
 SUPERSEDED = {"sharded": "SET,", "reads": "GET, pipeline 16,", "coordination": "put, 64 clients"}
+# These rows ignore the number of runs.
+MEASURED_ONCE = ("memory", "idle", "reopen", "delete", "hot", "plan", "registry-checks")
 # The programs that each row compares with.
 PEERS = {
     "redis-server": ("one", "sharded", "reads", "memory", "reopen", "structures", "depth", "delete"),
@@ -66,5 +68,5 @@ def publish(row: str, results: list[Result], runs: int) -> None:
         for name, rows in PEERS.items()
         if row in rows
     ]
-    page.update(section, row, page.Entry([lines], f"{setup(peers, runs)}."))
+    page.update(section, row, page.Entry([lines], f"{setup(peers, 1 if row in MEASURED_ONCE else runs)}."))
     print(f"  written to docs/{page.PAGE.name}", flush=True)

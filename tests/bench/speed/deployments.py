@@ -221,7 +221,7 @@ class Valkey:
 
     def _kill(self) -> None:
         for process in self.processes:
-            # A rewrite of the append-only file ends with its parent only if the parent shuts down.
+            # SIGKILL would leave a child behind that rewrites the append-only file.
             process.terminate()
         for process in self.processes:
             try:

@@ -1,7 +1,7 @@
 """The queue row: millions of elements are pushed into nine queues, and then consumed.
 
 The commands are those of tests/e2e/queues.py: lists, streams with a group, and scripts that keep jobs as BullMQ does.
-No faults are injected, and the clients do not parse replies, so the time is that of the servers.
+No faults are injected, and the clients only search the replies for elements, to leave the cores to the servers.
 """
 
 import re
