@@ -144,6 +144,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "audit",
             "erasure",
             "backup",
+            "bench",
             "chaos",
             "controller",
             "encryption",
@@ -161,6 +162,8 @@ const EDGES: &[(&str, &[&str])] = &[
     ("restore", &["api", "backup", "cluster", "encryption", "platform", "shredding", "state", "storage", "stdx"]),
     // A client of the data ports and of the admin API, like any other.
     ("chaos", &["api", "workload", "protocol", "command", "etcd", "tls", "stdx"]),
+    // A client of the data ports, like any other. It records latencies in telemetry's histogram.
+    ("bench", &["protocol", "command", "etcd", "telemetry", "tls", "stdx"]),
     // A client of the admin API and of Kubernetes.
     ("controller", &["api", "platform", "tls", "stdx"]),
     ("nemesis", &["chaos", "workload", "stdx"]),
@@ -186,7 +189,7 @@ const OWNERS: &[(&str, &[&str], &str)] = &[
     ("lsm-tree", &["storage"], "it comes with fjall, and is named to pin its version"),
     (
         "tokio",
-        &["server", "polder", "remote", "controller", "load", "nemesis"],
+        &["server", "polder", "remote", "controller", "bench", "load", "nemesis"],
         "the core is deterministic and free of IO; nemesis catches signals with it",
     ),
     ("object_store", &["remote"], "stores are reached in one place"),
