@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::Range;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -44,16 +44,16 @@ impl Local {
     /// A port, a file or a process cannot be had.
     pub fn start(binary: &Path, directory: &Path, count: u8) -> io::Result<Local> {
         let mut local = Local { processes: Vec::new(), network: Network::default() };
-        let mut ports = FreePorts { rng: Rng::new(u64::from(std::process::id())), held: Vec::new() };
+        let mut ports = FreePorts::of_process(std::process::id());
         let (mut peers, mut listens) = (String::new(), Vec::new());
         for id in 1..=u64::from(count) {
             let (redis, redis_cluster, etcd) = (ports.address()?, ports.address()?, ports.address()?);
-            let (http, peer_port) = (ports.address()?, ports.take()?);
+            let (http, peer_listen) = (ports.address()?, ports.take()?);
             let clients =
                 format!("redis = {redis:?}\nredis_cluster = {redis_cluster:?}\netcd = {etcd:?}\nhttp = {http:?}");
-            let peer = loopback(local.network.add(id, peer_port)?);
+            let peer = local.network.add(id, peer_listen)?.to_string();
             let _ = write!(peers, "\n[peers.{id}]\n{clients}\npeer = {peer:?}\n");
-            listens.push(format!("\n[listen]\n{clients}\npeer = {:?}\n", loopback(peer_port)));
+            listens.push(format!("\n[listen]\n{clients}\npeer = {:?}\n", peer_listen.to_string()));
             let name = format!("n{id}");
             let directory = directory.join(&name);
             let node = Node { id, name, redis, redis_cluster, etcd, http, peer, ..Node::default() };
@@ -208,27 +208,48 @@ impl Drop for Process {
 
 /// Holds the ports that it has found until it is dropped, so that none is found twice.
 struct FreePorts {
+    host: Ipv4Addr,
     rng: Rng,
     held: Vec<TcpListener>,
 }
 
 impl FreePorts {
-    fn take(&mut self) -> io::Result<u16> {
+    /// Ports on a loopback address that follows from the process ID. While a node is down its ports are free, and on 127.0.0.1 another
+    /// run or program could take them. Systems that have no other loopback address use that one anyway.
+    fn of_process(pid: u32) -> FreePorts {
+        // Linux's process IDs have at most 22 bits.
+        let own = Ipv4Addr::from_bits(0x7f80_0000 | (pid & 0x3f_ffff));
+        let host = if TcpListener::bind((own, 0)).is_ok() { own } else { Ipv4Addr::LOCALHOST };
+        FreePorts { host, rng: Rng::new(u64::from(pid)), held: Vec::new() }
+    }
+
+    fn take(&mut self) -> io::Result<SocketAddr> {
         for _ in 0..PORT_ATTEMPTS_MAX {
-            let port = self.rng.range(PORTS.start, PORTS.end) as u16;
-            if let Ok(listener) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
+            let address = SocketAddr::from((self.host, self.rng.range(PORTS.start, PORTS.end) as u16));
+            if let Ok(listener) = TcpListener::bind(address) {
                 self.held.push(listener);
-                return Ok(port);
+                return Ok(address);
             }
         }
-        Err(io::Error::new(io::ErrorKind::AddrInUse, "no port on 127.0.0.1 is free"))
+        Err(io::Error::new(io::ErrorKind::AddrInUse, format!("no port on {} is free", self.host)))
     }
 
     fn address(&mut self) -> io::Result<String> {
-        self.take().map(loopback)
+        self.take().map(|address| address.to_string())
     }
 }
 
-fn loopback(port: u16) -> String {
-    format!("127.0.0.1:{port}")
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_on_localhost_does_not_take_the_port_of_a_node_that_is_down() {
+        let address = FreePorts::of_process(std::process::id()).take().unwrap();
+        // If this fails, another program is that listener.
+        let _other = TcpListener::bind((Ipv4Addr::LOCALHOST, address.port()));
+        assert!(address.ip().is_loopback());
+        TcpListener::bind(address).unwrap();
+        assert_ne!(FreePorts::of_process(300).host, FreePorts::of_process(301).host);
+    }
 }

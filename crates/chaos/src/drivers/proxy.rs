@@ -43,11 +43,10 @@ struct State {
 pub(super) struct Network(Arc<(Mutex<State>, Condvar)>);
 
 impl Network {
-    /// Starts the proxy in front of a node's peer port, and returns its port.
-    pub(super) fn add(&self, node: u64, peer_port: u16) -> io::Result<u16> {
+    /// Starts the proxy in front of a node's peer port, and returns its address.
+    pub(super) fn add(&self, node: u64, peer: SocketAddr) -> io::Result<SocketAddr> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let (port, network) = (listener.local_addr()?.port(), self.clone());
-        let peer = SocketAddr::from((Ipv4Addr::LOCALHOST, peer_port));
+        let (address, network) = (listener.local_addr()?, self.clone());
         thread::Builder::new().name(format!("proxy-n{node}")).spawn(move || {
             for dialler in listener.incoming().flatten() {
                 let network = network.clone();
@@ -55,7 +54,7 @@ impl Network {
                 let _ = thread::Builder::new().spawn(move || network.relay(dialler, node, peer));
             }
         })?;
-        Ok(port)
+        Ok(address)
     }
 
     pub(super) fn set(&self, cut: Option<Cut>) {
