@@ -1,28 +1,28 @@
 //! `polder privacy export`. It prints page by page, so a failed export is not valid JSON.
 
 use crate::admin::Failure;
-use api::{Client, ClientError, ExportSubject, SubjectPage};
+use api::{Client, ClientError, ErrorCode, ExportSubject, SubjectItem, SubjectPage};
 use serde_json::json;
+use std::collections::HashSet;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 /// How long one page may wait for a shard that is indexing its keys or electing a leader.
 const PAGE_WAIT: Duration = Duration::from_secs(60);
+/// Splits and merges that one export outlasts.
+const RESTARTS_MAX: usize = 100;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 pub fn run(client: &Client, subject: String) -> Result<(), Failure> {
     let (name, now) = (json!(subject), jiff::Timestamp::now());
     let mut text = format!("{{\n  \"subject\": {name},\n  \"exported\": \"{now:.0}\",\n  \"items\": [");
-    let (mut request, mut is_empty) = (ExportSubject { subject, cursor: None }, true);
-    loop {
-        let SubjectPage { items, next } = page(client, &request)?;
+    let (mut pages, mut is_empty) = (Pages::of(subject), true);
+    while let Some(items) = pages.next(|request| page(client, request)).map_err(|e| Failure::of_call(client, e))? {
         for item in items {
             text += if std::mem::take(&mut is_empty) { "\n    " } else { ",\n    " };
             text += &serde_json::to_string_pretty(&item).expect("it was JSON").replace('\n', "\n    ");
         }
         write(&std::mem::take(&mut text))?;
-        let Some(next) = next else { break };
-        request.cursor = Some(next);
     }
     write(if is_empty { "]\n}\n" } else { "\n  ]\n}\n" })?;
     if is_empty {
@@ -31,7 +31,42 @@ pub fn run(client: &Client, subject: String) -> Result<(), Failure> {
     Ok(())
 }
 
-fn page(client: &Client, request: &ExportSubject) -> Result<SubjectPage, Failure> {
+/// The pages of an export. A split or a merge invalidates the cursor: the export then starts again, and skips the items that it has given.
+struct Pages {
+    /// `None` after the last page.
+    request: Option<ExportSubject>,
+    given: HashSet<String>,
+    restarts: usize,
+}
+
+impl Pages {
+    fn of(subject: String) -> Pages {
+        Pages { request: Some(ExportSubject { subject, cursor: None }), given: HashSet::new(), restarts: 0 }
+    }
+
+    fn next(
+        &mut self,
+        mut fetch: impl FnMut(&ExportSubject) -> Result<SubjectPage, ClientError>,
+    ) -> Result<Option<Vec<SubjectItem>>, ClientError> {
+        let Some(mut request) = self.request.take() else { return Ok(None) };
+        let SubjectPage { mut items, next } = match fetch(&request) {
+            Err(ClientError::Api(error))
+                if error.code == ErrorCode::Conflict && request.cursor.is_some() && self.restarts < RESTARTS_MAX =>
+            {
+                (request.cursor, self.restarts) = (None, self.restarts + 1);
+                fetch(&request)?
+            }
+            result => result?,
+        };
+        self.request = next.map(|next| ExportSubject { cursor: Some(next), ..request });
+        items.retain(|item| {
+            self.given.insert(json!([item.namespace, item.db, item.kind == "session", item.key]).to_string())
+        });
+        Ok(Some(items))
+    }
+}
+
+fn page(client: &Client, request: &ExportSubject) -> Result<SubjectPage, ClientError> {
     let (began, mut shown) = (Instant::now(), String::new());
     loop {
         match client.export_subject(request) {
@@ -42,7 +77,7 @@ fn page(client: &Client, request: &ExportSubject) -> Result<SubjectPage, Failure
                 }
                 std::thread::sleep(RETRY_INTERVAL);
             }
-            result => return result.map_err(|error| Failure::of_call(client, error)),
+            result => return result,
         }
     }
 }
@@ -56,4 +91,46 @@ fn write(json: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     let written = out.write_all(safe.as_bytes()).and_then(|()| out.flush());
     written.map_err(|error| Failure::failed(format!("the export cannot be written: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn page_of(keys: &[&str], next: Option<&str>) -> Result<SubjectPage, ClientError> {
+        let items =
+            Vec::from_iter(keys.iter().map(|key| json!({"namespace": "n", "key": key, "type": "etcd", "value": ""})));
+        Ok(serde_json::from_value(json!({"items": items, "next": next})).unwrap())
+    }
+
+    fn conflict() -> Result<SubjectPage, ClientError> {
+        Err(ClientError::Api(api::Error::new(ErrorCode::Conflict, "a shard was split")))
+    }
+
+    #[test]
+    fn an_export_across_a_split_has_each_key_once() {
+        let mut answers = [
+            (None, page_of(&["a", "c"], Some("before"))),
+            (Some("before"), conflict()),
+            (None, page_of(&["a", "b"], Some("after"))),
+            (Some("after"), page_of(&["c", "d"], None)),
+        ]
+        .into_iter();
+        let mut fetch = |request: &ExportSubject| {
+            let (cursor, answer) = answers.next().unwrap();
+            assert_eq!(request.cursor.as_deref(), cursor);
+            answer
+        };
+        let mut pages = Pages::of("1".to_owned());
+        let items = std::iter::from_fn(|| pages.next(&mut fetch).unwrap()).flatten();
+        assert_eq!(json!(Vec::from_iter(items.map(|item| item.key))), json!(["a", "c", "b", "d"]));
+    }
+
+    #[test]
+    fn an_export_that_never_gets_past_its_first_page_fails() {
+        let fetch =
+            |request: &ExportSubject| if request.cursor.is_some() { conflict() } else { page_of(&["a"], Some("x")) };
+        let mut pages = Pages::of("1".to_owned());
+        assert_eq!((0..).position(|_| pages.next(fetch).is_err()), Some(RESTARTS_MAX + 1));
+    }
 }
