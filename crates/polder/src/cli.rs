@@ -2,6 +2,7 @@
 
 mod audit;
 mod backup;
+mod bench;
 mod chaos;
 mod cluster;
 mod connection;
@@ -25,6 +26,7 @@ mod values;
 
 pub use self::audit::{AuditArgs, AuditCommand, FilterArgs, RecordFormat, RuleCommand};
 pub use self::backup::{BackupArgs, BackupCommand, JobArgs};
+pub use self::bench::{BenchArgs, BenchProtocol, BenchWorkload};
 pub use self::chaos::{ChaosArgs, chaos_duration};
 pub use self::encryption::{EncryptionArgs, EncryptionCommand, EncryptionScope};
 pub use self::privacy::{
@@ -64,7 +66,7 @@ pub const EXIT_FAILED: u8 = 1;
 pub const EXIT_USAGE: u8 = 2;
 /// `status`: the node answers, but a shard has no leader.
 pub const EXIT_NO_LEADER: u8 = 3;
-/// `import`: it is done, but something was not moved or differs.
+/// `import`: it is done, but something was not moved or differs. `bench`: requests failed, or the rate was not sustained.
 pub const EXIT_INCOMPLETE: u8 = 4;
 /// `start`: the cluster has forgotten this node; it will not start again with its data.
 pub const EXIT_FORGOTTEN: u8 = 5;
@@ -103,9 +105,9 @@ pub struct Cli {
 const EXIT_CODES: &str = "Without a command: polder dev.
 
 Exit codes: 0 done, or stopped cleanly · 1 failed while running · 2 mistake in the command line or the configuration, nothing
-was started · 3 status: a shard has no leader · 4 import: something was not moved, or differs · 5 start: the cluster has forgotten
+was started · 3 status: a shard has no leader · 4 import: something was not moved, or differs; bench: requests failed, or the rate was not sustained · 5 start: the cluster has forgotten
 this node · 6 start, join: the other nodes refuse this one, and say why · 7 cluster upgrade: no node may be restarted at the
-moment · 9 doctor: there are warnings or critical findings · 10 chaos: a violation was found · 11 chaos: undecided · 130 dev: a second Ctrl-C cut the clean stop short; import: Ctrl-C ended it, the same command goes on; restore, export, chaos: Ctrl-C cancelled it";
+moment · 9 doctor: there are warnings or critical findings · 10 chaos: a violation was found · 11 chaos: undecided · 130 dev: a second Ctrl-C cut the clean stop short; import: Ctrl-C ended it, the same command goes on; restore, export, bench, chaos: Ctrl-C cancelled it";
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
@@ -175,6 +177,8 @@ pub enum Command {
     Encryption(EncryptionArgs),
     /// Let the number of nodes follow the load
     Scale(ScaleArgs),
+    /// Measure the throughput and latency of a running cluster
+    Bench(Box<BenchArgs>),
     /// Inject faults into a cluster under load, and check that nothing is lost or stale
     Chaos(Box<ChaosArgs>),
     /// What the pods of the Helm chart run: nodes, gateways, the controller and the test

@@ -30,12 +30,17 @@ impl ConnectionArgs {
 
     /// The settings for another port than the HTTP port. The current profile applies only if it lists the host.
     pub fn resolve_for_host(&self, host: &str) -> Result<ConnectionSettings, Failure> {
-        let is_on_host = |http: &HttpAddress| {
+        self.resolve_for_hosts(&[host])
+    }
+
+    /// The same for several hosts. The current profile applies only if it lists them all.
+    pub fn resolve_for_hosts(&self, hosts: &[&str]) -> Result<ConnectionSettings, Failure> {
+        let is_on_host = |http: &HttpAddress, host: &str| {
             http.address
                 .rsplit_once(':')
                 .is_some_and(|(own, _)| own.trim_matches(['[', ']']).eq_ignore_ascii_case(host))
         };
-        self.resolve_if(|profile| profile.http.iter().any(is_on_host))
+        self.resolve_if(|profile| hosts.iter().all(|host| profile.http.iter().any(|http| is_on_host(http, host))))
     }
 
     /// `applies` may rule out the current profile.

@@ -28,6 +28,7 @@
 //!   polder audit      ─▶ the audit log: rules, queries, exports, and their verification
 //!   polder encryption ─▶ every node's keys for encryption at rest: status, rotation
 //!   polder scale     ─▶ how many nodes there are to be: a controller outside of them, and a day to try a policy on
+//!   polder bench      ─▶ bench: the throughput and latency of a running cluster
 //!   polder chaos      ─▶ chaos: faults in a real cluster under load, and a verdict
 //!   polder kubernetes ─▶ controller: the pods of the Helm chart
 //!   polder sim       histories of simulated clusters, by seed
@@ -51,6 +52,7 @@ mod admin;
 mod alerts;
 mod audit;
 mod backup;
+mod bench;
 mod bundle;
 mod cert;
 mod chaos;
@@ -138,6 +140,7 @@ fn main() -> ExitCode {
         Command::User(args) => admin::conclude(args.json, user::run(args)),
         Command::Role(args) => admin::conclude(args.json, user::role::run(args)),
         Command::Scale(args) => scale::run(&args),
+        Command::Bench(args) => admin::conclude(args.json, bench::run(&args)),
         Command::Chaos(args) => admin::conclude(args.json, chaos::run(&args)),
         Command::Kubernetes(command) => kubernetes::run(&command),
         Command::Sim(args) => sim::run_sim(&args),
