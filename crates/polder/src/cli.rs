@@ -448,7 +448,7 @@ pub struct SimArgs {
     #[arg(long, value_name = "SEED", value_parser = seed)]
     pub first: Option<u64>,
     /// How many seeds
-    #[arg(long, value_name = "N", required_unless_present_any = ["seed", "seconds", "regressions", "speed"])]
+    #[arg(long, value_name = "N", required_unless_present_any = ["seed", "seconds", "regressions", "speed", "costs"])]
     pub seeds: Option<u64>,
     /// Begin no further seed after so many seconds, or after a duration such as 10m
     #[arg(long, value_name = "N", value_parser = seconds)]
@@ -474,9 +474,18 @@ pub struct SimArgs {
     /// Measure how fast a cluster under load, without faults, is simulated
     #[arg(long, conflicts_with_all = ["seed", "seeds", "seconds", "regressions"])]
     pub speed: bool,
-    /// Nodes of the cluster of --speed
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=9))]
+    /// Count the messages, bytes and CPU time of each operation in a cluster without faults
+    #[arg(long, conflicts_with_all = ["seed", "first", "seeds", "seconds", "regressions", "speed", "twice", "layer"])]
+    pub costs: bool,
+    /// Nodes of the cluster of --speed or --costs
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=99))]
     pub nodes: u8,
+    /// Shards of the cluster of --costs, up to 10000
+    #[arg(long, value_name = "N", default_value_t = 16, requires = "costs")]
+    pub shards: u16,
+    /// Round trip between the nodes of --costs, 1 to 150 milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 1, requires = "costs")]
+    pub round_trip: u64,
     /// Print the result as JSON, and the text to standard error
     #[arg(long)]
     pub json: bool,

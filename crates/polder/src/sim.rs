@@ -1,5 +1,7 @@
 //! `polder sim`: histories of a simulated cluster, one per seed.
 
+mod costs;
+
 use crate::cli::{EXIT_FAILED, SimArgs, print_json};
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
@@ -25,6 +27,9 @@ macro_rules! say {
 
 /// Runs what was asked for.
 pub fn run_sim(args: &SimArgs) -> ExitCode {
+    if args.costs {
+        return costs::run(args);
+    }
     // An assertion of the core that fails is a finding like any other: it comes with its seed.
     std::panic::set_hook(Box::new(|_| {}));
     if args.speed {

@@ -10,7 +10,8 @@
 //!                                                     └── clients ─▶ workload::Workload ─▶ check ─▶ Failure ─▶ Story
 //! ```
 //!
-//! The plans of a [`Layer`] run its own code on every node, in place of the workloads.
+//! The plans of a [`Layer`] run its own code on every node, in place of the workloads. A [`Scenario`] has neither faults nor
+//! workloads, and counts what each operation costs.
 //!
 //! Invariants: no clock, no thread, no randomness but the seed's; the same plan gives the same trace hash. Faults are done by the
 //! simulated environment; the machines have no hook for them.
@@ -21,6 +22,7 @@
 pub mod alerting;
 mod atlas;
 mod batch;
+mod costs;
 mod fault;
 mod invariants;
 mod layers;
@@ -35,6 +37,7 @@ mod upkeep;
 mod world;
 
 pub use batch::{SEEDS_FOR_ALL_KINDS, Summary};
+pub use costs::{Cost, Costs, CpuClock, MapSpread, Scenario};
 pub use fault::{Counts, Fault, Kind};
 pub use layers::{Cases, Layer};
 pub use plan::{Load, LoadKind, Plan, Rates, Shape};

@@ -14,6 +14,8 @@ const DELAY_MIN_NS: u64 = 50_000;
 const RETRANSMIT: Duration = Duration::from_millis(200);
 /// Most messages take up to so much longer.
 const DELAY_USUAL_NS: u64 = 300_000;
+/// The mean delay of a link without faults.
+pub const DELAY_MEAN: Duration = Duration::from_nanos(DELAY_MIN_NS + DELAY_USUAL_NS / 2);
 
 /// One direction between two nodes.
 #[derive(Default)]

@@ -166,6 +166,15 @@ impl Start {
         };
         Ok(Start { process, recovered: report })
     }
+
+    /// Gives an engine its number ahead of the node's first start, and returns it.
+    ///
+    /// # Errors
+    /// When the engine refuses, in words.
+    pub fn create_engine(disks: &Disks, rng: &mut Rng) -> Result<u64, String> {
+        let store = Store::open(Arc::new(disks.engine.clone()), StoreOptions::default()).map_err(|e| e.to_string())?;
+        engine_number(&store, rng).map_err(|e| e.to_string())
+    }
 }
 
 /// The number of an engine, as crates/server/src/datadir has it.

@@ -1,6 +1,7 @@
 //! A worker: its two machines and its log, each stepped by an event of its own, as if it had a thread.
 
 use super::{NodeEffect, SimNode, Waiter};
+use crate::costs::meter::is_raft_heartbeat;
 use crate::invariants::{Barriers, Seen, Waits};
 use cluster::{ForwardedReply, PeerMessage};
 use command::Fault;
@@ -91,6 +92,19 @@ impl Worker {
 }
 
 impl SimNode {
+    /// Whether the next step of a consensus side handles a tick, or is only due to heartbeats.
+    pub fn is_consensus_step_periodic(&self, worker: usize) -> bool {
+        let inputs = &self.workers[worker].to_consensus;
+        let is_heartbeat = |input: &_| matches!(input, ConsensusInput::Raft(_, message) if is_raft_heartbeat(message));
+        inputs.iter().any(|input| matches!(input, ConsensusInput::Tick))
+            || inputs.iter().all(|input| input.can_wait() || is_heartbeat(input))
+    }
+
+    /// Whether the next step of a state side handles a tick.
+    pub fn is_state_step_periodic(&self, worker: usize) -> bool {
+        self.workers[worker].to_state.iter().any(|input| matches!(input, StateInput::Tick))
+    }
+
     /// Steps a consensus side over everything queued.
     pub fn step_consensus(&mut self, worker: usize, now: Mono, out: &mut Vec<NodeEffect>) {
         let w = &mut self.workers[worker];

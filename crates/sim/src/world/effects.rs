@@ -44,7 +44,10 @@ impl World {
         let (now, wall, life) = (slot.mono(self.now), slot.wall(self.now), slot.life);
         let Some(process) = slot.process.as_mut() else { return };
         let mut effects = self.spare.pop().unwrap_or_default();
-        f(process, now, wall, &mut effects);
+        match &mut self.meter {
+            Some(meter) => meter.step(|| f(process, now, wall, &mut effects)),
+            None => f(process, now, wall, &mut effects),
+        }
         if let Some((before, after)) = process.take_news() {
             self.adopted(id, &before, &after);
         }
@@ -248,6 +251,9 @@ impl World {
         }
         if matches!(&*message, PeerMessage::Forward { request, .. } if request.is_resend()) {
             self.network.counts.hit(Kind::Resend);
+        }
+        if let Some(meter) = self.meter.as_mut().filter(|_| from != to) {
+            meter.sent(from, &message);
         }
         for arrival in self.network.send(from, to, message, self.now).into_iter().flatten() {
             let (generation, message) = (arrival.generation, arrival.message);

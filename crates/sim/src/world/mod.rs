@@ -10,6 +10,7 @@ mod faults;
 mod gateway_node;
 mod layers;
 mod membership;
+mod metered;
 mod operators;
 mod privacy;
 mod quotas;
@@ -21,6 +22,7 @@ mod tests;
 
 pub use clients::Group;
 
+use crate::costs::meter::Meter;
 use crate::fault::{Counts, Fault, Kind};
 use crate::invariants::{Broken, Invariants};
 use crate::network::Network;
@@ -146,6 +148,7 @@ pub struct World {
     restorer: Option<restorer::Restorer>,
     archivist: Option<archivist::Archivist>,
     layers: Option<layers::Layers>,
+    meter: Option<Meter>,
     /// The first rule that was broken.
     pub broken: Option<Broken>,
     counts: Counts,
@@ -171,8 +174,12 @@ pub struct World {
 impl World {
     /// A cluster about to start.
     pub fn new(plan: Plan) -> World {
+        let map = bootstrap(records(plan.shape.nodes, plan.shape.zones), plan.shape.shards);
+        World::with_map(plan, map)
+    }
+
+    fn with_map(plan: Plan, mut map: ClusterMap) -> World {
         let mut rng = Rng::new(plan.seed ^ 0x706f_6c64_6572);
-        let mut map = bootstrap(records(plan.shape.nodes, plan.shape.zones), plan.shape.shards);
         map.level = plan.upkeep.begins;
         let members =
             map.shards.iter().map(|(id, s)| (ShardId(*id), s.replicas.iter().map(|n| NodeId(*n)).collect())).collect();
@@ -192,6 +199,7 @@ impl World {
             latest: Arc::new(map.clone()),
             archivist: backup.map(|chore| archivist::Archivist::new(chore.dice)),
             layers: layers::Layers::new(&plan),
+            meter: None,
             founded: Arc::new(map),
             now: BEGIN,
             agenda: Agenda::default(),
@@ -370,7 +378,10 @@ impl World {
         let Some(process) = self.nodes.get(&id).filter(|s| s.life == life).and_then(|s| s.process.as_ref()) else {
             return;
         };
-        if let Err(why) = self.invariants.amounts(id, &process.amounts(), self.now) {
+        // The bounds are sized for the shards of a seed, and a measurement may have thousands.
+        if self.meter.is_none()
+            && let Err(why) = self.invariants.amounts(id, &process.amounts(), self.now)
+        {
             self.break_rule(why);
         }
         self.after(TICK, Event::Tick(id, life, round + 1));
@@ -404,7 +415,7 @@ impl World {
     }
 
     /// The newest cluster map that a process has, or had.
-    fn map(&self) -> Arc<ClusterMap> {
+    pub fn map(&self) -> Arc<ClusterMap> {
         let maps = self.nodes.values().filter_map(|slot| Some(slot.process.as_ref()?.table().map.clone()));
         maps.max_by_key(|map| map.version)
             .filter(|map| map.version > self.latest.version)

@@ -1,0 +1,65 @@
+use super::*;
+
+fn measure(nodes: u64, shards: u16, round_trip_ms: u64) -> Costs {
+    Scenario { nodes, shards, round_trip_ms }.measure(|| Duration::ZERO).unwrap()
+}
+
+/// Ticks fall differently in each cluster, and now and then one sends a commit index ahead of the next write.
+fn assert_close(what: &str, small: f64, large: f64) {
+    assert!((large - small).abs() <= small * 0.1, "{what}: {small} in the small cluster, {large} in the large one");
+}
+
+#[test]
+fn a_request_costs_the_same_in_a_larger_cluster() {
+    let (small, large) = (measure(3, 4, 1), measure(9, 64, 1));
+    let requests = |costs: &Costs| {
+        [
+            ("write", costs.write, 4.5),
+            ("batched write", costs.batched_write, 0.5),
+            ("forwarded write", costs.forwarded_write, 7.0),
+            ("read", costs.read, 0.0),
+            ("follower read", costs.follower_read, 2.0),
+            ("load report", costs.load_report, 2.0),
+            ("awake shard", costs.awake_shard, 40.0),
+        ]
+    };
+    for ((what, small, messages_max), (_, large, _)) in requests(&small).into_iter().zip(requests(&large)) {
+        assert!(small.messages.max(large.messages) <= messages_max, "{what}: {small:?}, {large:?}");
+        assert_close(&format!("messages per {what}"), small.messages, large.messages);
+        assert_close(&format!("bytes per {what}"), small.bytes, large.bytes);
+        assert_close(&format!("steps per {what}"), small.steps.unwrap_or(0.0), large.steps.unwrap_or(0.0));
+    }
+    assert!(large.write.messages >= 4.0, "each follower gets the entry and acknowledges it");
+    assert!(large.write.bytes > 2.0 * VALUE_BYTES as f64, "each follower gets the value");
+    assert_eq!((small.remote_read, large.remote_read.map(|cost| cost.messages)), (None, Some(2.0)));
+    assert_eq!((small.idle.messages, large.idle.messages), (20.0, 80.0), "ten heartbeats per peer, none per shard");
+    assert!(large.map.copies < 9, "each node fetches the map at most once: {:?}", large.map);
+}
+
+#[test]
+fn a_write_takes_one_round_trip_and_a_forwarded_write_two() {
+    let costs = measure(3, 1, 70);
+    let round_trips = |cost: Cost| cost.latency.unwrap().as_millis() / 69;
+    let requests = [costs.read, costs.follower_read, costs.write, costs.batched_write, costs.forwarded_write];
+    assert_eq!(requests.map(round_trips), [0, 1, 1, 1, 2]);
+}
+
+#[test]
+fn a_measurement_is_deterministic() {
+    assert_eq!(measure(3, 1, 1), measure(3, 1, 1));
+}
+
+#[test]
+fn shards_beyond_one_namespace_get_another() {
+    let map = map::balanced(3, cluster::SHARDS_MAX + 2).unwrap();
+    let counts: Vec<usize> = map.namespaces.keys().map(|id| map.shards_of(*id).count()).collect();
+    assert_eq!(counts, [1, 1, usize::from(cluster::SHARDS_MAX), 1, 2]);
+}
+
+#[test]
+fn sizes_out_of_range_are_refused() {
+    let refusal = |nodes, shards, round_trip_ms| Scenario { nodes, shards, round_trip_ms }.check().unwrap_err();
+    assert_eq!(refusal(2, 16, 1), "costs are measured with 3 to 99 nodes, not 2");
+    assert_eq!(refusal(3, 0, 1), "costs are measured with 1 to 10000 shards, not 0");
+    assert_eq!(refusal(3, 16, 151), "costs are measured with 1 to 150 ms of round trip, not 151");
+}
