@@ -164,6 +164,7 @@ impl Client {
         let error = RequestError::new(RequestError::TIMEOUT, &format!("no reply within {timeout:?}"), true);
         let mut next = now + timeout;
         for node in 0..self.connections.len() {
+            let before = completions.len();
             let oldest = match &mut self.connections[node] {
                 Connection::Closed { .. } => None,
                 // The dialer has a timeout of its own.
@@ -174,6 +175,9 @@ impl Client {
                 }
                 Connection::Open(link) => link.oldest(),
             };
+            if completions.len() > before {
+                self.avoid(node);
+            }
             match oldest.map(|sent| sent + timeout) {
                 Some(deadline) if deadline <= now => self.close(node, &error, completions),
                 Some(deadline) => next = next.min(deadline),
@@ -194,7 +198,17 @@ impl Client {
         };
         let routes = &self.cluster.routes;
         let error = RequestError { message: format!("{}: {}", routes.endpoint(node), error.message), ..error.clone() };
+        if has_opened && error.kind == RequestError::TIMEOUT {
+            let writes = requests.iter().filter(|request| request.operation == Operation::Write).count();
+            self.cluster.keys.note_timed_out_writes(writes as u64);
+        }
         completions.extend(requests.into_iter().map(|request| (request, Err(error.clone()))));
+        self.avoid(node);
+    }
+
+    /// Looks for another way around a node that has failed: a new slot map, or the next seed.
+    fn avoid(&mut self, node: usize) {
+        let routes = &self.cluster.routes;
         routes.mark_stale();
         self.number += usize::from(node == routes.seed(self.number));
     }

@@ -16,6 +16,7 @@ pub(crate) struct Keys {
     random_bytes: Bytes,
     /// One bit for each key that was sent in a write and is not known to be deleted.
     written: Box<[AtomicU64]>,
+    timed_out_writes: AtomicU64,
 }
 
 /// A random number generator with a seed from the operating system.
@@ -35,6 +36,7 @@ impl Keys {
             value_bytes: plan.value_bytes as usize,
             random_bytes: (0..words).flat_map(|_| rng.next_u64().to_le_bytes()).collect(),
             written: (0..plan.keys.div_ceil(64)).map(|_| AtomicU64::new(0)).collect(),
+            timed_out_writes: AtomicU64::new(0),
         }
     }
 
@@ -79,6 +81,15 @@ impl Keys {
     /// How many keys may exist in the cluster.
     pub fn written_count(&self) -> u64 {
         self.written.iter().map(|word| u64::from(word.load(Relaxed).count_ones())).sum()
+    }
+
+    /// Counts writes that a stalled node may still apply after their keys are deleted.
+    pub fn note_timed_out_writes(&self, count: u64) {
+        self.timed_out_writes.fetch_add(count, Relaxed);
+    }
+
+    pub fn timed_out_writes(&self) -> u64 {
+        self.timed_out_writes.load(Relaxed)
     }
 
     fn bit(&self, key: u64) -> (&AtomicU64, u64) {

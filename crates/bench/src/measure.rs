@@ -121,17 +121,16 @@ struct Driver {
 impl Driver {
     /// Sends the next request as soon as one ends.
     async fn closed_loop(mut self) {
-        let mut completions = Vec::new();
-        loop {
-            let now = Instant::now();
-            self.record(&mut completions, now);
-            while self.has_capacity() && now < self.recorder.window.end() {
+        let (mut completions, mut now, mut is_open) = (Vec::new(), Instant::now(), true);
+        // The first requests are sent however late this task starts, so that every report has a latency or an error.
+        while is_open || self.client.in_flight() > 0 {
+            while is_open && self.has_capacity() {
                 self.send(now, now);
             }
-            if self.client.in_flight() == 0 {
-                return;
-            }
             self.client.receive(&mut completions).await;
+            now = Instant::now();
+            self.record(&mut completions, now);
+            is_open = now < self.recorder.window.end();
         }
     }
 

@@ -111,6 +111,8 @@ pub struct Cleanup {
     pub keys_left: u64,
     /// Why they were not deleted, unescaped.
     pub error: Option<String>,
+    /// Writes that got no reply in time. A stalled node may apply them after the deletion.
+    pub timed_out_writes: u64,
 }
 
 #[cfg(test)]

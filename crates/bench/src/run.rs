@@ -56,7 +56,12 @@ async fn run_and_clean_up(target: &Target, plan: &Plan, control: &Arc<Control>) 
         None => Some("interrupted twice".to_owned()),
     };
     let keys_left = keys.written_count();
-    let cleanup = Cleanup { prefix: keys.prefix().to_owned(), keys_left, error: error.filter(|_| keys_left > 0) };
+    let cleanup = Cleanup {
+        prefix: keys.prefix().to_owned(),
+        keys_left,
+        error: error.filter(|_| keys_left > 0),
+        timed_out_writes: keys.timed_out_writes(),
+    };
     Ok(Outcome { report, cleanup })
 }
 

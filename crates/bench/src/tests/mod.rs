@@ -156,6 +156,17 @@ fn a_request_without_a_reply_times_out() {
 }
 
 #[test]
+fn a_write_that_times_out_is_reported_with_the_cleanup() {
+    // The first SET is the preflight's.
+    let sets = AtomicU64::new(0);
+    let hangs = move |name: &str| name == "SET" && sets.fetch_add(1, Relaxed) == 1;
+    let server = start(&Store::default(), move |name, _| if hangs(name) { Action::Hang } else { Action::Serve });
+    let plan = Plan { read_percent: 0, clients: 1, timeout: Duration::from_millis(100), ..plan() };
+    let cleanup = run_until(&target(&[server]), &plan, |progress| progress.errors > 0).cleanup;
+    assert!(cleanup.timed_out_writes > 0, "{cleanup:?}");
+}
+
+#[test]
 fn loading_and_deleting_retry_transient_errors() {
     let (store, commands) = (Store::default(), AtomicU64::new(0));
     let server = start(&store, move |name, _| match name {

@@ -31,7 +31,7 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     let report = report.map_err(|error| {
         let mut failure = text::explain(&error, &target, args);
         failure.message.extend(text::keys_left(&cleanup).map(|line| format!("\n    {line}")));
-        failure
+        if cleanup.keys_left > 0 { failure.with_code(EXIT_FAILED) } else { failure }
     })?;
     let json = to_json(&target, &plan, &report, &cleanup);
     Output { text: text::report(&target, &plan, &report), json }.print(args.json);
@@ -95,7 +95,7 @@ fn draw(bar: &mut Option<(Phase, Progress)>, control: &Control) {
     let now = control.progress();
     let (activity, mut detail) = text::progress(&now);
     if control.is_interrupted() {
-        detail += " (stopping; another Ctrl-C leaves keys behind)";
+        detail = "Ctrl-C again leaves keys".to_owned();
     }
     bar.take_if(|(phase, _)| *phase != now.phase);
     let (_, bar) = bar.get_or_insert_with(|| (now.phase, Progress::new(activity)));

@@ -46,7 +46,8 @@ pub fn report(target: &Target, plan: &Plan, report: &Report) -> String {
     sections.extend(report.rate.as_ref().map(|rate| verdict(rate, plan, report)));
     if report.is_generator_saturated() {
         sections.push(vec![format!(
-            "The load generator was busy {:.0} % of the time, so it may be the limit: raise --threads, or use another machine.",
+            "The load generator was running or waiting for a CPU {:.0} % of the time, so it may be the limit.\n\
+             Run it on a machine of its own, or raise --threads.",
             report.generator_busy * 100.0
         )]);
     }
@@ -93,7 +94,7 @@ fn result_row(name: &str, series: &Series) -> Vec<String> {
 
 /// Whether an open loop kept its rate.
 fn verdict(rate: &RateReport, plan: &Plan, report: &Report) -> Vec<String> {
-    let (wanted, achieved) = (HumanCount(rate.per_second), HumanCount(report.total.per_second as u64));
+    let (wanted, achieved) = (HumanCount(rate.per_second), HumanCount(report.total.per_second.round() as u64));
     let mut lines = vec![if rate.sustained {
         format!("The rate of {wanted}/s was sustained.")
     } else {
@@ -117,9 +118,14 @@ fn verdict(rate: &RateReport, plan: &Plan, report: &Report) -> Vec<String> {
 
 /// Says which keys may remain, if any.
 pub fn keys_left(cleanup: &Cleanup) -> Option<String> {
-    let (count, prefix) = (plural(cleanup.keys_left, "key"), escape(&cleanup.prefix));
-    let cause = escape(cleanup.error.as_ref()?);
-    Some(format!("up to {count} with the prefix {prefix} could not be deleted: {cause}"))
+    let prefix = escape(&cleanup.prefix);
+    if let Some(cause) = &cleanup.error {
+        let count = plural(cleanup.keys_left, "key");
+        return Some(format!("up to {count} with the prefix '{prefix}' could not be deleted: {}", escape(cause)));
+    }
+    let writes = plural(cleanup.timed_out_writes, "write");
+    (cleanup.timed_out_writes > 0)
+        .then(|| format!("{writes} timed out; if a node applies one later, a key with the prefix '{prefix}' remains"))
 }
 
 /// Why nothing was measured, with the remedy.
@@ -189,7 +195,9 @@ fn refusal_remedy(text: &str, target: &Target) -> Option<&'static str> {
     let says = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
     if says(&["NOAUTH", "WRONGPASS", "authentication failed", "user name is empty", "invalid auth token"]) {
         Some(if target.login.is_some() { CHECK_LOGIN } else { LOG_IN })
-    } else if says(&["NONAMESPACE", "keyspace"]) {
+    } else if says(&["requires TLS"]) {
+        Some("pass the cluster's profile with --profile, or its CA with --cacert and your credentials")
+    } else if says(&["NONAMESPACE"]) {
         Some(LIST_NAMESPACES)
     } else if says(&["max number of clients", "THROTTLED"]) {
         Some("use fewer --clients, or raise the limit")
@@ -224,8 +232,13 @@ mod tests {
 
     #[test]
     fn a_servers_text_is_escaped() {
-        let cleanup = Cleanup { prefix: "p:".to_owned(), keys_left: 1, error: Some("ERR \x1b[2J\nno".to_owned()) };
+        let cleanup = Cleanup {
+            prefix: "p:".to_owned(),
+            keys_left: 1,
+            error: Some("ERR \x1b[2J\nno".to_owned()),
+            timed_out_writes: 0,
+        };
         let line = keys_left(&cleanup).unwrap();
-        assert!(line.starts_with("up to 1 key with the prefix p:") && !line.contains(char::is_control), "{line}");
+        assert!(line.starts_with("up to 1 key with the prefix 'p:'") && !line.contains(char::is_control), "{line}");
     }
 }
