@@ -134,6 +134,7 @@ pub const PARTS: &[Part] = &[
     gate("import-aof", Py("import_aof"), &[PythonClients, Redis, Binary], "append-only files import as Redis loads them"),
     gate("chart", Py("chart"), &[Helm, Binary], "the Helm chart renders, and wrong values fail with their name"),
     gate("export", Py("export"), &[PythonClients, Redis, Binary], "RDB exports load in Redis; their limits, refusals and logins"),
+    gate("bench", Py("bench"), &[Binary], "polder bench: each port, logins, Ctrl-C and bad input; it leaves no key behind"),
     gate("chaos", Py("chaos"), &[Redis, Etcd, Binary], "polder chaos: a local run, the user's commands, refusals, Ctrl-C, undecided runs"),
     gate("tcl-quick", Py("tcl quick"), &[Tcl, ValkeySource, Binary], "Valkey's own tests that do not depend on timing"),
 
