@@ -439,6 +439,9 @@ pub struct ScaleRunArgs {
     pub dry_run: bool,
 }
 
+/// The options that choose another mode of `polder sim` than `--costs`.
+const NOT_COSTS: [&str; 5] = ["seed", "seeds", "seconds", "regressions", "speed"];
+
 #[derive(Args, Debug)]
 pub struct SimArgs {
     /// Replay the history of this seed (decimal, or hexadecimal after 0x) and tell the story of its failure
@@ -481,10 +484,10 @@ pub struct SimArgs {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=99))]
     pub nodes: u8,
     /// Shards of the cluster of --costs, up to 10000
-    #[arg(long, value_name = "N", default_value_t = 16, requires = "costs")]
+    #[arg(long, value_name = "N", default_value_t = 16, conflicts_with_all = NOT_COSTS)]
     pub shards: u16,
     /// Round trip between the nodes of --costs, 1 to 150 milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 1, requires = "costs")]
+    #[arg(long, value_name = "MS", default_value_t = 1, conflicts_with_all = NOT_COSTS)]
     pub round_trip: u64,
     /// Print the result as JSON, and the text to standard error
     #[arg(long)]
@@ -584,6 +587,15 @@ mod tests {
         assert!(parse("import").is_err());
         assert!(redis_address("rediss://n1").is_ok());
         assert!(parse("import x --limit fast").unwrap_err().contains("50MB"));
+    }
+
+    #[test]
+    fn shards_and_round_trips_belong_to_costs() {
+        assert!(
+            parse("sim --costs --nodes 81 --shards 10000 --round-trip 70").is_ok() && parse("sim --seeds 1").is_ok()
+        );
+        assert!(parse("sim --seeds 1 --shards 4").unwrap_err().contains("--shards"));
+        assert!(parse("sim --speed --round-trip 10").is_err() && parse("sim --shards 4").is_err());
     }
 
     #[test]
