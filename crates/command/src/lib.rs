@@ -13,6 +13,7 @@
 //! Invariants: knows no connection, shard or storage, and evaluates nothing; a `Command` names a served row, has the right number of words,
 //! no key longer than [`MAX_KEY_BYTES`], and no pattern longer than [`MAX_PATTERN_BYTES`]. Not here: evaluation (crate `state`).
 
+mod args;
 mod auth;
 mod consistency;
 mod coordinate;
@@ -33,6 +34,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use args::Args;
 pub use auth::{Auth, Right};
 pub use consistency::{Consistency, InvalidConsistency};
 pub use coordinate::{Caller, Coordinate, Grants};
@@ -50,7 +52,6 @@ pub use table::{
 };
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
 /// Longest key, and longest name of a stream's group or consumer, in bytes. Every change of a key logs its name.
 pub const MAX_KEY_BYTES: usize = 4 * 1024 * 1024;
@@ -82,9 +83,6 @@ pub const MAX_REPLY_DEPTH: usize = 32;
 
 const _: () = assert!(MAX_PATTERN_BYTES < MAX_KEY_BYTES);
 const _: () = assert!(MAX_KEY_BYTES < MAX_VALUE_BYTES && MAX_VALUE_BYTES < MAX_REQUEST_BYTES);
-
-/// The words of a command, the name first, exactly as the client sent them.
-pub type Args = SmallVec<[Bytes; 4]>;
 
 /// A command whose name is known and served, whose arity is right and whose keys and patterns are not too long.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -287,7 +287,7 @@ impl ConnectionState {
         if !self.watched_slots.contains(&(self.namespace, slots)) {
             self.watched_slots.push((self.namespace, slots));
         }
-        let keys = command.args.into_iter().skip(1).collect();
+        let keys = command.args.iter().skip(1).cloned().collect();
         Action::Dispatch(self.request(shard, Work::Watch { keys, continues }, cx), Finish::Plain)
     }
 

@@ -18,8 +18,8 @@ use storage::log::WriteSet;
 /// A request on its way to an answer. `R` names who waits for it; the shell chooses the type.
 #[derive(Clone, Debug)]
 pub struct Task<R> {
-    /// What to do.
-    pub request: Request,
+    /// What to do. It is boxed because a task is moved a dozen times on its way.
+    pub request: Box<Request>,
     /// When nobody waits any more.
     pub deadline: Mono,
     /// Who waits.
@@ -31,7 +31,8 @@ pub struct Task<R> {
 impl<R> Task<R> {
     /// The task for a request that arrived at `now`.
     #[must_use]
-    pub fn new(request: Request, now: Mono, to: R) -> Task<R> {
+    pub fn new(request: impl Into<Box<Request>>, now: Mono, to: R) -> Task<R> {
+        let request = request.into();
         let patience = match &request.work {
             Work::Blocking { waited_ms, .. } => {
                 Some(Patience { since: now - Duration::from_millis(*waited_ms), ended: Ended::default() })

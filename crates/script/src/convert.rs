@@ -17,7 +17,7 @@ pub(crate) fn words(args: &MultiValue) -> Result<Args> {
     if args.is_empty() {
         return Err(raise_line("ERR Please specify at least one argument for this redis lib call"));
     }
-    let mut words = Args::with_capacity(args.len());
+    let mut words = Vec::with_capacity(args.len());
     let mut size = 0;
     for arg in args {
         let word = match arg {
@@ -34,7 +34,7 @@ pub(crate) fn words(args: &MultiValue) -> Result<Args> {
         };
         words.push(word);
     }
-    Ok(words)
+    Ok(words.into())
 }
 
 /// An integer without a fraction as such, any other number with the fewest digits that mean it.

@@ -42,7 +42,7 @@ pub(crate) struct Ctx<'a> {
     /// Whether a key was found expired at a time that the log does not prove yet.
     pub(crate) unproven: Cell<bool>,
     /// What a blocking command that found nothing waits for.
-    pub(crate) wait: Option<Wait>,
+    pub(crate) wait: Option<Box<Wait>>,
     /// Whether the keys that it looks up count as used.
     pub(crate) touches: bool,
     /// The namespace has no room, and nothing makes any: what needs room is refused in scripts, too.

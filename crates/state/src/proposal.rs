@@ -51,7 +51,7 @@ pub struct Evaluated {
     /// an entry stamped no earlier. See `ProposalBuilder::prove_time`.
     pub unproven: bool,
     /// A blocking command found nothing: it may wait, or be answered `reply`, which stands for nothing.
-    pub wait: Option<Wait>,
+    pub wait: Option<Box<Wait>>,
 }
 
 /// The commands of one EXEC.

@@ -37,7 +37,7 @@ impl Ctx<'_> {
     /// The command found nothing. It answers what follows for the case that it must not wait: in a transaction or a
     /// script, or because its time is up.
     pub(crate) fn wait(&mut self, wait: Wait) {
-        self.wait = Some(wait);
+        self.wait = Some(Box::new(wait));
     }
 
     /// Something about a key changed that those who wait for it have to know, though its value was not written.

@@ -53,8 +53,8 @@ impl ConnectionState {
         let addr = cx.gateway.clients.get(self.id.client).map_or_else(String::new, |client| client.addr.clone());
         let ms = cx.wall.0;
         let mut line = format!("{}.{:06} [{} {addr}]", ms / 1000, ms % 1000 * 1000, self.profile.db);
-        for word in redacted(command.spec, command.args.clone()) {
-            quote(&word, &mut line);
+        for word in &redacted(command.spec, command.args.clone()) {
+            quote(word, &mut line);
         }
         let line = Arc::new(Reply::Simple(line.into()));
         let ends = |client: &Client| client.id == self.id.client && command.spec.name == "reset";

@@ -1,7 +1,7 @@
 //! Requests that are at a leader: sending them, and what follows from an answer, a lost link, a new leader or a deadline.
 
 use super::{DispatchOutput, Dispatcher, FORWARDED_MAX, Flight, ORPHANS_MAX, Parked, RETRY_DELAY, Stream};
-use cluster::{ForwardedReply, PeerMessage, Unblock, Work};
+use cluster::{ForwardedReply, PeerMessage, Request, Unblock, Work};
 use command::{Command, Fault, RESEND_WINDOW, Reply, Retry};
 use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
@@ -75,7 +75,7 @@ impl<R> Dispatcher<R> {
             *waited_ms = u64::try_from(now.since(patience.since).as_millis()).unwrap_or(u64::MAX);
             self.blocking.insert(task.request.session, id);
         }
-        let mut request = task.request.clone();
+        let mut request = Request::clone(&task.request);
         let is_numbered = !matches!(request.work, Work::Control(_)) && self.is_exactly_once;
         if flight.sequence.is_none() && is_numbered {
             flight.sequence = Some(self.sequences.begin(flight.task.patience.is_some()));

@@ -198,10 +198,11 @@ impl Wire for Command {
         if count > MAX_ARGUMENTS {
             return Err(DecodeError::Malformed("command has too many words"));
         }
-        let mut args = Args::new();
+        let mut words = smallvec::SmallVec::<[Bytes; 8]>::new();
         for _ in 0..count {
-            args.push(r.bytes()?);
+            words.push(r.bytes()?);
         }
-        Command::parse(args).map_err(|_| DecodeError::Malformed("command that this node does not serve"))
+        Command::parse(Args::take(&mut words))
+            .map_err(|_| DecodeError::Malformed("command that this node does not serve"))
     }
 }

@@ -103,12 +103,7 @@ impl Decoder {
             if !self.words(buffer)? {
                 return Ok(None);
             }
-            // Filled where it is returned: moving the words once more would cost as much as finding them.
-            let mut request = Ok(Some(Args::new()));
-            if let Ok(Some(args)) = &mut request {
-                self.finish(buffer, args);
-            }
-            return request;
+            return Ok(Some(self.finish(buffer)));
         }
     }
 
@@ -272,24 +267,16 @@ impl Decoder {
         Ok(Some(args))
     }
 
-    /// Takes the understood request out of `buffer` and appends its words to `args`.
+    /// Takes the parsed request out of `buffer`.
     #[inline]
-    fn finish(&mut self, buffer: &mut BytesMut, args: &mut Args) {
-        let mut frame = buffer.split_to(std::mem::take(&mut self.at)).freeze();
-        if let Some(((begin, end), others)) = self.spans.split_last() {
-            args.reserve(self.spans.len());
-            for (begin, end) in others {
-                args.push(frame.slice(*begin as usize..*end as usize));
-            }
-            // The last word takes over the frame's own reference.
-            frame.truncate(*end as usize);
-            frame.advance(*begin as usize);
-            args.push(frame);
-        }
+    fn finish(&mut self, buffer: &mut BytesMut) -> Args {
+        let frame = buffer.split_to(std::mem::take(&mut self.at)).freeze();
+        let args = self.spans.iter().map(|(begin, end)| frame.slice(*begin as usize..*end as usize)).collect();
         self.spans.clear();
         if self.spans.capacity() > KEPT_SPANS {
             self.spans = SmallVec::new();
         }
+        args
     }
 }
 

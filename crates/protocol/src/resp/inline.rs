@@ -14,12 +14,12 @@ pub fn split_words(line: &[u8]) -> Option<Args> {
 
 /// As [`split_words`]; words without quotes are slices of `line`.
 pub(super) fn split_line(line: &Bytes) -> Option<Args> {
-    let mut args = Args::new();
+    let mut args = Vec::new();
     let mut at = 0;
     loop {
         at += line[at..].iter().take_while(|b| is_blank(**b)).count();
         if at == line.len() {
-            return Some(args);
+            return Some(args.into());
         }
         let plain = line[at..].iter().take_while(|b| !ends_word(**b) && !is_quote(**b)).count();
         if line.get(at + plain).is_none_or(|b| ends_word(*b)) {

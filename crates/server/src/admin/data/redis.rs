@@ -125,7 +125,7 @@ impl Job {
     /// Keys are scoped by user and namespace. A later user of the same name has keys of its own.
     fn identify(&self, user: &User, key: &[u8]) -> once::Request {
         let options = Bytes::from(format!("{} {}", self.db, self.commands.is_transaction));
-        let words = |line: &Args| [Bytes::from(line.len().to_string())].into_iter().chain(line.clone());
+        let words = |line: &Args| [Bytes::from(line.len().to_string())].into_iter().chain(line.to_vec());
         let content = [options].into_iter().chain(self.commands.lines.iter().flat_map(words));
         once::Request::new(&[&user.name[..], &user.created.to_be_bytes(), self.namespace.as_bytes(), key], content)
     }

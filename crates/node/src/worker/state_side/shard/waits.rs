@@ -39,7 +39,7 @@ impl<R: Clone> Shard<R> {
             let fault = self.ended_by_drain(&task);
             out.push(StateOutput::Reply(task.to, Err(fault)));
         } else {
-            self.enter_room(order, task, wait, until, out);
+            self.enter_room(order, task, *wait, until, out);
         }
     }
 
