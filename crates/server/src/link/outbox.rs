@@ -23,9 +23,10 @@ use consensus::MessageKind;
 use node::{LARGE_BYTES, MemoryBudget, Reservation};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use stdx::NodeId;
 use tokio::sync::{Notify, mpsc};
 
@@ -134,6 +135,11 @@ impl Queue {
         self.lanes.iter().all(|lane| lane.queue.is_empty())
     }
 
+    fn has_only_client_messages(&self) -> bool {
+        let mut used = LANES.iter().filter(|(lane, _)| !self.lanes[*lane as usize].queue.is_empty()).peekable();
+        used.peek().is_some() && used.all(|(lane, _)| matches!(lane, Lane::Requests | Lane::PubSub))
+    }
+
     /// Moves a batch into `out`.
     fn take(&mut self, out: &mut Vec<PeerMessage>) {
         let is_fragmenting = self.wire.as_ref().is_some_and(Wire::is_fragmenting);
@@ -225,13 +231,30 @@ impl Outbox {
         self.queue.lock().wire = Some(wire);
     }
 
+    /// Waits for a batch, and moves it into `out` as `poll` does.
+    ///
+    /// The runtime runs a woken task next, so each connection's request would get a write of its own. If only requests and published
+    /// messages are queued, the connections that are ready run first, and add theirs.
+    pub async fn next_batch(&self, out: &mut Vec<PeerMessage>) -> Option<Wire> {
+        let may_gather = poll_fn(|cx| self.poll_work(cx).map(|queue| queue.has_only_client_messages())).await;
+        if may_gather {
+            tokio::task::yield_now().await;
+        }
+        poll_fn(|cx| self.poll(cx, out)).await
+    }
+
     /// Moves a batch into `out` and hands out the connection to write it, or registers the task's waker. Returns `None`
     /// once the outbox is closed and everything has been written.
     pub fn poll(&self, cx: &mut Context<'_>, out: &mut Vec<PeerMessage>) -> Poll<Option<Wire>> {
+        let mut queue = ready!(self.poll_work(cx));
+        queue.take(out);
+        Poll::Ready(queue.wire.take().filter(|wire| !out.is_empty() || has_unwritten(wire)))
+    }
+
+    fn poll_work(&self, cx: &mut Context<'_>) -> Poll<MutexGuard<'_, Queue>> {
         let mut queue = self.queue.lock();
         if queue.has_work() {
-            queue.take(out);
-            return Poll::Ready(queue.wire.take().filter(|wire| !out.is_empty() || has_unwritten(wire)));
+            return Poll::Ready(queue);
         }
         match &mut queue.waker {
             Some(waker) => waker.clone_from(cx.waker()),

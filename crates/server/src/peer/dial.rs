@@ -12,7 +12,6 @@ use cluster::NodeRecord;
 use cluster::{Feature, Level};
 use protocol::peer::{FrameError, Hello, Link};
 use std::collections::BTreeMap;
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 use stdx::{NodeId, Rng};
@@ -166,7 +165,7 @@ async fn carry(stream: Stream, version: u8, knows: Level, link: &mut Link, outbo
         outbox.return_wire(wire);
         wire = tokio::select! {
             biased;
-            taken = poll_fn(|cx| outbox.poll(cx, &mut messages)) => match taken {
+            taken = outbox.next_batch(&mut messages) => match taken {
                 Some(wire) => wire,
                 None => return LinkError::Removed,
             },

@@ -185,3 +185,26 @@ fn one_entry_or_answer_above_the_limit_is_sent() {
     assert_eq!(check(3_000, vec![append(900), append(5_000), append(900)]), ("rrr".to_owned(), Vec::new(), 0));
     assert_eq!(check(3_000, vec![answer(1, 5_000), answer(2, 5_000)]).0, "au");
 }
+
+/// The test polls by hand, so a yield shows as `Pending`.
+#[tokio::test]
+async fn requests_let_ready_connections_go_first_and_heartbeats_do_not() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let writer = SharedStream::new(Stream::plain(TcpStream::connect(address).await.unwrap(), address));
+    let outbox = Outbox::new(usize::MAX, &Arc::default());
+    outbox.set_up(true);
+    let mut cx = Context::from_waker(Waker::noop());
+    for (first, batch_len) in [(vec![request(1, 1)], 2), (vec![request(1, 1), heartbeat()], 2), (vec![append(1)], 1)] {
+        outbox.return_wire(Wire::new(writer.clone(), PROTOCOL_VERSION, Link::Fast));
+        outbox.send(first.into_iter());
+        let mut out = Vec::new();
+        let mut batch = Box::pin(outbox.next_batch(&mut out));
+        if batch.as_mut().poll(&mut cx).is_pending() {
+            outbox.send([request(2, 1)].into_iter());
+            assert!(batch.as_mut().await.is_some());
+        }
+        drop(batch);
+        assert_eq!(out.len(), batch_len);
+    }
+}
