@@ -256,7 +256,8 @@ impl<'a> Typed<'a> {
         let cache = "limits.memory.cache";
         Memory {
             total_bytes,
-            active_table_bytes: self.count("limits.memory.active_table"),
+            active_table_bytes: self
+                .count_or("limits.memory.active_table", (total_bytes / 32).clamp(16 << 20, 64 << 20)),
             cache_bytes: (*self.value(cache) != Value::Auto).then(|| self.count(cache)),
             block_cache_bytes: self.count_or("limits.memory.block_cache", (total_bytes / 16).min(1 << 30)),
         }

@@ -37,6 +37,12 @@ fn accept(toml: &str) -> Config {
 }
 
 #[test]
+fn the_active_table_follows_the_memory_budget() {
+    let table_mib = |total| accept(&format!("limits.memory.total = {total:?}")).limits.memory.active_table_bytes >> 20;
+    assert_eq!(["256MiB", "1GiB", "64GiB"].map(table_mib), [16, 32, 64]);
+}
+
+#[test]
 fn defaults_are_valid() {
     let config = load(&Sources::default()).unwrap();
     assert_eq!(config.node.0, 1);
@@ -44,7 +50,6 @@ fn defaults_are_valid() {
     assert_eq!(config.peers[&1], config.advertise);
     assert_eq!(config.advertise.redis, "127.0.0.1:6379");
     assert_eq!(config.raft.election_timeout, Duration::from_secs(1));
-    assert_eq!(config.limits.memory.active_table_bytes, 16 << 20);
     assert!(config.workers >= 1 && config.io_threads >= 1);
     assert!(config.warnings.is_empty());
 }
