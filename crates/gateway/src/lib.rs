@@ -33,6 +33,7 @@ mod observe;
 mod pause;
 mod peers;
 mod pipeline;
+mod prefetch;
 pub mod pubsub;
 mod route;
 mod scripts;

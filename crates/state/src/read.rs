@@ -4,6 +4,7 @@ use crate::ctx::{Access, Ctx};
 use crate::directory::Directory;
 use crate::dispatch;
 use crate::env::{Env, Layout};
+use crate::records::{Name, meta_position};
 use crate::reply::Stop;
 use crate::scripting;
 use command::{Command, Reply};
@@ -36,6 +37,13 @@ pub fn evaluate_read(
         Ok(reply) | Err(Stop::Reply(reply)) => Ok((!ctx.unproven.get() && ctx.wait.is_none()).then_some(reply)),
         Err(Stop::Engine(e)) => Err(e),
     }
+}
+
+/// A hint that commands on these keys, each with its database, are about to run on this thread. See [`View::prefetch`].
+pub fn prefetch(keys: &[(u16, &[u8])], view: &dyn View, directory: &Directory) {
+    let names = Vec::from_iter(keys.iter().map(|(db, key)| Name::new(*db, directory.keyspace(*db), key)));
+    view.prefetch(&Vec::from_iter(names.iter().map(Name::record)));
+    directory.accesses().prefetch(names.iter().map(|name| (name.keyspace(), meta_position(name.record()) as u32)));
 }
 
 /// What a command that only reads works on.

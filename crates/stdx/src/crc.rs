@@ -12,24 +12,46 @@ pub fn crc32c_append(prefix: u32, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(prefix, bytes)
 }
 
-const CRC16_TABLE: [u16; 256] = {
-    let mut table = [0u16; 256];
-    let mut i = 0;
-    while i < 256 {
-        let mut crc = (i as u16) << 8;
+/// Row `n` has the CRC of each byte followed by `n` zeros, so that the lookups of four bytes do not depend on each other.
+const CRC16_TABLES: [[u16; 256]; 4] = {
+    let mut tables = [[0u16; 256]; 4];
+    let mut byte = 0;
+    while byte < 256 {
+        let mut crc = (byte as u16) << 8;
         let mut bit = 0;
-        while bit < 8 {
+        while bit < 32 {
             crc = if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 };
+            tables[bit / 8][byte] = crc;
             bit += 1;
         }
-        table[i] = crc;
-        i += 1;
+        byte += 1;
     }
-    table
+    tables
 };
 
 /// CRC-16/XMODEM (polynomial 0x1021, initial value 0), the hash of Redis Cluster slots.
 #[must_use]
 pub fn crc16_xmodem(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, b| (crc << 8) ^ CRC16_TABLE[usize::from((crc >> 8) as u8 ^ b)])
+    let of = |zeros: usize, byte: u8| CRC16_TABLES[zeros][usize::from(byte)];
+    let (groups, rest) = bytes.as_chunks();
+    let crc = groups
+        .iter()
+        .fold(0, |crc: u16, [a, b, c, d]| of(3, (crc >> 8) as u8 ^ a) ^ of(2, crc as u8 ^ b) ^ of(1, *c) ^ of(0, *d));
+    rest.iter().fold(crc, |crc, byte| (crc << 8) ^ of(0, (crc >> 8) as u8 ^ byte))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn crc16_equals_the_bitwise_definition_at_every_length() {
+        let shift = |crc: u16, _| if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 };
+        let bytes = Vec::from_iter((0..600u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8));
+        for len in 0..bytes.len() {
+            let bitwise = bytes[..len].iter().fold(0, |crc, byte| (0..8).fold(crc ^ u16::from(*byte) << 8, shift));
+            assert_eq!(crc16_xmodem(&bytes[..len]), bitwise, "{len}");
+        }
+        assert_eq!(crc16_xmodem(b"123456789"), 0x31c3);
+    }
 }

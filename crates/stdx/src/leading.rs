@@ -12,6 +12,14 @@ impl LeadingBytes {
         self.0[usize::from(byte / 64)] |= 1 << (byte % 64);
     }
 
+    /// Whether the first byte of `key` is in the set.
+    #[inline]
+    #[must_use]
+    pub fn may_contain(&self, key: &[u8]) -> bool {
+        let byte = first(key);
+        self.0[usize::from(byte / 64)] & 1 << (byte % 64) != 0
+    }
+
     /// Whether a key from `start` to before `end` (to the last key without one) could have one of the bytes; never false
     /// when one has.
     #[must_use]

@@ -29,6 +29,9 @@ pub trait View {
     /// When the engine cannot read; never for an absent key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
+    /// A hint that these keys are about to be read. It does no I/O, and has no effect on any result or counter.
+    fn prefetch(&self, _keys: &[&[u8]]) {}
+
     /// Announces that the reader will produce `bytes` that it does not read, such as the zeros of a sparse string. A view that meters
     /// its reader counts them as read.
     ///

@@ -39,7 +39,7 @@ use login::PendingLogin;
 use memory::Admission;
 use node::{LARGE_BYTES, Reservation, RouteTable, Task};
 use paused::Paused;
-use protocol::resp::{Decoder, Version};
+use protocol::resp::{Decoder, Version, peek_requests};
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
@@ -67,6 +67,10 @@ const OUTPUT_FREE_BYTES: usize = 16 * 1024;
 const BUFFER_KEEP_BYTES: usize = 4 * 1024;
 /// The most buffer space reserved at once for an incoming argument, so that a claimed length alone takes little memory.
 const RESERVE_BYTES_MAX: usize = 1024 * 1024;
+/// The keys of so many pipelined reads are prefetched together.
+const PREFETCH_COMMANDS: usize = 32;
+/// Less input cannot hold enough commands for that.
+const PREFETCH_BYTES_MIN: usize = 80;
 
 /// After a batch of this size and duration, other connections and peer links run first. The runtime alone would let a
 /// client that keeps sending have the thread for over a hundred batches.
@@ -504,8 +508,16 @@ impl Connection {
         if let Some(args) = self.admitted.take().or_else(|| self.awaiting_in_flight.take()) {
             self.command(args, now, wall);
         }
-        while self.may_take() {
-            self.decoder.distrust(self.state.is_unauthenticated(&self.node.gateway));
+        for taken in 0.. {
+            if !self.may_take() {
+                break;
+            }
+            let is_unauthenticated = self.state.is_unauthenticated(&self.node.gateway);
+            if taken % PREFETCH_COMMANDS == 0 && self.input.len() >= PREFETCH_BYTES_MIN && !is_unauthenticated {
+                let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
+                self.state.prefetch(peek_requests(&self.input).take(PREFETCH_COMMANDS), cx);
+            }
+            self.decoder.distrust(is_unauthenticated);
             match self.decoder.decode(&mut self.input) {
                 Ok(None) => break,
                 Ok(Some(args)) => {

@@ -60,6 +60,9 @@ impl StateThread {
             }
             let round = self.queue.receive(tick_at.since(clock::now()), &mut inputs);
             let mut tasks = 0;
+            if !inputs.is_empty() {
+                node::prefetch_tasks(&node.shared.table(), &inputs);
+            }
             for input in inputs.drain(..) {
                 // Read after the input arrived, each time: the process may have been paused since the one before, and a
                 // lease that held then does not cover this request.

@@ -65,6 +65,13 @@ impl Accesses {
         }
     }
 
+    /// Loads the places of keys that are about to be used into the CPU cache.
+    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = (u32, u32)>) {
+        let Some(places) = self.places.get() else { return };
+        let places = keys.filter_map(|(keyspace, hash)| places.get(mix(keyspace, hash) as usize % PLACES));
+        std::hint::black_box(places.fold(0, |sum, place| sum ^ place.load(Relaxed)));
+    }
+
     /// A key is taken to have been used like this: RESTORE says so.
     pub(crate) fn assume(&self, keyspace: u32, hash: u32, now_ms: u64, usage: Usage) {
         let mixed = mix(keyspace, hash);

@@ -61,6 +61,9 @@ impl Effects {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<&Effect> {
+        if !self.leading.may_contain(key) {
+            return None;
+        }
         self.rows.find(self.hash(key), |row| row.key == key).map(|row| &row.effect)
     }
 

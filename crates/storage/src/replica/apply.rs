@@ -2,6 +2,7 @@
 
 use super::keys::Applied;
 use super::merge::{Direction, Span, scan_merged};
+use super::prefetch::PREFETCH_KEYS;
 use super::table::{Incoming, Probe, Table};
 use super::{Replica, State};
 use crate::{Batch, EngineError, Op};
@@ -13,6 +14,12 @@ use std::ops::ControlFlow;
 enum Ready<'b> {
     Set(Probe<'b>, Option<Incoming<'b>>),
     RemoveRange(&'b [u8], &'b [u8]),
+}
+
+impl Ready<'_> {
+    fn hash(&self) -> Option<u64> {
+        if let Ready::Set(probe, _) = self { Some(probe.hash) } else { None }
+    }
 }
 
 impl Replica {
@@ -89,15 +96,19 @@ impl Replica {
     }
 
     fn insert_all(&self, table: &mut Table, ready: Vec<Ready<'_>>, resolved: Vec<Vec<Bytes>>) {
-        let mut resolved = resolved.into_iter();
-        for change in ready {
-            match change {
-                Ready::Set(probe, value) => table.insert(probe, value),
-                Ready::RemoveRange(start, end) => {
-                    // First what earlier changes of this call put there, then what was visible before it.
-                    table.remove_range(start, end);
-                    for key in resolved.next().into_iter().flatten() {
-                        table.insert(self.shared.probe(&key), None);
+        let (mut changes, mut resolved) = (ready.into_iter(), resolved.into_iter());
+        while changes.len() > 0 {
+            let group = changes.as_slice().iter().take(PREFETCH_KEYS);
+            table.prefetch(&mut group.filter_map(Ready::hash).collect());
+            for change in changes.by_ref().take(PREFETCH_KEYS) {
+                match change {
+                    Ready::Set(probe, value) => table.insert(probe, value),
+                    Ready::RemoveRange(start, end) => {
+                        // First what earlier changes of this call put there, then what was visible before it.
+                        table.remove_range(start, end);
+                        for key in resolved.next().into_iter().flatten() {
+                            table.insert(self.shared.probe(&key), None);
+                        }
                     }
                 }
             }

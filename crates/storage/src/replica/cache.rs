@@ -5,6 +5,7 @@
 //! reader can fill a key that is being flushed, and the flush sets or removes those keys here before it takes the frozen
 //! table away. So no lock covers the cache and a table together.
 
+use super::prefetch::{Group, load};
 use super::sharded::{Sharded, allocated_bytes, slot_bytes};
 use super::table::{Probe, Slot};
 use crate::engine::value::{HEADER_BYTES, detached};
@@ -78,6 +79,16 @@ impl Equivalent<CacheKey> for Lookup<'_> {
     }
 }
 
+/// Finds an entry by its hash alone, which is enough for a prefetch.
+#[derive(Hash)]
+struct ByHash(u64);
+
+impl Equivalent<CacheKey> for ByHash {
+    fn equivalent(&self, key: &CacheKey) -> bool {
+        self.0 == key.hash
+    }
+}
+
 /// Spreads equal keys of different owners.
 fn mix(owner: Owner, hash: u64) -> u64 {
     hash ^ owner.0.wrapping_mul(0x9e37_79b9_7f4a_7c15)
@@ -138,6 +149,12 @@ impl Cache {
 
     pub(crate) fn get(&self, owner: Owner, probe: Probe<'_>) -> Option<Bytes> {
         self.map.get(&Lookup::new(owner, probe))
+    }
+
+    /// Prefetches the entries of the keys with these hashes.
+    pub(crate) fn prefetch(&self, owner: Owner, hashes: &[u64]) {
+        let keys = Group::from_iter(hashes.iter().map(|hash| ByHash(mix(owner, *hash))));
+        self.map.peek_all(&keys, |values| load(&Group::from_iter(values.iter().map(|value| &value[..]))));
     }
 
     /// Caches a value that was read from the engine, unless it is too large.

@@ -2,6 +2,7 @@
 
 use super::keys::{Applied, join};
 use super::merge::{Direction, Span, Visit, scan_merged};
+use super::prefetch::Group;
 use super::ranges::Remembered;
 use super::table::Probe;
 use super::{Replica, State};
@@ -84,6 +85,12 @@ impl View for ReadGuard<'_> {
         }
         self.state.check()?;
         self.fetch(probe)
+    }
+
+    fn prefetch(&self, keys: &[&[u8]]) {
+        let mut hashes = Group::from_iter(keys.iter().map(|key| self.replica.shared.probe(key).hash));
+        self.state.tables().for_each(|table| table.prefetch(&mut hashes));
+        self.state.cache.prefetch(self.state.owner, &hashes);
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {

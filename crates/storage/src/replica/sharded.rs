@@ -3,6 +3,7 @@
 //! `quick_cache` evicts when its capacity shrinks, but never frees the slots of evicted entries, and slots are half the memory of
 //! small entries. So the locks are kept here, and a shard with too many unused slots is rebuilt.
 
+use super::prefetch::Group;
 use crate::lookups::{LookupCounter, Lookups};
 use parking_lot::RwLock;
 use quick_cache::unsync::Cache;
@@ -97,6 +98,18 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Default, H: BuildHasher + Defau
         lookups.count(shard.read().entries.get(key).cloned())
     }
 
+    /// Shows `visit` the values of those keys that are present. It counts no use, and skips the shards that are being written.
+    pub(super) fn peek_all<Q: Hash + Equivalent<K>>(&self, keys: &[Q], visit: impl FnOnce(&[&V])) {
+        // All locks come first: an atomic operation between two lookups would keep their cache misses from overlapping.
+        let mut guards = [const { None }; SHARDS_MAX as usize];
+        for index in keys.iter().map(|key| self.index(key)) {
+            if guards[index].is_none() {
+                guards[index] = self.shards[index].0.try_read();
+            }
+        }
+        visit(&Group::from_iter(keys.iter().filter_map(|key| guards[self.index(key)].as_ref()?.entries.peek(key))));
+    }
+
     /// The results of `get`.
     pub(super) fn lookups(&self) -> Lookups {
         self.shards.iter().fold(Lookups::default(), |sum, shard| shard.1.add_to(sum))
@@ -134,10 +147,15 @@ impl<K: Eq + Hash, V: Clone, W: Weighter<K, V> + Default, H: BuildHasher + Defau
         &self.padded(key).0
     }
 
-    /// Uses the middle bits of the hash: the table inside a shard uses both ends.
     #[inline]
     fn padded<Q: Hash>(&self, key: &Q) -> &Padded<K, V, W, H> {
-        &self.shards[(H::default().hash_one(key) >> 32) as usize & (self.shards.len() - 1)]
+        &self.shards[self.index(key)]
+    }
+
+    /// Uses the middle bits of the hash: the table inside a shard uses both ends.
+    #[inline]
+    fn index<Q: Hash>(&self, key: &Q) -> usize {
+        (H::default().hash_one(key) >> 32) as usize & (self.shards.len() - 1)
     }
 }
 

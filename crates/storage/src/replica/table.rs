@@ -9,6 +9,7 @@
 
 use super::merge::Span;
 use super::order::{Keys, Order};
+use super::prefetch::{Group, load};
 use crate::engine::value::{copied, owned};
 use bytes::Bytes;
 use hashbrown::HashTable;
@@ -126,6 +127,12 @@ impl<'a> Slot<'a> {
             _ => &self.chunk.bytes[self.entry.offset as usize..self.entry.key_end()],
         };
         Probe { hash: self.entry.hash, bytes }
+    }
+
+    /// Its key and the room for its value, as far as they are in the chunk's buffer.
+    fn record(self) -> &'a [u8] {
+        let end = self.entry.key_end() + usize::from(self.entry.room);
+        self.chunk.bytes.get(self.entry.offset as usize..end).unwrap_or_default()
     }
 
     /// The value; `None` for a tombstone.
@@ -263,6 +270,19 @@ impl Table {
         let half_hash = probe.hash as u32;
         let is_it = |bucket: &Bucket| bucket.half_hash == half_hash && self.entries.key(bucket.place) == probe.bytes;
         self.by_hash.find(doubled(half_hash), is_it).map(|bucket| bucket.place)
+    }
+
+    /// Prefetches the entries of the keys with these hashes, and leaves in `hashes` those that are not here.
+    pub(crate) fn prefetch(&self, hashes: &mut Group<u64>) {
+        if self.is_empty() {
+            return;
+        }
+        let mut places = Group::new();
+        hashes.retain(|hash| {
+            let found = self.by_hash.find(doubled(*hash as u32), |bucket| bucket.half_hash == *hash as u32);
+            found.map(|bucket| places.push(bucket.place)).is_none()
+        });
+        load(&Group::from_iter(places.iter().map(|place| self.entries.slot(*place).record())));
     }
 
     /// Sets the value of a key, or its tombstone.

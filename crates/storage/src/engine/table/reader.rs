@@ -15,7 +15,8 @@ use crate::EngineError;
 use crate::engine::value::copied;
 use bytes::Bytes;
 use encryption::KeyId;
-use std::sync::Arc;
+use std::borrow::Cow;
+use std::sync::{Arc, OnceLock};
 
 /// What the manifest records of a table file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,12 +43,17 @@ pub(super) enum Caching {
     Uncached,
 }
 
-/// An immutable table file. None of its blocks stays in memory outside the cache.
+/// A root block up to this size stays in memory with its table. Only very long keys make a larger one.
+const PINNED_ROOT_BYTES_MAX: usize = 2048;
+
+/// An immutable table file. Only a small root block stays in memory outside the cache.
 pub(super) struct TableFile {
     pub(super) summary: Summary,
     pub(super) owner: FileOwner,
     pub(super) codec: Codec,
     pub(super) root: Handle,
+    /// The root block, from the first point read on.
+    pub(super) pinned_root: OnceLock<Arc<Block>>,
 }
 
 impl TableFile {
@@ -67,7 +73,8 @@ impl TableFile {
         let codec = Codec::from_header(&files.read(number, 0, HEADER_BYTES)?, TABLE_MAGIC, files.keys.as_ref());
         let codec = codec.map_err(|flaw| files.flawed(&name, flaw))?;
         files.record_usage(number, codec.key, len);
-        let table = TableFile { summary, owner: FileOwner::new(files, number, true), codec, root: footer.root };
+        let owner = FileOwner::new(files, number, true);
+        let table = TableFile { summary, owner, codec, root: footer.root, pinned_root: OnceLock::new() };
         table.block(table.root, Caching::Uncached)?;
         Ok(table)
     }
@@ -110,9 +117,20 @@ impl TableFile {
         self.block(self.well_formed(handle)?, caching)
     }
 
+    fn root_block(&self) -> Result<Cow<'_, Arc<Block>>, EngineError> {
+        if let Some(root) = self.pinned_root.get() {
+            return Ok(Cow::Borrowed(root));
+        }
+        if self.root.len > PINNED_ROOT_BYTES_MAX {
+            return self.block(self.root, Caching::Uncounted).map(Cow::Owned);
+        }
+        let root = self.block(self.root, Caching::Uncached)?;
+        Ok(Cow::Borrowed(self.pinned_root.get_or_init(|| root)))
+    }
+
     /// The index partition that covers `key`, unless the filter rules the key out.
     pub(super) fn partition_of(&self, key: &[u8], hash: KeyHash) -> Result<Option<Handle>, EngineError> {
-        let root = self.block(self.root, Caching::Uncounted)?;
+        let root = self.root_block()?;
         let entry = self.well_formed(root.floor(key).and_then(|index| root.entry(index)))?;
         let mut handles = root.value(&entry);
         let (index, filter) = self.well_formed(Handle::take(&mut handles).zip(Handle::take(&mut handles)))?;

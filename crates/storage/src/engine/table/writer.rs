@@ -182,7 +182,8 @@ impl TableWriter {
             last_key: Bytes::copy_from_slice(&self.last_key),
         };
         self.owner.files.record_usage(summary.number, self.sink.codec.key, summary.bytes);
-        let file = TableFile { summary, owner: self.owner, codec: self.sink.codec, root: footer.root };
+        let (owner, codec) = (self.owner, self.sink.codec);
+        let file = TableFile { summary, owner, codec, root: footer.root, pinned_root: Default::default() };
         Ok(Table { file: Arc::new(file), first_key: self.first_key, is_trimmed: false })
     }
 

@@ -52,3 +52,20 @@ fn a_cached_value_does_not_keep_its_log_entry_in_memory() {
     store.flush().unwrap();
     assert!(store.cache_bytes_used() > 100_000 && entry.is_unique());
 }
+
+#[test]
+fn a_prefetch_fills_nothing_and_counts_nothing() {
+    let (store, replica) = replica();
+    let long = "k".repeat(70_000);
+    apply(&replica, 1, (0..100).map(|n| put(&key(n), "flushed")).collect());
+    store.flush().unwrap();
+    (0..50).for_each(|n| drop(replica.read().get(key(n).as_bytes()).unwrap()));
+    let large = "x".repeat(1000);
+    apply(&replica, 2, vec![put(&key(0), ""), put(&key(1), &large), Op::Delete(b(&key(2))), put(&long, "v")]);
+    let before = (store.cache_bytes_used(), store.cache_lookups());
+    let keys = Vec::from_iter((0..200).map(key).chain([long, String::new()]));
+    replica.read().prefetch(&Vec::from_iter(keys.iter().map(String::as_bytes)));
+    assert_eq!((store.cache_bytes_used(), store.cache_lookups()), before);
+    store.flush().unwrap();
+    assert!(store.cache_bytes_used() < before.0 + 70_000, "a prefetched entry does not count as read");
+}

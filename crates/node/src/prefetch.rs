@@ -1,0 +1,40 @@
+//! Prefetching the keys of commands that are about to run one after another. It only saves time: no result depends on it.
+
+use crate::io::{StateInput, Task};
+use crate::routes::RouteTable;
+use crate::shared::ShardHandle;
+use cluster::Work;
+use stdx::ShardId;
+use storage::PREFETCH_KEYS;
+
+/// Fewer keys gain less than hashing them twice costs.
+const KEYS_MIN: usize = 4;
+/// The same goes for a longer key.
+const KEY_BYTES_MAX: usize = 256;
+/// The records of more tasks would leave the CPU cache before they are used.
+const TASKS_MAX: usize = 1024;
+
+/// Prefetches keys, each with its database, from the local replica of a shard.
+pub fn prefetch_keys<'k>(handle: &ShardHandle, keys: impl Iterator<Item = (u16, &'k [u8])>) {
+    let Some(local) = &handle.local else { return };
+    let keys = Vec::from_iter(keys.filter(|(_, key)| key.len() <= KEY_BYTES_MAX));
+    for group in keys.chunks(PREFETCH_KEYS).filter(|group| group.len() >= KEYS_MIN) {
+        state::prefetch(group, &local.replica.read(), &local.directory);
+    }
+}
+
+/// Prefetches the first key of each command among the inputs of a worker's round.
+pub fn prefetch_tasks<R>(table: &RouteTable, inputs: &[StateInput<R>]) {
+    let tasks = inputs.iter().flat_map(|input| if let StateInput::Tasks(tasks) = input { &tasks[..] } else { &[] });
+    let keys = Vec::from_iter(tasks.take(TASKS_MAX).filter_map(first_key));
+    for run in keys.chunk_by(|a, b| a.0 == b.0).filter(|run| run.len() >= KEYS_MIN) {
+        if let Some(handle) = table.shards.get(&run[0].0) {
+            prefetch_keys(handle, run.iter().map(|(_, db, key)| (*db, *key)));
+        }
+    }
+}
+
+fn first_key<R>(task: &Task<R>) -> Option<(ShardId, u16, &[u8])> {
+    let Work::Single(command) = &task.request.work else { return None };
+    Some((task.request.shard, task.request.db, &command.first_key()?[..]))
+}
