@@ -1,16 +1,22 @@
 //! `cargo xtask mutants`: breaks the core on purpose, one way at a time, and shows that the simulator notices.
 //!
 //! A mutant is an edit of the core's source (crates/sim/mutants.toml): text that stands exactly once in a file, and what
-//! to put in its place. It is made in a copy of the workspace below `target/mutants`, so the production code holds no
-//! switch for it. The gate checks that every text is still there, so that the list cannot rot.
+//! to put in its place. All mutants are woven into one copy of the workspace below `target/mutants`, so the production code holds no
+//! switch for them. The gate checks that every text is still there, so that the list cannot rot.
+
+mod weave;
 
 use crate::shell::{Outcome, cargo, command, output, root};
 use clap::Args;
 use serde::Deserialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::mpsc;
+use std::thread;
 
 #[derive(Args)]
 pub struct Options {
@@ -33,6 +39,8 @@ pub struct Options {
 
 /// Seeds that the simulator gets for each mutant.
 const SEEDS: u64 = 10_000;
+/// Seeds of the unmutated core that one process runs.
+const CONTROL_SEEDS: u64 = 50;
 const LIST: &str = "crates/sim/mutants.toml";
 /// The one mutant of the whole binary.
 const BINARY_LIST: &str = "crates/chaos/mutant.toml";
@@ -89,15 +97,25 @@ pub fn check() -> Outcome {
             }
         }
     }
-    if wrong.is_empty() { Ok(()) } else { Err(wrong.join("\n       ")) }
+    if !wrong.is_empty() {
+        return Err(wrong.join("\n       "));
+    }
+    woven_files(&load(LIST)?.iter().collect::<Vec<_>>()).map(drop)
 }
 
 impl Edit {
     /// The file with the edit made.
     fn applied_to(&self, tree: &Path) -> Outcome<String> {
-        let text = fs::read_to_string(tree.join(&self.file)).map_err(|e| format!("{}: {e}", self.file))?;
-        match text.matches(&self.find).count() {
-            1 => Ok(text.replacen(&self.find, &self.replace, 1)),
+        let mut text = fs::read_to_string(tree.join(&self.file)).map_err(|e| format!("{}: {e}", self.file))?;
+        text.replace_range(self.locate(&text)?, &self.replace);
+        Ok(text)
+    }
+
+    /// The one place of its text in `source`.
+    fn locate(&self, source: &str) -> Outcome<Range<usize>> {
+        let places: Vec<_> = source.match_indices(&self.find).map(|(at, _)| at).collect();
+        match places.len() {
+            1 => Ok(places[0]..places[0] + self.find.len()),
             n => Err(format!("its text stands {n} times in {}, not once: follow the change of the source", self.file)),
         }
     }
@@ -120,18 +138,17 @@ pub fn run(options: &Options) -> Outcome {
     if chosen.is_empty() {
         return Err(format!("no mutant's name begins with {:?}", options.names));
     }
-    let tree = copy()?;
-    let document = fs::read(root().join(DOCUMENT)).map_err(|e| format!("{DOCUMENT}: {e}"))?;
+    let program = build(&chosen)?;
+    let mut rows = BTreeMap::new();
     let mut failed = Vec::new();
     let mut most_seeds: BTreeMap<Option<&str>, u64> = chosen.iter().map(|m| (m.layer.as_deref(), 1)).collect();
-    for mutant in &chosen {
-        let verdict = match hunt_mutant(mutant, &tree, options) {
+    let hunt_mutant = |m: &&Mutant| hunt(&program, &m.name, options.first, options.seeds, m.layer.as_deref());
+    on_all_cores(&chosen, hunt_mutant, |mutant, verdict| {
+        let verdict = match verdict {
             Ok(verdict) => verdict,
             Err(why) => {
-                // The others have their turn, and their rows.
                 println!("{:<28} DID NOT RUN: {why}", mutant.name);
-                failed.push(mutant.name.as_str());
-                continue;
+                return failed.push(mutant.name.as_str());
             }
         };
         match &verdict {
@@ -144,22 +161,51 @@ pub fn run(options: &Options) -> Outcome {
                 failed.push(mutant.name.as_str());
             }
         }
-        // At once: a run takes an hour, and may be interrupted.
-        if !options.print {
-            write_row(&mutants, &mutant.name, row(mutant, &verdict))?;
-        }
-    }
-    // The same seeds accuse nobody who is innocent.
-    for (layer, seeds) in &most_seeds {
-        if let Verdict::Caught { seed, what, .. } = hunt(&tree, options.first, *seeds, *layer)? {
-            // Then the new rows prove nothing.
-            fs::write(root().join(DOCUMENT), document).map_err(|e| format!("{DOCUMENT}: {e}"))?;
-            return Err(format!("seed {seed} of {} fails without any mutation: {what}", layer.unwrap_or("the core")));
-        }
+        rows.insert(mutant.name.as_str(), row(mutant, &verdict));
+    });
+    check_unmutated(&program, options.first, &most_seeds)?;
+    if !options.print {
+        write_rows(&mutants, &rows)?;
     }
     println!("the core itself passes all {} seeds that were needed", most_seeds.values().sum::<u64>());
     println!("{} passed, {} failed", chosen.len() - failed.len(), failed.len());
     if failed.is_empty() { Ok(()) } else { Err(format!("not caught: {}", failed.join(", "))) }
+}
+
+/// The unmutated core passes so many seeds of each layer. Otherwise the catches would prove nothing.
+fn check_unmutated(program: &Path, first: u64, seeds: &BTreeMap<Option<&str>, u64>) -> Outcome {
+    let mut jobs = Vec::new();
+    for (layer, count) in seeds {
+        let offsets = (0..*count).step_by(CONTROL_SEEDS as usize);
+        jobs.extend(offsets.map(|offset| (*layer, first + offset, CONTROL_SEEDS.min(count - offset))));
+    }
+    let mut failures = Vec::new();
+    on_all_cores(
+        &jobs,
+        |&(layer, first, count)| hunt(program, "", first, count, layer),
+        |(layer, ..), verdict| match verdict {
+            Ok(Verdict::Survived { .. }) => {}
+            Ok(Verdict::Caught { seed, what, .. }) => {
+                let layer = layer.unwrap_or("the core");
+                failures.push(format!("seed {seed} of {layer} fails without any mutation: {what}"));
+            }
+            Err(why) => failures.push(why),
+        },
+    );
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n       ")) }
+}
+
+/// Runs the jobs, one on each core at a time, and reports each result on the caller's thread.
+fn on_all_cores<'a, J: Sync, T: Send>(jobs: &'a [J], run: impl Fn(&J) -> T + Sync, mut report: impl FnMut(&'a J, T)) {
+    let (next, run) = (&AtomicUsize::new(0), &run);
+    let (sender, results) = mpsc::channel();
+    thread::scope(|scope| {
+        for sender in vec![sender; thread::available_parallelism().map_or(1, usize::from)] {
+            let claimed = std::iter::from_fn(|| jobs.get(next.fetch_add(1, Relaxed)));
+            scope.spawn(move || claimed.map(|job| (job, run(job))).all(|result| sender.send(result).is_ok()));
+        }
+        results.into_iter().for_each(|(job, result)| report(job, result));
+    });
 }
 
 /// Builds `target/mutants/polder`, which `polder chaos` must catch, unless `E2E_MUTANT_BIN` names such a build.
@@ -189,32 +235,32 @@ fn copy() -> Outcome<PathBuf> {
     Ok(tree)
 }
 
-fn hunt_mutant(mutant: &Mutant, tree: &Path, options: &Options) -> Outcome<Verdict> {
-    let mut originals = Vec::new();
-    for edit in &mutant.edits {
-        let path = tree.join(&edit.file);
-        let changed = edit.applied_to(tree).map_err(|why| format!("mutant {}: {why}", mutant.name))?;
-        originals.push((path.clone(), fs::read_to_string(&path).map_err(|e| e.to_string())?));
-        fs::write(&path, changed).map_err(|e| e.to_string())?;
-    }
-    let verdict = hunt(tree, options.first, options.seeds, mutant.layer.as_deref());
-    for (path, text) in originals.into_iter().rev() {
-        fs::write(path, text).map_err(|e| e.to_string())?;
-    }
-    verdict.map_err(|why| format!("mutant {}: {why}", mutant.name))
+/// The files that the mutants edit, with their woven text.
+fn woven_files<'a>(mutants: &[&'a Mutant]) -> Outcome<Vec<(&'a str, String)>> {
+    let files: BTreeSet<&str> = mutants.iter().flat_map(|m| &m.edits).map(|edit| edit.file.as_str()).collect();
+    let weave = |file: &'a str| {
+        let source = fs::read_to_string(root().join(file)).map_err(|e| format!("{file}: {e}"))?;
+        Ok((file, weave::weave(file, &source, mutants)?))
+    };
+    files.into_iter().map(weave).collect()
 }
 
-/// Builds what stands in the tree and lets the simulator loose on it.
-fn hunt(tree: &Path, first: u64, seeds: u64, layer: Option<&str>) -> Outcome<Verdict> {
-    let target = root().join("target/mutants/build");
+/// Builds the simulator with the mutants in it. Returns the program's path.
+fn build(mutants: &[&Mutant]) -> Outcome<PathBuf> {
+    let (tree, target) = (copy()?, root().join("target/mutants/build"));
+    for (file, text) in woven_files(mutants)? {
+        fs::write(tree.join(file), text).map_err(|e| format!("{file}: {e}"))?;
+    }
     let mut build = cargo("build --release --quiet --offline -p sim --example hunt");
     build.current_dir(tree).env("CARGO_TARGET_DIR", &target).env("CARGO_PROFILE_RELEASE_DEBUG", "0");
-    // Many small units, so that a mutant recompiles only the code around its edit.
-    build.env("CARGO_INCREMENTAL", "1").env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "256");
-    build.env("RUSTFLAGS", "-Awarnings");
-    output(&mut build)?;
-    let program = target.join("release/examples/hunt");
-    let mut hunt = Command::new(&program);
+    output(build.env("RUSTFLAGS", "-Awarnings"))?;
+    Ok(target.join("release/examples/hunt"))
+}
+
+/// Runs seeds until one fails. An empty `mutant` selects the unmutated core.
+fn hunt(program: &Path, mutant: &str, first: u64, seeds: u64, layer: Option<&str>) -> Outcome<Verdict> {
+    let mut hunt = Command::new(program);
+    hunt.env(weave::VARIABLE, mutant);
     hunt.args([first, seeds].map(|n| n.to_string())).args(layer).stderr(Stdio::null());
     let text = output(&mut hunt)?;
     parse(text.trim()).ok_or_else(|| format!("the hunt ended with {text:?}"))
@@ -234,15 +280,15 @@ fn parse(line: &str) -> Option<Verdict> {
     }
 }
 
-/// Writes the row of a mutant into the table, and leaves the others as they are.
-fn write_row(all: &[Mutant], name: &str, row: String) -> Outcome {
+/// Writes these rows into the table, and leaves the others as they are.
+fn write_rows(all: &[Mutant], rows: &BTreeMap<&str, String>) -> Outcome {
     let path = root().join(DOCUMENT);
     let document = fs::read_to_string(&path).map_err(|e| format!("{DOCUMENT}: {e}"))?;
     let parts = document
         .split_once(BEGIN)
         .and_then(|(before, rest)| rest.split_once(END).map(|(table, after)| (before, table, after)));
     let (before, table, after) = parts.ok_or_else(|| format!("{DOCUMENT} lacks the marks around the table"))?;
-    let text = renewed(table, all, &BTreeMap::from([(name, row)]));
+    let text = renewed(table, all, rows);
     fs::write(&path, format!("{before}{BEGIN}\n\n{text}\n{END}{after}")).map_err(|e| format!("{DOCUMENT}: {e}"))
 }
 
