@@ -2,7 +2,7 @@
 
 mod costs;
 
-use crate::cli::{EXIT_FAILED, SimArgs, print_json};
+use crate::cli::{EXIT_FAILED, EXIT_USAGE, SimArgs, print_json};
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 use sim::{Outcome, Plan, RUNS_MAX, Story, Summary, regressions, run, shrink};
@@ -17,6 +17,8 @@ const SPEED_WORKLOADS: [u64; 2] = [2, 4];
 /// The goal, in simulated hours per minute of one core: for so many nodes, under the load of an ordinary seed.
 const SPEED_GOAL: f64 = 1.0;
 const SPEED_GOAL_NODES: u64 = 5;
+/// A larger cluster would run for many minutes without any output.
+const SPEED_NODES_MAX: u8 = 9;
 
 /// Prints a line for people. With `--json` standard output is kept for the result.
 macro_rules! say {
@@ -188,6 +190,10 @@ fn processor_time() -> Duration {
 
 /// How fast a cluster without faults is simulated, under a steady load. To miss the goal is no failure: the machine decides that, too.
 fn speed(args: &SimArgs) -> ExitCode {
+    if args.nodes > SPEED_NODES_MAX {
+        eprintln!("error: --speed takes at most {SPEED_NODES_MAX} nodes; --costs measures larger clusters");
+        return EXIT_USAGE.into();
+    }
     let mut runs = Vec::new();
     for workloads in SPEED_WORKLOADS {
         let plan = Plan::steady(args.first.unwrap_or(1), u64::from(args.nodes), workloads, SPEED_LASTS);
