@@ -5,10 +5,11 @@
 
 use super::block::Kind;
 use super::cursor::{Cursor, Direction, Merge};
+use super::filter_scan::FilterScan;
 use super::policy::{BUSY_RUNS, Plan, Policy, Reason};
 use super::reader::Caching;
 use super::tree::Tree;
-use super::version::{LEVELS, Run, Table, may_contain};
+use super::version::{LEVELS, Run, Table};
 use super::writer::{Layout, RunWriter};
 use crate::engine::compactor::{Pace, Round};
 use crate::{EngineError, Purpose};
@@ -193,7 +194,7 @@ fn step(tree: &Tree, job: &mut Job, spare_bytes: u64) -> Result<bool, EngineErro
 /// Returns the output of a step, and the first key that it has left.
 fn merge(tree: &Tree, job: &Job, spare_bytes: u64) -> Result<(Run, Option<Bytes>), EngineError> {
     let version = tree.current();
-    let deeper = &version.levels[job.plan.level + 1..];
+    let mut deeper = FilterScan::new(&version.levels[job.plan.level + 1..]);
     let may_keep = |table: &&Table| {
         let summary = table.summary();
         let is_final = (summary.is_compressed || !job.layout.compress) && !table.is_trimmed;
@@ -214,7 +215,7 @@ fn merge(tree: &Tree, job: &Job, spare_bytes: u64) -> Result<(Run, Option<Bytes>
             merge.skip_table()?;
             continue;
         }
-        if top.kind() == Kind::Tombstone && !may_contain(deeper, top.key()) {
+        if top.kind() == Kind::Tombstone && !deeper.may_contain(top.key()) {
             dropped_bytes += top.key().len() as u64;
         } else {
             copy_entry(top, &mut writer, spare_bytes)?;

@@ -1,6 +1,7 @@
 //! Cursors over a run, and the merge of several runs.
 
 use super::block::{Block, Entry, Kind};
+use super::readahead::Readahead;
 use super::reader::Caching;
 use super::version::Table;
 use crate::EngineError;
@@ -48,10 +49,12 @@ const DATA: usize = 2;
 
 /// Moves a path to the next entry of its table, if there is one.
 #[inline]
-fn step(path: &mut Path, table: &Table, direction: Direction, caching: Caching) -> Result<bool, EngineError> {
+fn step(path: &mut Path, table: &Table, course: Course<'_>, ahead: &mut Readahead) -> Result<bool, EngineError> {
+    let Course { direction, caching, .. } = course;
     let Some(moved) = (0..=DATA).rev().find(|depth| path[*depth].step(direction)) else { return Ok(false) };
     for depth in moved..DATA {
-        let block = table.file.child(&path[depth].block, path[depth].index, caching)?;
+        let (file, handle) = (&table.file, table.file.child_handle(&path[depth].block, path[depth].index)?);
+        let block = if depth + 1 == DATA { ahead.block(file, handle, caching) } else { file.block(handle, caching) }?;
         let index = if direction == Direction::Forward { 0 } else { block.len() - 1 };
         path[depth + 1] = Position { block, index };
     }
@@ -59,8 +62,8 @@ fn step(path: &mut Path, table: &Table, direction: Direction, caching: Caching) 
 }
 
 /// The path to the first entry from `key` on, or in reverse to the last one below `key`.
-fn seek(table: &Table, key: &[u8], direction: Direction, caching: Caching) -> Result<Option<Path>, EngineError> {
-    let file = &table.file;
+fn seek(table: &Table, key: &[u8], course: Course<'_>) -> Result<Option<Path>, EngineError> {
+    let (file, Course { direction, caching, .. }) = (&table.file, course);
     let floor = |block: Arc<Block>| file.well_formed(block.floor(key)).map(|index| Position { block, index });
     let root = floor(file.block(file.root, caching)?)?;
     let partition = floor(file.child(&root.block, root.index, caching)?)?;
@@ -72,7 +75,7 @@ fn seek(table: &Table, key: &[u8], direction: Direction, caching: Caching) -> Re
         Direction::Reverse => (below.saturating_sub(1), below > 0),
     };
     let mut path = [root, partition, Position { block, index }];
-    Ok((is_here || step(&mut path, table, direction, caching)?).then_some(path))
+    Ok((is_here || step(&mut path, table, course, &mut Readahead::default())?).then_some(path))
 }
 
 /// A position in a run. It always stands on an entry.
@@ -81,6 +84,7 @@ pub(super) struct Cursor<'a> {
     /// The tables that are still to come.
     rest: &'a [Table],
     path: Path,
+    ahead: Readahead,
     entry: Entry,
     key: Vec<u8>,
     /// Whether it has not moved since it entered `table`.
@@ -99,9 +103,10 @@ impl<'a> Cursor<'a> {
     fn open(mut rest: &'a [Table], course: Course<'_>) -> Result<Option<Cursor<'a>>, EngineError> {
         while let Some(table) = course.direction.take(&mut rest) {
             let from = course.from.max(&table.first_key);
-            let Some(path) = seek(table, from, course.direction, course.caching)? else { continue };
+            let Some(path) = seek(table, from, course)? else { continue };
             let entry = table.file.well_formed(path[DATA].block.entry(path[DATA].index))?;
-            let mut cursor = Cursor { table, rest, path, entry, key: Vec::new(), is_at_entrance: true };
+            let (ahead, key) = Default::default();
+            let mut cursor = Cursor { table, rest, path, ahead, entry, key, is_at_entrance: true };
             if cursor.load_key() {
                 return Ok(Some(cursor));
             }
@@ -118,7 +123,7 @@ impl<'a> Cursor<'a> {
 
     /// Returns false at the end of the run.
     fn advance(&mut self, course: Course<'_>) -> Result<bool, EngineError> {
-        if step(&mut self.path, self.table, course.direction, course.caching)? {
+        if step(&mut self.path, self.table, course, &mut self.ahead)? {
             self.entry = self.table.file.well_formed(self.path[DATA].block.entry(self.path[DATA].index))?;
             self.is_at_entrance = false;
             if self.load_key() {

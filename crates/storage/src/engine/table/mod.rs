@@ -16,10 +16,12 @@ mod compaction;
 mod cursor;
 mod files;
 mod filter;
+mod filter_scan;
 mod format;
 mod manifest;
 mod policy;
 mod purge;
+mod readahead;
 mod reader;
 #[cfg(test)]
 mod tests;

@@ -94,27 +94,56 @@ impl TableFile {
         self.owner.files.flawed(&table_name(self.summary.number), flaw)
     }
 
-    fn read(&self, handle: Handle) -> Result<Vec<u8>, EngineError> {
-        self.well_formed(handle.offset.checked_add(handle.len as u64).filter(|end| *end <= self.summary.bytes))?;
-        let stored = self.owner.files.read(self.summary.number, handle.offset, handle.len)?;
-        self.codec.decode(stored, handle.offset).map_err(|flaw| self.flawed(flaw))
+    /// The offset behind a block, which must lie within the file.
+    pub(super) fn end_of(&self, handle: Handle) -> Result<u64, EngineError> {
+        self.well_formed(handle.offset.checked_add(handle.len as u64).filter(|end| *end <= self.summary.bytes))
+    }
+
+    fn read_stored(&self, handle: Handle) -> Result<Vec<u8>, EngineError> {
+        self.end_of(handle)?;
+        self.owner.files.read(self.summary.number, handle.offset, handle.len)
+    }
+
+    fn decode(&self, stored: Vec<u8>, offset: u64) -> Result<Vec<u8>, EngineError> {
+        self.codec.decode(stored, offset).map_err(|flaw| self.flawed(flaw))
+    }
+
+    /// Verifies and decodes the block that was read at `offset`.
+    pub(super) fn parse(&self, stored: Vec<u8>, offset: u64) -> Result<Arc<Block>, EngineError> {
+        self.well_formed(Block::parse(self.decode(stored, offset)?)).map(Arc::new)
     }
 
     pub(super) fn block(&self, handle: Handle, caching: Caching) -> Result<Arc<Block>, EngineError> {
-        let load = || self.well_formed(Block::parse(self.read(handle)?)).map(Arc::new);
-        if caching == Caching::Uncached {
-            return load();
-        }
-        let (cache, id) = (&self.owner.files.blocks, (self.summary.number, handle.offset));
-        let found = cache.get(&id);
-        let found = if caching == Caching::Cached { self.owner.files.block_lookups.count(found) } else { found };
-        found.map_or_else(|| load().inspect(|block| cache.insert(id, block.clone())), Ok)
+        self.cached(handle, caching).map_or_else(|| self.load(handle, caching), Ok)
     }
 
-    /// The block to which an entry of the root or of an index partition points.
+    /// Looks a block up in the cache.
+    pub(super) fn cached(&self, handle: Handle, caching: Caching) -> Option<Arc<Block>> {
+        let (files, id) = (&self.owner.files, (self.summary.number, handle.offset));
+        match caching {
+            Caching::Cached => files.block_lookups.count(files.blocks.get(&id)),
+            Caching::Uncounted => files.blocks.get(&id),
+            Caching::Uncached => None,
+        }
+    }
+
+    /// Reads a block from the file, and fills the cache.
+    pub(super) fn load(&self, handle: Handle, caching: Caching) -> Result<Arc<Block>, EngineError> {
+        let block = self.parse(self.read_stored(handle)?, handle.offset)?;
+        if caching != Caching::Uncached {
+            self.owner.files.blocks.insert((self.summary.number, handle.offset), block.clone());
+        }
+        Ok(block)
+    }
+
+    /// Where an entry of the root or of an index partition points.
+    pub(super) fn child_handle(&self, parent: &Block, index: usize) -> Result<Handle, EngineError> {
+        self.well_formed(parent.entry(index).and_then(|entry| Handle::take(&mut parent.value(&entry))))
+    }
+
+    /// The block at [`TableFile::child_handle`].
     pub(super) fn child(&self, parent: &Block, index: usize, caching: Caching) -> Result<Arc<Block>, EngineError> {
-        let handle = parent.entry(index).and_then(|entry| Handle::take(&mut parent.value(&entry)));
-        self.block(self.well_formed(handle)?, caching)
+        self.block(self.child_handle(parent, index)?, caching)
     }
 
     fn root_block(&self) -> Result<Cow<'_, Arc<Block>>, EngineError> {
@@ -128,13 +157,28 @@ impl TableFile {
         Ok(Cow::Borrowed(self.pinned_root.get_or_init(|| root)))
     }
 
-    /// The index partition that covers `key`, unless the filter rules the key out.
-    pub(super) fn partition_of(&self, key: &[u8], hash: KeyHash) -> Result<Option<Handle>, EngineError> {
-        let root = self.root_block()?;
-        let entry = self.well_formed(root.floor(key).and_then(|index| root.entry(index)))?;
-        let mut handles = root.value(&entry);
+    /// The handle of a partition's index, and its filter.
+    fn partition(&self, root: &Block, number: usize) -> Result<(Handle, Arc<Block>), EngineError> {
+        let mut handles = root.value(&self.well_formed(root.entry(number))?);
         let (index, filter) = self.well_formed(Handle::take(&mut handles).zip(Handle::take(&mut handles)))?;
-        let filter = self.block(filter, Caching::Uncounted)?;
+        Ok((index, self.block(filter, Caching::Uncounted)?))
+    }
+
+    /// The filter that covers `key`, and the least key above it that the filter does not cover.
+    pub(super) fn filter_of(&self, key: &[u8]) -> Result<(Arc<Block>, Vec<u8>), EngineError> {
+        let root = self.root_block()?;
+        let number = self.well_formed(root.floor(key))?;
+        let mut end = [&self.summary.last_key[..], &[0]].concat();
+        if number + 1 < root.len() {
+            root.copy_key(&self.well_formed(root.entry(number + 1))?, &mut end);
+        }
+        Ok((self.partition(&root, number)?.1, end))
+    }
+
+    /// The index partition that covers `key`, unless the filter rules the key out.
+    fn partition_of(&self, key: &[u8], hash: KeyHash) -> Result<Option<Handle>, EngineError> {
+        let root = self.root_block()?;
+        let (index, filter) = self.partition(&root, self.well_formed(root.floor(key))?)?;
         let bits = filter.value(&self.well_formed(filter.entry(0))?);
         Ok(filter::may_contain(bits, hash).then_some(index))
     }
@@ -181,7 +225,8 @@ impl TableFile {
         let mut value = Vec::new();
         value.try_reserve_exact(len).map_err(|error| EngineError::Io(format!("a value of {len} bytes: {error}")))?;
         while !location.is_empty() {
-            value.extend_from_slice(&self.read(self.well_formed(Handle::take(&mut location))?)?);
+            let piece = self.well_formed(Handle::take(&mut location))?;
+            value.extend_from_slice(&self.decode(self.read_stored(piece)?, piece.offset)?);
         }
         self.well_formed((value.len() == len).then(|| value.into()))
     }

@@ -2,9 +2,10 @@
 
 use super::TableOptions;
 use super::files::{Files, table_name, table_number};
+use super::filter_scan::FilterScan;
 use super::manifest::{MANIFEST, Manifest, UNFINISHED};
 use super::purge::Purge;
-use super::version::{Run, Table, Version, may_contain};
+use super::version::{Run, Table, Version};
 use super::writer::{Layout, RunWriter};
 use crate::{Change, EngineError, MAX_ENGINE_KEY_BYTES, Purpose};
 use parking_lot::{Mutex, RwLock};
@@ -122,6 +123,7 @@ impl Tree {
             Purpose::State | Purpose::Removal => Layout { compress: false, group_bytes: 0, ..self.options.layout() },
         };
         let (version, mut writer) = (self.current(), RunWriter::new(&self.files, layout));
+        let mut older = FilterScan::new(version.runs());
         let (mut last, mut key) = (Vec::new(), Vec::new());
         for (index, change) in changes.enumerate() {
             key.clear();
@@ -134,7 +136,7 @@ impl Tree {
                 return Err(EngineError::Damaged("a key is too long".into()));
             }
             // A key that came and went between two flushes, as most of a queue's do, needs no tombstone.
-            if change.value.is_some() || may_contain(version.runs(), &key) {
+            if change.value.is_some() || older.may_contain(&key) {
                 writer.cut_before(&key)?;
                 writer.add(&key, change.value)?;
             }

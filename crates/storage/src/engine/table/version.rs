@@ -64,12 +64,6 @@ fn covering<'a>(run: &'a [Table], key: &[u8]) -> Option<&'a Table> {
     run.get(run.partition_point(|table| table.last_key() < key)).filter(|table| &table.first_key[..] <= key)
 }
 
-/// Whether any of `runs` may have an entry for `key`, judging by their filters. True if a filter cannot be read.
-pub(super) fn may_contain<'a>(runs: impl IntoIterator<Item = &'a Run>, key: &[u8]) -> bool {
-    let mut tables = runs.into_iter().filter_map(|run| covering(run, key));
-    tables.any(|table| !matches!(table.file.partition_of(key, KeyHash::of(key)), Ok(None)))
-}
-
 /// An entry hides those with the same key in all later runs.
 #[derive(Clone, Default)]
 pub(super) struct Version {

@@ -5,6 +5,7 @@ mod damage;
 mod encryption;
 mod model;
 mod purge;
+mod scans;
 
 use super::*;
 use crate::MemDisk;
