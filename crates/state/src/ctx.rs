@@ -211,7 +211,17 @@ impl Ctx<'_> {
 
     /// The record of a key for a command that may write it: the remains of an expired key are removed first.
     pub(crate) fn open(&mut self, name: &Name) -> Outcome<Option<Record>> {
-        let Some(value) = self.get(name.record())? else { return Ok(None) };
+        self.open_value(name, self.get(name.record())?)
+    }
+
+    /// Like `open`, for a command that does not use the old value: a string's body may be missing. That often spares a disk read.
+    pub(crate) fn open_to_replace(&mut self, name: &Name) -> Outcome<Option<Record>> {
+        let value = self.txn()?.get_to_replace(name.record())?;
+        self.open_value(name, value)
+    }
+
+    fn open_value(&mut self, name: &Name, value: Option<Bytes>) -> Outcome<Option<Record>> {
+        let Some(value) = value else { return Ok(None) };
         let record = Record::decode(&value)?;
         if !record.expired(self.env.now_ms) {
             self.note_use(name);

@@ -178,6 +178,14 @@ impl Txn<'_> {
         }
     }
 
+    /// Like `get`, but an applied string without expiry or sub-records comes without its body.
+    pub(crate) fn get_to_replace(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        match self.overlay.get(key) {
+            Hit::Miss => self.base.get_abridged(key, &(records::Type::String as u8)),
+            Hit::Decided(..) => self.get(key),
+        }
+    }
+
     /// Everything proposed counts as observed.
     pub(crate) fn observe_all(&self) {
         self.observed.set(self.observed.get().max(self.overlay.newest()));

@@ -20,6 +20,16 @@ pub enum EngineError {
     Key(#[from] encryption::KeyError),
 }
 
+/// What [`View::get_abridged`] makes of a value.
+pub(crate) fn abridged(value: Bytes, tag: &'static u8) -> Bytes {
+    if value.first() == Some(tag) { only(tag) } else { value }
+}
+
+/// The value that consists of `tag`.
+pub(crate) fn only(tag: &'static u8) -> Bytes {
+    Bytes::from_static(std::slice::from_ref(tag))
+}
+
 /// Ordered keys and values at one point in time. Keys are relative to one shard, except where an implementation says
 /// otherwise (an engine's keys carry the shard).
 pub trait View {
@@ -28,6 +38,14 @@ pub trait View {
     /// # Errors
     /// When the engine cannot read; never for an absent key.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
+
+    /// Like `get`, but a value that begins with `tag` is cut to that byte. A replica can often answer this without reading the value.
+    ///
+    /// # Errors
+    /// As `get`.
+    fn get_abridged(&self, key: &[u8], tag: &'static u8) -> Result<Option<Bytes>, EngineError> {
+        Ok(self.get(key)?.map(|value| abridged(value, tag)))
+    }
 
     /// A hint that these keys are about to be read. It does no I/O, and has no effect on any result or counter.
     fn prefetch(&self, _keys: &[&[u8]]) {}

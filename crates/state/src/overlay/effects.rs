@@ -56,7 +56,7 @@ impl Effects {
         self.rows.is_empty()
     }
 
-    fn hash(&self, key: &[u8]) -> u64 {
+    pub(super) fn hash(&self, key: &[u8]) -> u64 {
         xxh3_64_with_seed(key, self.seed)
     }
 
@@ -67,35 +67,40 @@ impl Effects {
         self.rows.find(self.hash(key), |row| row.key == key).map(|row| &row.effect)
     }
 
-    pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut Effect> {
-        self.rows.find_mut(self.hash(key), |row| row.key == key).map(|row| &mut row.effect)
+    pub(super) fn get_mut(&mut self, hash: u64, key: &[u8]) -> Option<&mut Effect> {
+        self.rows.find_mut(hash, |row| row.key == key).map(|row| &mut row.effect)
     }
 
     /// Adds a key that has no effect here.
-    pub(super) fn insert(&mut self, key: Bytes, effect: Effect) {
+    pub(super) fn insert(&mut self, hash: u64, key: Bytes, effect: Effect) {
         debug_assert!(self.get(&key).is_none(), "a key has one effect");
         self.leading.add(&key);
         if let Some(ordered) = self.order_in_use() {
             ordered.insert(key.clone());
         }
-        let hash = self.hash(&key);
         self.rows.insert_unique(hash, Row { hash, key, effect }, |row| row.hash);
     }
 
-    /// Removes the effect of `key` if there is one and `condition` holds of it.
-    pub(super) fn remove_if(&mut self, key: &[u8], condition: impl FnOnce(&Effect) -> bool) -> Option<Effect> {
-        let found = self.rows.find_entry(self.hash(key), |row| row.key == key).ok()?;
-        if !condition(&found.get().effect) {
-            return None;
-        }
-        let (row, _) = found.remove();
+    /// Removes the effect of `key`.
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Effect> {
+        self.remove_row(self.hash(key), |row| row.key == key).map(|row| row.effect)
+    }
+
+    /// Removes one effect of proposal `sequence` on a key with this hash. No key is compared, because a proposal retires whole.
+    pub(super) fn retire(&mut self, hash: u64, sequence: u64) -> Option<(Bytes, Effect)> {
+        let row = self.remove_row(hash, |row| row.hash == hash && row.effect.sequence == sequence)?;
+        Some((row.key, row.effect))
+    }
+
+    fn remove_row(&mut self, hash: u64, is_it: impl FnMut(&Row) -> bool) -> Option<Row> {
+        let (row, _) = self.rows.find_entry(hash, is_it).ok()?.remove();
         if self.rows.is_empty() {
             (self.leading, self.ordered) = Default::default();
             self.rows.shrink_to(KEPT, |row| row.hash);
         } else if let Some(ordered) = self.order_in_use() {
-            ordered.remove(key);
+            ordered.remove(&row.key);
         }
-        Some(row.effect)
+        Some(row)
     }
 
     /// The order, for one more change of it.
@@ -129,14 +134,26 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
+    fn keys_with_equal_hashes_retire_with_their_own_proposals() {
+        let mut effects = Effects::new(1);
+        for (key, sequence) in [("a", 2), ("b", 1), ("c", 1)] {
+            effects.insert(7, Bytes::from(key), Effect { sequence, op: 0, value: None });
+        }
+        let mut retired = Vec::from_iter(std::iter::from_fn(|| effects.retire(7, 1)).map(|(key, _)| key));
+        retired.sort();
+        assert_eq!(retired, ["b", "c"]);
+        assert!(effects.get_mut(7, b"a").is_some());
+    }
+
+    #[test]
     fn the_room_of_many_changes_is_given_back() {
         let mut effects = Effects::new(1);
         let key = |n: usize| Bytes::copy_from_slice(&n.to_be_bytes());
         for n in 0..3 * KEPT {
-            effects.insert(key(n), Effect { sequence: 1, op: n, value: None });
+            effects.insert(effects.hash(&key(n)), key(n), Effect { sequence: 1, op: n, value: None });
         }
         for n in 0..3 * KEPT {
-            assert!(effects.remove_if(&key(n), |_| true).is_some());
+            assert!(effects.remove(&key(n)).is_some());
         }
         assert!((KEPT..2 * KEPT).contains(&effects.rows.capacity()));
     }

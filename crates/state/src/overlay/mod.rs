@@ -27,8 +27,8 @@ use storage::{EngineError, View};
 #[derive(Debug, Default)]
 pub struct Overlay {
     effects: Effects,
-    /// Keys by the proposal that wrote them, oldest first, for `retire`.
-    order: VecDeque<(u64, Bytes)>,
+    /// The hashes of keys by the proposal that wrote them, oldest first, for `retire`.
+    order: VecDeque<(u64, u64)>,
     tombstones: VecDeque<Tombstone>,
     newest: u64,
     bytes: usize,
@@ -111,8 +111,8 @@ impl Overlay {
     /// Drops the effects of proposals up to and including `sequence`: the base has them.
     pub fn retire(&mut self, sequence: u64) {
         while self.order.front().is_some_and(|(s, _)| *s <= sequence) {
-            if let Some((s, key)) = self.order.pop_front()
-                && let Some(old) = self.effects.remove_if(&key, |e| e.sequence == s)
+            if let Some((s, hash)) = self.order.pop_front()
+                && let Some((key, old)) = self.effects.retire(hash, s)
             {
                 self.bytes -= weight(&key, old.value.as_ref());
             }
@@ -176,24 +176,25 @@ impl Overlay {
         if let Some(savepoint) = self.savepoints.last_mut() {
             savepoint.note(sequence, &key, self.effects.get(&key));
         }
-        if let Some(e) = self.effects.get_mut(&key) {
+        let hash = self.effects.hash(&key);
+        if let Some(e) = self.effects.get_mut(hash, &key) {
             self.bytes -= weight(&key, e.value.as_ref());
             e.value = value;
             if e.sequence == sequence {
                 return Some(e.op);
             }
             (e.sequence, e.op) = (sequence, op);
-            self.order.push_back((sequence, key));
+            self.order.push_back((sequence, hash));
             return None;
         }
-        self.order.push_back((sequence, key.clone()));
-        self.effects.insert(key, Effect { sequence, op, value });
+        self.order.push_back((sequence, hash));
+        self.effects.insert(hash, key, Effect { sequence, op, value });
         None
     }
 
     /// Moves the change of `key` to the batch's change number `op`, and gives the number it had.
     pub(crate) fn renumber(&mut self, key: &[u8], op: usize) -> Option<usize> {
-        self.effects.get_mut(key).map(|e| std::mem::replace(&mut e.op, op))
+        self.effects.get_mut(self.effects.hash(key), key).map(|e| std::mem::replace(&mut e.op, op))
     }
 
     /// Records that proposal `sequence` deletes `start..end`.
@@ -204,7 +205,7 @@ impl Overlay {
             if let Some(savepoint) = self.savepoints.last_mut() {
                 savepoint.note(sequence, &key, self.effects.get(&key));
             }
-            if let Some(old) = self.effects.remove_if(&key, |_| true) {
+            if let Some(old) = self.effects.remove(&key) {
                 self.bytes -= weight(&key, old.value.as_ref());
             }
         }

@@ -78,10 +78,11 @@ impl Overlay {
     pub(crate) fn undo(&mut self) {
         let Some(saved) = self.savepoints.pop() else { return };
         for (key, effect) in saved.effects.into_iter().rev() {
-            match (effect, self.effects.get_mut(&key)) {
+            let hash = self.effects.hash(&key);
+            match (effect, self.effects.get_mut(hash, &key)) {
                 (Some(old), Some(cell)) => *cell = old,
-                (Some(old), None) => self.effects.insert(key, old),
-                (None, _) => drop(self.effects.remove_if(&key, |_| true)),
+                (Some(old), None) => self.effects.insert(hash, key, old),
+                (None, _) => drop(self.effects.remove(&key)),
             }
         }
         for (at, count) in saved.counts {

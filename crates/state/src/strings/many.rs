@@ -49,7 +49,7 @@ pub(super) fn msetnx(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 fn write(ctx: &mut Ctx<'_>, pairs: &[Bytes]) -> Outcome<()> {
     for pair in pairs.chunks_exact(2) {
         let name = ctx.name(&pair[0])?;
-        let old = ctx.open(&name)?;
+        let old = ctx.open_to_replace(&name)?;
         put(ctx, &name, old.as_ref(), string_head(None), &pair[1])?;
         ctx.notify(Event::string("set"), &name)?;
     }

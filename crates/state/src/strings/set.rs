@@ -101,7 +101,7 @@ fn expire_ms(ctx: &Ctx<'_>, command: &str, unit: Unit, word: &[u8]) -> Outcome<u
 /// Writes a value; an expiry that has passed leaves the key absent instead.
 fn write(ctx: &mut Ctx<'_>, key: &[u8], value: &[u8], o: Options<'_>, at: Option<u64>) -> Outcome {
     let name = ctx.name(key)?;
-    let old = ctx.open(&name)?;
+    let old = if o.get || o.if_value.is_some() { ctx.open(&name) } else { ctx.open_to_replace(&name) }?;
     let before = if o.get { old.clone().map(|old| load(ctx, &name, old)).transpose()?.into() } else { Reply::Null };
     if (o.if_absent && old.is_some()) || (o.if_present && old.is_none()) {
         return Ok(before);
@@ -170,7 +170,7 @@ pub(super) fn psetex(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
 
 pub(super) fn setnx(ctx: &mut Ctx<'_>, cmd: &Command) -> Outcome {
     let name = ctx.name(&cmd.args[1])?;
-    if ctx.open(&name)?.is_some() {
+    if ctx.open_to_replace(&name)?.is_some() {
         return Ok(Reply::Integer(0));
     }
     put(ctx, &name, None, string_head(None), &cmd.args[2])?;

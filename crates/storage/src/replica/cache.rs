@@ -8,8 +8,10 @@
 use super::prefetch::{Group, load};
 use super::sharded::{Sharded, allocated_bytes, slot_bytes};
 use super::table::{Probe, Slot};
+use super::tags::TagCache;
 use crate::engine::value::{HEADER_BYTES, detached};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quick_cache::{Equivalent, Weighter};
 use smallvec::SmallVec;
 use std::hash::{BuildHasher, Hash, Hasher};
@@ -25,6 +27,9 @@ const EXPECTED_ENTRY_BYTES: u64 = 1024;
 
 /// A value that takes more than this part of the cache is not worth what it would push out.
 const LARGEST_PART: u64 = 64;
+
+/// Tags may take this part (1/n) of the capacity. Values get all that tags do not use.
+const TAGS_PART: u64 = 2;
 
 /// Tells the incarnations of all replicas of a process apart. Never used twice, so entries of an abandoned incarnation are
 /// unreachable and age out.
@@ -134,17 +139,28 @@ impl Weighter<CacheKey, Bytes> for ByBytes {
 /// See the module.
 pub(crate) struct Cache {
     map: Sharded<CacheKey, Bytes, ByBytes, Carried>,
+    pub(super) tags: TagCache,
+    /// Of values and tags together. Held while it is divided.
+    capacity: Mutex<u64>,
 }
 
 impl Cache {
     /// A cache of `capacity` bytes.
     pub(crate) fn new(capacity: u64) -> Cache {
-        Cache { map: Sharded::new(capacity, EXPECTED_ENTRY_BYTES) }
+        let (map, tags) = (Sharded::new(capacity, EXPECTED_ENTRY_BYTES), TagCache::new(capacity / TAGS_PART));
+        Cache { map, tags, capacity: Mutex::new(capacity) }
     }
 
     /// Changes the capacity, evicting what exceeds it.
     pub(crate) fn set_capacity(&self, capacity: u64) {
-        self.map.set_capacity(capacity);
+        let mut total = self.capacity.lock();
+        *total = capacity;
+        self.tags.set_capacity(capacity / TAGS_PART);
+        self.fit_values(&total);
+    }
+
+    fn fit_values(&self, capacity: &u64) {
+        self.map.set_capacity(capacity.saturating_sub(self.tags.memory()));
     }
 
     pub(crate) fn get(&self, owner: Owner, probe: Probe<'_>) -> Option<Bytes> {
@@ -166,6 +182,9 @@ impl Cache {
 
     /// Takes over an entry of a flushed table if it was read there or its key is cached. That does not count as a use.
     pub(crate) fn update(&self, owner: Owner, slot: Slot<'_>) {
+        if self.tags.update(owner, slot) {
+            self.fit_values(&self.capacity.lock());
+        }
         let lookup = Lookup::new(owner, slot.probe());
         if !slot.is_hot() && !self.map.contains(&lookup) {
             return;
@@ -187,6 +206,6 @@ impl Cache {
 
     /// Bytes of memory, overhead included.
     pub(crate) fn memory(&self) -> u64 {
-        self.map.weight()
+        self.map.weight() + self.tags.memory()
     }
 }

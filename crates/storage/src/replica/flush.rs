@@ -3,6 +3,7 @@
 use super::cache::{Cache, Owner};
 use super::keys::{Applied, Prefix, encode_record, record_key};
 use super::merge::{Direction, Layers, Span};
+use super::prefetch::{Group, PREFETCH_KEYS, load};
 use super::ranges::Ranges;
 use super::{Frozen, Replica, Store};
 use crate::EngineError;
@@ -10,9 +11,6 @@ use crate::engine::{Change, Purpose};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-
-/// Changes that are brought into the processor's cache together.
-const FETCHED_TOGETHER: usize = 64;
 
 /// What a flush wrote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -98,7 +96,7 @@ impl Portion {
     /// The replica's record and its data, in the order of the engine.
     fn changes(&self) -> impl Iterator<Item = Change<'_>> {
         let data = self.layers(Span::ALL).map(|(key, slot)| Change { prefix: &self.prefix, key, value: slot.value() });
-        std::iter::once(Change::put(&self.record.0, &self.record.1)).chain(fetched(data))
+        std::iter::once(Change::put(&self.record.0, &self.record.1)).chain(prefetched(data))
     }
 
     /// Tells the caches what the engine now holds: values that were read while in memory stay, and those whose former ones were
@@ -126,14 +124,13 @@ impl Portion {
     }
 }
 
-/// The same changes, each of which has been looked at a moment before. In the order of their keys they lie anywhere in memory: who copies
-/// one after the other waits for each, which was a quarter of a flush, while a tight loop waits for many at once.
-fn fetched<'a>(mut changes: impl Iterator<Item = Change<'a>>) -> impl Iterator<Item = Change<'a>> {
-    let ends = |bytes: &[u8]| bytes.first().zip(bytes.last()).map_or(0, |(first, last)| first ^ last);
+/// The same changes, prefetched in groups: in key order they lie anywhere in memory.
+fn prefetched<'a>(mut changes: impl Iterator<Item = Change<'a>>) -> impl Iterator<Item = Change<'a>> {
     let group = move || {
-        let mut group = Vec::with_capacity(FETCHED_TOGETHER);
-        group.extend(changes.by_ref().take(FETCHED_TOGETHER));
-        std::hint::black_box(group.iter().fold(0, |sum, c| sum ^ ends(c.key) ^ c.value.map_or(0, ends)));
+        let mut group = Vec::with_capacity(PREFETCH_KEYS);
+        group.extend(changes.by_ref().take(PREFETCH_KEYS));
+        load(&Group::from_iter(group.iter().map(|change| change.key)));
+        load(&Group::from_iter(group.iter().filter_map(|change| change.value)));
         Some(group).filter(|group| !group.is_empty())
     };
     std::iter::from_fn(group).flatten()

@@ -36,6 +36,7 @@ mod sharded;
 mod snapshot;
 mod store;
 mod table;
+mod tags;
 #[cfg(test)]
 mod tests;
 

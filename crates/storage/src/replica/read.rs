@@ -6,6 +6,7 @@ use super::prefetch::Group;
 use super::ranges::Remembered;
 use super::table::Probe;
 use super::{Replica, State};
+use crate::view::{abridged, only};
 use crate::{EngineError, View};
 use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard};
@@ -49,8 +50,12 @@ impl<'a> ReadGuard<'a> {
         &self.state.applied
     }
 
-    /// The value in the engine, kept in the cache for the next reader. See `cache` for why this is coherent.
+    /// The value in the engine, read through the cache. See `cache` for why this is coherent.
     fn fetch(&self, probe: Probe<'_>) -> Result<Option<Bytes>, EngineError> {
+        if let Some(value) = self.state.cache.get(self.state.owner, probe) {
+            return Ok(Some(value));
+        }
+        self.state.check()?;
         let shared = &self.replica.shared;
         let value = shared.engine.get(&join(self.replica.prefix(&self.state), probe.bytes))?;
         if let Some(value) = &value {
@@ -80,11 +85,20 @@ impl View for ReadGuard<'_> {
             slot.touch();
             return Ok(slot.to_bytes());
         }
-        if let Some(value) = self.state.cache.get(self.state.owner, probe) {
-            return Ok(Some(value));
-        }
-        self.state.check()?;
         self.fetch(probe)
+    }
+
+    fn get_abridged(&self, key: &[u8], tag: &'static u8) -> Result<Option<Bytes>, EngineError> {
+        let probe = self.replica.shared.probe(key);
+        match self.state.tables().find_map(|table| table.get(probe)) {
+            Some(slot) if slot.value().and_then(<[u8]>::first) == Some(tag) => Ok(Some(only(tag))),
+            Some(slot) => {
+                slot.touch();
+                Ok(slot.to_bytes())
+            }
+            None if self.state.cache.tags.has(self.state.owner, probe, *tag) => Ok(Some(only(tag))),
+            None => Ok(self.fetch(probe)?.map(|value| abridged(value, tag))),
+        }
     }
 
     fn prefetch(&self, keys: &[&[u8]]) {
@@ -142,6 +156,10 @@ impl Piecemeal<'_> {
 impl View for Piecemeal<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.read().get(key)
+    }
+
+    fn get_abridged(&self, key: &[u8], tag: &'static u8) -> Result<Option<Bytes>, EngineError> {
+        self.read().get_abridged(key, tag)
     }
 
     fn scan(&self, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), EngineError> {

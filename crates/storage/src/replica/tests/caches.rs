@@ -69,3 +69,44 @@ fn a_prefetch_fills_nothing_and_counts_nothing() {
     store.flush().unwrap();
     assert!(store.cache_bytes_used() < before.0 + 70_000, "a prefetched entry does not count as read");
 }
+
+#[test]
+fn abridged_reads_follow_flushes_at_every_budget() {
+    let (store, replica) = replica();
+    let other = store.create_replica(ShardId(2), at(0)).unwrap();
+    let (mut rng, mut expected) = (stdx::Rng::new(1), vec![None; KEYS]);
+    for (index, budget) in (1..).zip([1 << 30, 1 << 30, 1 << 30, 100_000, 100_000, 0, 1 << 30, 1 << 30]) {
+        store.set_cache_bytes(budget);
+        let mut ops = Vec::new();
+        for n in (0..KEYS).step_by(index as usize % 2 + 1) {
+            let choices = [Some(("tagged", "t")), Some(("other", "other")), Some(("", "")), None];
+            let choice = choices[rng.next_u64() as usize % choices.len()];
+            ops.push(choice.map_or_else(|| Op::Delete(b(&key(n))), |(value, _)| put(&key(n), value)));
+            expected[n] = choice.map(|(_, abridged)| b(abridged));
+        }
+        ops.push(Op::DeleteRange(b(&key(index as usize * 100)), b(&key(index as usize * 100 + 50))));
+        expected[index as usize * 100..][..50].fill(None);
+        apply(&replica, index, ops);
+        for _ in 0..2 {
+            for (n, value) in expected.iter().enumerate() {
+                assert_eq!(replica.read().get_abridged(key(n).as_bytes(), &b't').unwrap(), *value, "{n}");
+                assert_eq!(other.read().get_abridged(key(n).as_bytes(), &b't').unwrap(), None);
+            }
+            store.flush().unwrap();
+        }
+        assert!(store.cache_bytes_used() <= budget);
+    }
+}
+
+#[test]
+fn tags_spare_most_reads_of_values_that_exceed_the_cache() {
+    let (store, replica) = replica();
+    store.set_cache_bytes(400_000);
+    let read = |n| replica.read().get_abridged(key(n).as_bytes(), &b't').unwrap();
+    assert_eq!(read(0), None);
+    apply(&replica, 1, (0..KEYS).map(|n| put(&key(n), &"t".repeat(1000))).collect());
+    store.flush().unwrap();
+    assert!((0..KEYS).all(|n| read(n) == Some(b("t"))));
+    assert!(store.cache_lookups().misses < KEYS as u64 / 20, "{:?}", store.cache_lookups());
+    assert_eq!(replica.read().get_abridged(key(1).as_bytes(), &b'x').unwrap().unwrap().len(), 1000);
+}
