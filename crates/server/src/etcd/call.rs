@@ -411,7 +411,7 @@ impl Call {
 
     /// Asks the keyspace, through the leader.
     pub async fn ask<T: Message + Default>(&self, work: Coordinate) -> Result<T, Status> {
-        self.read(work, Consistency::Linearizable).await
+        decode(self.reply(work, Consistency::Linearizable).await?)
     }
 
     /// Reads at a level.
@@ -425,7 +425,11 @@ impl Call {
             // Boxed, so that it takes no room while the log is off.
             return Box::pin(self.audit_access(&work, self.confirmed(work.clone(), level))).await;
         }
-        self.confirmed(work, level).await
+        // Every level of a future holds a copy of `work`, so the common case skips one.
+        match level {
+            Consistency::Linearizable => self.ask_at(work, level).await,
+            _ => Box::pin(self.confirmed(work, level)).await,
+        }
     }
 
     /// A follower may not know of a permission yet, so the leader has the last word on a refusal.

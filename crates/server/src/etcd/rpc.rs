@@ -38,7 +38,7 @@ use serde::de::DeserializeOwned;
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
 use std::task::{Poll, ready};
 use tokio::sync::mpsc::Receiver;
@@ -130,12 +130,13 @@ fn told<A: Tells>(
 }
 
 /// Runs a method until it answers, or the call is revoked. It may wait for a lock, or for its client's request.
+///
+/// The caller pins the method: a future that is passed by value is stored twice, and copied with every request.
 async fn unless_revoked<T>(
     call: &Call,
     is_stream: bool,
-    method: impl Future<Output = Result<T, Status>>,
+    method: Pin<&mut impl Future<Output = Result<T, Status>>>,
 ) -> Result<T, Status> {
-    let method = std::pin::pin!(method);
     let Some(revocation) = call.revocation(is_stream).map(Box::pin) else { return method.await };
     tokio::select! {
         biased;
@@ -215,9 +216,9 @@ impl Methods {
             let (handling, method) = (Handling::begin(&counted, &call), method.clone());
             async move {
                 let origin = call.as_ref().ok().map(|call| (call.api.clone(), call.trace_parent));
-                let run = std::pin::pin!(async move {
+                let run = pin!(async move {
                     let call = call?.with_leader()?.admit(name, need).await?;
-                    let mut answer = unless_revoked(&call, false, method(call.clone(), request)).await?;
+                    let mut answer = unless_revoked(&call, false, pin!(method(call.clone(), request))).await?;
                     call.api.complete(&mut answer);
                     Ok(answer)
                 });
@@ -270,7 +271,8 @@ impl Methods {
             async move {
                 let begin = async move {
                     let call = call?.with_leader()?.admit(name, need).await?;
-                    Ok((unless_revoked(&call, true, method(call.clone(), requests)).await?, call))
+                    let answers = unless_revoked(&call, true, pin!(method(call.clone(), requests))).await?;
+                    Ok((answers, call))
                 };
                 match begin.await {
                     Ok((answers, call)) => Ok(told(answers, &call, broken, handling)),
