@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll, Waker};
 use stdx::{Mono, NodeId, ShardId};
+use tokio::runtime::Handle;
 
 /// Who waits for an answer.
 #[derive(Clone, Debug)]
@@ -310,6 +311,15 @@ impl Wakes {
     pub fn finish_round(&mut self, peers: &Peers) {
         self.messages.iter_mut().for_each(|(to, messages)| peers.send_round(*to, messages));
         self.finish(peers);
+    }
+
+    /// Lets a task of the runtime wake the connections, for a caller outside it. Each wake from there may interrupt an I/O thread,
+    /// which would serve that one connection and go back to sleep.
+    pub fn wake_together(&mut self, runtime: &Handle) {
+        if self.mailboxes.len() > 1 {
+            let mailboxes = std::mem::take(&mut self.mailboxes);
+            runtime.spawn(async move { mailboxes.iter().for_each(|mailbox| mailbox.wake()) });
+        }
     }
 
     /// Ends the round.

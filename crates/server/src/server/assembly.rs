@@ -126,7 +126,7 @@ pub(super) fn start(mut config: Config, signals: &Signals) -> Result<Server, Sta
     node.backups.logs.get_or_init(|| logs.iter().map(|log| log.reader.clone()).collect());
     let mut preparers = Vec::new();
     let mut workers = Vec::new();
-    let (to_aides, aides) = start_aides(&node)?;
+    let (to_aides, aides) = start_aides(&node, &runtime)?;
     for (worker, ((boot, queues), log)) in boots.into_iter().zip(queues).zip(logs).enumerate() {
         preparers.push(log.preparer);
         workers.push(start_worker(&node, worker, boot, queues, log.writer, log.reader, to_aides.clone())?);
@@ -386,7 +386,7 @@ fn queues(worker_queue: usize) -> (WorkerInbox, Queues) {
     (WorkerInbox::new(consensus, state, worker_queue), Queues { consensus: consensus_queue, state: state_queue })
 }
 
-fn start_aides(node: &Arc<Node>) -> io::Result<(Aides, Vec<JoinHandle<()>>)> {
+fn start_aides(node: &Arc<Node>, runtime: &Runtime) -> io::Result<(Aides, Vec<JoinHandle<()>>)> {
     let (copies, queue) = mpsc::channel();
     let copier = CopyThread { node: node.clone(), queue };
     let mut threads = vec![spawn("copy".into(), move || copier.run())?];
@@ -399,7 +399,8 @@ fn start_aides(node: &Arc<Node>) -> io::Result<(Aides, Vec<JoinHandle<()>>)> {
         }
         Ok(loans)
     };
-    let aides = Aides { copies, scripts: borrowers("script")?, walks: borrowers("walk")? };
+    let aides =
+        Aides { copies, scripts: borrowers("script")?, walks: borrowers("walk")?, runtime: runtime.handle().clone() };
     Ok((aides, threads))
 }
 

@@ -121,12 +121,21 @@ fn watch_disk<D: Disk + Clone>(
     }
 }
 
+/// Commits of shards that other nodes lead do not end the state thread's [pause](super::pace), because no write waits for them here.
+fn urgency(event: &StateEvent, node: &Node) -> Hurry {
+    let is_led_here = |shard| node.shared.table().shards.get(shard).is_some_and(|s| s.leader() == Some(node.id));
+    match event {
+        _ if event.can_wait() => Hurry::Later,
+        StateEvent::Committed(shard, _) if !is_led_here(shard) => Hurry::Soon,
+        _ => Hurry::Now,
+    }
+}
+
 /// Buffers of one round.
 #[derive(Default)]
 struct Effects {
     observer: RaftObserver,
     state: Vec<StateInput<crate::mailbox::Waiter>>,
-    hurry: bool,
     persist: Vec<(u64, WriteSet)>,
     wakes: Wakes,
     recorder: Recorder,
@@ -142,7 +151,7 @@ impl Effects {
         log: &Inbox<(u64, WriteSet)>,
         now: Mono,
     ) -> bool {
-        let mut leaders = false;
+        let (mut leaders, mut hurry) = (false, Hurry::Later);
         for output in out.drain(..) {
             match output {
                 ConsensusOutput::Send(to, message) => self.wakes.send(to, message),
@@ -152,7 +161,7 @@ impl Effects {
                 ConsensusOutput::State(event) => {
                     self.observer.output(&event, clock::now);
                     leaders |= matches!(event, StateEvent::Role { .. });
-                    self.hurry |= !event.can_wait();
+                    hurry = hurry.max(urgency(&event, node));
                     self.recorder.consensus_event(&event, now);
                     self.state.push(StateInput::Event(event));
                 }
@@ -162,7 +171,6 @@ impl Effects {
         let wrote = !self.persist.is_empty();
         log.send_all(&mut self.persist, Hurry::Now);
         self.wakes.finish_round(&node.peers);
-        let hurry = if std::mem::take(&mut self.hurry) { Hurry::Now } else { Hurry::Later };
         node.workers[worker].state.send_all(&mut self.state, hurry);
         if leaders {
             node.leaders_changed(&mut self.wakes);

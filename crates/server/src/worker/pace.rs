@@ -1,17 +1,16 @@
 //! How often a busy worker proposes.
 //!
 //! A round costs the same whether it carries one task or fifty: an entry, a message to each follower, a sync on every
-//! replica, the wakes between threads. And small rounds stay small: the processor time they take is missing to those who
-//! would send the next tasks. So a worker with many clients does nothing for a while after it proposed: for about the time
-//! that it takes until the proposal is decided anyway. (Measured on two cores of which another program kept
-//! most of one busy, 50 clients that set one key each at a time: 17,800 instead of 11,900 SETs a second, for 40 instead of
-//! 88 µs of processor time over three nodes.)
+//! replica, and the wake-ups between threads. So after a small round, a worker with many clients lets tasks queue until that
+//! round is committed. Batches then follow the speed of the disks and the network, and the round's own replies are not delayed.
 
 use std::time::Duration;
-use stdx::Mono;
+use stdx::{Mono, ShardId};
 
-/// The pause of a worker with many clients after it proposed.
-const INTERVAL: Duration = Duration::from_micros(500);
+/// The longest pause. With slower commits, several rounds are in flight.
+const PAUSE_MAX: Duration = Duration::from_millis(2);
+/// A round with so many tasks has amortised its cost, and the next one is evaluated while it commits.
+const LARGE_ROUND: usize = 128;
 /// Tasks within one window that tell many clients from a few, whose tasks are never held back.
 const CROWD: usize = 5;
 /// How long things are counted before the counting begins again.
@@ -52,29 +51,39 @@ impl Crowd {
 /// The rhythm of one worker's state thread.
 #[derive(Debug)]
 pub struct Pace {
-    proposed_at: Mono,
+    /// The shard whose commit ends the pause, and when it ends anyway.
+    awaited: Option<(ShardId, Mono)>,
     tasks: Crowd,
+    /// Tasks of the latest round.
+    round: usize,
 }
 
 impl Pace {
     /// Nothing has arrived yet.
     pub fn new(now: Mono) -> Pace {
-        Pace { proposed_at: now, tasks: Crowd::new(now) }
+        Pace { awaited: None, tasks: Crowd::new(now), round: 0 }
     }
 
-    /// How long to wait before the next round begins.
+    /// How long tasks may queue before the next round begins.
     pub fn pause(&self, now: Mono) -> Duration {
-        if self.tasks.size() < CROWD { Duration::ZERO } else { (self.proposed_at + INTERVAL).since(now) }
+        self.awaited.map_or(Duration::ZERO, |(_, until)| until.since(now))
     }
 
     /// A round begins with so many tasks.
     pub fn begins(&mut self, tasks: usize, now: Mono) {
         self.tasks.add(tasks, now);
+        self.round = tasks;
     }
 
     /// The round made a proposal.
-    pub fn proposed(&mut self, now: Mono) {
-        self.proposed_at = now;
+    pub fn proposed(&mut self, shard: ShardId, now: Mono) {
+        let pauses = self.tasks.size() >= CROWD && self.round < LARGE_ROUND;
+        self.awaited = pauses.then(|| (shard, now + PAUSE_MAX));
+    }
+
+    /// Entries of a shard were committed.
+    pub fn committed(&mut self, shard: ShardId) {
+        self.awaited.take_if(|(awaited, _)| *awaited == shard);
     }
 }
 
@@ -82,42 +91,39 @@ impl Pace {
 mod tests {
     use super::*;
 
-    /// The pauses before each round when so many tasks arrive in each, all of them propose, and a round takes `took`.
-    fn pauses(tasks: usize, took: Duration) -> Vec<Duration> {
-        let mut now = Mono(1);
-        let mut pace = Pace::new(now);
-        let mut pauses = Vec::new();
-        for _ in 0..8 {
-            pauses.push(pace.pause(now));
-            now = now + pace.pause(now);
-            pace.begins(tasks, now);
-            pace.proposed(now);
-            now = now + took;
-        }
-        pauses
+    const START: Mono = Mono(1);
+    const SHARD: ShardId = ShardId(1);
+
+    /// The pause after a round that proposes.
+    fn round(pace: &mut Pace, tasks: usize, now: Mono) -> Duration {
+        pace.begins(tasks, now);
+        pace.proposed(SHARD, now);
+        pace.pause(now)
     }
 
     #[test]
     fn one_client_never_waits() {
-        assert_eq!(pauses(1, Duration::from_micros(300)), [Duration::ZERO; 8]);
+        let mut pace = Pace::new(START);
+        for n in 0..8 {
+            assert_eq!(round(&mut pace, 1, START + n * Duration::from_micros(300)), Duration::ZERO);
+        }
     }
 
     #[test]
-    fn proposals_of_many_clients_are_an_interval_apart() {
-        let took = Duration::from_micros(100);
-        assert_eq!(pauses(10, took)[1..], [INTERVAL - took; 7]);
-        assert_eq!(pauses(10, INTERVAL), [Duration::ZERO; 8]);
+    fn many_clients_wait_for_the_commit_or_the_limit() {
+        let mut pace = Pace::new(START);
+        assert_eq!(round(&mut pace, 10, START), PAUSE_MAX);
+        assert_eq!(pace.pause(START + PAUSE_MAX), Duration::ZERO);
+        pace.committed(ShardId(2));
+        assert_eq!(pace.pause(START), PAUSE_MAX);
+        pace.committed(SHARD);
+        assert_eq!(pace.pause(START), Duration::ZERO);
     }
 
     #[test]
-    fn a_silence_ends_the_pauses() {
-        let mut pace = Pace::new(Mono(1));
-        pace.begins(10, Mono(1));
-        pace.proposed(Mono(1));
-        assert_eq!(pace.pause(Mono(1)), INTERVAL);
-        let later = Mono(1) + 5 * WINDOW;
-        pace.begins(1, later);
-        pace.proposed(later);
-        assert_eq!(pace.pause(later), Duration::ZERO);
+    fn no_pause_follows_a_large_round_or_a_silence() {
+        let mut pace = Pace::new(START);
+        assert_eq!(round(&mut pace, LARGE_ROUND, START), Duration::ZERO);
+        assert_eq!(round(&mut pace, 1, START + 5 * WINDOW), Duration::ZERO);
     }
 }

@@ -19,8 +19,8 @@ use std::time::Duration;
 
 /// How many steps in a row a sender does, before it leaves the rest to the thread.
 const STEPS_MAX: usize = 4;
-/// Inputs within a millisecond that tell load from single requests: a write takes six on its leader.
-const CROWD: usize = 12;
+/// Inputs within a millisecond that tell load from single requests: a write takes seven on its leader, and one client sends up to four.
+const CROWD: usize = 32;
 
 /// What a stage steps.
 pub trait Machine<T> {

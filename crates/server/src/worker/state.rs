@@ -12,7 +12,8 @@ use node::{ConsensusInput, StateEvent, StateInput, StateOutput, StateSide, Task}
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use stdx::NodeId;
+use stdx::{NodeId, ShardId};
+use tokio::runtime::Handle;
 
 /// How often the state side looks at deadlines and expiry.
 const TICK: Duration = Duration::from_millis(20);
@@ -40,6 +41,8 @@ pub struct Aides {
     pub scripts: LoanQueue,
     /// For walks of coordination keyspaces, which are not to wait for anybody's scripts.
     pub walks: LoanQueue,
+    /// For waking connections.
+    pub runtime: Handle,
 }
 
 impl StateThread {
@@ -55,10 +58,8 @@ impl StateThread {
             let (node, side) = (&self.node, &mut self.side);
             let inbox = &node.workers[self.worker];
             let pause = pace.pause(clock::now()).min(tick_at.since(clock::now()));
-            if !pause.is_zero() {
-                std::thread::sleep(pause);
-            }
-            let round = self.queue.receive(tick_at.since(clock::now()), &mut inputs);
+            let round = self.queue.wait(tick_at.since(clock::now()), pause);
+            self.queue.take(&mut inputs);
             let mut tasks = 0;
             if !inputs.is_empty() {
                 node::prefetch_tasks(&node.shared.table(), &inputs);
@@ -72,6 +73,9 @@ impl StateThread {
                     inbox.tasks.release(batch.len());
                     tasks += batch.len();
                     timer.begin_batch(batch);
+                }
+                if let StateInput::Event(StateEvent::Committed(shard, _)) = &input {
+                    pace.committed(*shard);
                 }
                 let applies = matches!(input, StateInput::Event(StateEvent::Committed(..)));
                 let evaluates = matches!(input, StateInput::Tasks(_));
@@ -92,8 +96,8 @@ impl StateThread {
             }
             side.advance(now, wall, &mut out);
             inbox.unanswered.store(side.unanswered(), Relaxed);
-            if effects.carry_out(&mut out, node, self.worker, &self.aides) {
-                pace.proposed(now);
+            if let Some(shard) = effects.carry_out(&mut out, node, self.worker, &self.aides) {
+                pace.proposed(shard, now);
             }
             if round == Round::Stop {
                 return;
@@ -113,9 +117,15 @@ struct Effects {
 }
 
 impl Effects {
-    /// Returns whether something was proposed.
-    fn carry_out(&mut self, out: &mut Vec<StateOutput<Waiter>>, node: &Node, worker: usize, aides: &Aides) -> bool {
-        let (mut proposed, now) = (false, clock::now());
+    /// Returns the shard of the last proposal, if there was one.
+    fn carry_out(
+        &mut self,
+        out: &mut Vec<StateOutput<Waiter>>,
+        node: &Node,
+        worker: usize,
+        aides: &Aides,
+    ) -> Option<ShardId> {
+        let (mut proposed, now) = (None, clock::now());
         self.recorder.flush(&node.tracer.journal, worker, now);
         if out.is_empty() {
             return proposed;
@@ -132,7 +142,9 @@ impl Effects {
                 StateOutput::Waits(to, again) => node.waits(&to, again, &mut self.wakes),
                 StateOutput::Bounce(task, leader) => self.bounced.push((task, leader)),
                 StateOutput::Consensus(input) => {
-                    proposed |= matches!(input, ConsensusInput::Propose { .. });
+                    if let ConsensusInput::Propose { shard, .. } = &input {
+                        proposed = Some(*shard);
+                    }
                     self.hurry |= !input.can_wait();
                     self.consensus.push(input);
                 }
@@ -166,9 +178,11 @@ impl Effects {
             node.bounced(std::mem::take(&mut self.bounced), &mut self.wakes);
         }
         self.recorder.flush(&node.tracer.journal, worker, now);
-        self.wakes.finish(&node.peers);
+        // Proposals go first, so that their round trip overlaps with the writing of replies.
         let hurry = if std::mem::take(&mut self.hurry) { Hurry::Soon } else { Hurry::Later };
         node.workers[worker].send_and_step(&mut self.consensus, hurry);
+        self.wakes.wake_together(&aides.runtime);
+        self.wakes.finish(&node.peers);
         proposed
     }
 }
