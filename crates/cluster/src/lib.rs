@@ -21,6 +21,7 @@ mod audit;
 mod backup;
 mod clients;
 mod control;
+mod delta;
 mod export;
 mod identity;
 mod keyspace;
@@ -54,6 +55,7 @@ pub use backup::{BackupChange, BackupEnd, BackupJob, BackupKey, BackupSchedule, 
 pub use clients::{ClientMessage, Query, SettingUpdate, SubscriberCount, SubscriptionKind};
 pub use command::{Consistency, SLOT_COUNT, Slot, SlotRange, hash_tag, slot_of};
 pub use control::{AuditMessage, Check, Control, ErasureMessage, Handoff, MergePayload};
+pub use delta::{MapDelta, MapHistory};
 pub use export::{ExportStep, ExportedShard};
 pub use identity::{CLOCKS_APART_MAX, Doubt, Life, Skew, believe};
 pub use keyspace::{DEFAULT_KEYSPACE, Retention, SYSTEM_KEYSPACE};

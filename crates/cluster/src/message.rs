@@ -174,6 +174,16 @@ pub enum PeerMessage {
         /// The encoded map.
         json: Bytes,
     },
+    /// Asks for a `MapDelta`, or for the whole map if the receiver cannot make one. Below protocol version 4 it arrives as `MapWanted`.
+    MapDeltaWanted {
+        /// The version of the sender's map.
+        since: u64,
+    },
+    /// The answer to `MapDeltaWanted`.
+    MapDelta {
+        /// An encoded [`crate::MapDelta`].
+        json: Bytes,
+    },
     /// Asks the receiver for the users it knows.
     UsersWanted,
     /// All users, as `access::Users` encodes them.

@@ -45,9 +45,21 @@ impl Unknown {
         if self.0.is_empty() {
             return serde_json::to_vec(record);
         }
+        serde_json::to_vec(&self.value_with(record)?)
+    }
+
+    /// Like `decode`, from a JSON value.
+    pub fn from_value<T: Serialize + DeserializeOwned>(value: Value) -> Result<(T, Unknown), Error> {
+        let record = T::deserialize(&value)?;
+        let unknown = Unknown::between(value, &serde_json::to_value(&record)?);
+        Ok((record, unknown))
+    }
+
+    /// Like `encode_with`, to a JSON value.
+    pub fn value_with(&self, record: &impl Serialize) -> Result<Value, Error> {
         let mut value = serde_json::to_value(record)?;
         self.restore(&mut value);
-        serde_json::to_vec(&value)
+        Ok(value)
     }
 
     /// What of `written` is not in `known`.

@@ -2,6 +2,7 @@
 //! are newer, and who is slow. Why silence has a fixed limit: docs/adr/0018-silence-is-measured-by-the-election-timeout.md.
 
 mod judge;
+mod map_sync;
 mod marks;
 mod meter;
 mod vitals;
@@ -13,6 +14,7 @@ use crate::users::KnownUsers;
 use access::Users;
 use cluster::{ClusterMap, Fitness, PeerMessage, Vitals};
 use judge::Judge;
+use map_sync::MapSync;
 use meter::Meter;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -79,6 +81,7 @@ pub struct Liveness {
     syncs: Meter,
     room_bytes: u64,
     judge: Judge,
+    map_sync: MapSync,
     /// What the shell says of this node.
     condition: Fitness,
     /// Whether others lead better than this node.
@@ -99,6 +102,7 @@ impl Liveness {
     ) -> Liveness {
         let peers = peers.into_iter().map(|id| (id, Peer::default())).collect();
         Liveness {
+            map_sync: MapSync::new(shared.table().map.clone(), timeout / 2),
             shared,
             users,
             timeout,
@@ -133,7 +137,8 @@ impl Liveness {
     pub fn tick(&mut self, now: Mono, out: &mut Vec<LivenessOutput>) {
         self.round += 1;
         let leading = self.leading();
-        let map_version = self.shared.table().map.version;
+        let map = self.shared.table().map.clone();
+        self.map_sync.record(&map);
         // A pause of this process says nothing about the others: it counts for half of what makes them silent.
         let passed = self.ticked_at.replace(now).map_or(Duration::ZERO, |at| now.since(at)).min(self.timeout / 2);
         let vitals = Arc::new(self.vitals());
@@ -151,7 +156,7 @@ impl Liveness {
                 echo: peer.their_sent_at,
                 leading: if full { leading.clone() } else { Vec::new() },
                 full,
-                map_version,
+                map_version: map.version,
                 users_version: self.users.version(),
                 fitness: self.fitness,
                 held_us: Some(vitals::micros(now.since(peer.their_sent_heard))),
@@ -201,31 +206,27 @@ impl Liveness {
                 if *full {
                     self.learn_leaders(from, leading, now, out);
                 }
-                if *map_version > self.shared.table().map.version {
-                    out.push(LivenessOutput::Send(from, PeerMessage::MapWanted));
+                // Without a link the request would be dropped, and no other peer asked until it times out.
+                if self.alive(from) {
+                    let request = self.map_sync.request(from, *map_version, self.shared.table().map.version, now);
+                    out.extend(request.map(|request| LivenessOutput::Send(from, request)));
                 }
                 if *users_version > self.users.version() {
                     out.push(LivenessOutput::Send(from, PeerMessage::UsersWanted));
                 }
             }
-            PeerMessage::MapWanted => {
-                let json = self.shared.table().map.to_json();
-                out.push(LivenessOutput::Send(from, PeerMessage::Map { json }));
-            }
-            PeerMessage::Map { json } => {
-                // A map that does not decode comes from a newer version: keep ours.
-                if let Ok(map) = ClusterMap::from_json(json)
-                    && map.version > self.shared.table().map.version
-                {
-                    out.push(LivenessOutput::NewMap(Arc::new(map)));
-                }
+            PeerMessage::MapWanted
+            | PeerMessage::Map { .. }
+            | PeerMessage::MapDeltaWanted { .. }
+            | PeerMessage::MapDelta { .. } => {
+                out.extend(self.map_sync.receive(from, message, &self.shared.table().map, now));
             }
             PeerMessage::UsersWanted => {
                 let encoded = self.users.get().encode();
                 out.push(LivenessOutput::Send(from, PeerMessage::Users { encoded }));
             }
             PeerMessage::Users { encoded } => {
-                // What does not decode comes from a later version, as above.
+                // What does not decode comes from a later release.
                 if let Ok(users) = Users::decode(encoded)
                     && users.version() > self.users.version()
                 {
@@ -257,6 +258,7 @@ impl Liveness {
             // Whoever is linked next may be another process, on another way.
             peer.round_trips = Meter::default();
         }
+        self.map_sync.link_down(node);
         forget(&self.shared, node, now);
     }
 

@@ -44,6 +44,8 @@ mod tag {
     pub(super) const BACKUP: u8 = 40;
     /// Sent only for namespaces that need `Feature::Namespaces`.
     pub(super) const PAUSE_NAMESPACE: u8 = 22;
+    pub(super) const MAP_DELTA_WANTED: u8 = 23;
+    pub(super) const MAP_DELTA: u8 = 24;
 }
 
 /// The version that added what a node measures to its sign of life, and two reasons for not leading. Every other body is as in the
@@ -51,6 +53,8 @@ mod tag {
 const WITH_VITALS: u8 = 2;
 /// The version that added read marks to heartbeats, and the log index to replies.
 const WITH_INDEXES: u8 = 3;
+/// The version that added map deltas, heartbeats without round trips, and filter leases for pub/sub.
+const WITH_DELTAS: u8 = 4;
 
 /// Appends the frame of `message` to `out`; frames may follow each other in one buffer.
 ///
@@ -71,8 +75,15 @@ pub fn encode_for(out: &mut Vec<u8>, message: &PeerMessage, spoken: u8, link: Li
         PeerMessage::ForwardReply { outcome: ForwardedReply::Done(_, 1..), .. } if spoken >= WITH_INDEXES => {
             WITH_INDEXES
         }
+        PeerMessage::MapDeltaWanted { .. } if spoken < WITH_DELTAS => {
+            return encode_for(out, &PeerMessage::MapWanted, spoken, link);
+        }
+        PeerMessage::MapDeltaWanted { .. } | PeerMessage::MapDelta { .. } => WITH_DELTAS,
         _ => OLDEST_VERSION,
     };
+    if version > spoken {
+        return Ok(());
+    }
     encode_frame(out, version, kind(message), link, |body| put_body(message, version, body))
 }
 
@@ -97,6 +108,8 @@ fn kind(message: &PeerMessage) -> u8 {
         PeerMessage::Hibernate { .. } => tag::HIBERNATE,
         PeerMessage::MapWanted => tag::MAP_WANTED,
         PeerMessage::Map { .. } => tag::MAP,
+        PeerMessage::MapDeltaWanted { .. } => tag::MAP_DELTA_WANTED,
+        PeerMessage::MapDelta { .. } => tag::MAP_DELTA,
         PeerMessage::Forward { .. } | PeerMessage::Strange { .. } => tag::FORWARD,
         PeerMessage::ForwardReply { .. } => tag::FORWARD_REPLY,
         PeerMessage::SessionClosed { .. } => tag::SESSION_CLOSED,
@@ -161,6 +174,8 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
         PeerMessage::Hibernate { shards } => shards.put(out),
         PeerMessage::MapWanted | PeerMessage::UsersWanted | PeerMessage::Listen | PeerMessage::Deaf => {}
         PeerMessage::Map { json: bytes } | PeerMessage::Users { encoded: bytes } => bytes.put(out),
+        PeerMessage::MapDeltaWanted { since } => since.put(out),
+        PeerMessage::MapDelta { json } => json.put(out),
         PeerMessage::Forward { id, request } => {
             id.put(out);
             request.put(out);
@@ -239,6 +254,8 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
         tag::HIBERNATE => PeerMessage::Hibernate { shards: Vec::read(r)? },
         tag::MAP_WANTED => PeerMessage::MapWanted,
         tag::MAP => PeerMessage::Map { json: Bytes::read(r)? },
+        tag::MAP_DELTA_WANTED => PeerMessage::MapDeltaWanted { since: u64::read(r)? },
+        tag::MAP_DELTA => PeerMessage::MapDelta { json: Bytes::read(r)? },
         tag::USERS_WANTED => PeerMessage::UsersWanted,
         tag::USERS => PeerMessage::Users { encoded: Bytes::read(r)? },
         tag::FORWARD => forwarded(r)?,

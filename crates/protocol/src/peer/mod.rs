@@ -7,7 +7,8 @@
 //!     │ 9E 50 │   │   │   │ 00 00 00  │ of the body   │               │
 //!
 //! ver  version of the protocol between nodes in which the body is encoded; 0 in a Hello, whose layout never changes. 2 adds
-//!      measurements to heartbeats. 3 adds read marks to heartbeats and the log index to replies. Other bodies are those of 1
+//!      measurements to heartbeats. 3 adds read marks to heartbeats and the log index to replies. 4 adds map deltas,
+//!      heartbeats without round trips, and filter leases for pub/sub. Other bodies are those of 1
 //! knd  0 Hello, 31 a fragment of other frames, otherwise the tag of the message
 //! flg  bit 0: the body is compressed, as large ones are while the link is slow; all other bits zero
 //! CRC  over bytes 0 to 11 and the body as sent
@@ -26,8 +27,8 @@
 //! LEB128 unless said otherwise; bytes carry their length; lists carry their count; an absent value is a zero byte.
 //! Tags are never reused. The encoding of every message is pinned by golden bytes in the tests.
 //!
-//! What earlier versions do not know would end their links. A field that a peer can do without comes with a new version of the
-//! protocol, and is left out where an earlier one was agreed ([`encode_for`]). A kind of message, and a field that has to be
+//! What earlier versions do not know would end their links. A field or message that a peer can do without comes with a new version of the
+//! protocol, and is left out where an earlier one was agreed ([`encode_for`]). One that has to be
 //! understood, is used only at a level of the cluster that says so (`cluster::Feature`). Only work that a later version forwards
 //! may be unknown, because it is clients who choose their commands: then the sender is answered.
 //!

@@ -25,6 +25,12 @@ fn frame(message: &PeerMessage) -> Vec<u8> {
     out
 }
 
+fn frame_in(version: u8, message: &PeerMessage) -> Vec<u8> {
+    let mut out = Vec::new();
+    encode_for(&mut out, message, version, Link::Fast).unwrap();
+    out
+}
+
 /// All messages of `stream`, arriving in pieces of `step` bytes.
 fn messages(stream: &[u8], step: usize) -> Result<Vec<PeerMessage>, FrameError> {
     let (mut buffer, mut all) = (BytesMut::new(), Vec::new());
@@ -317,10 +323,24 @@ fn golden_bodies_of_version_3() {
         (read(Freshness::Age(300)), "0905024d0302dc0b03ac0200010203474554016b"),
         (read(Freshness::Any), "0905024d0302dc0b0100010203474554016b"),
     ];
-    let bodies = golden.each_ref().map(|(message, _)| hex(&frame(message)[HEADER_BYTES..]));
+    let bodies = golden.each_ref().map(|(message, _)| hex(&frame_in(3, message)[HEADER_BYTES..]));
     assert_eq!(bodies, golden.each_ref().map(|(_, body)| *body));
     for (message, _) in golden {
         assert_eq!(text(messages(&frame(&message), 7).unwrap()), text([message]));
+    }
+}
+
+#[test]
+fn golden_bodies_of_version_4_and_what_earlier_versions_get_instead() {
+    let golden = [
+        (PeerMessage::MapDeltaWanted { since: 300 }, 23, "ac02", frame(&PeerMessage::MapWanted)),
+        (PeerMessage::MapDelta { json: "{}".into() }, 24, "027b7d", Vec::new()),
+    ];
+    for (message, kind, body, earlier) in golden {
+        let bytes = frame_in(4, &message);
+        assert_eq!((bytes[2], bytes[3], hex(&bytes[HEADER_BYTES..]).as_str()), (4, kind, body));
+        (1..4).for_each(|version| assert_eq!(frame_in(version, &message), earlier, "{message:?}"));
+        assert_eq!(text(messages(&bytes, 7).unwrap()), text([message]));
     }
 }
 

@@ -65,6 +65,8 @@ impl Lane {
             PeerMessage::Liveness { .. }
             | PeerMessage::MapWanted
             | PeerMessage::Map { .. }
+            | PeerMessage::MapDeltaWanted { .. }
+            | PeerMessage::MapDelta { .. }
             | PeerMessage::UsersWanted
             | PeerMessage::Users { .. } => Lane::Control,
             // Appends keep their order. Other Raft messages may overtake them.
@@ -416,6 +418,7 @@ pub(super) fn size(message: &PeerMessage) -> usize {
         PeerMessage::Map { json: bytes } | PeerMessage::Users { encoded: bytes } | PeerMessage::Backup(bytes) => {
             bytes.len()
         }
+        PeerMessage::MapDelta { json } => json.len(),
         PeerMessage::Publish(publication) => publication.channel.len() + publication.payload.len(),
         PeerMessage::Changed(changes) => changes.keys.iter().flatten().map(|(key, _)| key.len() + 16).sum(),
         PeerMessage::Clients(ClientMessage::Answer { reply, .. } | ClientMessage::Invalidate { keys: reply, .. }) => {

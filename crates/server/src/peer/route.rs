@@ -91,6 +91,8 @@ impl Router {
             PeerMessage::Liveness { .. }
             | PeerMessage::MapWanted
             | PeerMessage::Map { .. }
+            | PeerMessage::MapDeltaWanted { .. }
+            | PeerMessage::MapDelta { .. }
             | PeerMessage::UsersWanted
             | PeerMessage::Users { .. } => self.liveness(&message),
             PeerMessage::SnapshotOffer { shard, .. }

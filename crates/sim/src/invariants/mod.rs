@@ -4,6 +4,7 @@
 //!   Durable, Recovery ──▶ logs      what each replica's log holds durably; log matching; a damaged one is fenced
 //!   Committed ──────────▶ ledger    one history for all; committed only on a quorum; handed out one by one
 //!   Durable, cluster map▶ levels    nobody meets what his program does not know
+//!   cluster map ────────▶ maps      a version is the same on every node
 //!   Role ───────────────▶ leaders   one leader in a term
 //!   first commit ───────▶ leases    no older leader may still read
 //!   barrier, answers ───▶ barriers  a read is confirmed by a majority after it came
@@ -23,6 +24,7 @@ mod leases;
 mod ledger;
 mod levels;
 mod logs;
+mod maps;
 mod members;
 mod replicas;
 mod waits;
@@ -38,6 +40,7 @@ use leaders::Leaders;
 use ledger::Ledger;
 use levels::Levels;
 use logs::Logs;
+use maps::Maps;
 use members::Members;
 use node::StateEvent;
 use replicas::Replicas;
@@ -118,6 +121,7 @@ pub struct Invariants {
     bounds: Bounds,
     members: Members,
     levels: Levels,
+    maps: Maps,
 }
 
 /// A lease as a node publishes it: whose, of which term, and whether it is valid at this moment on its own clock.
@@ -188,6 +192,7 @@ impl Invariants {
     /// The rule that was broken.
     pub fn adopted(&mut self, node: NodeId, program: Level, map: &ClusterMap) -> Result<(), Broken> {
         self.levels.adopted(node, program, map)?;
+        self.maps.adopted(node, map)?;
         self.members.adopted(map)
     }
 

@@ -225,6 +225,8 @@ impl SimNode {
             PeerMessage::Liveness { .. }
             | PeerMessage::MapWanted
             | PeerMessage::Map { .. }
+            | PeerMessage::MapDeltaWanted { .. }
+            | PeerMessage::MapDelta { .. }
             | PeerMessage::UsersWanted
             | PeerMessage::Users { .. } => {
                 let mut live = Vec::new();
