@@ -19,7 +19,7 @@ use catch_up::CatchUp;
 use cluster::{Fitness, PeerMessage};
 use command::Fault;
 use consensus::{
-    Barrier, Config, Entry, EntryKind, Group, HardState, Message, ProposeError, Restored, Role, StepError,
+    Barrier, Config, Entry, EntryKind, Group, HardState, Message, MessageKind, ProposeError, Restored, Role, StepError,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -356,6 +356,9 @@ impl<D: Disk + Clone> ConsensusSide<D> {
     }
 
     fn raft(&mut self, shard: ShardId, message: Message, now: Mono, out: &mut Vec<ConsensusOutput>) {
+        if self.slots.get(&shard).is_some_and(|slot| slot.is_late_heartbeat_response(&message)) {
+            return;
+        }
         let mut damage = None;
         self.with(shard, now, |slot| {
             // A log or an engine that does not keep up must not be fed: the leader sends it again.
@@ -638,6 +641,12 @@ impl<D: Disk + Clone> Slot<D> {
             }
         }
         self.missed < MISSED_MAX
+    }
+
+    /// Whether a message answers a heartbeat from before the group hibernated. It must not wake the group: with a long round
+    /// trip, one is always in flight. The leader already knows that every follower is up to date.
+    fn is_late_heartbeat_response(&self, message: &Message) -> bool {
+        self.hibernating && message.kind == MessageKind::HeartbeatResponse && message.term == self.group.term()
     }
 
     fn wake(&mut self, now: Mono) {

@@ -139,8 +139,11 @@ impl<D: Disk + Clone> Slot<D> {
 }
 
 impl<D: Disk + Clone> ConsensusSide<D> {
-    /// The map places a shard anew.
+    /// Takes a shard's placement from a newer map. A hibernating group wakes only if its placement changed.
     pub(super) fn place(&mut self, shard: ShardId, placement: Placement, now: Mono) {
+        if self.slots.get(&shard).is_some_and(|slot| slot.hibernating && slot.placement == placement) {
+            return;
+        }
         self.with(shard, now, |slot| {
             slot.group.introduce(&placement.members);
             if let Some(first) = placement.members.first() {
