@@ -159,6 +159,9 @@ pub enum PeerMessage {
         held_us: Option<u64>,
         /// What the sender measured lately; `None` from a node that does not say.
         vitals: Option<Arc<Vitals>>,
+        /// Whether the receiver keeps the sender's previous `Vitals::reaches`. The list is then empty on the wire. Below protocol
+        /// version 4 the list is always sent, and this arrives as false.
+        omits_round_trips: bool,
         /// What bounded reads rest on.
         marks: ReadMarks,
     },

@@ -13,12 +13,16 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use stdx::NodeId;
 
 /// Below so many microseconds neither a sync nor a round trip is slow, whatever the others take: clients hardly notice who leads.
 pub const SLOW_US_MIN: u64 = 50_000;
 /// From so many times the median of the others on it is.
 const TIMES_SLOWER: u64 = 4;
+
+/// The nodes that answer a node, with the microseconds of a round trip where they are known.
+pub type RoundTrips = BTreeMap<NodeId, Option<u64>>;
 
 /// What a node measured lately, as it tells the others.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -27,8 +31,8 @@ pub struct Vitals {
     pub sync_us: Option<u64>,
     /// Bytes of entries for which its fullest log has room.
     pub room_bytes: u64,
-    /// The nodes that answer it, with the microseconds of a round trip where they are known.
-    pub reaches: BTreeMap<NodeId, Option<u64>>,
+    /// The nodes that answer it.
+    pub reaches: Arc<RoundTrips>,
 }
 
 /// What may be wrong with a node that is alive.
@@ -72,17 +76,17 @@ impl Sign {
     }
 }
 
-/// How everybody stands, by what the living nodes of a cluster of `nodes` measured.
+/// Slow networks and cuts, by the round trips that the live nodes measured. Takes time quadratic in the number of nodes.
 #[must_use]
-pub fn signs(views: &BTreeMap<NodeId, &Vitals>, nodes: usize) -> Vec<Sign> {
-    let mut all = disks(views, nodes);
-    all.extend(networks(views));
+pub fn network_signs(views: &BTreeMap<NodeId, &Vitals>) -> Vec<Sign> {
+    let mut all = networks(views);
     all.extend(cuts(views));
     all
 }
 
 /// Each node's syncs beside those of the others, if most nodes of the cluster have told theirs.
-fn disks(views: &BTreeMap<NodeId, &Vitals>, nodes: usize) -> Vec<Sign> {
+#[must_use]
+pub fn disk_signs(views: &BTreeMap<NodeId, &Vitals>, nodes: usize) -> Vec<Sign> {
     let times = Times::new(views.iter().filter_map(|(id, view)| Some((*id, view.sync_us?))));
     if 2 * times.all.len() <= nodes {
         return Vec::new();
@@ -170,7 +174,7 @@ mod tests {
         let vitals = |(id, (sync, trips)): (u64, &(u64, &[u64]))| {
             let trips = (1..).map(NodeId).zip(*trips).filter(|(to, ms)| to.0 != id && **ms > 0);
             let reaches = trips.map(|(to, ms)| (to, Some(ms * MS))).collect();
-            (NodeId(id), Vitals { sync_us: Some(sync * MS), room_bytes: 0, reaches })
+            (NodeId(id), Vitals { sync_us: Some(sync * MS), room_bytes: 0, reaches: Arc::new(reaches) })
         };
         (1..).zip(nodes).map(vitals).collect()
     }
@@ -178,7 +182,8 @@ mod tests {
     fn bad(nodes: &[(u64, &[u64])]) -> Vec<(u64, Trouble, Vec<u64>)> {
         let views = cluster(nodes);
         let views = views.iter().map(|(id, view)| (*id, view)).collect();
-        let bad = signs(&views, nodes.len()).into_iter().filter(|sign| sign.is_bad(false));
+        let bad =
+            disk_signs(&views, nodes.len()).into_iter().chain(network_signs(&views)).filter(|sign| sign.is_bad(false));
         bad.map(|sign| (sign.node.0, sign.trouble, sign.by.iter().map(|id| id.0).collect())).collect()
     }
 

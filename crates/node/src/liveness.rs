@@ -5,6 +5,7 @@ mod judge;
 mod map_sync;
 mod marks;
 mod meter;
+mod round_trips;
 mod vitals;
 
 pub use vitals::{Health, LogTimes};
@@ -12,10 +13,12 @@ pub use vitals::{Health, LogTimes};
 use crate::routes::Shared;
 use crate::users::KnownUsers;
 use access::Users;
+use cluster::vitals::RoundTrips;
 use cluster::{ClusterMap, Fitness, PeerMessage, Vitals};
 use judge::Judge;
 use map_sync::MapSync;
 use meter::Meter;
+use round_trips::{Comparison, is_refresh_due};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,6 +65,8 @@ struct Peer {
     round_trips: Meter,
     all_round_trips: Arc<Histogram>,
     vitals: Option<Arc<Vitals>>,
+    /// Whether it was sent this node's round trips on the current link, and since their last significant change.
+    has_round_trips: bool,
     fitness: Fitness,
     fitness_since: Mono,
     map_version: u64,
@@ -80,6 +85,9 @@ pub struct Liveness {
     round: u64,
     syncs: Meter,
     room_bytes: u64,
+    /// This node's round trips at their last significant change.
+    announced: Arc<RoundTrips>,
+    comparison: Comparison,
     judge: Judge,
     map_sync: MapSync,
     /// What the shell says of this node.
@@ -112,6 +120,8 @@ impl Liveness {
             round: 0,
             syncs: Meter::default(),
             room_bytes: 0,
+            announced: Arc::default(),
+            comparison: Comparison::default(),
             judge: Judge::default(),
             condition: Fitness::Fit,
             impaired: false,
@@ -142,12 +152,14 @@ impl Liveness {
         // A pause of this process says nothing about the others: it counts for half of what makes them silent.
         let passed = self.ticked_at.replace(now).map_or(Duration::ZERO, |at| now.since(at)).min(self.timeout / 2);
         let vitals = Arc::new(self.vitals());
+        self.announce_round_trips(&vitals);
         self.judge_all(&vitals, passed, now, out);
         let mut marks = self.marks(now);
         self.shared.set_round_trips(
             self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.round_trips.median()?))).collect(),
         );
-        for (id, peer) in &mut self.peers {
+        let peers = self.peers.len();
+        for (position, (id, peer)) in self.peers.iter_mut().enumerate() {
             peer.silence += passed;
             peer.unanswered += passed;
             let full = self.round % FULL_EVERY == 1 || peer.told != leading;
@@ -161,8 +173,10 @@ impl Liveness {
                 fitness: self.fitness,
                 held_us: Some(vitals::micros(now.since(peer.their_sent_heard))),
                 vitals: Some(vitals.clone()),
+                omits_round_trips: peer.has_round_trips && !is_refresh_due(self.round, position, peers),
                 marks: marks.remove(id).unwrap_or_default(),
             };
+            peer.has_round_trips = true;
             peer.told.clone_from(&leading);
             out.push(LivenessOutput::Send(*id, message));
             if peer.heard && peer.silence > self.timeout {
@@ -192,11 +206,12 @@ impl Liveness {
                 fitness,
                 held_us,
                 vitals,
+                omits_round_trips,
                 marks,
             } => {
                 (peer.their_sent_at, peer.their_sent_heard) = (*sent_at, now);
                 peer.answer(*echo, *held_us, now);
-                peer.vitals.clone_from(vitals);
+                self.comparison.is_stale |= peer.update_vitals(vitals.as_ref(), *omits_round_trips);
                 peer.map_version = *map_version;
                 if peer.fitness != *fitness {
                     (peer.fitness, peer.fitness_since) = (*fitness, now);
@@ -248,6 +263,7 @@ impl Liveness {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.link = true;
             peer.told.clear();
+            peer.has_round_trips = false;
         }
     }
 

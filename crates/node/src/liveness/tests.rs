@@ -194,3 +194,38 @@ fn disks_of_data_nodes_are_compared_with_each_other() {
         assert_eq!(cluster.run(6), [1]);
     }
 }
+
+/// Ticks a node, and returns the peers whose heartbeat lists the round trips.
+fn listed_for(node: &mut Liveness, now: Mono) -> Vec<u64> {
+    let mut out = Vec::new();
+    node.tick(now, &mut out);
+    let lists = |output| match output {
+        LivenessOutput::Send(to, PeerMessage::Liveness { omits_round_trips: false, .. }) => Some(to.0),
+        _ => None,
+    };
+    out.into_iter().filter_map(lists).collect()
+}
+
+#[test]
+fn round_trips_go_to_two_peers_in_turn_and_to_all_when_they_change() {
+    let mut cluster = Cluster::new(9);
+    cluster.run(2);
+    let (node, now) = (&mut cluster.nodes[0], cluster.now);
+    assert_eq!([(); 4].map(|()| listed_for(node, now)), [[5, 9], [4, 8], [3, 7], [2, 6]]);
+    node.link_up(NodeId(2));
+    assert_eq!(listed_for(node, now), [2, 5, 9], "a new link may lead to a new process");
+    node.link_down(NodeId(2), now);
+    assert_eq!(listed_for(node, now).len(), 8);
+}
+
+#[test]
+fn a_larger_cluster_finds_slow_links_and_cuts_as_quickly() {
+    let mut cluster = Cluster::new(15);
+    assert_eq!(cluster.run(2), NOBODY);
+    cluster.way = |from, to| Some(Duration::from_millis(if from == 2 || to == 2 { 40 } else { 1 }));
+    assert_eq!(cluster.run(5), [2]);
+    cluster.way = |from, to| ((from, to) != (1, 3)).then_some(Duration::from_millis(1));
+    assert_eq!(cluster.run(5), [1, 2, 3]);
+    cluster.way = |_, _| Some(Duration::from_millis(1));
+    assert_eq!(cluster.run(12), NOBODY);
+}

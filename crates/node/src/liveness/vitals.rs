@@ -1,7 +1,8 @@
 //! What this node measures of itself and of its way to the others, and what follows from that and from what they say.
 
+use super::round_trips::{Comparison, differ, is_refresh_due};
 use super::{Liveness, LivenessOutput, Peer};
-use cluster::vitals::{Sign, Trouble, signs};
+use cluster::vitals::{Sign, Trouble, disk_signs, network_signs};
 use cluster::{Fitness, Role, Vitals};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +58,18 @@ impl Peer {
         }
     }
 
+    /// Stores the health sample of a heartbeat. Returns whether the peer's round trips changed significantly.
+    pub(super) fn update_vitals(&mut self, vitals: Option<&Arc<Vitals>>, omits_round_trips: bool) -> bool {
+        let previous = self.vitals.take().map(|vitals| vitals.reaches.clone());
+        if omits_round_trips {
+            // A sample without any list is dropped, because an empty list would mean that the peer reaches no node.
+            self.vitals = vitals.zip(previous).map(|(vitals, reaches)| Arc::new(Vitals { reaches, ..**vitals }));
+            return false;
+        }
+        self.vitals = vitals.cloned();
+        vitals.zip(previous).is_some_and(|(vitals, previous)| differ(&previous, &vitals.reaches))
+    }
+
     fn is_alive(&self) -> bool {
         self.link && self.heard
     }
@@ -104,7 +117,16 @@ impl Liveness {
         Vitals {
             sync_us: self.syncs.median().map(micros),
             room_bytes: self.room_bytes,
-            reaches: reached.map(|(id, peer)| (*id, peer.round_trips.median().map(micros))).collect(),
+            reaches: Arc::new(reached.map(|(id, peer)| (*id, peer.round_trips.median().map(micros))).collect()),
+        }
+    }
+
+    /// If this node's round trips changed significantly, lists them in the next heartbeat to every peer.
+    pub(super) fn announce_round_trips(&mut self, mine: &Vitals) {
+        if differ(&self.announced, &mine.reaches) {
+            self.announced = mine.reaches.clone();
+            self.comparison.is_stale = true;
+            self.peers.values_mut().for_each(|peer| peer.has_round_trips = false);
         }
     }
 
@@ -123,8 +145,15 @@ impl Liveness {
         let peers = self.peers.iter().filter(|(_, peer)| peer.is_alive());
         let alive = peers.map(|(id, peer)| (*id, peer.vitals.as_deref())).chain([(me, Some(mine))]);
         let alive: BTreeMap<NodeId, Option<&Vitals>> = alive.filter(|(id, _)| counts(id)).collect();
-        let views: Vec<_> = alive.iter().filter_map(|(id, view)| Some((*id, restricted((*view)?, counts)))).collect();
-        self.judge.look(signs(&views.iter().map(|(id, view)| (*id, &**view)).collect(), nodes), passed, now);
+        let views: BTreeMap<NodeId, &Vitals> = alive.iter().filter_map(|(id, view)| Some((*id, (*view)?))).collect();
+        let last = &self.comparison;
+        let is_current = !last.is_stale && last.map_version == table.map.version && views.keys().eq(&last.observers);
+        if !is_current || is_refresh_due(self.round, 0, self.peers.len()) {
+            self.comparison = compare(&views, counts, table.map.version);
+        }
+        let mut signs = disk_signs(&views, nodes);
+        signs.extend_from_slice(&self.comparison.signs);
+        self.judge.look(signs, passed, now);
         let alive: BTreeSet<NodeId> = alive.into_keys().collect();
         self.impaired = self.judge.impaired(&alive, nodes).contains(&me);
         self.update_fitness(now, out);
@@ -142,11 +171,19 @@ impl Liveness {
     }
 }
 
+/// Compares the round trips between the nodes that count.
+fn compare(views: &BTreeMap<NodeId, &Vitals>, counts: impl Fn(&NodeId) -> bool, map_version: u64) -> Comparison {
+    let counted: Vec<_> = views.iter().map(|(id, view)| (*id, restricted(view, &counts))).collect();
+    let mut signs = network_signs(&counted.iter().map(|(id, view)| (*id, &**view)).collect());
+    signs.retain(|sign| sign.is_bad(true));
+    Comparison { map_version, observers: views.keys().copied().collect(), is_stale: false, signs }
+}
+
 /// A node's measurements without the peers that do not count.
 fn restricted(vitals: &Vitals, counts: impl Fn(&NodeId) -> bool) -> Cow<'_, Vitals> {
     let mut vitals = Cow::Borrowed(vitals);
     if !vitals.reaches.keys().all(&counts) {
-        vitals.to_mut().reaches.retain(|id, _| counts(id));
+        Arc::make_mut(&mut vitals.to_mut().reaches).retain(|id, _| counts(id));
     }
     vitals
 }

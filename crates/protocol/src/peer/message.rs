@@ -148,6 +148,7 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             fitness,
             held_us,
             vitals,
+            omits_round_trips,
             marks,
         } => {
             sent_at.put(out);
@@ -165,7 +166,10 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             }
             fitness.put(out);
             held_us.put(out);
-            vitals.put(out);
+            if version >= WITH_DELTAS {
+                omits_round_trips.put(out);
+            }
+            put_vitals(vitals.as_deref(), *omits_round_trips && version >= WITH_DELTAS, out);
             if version >= WITH_INDEXES {
                 marks.applied.put(out);
                 marks.wanted.put(out);
@@ -244,7 +248,8 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
             users_version: u64::read(r)?,
             fitness: Fitness::read(r)?,
             held_us: if has_vitals { Option::read(r)? } else { None },
-            vitals: if has_vitals { Option::read(r)? } else { None },
+            omits_round_trips: version >= WITH_DELTAS && bool::read(r)?,
+            vitals: if has_vitals { take_vitals(r)? } else { None },
             marks: if version >= WITH_INDEXES {
                 ReadMarks { applied: Vec::read(r)?, wanted: Vec::read(r)? }
             } else {
@@ -313,22 +318,22 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
     }))
 }
 
-impl Wire for Arc<Vitals> {
-    fn put(&self, out: &mut Vec<u8>) {
-        self.sync_us.put(out);
-        self.room_bytes.put(out);
-        out.put_varint(self.reaches.len() as u64);
-        for (node, us) in &self.reaches {
-            node.put(out);
-            us.put(out);
-        }
-    }
+fn put_vitals(vitals: Option<&Vitals>, omits_round_trips: bool, out: &mut Vec<u8>) {
+    vitals.is_some().put(out);
+    let Some(Vitals { sync_us, room_bytes, reaches }) = vitals else { return };
+    (*sync_us, *room_bytes).put(out);
+    let count = if omits_round_trips { 0 } else { reaches.len() };
+    out.put_varint(count as u64);
+    reaches.iter().take(count).for_each(|(node, us)| (*node, *us).put(out));
+}
 
-    fn read(r: &mut Reader) -> Result<Arc<Vitals>, DecodeError> {
-        let (sync_us, room_bytes) = (Option::read(r)?, u64::read(r)?);
-        let reaches: Vec<(NodeId, Option<u64>)> = Vec::read(r)?;
-        Ok(Arc::new(Vitals { sync_us, room_bytes, reaches: reaches.into_iter().collect() }))
+fn take_vitals(r: &mut Reader) -> Result<Option<Arc<Vitals>>, DecodeError> {
+    if !bool::read(r)? {
+        return Ok(None);
     }
+    let (sync_us, room_bytes) = Wire::read(r)?;
+    let reaches: Vec<(NodeId, Option<u64>)> = Vec::read(r)?;
+    Ok(Some(Arc::new(Vitals { sync_us, room_bytes, reaches: Arc::new(reaches.into_iter().collect()) })))
 }
 
 /// Forwarded work, or that there is some which only a later version understands. The checksum holds, so it is no damage.

@@ -89,7 +89,7 @@ fn meta() -> Box<SnapshotMeta> {
 
 fn vitals(sync_us: u64) -> Arc<Vitals> {
     let reaches = [(NodeId(2), Some(400)), (NodeId(3), None)].into();
-    Arc::new(Vitals { sync_us: Some(sync_us), room_bytes: 1 << 25, reaches })
+    Arc::new(Vitals { sync_us: Some(sync_us), room_bytes: 1 << 25, reaches: Arc::new(reaches) })
 }
 
 fn forward(work: Work) -> PeerMessage {
@@ -154,6 +154,7 @@ fn samples() -> Vec<PeerMessage> {
             fitness: Fitness::Full,
             held_us: Some(300),
             vitals: Some(vitals(900)),
+            omits_round_trips: false,
             marks: ReadMarks::default(),
         },
         PeerMessage::Hibernate { shards: vec![(ShardId(1), 2, 3)] },
@@ -342,6 +343,18 @@ fn golden_bodies_of_version_4_and_what_earlier_versions_get_instead() {
         (1..4).for_each(|version| assert_eq!(frame_in(version, &message), earlier, "{message:?}"));
         assert_eq!(text(messages(&bytes, 7).unwrap()), text([message]));
     }
+}
+
+#[test]
+fn a_heartbeat_omits_round_trips_only_from_version_4_on() {
+    let full = samples().swap_remove(2);
+    let mut short = full.clone();
+    let PeerMessage::Liveness { omits_round_trips, .. } = &mut short else { unreachable!("the third sample") };
+    *omits_round_trips = true;
+    let body = |message| hex(&frame_in(4, message)[HEADER_BYTES..]);
+    assert_eq!(body(&full), "80808080802007020003c80104010c0d0101ac02000101840780808010020201900303000000");
+    assert_eq!(body(&short), "80808080802007020003c80104010c0d0101ac02010101840780808010000000");
+    (1..4).for_each(|version| assert_eq!(frame_in(version, &short), frame_in(version, &full)));
 }
 
 /// A node of the first version reads no byte that it does not know: a link on which it met one would end.
@@ -638,6 +651,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
                 fitness: [Fitness::Fit, Fitness::Full, Fitness::Unfit, Fitness::Stalled, Fitness::Impaired][fitness],
                 held_us: full.then_some(echo),
                 vitals: full.then(|| vitals(sent_at)),
+                omits_round_trips: !full,
                 marks: ReadMarks { applied: vec![(ShardId(3), echo)], wanted: vec![ShardId(4)] },
             }),
         vec((shard(), any::<u64>(), any::<u64>()), 0..9).prop_map(|shards| PeerMessage::Hibernate { shards }),

@@ -31,6 +31,7 @@ fn heartbeat() -> PeerMessage {
         fitness,
         held_us: None,
         vitals: None,
+        omits_round_trips: false,
     }
 }
 
