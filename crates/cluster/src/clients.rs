@@ -52,6 +52,27 @@ pub enum ClientMessage {
     },
     /// A `tenancy::Message` in JSON. Sent only from `Feature::Tenants` on.
     Tenancy(Bytes),
+    /// Not sent to a peer below protocol version 4, which therefore neither grants nor holds a filter lease.
+    Filter(FilterMessage),
+}
+
+/// A message that lets nodes send published messages only to the nodes with a subscriber.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum FilterMessage {
+    /// Like `Subscriptions`, for sharded namespaces. The receiver notes only whether each count is zero.
+    Uncounted(Vec<SubscriberCount>),
+    /// Asks for a filter lease.
+    LeaseRequest {
+        /// The sender's monotonic clock, from which the lease counts.
+        sent_at: u64,
+    },
+    /// While the lease lasts, the sender confirms no subscription that the receiver has not acknowledged.
+    LeaseGrant {
+        /// The request's `sent_at`.
+        echo: u64,
+        /// The digest of the sender's channels and patterns. The lease is void unless the receiver knows the same ones.
+        digest: u64,
+    },
 }
 
 /// A question that a node asks other nodes.

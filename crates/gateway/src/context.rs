@@ -137,7 +137,7 @@ impl Gateway {
             requests: RequestMetrics::default(),
             hot: HotSpots::default(),
             tenants: Arc::default(),
-            hub: Hub::new(peers.clone()),
+            hub: Hub::new(peers.clone(), started),
             tracker: Tracker::default(),
             namespaces: Namespaces::default(),
             calls: AtomicU64::new(crate::etcd::FIRST_CALL),

@@ -38,7 +38,7 @@ pub struct DeferredEffects {
     pub ignores_reply_mode: bool,
     /// A subscription ended. Its queued messages must be written before the replies.
     pub unsubscribed: bool,
-    /// Subscriptions changed. Hold the output from these replies on until the other nodes have the new counts. Later
+    /// Subscriptions changed. Hold the output from these replies on until the other nodes know of the change. Later
     /// commands run meanwhile.
     pub awaits_counts: bool,
     /// A newer user list was installed. Save it before the replies are written.
@@ -57,6 +57,7 @@ impl DeferredEffects {
     fn record_broadcasts(&mut self, name: &str, state: &ConnectionState, cx: Context<'_>) {
         self.starts_tracking |= name == "client|tracking";
         self.awaits_counts |= name.ends_with("subscribe") && state.spans_nodes(cx);
+        self.awaits_counts |= matches!(name, "subscribe" | "psubscribe") && cx.gateway.hub.is_filtered(cx.now);
         if matches!(name, "client|pause" | "client|unpause") {
             self.pause = state.namespace_state.pauses.latest(cx.now);
         }

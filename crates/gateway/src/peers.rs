@@ -101,6 +101,7 @@ impl Gateway {
     pub fn receive(&self, from: NodeId, message: ClientMessage, now: Mono) {
         match message {
             ClientMessage::Subscriptions { replace, counts } => self.hub.set_remote_counts(from, replace, counts),
+            ClientMessage::Filter(message) => self.hub.receive_filter(from, message, now),
             ClientMessage::Settings(updates) => {
                 self.settings.adopt(updates);
                 self.enforce_settings(now);

@@ -18,7 +18,10 @@ fn main() -> Result<(), String> {
         let failure = |plan: Plan| sim::run(&plan).failure.map(|failure| failure.to_string());
         let found = match layer {
             Some(layer) => failure(layer.plan(seed)),
-            None => sim::alerting::run(seed).err().or_else(|| failure(Plan::draw(seed))),
+            None => sim::alerting::run(seed)
+                .err()
+                .or_else(|| sim::pubsub::run(seed).err())
+                .or_else(|| failure(Plan::draw(seed))),
         };
         if let Some(what) = found {
             let used = clock_gettime(ClockId::ProcessCPUTime);

@@ -29,6 +29,7 @@ mod layers;
 mod network;
 mod node;
 mod plan;
+pub mod pubsub;
 mod regressions;
 mod run;
 mod shrink;

@@ -189,6 +189,7 @@ pub const PARTS: &[Part] = &[
     long("unicode", Py("unicode"), &[Redis, UnicodeData, Binary], "UnicodeData.txt by redis-cli --pipe, kill -9 of all"),
     long("clients", Py("clients"), &[PythonClients, Redis, RustClient, Binary], "redis-benchmark, redis-py, redis-rs"),
     long("pubsub", Py("pubsub"), &[PythonClients, Binary], "channels across nodes, a subscriber that does not read"),
+    long("pubsub-routing", Py("pubsub_routing"), &[Binary], "messages go only to nodes with a subscriber"),
     long("namespaces-many", Py("namespaces_many"), &[Binary], "1,000 namespaces, used, restarted and deleted"),
     long("eviction", Py("eviction"), &[Binary], "a full cache whose leader is killed"),
     long("pause", Py("pause"), &[Binary], "CLIENT PAUSE holds on every node"),

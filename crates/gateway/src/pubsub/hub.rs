@@ -1,14 +1,20 @@
 //! This node's subscriptions and other nodes' subscriber counts, indexed by channel and pattern.
 
+mod sharing;
+
+use super::lease::Grants;
+use super::remote::{Remote, RemoteCounts};
+use super::topic::{Topic, matching, of_kind};
 use super::{Kind, PushLimits, Subscriber};
 use crate::PeerLinks;
 use bytes::Bytes;
-use cluster::{ClientMessage, NamespaceId, Publication, SubscriberCount};
+use cluster::{NamespaceId, Publication};
 use command::{Reply, glob};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use stdx::{Mono, NodeId};
+use std::sync::atomic::AtomicU64;
+use stdx::Mono;
 
 /// The most subscriptions per connection. Each takes about 150 bytes.
 pub const SUBSCRIPTIONS_MAX: usize = 100_000;
@@ -19,46 +25,25 @@ const PATTERN_BYTES_MAX: usize = 1024 * 1024;
 /// Shorter arguments are copied out of the input buffer.
 const COPY_BYTES_MAX: usize = 32 * 1024;
 
-/// The most counts in one message to another node.
-const COUNTS_PER_MESSAGE: usize = 256;
-
 type Subscribers = BTreeMap<u64, Arc<Subscriber>>;
-type RemoteCounts = BTreeMap<NodeId, u32>;
-
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Topic {
-    kind: Kind,
-    namespace: NamespaceId,
-    name: Bytes,
-}
-
-impl Topic {
-    fn of(subscriber: &Subscriber, kind: Kind, name: &Bytes) -> Topic {
-        Topic { kind, namespace: subscriber.namespace, name: name.clone() }
-    }
-
-    fn first(kind: Kind, namespace: NamespaceId) -> Topic {
-        Topic { kind, namespace, name: Bytes::new() }
-    }
-
-    fn with_count(self, count: usize) -> SubscriberCount {
-        let Topic { kind, namespace, name } = self;
-        SubscriberCount { namespace, kind, name, count: u32::try_from(count).unwrap_or(u32::MAX) }
-    }
-}
 
 /// The subscriptions of all connections of this node.
 #[derive(Debug, Default)]
 pub struct Hub {
     /// Counts are sent while this is locked, so that other nodes get them in order.
     topics: RwLock<BTreeMap<Topic, Subscribers>>,
-    remote: RwLock<BTreeMap<Topic, RemoteCounts>>,
+    /// The digest of the topics that other nodes are told of. It is guarded by the lock of `topics`.
+    digest: AtomicU64,
+    grants: Mutex<Grants>,
+    remote: RwLock<Remote>,
+    /// The `Mono` time of the last message for other nodes.
+    published_at: AtomicU64,
     peers: Arc<PeerLinks>,
 }
 
 impl Hub {
-    pub(crate) fn new(peers: Arc<PeerLinks>) -> Hub {
-        Hub { peers, ..Hub::default() }
+    pub(crate) fn new(peers: Arc<PeerLinks>, started: Mono) -> Hub {
+        Hub { peers, grants: Mutex::new(Grants::new(started)), ..Hub::default() }
     }
 
     /// Adds a subscription. Returns false if the connection has reached its limits.
@@ -74,7 +59,7 @@ impl Hub {
             let topic = Topic::of(subscriber, kind, &name);
             let subscribers = topics.entry(topic.clone()).or_default();
             subscribers.insert(subscriber.client.id, subscriber.clone());
-            self.share_count(subscriber, topic, subscribers.len());
+            self.share_count(subscriber, topic, subscribers.len() - 1, subscribers.len());
         }
         true
     }
@@ -86,49 +71,8 @@ impl Hub {
             let topic = Topic::of(subscriber, kind, name);
             remove(&mut topics, &topic, subscriber.client.id);
             let left = topics.get(&topic).map_or(0, Subscribers::len);
-            self.share_count(subscriber, topic, left);
+            self.share_count(subscriber, topic, left + 1, left);
         }
-    }
-
-    fn share_count(&self, subscriber: &Subscriber, topic: Topic, count: usize) {
-        if subscriber.is_shared {
-            let counts = vec![topic.with_count(count)];
-            self.peers.send(None, ClientMessage::Subscriptions { replace: false, counts });
-        }
-    }
-
-    /// Sends all of this node's counts to one node, or to all if `to` is `None`.
-    pub(crate) fn share_counts(&self, to: Option<NodeId>) {
-        let topics = self.topics.read();
-        let shared = topics.iter().filter(|(_, subscribers)| subscribers.values().any(|s| s.is_shared));
-        let counts: Vec<_> = shared.map(|(topic, subscribers)| topic.clone().with_count(subscribers.len())).collect();
-        let mut chunks = counts.chunks(COUNTS_PER_MESSAGE).map(<[_]>::to_vec);
-        self.peers.send(to, ClientMessage::Subscriptions { replace: true, counts: chunks.next().unwrap_or_default() });
-        chunks.for_each(|counts| self.peers.send(to, ClientMessage::Subscriptions { replace: false, counts }));
-    }
-
-    /// Records another node's counts. With `replace`, its earlier ones are dropped.
-    pub(crate) fn set_remote_counts(&self, node: NodeId, replace: bool, counts: Vec<SubscriberCount>) {
-        let mut remote = self.remote.write();
-        if replace {
-            retain_nodes(&mut remote, |other| other != node);
-        }
-        for SubscriberCount { namespace, kind, name, count } in counts {
-            let topic = Topic { kind, namespace, name: detach(&name) };
-            if count > 0 {
-                remote.entry(topic).or_default().insert(node, count);
-            } else if let Some(nodes) = remote.get_mut(&topic)
-                && nodes.remove(&node).is_some()
-                && nodes.is_empty()
-            {
-                remote.remove(&topic);
-            }
-        }
-    }
-
-    /// Drops the counts of nodes that have left the cluster.
-    pub(crate) fn retain_nodes(&self, is_member: impl Fn(NodeId) -> bool) {
-        retain_nodes(&mut self.remote.write(), is_member);
     }
 
     /// The subscribers on reachable nodes.
@@ -139,7 +83,7 @@ impl Hub {
     /// The number of receivers that a message has on other nodes.
     #[must_use]
     pub fn remote_receivers(&self, what: &Publication) -> usize {
-        matching(&self.remote.read(), what).map(|counts| self.reachable(counts)).sum()
+        matching(self.remote.read().topics(), what).map(|counts| self.reachable(counts)).sum()
     }
 
     /// The number of receivers that a message would have on all nodes.
@@ -230,7 +174,7 @@ impl Hub {
         let mut names: BTreeSet<Bytes> =
             of_kind(&self.topics.read(), kind, namespace).map(|(name, _)| name.clone()).collect();
         let remote = self.remote.read();
-        let elsewhere = of_kind(&remote, kind, namespace).filter(|(_, counts)| self.reachable(counts) > 0);
+        let elsewhere = of_kind(remote.topics(), kind, namespace).filter(|(_, counts)| self.reachable(counts) > 0);
         names.extend(elsewhere.map(|(name, _)| name.clone()));
         names.into_iter().collect()
     }
@@ -246,7 +190,7 @@ impl Hub {
     pub fn subscribers(&self, kind: Kind, namespace: NamespaceId, name: &Bytes) -> usize {
         let topic = Topic { kind, namespace, name: name.clone() };
         let own = self.topics.read().get(&topic).map_or(0, Subscribers::len);
-        own + self.remote.read().get(&topic).map_or(0, |counts| self.reachable(counts))
+        own + self.remote.read().topics().get(&topic).map_or(0, |counts| self.reachable(counts))
     }
 }
 
@@ -260,29 +204,6 @@ pub fn confirmation(word: &'static str, name: Option<&Bytes>, count: usize) -> R
 /// Copies short bytes, so that a small queued message does not keep a large input buffer alive.
 fn detach(bytes: &Bytes) -> Bytes {
     if bytes.len() < COPY_BYTES_MAX { Bytes::copy_from_slice(bytes) } else { bytes.clone() }
-}
-
-/// The entries of the channel and the patterns that a message goes to.
-fn matching<'a, T>(topics: &'a BTreeMap<Topic, T>, what: &'a Publication) -> impl Iterator<Item = &'a T> {
-    let kind = if what.sharded { Kind::Shard } else { Kind::Channel };
-    let channel = topics.get(&Topic { kind, namespace: what.namespace, name: what.channel.clone() });
-    let patterns = of_kind(topics, Kind::Pattern, what.namespace).take_while(|_| !what.sharded);
-    channel
-        .into_iter()
-        .chain(patterns.filter(|(pattern, _)| glob::matches(pattern, &what.channel)).map(|(_, entry)| entry))
-}
-
-fn retain_nodes(remote: &mut BTreeMap<Topic, RemoteCounts>, keeps: impl Fn(NodeId) -> bool) {
-    remote.retain(|_, nodes| {
-        nodes.retain(|node, _| keeps(*node));
-        !nodes.is_empty()
-    });
-}
-
-fn of_kind<T>(topics: &BTreeMap<Topic, T>, kind: Kind, namespace: NamespaceId) -> impl Iterator<Item = (&Bytes, &T)> {
-    let from_here = topics.range(Topic::first(kind, namespace)..);
-    let these = from_here.take_while(move |(topic, _)| (topic.kind, topic.namespace) == (kind, namespace));
-    these.map(|(topic, subscribers)| (&topic.name, subscribers))
 }
 
 fn remove(topics: &mut BTreeMap<Topic, Subscribers>, topic: &Topic, client: u64) {

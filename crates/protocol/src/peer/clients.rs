@@ -2,7 +2,7 @@
 
 use super::wire::Wire;
 use bytes::Bytes;
-use cluster::{ClientMessage, Query, SettingUpdate, SubscriberCount, SubscriptionKind};
+use cluster::{ClientMessage, FilterMessage, Query, SettingUpdate, SubscriberCount, SubscriptionKind};
 use command::Reply;
 use stdx::codec::{DecodeError, Put, Reader};
 
@@ -15,6 +15,9 @@ mod tag {
     pub(super) const INVALIDATE: u8 = 5;
     pub(super) const REDIRECT_BROKEN: u8 = 6;
     pub(super) const TENANCY: u8 = 7;
+    pub(super) const UNCOUNTED: u8 = 8;
+    pub(super) const LEASE_REQUEST: u8 = 9;
+    pub(super) const LEASE_GRANT: u8 = 10;
 }
 
 /// Wire tags of queries: never reuse one.
@@ -56,6 +59,14 @@ impl Wire for ClientMessage {
                 out.put_u8(tag::TENANCY);
                 json.put(out);
             }
+            ClientMessage::Filter(FilterMessage::Uncounted(counts)) => {
+                out.put_u8(tag::UNCOUNTED);
+                counts.put(out);
+            }
+            ClientMessage::Filter(FilterMessage::LeaseRequest { sent_at }) => (tag::LEASE_REQUEST, *sent_at).put(out),
+            ClientMessage::Filter(FilterMessage::LeaseGrant { echo, digest }) => {
+                (tag::LEASE_GRANT, *echo, *digest).put(out)
+            }
         }
     }
 
@@ -71,6 +82,11 @@ impl Wire for ClientMessage {
             }
             tag::REDIRECT_BROKEN => ClientMessage::RedirectBroken { source: u64::read(r)?, target: u64::read(r)? },
             tag::TENANCY => ClientMessage::Tenancy(Wire::read(r)?),
+            tag::UNCOUNTED => ClientMessage::Filter(FilterMessage::Uncounted(Vec::read(r)?)),
+            tag::LEASE_REQUEST => ClientMessage::Filter(FilterMessage::LeaseRequest { sent_at: u64::read(r)? }),
+            tag::LEASE_GRANT => {
+                ClientMessage::Filter(FilterMessage::LeaseGrant { echo: u64::read(r)?, digest: u64::read(r)? })
+            }
             _ => return Err(DecodeError::Malformed("kind of client message")),
         })
     }

@@ -5,8 +5,8 @@ use super::hello::{OLDEST_VERSION, PROTOCOL_VERSION};
 use super::wire::Wire;
 use bytes::{Bytes, BytesMut};
 use cluster::{
-    Changes, Fitness, ForwardedReply, Pause, PeerMessage, Publication, ReadMarks, Request, SnapshotChunk, SnapshotId,
-    Unblock, Vitals,
+    Changes, ClientMessage, Fitness, ForwardedReply, Pause, PeerMessage, Publication, ReadMarks, Request,
+    SnapshotChunk, SnapshotId, Unblock, Vitals,
 };
 use command::SessionId;
 use consensus::{Message, SnapshotMeta};
@@ -79,6 +79,7 @@ pub fn encode_for(out: &mut Vec<u8>, message: &PeerMessage, spoken: u8, link: Li
             return encode_for(out, &PeerMessage::MapWanted, spoken, link);
         }
         PeerMessage::MapDeltaWanted { .. } | PeerMessage::MapDelta { .. } => WITH_DELTAS,
+        PeerMessage::Clients(ClientMessage::Filter(_)) => WITH_DELTAS,
         _ => OLDEST_VERSION,
     };
     if version > spoken {

@@ -7,8 +7,9 @@ use access::User;
 use bytes::{Bytes, BytesMut};
 use cluster::Work;
 use cluster::{
-    Changes, Fitness, ForwardedReply, Freshness, Level, Pause, PeerMessage, Publication, ReadMarks, Refused, Request,
-    SnapshotChunk, SnapshotId, TOKEN_SECRET_BYTES, Token, Unblock, Vitals,
+    Changes, ClientMessage, FilterMessage, Fitness, ForwardedReply, Freshness, Level, Pause, PeerMessage, Publication,
+    ReadMarks, Refused, Request, SnapshotChunk, SnapshotId, SubscriberCount, SubscriptionKind, TOKEN_SECRET_BYTES,
+    Token, Unblock, Vitals,
 };
 use command::{Auth, Command, Coordinate, Fault, Reply, Right, SessionId, SlotRange};
 use consensus::{Entry, EntryKind, Membership, Message, MessageKind, SnapshotMeta};
@@ -333,9 +334,14 @@ fn golden_bodies_of_version_3() {
 
 #[test]
 fn golden_bodies_of_version_4_and_what_earlier_versions_get_instead() {
+    let filter = |message| PeerMessage::Clients(ClientMessage::Filter(message));
+    let count = SubscriberCount { namespace: 2, kind: SubscriptionKind::Pattern, name: "c".into(), count: 3 };
     let golden = [
         (PeerMessage::MapDeltaWanted { since: 300 }, 23, "ac02", frame(&PeerMessage::MapWanted)),
         (PeerMessage::MapDelta { json: "{}".into() }, 24, "027b7d", Vec::new()),
+        (filter(FilterMessage::Uncounted(vec![count])), 30, "08010201030163", Vec::new()),
+        (filter(FilterMessage::LeaseRequest { sent_at: 300 }), 30, "09ac02", Vec::new()),
+        (filter(FilterMessage::LeaseGrant { echo: 300, digest: 7 }), 30, "0aac0207", Vec::new()),
     ];
     for (message, kind, body, earlier) in golden {
         let bytes = frame_in(4, &message);

@@ -17,7 +17,7 @@
 
 use super::health::{LinkHealth, PeerEvent};
 use super::wire::Wire;
-use cluster::{Changes, ClientMessage, ForwardedReply, PeerMessage};
+use cluster::{Changes, ClientMessage, FilterMessage, ForwardedReply, PeerMessage};
 use command::{Fault, Reply};
 use consensus::MessageKind;
 use node::{LARGE_BYTES, MemoryBudget, Reservation};
@@ -425,9 +425,9 @@ pub(super) fn size(message: &PeerMessage) -> usize {
             reply.size_bytes()
         }
         PeerMessage::Clients(ClientMessage::Tenancy(json)) => json.len(),
-        PeerMessage::Clients(ClientMessage::Subscriptions { counts, .. }) => {
-            counts.iter().map(|count| count.name.len() + 16).sum()
-        }
+        PeerMessage::Clients(
+            ClientMessage::Subscriptions { counts, .. } | ClientMessage::Filter(FilterMessage::Uncounted(counts)),
+        ) => counts.iter().map(|count| count.name.len() + 16).sum(),
         _ => 0,
     };
     payload + MESSAGE_OVERHEAD
@@ -524,9 +524,16 @@ impl Peers {
 
     /// Sends a message to every peer whose link is up.
     pub fn send_to_all(&self, message: &PeerMessage) {
-        self.outboxes.read().values().filter(|outbox| outbox.is_up()).for_each(|outbox| {
-            outbox.send(std::iter::once(message.clone()));
-        });
+        self.send_to_all_except(&[], message);
+    }
+
+    /// Like `send_to_all`, without the peers in `except`, which is sorted.
+    pub fn send_to_all_except(&self, except: &[NodeId], message: &PeerMessage) {
+        for (id, outbox) in self.outboxes.read().iter() {
+            if except.binary_search(id).is_err() && outbox.is_up() {
+                outbox.send(std::iter::once(message.clone()));
+            }
+        }
     }
 
     /// The number of dropped messages, over all peers.

@@ -13,6 +13,7 @@ mod inbox;
 mod memory;
 mod meters;
 mod probe_meters;
+mod pubsub;
 mod purging;
 mod queries;
 mod reads;
@@ -56,7 +57,7 @@ use crate::login_limits::LoginLimits;
 use crate::mailbox::{Waiter, Wakes};
 use crate::net::Transport;
 use crate::trace::Tracer;
-use cluster::{Changes, Fitness, Order, Pause, PeerMessage, Publication};
+use cluster::{Changes, Fitness, Order, Pause, PeerMessage};
 use queries::Queries;
 use reads::LongReads;
 use requests::Forwards;
@@ -303,13 +304,6 @@ impl Node {
     pub fn send_to_consensus(&self, shard: ShardId, input: ConsensusInput) {
         if let Some(worker) = self.worker(shard) {
             worker.consensus.send(input);
-        }
-    }
-
-    /// Sends published messages to all other nodes.
-    pub fn publish_to_peers(&self, publications: Vec<Publication>) {
-        for publication in publications {
-            self.peers.send_to_all(&PeerMessage::Publish(publication));
         }
     }
 

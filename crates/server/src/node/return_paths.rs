@@ -18,6 +18,7 @@ pub(super) struct ReturnPaths(Mutex<BTreeMap<NodeId, SocketAddr>>);
 impl Node {
     /// The peer's connection from `source` has delivered its first message.
     pub fn return_path_up(&self, peer: NodeId, source: SocketAddr) {
+        self.gateway.hub.revoke_lease(peer);
         self.return_paths.0.lock().insert(peer, source);
         let mut wakes = Wakes::default();
         self.resume_forwarding(peer, &mut wakes);

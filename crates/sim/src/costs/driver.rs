@@ -22,7 +22,7 @@ const TABLE_AND_LOG_BYTES: u64 = 64 << 20;
 const SEGMENT_BYTES: u32 = 4 << 20;
 /// By then the nodes have flushed what their start wrote.
 const WARM_UP: Duration = Duration::from_secs(11);
-/// A shard that is still awake after this long stays so. That happens with long round trips.
+/// A shard that is still awake after this long stays so.
 const HIBERNATION_WAIT: Duration = Duration::from_secs(10);
 /// The longest wait for anything, in virtual time.
 const TIMEOUT: Duration = Duration::from_secs(120);

@@ -42,7 +42,7 @@ pub struct Tally {
     pub traffic: Traffic,
     /// The bytes of `traffic`, by sender.
     pub bytes_by_sender: BTreeMap<NodeId, u64>,
-    /// The frames of `traffic` that hold a cluster map.
+    /// The frames of `traffic` that hold a whole cluster map.
     pub maps: u64,
     /// Shards that sent Raft heartbeats.
     pub awake: BTreeSet<ShardId>,

@@ -6,14 +6,14 @@
 mod driver;
 mod map;
 pub(crate) mod meter;
+mod publish;
 #[cfg(test)]
 mod tests;
 
 pub use meter::CpuClock;
 
 use crate::upkeep::{GATEWAY, REPLICAS};
-use bytes::Bytes;
-use cluster::{DEFAULT_NAMESPACE, PeerMessage, Publication};
+use cluster::PeerMessage;
 use driver::{Access, Driver};
 use meter::{Steps, Tally, Traffic, frame_bytes};
 use protocol::peer::Link;
@@ -76,7 +76,7 @@ pub struct Costs {
     pub follower_read: Cost,
     /// A linearizable `GET` through a node without a replica of the shard, if there is one.
     pub remote_read: Option<Cost>,
-    /// A published message. Derived, not simulated: the server sends its frame to every other node.
+    /// One of 1,000 published messages a second, with subscribers on one other node. Derived from the gateways' routing decisions.
     pub publish: Cost,
     /// One report of a shard's load to the leader of the system shard.
     pub load_report: Cost,
@@ -95,7 +95,7 @@ pub struct MapSpread {
     pub frame_bytes: u64,
     /// Its size on a slow link, which compresses it.
     pub compressed_frame_bytes: u64,
-    /// How often a node sent the map to another, not counting the system shard's log.
+    /// How often a node sent the whole map to another, not counting deltas or the system shard's log.
     pub copies: u64,
     /// The most bytes that one node sent.
     pub busiest_node_bytes: u64,
@@ -158,7 +158,7 @@ impl Scenario {
             read,
             follower_read,
             remote_read,
-            publish: self.publish(),
+            publish: publish::cost(self.nodes),
             load_report,
             map_change: Cost { latency: Some(latency), ..Cost::per_operation(&change, 1) },
             after_map_change: Cost::per_node(&after_change, self.nodes),
@@ -170,15 +170,6 @@ impl Scenario {
                 shards_awake: after_change.awake.len() as u64,
             },
         })
-    }
-
-    /// The fan-out is the server's (`Node::publish_to_peers`), which the simulator does not run.
-    fn publish(&self) -> Cost {
-        let (channel, payload) = (Bytes::from(vec![b'c'; NAME_BYTES]), Bytes::from(vec![b'v'; VALUE_BYTES]));
-        let publication = Publication { namespace: DEFAULT_NAMESPACE, sharded: false, channel, payload };
-        let frame = frame_bytes(&PeerMessage::Publish(publication), Link::Fast, &mut Vec::new());
-        let peers = self.nodes - 1;
-        Cost::of_traffic(Traffic { messages: peers, bytes: peers * frame }, 1)
     }
 }
 

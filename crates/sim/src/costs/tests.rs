@@ -33,7 +33,31 @@ fn a_request_costs_the_same_in_a_larger_cluster() {
     assert!(large.write.bytes > 2.0 * VALUE_BYTES as f64, "each follower gets the value");
     assert_eq!((small.remote_read, large.remote_read.map(|cost| cost.messages)), (None, Some(2.0)));
     assert_eq!((small.idle.messages, large.idle.messages), (20.0, 80.0), "ten heartbeats per peer, none per shard");
-    assert!(large.map.copies < 9, "each node fetches the map at most once: {:?}", large.map);
+    assert_close("bytes per published message", small.publish.bytes, large.publish.bytes);
+    assert!((1.0..1.1).contains(&large.publish.messages), "only the subscriber's node gets it: {:?}", large.publish);
+}
+
+#[test]
+fn a_heartbeat_has_the_same_size_in_a_larger_cluster() {
+    let [small, large] = [5, 15].map(|nodes| measure(nodes, 4, 1).idle);
+    assert_close("bytes per heartbeat", small.bytes / small.messages, large.bytes / large.messages);
+}
+
+#[test]
+fn a_map_change_costs_each_node_one_delta_and_wakes_only_the_system_shard() {
+    for (shards, round_trip_ms) in [(4, 70), (64, 1)] {
+        let Costs { map, map_change, .. } = measure(9, shards, round_trip_ms);
+        assert_eq!((map.copies, map.shards_awake), (0, 1), "{map:?}");
+        // For each of four followers the entry, the commit index and their responses; for each peer a request and a delta.
+        assert!(map_change.messages <= 4.0 * 4.0 + 8.0 * 2.0 && map_change.bytes < 2_500.0, "{map_change:?}");
+    }
+}
+
+#[test]
+fn idle_shards_hibernate_at_any_round_trip() {
+    for round_trip_ms in [30, 50, 80, 100, 150] {
+        assert_eq!(measure(3, 16, round_trip_ms).shards_awake_when_idle, 0, "at {round_trip_ms} ms");
+    }
 }
 
 #[test]

@@ -20,7 +20,7 @@ mod worker;
 pub use audit::StoredLog;
 pub use disks::Disks;
 pub use identity::Identity;
-pub use start::{Start, record, records};
+pub use start::{Start, gateway, record, records};
 pub use watching::Wake;
 
 use crate::invariants::{Broken, Seen};

@@ -292,7 +292,8 @@ fn state_config(shape: &Shape, level: Level) -> StateConfig {
     }
 }
 
-fn gateway(id: NodeId, now: Mono) -> Gateway {
+/// The gateway of a process that starts at `now`.
+pub fn gateway(id: NodeId, now: Mono) -> Gateway {
     let process = ProcessInfo { version: "sim", token_key: TOKEN_KEY.to_vec(), ..ProcessInfo::default() };
     let settings = Settings::new(CLIENTS_MAX, OUTPUT_BYTES_MAX, "sim", 0);
     let ms = |d: Duration| d.as_millis() as u32;

@@ -5,7 +5,6 @@
 
 use super::Connection;
 use super::gather::Answers;
-use cluster::Query;
 use std::pin::Pin;
 use std::task::{self, Poll};
 
@@ -41,7 +40,7 @@ impl Connection {
     }
 
     fn hold_from(&mut self, from: u64) {
-        let barrier = Box::pin(self.node.clone().ask(Query::Barrier, false, true, None));
+        let barrier = Box::pin(self.node.clone().subscription_barrier());
         self.hold = Some(Box::new(Hold { from, barrier, next: None }));
     }
 
