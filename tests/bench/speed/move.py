@@ -14,6 +14,8 @@ from .options import Options
 from .report import Row, Target
 
 RATIO_MIN = 0.4
+# An idle node flushes after 30 s, and compacts 10 s later. Until then it looks settled.
+DEFERRED_WORK_SECONDS = 42
 
 
 def move(polder: Polder, victim: int, keys: int, seconds: int) -> tuple[Run, float]:
@@ -50,6 +52,7 @@ def row(options: Options) -> Row:
     copies, runs, p99s_before = [], [], []
     with Polder(options.is_secure, nodes=NODES, environment=UNLIMITED) as polder:
         fill(polder.endpoint(), range(keys), VALUE_BYTES)
+        time.sleep(options.size(DEFERRED_WORK_SECONDS))
         polder.settle()
         for remaining in reversed(range(options.runs)):
             copies.append(copy_rate(polder.cluster.data, size))
