@@ -52,7 +52,7 @@ def row(options: Options) -> Row:
     copies, runs, p99s_before = [], [], []
     with Polder(options.is_secure, nodes=NODES, environment=UNLIMITED) as polder:
         fill(polder.endpoint(), range(keys), VALUE_BYTES)
-        time.sleep(options.size(DEFERRED_WORK_SECONDS))
+        time.sleep(DEFERRED_WORK_SECONDS)
         polder.settle()
         for remaining in reversed(range(options.runs)):
             copies.append(copy_rate(polder.cluster.data, size))
