@@ -131,8 +131,13 @@ def secure(report):
         http = ["--http", f"https://{node.host}:{node.http}"]
         report.check("it uses TLS", measured(report, "a certificate", *http, *system.flags())["tls"])
         ann = [*system.flags(None), "--login", "ann"]
+        token_file = system.data / "token.txt"
+        token_file.write_text(json.loads(system.admin(0, "user", "token", "create", "ann", "--json")[1])["token"])
+        token = [*system.flags(None), "--token-file", token_file]
         for protocol, port, wrong in (("redis", node.redis, "WRONGPASS"), ("etcd", node.etcd, "authentication failed")):
-            words = ["--protocol", protocol, "--to", f"{node.host}:{port}", *ann]
+            target = ["--protocol", protocol, "--to", f"{node.host}:{port}"]
+            measured(report, f"{protocol}: a token, two threads", *target, *token, "--prefix", "app:", "--threads", 2)
+            words = [*target, *ann]
             measured(report, f"{protocol}: a password", *words, "--prefix", "app:", password="secret")
             refused(report, f"{protocol}: keys outside the user's rules", 1, "--prefix", *words, password="secret")
             refused(report, f"{protocol}: a wrong password", 1, wrong, *words, password="wrong")
