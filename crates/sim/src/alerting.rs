@@ -138,12 +138,13 @@ impl World {
         self.rules.is_silenced = self.rng.one_in(4);
         self.coverage.silences += u64::from(self.rules.is_silenced);
         let may_partition = self.rng.one_in(3);
-        let (mut heals_at, mut quiet_until) = (0, 0);
+        let (mut heals_at, mut quiet_until, mut episodes_max) = (0, 0, 1);
         for at in 0..PHASE {
             if at == heals_at {
                 self.heal();
             } else if at > quiet_until && at < FAULTY && self.rng.one_in(10) {
                 self.inject(may_partition);
+                episodes_max += usize::from(self.has_stranded_episode());
                 heals_at = at + self.rng.range(1, FAULT_MAX);
                 quiet_until = heals_at + RECOVERY;
             }
@@ -154,8 +155,19 @@ impl World {
             }
             self.step += 1;
         }
-        let episodes = if self.rules.is_silenced { 0..=0 } else { 1..=if may_partition { usize::MAX } else { 1 } };
+        let episodes_max = if may_partition { usize::MAX } else { episodes_max };
+        let episodes = if self.rules.is_silenced { 0..=0 } else { 1..=episodes_max };
         self.checker.end_phase(BACKUP_LATE, episodes).map_err(|why| format!("{why} in phase {phase}"))
+    }
+
+    /// Whether the evaluator saved an episode and crashed before it told any node. Its successor has to begin another.
+    fn has_stranded_episode(&self) -> bool {
+        let fires = |ledger: &Ledger| ledger.open().any(|episode| episode.alert == BACKUP_LATE);
+        let mut running = self.nodes.iter().filter_map(|node| node.alerter.as_ref());
+        let mut known = Ledger::default();
+        running.clone().for_each(|alerter| known.merge(alerter.ledger()));
+        self.nodes.iter().for_each(|node| known.merge(&node.saved.0));
+        fires(&known) && !running.any(|alerter| fires(alerter.ledger()))
     }
 
     fn inject(&mut self, may_partition: bool) {
@@ -294,5 +306,10 @@ mod tests {
             [total(|r| r.evaluator_crashes), total(|r| r.partitions), total(|r| r.silences), total(|r| r.repeats)];
         assert!(faults.iter().all(|count| *count > 50), "{faults:?}");
         assert_eq!(run(1), Ok(runs[0]), "a seed determines its history");
+    }
+
+    #[test]
+    fn an_episode_that_only_a_crashed_evaluator_saved_is_resolved() {
+        assert_eq!(run(1144).err(), None);
     }
 }

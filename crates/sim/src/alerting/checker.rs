@@ -5,7 +5,7 @@
 //! | A notification is repeated only by a node that cannot know of its delivery | on receipt |
 //! | `resolved` follows `firing` | on receipt |
 //! | Every episode that fired is resolved | after each phase |
-//! | A condition makes one episode, more only in a partition, and none while it is silenced | after each phase |
+//! | A condition makes one episode, more only in a partition or if no running node knows the first, and none while it is silenced | after each phase |
 
 use alerts::{Alert, Notification, Status};
 use std::collections::{BTreeMap, BTreeSet};
