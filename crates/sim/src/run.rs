@@ -163,6 +163,9 @@ fn phases(world: &mut World) -> Result<(), Failure> {
     let open = |w: &World| (w.busy() > 0).then(|| format!("{} requests are not answered", w.busy()));
     wait(world, CONCLUDE_MAX, open)?;
     wait(world, UPKEEP_MAX, |w| w.undone().or_else(|| w.unwritten()))?;
+    // Any replica may answer a final read of events, and a short history would leave the seed undecided.
+    wait(world, PLACE_MAX, |w| w.misplaced())?;
+    wait(world, CATCH_UP_MAX, |w| w.lagging())?;
     world.conclude();
     wait(world, CONCLUDE_MAX, open)?;
     wait(world, PLACE_MAX, |w| w.misplaced())?;

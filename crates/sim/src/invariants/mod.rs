@@ -8,6 +8,7 @@
 //!   Role ───────────────▶ leaders   one leader in a term
 //!   first commit ───────▶ leases    no older leader may still read
 //!   barrier, answers ───▶ barriers  a read is confirmed by a majority after it came
+//!   acknowledgements ───▶ hibernation  no follower is left behind
 //!   tasks, replies ─────▶ waits     who waited first is served first
 //!   checksums ──────────▶ replicas  equal at an equal index, whether replayed or installed
 //!   the audit log ──────▶ audit     one record for each acknowledged command, and a chain that verifies
@@ -19,6 +20,7 @@ pub mod audit;
 pub mod backups;
 mod barriers;
 mod bounds;
+mod hibernation;
 mod leaders;
 mod leases;
 mod ledger;
@@ -30,6 +32,7 @@ mod replicas;
 mod waits;
 
 pub use barriers::Barriers;
+pub use hibernation::Hibernation;
 pub use logs::Recovery;
 pub use waits::Waits;
 

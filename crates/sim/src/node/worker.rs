@@ -2,7 +2,7 @@
 
 use super::{NodeEffect, SimNode, Waiter};
 use crate::costs::meter::is_raft_heartbeat;
-use crate::invariants::{Barriers, Seen, Waits};
+use crate::invariants::{Barriers, Hibernation, Seen, Waits};
 use cluster::{ForwardedReply, PeerMessage};
 use command::Fault;
 use node::{
@@ -50,6 +50,7 @@ pub struct Worker {
     rounds: u64,
     /// What goes into the two machines and comes out, as far as invariants are about it.
     barriers: Barriers,
+    hibernation: Hibernation,
     waits: Waits<Waiter>,
     /// Buffers of the two machines.
     consensus_out: Vec<ConsensusOutput>,
@@ -74,6 +75,7 @@ impl Worker {
             full: false,
             rounds: 0,
             barriers: Barriers::default(),
+            hibernation: Hibernation::default(),
             waits: Waits::default(),
             consensus_out: Vec::new(),
             state_out: Vec::new(),
@@ -111,9 +113,11 @@ impl SimNode {
         let mut effects = std::mem::take(&mut w.consensus_out);
         while let Some(input) = w.to_consensus.pop_front() {
             w.barriers.input(&input, now);
+            w.hibernation.input(&input);
             w.consensus.handle(input, now, &mut effects);
         }
         w.consensus.advance(now, &mut effects);
+        out.extend(effects.iter().try_for_each(|effect| w.hibernation.output(effect)).err().map(NodeEffect::Broken));
         let mut leaders = false;
         for effect in effects.drain(..) {
             match effect {
