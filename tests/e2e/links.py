@@ -107,6 +107,11 @@ class Cluster:
         """The nodes that a node is linked with and hears, itself included."""
         return {peer["id"] for peer in self.status(node).get("nodes", []) if peer["alive"]}
 
+    def has_preferred_leaders(self):
+        """Whether the leadership transfers that follow a start are over."""
+        shards = self.status(1).get("shards")
+        return bool(shards) and all(shard["leader"] == shard["replicas"][0] for shard in shards)
+
     def takes_write(self, node):
         """Whether a write through a node is acknowledged."""
         try:
@@ -165,10 +170,12 @@ def pauses_with_a_full_receive_window(cluster):
     """A stopped process reads nothing, but its host answers: no link may break."""
     cluster.start_all()
     marks = {node: len(cluster.log(node)) for node in NODES}
-    cluster.processes[3].send_signal(signal.SIGSTOP)
-    # Messages go to every node, whoever leads.
-    cluster.load(1, "PUBLISH", "load")
-    time.sleep(PAUSE_SECONDS)
+    # Messages go to a node with a subscriber, whoever leads.
+    with cluster.connect(3) as subscriber:
+        subscriber.call("SUBSCRIBE", "load")
+        cluster.processes[3].send_signal(signal.SIGSTOP)
+        cluster.load(1, "PUBLISH", "load")
+        time.sleep(PAUSE_SECONDS)
     cluster.processes[3].send_signal(signal.SIGCONT)
     seconds = cluster.wait_healed()
     broken = [line for node in NODES for line in cluster.log(node)[marks[node] :].splitlines() if "link down" in line]
@@ -181,6 +188,7 @@ def large_write_keeps_the_leader(cluster):
     """The entry takes several election timeouts to reach the followers, so heartbeats have to pass it."""
     cluster.is_patient = True
     cluster.start_all()
+    proc.wait_for("the preferred leaders", cluster.has_preferred_leaders, DEADLINE_SECONDS)
     for machine in range(len(NODES)):
         cluster.on(machine, "tc", "qdisc", "add", "dev", "eth0", "root", "tbf", *SLOW_LINK.split())
     shard = lambda: next(shard for shard in cluster.status(1)["shards"] if shard["namespace"] == "default")
