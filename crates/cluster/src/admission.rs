@@ -169,6 +169,10 @@ impl Admission {
 
     /// Keeps a token. With `renew` it takes the place of another one that is still good.
     fn invite(&mut self, node: u64, invitation: Invitation, renew: bool, now: WallMs) -> Result<(), Refusal> {
+        // A repeated command must not reset the token's key, use or expiry.
+        if self.tokens.get(&node).is_some_and(|known| known.digest == invitation.digest) {
+            return Ok(());
+        }
         if !renew && self.tokens.get(&node).is_some_and(|earlier| earlier.is_open(now)) {
             return Err(Refusal::NumberTaken(node));
         }
@@ -273,7 +277,9 @@ impl ClusterMap {
     /// Replaces the token for gateways.
     pub(crate) fn invite_gateways(&mut self, invitation: Invitation) -> Result<(), Refusal> {
         Digest::parse(invitation.digest.as_bytes()).ok_or(Refusal::NoDigest)?;
-        self.admission.gateways = Some(invitation);
+        if self.admission.gateways.as_ref().is_none_or(|known| known.digest != invitation.digest) {
+            self.admission.gateways = Some(invitation);
+        }
         Ok(())
     }
 
@@ -374,6 +380,20 @@ mod tests {
         assert_eq!(certify(&bound, &right, "b", 1), Err(Refusal::TokenCertified(4)));
         let joined = join(&bound, &right, 7, 2).unwrap().unwrap();
         assert_eq!(certify(&joined, &right, "a", 3), Err(Refusal::TokenUsed(4)));
+    }
+
+    #[test]
+    fn registering_a_token_again_changes_nothing() {
+        let (digest, ttl_ms) = (|| token(4, 1).digest(), MINUTE_MS);
+        let orders = [
+            Order::InviteGateways { digest: digest(), ttl_ms, ca: None },
+            Order::Invite { node: 4, digest: digest(), ttl_ms, renew: true, ca: None },
+            Order::Certify { node: 4, digest: digest(), key: "a".repeat(64) },
+        ];
+        let bound = orders.iter().fold(map(&["", "", ""]), |map, order| map.after_at(order, NOW).unwrap().unwrap());
+        for order in &orders {
+            assert_eq!(bound.after_at(order, WallMs(NOW.0 + 1)), Ok(None), "{order:?}");
+        }
     }
 
     #[test]
