@@ -206,6 +206,8 @@ def run_again(report, folder, left_out, options, units, results, end):
         if not failed or time.monotonic() > end:
             break
         report.rerun(f"run {number} for: {'; '.join(f'{name} ({unit})' for unit, name, _ in failed)}")
+        for test in failed:
+            report.note(f"{test[1]}: {' '.join(results[test][1].split())}")
         again = [unit for unit in units if any(test[0] == unit for test in failed)]
         more, _ = run_alone(folder.with_name(f"{folder.name}.{number}"), left_out, options, again, arrival_ms, end)
         results = together(results, more)
