@@ -89,6 +89,19 @@ def resp3_on_one_connection(report, port):
         report.equal("nothing is heard after the end", got, ["OK", [b"unsubscribe", b"self", 0], 0, "PONG"])
 
 
+def script_publishes_to_itself(report, port):
+    """The reply of a script precedes its messages, at the leader and through a follower."""
+    script = ("EVAL", "redis.call('PUBLISH', 'own', 'm') return 'done'", 0)
+    message = [b"message", b"own", b"m"]
+    with Connection(port) as c:
+        c.call("HELLO", "3")
+        c.call("SUBSCRIBE", "own")
+        rounds = [[c.call(*script), c.read()] for _ in range(ORDERED)]
+        report.equal("messages that overtook their script's reply", sum(r != [b"done", message] for r in rounds), 0)
+        got = [*c.pipeline([script, ("UNSUBSCRIBE", "own")]), c.read()]
+        report.equal("a held message precedes the unsubscribe confirmation", got, [b"done", message, [b"unsubscribe", b"own", 0]])
+
+
 def refusals(report, port):
     """RESP2 has a mode for subscribers."""
     with Connection(port) as c:
@@ -205,6 +218,8 @@ def body(report):
         for protocol in (2, 3):
             across_nodes(report, ports, protocol)
         resp3_on_one_connection(report, ports[0])
+        for port in ports:
+            script_publishes_to_itself(report, port)
         refusals(report, ports[0])
         shard_channels(report, system)
         events_of_keys(report, ports, "plain")

@@ -219,7 +219,8 @@ impl Client {
         }
     }
 
-    pub(super) fn is_subscribed(&self) -> bool {
+    /// Whether the client has a subscription of any kind.
+    pub fn is_subscribed(&self) -> bool {
         self.subscriptions() != [0; 3]
     }
 

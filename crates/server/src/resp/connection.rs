@@ -18,6 +18,7 @@ mod memory;
 mod output;
 mod paused;
 mod requests;
+mod script_order;
 mod tenant;
 mod trace;
 mod unavailable;
@@ -40,6 +41,7 @@ use memory::Admission;
 use node::{LARGE_BYTES, Reservation, RouteTable, Task};
 use paused::Paused;
 use protocol::resp::{Decoder, Version, peek_requests};
+use script_order::ScriptOrder;
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
@@ -208,6 +210,7 @@ pub struct Connection {
     had_large_reply: bool,
     /// Whether the mailbox may hold push messages.
     has_pushes: bool,
+    script_order: ScriptOrder,
     /// The number of the blocking command, as last published to the registry.
     blocked: Option<u64>,
     closing: bool,
@@ -263,6 +266,7 @@ impl Connection {
             admitted: None,
             login: None,
             has_pushes: false,
+            script_order: ScriptOrder::default(),
             blocked: None,
             closing: false,
             has_hung_up: false,

@@ -99,6 +99,7 @@ impl Connection {
             && self.gathering.is_none()
             && let Some((reply, deferred, options)) = self.pipeline.pop()
         {
+            self.script_order.reply_emitted();
             self.emit(reply, deferred, options);
             while let Some(message) = self.pipeline.next_push() {
                 encode(&message, self.version(), &mut self.output);
@@ -108,12 +109,15 @@ impl Connection {
 
     /// Whether there may be a push to encode. A message must not overtake the confirmation of its subscription.
     pub(super) fn may_encode_push(&self) -> bool {
-        self.has_pushes && self.pipeline.can_queue_push() && (self.gathering.is_none() || self.waits_for_replicas())
+        self.has_pushes
+            && !self.script_order.is_holding()
+            && self.pipeline.can_queue_push()
+            && (self.gathering.is_none() || self.waits_for_replicas())
     }
 
     /// Encodes push messages from the mailbox while the output has space.
     pub(super) fn encode_pushes(&mut self) {
-        while self.may_encode_push() && self.may_encode() {
+        while self.may_encode_push() && self.may_encode() && self.script_order.admit(|| self.mailbox.pushes()) {
             // A blocked command's answer may still be in the mailbox, and pushes must not overtake it.
             let is_blocked = self.pipeline.blocked().is_some();
             let next = if is_blocked { self.mailbox.next_push_behind_answers() } else { self.mailbox.next_push() };

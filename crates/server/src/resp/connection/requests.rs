@@ -26,6 +26,9 @@ impl Connection {
         // A request behind others of its connection would measure the client's own pipeline.
         options.is_sampled = is_small && self.pipeline.is_empty();
         let (path, slot) = self.pipeline.send_one(&request, finish, options, &mut self.state, &self.table);
+        if self.client.is_subscribed() && request.work.has_script() {
+            self.script_order.script_sent(self.pipeline.len());
+        }
         let task = self.task(request, slot, 0, now);
         self.pipeline.may_block(slot, &task);
         self.send(task, path);
