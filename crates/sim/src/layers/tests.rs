@@ -53,3 +53,12 @@ fn a_purge_does_not_wait_for_the_log_of_a_removed_replica() {
     summary.add(251, &run(&Layer::Erasure.plan(251)));
     assert_eq!(summary.failures, []);
 }
+
+/// In this seed a node links with a paused gateway, never hears it, and is cut off from it when it dies.
+#[test]
+fn a_gateway_that_dies_behind_a_partition_is_removed() {
+    const SEED: u64 = 942_937_876_118_188;
+    let mut summary = Summary::default();
+    summary.add(SEED, &run(&Layer::Sessions.plan(SEED)));
+    assert_eq!(summary.failures, []);
+}

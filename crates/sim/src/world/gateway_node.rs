@@ -8,6 +8,9 @@ use cluster::{Feature, Level, Order};
 use std::time::Duration;
 use stdx::Rng;
 
+/// The server closes a link that delivers nothing for so long.
+const LINK_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// How far the gateway has come.
 #[derive(Clone, Copy)]
 pub enum Phase {
@@ -51,6 +54,12 @@ impl World {
         }
         self.kill(GATEWAY, Duration::ZERO);
         self.nodes.remove(&GATEWAY);
+        // Peers behind a partition see no connection close, and no restart replaces their links.
+        for peer in self.living() {
+            if !self.network.passes(GATEWAY, peer) {
+                self.after(LINK_TIMEOUT, Event::Link(peer, GATEWAY, false));
+            }
+        }
         self.note(format!("gateway {GATEWAY} is gone for good"));
         Some(Phase::Dead)
     }
