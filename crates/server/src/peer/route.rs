@@ -35,8 +35,6 @@ struct Batch {
     consensus: Vec<ConsensusInput>,
     raft: usize,
     tasks: Vec<Task<Waiter>>,
-    /// Behind the tasks, whose waits they end.
-    unblocks: Vec<StateInput<Waiter>>,
 }
 
 impl Router {
@@ -71,12 +69,13 @@ impl Router {
             }
             PeerMessage::ForwardReply { id, outcome } => self.replies.push((id, outcome)),
             PeerMessage::Unblock { shard, session, number, how } => {
-                self.batch(shard).unblocks.push(StateInput::Unblock { shard, session, number, how });
+                let worker = worker_of(shard, self.workers.len());
+                self.send_in_order(worker, StateInput::Unblock { shard, session, number, how });
             }
             PeerMessage::SessionClosed { session } => {
                 self.node.forwards_abandoned(self.from, session.client..=session.client);
-                for worker in &self.node.workers {
-                    worker.state.send(StateInput::SessionClosed(session));
+                for worker in 0..self.workers.len() {
+                    self.send_in_order(worker, StateInput::SessionClosed(session));
                 }
             }
             PeerMessage::Publish(publication) => {
@@ -108,6 +107,20 @@ impl Router {
     fn batch(&mut self, shard: ShardId) -> &mut Batch {
         let count = self.workers.len();
         &mut self.workers[worker_of(shard, count)]
+    }
+
+    /// Sends a cancellation in its place among the peer's requests. Any earlier, it would miss its request. Any later, it
+    /// would cancel that request's resend.
+    fn send_in_order(&mut self, worker: usize, cancellation: StateInput<Waiter>) {
+        self.submit_tasks(worker);
+        self.node.workers[worker].state.send(cancellation);
+    }
+
+    fn submit_tasks(&mut self, worker: usize) {
+        let tasks = std::mem::take(&mut self.workers[worker].tasks);
+        if !tasks.is_empty() {
+            self.node.submit_local(worker, tasks, &mut self.wakes);
+        }
     }
 
     fn hibernate(&mut self, shards: Vec<(ShardId, u64, u64)>) {
@@ -186,16 +199,13 @@ impl Router {
         if !self.recorder.is_empty() {
             self.recorder.flush(&self.node.tracer.journal, self.from.0 as usize, clock::now());
         }
-        for (at, batch) in self.workers.iter_mut().enumerate() {
-            let inbox = &self.node.workers[at];
+        for worker in 0..self.workers.len() {
+            let (batch, inbox) = (&mut self.workers[worker], &self.node.workers[worker]);
             if batch.raft > 0 && !inbox.raft.admit(batch.raft) {
                 batch.consensus.retain(|input| !matches!(input, ConsensusInput::Raft(..)));
             }
             batch.raft = 0;
-            if !batch.tasks.is_empty() {
-                self.node.submit_local(at, std::mem::take(&mut batch.tasks), &mut self.wakes);
-            }
-            inbox.state.send_all(&mut batch.unblocks, Hurry::Soon);
+            self.submit_tasks(worker);
         }
         self.node.replied(&mut self.replies, &mut self.wakes);
         self.wakes.finish(&self.node.peers);

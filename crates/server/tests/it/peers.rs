@@ -1,5 +1,6 @@
 //! What the peer port says to those who are no peers.
 
+use crate::harness::grpc::metric;
 use crate::harness::{Cluster, answer_to, eventually, introduction_of, said_to_peer as said};
 use bytes::BytesMut;
 use cluster::NodeRecord;
@@ -91,13 +92,16 @@ fn a_blocking_command_is_resent_when_its_peer_connects_again() {
         status["shards"].as_array().is_some_and(|all| all.iter().any(|s| s["id"] == 1 && s["leader"] == 1))
     });
     let mut c = cluster.client(2);
+    assert_eq!(c.say("LLEN k"), ":0", "n3 forwards to n1");
+    let resends = || metric(cluster.ports[2].http, "polder_requests_resent_total").unwrap();
     c.send("BLPOP k 0");
-    eventually("it waits at n1", || http("/metrics").contains("\npolder_requests_pending 1\n"));
+    eventually("it is forwarded", || cluster.client(2).say("INFO clients").contains("polder_node_blocked:1"));
     let mut second = TcpStream::connect(("127.0.0.1", cluster.ports[2].peer)).unwrap();
     second.write_all(&frame(&introduction_of(cluster.ports[0].peer))).unwrap();
-    eventually("it is resent", || http("/metrics").contains("\npolder_requests_resent_total 1\n"));
+    eventually("it is resent", || resends() > 0.0);
     assert_eq!(cluster.client(0).say("RPUSH k first second"), ":2");
     let answer = c.next().map(|reply| crate::harness::show(&reply));
     assert!(answer.as_ref().is_some_and(|a| a.contains("first")), "{answer:?}");
     assert_eq!(c.say("LLEN k"), ":1");
+    assert_eq!(resends(), 1.0, "the cancellation of the first attempt leaves the resend waiting");
 }
