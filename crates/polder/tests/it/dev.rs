@@ -1,5 +1,6 @@
 //! The development cluster as a user meets it: the real binary, real processes, loopback.
 
+use crate::nodes::is_free;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -104,11 +105,10 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 fn place(name: &str) -> (PathBuf, u16) {
     let dir = std::env::temp_dir().join(format!("polder-it-{}-{name}", std::process::id()));
     let _ = std::fs::remove_dir_all(&dir);
-    let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
     // Tests that run at the same time look in different places.
     static TAKEN: AtomicU16 = AtomicU16::new(0);
     let first = 12_000 + (std::process::id() % 90) as u16 * 10 + TAKEN.fetch_add(10, Ordering::Relaxed);
-    let base = (first..13_000).step_by(10).find(|base| (0..4).all(|r| (0..3).all(|i| free(base + r * 1000 + i))));
+    let base = (first..13_000).step_by(10).find(|base| (0..4).all(|r| (0..3).all(|i| is_free(base + r * 1000 + i))));
     (dir, base.unwrap())
 }
 

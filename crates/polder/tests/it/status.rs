@@ -1,5 +1,6 @@
 //! `polder status`: a node that waits for its peers, and answers that contain control characters.
 
+use crate::nodes::free_port;
 use serde_json::json;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};
@@ -61,7 +62,8 @@ impl Node {
     fn start(cluster: &str, others: &[String]) -> Node {
         let dir = std::env::temp_dir().join(format!("polder-it-{}-waiting-{cluster}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
-        let [peer, http, redis, redis_cluster, etcd] = [(); 5].map(|()| listener()).map(|(_, address)| address);
+        let [peer, http, redis, redis_cluster, etcd] =
+            [(); 5].map(|()| SocketAddr::from(([127, 0, 0, 1], free_port())));
         let own = format!(
             "peer = '{peer}'\nhttp = '{http}'\nredis = '{redis}'\nredis_cluster = '{redis_cluster}'\netcd = '{etcd}'\n"
         );
@@ -92,6 +94,9 @@ impl Drop for Node {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
+        if std::thread::panicking() {
+            eprintln!("the node at {} logged:\n{}", self.peer, self.log());
+        }
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
