@@ -10,9 +10,11 @@
 mod audit;
 mod batch;
 mod channel;
+mod events;
 mod export;
 mod gather;
 mod hold;
+mod intake;
 mod login;
 mod memory;
 mod output;
@@ -27,52 +29,39 @@ pub use batch::{Batch, Replies, run_batch};
 pub use channel::Channel;
 
 use crate::clock;
-use crate::mailbox::{Delivery, Mail, Mailbox, Waiter};
+use crate::mailbox::{Delivery, Mailbox, Waiter};
 use crate::node::Node;
 use bytes::BytesMut;
 use cluster::Unblock;
-use command::{Args, Fault, SessionId};
+use command::{Args, SessionId};
+use events::Event;
 use export::PendingExport;
-use gateway::{Action, Call, Client, ConnectionState, Context, Outcome, Pipeline, Port, Verdict};
-use gather::{Answers, Gathering, WAIT_NUMBER};
+use gateway::{Call, Client, ConnectionState, Pipeline, Port};
+use gather::{Gathering, WAIT_NUMBER};
 use hold::Hold;
 use login::PendingLogin;
 use memory::Admission;
-use node::{LARGE_BYTES, Reservation, RouteTable, Task};
+use node::{Reservation, RouteTable, Task};
 use paused::Paused;
-use protocol::resp::{Decoder, Version, peek_requests};
+use protocol::resp::{Decoder, Version};
 use script_order::ScriptOrder;
-use std::cell::RefCell;
 use std::future::poll_fn;
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{self, Poll};
 use std::time::Duration;
 use stdx::{Mono, WallMs};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Bytes read at once. The buffer belongs to the thread, so that an idle connection holds none.
 const READ_BYTES: usize = 64 * 1024;
-/// The most reads that one connection may have in flight. Their replies may be large, and are buffered until earlier
-/// ones are written.
-const READS_IN_FLIGHT_MAX: usize = 64;
 /// With this many unwritten bytes, no command is run and no reply is encoded. The same limit applies separately to
 /// replies that wait behind earlier ones, since a local reply may be much larger than its command.
 const OUTPUT_PAUSE_BYTES: usize = 256 * 1024;
-/// The input that is buffered while a command is blocked or paused. The socket is read only to notice a disconnect.
-const INPUT_AHEAD_BYTES: usize = 64 * 1024;
 /// Unwritten bytes that a connection may have even while the memory budget is exhausted.
 const OUTPUT_FREE_BYTES: usize = 16 * 1024;
 /// Capacity that an empty input or output buffer may keep between bursts. Every idle connection may hold both.
 const BUFFER_KEEP_BYTES: usize = 4 * 1024;
-/// The most buffer space reserved at once for an incoming argument, so that a claimed length alone takes little memory.
-const RESERVE_BYTES_MAX: usize = 1024 * 1024;
-/// The keys of so many pipelined reads are prefetched together.
-const PREFETCH_COMMANDS: usize = 32;
-/// Less input cannot hold enough commands for that.
-const PREFETCH_BYTES_MIN: usize = 80;
 
 /// After a batch of this size and duration, other connections and peer links run first. The runtime alone would let a
 /// client that keeps sending have the thread for over a hundred batches.
@@ -82,44 +71,6 @@ const TIME_SLICE: Duration = Duration::from_micros(250);
 const DRAIN_GRACE: Duration = Duration::from_millis(200);
 /// How long the end of the stream may take to reach the client.
 const LINGER: Duration = Duration::from_millis(200);
-
-thread_local! {
-    static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
-}
-
-/// Why the task woke up.
-enum Event {
-    Bytes(usize),
-    Answers,
-    /// Other nodes have answered a query.
-    Gathered(Answers),
-    /// Other nodes have the subscriber counts.
-    Released,
-    /// The mailbox has push messages.
-    Pushes,
-    /// The paused command is due to be checked again.
-    Resumed,
-    /// The delayed command is due.
-    DelayOver,
-    /// The wait for an audit record has ended.
-    Audited,
-    /// The credentials of a login were checked.
-    Verdict(Verdict),
-    /// The users changed.
-    UsersChanged,
-    /// `CLIENT UNBLOCK` for the blocking command with this number.
-    Unblock(u64, Unblock),
-    Writable,
-    /// A large incoming request may continue (true), or timed out waiting for memory (false).
-    Admitted(bool),
-    /// The node is shutting down.
-    Drain,
-    /// The client's access was revoked, or it killed itself.
-    CloseAfterReplies,
-    /// `DRAIN_GRACE` has passed.
-    GraceOver,
-    Closed,
-}
 
 /// How a connection ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -383,102 +334,6 @@ impl Connection {
         }
     }
 
-    fn poll_event(&mut self, cx: &mut task::Context<'_>) -> Poll<io::Result<Event>> {
-        if let Poll::Ready(mail) = self.mailbox.poll(cx, &mut self.deliveries) {
-            return Poll::Ready(Ok(match mail {
-                Mail::Answers => Event::Answers,
-                Mail::Pushes => Event::Pushes,
-                Mail::Unblock(number, how) => Event::Unblock(number, how),
-                Mail::Closed => Event::Closed,
-            }));
-        }
-        if !self.draining && self.mailbox.is_draining() {
-            return Poll::Ready(Ok(Event::Drain));
-        }
-        if !self.closing && self.mailbox.closes_after_replies() {
-            return Poll::Ready(Ok(Event::CloseAfterReplies));
-        }
-        if let Some(Poll::Ready(answers)) = self.gathering.as_mut().map(|gathering| gathering.poll(cx)) {
-            return Poll::Ready(Ok(Event::Gathered(answers)));
-        }
-        if self.hold.as_mut().is_some_and(|hold| hold.poll(cx).is_ready()) {
-            return Poll::Ready(Ok(Event::Released));
-        }
-        if self.poll_audit(cx) {
-            return Poll::Ready(Ok(Event::Audited));
-        }
-        if !self.closing && self.state.needs_review(&self.node.gateway) {
-            return Poll::Ready(Ok(Event::UsersChanged));
-        }
-        if let Some(Poll::Ready(verdict)) = self.login.as_mut().map(|login| login.poll(cx)) {
-            return Poll::Ready(Ok(Event::Verdict(verdict)));
-        }
-        if self.poll_paused(cx) {
-            return Poll::Ready(Ok(Event::Resumed));
-        }
-        if self.poll_delayed(cx) {
-            return Poll::Ready(Ok(Event::DelayOver));
-        }
-        if let Poll::Ready(goes_on) = self.admission.poll(cx) {
-            return Poll::Ready(Ok(Event::Admitted(goes_on)));
-        }
-        if self.grace.as_mut().is_some_and(|grace| grace.as_mut().poll(cx).is_ready()) {
-            return Poll::Ready(Ok(Event::GraceOver));
-        }
-        if self.written < self.writable_end()
-            && let Poll::Ready(ready) = self.stream.poll_write_ready(cx)
-        {
-            return Poll::Ready(ready.map(|()| Event::Writable));
-        }
-        if self.may_read() {
-            return self.poll_read(cx).map_ok(Event::Bytes);
-        }
-        self.stream.poll_ended(cx).map(Err)
-    }
-
-    fn poll_read(&mut self, cx: &mut task::Context<'_>) -> Poll<io::Result<usize>> {
-        SCRATCH.with_borrow_mut(|scratch| {
-            let mut buf = ReadBuf::new(scratch);
-            match self.stream.poll_read(cx, &mut buf) {
-                Poll::Pending => Poll::Pending,
-                Poll::Ready(Err(e)) => Poll::Ready(Err(e)),
-                Poll::Ready(Ok(())) => {
-                    let reserved_max = if self.admission.is_promised() { usize::MAX } else { RESERVE_BYTES_MAX };
-                    let wanted = self.decoder.bytes_wanted(&self.input).min(reserved_max);
-                    if wanted > buf.filled().len() {
-                        self.input.reserve(wanted);
-                    }
-                    self.input.extend_from_slice(buf.filled());
-                    Poll::Ready(Ok(buf.filled().len()))
-                }
-            }
-        })
-    }
-
-    /// Whether another command may be taken from the input.
-    fn may_take(&self) -> bool {
-        self.awaiting_in_flight.is_none() && self.admitted.is_none() && self.can_run()
-    }
-
-    /// Whether another command may run.
-    fn can_run(&self) -> bool {
-        !self.closing
-            && self.paused.is_none()
-            && self.delayed.is_none()
-            && self.awaiting_audit.is_none()
-            && self.login.is_none()
-            && self.gathering.is_none()
-            && (self.pipeline.is_empty() || !self.state.is_state_change_pending())
-            && self.pipeline.blocked().is_none()
-            && self.pipeline.len() < self.node.config.limits.connection_queue
-            && self.pipeline.reads() < if self.had_large_reply { 1 } else { READS_IN_FLIGHT_MAX }
-            && !self.pipeline.has_long_read()
-            && (self.in_flight_bytes < LARGE_BYTES || !self.memory.budget().is_exhausted())
-            && self.may_encode()
-            && self.pipeline.ready_bytes() < OUTPUT_PAUSE_BYTES
-            && !self.pipeline.has_stale_path(&self.table, self.node.id)
-    }
-
     fn may_encode(&self) -> bool {
         let unwritten = self.output.len() - self.written;
         let has_room =
@@ -486,66 +341,9 @@ impl Connection {
         has_room && !self.has_hung_up
     }
 
-    /// A closing connection is never read again. One at its limits is read later.
-    fn may_read(&self) -> bool {
-        (self.is_blocked() && !self.closing && self.input.len() < INPUT_AHEAD_BYTES)
-            || (self.may_take() && !self.admission.is_waiting())
-    }
-
     /// Whether a command is blocked or paused.
     fn is_blocked(&self) -> bool {
         self.pipeline.blocked().is_some() || self.paused.is_some() || self.waits_for_replicas()
-    }
-
-    /// Runs commands from the input. Returns whether there were any.
-    fn run_commands(&mut self) -> bool {
-        let is_due =
-            self.admitted.is_some() || (self.awaiting_in_flight.is_some() && self.state.has_nothing_in_flight());
-        let resumes = is_due && self.can_run();
-        if !resumes && (self.input.is_empty() || !self.may_take()) {
-            return false;
-        }
-        let received = self.input.len();
-        let (now, wall) = self.refresh();
-        self.decoder.limit_words(self.node.gateway.settings.bulk_limit());
-        let mut any = resumes;
-        if let Some(args) = self.admitted.take().or_else(|| self.awaiting_in_flight.take()) {
-            self.command(args, now, wall);
-        }
-        for taken in 0.. {
-            if !self.may_take() {
-                break;
-            }
-            let is_unauthenticated = self.state.is_unauthenticated(&self.node.gateway);
-            if taken % PREFETCH_COMMANDS == 0 && self.input.len() >= PREFETCH_BYTES_MIN && !is_unauthenticated {
-                let cx = Context { gateway: &self.node.gateway, table: &self.table, now, wall };
-                self.state.prefetch(peek_requests(&self.input).take(PREFETCH_COMMANDS), cx);
-            }
-            self.decoder.distrust(is_unauthenticated);
-            match self.decoder.decode(&mut self.input) {
-                Ok(None) => break,
-                Ok(Some(args)) => {
-                    any = true;
-                    self.command(args, now, wall);
-                }
-                Err(error) => {
-                    self.closing = true;
-                    tracing::debug!(client = self.client.id, %error, "protocol error");
-                    if let Some(reply) = error.reply() {
-                        self.node.gateway.stats.reply(&reply);
-                        self.reply(reply, Vec::new(), ReplyOptions::plain(self.version()));
-                    }
-                }
-            }
-        }
-        let kept_max = if self.input.is_empty() { BUFFER_KEEP_BYTES } else { READ_BYTES };
-        if received - self.input.len() > kept_max {
-            // The rest shares its allocation with a large request, and would keep that in memory.
-            self.input = BytesMut::from(&self.input[..]);
-        }
-        self.end_batch(wall);
-        self.submit();
-        any
     }
 
     /// Refreshes the route table and reads the clocks. This happens after the input arrived, so a leader lease that is
@@ -575,55 +373,6 @@ impl Connection {
 
     fn version(&self) -> Version {
         if self.state.resp() >= 3 { Version::V3 } else { Version::V2 }
-    }
-
-    fn command(&mut self, args: Args, now: Mono, wall: WallMs) {
-        if self.draining {
-            let hangs_up = self.closes_when_unavailable();
-            self.closing |= hangs_up;
-            return self.reply(
-                Fault::ShuttingDown.into(),
-                Vec::new(),
-                ReplyOptions { hangs_up, ..ReplyOptions::plain(self.version()) },
-            );
-        }
-        if let Some(is_drawn) = self.wants_trace() {
-            return self.traced_command(args, is_drawn, now, wall);
-        }
-        let outcome = self.state.command(args, Context { gateway: &self.node.gateway, table: &self.table, now, wall });
-        self.carry_out(outcome, None, now, wall);
-    }
-
-    fn carry_out(&mut self, outcome: Outcome, mark: Option<Box<trace::Mark>>, now: Mono, wall: WallMs) {
-        let Outcome { action, call, clock, deferred, mute, close } = outcome;
-        self.closing |= close;
-        if clock {
-            self.end_batch(wall);
-        }
-        let options = ReplyOptions {
-            version: self.version(),
-            mute,
-            call,
-            request_bytes: 0,
-            is_sampled: false,
-            hangs_up: false,
-            mark,
-        };
-        match action {
-            Action::Reply(reply) => return self.reply(reply, deferred, options),
-            Action::Paused(command) => return self.pause(command, now),
-            Action::Delayed(args, until) => return self.delay(args, until, now),
-            Action::AwaitInFlight(args) => return self.awaiting_in_flight = Some(args),
-            Action::AwaitAudit(args, ticket) => return self.await_audit(args, ticket),
-            Action::Authenticate(attempt) => return self.begin_login(attempt),
-            Action::Export(request) => {
-                return self.export = Some(Box::new(PendingExport { request, call: options.call }));
-            }
-            Action::Long(read) => self.read_long(read, options),
-            Action::Dispatch(request, finish) => self.dispatch(request, finish, options, now, wall),
-            Action::FanOut(requests, finish) => self.fan_out(requests, finish, options, now, wall),
-        }
-        self.pipeline.attach_deferred(deferred);
     }
 
     /// Publishes the activity since the task `woke` to the registry, the node's counters and the tenant's account.
