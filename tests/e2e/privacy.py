@@ -90,16 +90,20 @@ def reshaping(report: Report, system: Nodes) -> None:
     def shards():
         return {int(shard) for shard in call(system.nodes[0], "GET", "/cluster/map")[1]["shards"]}
 
+    def reshape(verb, shard, count):
+        polder(system, "cluster", verb, str(shard))
+        report.equal(f"all keys are found as a {verb} begins", keys_of(system, "many"), keys)
+        proc.wait_for(f"the {verb}", lambda: len(shards()) == count and " is being " not in polder(system, "cluster", "plan"))
+        report.equal(f"and after the {verb}", keys_of(system, "many"), keys)
+
     keys = sorted([f"user:many:{n}" for n in range(MANY)] + [f"tagged{n}" for n in range(8)])
     for at in range(0, len(keys), 100):
         redis(system, "cluster", *(f"SET {key} v" for key in keys[at : at + 100]))
     for key in keys[:8]:
         privacy(system, "tag", "cluster", key, "many")
     before = shards()
-    polder(system, "cluster", "split", "2")
-    report.equal("all keys are found after a split", keys_of(system, "many"), keys)
-    polder(system, "cluster", "merge", str((shards() - before).pop()))
-    report.equal("and after a merge", keys_of(system, "many"), keys)
+    reshape("split", 2, len(before) + 1)
+    reshape("merge", (shards() - before).pop(), len(before))
 
 
 def retention(report: Report, system: Nodes) -> None:
