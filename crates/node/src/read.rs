@@ -49,7 +49,10 @@ pub fn read(handle: &ShardHandle, request: &Request, memory: &MemoryBudget, now:
     // A resend may have a stored reply, which only the worker finds.
     let is_readable = is_read_only(&request.work) && !request.is_resend();
     let Some(local) = handle.local.as_ref().filter(|_| is_readable) else { return Read::Pass };
-    if !handle.is_fresh(request.freshness, now) || is_ahead_of_replica(handle, request) {
+    if !handle.is_fresh(request.freshness, now)
+        || is_ahead_of_replica(handle, request)
+        || is_behind_watchers(handle, request)
+    {
         return Read::Pass;
     }
     match attempt(handle, local, request, wall, now.0) {
@@ -70,6 +73,14 @@ fn is_ahead_of_replica(handle: &ShardHandle, request: &Request) -> bool {
         && handle.layout == Layout::Sharded
         && handle.held().is_none()
         && matches!(request.work.scope(), Scope::Slot(slot) if !handle.extent().slots.contains(slot))
+}
+
+/// Whether a linearizable etcd read could miss an event that a follower has sent to its watchers. Redis' notifications come from
+/// the leader, after it has applied their write.
+fn is_behind_watchers(handle: &ShardHandle, request: &Request) -> bool {
+    matches!(request.work, Work::Coordinate(_))
+        && request.freshness == Freshness::Latest
+        && handle.has_unapplied_commits()
 }
 
 /// Whether applied state alone may answer it.

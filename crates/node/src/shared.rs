@@ -356,6 +356,11 @@ impl ShardHandle {
             }
     }
 
+    /// Whether entries are committed that the local replica has not applied. A follower may have applied them already.
+    pub(crate) fn has_unapplied_commits(&self) -> bool {
+        self.committed() > self.applied()
+    }
+
     /// The index to report with a reply from the state at `applied`. The leader reports its commit index, which no replica has applied
     /// beyond: a session that has this index need not know what it has read elsewhere.
     pub(crate) fn reply_index(&self, freshness: Freshness, applied: u64) -> u64 {
@@ -459,7 +464,7 @@ impl ShardHandle {
         self.applied.load(Acquire)
     }
 
-    /// Last committed index known here, for status.
+    /// Last committed index known here. A leader publishes it before it tells any follower.
     #[must_use]
     pub fn committed(&self) -> u64 {
         self.committed.load(Acquire)

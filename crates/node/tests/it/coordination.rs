@@ -337,6 +337,28 @@ fn a_lease_does_not_end_while_its_renewal_stands_behind_walks() {
 }
 
 #[test]
+fn a_linearizable_read_includes_commits_that_the_leader_has_not_applied() {
+    let mut bench = Bench::new();
+    let reads_directly = |bench: &Bench| {
+        let work = Work::Coordinate(Coordinate::Status);
+        let request = Request::new(COORDINATION, SessionId::default(), cluster::Principal::Client, work, 60_000);
+        let read = node::read(&bench.handle, &request, &node::MemoryBudget::new(1 << 20), bench.now, WALL);
+        matches!(read, node::Read::Done(..))
+    };
+    let revision = |bench: &mut Bench| Some(bench.answer::<StatusResponse>("status")?.header?.revision);
+    bench.stalled = Some(Vec::new());
+    bench.ask("put", Coordinate::Put(PutRequest { key: "a".into(), ..PutRequest::default() }));
+    bench.ask("status", Coordinate::Status);
+    assert_eq!((reads_directly(&bench), revision(&mut bench)), (true, Some(1)), "a proposal delays no read");
+
+    bench.handle.set_committed(bench.last + 1);
+    bench.ask("status", Coordinate::Status);
+    assert_eq!((reads_directly(&bench), revision(&mut bench)), (false, None));
+    bench.resume();
+    assert_eq!((reads_directly(&bench), revision(&mut bench)), (true, Some(2)));
+}
+
+#[test]
 fn compaction_keeps_up_with_those_who_write() {
     let mut bench = Bench::new();
     let put = |n: u8| request_op::Request::RequestPut(PutRequest { key: vec![n].into(), ..PutRequest::default() });

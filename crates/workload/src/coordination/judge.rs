@@ -2,7 +2,8 @@
 
 mod watches;
 
-use super::{NAME, request};
+use super::watchers::answers;
+use super::{Listen, NAME, request};
 use crate::fate::{Fate, fate};
 use crate::{Operation, Outcome, Violation};
 use bytes::Bytes;
@@ -139,12 +140,13 @@ fn swapped(request: &TxnRequest, answer: TxnResponse, claim: &mut impl FnMut(i64
     Some(())
 }
 
-/// Whoever asks after an answer has arrived sees its revision, and writes a later one. Watchers may lag behind.
+/// A request that follows a response or a watch event sees its revision, and writes a later one. Watchers may lag behind.
 fn real_time(history: &[Operation], found: &[Found]) -> Result<(), Violation> {
     let mut by_end: Vec<(Mono, i64, usize)> = found
         .iter()
         .filter(|f| !matches!(f.claim, Claim::Compared(..)))
         .map(|f| (history[f.position].ended, f.revision, f.position))
+        .chain(watched_revisions(history))
         .collect();
     by_end.sort_unstable();
     // The highest revision that was answered up to each of these times.
@@ -166,6 +168,17 @@ fn real_time(history: &[Operation], found: &[Found]) -> Result<(), Violation> {
         }
     }
     Ok(())
+}
+
+/// For each operation that received watch events: its end, their highest revision, and its position.
+fn watched_revisions(history: &[Operation]) -> impl Iterator<Item = (Mono, i64, usize)> {
+    history.iter().enumerate().filter_map(|(position, operation)| {
+        let Outcome::Answered(replies) = &operation.outcome else { return None };
+        Listen::of(operation.request.commands.first()?)?;
+        let events = answers(replies.first()?)?.into_iter().flat_map(|answer| answer.events);
+        let highest = events.filter_map(|event| Some(event.kv?.mod_revision)).max()?;
+        Some((operation.ended, highest, position))
+    })
 }
 
 /// Values are unique: none is written twice, and none that was refused.

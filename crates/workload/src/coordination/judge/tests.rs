@@ -91,6 +91,21 @@ fn bad_histories_are_rejected() {
 }
 
 #[test]
+fn a_read_is_no_older_than_an_earlier_watch_event() {
+    let create = etcd::etcdserverpb::WatchCreateRequest { key: "a".into(), ..Default::default() };
+    let listen = Listen { watchers: vec![create], anew: true, progress: false, wait_ms: 7 };
+    let created = WatchResponse { header: header(2), created: true, ..Default::default() };
+    let changed = WatchResponse { header: header(3), events: vec![event("v2", 3)], ..Default::default() };
+    let watch = || Operation {
+        request: Request { namespace: Namespace::Plain, commands: vec![listen.words()] },
+        outcome: Outcome::Answered(vec![Listen::reply(&[created.clone(), changed.clone()])]),
+        ..put(15, 24, "", 0)
+    };
+    assert_eq!(judged(vec![watch(), read(22, 2, kv("v1", 2))]), Ok(()));
+    bad(vec![watch(), read(25, 2, kv("v1", 2))], "after revision 3");
+}
+
+#[test]
 fn words_are_read_back() {
     let request = PutRequest { key: "a".into(), value: Bytes::from_static(b"b"), ..PutRequest::default() };
     for work in [

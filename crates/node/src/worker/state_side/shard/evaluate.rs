@@ -124,7 +124,7 @@ impl<R: Clone> Shard<R> {
             }
         } else if let Work::Coordinate(request) = &task.request.work
             && request.is_read()
-            && !self.is_behind_session(task)
+            && !self.is_behind_client(task)
         {
             // etcd requests are not pipelined, so a read need not see what is proposed.
             let base: &dyn View = if self.is_lent { &self.replica.piecemeal() } else { &self.replica.read() };
@@ -139,12 +139,13 @@ impl<R: Clone> Shard<R> {
         Ok((order, Outcome::Evaluated(evaluated?)))
     }
 
-    /// Whether the task's session may have seen, on a follower, proposals that this leader has not applied yet.
-    fn is_behind_session(&self, task: &Task<R>) -> bool {
+    /// Whether the task's client may have read or watched, on a follower, proposals that this leader has not applied yet.
+    fn is_behind_client(&self, task: &Task<R>) -> bool {
         match task.request.freshness {
             Freshness::Index(index) => self.applied.index < index && !self.pending.is_empty(),
             Freshness::Ordered => !self.pending.is_empty(),
-            Freshness::Latest | Freshness::Age(_) | Freshness::Any => false,
+            Freshness::Latest => self.handle.has_unapplied_commits(),
+            Freshness::Age(_) | Freshness::Any => false,
         }
     }
 
