@@ -103,6 +103,7 @@ pub struct ChaosArgs {
     pub debug_image: Option<String>,
 
     /// Test this Redis, Valkey or Redis Cluster: host:port, or redis[s]://[user:password@]host[:port]
+    #[allow(rustdoc::broken_intra_doc_links)] // The brackets are help text.
     #[arg(long, value_name = "ADDR", conflicts_with_all = ["etcd", "http", "profile"], help_heading = COMPARISON)]
     pub redis: Option<String>,
     /// Test this etcd: the client addresses of all members, separated by commas, with https:// for TLS

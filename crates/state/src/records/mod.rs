@@ -51,7 +51,7 @@ pub enum Kind {
     Replies = 0x0a,
     /// How far a restore has loaded the shard, or which one is replacing it; see `crate::restore`.
     Restore = 0x0c,
-    /// The shard's copy of its namespace's privacy rules; see [`privacy`](self::privacy).
+    /// The shard's copy of its namespace's privacy rules; see [`privacy`].
     Privacy = 0x0d,
     /// Assigns the name of a key to a data subject. It sorts before the key, so a split copies it first.
     Tag = 0x0e,
