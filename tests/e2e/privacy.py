@@ -93,7 +93,9 @@ def reshaping(report: Report, system: Nodes) -> None:
     def reshape(verb, shard, count):
         polder(system, "cluster", verb, str(shard))
         report.equal(f"all keys are found as a {verb} begins", keys_of(system, "many"), keys)
-        proc.wait_for(f"the {verb}", lambda: len(shards()) == count and " is being " not in polder(system, "cluster", "plan"))
+        proc.wait_for(
+            f"the {verb}", lambda: len(shards()) == count and " is being " not in polder(system, "cluster", "plan")
+        )
         report.equal(f"and after the {verb}", keys_of(system, "many"), keys)
 
     keys = sorted([f"user:many:{n}" for n in range(MANY)] + [f"tagged{n}" for n in range(8)])
