@@ -3,7 +3,6 @@
 Every target is a loopback listener of this test, or a port of its own cluster.
 """
 
-import os
 import socket
 import ssl
 import tempfile
@@ -331,8 +330,6 @@ def guard_held(results: Report, system: Nodes, targets: Targets) -> None:
 
 def body(results: Report) -> None:
     """All cases, on one cluster."""
-    # gRPC logs a line for each process that the test starts.
-    os.environ["GRPC_VERBOSITY"] = "ERROR"
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         ca = openssl.self_signed(folder, "ca", "ca")
