@@ -55,6 +55,8 @@ jobs:
       - uses: ./.github/actions/prepare
       - if: matrix.cargo_deny
         run: cargo install --locked cargo-deny
+      - if: matrix.llvm_tools
+        run: rustup component add llvm-tools
       - if: matrix.cargo_fuzz
         run: |
           rustup toolchain install nightly --profile minimal

@@ -25,14 +25,21 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     # Debian 12, whose glibc is older than the runner's and is the image's.
-    container: rust:1.95-bookworm
-    timeout-minutes: 90
+    container:
+      image: rust:1.95-bookworm
+      # Reaps the processes of the training clusters.
+      options: --init
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: cargo xtask release packages --tag "$TAG"
+      - run: cargo xtask release check --tag "$TAG"
+      - run: rustup component add llvm-tools
+      - run: cargo xtask setup --long pgo
+      - run: cargo xtask test --long pgo
+      - run: cargo xtask release packages --tag "$TAG" --binary target/pgo/polder
       - uses: actions/upload-artifact@v4
         with:
           name: packages-${{ matrix.runner }}

@@ -44,7 +44,7 @@ def partial_updates(report: Report) -> None:
 def published_sections(report: Report) -> None:
     """The page has every section, in a form from which an update loses no row."""
     text = page.PAGE.read_text(encoding="utf-8")
-    for section in (table.PLAIN, table.SECURE, *sections.SECTIONS):
+    for section in (table.PLAIN, table.PGO, table.SECURE, *sections.SECTIONS):
         if report.equal(f"the page has the section `{section.name}` once", text.count(section.begin), 1):
             entries = page.parse(section, text.split(section.begin)[1].split(page.END)[0])
             report.equal(f"unknown rows in `{section.name}`", set(entries) - set(section.rows), set())

@@ -36,8 +36,10 @@ pub struct Options {
 enum Profile {
     /// The binary of `cargo run --release`
     Release,
-    /// The binary of the packages, with link-time optimisation
+    /// The binary of `cargo xtask package`, with link-time optimisation
     Dist,
+    /// The binary that `cargo xtask pgo` last built, as in releases
+    Pgo,
 }
 
 /// The peers and the load generator of most rows.
@@ -51,6 +53,7 @@ pub fn run(options: &Options) -> Outcome {
     let (build, binary) = match options.profile {
         Profile::Release => (Need::Binary, "release/polder"),
         Profile::Dist => (Need::Shipped, "dist/polder"),
+        Profile::Pgo => (Need::PgoBinary, crate::pgo::BINARY),
     };
     let is_chosen = |prefix: &&str| options.rows.iter().any(|row| row.starts_with(prefix));
     let row_needs = ROW_NEEDS.iter().filter(|(_, prefixes)| prefixes.iter().any(is_chosen)).map(|(need, _)| *need);

@@ -7,6 +7,7 @@
 //!   fix      formats, and applies the linters' suggestions
 //!   mutants  plants faults in the core and shows that the simulator catches them
 //!   bench    the tables of docs/benchmarks.md, measured beside Valkey, Redis, etcd and Consul
+//!   pgo      the binary of a release, with profile-guided optimisation
 //!   package  a tarball and a Debian package
 //!   image    the container image
 //!   release  all artifacts of a release, their signatures, and publishing
@@ -22,6 +23,7 @@ mod lints;
 mod modules;
 mod mutants;
 mod package;
+mod pgo;
 mod release;
 mod setup;
 mod shell;
@@ -53,6 +55,8 @@ enum Task {
     Mutants(mutants::Options),
     /// Measure beside Valkey and etcd, and write docs/benchmarks.md
     Bench(bench::Options),
+    /// Build target/pgo/polder with profile-guided optimisation
+    Pgo,
     /// Build a tarball and a Debian package
     Package(package::Options),
     /// Build the container image
@@ -71,6 +75,7 @@ fn main() -> ExitCode {
         Task::Test(options) => test::run(&options),
         Task::Mutants(options) => mutants::run(&options),
         Task::Bench(options) => bench::run(&options),
+        Task::Pgo => pgo::run().map(|binary| println!("{}", binary.display())),
         Task::Package(options) => package::run(&options),
         Task::Image(options) => image::run(&options).map(|tag| println!("{tag}")),
         Task::Release(options) => release::run(&options),

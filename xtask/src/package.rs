@@ -98,11 +98,22 @@ pub fn require(tool: &str, package: &str) -> Outcome {
 
 /// Builds the program and returns its path.
 pub fn build(profile: &str) -> Outcome<PathBuf> {
+    built_binary(&mut build_command(profile))
+}
+
+/// The command that builds the program, for [`built_binary`].
+pub fn build_command(profile: &str) -> Command {
     let mut build = cargo("build --locked --package polder --message-format json-render-diagnostics");
     if let Some(commit) = last_commit("%h") {
         build.env("POLDER_GIT_HASH", commit);
     }
-    let messages = output(build.args(["--profile", profile]))?;
+    build.args(["--profile", profile]);
+    build
+}
+
+/// Runs a [`build_command`] and returns the program's path.
+pub fn built_binary(build: &mut Command) -> Outcome<PathBuf> {
+    let messages = output(build)?;
     let mut messages = messages.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
     let executable = messages.find_map(|message| message["executable"].as_str().map(PathBuf::from));
     executable.ok_or_else(|| "cargo built no executable".to_owned())

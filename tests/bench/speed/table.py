@@ -5,6 +5,8 @@ import traceback
 from collections.abc import Callable, Collection
 from functools import partial
 
+from e2e.harness.cluster import BINARY
+
 from .. import page, sections
 from . import growth, move, queues, rates
 from .deployments import valkey_program
@@ -33,6 +35,7 @@ SEPARATE: dict[str, Callable[[Options], Row]] = {
 }
 ROWS = [*SHARED, *SEPARATE]
 PLAIN, SECURE = page.Section("speed", ROWS, HEADINGS), page.Section("speed, secure", ROWS, HEADINGS)
+PGO = page.Section("speed, pgo", ROWS, HEADINGS)
 
 
 class Table:
@@ -40,7 +43,8 @@ class Table:
 
     def __init__(self, options: Options, writes_page: bool) -> None:
         self.options, self.writes_page = options, writes_page
-        self.section = SECURE if options.is_secure else PLAIN
+        plain = PGO if BINARY.parent.name == "pgo" else PLAIN
+        self.section = SECURE if options.is_secure else plain
         self.entries: dict[str, page.Entry] = {}
         self.failed: list[str] = []
         peers = [

@@ -117,12 +117,16 @@ pub enum Need {
     CargoDeny,
     /// `cargo fuzz` and a nightly toolchain.
     CargoFuzz,
+    /// The compiler's `llvm-profdata`.
+    LlvmTools,
     /// The release build of `polder`.
     Binary,
     /// The release build of all Rust tests.
     TestBinaries,
     /// `polder` with link-time optimisation, as it is packaged.
     Shipped,
+    /// The result of an earlier `cargo xtask pgo`.
+    PgoBinary,
     /// The tarball and the Debian package.
     Packages,
     /// The last release, to upgrade from.
@@ -207,9 +211,11 @@ fn provide(need: Need) -> Outcome {
             require(succeeds(&mut nightly_cargo("--version")), "run `rustup toolchain install nightly`")?;
             require(is_installed("cargo-fuzz"), "run `cargo install --locked cargo-fuzz`")
         }
+        Need::LlvmTools => crate::pgo::Toolchain::find().map(drop),
         Need::Binary => builds::program("polder"),
         Need::TestBinaries => builds::tests(),
         Need::Shipped => execute(&mut cargo("build --locked --profile dist --package polder")),
+        Need::PgoBinary => require(target().join(crate::pgo::BINARY).is_file(), "run `cargo xtask pgo` first"),
         Need::Packages => execute(&mut cargo("xtask package")),
         Need::OldBinary => builds::old_binary(),
         Need::Mutant => crate::mutants::binary(),

@@ -40,6 +40,7 @@ fn describe(parts: &[&Part]) -> Value {
         "privileged": parts.iter().any(|part| needs_privileges(part)),
         "cargo_deny": any_needs(Need::CargoDeny),
         "cargo_fuzz": any_needs(Need::CargoFuzz),
+        "llvm_tools": any_needs(Need::LlvmTools),
     })
 }
 
@@ -62,6 +63,7 @@ mod tests {
         let field = |name, field: &str| job(name).expect("a long part")[field].clone();
         assert_eq!([field("disks", "privileged"), field("tcl", "privileged")], [true, false]);
         assert_eq!([field("fuzz", "cargo_fuzz"), field("deny", "cargo_deny")], [true, true]);
+        assert_eq!([field("pgo", "llvm_tools"), field("tcl", "llvm_tools")], [true, false]);
         assert_eq!(field("mutants", "parts"), "mutants");
     }
 }

@@ -4,7 +4,7 @@ use super::runners;
 use crate::setup::Need::{self, *};
 use crate::setup::builds;
 use crate::shell::Outcome;
-use crate::{architecture, lints, modules, mutants, sources, workflows};
+use crate::{architecture, lints, modules, mutants, pgo, sources, workflows};
 use Body::{Check, Nemesis as Faults, Python as Py, Simulator};
 
 /// When a part runs without being named.
@@ -229,6 +229,7 @@ pub const PARTS: &[Part] = &[
     long("install", Py("install"), &[Redis, UnicodeData, Packages], "the tarball, the .deb and cargo install"),
     long("docker", Py("docker"), &[Root, Docker, PythonClients, Redis, Etcd, Curl, PrometheusServer, Binary],
         "the image and Compose under a real engine: faults, monitoring, 256 MiB and half a core"),
+    long("pgo", Check(&[pgo::check]), &[LlvmTools, Python], "the profile-guided build of releases, and the simulator on it"),
     long("release-artifacts", Py("release_artifacts"), &[Root, Docker, Helm, ReleaseTools, Curl, Binary],
         "a release is made, signed, verified, and pushed to a registry"),
     long("migration-full", Py("migration full-disk"), &[Root, Binary], "an engine that cannot be migrated for lack of space"),
