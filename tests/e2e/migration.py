@@ -20,7 +20,7 @@ from .harness.report import main
 from .harness.resp import Connection
 from .harness.small_disks import SmallDisks, free_bytes, occupy
 
-RELEASE = Release("c818b2e")
+FIXTURE = Release("c818b2e").data
 MIB = 1 << 20
 # Enough for several tables, so that a kill can fall between them.
 BULK_KEYS, BULK_BYTES = 400, 100_000
@@ -48,15 +48,15 @@ def engine_id(system):
 
 def prepare(report, system):
     """Leaves a stopped node whose upgrade is finalized and whose engine is fjall's. Returns the engine's id."""
-    RELEASE.unpack(system.data_of(0))
-    system.command = [os.environ.get("E2E_OLD_BIN", str(BINARY))]
+    FIXTURE.unpack(system)
+    system.command = [os.path.abspath(os.environ.get("E2E_OLD_BIN", BINARY))]
     system.start()
     with Connection(system.nodes[0].redis) as redis:
         redis.call("SELECT", 9)
         for key, value in bulk():
             redis.call("SET", key, value)
     system.stop()
-    system.command = [str(BINARY)]
+    system.command = [os.path.abspath(BINARY)]
     system.start()
     report.equal("before the upgrade is finalized, the engine keeps its format", engine_format(system), ["fjall"])
     admin(system, "cluster", "upgrade", "--finish")
@@ -70,7 +70,7 @@ def prepare(report, system):
 
 
 def check_contents(report, system, number, when):
-    wrong = [what for what, got, wanted in RELEASE.contents.read(system, [ENGINE, LOG]) if got != wanted]
+    wrong = [what for what, got, wanted in FIXTURE.contents.read(system, [ENGINE, LOG]) if got != wanted]
     with Connection(system.nodes[0].redis) as redis:
         redis.call("SELECT", 9)
         wrong += [key[:20] for key, value in [*bulk(), (LONG_KEY, b"long")] if redis.call("GET", key) != value]
@@ -126,12 +126,12 @@ def turn_encryption_on(system):
 
 def encrypted(report, system, number, reset):
     reset()
-    marker = RELEASE.contents.marker(ENGINE).encode()
+    marker = FIXTURE.contents.marker(ENGINE).encode()
 
     def has_marker():
         return any(marker in data for data in fixture.read_files(system.data_of(0)))
 
-    report.check("the search finds the marker in fjall's files", ENGINE in RELEASE.places_of(ENGINE, system.data_of(0)))
+    report.check("the search finds the marker in fjall's files", ENGINE in FIXTURE.places_of(ENGINE, system.data_of(0)))
     system.settings["storage.compression"] = "false"
     turn_encryption_on(system)
     kill_when(system, KILLS["during the copy"])

@@ -1,6 +1,7 @@
-"""The current program against what earlier releases left in tests/release: their data, and their interface."""
+"""The current program against what earlier releases left in tests/release: their data, backups and interface."""
 
 from release import fixture, interface
+from release.clients import admin
 from release.fixture import ENGINE, LOG, Release
 from release.probes import PROBES
 
@@ -11,28 +12,46 @@ from .harness.report import main
 NEW = "new"
 
 
-def read_back(report, release, system, batches, when):
-    """Compares everything with the release's contents.py."""
-    reads = list(release.contents.read(system, batches))
-    wrong = [f"{what}: got {got!r:.200}, wanted {wanted!r:.200}" for what, got, wanted in reads if got != wanted]
-    report.check(f"{release.name}: {len(reads)} reads {when}", reads and not wrong, f"{len(wrong)} wrong: {wrong[:5]}")
+def compare(report, directory, reads, when):
+    """Checks each (what, got, wanted)."""
+    reads = list(reads)
+    wrong = fixture.differences(reads)
+    name = f"{directory.name}: {len(reads)} reads {when}"
+    report.check(name, reads and not wrong, f"{len(wrong)} wrong: {wrong[:5]}")
 
 
-def data_directory(report, release):
-    """Opens the release's data directory, adds to it, and restarts in both ways."""
-    with fixture.Cluster(BINARY) as system:
-        release.unpack(system.data_of(0))
-        in_engine = [batch for batch in (ENGINE, LOG) if ENGINE in release.places_of(batch, system.data_of(0))]
-        report.equal(f"{release.name}: only the first batch is in the engine", in_engine, [ENGINE])
+def data_directory(report, directory):
+    """Opens a release's data directory, adds to it, restarts in both ways, and finalizes the upgrade."""
+    contents, batches = directory.contents, [ENGINE, LOG, NEW]
+    with directory.cluster(BINARY) as system:
+        directory.unpack(system)
+        if not directory.is_encrypted:
+            in_engine = [batch for batch in batches if ENGINE in directory.places_of(batch, system.data_of(0))]
+            report.equal(f"{directory.name}: only the first batch is in the engine", in_engine, [ENGINE])
         system.start()
-        read_back(report, release, system, [ENGINE, LOG], "after opening")
-        release.contents.write(system, [ENGINE, LOG, NEW])
+        compare(report, directory, contents.read(system, [ENGINE, LOG]), "after opening")
+        contents.write(system, batches)
         system.kill_everything()
         system.start()
-        read_back(report, release, system, [ENGINE, LOG, NEW], "after more writes and kill -9")
-        report.equal(f"{release.name}: stops cleanly", system.stop(), 0)
+        compare(report, directory, contents.read(system, batches), "after more writes and kill -9")
+        report.equal(f"{directory.name}: stops cleanly", system.stop(), 0)
+        if directory.is_encrypted:
+            readable = [batch for batch in batches if directory.places_of(batch, system.data_of(0))]
+            report.equal(f"{directory.name}: no batch is stored as plaintext", readable, [])
         system.start()
-        read_back(report, release, system, [ENGINE, LOG, NEW], "after a clean restart")
+        compare(report, directory, contents.read(system, batches), "after a clean restart")
+        if system.map()["level"] < system.status(0)["knows"]:
+            admin(system, "cluster", "upgrade", "--finish")
+            report.equal(f"{directory.name}: stops cleanly at the new cluster version", system.stop(), 0)
+            system.start()
+            compare(report, directory, contents.read(system, batches), "at the new cluster version")
+
+
+def backup(report, directory):
+    """Restores a release's backup into an empty cluster."""
+    with directory.cluster(BINARY) as system:
+        fixture.unpack(directory.backup_archive, system.data)
+        compare(report, directory, directory.contents.restore(system, [ENGINE, LOG]), "of its restored backup")
 
 
 def pinned_interface(report, releases):
@@ -56,8 +75,10 @@ def body(report):
     """The part."""
     releases = Release.all()
     report.check("there is a release", releases)
-    for release in releases:
-        report.run(f"{release.name}: data directory", data_directory, report, release)
+    for directory in (directory for release in releases for directory in release.directories):
+        report.run(directory.name, data_directory, report, directory)
+        if directory.backup:
+            report.run(f"{directory.name}: backup", backup, report, directory)
     report.run("interface", pinned_interface, report, releases)
 
 

@@ -6,8 +6,9 @@ import subprocess
 
 from .clients import run
 from .fixture import HERE
+from .probes import help_text, listed_flags
 
-# Every admin command that `polder` sends, with its fields.
+# Every admin command that `polder` sends to the unversioned route, with its fields.
 ORDERS = [
     {"order": "admission", "by_token": False},
     {"order": "create-keyspace", "name": "default", "retention": {"quota_bytes": 1 << 30, "history_ms": 0}},
@@ -38,12 +39,16 @@ def find(binary, commit):
     paths = re.findall(r'\.route\("(/[^"]*)"', server)
     paths += [f"/{version}/{path}" for version in ("v3", "v3beta", "v3alpha") for path in gateway]
     hidden = re.findall(r"hide = true.*\n\s*(?:pub )?(\w+):", cli)
+    hidden_flags = [f"--{name.replace('_', '-')}" for name in hidden + _aliases(cli, "arg")]
+    consul = re.findall(r'^ +\w+ "([A-Z]+)" "(.*?)"', _source(commit, "crates/consul/src"), re.MULTILINE)
     requests = [("/cluster/orders", order) for order in ORDERS]
     requests += [("/cluster/tokens", {"ttl_ms": 1000, "node": 98}), ("/recovery/heir", []), ("/recovery/led", 0)]
     return {
-        "command-line": set(_command_line(binary, [], [f"--{name.replace('_', '-')}" for name in hidden])),
+        "command-line": set(_command_line(str(binary), "polder", hidden_flags, cli)),
         "settings": {f"{key} = {value}" for key, value in settings.items()},
         "environment": {"POLDER_" + key.upper().replace(".", "_") for key in [*settings, "config"]},
+        "client-environment": set(re.findall(r'"(POLDER_\w+)"', cli)),
+        "consul-routes": {f"{method} /v1/{path}" for method, path in consul},
         "http-routes": {
             f"{port} {verb} {path}" for port in ("http", "etcd") for verb in ("GET", "POST") for path in paths
         },
@@ -57,16 +62,25 @@ def _source(commit, folder):
     return subprocess.run(command, cwd=HERE.parents[1], capture_output=True, text=True, check=True).stdout
 
 
-def _command_line(binary, words, hidden_flags):
-    text, command = run(binary, *words, "--help").stdout, " ".join(["polder", *words])
+def _aliases(source, attribute):
+    return re.findall(r'alias = "(.*?)"', "\n".join(re.findall(rf"#\[{attribute}\(.*", source)))
+
+
+def _command_line(binary, command, hidden_flags, source):
     yield command
-    for flag in [*re.findall(r"(?<![\w-])--?[a-zA-Z][\w-]*", text), *hidden_flags]:
-        if flag not in ("-h", "--help") or not words:
-            yield from (f"{command} {flag}", f"{command} {flag} VALUE")
-    listed = text.partition("Commands:\n")[2].partition("\n\n")[0]
+    for flag, lines in listed_flags(binary, command).items():
+        if flag not in ("-h", "--help") or command == "polder":
+            yield from lines
+        if any("=" in line for line in lines):
+            yield from (f"{command} {flag}={alias}" for alias in _aliases(source, "value"))
+    for flag in hidden_flags:
+        yield from (f"{command} {flag}", f"{command} {flag} VALUE")
+    listed = help_text(binary, command).partition("Commands:\n")[2].partition("\n\n")[0]
     for name in re.findall(r"^  (\S+)", listed, re.MULTILINE):
         if name != "help":
-            yield from _command_line(binary, [*words, name], hidden_flags)
+            yield from _command_line(binary, f"{command} {name}", hidden_flags, source)
+    if listed:
+        yield from (f"{command} {alias}" for alias in _aliases(source, "command"))
 
 
 def _settings(binary):
@@ -74,6 +88,6 @@ def _settings(binary):
     for line in run(binary, "config", "print-default").stdout.splitlines():
         if header := re.fullmatch(r"(?:# )?\[([\w.]+)\]", line):
             table = header[1] + "."
-        elif pair := re.match(r'# (\w+) = ("[^"]*"|\w+)', line):
+        elif pair := re.match(r'# (\w+) = ("[^"]*"|\[.*?\]|[\w.]+)', line):
             settings[table + pair[1]] = pair[2]
     return settings

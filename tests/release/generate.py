@@ -8,27 +8,50 @@ from . import candidates, fixture, interface
 from .fixture import ENGINE, LOG, Release
 
 ARCHIVE_BYTES_MAX = 1_000_000
+# Encrypted files contain any shorter text by chance.
+HOST_NAME_LENGTH_MIN = 5
 
 
 def capture_data(release, binary):
+    """Archives the data directories and the backup."""
+    _require(len(socket.gethostname()) >= HOST_NAME_LENGTH_MIN, "the host name is too short to search the data for it")
+    for directory in release.directories:
+        _capture_directory(directory, binary)
+
+
+def _capture_directory(directory, binary):
     """A clean stop flushes the first batch to the engine; kill -9 leaves the second only in the log."""
-    with fixture.Cluster(binary).start() as system:
+    with directory.cluster(binary) as system:
         data_dir = system.data_of(0)
-        release.contents.write(system, [ENGINE])
+        system.settings["data_dir"] = fixture.WORKING_DIRECTORY / data_dir.relative_to(system.data)
+        system.start()
+        directory.contents.write(system, [ENGINE])
         _require(system.stop() == 0, "the node did not stop cleanly")
         system.start()
-        release.contents.write(system, [ENGINE, LOG])
-        wrong = [what for what, got, wanted in release.contents.read(system, [ENGINE, LOG]) if got != wanted]
+        engine = set(fixture.read_files(data_dir / "engine"))
+        directory.contents.write(system, [ENGINE, LOG])
+        if directory.backup:
+            directory.backup.finish(system)
+        wrong = fixture.differences(directory.contents.read(system, [ENGINE, LOG]))
         system.kill_everything()
 
-        _require(not wrong, f"the release itself does not return what contents.py wants: {wrong[:10]}")
-        _require(ENGINE in release.places_of(ENGINE, data_dir), "the first batch is not in the engine")
-        _require(release.places_of(LOG, data_dir) == {LOG}, "the second batch was flushed")
+        _require(not wrong, f"{directory.name}: the release itself does not return what is expected: {wrong[:10]}")
+        if directory.is_encrypted:
+            _require(engine == set(fixture.read_files(data_dir / "engine")), "the second batch was flushed")
+        else:
+            _require(ENGINE in directory.places_of(ENGINE, data_dir), "the first batch is not in the engine")
+            _require(directory.places_of(LOG, data_dir) == {LOG}, "the second batch was flushed")
         local = [str(system.data), str(binary), str(fixture.HERE), socket.gethostname()]
-        leaked = [text for text in local if any(text.encode() in data for data in fixture.read_files(data_dir))]
-        _require(not leaked, f"the data directory mentions {leaked}")
-        release.pack(data_dir)
-    _require(release.archive.stat().st_size < ARCHIVE_BYTES_MAX, "the archive is too large")
+        _pack(directory.archive, data_dir, local)
+        if directory.backup:
+            _pack(directory.backup_archive, system.data / directory.backup.FOLDER, local)
+
+
+def _pack(archive, folder, local):
+    leaked = [text for text in local if any(text.encode() in data for data in fixture.read_files(folder))]
+    _require(not leaked, f"{archive.name} would mention {leaked}")
+    fixture.pack(archive, folder)
+    _require(archive.stat().st_size < ARCHIVE_BYTES_MAX, f"{archive.name} is too large")
 
 
 def capture_interface(release, binary):

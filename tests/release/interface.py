@@ -1,4 +1,4 @@
-"""The interface of a program, as sets of lines: what a cluster of three shows while it is used, and then broken."""
+"""The interface of a program, as sets of lines: what one node shows, and a cluster that is used and then broken."""
 
 import json
 import re
@@ -7,40 +7,39 @@ import struct
 from e2e.harness.proc import DEADLINE_SECONDS, wait_for
 from e2e.harness.resp import Connection, ask
 
-from . import fixture
-from .clients import admin, fetch, run
+from . import features, fixture, openapi
+from .clients import admin, api, fetch, run
+from .lines import exit_code, json_paths, metrics
 from .probes import PROBES
 
 # Series that appear once a node has measured them.
 MEASURED = ("polder_round_trip_microseconds{", "polder_stream_group_lag{", "polder_stream_group_pending{")
-MEASURED += ("etcd_network_peer_round_trip_time_seconds_bucket{",)
+MEASURED += ("etcd_network_peer_round_trip_time_seconds_bucket{", "polder_replication_lag_seconds{")
 
 
 def observe(binary, candidates):
     """The lines of each kind that the program offers. Of the kinds in `PROBES`, only the candidates are tried."""
+    lines = _observe_cluster(binary)
+    with features.node(binary).start() as system:
+        for kind, line in features.observe(system):
+            lines.setdefault(kind, set()).add(line)
+        lines["admin-api"] = set(openapi.lines(api(system.nodes[0], "GET", "openapi.json")))
+        for kind, (probe, _) in PROBES.items():
+            lines[kind] = {line for line in sorted(candidates[kind]) if probe(system, line)}
+    return lines
+
+
+def _observe_cluster(binary):
     with fixture.Cluster(binary, count=3, later=1).start() as system:
-        lines = {
-            kind: {line for line in sorted(candidates[kind]) if probe(system, line)}
-            for kind, (probe, _) in PROBES.items()
-        }
         exit_codes = {*_exit_codes_of_mistakes(system), *_use(system)}
-        lines |= _redis(system) | {"metrics": _metrics(system)}
+        lines = _redis(system) | {"metrics": _metrics(system)}
         fields = {*_json_fields(system)}
         exit_codes |= {*_fourth_node_joins(system)}
-        fields |= {*_fields("http GET /cluster/map ", system.map())}
+        fields |= {*json_paths("http GET /cluster/map ", system.map())}
         exit_codes |= {*_nodes_leave(system)}
         fields |= {*_json_fields_without_a_majority(system)}
         exit_codes.add(f"{system.stop_node(0)} polder start  (SIGTERM)")
         return lines | {"json-fields": fields, "exit-codes": exit_codes}
-
-
-def _exit_code(system, line, note="", **values):
-    """`CODE polder WORDS`. Placeholders such as {http} stay in the line and are filled in for the program."""
-    node = system.nodes[0]
-    ports = {"http": node.http, "redis": node.redis, "peer": node.peer, "closed": system.nodes[-1].http}
-    values |= {name: f"127.0.0.1:{port}" for name, port in ports.items()}
-    code = run(system.command[0], *(word.format(**values) for word in line.split()), cwd=system.data).returncode
-    return f"{code} polder {line}" + (f"  ({note})" if note else "")
 
 
 def _exit_codes_of_mistakes(system):
@@ -71,9 +70,9 @@ def _exit_codes_of_mistakes(system):
         "import long-key.rdb --to {redis}",
         "scale simulate --policy broken.toml",
     ]:
-        yield _exit_code(system, line)
+        yield exit_code(system, line)
     config = system.folder(0) / "polder.toml"
-    yield _exit_code(system, "start --config {config} --set cluster=release", "it runs already", config=config)
+    yield exit_code(system, "start --config {config} --set cluster=release", "it runs already", config=config)
 
 
 def _use(system):
@@ -91,11 +90,11 @@ def _use(system):
         "cluster reside default eu",
         "cluster split 2 --at 4096",
     ]:
-        yield _exit_code(system, line + " --http {http}")
+        yield exit_code(system, line + " --http {http}")
     wait_for("the split", lambda: any(shard["slots"][0] == 4096 for shard in system.shards("cluster")))
-    yield _exit_code(system, "cluster replicas 2 --namespace coordination --http {http}")
+    yield exit_code(system, "cluster replicas 2 --namespace coordination --http {http}")
     wait_for("a placement decision", lambda: _has_two_replicas(system.map(), "shop"))
-    yield _exit_code(system, "cluster pause --http {http}")
+    yield exit_code(system, "cluster pause --http {http}")
     wait_for("placement to rest", lambda: _is_at_rest(system.map()))
     system.wait_ready()
     with Connection(system.nodes[0].redis, timeout=DEADLINE_SECONDS) as connection:
@@ -128,15 +127,20 @@ def _nodes_leave(system):
     yield f"{system.processes.pop(3).wait(DEADLINE_SECONDS)} polder start  (the node was removed)"
     system.kill_nodes([1, 2])
     wait_for("a shard without a leader", lambda: any(shard["leader"] is None for shard in system.status(0)["shards"]))
-    yield _exit_code(system, "status --http {http}", "no majority")
-    yield _exit_code(system, "cluster upgrade --http {http}", "no majority")
+    yield exit_code(system, "status --http {http}", "no majority")
+    yield exit_code(system, "cluster upgrade --http {http}", "no majority")
 
 
 def _redis(system):
     node = system.nodes[0]
     commands = {command.decode() for command in ask(node.redis, "COMMAND", "LIST")}
     parameters = {parameter.decode() for parameter in ask(node.redis, "CONFIG", "GET", "*")[::2]}
-    fields = {*_info_fields("INFO", ask(node.redis, "INFO", "everything"))}
+
+    def info():
+        reply = ask(node.redis, "INFO", "everything")
+        return b"slave1:" in reply and reply
+
+    fields = {*_info_fields("INFO", wait_for("INFO to list both followers", info))}
     fields |= {*_info_fields("CLUSTER INFO", ask(node.cluster, "CLUSTER", "INFO"))}
     fields |= {f"CLIENT INFO {name}" for name in re.findall(r"(\S+?)=\S*", ask(node.redis, "CLIENT", "INFO").decode())}
     return {"redis-commands": commands, "redis-config": parameters, "redis-info": fields}
@@ -156,33 +160,26 @@ def _info_fields(command, reply):
 
 
 def _metrics(system):
-    """`PORT NAME TYPE` for each metric, and `PORT NAME{LABEL}` for each label."""
-
     def pages():
         found = [
             (port, fetch(getattr(node, port), "/metrics")[1]) for node in system.nodes[:3] for port in ("http", "etcd")
         ]
         return found if all(any(series in page for _, page in found) for series in MEASURED) else None
 
-    lines = set()
-    for port, page in wait_for(f"the metrics {MEASURED}", pages):
-        lines |= {f"{port} {declared}" for declared in re.findall(r"^# TYPE (.*)", page, re.MULTILINE)}
-        for name, labels in re.findall(r"^(\w+)\{(.*)\} ", page, re.MULTILINE):
-            lines |= {f"{port} {name}{{{label}}}" for label in re.findall(r'(\w+)="(?:[^"\\]|\\.)*"', labels)}
-    return lines
+    return {line for port, page in wait_for(f"the metrics {MEASURED}", pages) for line in metrics(port, page)}
 
 
 def _json_fields(system):
     node = system.nodes[0]
     for path in ("/status", "/cluster/map", "/cluster/plan", "/recovery/logs"):
-        yield from _fields(f"http GET {path} ", json.loads(fetch(node.http, path)[1]))
+        yield from json_paths(f"http GET {path} ", json.loads(fetch(node.http, path)[1]))
     token = fetch(node.http, "/cluster/tokens", {"ttl_ms": 1000, "node": 96})[1]
-    yield from _fields("http POST /cluster/tokens ", json.loads(token))
+    yield from json_paths("http POST /cluster/tokens ", json.loads(token))
     for path in ("/version", "/health"):
-        yield from _fields(f"etcd GET {path} ", json.loads(fetch(node.etcd, path)[1]))
+        yield from json_paths(f"etcd GET {path} ", json.loads(fetch(node.etcd, path)[1]))
     for words in (["status", "--json"], ["scale", "policy"]):
         printed = run(system.command[0], *words, "--http", f"127.0.0.1:{node.http}").stdout
-        yield from _fields(f"polder {' '.join(words)} ", json.loads(printed))
+        yield from json_paths(f"polder {' '.join(words)} ", json.loads(printed))
 
 
 def _json_fields_without_a_majority(system):
@@ -194,19 +191,6 @@ def _json_fields_without_a_majority(system):
         return any(evidence.get("value") and evidence.get("seconds") for evidence in body["nodes"][1]["evidence"])
 
     status = wait_for("evidence of a dead node", lambda: filled("/status", has_figures))
-    yield from _fields("http GET /status .nodes[].evidence", status["nodes"][1]["evidence"])
+    yield from json_paths("http GET /status .nodes[].evidence", status["nodes"][1]["evidence"])
     plan = wait_for("shards without a majority", lambda: filled("/cluster/plan", lambda body: body["stuck"]))
-    yield from _fields("http GET /cluster/plan .stuck", plan["stuck"])
-
-
-def _fields(path, value):
-    """The paths below a JSON value in jq's notation, each with its type. Numbers as keys become `*`."""
-    children = []
-    if isinstance(value, dict):
-        children = [(f"{path}.{'*' if key.isdigit() else key}", child) for key, child in value.items()]
-    elif isinstance(value, list):
-        children = [(f"{path}[]", child) for child in value]
-    for below, child in children:
-        types = {dict: "object", list: "array", str: "string", bool: "boolean", int: "number", float: "number"}
-        yield f"{below}: {types.get(type(child), 'null')}"
-        yield from _fields(below, child)
+    yield from json_paths("http GET /cluster/plan .stuck", plan["stuck"])

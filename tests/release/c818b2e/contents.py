@@ -23,11 +23,11 @@ def write(system, batches):
     redis_data.write(system.nodes[0], batches)
 
 
-def read(system, batches):
-    """Reads everything back."""
+def read(system, batches, other_users=(), is_restored=False):
+    """Reads everything back. Later releases add users to this data, and restore it from backups."""
     yield "slot ranges", _slot_ranges(system), _wanted_slot_ranges(len(batches))
-    yield from etcd_data.read(system, batches)
-    yield from redis_data.read(system.nodes[0], batches)
+    yield from etcd_data.read(system, batches, is_restored)
+    yield from redis_data.read(system.nodes[0], batches, other_users)
 
 
 def _split(system, count):

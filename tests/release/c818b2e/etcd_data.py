@@ -123,14 +123,19 @@ def write(system, batches):
     clients["shop"].call("auth/user/grant", user=batch, role=batch)
 
 
-def _read_keys(client, keyspace, batches):
+def _read_keys(client, keyspace, batches, is_restored):
     history = [step for step in _history(keyspace, batches) if keyspace != "default" or step[0] >= COMPACTED]
     first, (last, _, latest) = history[0][0], history[-1]
     now = client.call("kv/range", **EVERYTHING)
-    yield "revision and keys", (int(now["header"]["revision"]), now["kvs"]), (last, latest)
-    for revision, _, keys in history:
-        yield f"keys at revision {revision}", client.call("kv/range", **EVERYTHING, revision=revision)["kvs"], keys
-    yield "watch", client.events(first, last), [event for _, event, _ in history]
+    yield "keys", now["kvs"], latest
+    if is_restored:
+        # A restore compacts the history, and continues at a higher revision.
+        yield "history", client.error_code("kv/range", **EVERYTHING, revision=last), OUT_OF_RANGE
+    else:
+        yield "revision", int(now["header"]["revision"]), last
+        for revision, _, keys in history:
+            yield f"keys at revision {revision}", client.call("kv/range", **EVERYTHING, revision=revision)["kvs"], keys
+        yield "watch", client.events(first, last), [event for _, event, _ in history]
     leases = sorted(int(lease["ID"]) for lease in client.call("lease/leases")["leases"])
     yield "leases", leases, list(range(1, len(batches) + 1))
     for lease, batch in enumerate(batches, start=1):
@@ -148,12 +153,14 @@ def _read_users(node, root, batches):
         yield f"{batch} does not write", user.error_code("kv/put", key=key), PERMISSION_DENIED
 
 
-def read(system, batches):
+def read(system, batches, is_restored=False):
     """Yields (what, got, wanted)."""
     node = system.nodes[0]
     clients = {keyspace: _client(node, keyspace) for keyspace in KEYSPACES}
     for keyspace, client in clients.items():
-        yield from ((f"{keyspace}: {what}", *pair) for what, *pair in _read_keys(client, keyspace, batches))
+        yield from (
+            (f"{keyspace}: {what}", *pair) for what, *pair in _read_keys(client, keyspace, batches, is_restored)
+        )
     yield from ((f"shop: {what}", *pair) for what, *pair in _read_users(node, clients["shop"], batches))
     refusal = clients["default"].error_code("kv/range", **EVERYTHING, revision=COMPACTED - 1)
     yield "default: a compacted revision", refusal, OUT_OF_RANGE

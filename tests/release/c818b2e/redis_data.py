@@ -3,8 +3,7 @@
 import hashlib
 from dataclasses import dataclass
 
-from e2e.harness.proc import DEADLINE_SECONDS
-from e2e.harness.resp import Connection, ReplyError
+from ..clients import redis_reads, redis_writes
 
 # 1 January 2200.
 EXPIRY_MS = 7_258_118_400_000
@@ -146,10 +145,6 @@ def _script(batch):
     return f"return 'script of {batch}'"
 
 
-def _connect(port):
-    return Connection(port, timeout=DEADLINE_SECONDS)
-
-
 def write(node, batches):
     """Writes the last batch."""
     *earlier, batch = batches
@@ -166,14 +161,11 @@ def write(node, batches):
         ("ACL", "SETUSER", batch, "on", f">password of {batch}", f"~{batch}:*", "+@read"),
         *[("SELECT", spare), ("SET", "flushed", 1), ("FLUSHDB",), ("SET", "swapped", batch), ("SWAPDB", spare, own)],
     ]
-    for port, all_commands in [(node.redis, commands + only_once), (node.cluster, commands)]:
-        with _connect(port) as connection:
-            replies = zip(all_commands, connection.pipeline(all_commands), strict=True)
-        if errors := [f"{command!r:.100}: {reply}" for command, reply in replies if isinstance(reply, ReplyError)]:
-            raise RuntimeError(errors[:5])
+    redis_writes(node.redis, commands + only_once)
+    redis_writes(node.cluster, commands)
 
 
-def _reads(batches):
+def _reads(batches, other_users):
     """Commands with their replies, the same on both ports. A set or a dict is a reply in any order."""
     keys = _keys(batches, batches)
     yield ("KEYS", "*"), set(keys)
@@ -187,7 +179,7 @@ def _reads(batches):
     for batch in batches:
         yield ("FCALL", f"get_{batch}", 1, f"{batch}:integer"), "42"
         yield ("EVALSHA", hashlib.sha1(_script(batch).encode()).hexdigest(), 0), f"script of {batch}"
-    yield ("ACL", "USERS"), {"default", *batches}
+    yield ("ACL", "USERS"), {"default", *batches, *other_users}
 
 
 def _reads_of_databases(batches):
@@ -205,36 +197,9 @@ def _reads_as_users(batches):
         yield ("DEL", f"{batch}:integer"), "error NOPERM"
 
 
-def _comparable(value):
-    """Text as bytes, and an error as its code."""
-    match value:
-        case ReplyError():
-            return f"error {value.code}".encode()
-        case str():
-            return value.encode()
-        case list():
-            return [_comparable(item) for item in value]
-        case set():
-            return sorted(map(_comparable, value))
-        case dict():
-            return sorted([_comparable(name), _comparable(item)] for name, item in value.items())
-    return value
-
-
-def _ordered_like(wanted, reply):
-    if isinstance(reply, list) and isinstance(wanted, dict):
-        return sorted(reply[at : at + 2] for at in range(0, len(reply), 2))
-    return sorted(reply) if isinstance(reply, list) and isinstance(wanted, set) else reply
-
-
-def read(node, batches):
+def read(node, batches, other_users):
     """Yields (what, got, wanted)."""
-    for name, port, reads in [
-        ("Redis port", node.redis, [*_reads(batches), *_reads_as_users(batches)]),
-        ("Redis port", node.redis, [*_reads_of_databases(batches)]),
-        ("cluster port", node.cluster, [*_reads(batches), *_reads_as_users(batches)]),
-    ]:
-        with _connect(port) as connection:
-            replies = connection.pipeline([command for command, _ in reads])
-        for (command, wanted), reply in zip(reads, replies, strict=True):
-            yield f"{name}: {command}", _ordered_like(wanted, _comparable(reply)), _comparable(wanted)
+    reads = [*_reads(batches, other_users), *_reads_as_users(batches)]
+    yield from redis_reads("Redis port", node.redis, reads)
+    yield from redis_reads("Redis port", node.redis, [*_reads_of_databases(batches)])
+    yield from redis_reads("cluster port", node.cluster, reads)
