@@ -22,22 +22,31 @@ ANSWER_SECONDS = 30
 
 
 def answers(node, *commands):
-    """The replies to commands that may be sent twice, once none of them is an error."""
-
-    def answered():
-        try:
-            with Connection(node.redis) as connection:
-                replies = connection.pipeline(commands)
-        except (NotSent, Lost):
-            return None
-        return None if any(isinstance(reply, ReplyError) for reply in replies) else replies
-
-    return proc.wait_for(f"node {node.index + 1} to carry out {commands[0][0]}", answered, ANSWER_SECONDS, every=0.2)
+    """The replies to one pipeline. Raises the first error among them."""
+    with Connection(node.redis) as connection:
+        replies = connection.pipeline(commands)
+    for reply in replies:
+        if isinstance(reply, ReplyError):
+            raise reply
+    return replies
 
 
 def write(node, keys):
     """Sets keys that do not expire."""
     answers(node, *(("SET", key, VALUE) for key in keys))
+
+
+def write_through_failover(node, keys):
+    """The same, repeated until a new leader has acknowledged all of them."""
+
+    def acknowledged():
+        try:
+            write(node, keys)
+        except (NotSent, Lost, ReplyError):
+            return False
+        return True
+
+    proc.wait_for("a new leader to acknowledge writes", acknowledged, ANSWER_SECONDS, every=0.2)
 
 
 def held(node):
@@ -95,7 +104,7 @@ def body(report):
         write(node, half)
         before = check_order(report, "volatile-ttl", node, expiring, half)
         with killed(system, victim):
-            write(node, lasting[len(half) :])
+            write_through_failover(node, lasting[len(half) :])
             after = check_order(report, "under a new leader", node, expiring, lasting)
             report.check("both leaders evicted", EXPIRING > before > after > 0, (before, after))
             check_replicas(report, "under a new leader", others, EXPIRING + LASTING)

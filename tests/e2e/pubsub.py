@@ -1,26 +1,29 @@
 """Channels across nodes: redis-py in both protocols, order, transactions, shard channels, events of keys, a subscriber that does
 not read, and 100,000 subscriptions."""
 
+import sys
 import time
 from contextlib import ExitStack
 
 import redis
 
-from .harness import cluster
+from .harness import cluster, proc
 from .harness.report import main
 from .harness.resp import Connection, ReplyError, ask, encode
 
-WAIT_SECONDS = 5.0
+# With the argument `quick`, as in the gate, there are fewer messages and subscribers, and a wait only ends a hang.
+QUICK = sys.argv[1:] == ["quick"]
+WAIT_SECONDS = proc.DEADLINE_SECONDS if QUICK else 5.0
 # As they come, clients send again what is not answered within five seconds: then a message is heard twice.
 PATIENT = {"socket_timeout": WAIT_SECONDS}
 # How long nothing has to come for silence.
 SILENCE_SECONDS = 0.2
-ORDERED = 500
+ORDERED = 100 if QUICK else 500
 # Beyond 8 MB at once, and within what one test may send.
 PAYLOAD = b"x" * 100_000
 FLOOD = 1_000
 # So many connections subscribe to so many channels each. More of them would need more descriptors than a process may have by default.
-CROWD = 500
+CROWD = 25 if QUICK else 500
 CHANNELS = 200
 
 
@@ -74,6 +77,8 @@ def across_nodes(report, ports, protocol):
     report.equal(f"{name}: so does a script", [messages(c, 1) for c in heard], [[("other", "script")]] * len(heard))
     for channel in heard:
         channel.close()
+    # A close is not confirmed, and the next case counts the subscribers of the same channel.
+    report.becomes(f"{name}: no subscriber is left", lambda: [ask(port, "PUBSUB", "NUMSUB", "news")[1] for port in ports], [0] * len(ports))
 
 
 def resp3_on_one_connection(report, port):

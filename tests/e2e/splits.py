@@ -4,6 +4,7 @@ its library does not overcome by itself. Then all nodes are killed at once, and 
 
 import json
 import random
+import sys
 import threading
 
 import redis
@@ -14,16 +15,20 @@ from .harness.nodes import Nodes, order
 from .harness.report import main
 from .harness.resp import Lost, ReplyError
 
+# With the argument `quick`, as in the gate, the clients are paced and have fewer keys.
+QUICK = sys.argv[1:] == ["quick"]
+PACE_SECONDS = 0.04 if QUICK else 0
 # Few, so that each split concerns many keys.
 SHARDS = 2
 SETTINGS = {"namespaces.cluster.shards": SHARDS}
 # The system shard and those of the other namespaces have the numbers before.
 FIRST_SHARD = 2
 CLIENTS = 4
-KEYS = 250
+KEYS = 40 if QUICK else 250
 VALUE = 2_000
 # The new shard takes what is copied to it, and clients wait for some tenths of a second at most.
-SPLIT_SECONDS = 30.0
+SPLIT_SECONDS = proc.DEADLINE_SECONDS if QUICK else 30.0
+ABLE_SECONDS = proc.DEADLINE_SECONDS if QUICK else 10.0
 MERGE_MIB = 16
 
 
@@ -40,7 +45,7 @@ class Checker(Application):
         """Goes on until told to stop, or until something is not as it should be."""
         draw = random.Random(self.number)
         try:
-            while not (stopping.is_set() or self.found):
+            while not (stopping.wait(PACE_SECONDS) or self.found):
                 error = self.write(self.writes % KEYS)
                 key = self.key(draw.randrange(min(self.writes + 1, KEYS)))
                 self.found += [error] if error else self._judge(key, self.client.call("GET", key))
@@ -73,7 +78,7 @@ def reshape(report, system, what, verb, *words, among=None):
         seen = [shards_of(system, index) for index in among or range(len(system.nodes))]
         return seen[0] if seen[0] and len(seen[0]) == wanted and all(one == seen[0] for one in seen) else None
 
-    shards = proc.wait_for(f"{what}: every node to know the new shards", done, SPLIT_SECONDS, every=0.1)
+    shards = proc.wait_for(f"{what}: every node to know the new shards", done, SPLIT_SECONDS, every=0.3 if QUICK else 0.1)
     slots = sorted(shards.values())
     joined = all(left[1] + 1 == right[0] for left, right in zip(slots, slots[1:], strict=False))
     report.check(f"{what}: every slot has one shard", (slots[0][0], slots[-1][1]) == (0, 16_383) and joined, slots)
@@ -91,7 +96,7 @@ def under_load(report):
             thread.start()
         try:
             wait_writes(applications, KEYS)
-            proc.wait_for("every node to have said that it can split shards", lambda: able(system), 10)
+            proc.wait_for("every node to have said that it can split shards", lambda: able(system), ABLE_SECONDS)
             shards = reshape(report, system, "in the middle", "split", str(FIRST_SHARD))
             halves = [end - start for start, end in sorted(shards.values())[:2]]
             report.check("in the middle: both have about as many slots", max(halves) < 2 * min(halves), halves)
