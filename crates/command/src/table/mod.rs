@@ -102,8 +102,8 @@ pub struct Spec {
     pub deprecated: Option<(&'static str, &'static str)>,
     /// Whether it is for the system and not for applications.
     pub system: bool,
-    /// Whether earlier releases lack it, so that it may not be forwarded until the cluster is upgraded.
-    pub needs_upgrade: bool,
+    /// The cluster version from which every node can parse it. It is refused until the cluster has that version.
+    pub cluster_version: u32,
     /// The command it is a subcommand of.
     pub container: Option<CommandId>,
     /// How many subcommands follow it in the table.
@@ -130,7 +130,7 @@ impl Spec {
             tips: &[],
             deprecated: None,
             system: false,
-            needs_upgrade: false,
+            cluster_version: 1,
             container: None,
             children: 0,
         }
@@ -180,8 +180,8 @@ impl Spec {
         self
     }
 
-    const fn after_upgrade(mut self) -> Spec {
-        self.needs_upgrade = true;
+    const fn needs_cluster_version(mut self, version: u32) -> Spec {
+        self.cluster_version = version;
         self
     }
 

@@ -12,7 +12,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("key group id [id ...]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Update])]),
     Spec::new("xackdel", Stream, -6, "8.2.0").doc("O(N*M), N entries and M groups.", "Acknowledges pending entries and deletes them.")
         .syntax("key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]").flags(&[Write, Fast])
-        .keys(&[at(1, &[Rw, Update, Delete])]).after_upgrade(),
+        .keys(&[at(1, &[Rw, Update, Delete])]).needs_cluster_version(16),
     Spec::new("xadd", Stream, -5, "5.0.0").doc("O(1), and O(N) for N entries trimmed.", "Adds an entry to a stream.")
         .syntax("key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Update])])
         .tips(&["nondeterministic_output"]),
@@ -25,7 +25,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("xdel", Stream, -3, "5.0.0").doc("O(N), N entries.", "Deletes entries by their IDs.")
         .syntax("key id [id ...]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Delete])]),
     Spec::new("xdelex", Stream, -5, "8.2.0").doc("O(N*M), N entries and M groups.", "Deletes entries, with regard to the groups that refer to them.")
-        .syntax("key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Delete])]).after_upgrade(),
+        .syntax("key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]").flags(&[Write, Fast]).keys(&[at(1, &[Rw, Delete])]).needs_cluster_version(16),
     Spec::new("xgroup", Stream, -2, "5.0.0").doc("Depends on the subcommand.", "Manages consumer groups.").acl(&[]),
     Spec::new("xgroup|create", Stream, -5, "5.0.0").doc("O(1)", "Makes a consumer group.")
         .syntax("key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]").flags(&[Write, DenyOom]).keys(&[at(2, &[Rw, Insert])]),

@@ -16,11 +16,11 @@ pub(in crate::table) const ROWS: &[Spec] = &[
         .syntax("key decrement").flags(&[Write, DenyOom, Fast]).keys(&[at(1, &[Rw, Access, Update])]),
     Spec::new("delex", String, -2, "8.4.0").doc("O(N), N bytes of the string.", "Deletes a key, if its value or digest meets a condition.")
         .syntax("key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]").flags(&[Write, Fast])
-        .keys(&[at(1, &[Rw, Delete, VariableFlags])]).after_upgrade(),
+        .keys(&[at(1, &[Rw, Delete, VariableFlags])]).needs_cluster_version(16),
     Spec::new("delifeq", String, 3, "9.0.0").doc("O(N), N bytes of the string.", "Deletes a string if it has the given value.")
-        .syntax("key value").flags(&[Write, Fast]).keys(&[at(1, &[Rm, Delete])]).after_upgrade(),
+        .syntax("key value").flags(&[Write, Fast]).keys(&[at(1, &[Rm, Delete])]).needs_cluster_version(16),
     Spec::new("digest", String, 2, "8.4.0").doc("O(N), N bytes of the string.", "The XXH3 hash of a string, in hexadecimal.")
-        .syntax("key").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro, Access])]).after_upgrade(),
+        .syntax("key").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro, Access])]).needs_cluster_version(16),
     Spec::new("get", String, 2, "1.0.0").doc("O(1)", "The string at a key.")
         .syntax("key").flags(&[Readonly, Fast]).keys(&[at(1, &[Ro, Access])]),
     Spec::new("getdel", String, 2, "6.2.0").doc("O(1)", "The string at a key, which is deleted.")
@@ -52,7 +52,7 @@ pub(in crate::table) const ROWS: &[Spec] = &[
     Spec::new("msetex", String, -4, "8.4.0").doc("O(N), N keys.", "Sets several keys at once, with one condition and one expiry.")
         .syntax("numkeys key value [key value ...] [NX | XX] [EX s | PX ms | EXAT unix-s | PXAT unix-ms | KEEPTTL]")
         .flags(&[Write, DenyOom]).keys(&[counted_pairs(1, &[Ow, Update])])
-        .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"]).after_upgrade(),
+        .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"]).needs_cluster_version(16),
     Spec::new("msetnx", String, -3, "1.0.1").doc("O(N), N keys.", "Sets several keys at once unless one of them exists.")
         .syntax("key value [key value ...]").flags(&[Write, DenyOom]).keys(&[span(1, -1, 2, &[Ow, Insert])]),
     Spec::new("psetex", String, 4, "2.6.0").doc("O(1)", "Sets a string that lives for a number of milliseconds.")
