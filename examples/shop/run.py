@@ -126,11 +126,12 @@ def supervise(polder: str, folder: Path, port: int) -> None:
 
 
 def main() -> None:
-    built = HERE.parents[1] / "target/release/polder"
+    builds = (HERE.parents[1] / "target" / profile / "polder" for profile in ("release", "debug"))
+    default = next((str(build) for build in builds if build.exists()), "polder")
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--port", type=int, default=8000, help="the shop's port; the 63 after it are reserved too")
     parser.add_argument("--data", type=Path, default=Path("polder-data/shop"), help="the folder for data and logs")
-    parser.add_argument("--polder", default=str(built) if built.exists() else "polder", help="the Polder binary")
+    parser.add_argument("--polder", default=default, help="the Polder binary")
     options = parser.parse_args()
     polder = shutil.which(options.polder) or sys.exit(f"{options.polder} was not found; build it, or pass --polder")
     polder, folder = os.path.abspath(polder), options.data.resolve()

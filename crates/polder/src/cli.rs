@@ -89,6 +89,13 @@ pub const DEV_NODES_MAX: u8 = 9;
 /// Highest base port whose ranges still fit below 65,536.
 pub const BASE_PORT_MAX: i64 = 65_535 - 3_000 - DEV_NODES_MAX as i64;
 
+/// Set in a build without `--release`, whose speed says nothing about Polder's.
+pub const QUICK_BUILD_NOTICE: Option<&str> = if cfg!(debug_assertions) {
+    Some("This is the quick build, which runs several times slower. To measure or deploy, build with --release.")
+} else {
+    None
+};
+
 /// The version, with the commit where the build was told it (`POLDER_GIT_HASH=… cargo build`); a tarball needs no git.
 static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("POLDER_GIT_HASH") {
     Some(hash) => format!("{} (git {hash})", env!("CARGO_PKG_VERSION")),

@@ -4,7 +4,7 @@ mod target;
 mod text;
 
 use crate::admin::{Failure, Output};
-use crate::cli::{BenchArgs, BenchWorkload, EXIT_FAILED, EXIT_INCOMPLETE, EXIT_INTERRUPTED};
+use crate::cli::{BenchArgs, BenchWorkload, EXIT_FAILED, EXIT_INCOMPLETE, EXIT_INTERRUPTED, QUICK_BUILD_NOTICE};
 use crate::progress::Progress;
 use bench::{Cleanup, Control, Outcome, Phase, Plan, Report, Target};
 use serde_json::{Value, json};
@@ -34,7 +34,9 @@ pub fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
         if cleanup.keys_left > 0 { failure.with_code(EXIT_FAILED) } else { failure }
     })?;
     let json = to_json(&target, &plan, &report, &cleanup);
-    Output { text: text::report(&target, &plan, &report), json }.print(args.json);
+    let mut text = text::report(&target, &plan, &report);
+    text.extend(QUICK_BUILD_NOTICE.map(|notice| format!("\n{notice}\n")));
+    Output { text, json }.print(args.json);
     if let Some(line) = text::keys_left(&cleanup) {
         eprintln!("polder: {line}");
     }
@@ -106,6 +108,7 @@ fn to_json(target: &Target, plan: &Plan, report: &Report, cleanup: &Cleanup) -> 
     let mut json = json!(report);
     json["protocol"] = target.protocol.to_string().to_lowercase().into();
     json["tls"] = target.tls.is_some().into();
+    json["quick_build"] = QUICK_BUILD_NOTICE.is_some().into();
     json["cleanup"] = json!(cleanup);
     json["settings"] = json!({
         "namespace": target.namespace,

@@ -96,6 +96,9 @@ impl Supervisor {
         }
         let mut screen = Screen::new();
         screen.say(&view::greeting(&layout));
+        if let Some(notice) = crate::cli::QUICK_BUILD_NOTICE {
+            screen.say(notice);
+        }
         let scaler = policy.map(|policy| scaler::begin(client.clone(), policy)).transpose();
         let supervisor = Supervisor {
             layout,

@@ -1,7 +1,7 @@
 //! The development cluster as a user meets it: the real binary, real processes, loopback.
 
 use crate::nodes::is_free;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
@@ -88,9 +88,11 @@ fn send(pid: i32, signal: Signal) {
     kill_process(Pid::from_raw(pid).unwrap(), signal).unwrap();
 }
 
+/// Whether the process exists. A zombie does not count: in a container, nothing may be there to reap it.
 fn runs(pid: i32) -> bool {
     let state = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    state.rsplit(") ").next().is_some_and(|rest| !rest.is_empty() && !rest.starts_with('Z'))
+    let is_zombie = state.rsplit(") ").next().is_some_and(|rest| rest.starts_with('Z'));
+    !is_zombie && test_kill_process(Pid::from_raw(pid).unwrap()).is_ok()
 }
 
 fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
@@ -216,12 +218,32 @@ fn no_node_outlives_its_supervisor() {
 }
 
 #[test]
+fn dev_and_bench_say_when_the_build_is_the_quick_one() {
+    let (dir, base_port) = place("quick");
+    let mut command = polder(&dir);
+    command.args(["--nodes", "1", "--base-port", &base_port.to_string()]).stdout(Stdio::piped());
+    let mut dev = Dev { process: command.spawn().unwrap(), dir: dir.clone(), base_port };
+    let mut lines = BufReader::new(dev.process.stdout.take().unwrap()).lines().map_while(Result::ok);
+    let greeting: String = lines.by_ref().take_while(|line| !line.contains("Ready after")).collect();
+
+    let words = format!("bench --to 127.0.0.1:{base_port} --duration 1s --warmup 0s --keys 10 --clients 1");
+    let bench = Command::new(env!("CARGO_BIN_EXE_polder")).args(words.split(' ')).output().unwrap();
+    assert!(bench.status.success(), "{bench:?}");
+    for text in [greeting, String::from_utf8(bench.stdout).unwrap()] {
+        assert_eq!(text.contains("quick build"), cfg!(debug_assertions), "{text}");
+    }
+    dev.stop(Signal::TERM);
+    std::fs::remove_dir_all(&dir).unwrap();
+}
+
+#[test]
 fn a_taken_port_is_named_with_its_owner() {
     let (dir, base_port) = place("taken");
     let _listener = TcpListener::bind(("127.0.0.1", base_port + 1)).unwrap();
     let message = refused(&dir, &["--base-port", &base_port.to_string()]);
     assert!(message.contains(&format!("{} (redis of n2)", base_port + 1)), "{message}");
-    assert!(message.contains(&format!("(pid {})", std::process::id())), "{message}");
+    let names_owner = message.contains(&format!("(pid {})", std::process::id()));
+    assert_eq!(names_owner, cfg!(target_os = "linux"), "{message}");
     assert!(message.contains("polder dev --base-port "), "{message}");
     std::fs::remove_dir_all(&dir).unwrap();
 }

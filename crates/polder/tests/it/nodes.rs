@@ -1,17 +1,21 @@
 //! Nodes as processes of `polder start`, and blocking clients for their Redis and HTTP ports.
 
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus};
+use std::process::{Child, Command, ExitStatus, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The names of a node's ports in its configuration.
 pub const PORTS: [&str; 5] = ["redis", "redis_cluster", "peer", "http", "etcd"];
+const CONSUL_VARIABLE: &str = "POLDER_LISTEN_CONSUL";
 
 /// Polls until `probe` gives a value.
 pub fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
@@ -45,14 +49,20 @@ pub struct Node {
     id: usize,
     ports: [u16; 5],
     home: tempfile::TempDir,
+    variables: BTreeMap<&'static str, OsString>,
     process: Option<Child>,
 }
 
 impl Node {
     /// Nodes 1 to `count` of one cluster, with these top-level lines in their configuration. None runs yet.
     pub fn cluster(count: usize, settings: &str) -> Vec<Node> {
-        let node =
-            |id| Node { id, ports: PORTS.map(|_| free_port()), home: tempfile::tempdir().unwrap(), process: None };
+        let node = |id| Node {
+            id,
+            ports: PORTS.map(|_| free_port()),
+            home: tempfile::tempdir().unwrap(),
+            variables: BTreeMap::new(),
+            process: None,
+        };
         let nodes: Vec<Node> = (1..=count).map(node).collect();
         nodes.iter().for_each(|node| node.configure(&nodes, settings));
         nodes
@@ -67,6 +77,19 @@ impl Node {
             "node = {id}\ndata_dir = {data:?}\nworkers = 1\nnamespaces.cluster.shards = 1\n{settings}\n[listen]\n{listen}{peers}"
         );
         fs::write(self.home.path().join("polder.toml"), text).unwrap();
+    }
+
+    /// Sets an environment variable for the next start.
+    pub fn set_variable(&mut self, name: &'static str, value: impl Into<OsString>) {
+        self.variables.insert(name, value.into());
+    }
+
+    pub fn enable_consul(&mut self) {
+        self.set_variable(CONSUL_VARIABLE, format!("127.0.0.1:{}", free_port()));
+    }
+
+    pub fn consul_address(&self) -> &str {
+        self.variables[CONSUL_VARIABLE].to_str().unwrap()
     }
 
     pub fn data(&self) -> PathBuf {
@@ -87,6 +110,7 @@ impl Node {
         let mut command = Command::new("sh");
         command.args(["-c", "umask 0 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_polder"), "start", "--config"]);
         command.arg(self.home.path().join("polder.toml")).args(["--die-with-parent", &std::process::id().to_string()]);
+        command.envs(&self.variables);
         self.process = Some(command.stderr(File::create(self.home.path().join("log")).unwrap()).spawn().unwrap());
     }
 
@@ -121,9 +145,27 @@ impl Node {
 
     /// What a command of the binary prints when it asks this node.
     pub fn admin(&self, arguments: &[&str]) -> String {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_polder"));
-        let output = command.args(arguments).args(["--http", &self.address("http")]).output().unwrap();
+        let output = self.run_admin(arguments);
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    }
+
+    pub fn admin_succeeds(&self, arguments: &[&str]) {
+        let output = self.run_admin(arguments);
+        assert!(output.status.success(), "{arguments:?}: {output:?}");
+    }
+
+    fn run_admin(&self, arguments: &[&str]) -> Output {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_polder"));
+        command.args(arguments).args(["--http", &self.address("http")]).output().unwrap()
+    }
+
+    /// The index of the node that leads the namespace's first shard, as soon as this node knows one.
+    pub fn leader(&self, namespace: &str) -> usize {
+        wait_for("a leader", || {
+            let status: Value = serde_json::from_str(&self.get("/status")?).unwrap();
+            let shard = status["shards"].as_array()?.iter().find(|shard| shard["namespace"] == namespace)?;
+            shard["leader"].as_u64().map(|id| id as usize - 1)
+        })
     }
 
     /// The body of a successful GET on the HTTP port.

@@ -5,7 +5,8 @@
 
 use super::{Responder, local_addresses};
 use dns::{REQUEST_BYTES_MAX, Transport};
-use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
+use rustix::net::sockopt;
+use socket2::{Domain, Socket, Type};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -78,9 +79,8 @@ async fn follow_addresses(wildcard: &UdpSocket, bound: SocketAddr, responder: &A
 
 /// Both sockets allow address reuse only during the bind, so that no other process can share the port.
 fn bind_beside(wildcard: &UdpSocket, address: SocketAddr) -> io::Result<UdpSocket> {
-    let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let socket =
-        rustix::net::socket_with(family, SocketType::DGRAM, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC, None)?;
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+    socket.set_nonblocking(true)?;
     let allow_reuse =
         |is_on| sockopt::set_socket_reuseaddr(&socket, is_on).and(sockopt::set_socket_reuseaddr(wildcard, is_on));
     let bound = allow_reuse(true).and_then(|()| rustix::net::bind(&socket, &address));

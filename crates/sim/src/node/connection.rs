@@ -154,7 +154,7 @@ impl Connection {
         let command = self.proxies.then(|| Command::parse(args.clone()).ok()).flatten();
         let Outcome { action, deferred, mute, .. } = self.state.command_with_plain_login(args, cx);
         let action = command.and_then(|command| self.proxied(command, &action, cx)).unwrap_or(action);
-        debug_assert!(deferred.is_empty(), "simulated clients neither subscribe nor publish");
+        assert!(deferred.is_empty(), "simulated clients neither subscribe nor publish");
         self.state.end_batch(cx.now, cx.wall, cx.gateway);
         self.state.local_stats.flush(&cx.gateway.stats, false);
         match action {

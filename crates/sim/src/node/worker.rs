@@ -198,7 +198,7 @@ impl SimNode {
                 StateOutput::Tell(shard, order) => self.tell_leader(shard, order, now, out),
                 StateOutput::Compared(shard, how) => out.extend(how.map(|how| NodeEffect::Differ(shard, how))),
                 StateOutput::Send(to, message) => {
-                    debug_assert!(!matches!(message, PeerMessage::Raft { .. }), "the consensus side speaks Raft");
+                    assert!(!matches!(message, PeerMessage::Raft { .. }), "the consensus side speaks Raft");
                     out.push(NodeEffect::send(to, message));
                 }
                 // What came in before the result is handled first, as if it had taken a while.

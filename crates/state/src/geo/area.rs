@@ -40,7 +40,8 @@ impl Area {
     fn reach(&self) -> f64 {
         match self.shape {
             Shape::Circle { radius } => radius,
-            Shape::Box { width, height } => (width / 2.0).hypot(height / 2.0),
+            // As Redis computes it. `hypot` would need glibc 2.35.
+            Shape::Box { width, height } => ((width / 2.0).powi(2) + (height / 2.0).powi(2)).sqrt(),
         }
     }
 

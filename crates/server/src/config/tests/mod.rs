@@ -97,7 +97,7 @@ fn five_mistakes_five_messages() {
     check(
         r#"
 nodee = 1
-data_dir = "/proc/version/polder"
+data_dir = "/dev/null/polder"
 
 [listen]
 redis = "127.0.0.1"
@@ -111,7 +111,7 @@ client_output_buffer = 64
         r#"
 polder.toml:2: there is no setting `nodee`
     did you mean `node`?
-polder.toml:3: `data_dir`: /proc/version is not a directory
+polder.toml:3: `data_dir`: /dev/null is not a directory
     give the path of a directory, or one that can be created
 polder.toml:6: `listen.redis`: "127.0.0.1" has no port
     write an IP address and a port, such as "127.0.0.1:6379" or "[::1]:6379"

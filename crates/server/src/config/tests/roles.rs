@@ -13,7 +13,7 @@ fn refused(toml: &str, reason: &str) {
 
 #[test]
 fn a_gateway_takes_its_number_from_its_advertised_address() {
-    let config = accept(&format!("{GATEWAY}advertise_host = \"gw.example\"\ndata_dir = \"/proc/version/none\""));
+    let config = accept(&format!("{GATEWAY}advertise_host = \"gw.example\"\ndata_dir = \"/dev/null/none\""));
     assert_eq!((config.node.0, config.advertise.role), (gateway_number("gw.example:8379"), Role::Gateway));
     assert_eq!(config.advertise.etcd, "gw.example:2379");
     let config = accept(&format!("{GATEWAY}advertise_host = \"fd00::7\"\nnode = 70"));

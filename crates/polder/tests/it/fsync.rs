@@ -1,0 +1,61 @@
+//! No write is acknowledged before a majority of its replicas has synced it.
+//!
+//! kill -9 cannot show this, because the page cache outlives the process, and the simulator does not run the server's log
+//! thread. Here a preloaded library blocks `fdatasync` on a majority of the nodes. A write must then end in an error at its
+//! deadline, and succeed once the syncs return.
+
+use crate::clients::{etcd_put, redis};
+use crate::nodes::{Node, wait_for};
+use redis::Commands as _;
+use std::fs;
+use std::process::Command;
+
+#[test]
+fn a_single_node_acknowledges_only_what_it_has_synced() {
+    check(1, &[0]);
+}
+
+#[test]
+fn the_leaders_sync_alone_acknowledges_nothing() {
+    check(3, &[1, 2]);
+}
+
+#[test]
+fn one_followers_sync_alone_acknowledges_nothing() {
+    check(3, &[0, 1]);
+}
+
+/// Writes through the leader of `count` nodes, while those at the distances `held` from it cannot sync.
+fn check(count: usize, held: &[usize]) {
+    // Not in /tmp, which may be mounted `noexec`.
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let library = folder.path().join("hold_syncs.so");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/hold_syncs.c");
+    assert!(Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status().unwrap().success());
+    let hold_file = |index: usize| folder.path().join(format!("hold-{}", index % count));
+
+    let mut nodes = Node::cluster(count, "when_unavailable = \"error\"");
+    for (index, node) in nodes.iter_mut().enumerate() {
+        // By name, because LD_PRELOAD cannot hold a path with a space.
+        node.set_variable("LD_LIBRARY_PATH", folder.path());
+        node.set_variable("LD_PRELOAD", library.file_name().unwrap());
+        node.set_variable("SYNC_HOLD_FILE", hold_file(index));
+    }
+    Node::start_all(&mut nodes);
+    let leader = nodes[0].leader("default");
+    let set = || redis(&nodes[leader]).set::<_, _, ()>("synced", "yes");
+    let put = || etcd_put(&nodes[leader], "synced", "yes");
+    set().unwrap();
+    put().unwrap();
+
+    held.iter().for_each(|distance| fs::write(hold_file(leader + distance), "").unwrap());
+    std::thread::scope(|scope| {
+        scope.spawn(|| put().expect_err("an etcd put was acknowledged before its sync"));
+        let error = set().expect_err("a SET was acknowledged before its sync");
+        assert!(matches!(error.code(), Some("UNKNOWNOUTCOME" | "TRYAGAIN" | "CLUSTERDOWN")), "{error}");
+    });
+
+    held.iter().for_each(|distance| fs::remove_file(hold_file(leader + distance)).unwrap());
+    wait_for("a SET after the syncs return", || set().ok());
+    wait_for("an etcd put after the syncs return", || put().ok());
+}
