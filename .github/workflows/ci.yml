@@ -22,7 +22,7 @@ jobs:
       image: rust:1.95-bookworm
       # The tests kill supervisors, whose children need a parent that reaps them.
       options: --init
-    timeout-minutes: 85
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
         with:
@@ -36,5 +36,4 @@ jobs:
             target
           key: ci-${{ hashFiles('Cargo.lock', 'tests/requirements*.txt') }}
           restore-keys: ci-
-      - name: cargo xtask test
-        run: .ci/run
+      - run: .ci/run

@@ -28,6 +28,21 @@ jobs:
           jobs=$(cargo xtask nightly-jobs)
           echo "jobs=$jobs" >> "$GITHUB_OUTPUT"
 
+  # The gate runs these parts on the quick build.
+  release-build:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: cargo xtask setup e2e
+      - run: cargo xtask test --release e2e
+
   test:
     name: ${{ matrix.parts }}
     needs: plan
@@ -49,17 +64,13 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The upgrade tests build the last release.
+          # The upgrade tests build each release.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - if: matrix.cargo_deny
-        run: cargo install --locked cargo-deny
       - if: matrix.llvm_tools
         run: rustup component add llvm-tools
       - if: matrix.cargo_fuzz
-        run: |
-          rustup toolchain install nightly --profile minimal
-          cargo install --locked cargo-fuzz
+        run: cargo install --locked cargo-fuzz
       - run: echo "$PARTS" | xargs cargo xtask setup --long
       - run: echo "$PARTS" | xargs cargo xtask test --long

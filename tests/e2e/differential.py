@@ -19,7 +19,7 @@ def run(report):
         addresses = {"POLDER_ETCD_ADDR": urlsplit(etcd.endpoint).netloc, "POLDER_REDIS_ADDR": f"127.0.0.1:{port}"}
         for name, file in TESTS.items():
             # Selected so that it shares what was built for the tests of the workspace.
-            words = [os.environ.get("CARGO", "cargo"), "test", "--release", "--workspace", "--exclude", "rust-client", "--quiet"]
+            words = [os.environ.get("CARGO", "cargo"), "test", "--workspace", "--quiet"]
             words += ["--test", "it", "--", "--ignored", "--exact", f"{file}::{name}"]
             done = subprocess.run(words, cwd=cluster.ROOT, env={**os.environ, **addresses}, stdout=subprocess.PIPE, text=True, check=False)
             if not report.check(name.replace("_", " "), done.returncode == 0 and " 1 passed" in done.stdout):

@@ -1,7 +1,6 @@
 //! The edges that the architecture allows between crates, and who may name which outside crate. A new edge is a design
 //! decision: it is made here, in a change that says why.
 
-use crate::setup::builds;
 use crate::shell::{Outcome, cargo, output};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -167,6 +166,8 @@ const EDGES: &[(&str, &[&str])] = &[
     // A client of the admin API and of Kubernetes.
     ("controller", &["api", "platform", "tls", "stdx"]),
     ("nemesis", &["chaos", "workload", "stdx"]),
+    ("protobuf-build", &[]),
+    ("polder-fuzz", &["command", "dns", "import", "protocol", "registry", "script", "state", "stdx", "storage"]),
     ("load", &[]),
     ("rust-client", &[]),
     ("xtask", &[]),
@@ -177,13 +178,15 @@ const TEST_EDGES: &[(&str, &str, &str)] = &[
     ("shredding", "command", "its tests drive the real evaluator"),
     ("shredding", "etcd", "its tests drive the real evaluator"),
     ("state", "workload", "the evaluator is compared with the reference model that judges real clusters"),
+    ("polder", "etcd", "its tests are an etcd client"),
+    ("polder", "tonic", "its tests are an etcd client"),
     ("node", "gateway", "some scenarios read through a connection"),
 ];
 
 /// Outside crates that only some may name, and why.
 const OWNERS: &[(&str, &[&str], &str)] = &[
     ("raft", &["consensus"], "the consensus engine is replaceable behind one crate"),
-    ("protobuf", &["consensus"], "it comes with raft; nothing else speaks it"),
+    ("protobuf", &["consensus", "protobuf-build"], "it comes with raft; nothing else speaks it"),
     ("slog", &["consensus"], "it comes with raft; everything else logs with tracing"),
     ("fjall", &["storage"], "the engine is replaceable behind one trait"),
     ("lsm-tree", &["storage"], "it comes with fjall, and is named to pin its version"),
@@ -196,10 +199,10 @@ const OWNERS: &[(&str, &[&str], &str)] = &[
     ("kube", &["controller"], "Kubernetes is reached in one place"),
     ("k8s-openapi", &["controller"], "it comes with kube"),
     ("mlua", &["script"], "scripts are run in one place, behind one sandbox"),
-    ("hickory-proto", &["dns"], "DNS messages are read and written in one place"),
+    ("hickory-proto", &["dns", "polder-fuzz"], "DNS messages are read and written in one place"),
     ("axum", &["server"], "HTTP belongs to the shell"),
     ("tonic", &["server"], "gRPC belongs to the shell; its messages are crate etcd's"),
-    ("rand", &[], "randomness is an input: stdx::Rng"),
+    ("rand", &["polder"], "randomness is an input: stdx::Rng; the binary only enables its features"),
 ];
 
 /// Compares the manifests with the tables.
@@ -224,6 +227,7 @@ pub fn check() -> Outcome {
             }
             if let Some((_, owners, why)) = OWNERS.iter().find(|(outside, ..)| *outside == on)
                 && !is_ours
+                && !in_tests
                 && !owners.contains(&name)
             {
                 wrong.push(format!("{name} names {on}, which only {owners:?} may: {why}"));
@@ -243,8 +247,8 @@ pub fn check_features() -> Outcome {
         let tree = output(&mut cargo(&format!("tree --locked --prefix none --format {{p}}:{{f}} {selection}")))?;
         Ok(tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
     };
-    let binary = features("--package polder --edges normal,no-proc-macro")?;
-    let tests = features(&format!("{} --edges normal,dev,no-proc-macro", builds::PACKAGES))?;
+    let binary = features("--package polder --edges normal,build")?;
+    let tests = features("--workspace --edges normal,build,dev")?;
     let differing: Vec<&str> = binary.difference(&tests).map(String::as_str).collect();
     if differing.is_empty() {
         return Ok(());

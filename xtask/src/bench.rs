@@ -65,5 +65,5 @@ pub fn run(options: &Options) -> Outcome {
     bench.arg(format!("--queue-elements={}", options.queue_elements));
     let flags = [("--secure", options.secure), ("--print", options.print), ("--quick", options.quick)];
     bench.args(flags.iter().filter(|(_, given)| *given).map(|(flag, _)| flag)).args(&options.rows);
-    execute(bench.envs(setup::variables()).env("E2E_BIN", setup::target().join(binary)))
+    execute(bench.envs(setup.variables()).env("E2E_BIN", setup::target().join(binary)))
 }

@@ -1,6 +1,6 @@
 //! Formatters and linters, and `cargo xtask fix`.
 
-use crate::setup::{Need, Setup, cache, downloads};
+use crate::setup::{Need, Setup, cache, conda, downloads};
 use crate::shell::{Outcome, cargo, command, execute, execute_quoting};
 
 const PRETTIER: &str = "--print-width 120 --log-level warn crates/console tests/console/eslint.config.js";
@@ -10,9 +10,10 @@ pub fn format() -> Outcome {
     execute(&mut cargo("fmt --all -- --check --files-with-diff"))
 }
 
-/// Clippy has no finding in any target.
+/// Clippy has no finding in any target, including those of the fuzzer.
 pub fn clippy() -> Outcome {
-    execute_quoting(&mut cargo("clippy --locked --workspace --all-targets --quiet -- -D warnings"), &["error", "-->"])
+    let words = "clippy --locked --workspace --all-targets --features polder-fuzz/targets --quiet -- -D warnings";
+    execute_quoting(&mut cargo(words), &["error", "-->"])
 }
 
 /// Ruff has no finding in the Python files that `ruff.toml` covers.
@@ -53,12 +54,12 @@ pub fn documentation() -> Outcome {
 
 /// Dependencies follow `deny.toml`.
 pub fn licences() -> Outcome {
-    execute(&mut cargo("deny check licenses bans sources"))
+    run_deny("check licenses bans sources")
 }
 
 /// No dependency has an advisory that `deny.toml` does not accept. Fetches the RustSec database.
 pub fn advisories() -> Outcome {
-    execute(&mut cargo("deny check advisories"))
+    run_deny("check advisories")
 }
 
 /// `cargo xtask fix`: applies the linters' own suggestions, then formats.
@@ -70,6 +71,10 @@ pub fn fix() -> Outcome {
     Setup::default().provide(Need::Ruff)?;
     run_ruff("check --quiet --fix")?;
     run_ruff("format --quiet")
+}
+
+fn run_deny(words: &str) -> Outcome {
+    execute(&mut command(&conda::CARGO_DENY.program("cargo-deny").display().to_string(), words.split(' ')))
 }
 
 fn run_web_tool(name: &str, words: &str) -> Outcome {

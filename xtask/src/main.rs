@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   test     the gate; with --long, all other tests
-//!   verify   the parts of the gate that start no cluster: formatters, linters, Rust tests
+//!   verify   the Rust tests and the lints: the gate without its end-to-end parts
 //!   setup    installs the Debian packages that `test` needs
 //!   fix      formats, and applies the linters' suggestions
 //!   mutants  plants faults in the core and shows that the simulator catches them
@@ -24,6 +24,7 @@ mod modules;
 mod mutants;
 mod package;
 mod pgo;
+mod portability;
 mod release;
 mod setup;
 mod shell;
@@ -45,7 +46,7 @@ struct Cli {
 enum Task {
     /// Run the gate, the long tests, or the named parts
     Test(test::Options),
-    /// Run the parts of the gate that start no cluster: formatters, linters, Rust tests
+    /// Run the Rust tests and the lints: the gate without its end-to-end parts
     Verify,
     /// Install the Debian packages that `test` needs with the same arguments (as root)
     Setup(test::Options),

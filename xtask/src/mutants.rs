@@ -48,7 +48,7 @@ const DOCUMENT: &str = "docs/internals/simulation.md";
 const BEGIN: &str = "<!-- mutants: written by `cargo xtask mutants` -->";
 const END: &str = "<!-- end of the mutants -->";
 /// What a mutant's build may read of the workspace.
-const COPIED: &[&str] = &["Cargo.toml", "Cargo.lock", ".cargo", "crates", "tests", "xtask"];
+const COPIED: &[&str] = &["Cargo.toml", "Cargo.lock", ".cargo", "crates", "fuzz", "tests", "xtask"];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -48,7 +48,7 @@ pub fn check() -> Outcome {
 
 fn train(binary: &Path, profiles: &Path) -> Outcome {
     let mut training = command(&setup::python(NEEDS).to_string_lossy(), ["-u", "-m", "bench.training"]);
-    training.arg(profiles).envs(setup::variables()).env("E2E_BIN", binary);
+    training.arg(profiles).envs(Setup::default().variables()).env("E2E_BIN", binary);
     // The binary is also the client, whose profiles are discarded.
     execute(training.env("LLVM_PROFILE_FILE", "/dev/null"))
 }

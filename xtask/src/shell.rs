@@ -4,7 +4,6 @@ use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 /// What went wrong, for the person at the terminal.
 pub type Outcome<T = ()> = Result<T, String>;
@@ -33,14 +32,6 @@ pub fn cargo(words: &str) -> Command {
             cargo.env_remove(name);
         }
     }
-    cargo
-}
-
-/// `cargo +nightly`.
-pub fn nightly_cargo(words: &str) -> Command {
-    let mut cargo = command("cargo", ["+nightly"].into_iter().chain(words.split_whitespace()));
-    // The toolchain that runs this program must not win over `+nightly`.
-    cargo.env_remove("RUSTUP_TOOLCHAIN").env_remove("CARGO");
     cargo
 }
 
@@ -112,11 +103,6 @@ pub fn succeeds(command: &mut Command) -> bool {
 pub fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
-}
-
-/// A duration as people read it.
-pub fn seconds(time: Duration) -> String {
-    format!("{:.1} s", time.as_secs_f64())
 }
 
 fn show(command: &Command) -> String {

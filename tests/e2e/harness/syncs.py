@@ -5,7 +5,6 @@ import os
 import shutil
 import subprocess
 import tempfile
-from contextlib import contextmanager
 from pathlib import Path
 
 SOURCE = r"""
@@ -27,10 +26,6 @@ int fdatasync(int file) {
         fclose(delay);
     }
     usleep(ms * 1000);
-    const char *hold = getenv("SYNC_HOLD_FILE");
-    while (hold && access(hold, F_OK) == 0) {
-        usleep(10 * 1000);
-    }
     return next(file);
 }
 """
@@ -58,22 +53,7 @@ class SlowSyncs:
 
     def launcher(self, index):
         """The words before those that start a node."""
-        files = [f"SYNC_DELAY_FILE={self._file(index)}", f"SYNC_HOLD_FILE={self._hold_file(index)}"]
-        return ["env", f"LD_PRELOAD={self.library}", *files]
-
-    @contextmanager
-    def held(self, indices):
-        """No sync that these nodes begin returns while this lasts."""
-        for index in indices:
-            self._hold_file(index).touch()
-        try:
-            yield
-        finally:
-            for index in indices:
-                self._hold_file(index).unlink()
-
-    def _hold_file(self, index):
-        return self._file(index).with_suffix(".hold")
+        return ["env", f"LD_PRELOAD={self.library}", f"SYNC_DELAY_FILE={self._file(index)}"]
 
     def delay(self, index, ms):
         """From here on each sync of a node takes so many milliseconds longer, less than a thousand."""

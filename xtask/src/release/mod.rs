@@ -16,6 +16,7 @@ mod versions;
 
 use crate::image;
 use crate::package::{self, at, require};
+use crate::portability::check_glibc;
 use crate::setup::target;
 use crate::shell::{Outcome, command, execute, output};
 use clap::{Args, ValueEnum};
@@ -26,8 +27,6 @@ use std::process::Command;
 
 const CHECKSUMS: &str = "SHA256SUMS";
 const SIGNATURE: &str = "SHA256SUMS.sigstore.json";
-/// The newest glibc that a tagged release may need: that of Ubuntu 22.04.
-const GLIBC_MAX: [u32; 2] = [2, 35];
 
 #[derive(Args)]
 pub struct Options {
@@ -255,26 +254,6 @@ fn packages(artifacts: &Artifacts, options: &Options) -> Outcome {
     Ok(())
 }
 
-fn check_glibc(binary: &Path) -> Outcome {
-    require("readelf", "binutils")?;
-    match newest_glibc(&output(command("readelf", ["--version-info"]).arg(binary))?) {
-        Some(needed @ [major, minor]) if needed > GLIBC_MAX => Err(format!(
-            "the program needs glibc {major}.{minor}, and a release must run with {}.{}; build it on Debian 12",
-            GLIBC_MAX[0], GLIBC_MAX[1]
-        )),
-        _ => Ok(()),
-    }
-}
-
-/// The highest of the symbol versions such as `GLIBC_2.34` in a text.
-fn newest_glibc(text: &str) -> Option<[u32; 2]> {
-    let versions = text.split("GLIBC_").skip(1).filter_map(|rest| {
-        let mut numbers = rest.split(|c: char| !c.is_ascii_digit()).map(|number| number.parse().ok());
-        Some([numbers.next()??, numbers.next()??])
-    });
-    versions.max()
-}
-
 fn image(artifacts: &Artifacts, base: Option<&str>) -> Outcome {
     let architecture = Architecture::of_this_machine()?;
     let tarball = artifacts.path(architecture, "tar.gz");
@@ -324,12 +303,6 @@ fn sha256(file: &Path) -> Outcome<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn glibc_versions_compare_as_numbers() {
-        let text = "Name: GLIBC_2.9  Flags: none\n 2 (GLIBC_2.34) 3 (GLIBC_2.2.5) Name: GLIBC_PRIVATE Name: GCC_4.2.0";
-        assert_eq!((newest_glibc(text), newest_glibc("statically linked")), (Some([2, 34]), None));
-    }
 
     #[test]
     fn a_release_candidate_is_announced_as_such_with_all_its_files() {

@@ -1,78 +1,56 @@
 //! What the tests build.
 //!
-//! The binary and all Rust tests come from the `release` profile with the same dependency features
-//! (`architecture::check_features`), so they share every compiled library with each other and with `cargo run --release`.
+//! The binary and the Rust tests have the same dependency features (`architecture::check_features`), so `cargo run`,
+//! `cargo test --workspace` and the gate share every compiled library.
 
 use super::{cache, target};
-use crate::shell::{self, Outcome, command, execute, output, root};
+use crate::package::at;
+use crate::shell::{Outcome, cargo, command, execute};
 use std::fs;
 use std::path::PathBuf;
 
-/// The packages of the gate's build. The example client has no tests, and would add a Redis library to it.
-pub const PACKAGES: &str = "--workspace --exclude rust-client";
-/// Cargo's options that select the gate's tests.
-pub const TESTS: &str = "--locked --release --workspace --exclude rust-client --tests";
-/// Names the revision to upgrade from while no release is tagged.
-const UPGRADE_FROM: &str = "tests/upgrade-from";
-
-/// The path of a program of the release build.
-pub fn release(program: &str) -> PathBuf {
-    target().join("release").join(program)
+/// A build of the workspace.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Profile {
+    /// Cargo's `dev` profile, with overflow checks and debug assertions.
+    Quick,
+    /// `--release`.
+    #[default]
+    Release,
 }
 
-/// Builds one program of the release build.
-pub fn program(name: &str) -> Outcome {
-    execute(&mut shell::cargo(&format!("build --locked --release {PACKAGES} --bin {name}")))
+impl Profile {
+    /// The path of one of its programs.
+    pub fn program(self, name: &str) -> PathBuf {
+        target().join(if self == Profile::Quick { "debug" } else { "release" }).join(name)
+    }
+
+    /// Builds one of its programs.
+    pub fn build(self, name: &str) -> Outcome {
+        let mut build = cargo(&format!("build --locked --workspace --bin {name}"));
+        execute(build.args((self == Profile::Release).then_some("--release")))
+    }
 }
 
-/// Builds all Rust tests, and the binary that some of them start.
-pub fn tests() -> Outcome {
-    execute(&mut shell::cargo(&format!("build {TESTS}")))
+/// The path of the binary of the release at this commit.
+pub fn released(commit: &str) -> PathBuf {
+    cache().join("releases").join(commit).join("polder")
 }
 
-/// Builds `polder` as it was at the revision that `E2E_UPGRADE_FROM` names, or else at the latest release before this one,
-/// or else at the revision in `UPGRADE_FROM`.
-pub fn old_binary() -> Outcome {
-    if variable("E2E_OLD_BIN").is_some() {
+/// Builds the release at this commit, unless it is there.
+pub fn build_released(commit: &str) -> Outcome {
+    let binary = released(commit);
+    if binary.is_file() {
         return Ok(());
     }
-    let folder = cache().join("old");
-    let failed = |e: std::io::Error| format!("{}: {e}", folder.display());
-    let revision = variable("E2E_UPGRADE_FROM").or_else(latest_release).map_or_else(named_revision, Ok)?;
-    let commit = output(&mut command("git", ["rev-parse", "--verify", &format!("{revision}^{{commit}}")]))?;
-    if fs::read_to_string(folder.join("commit")).is_ok_and(|have| have == commit) {
-        return Ok(());
-    }
-    if folder.exists() {
-        fs::remove_dir_all(&folder).map_err(failed)?;
-    }
-    println!("   building {revision}, to upgrade from");
-    fs::create_dir_all(&folder).map_err(failed)?;
-    let source = folder.join("source");
-    let shown = source.display().to_string();
-    // By force: git still knows the worktree of a build that was interrupted.
-    execute(&mut command("git", ["worktree", "add", "--quiet", "--force", "--detach", &shown, commit.trim()]))?;
-    let mut build = shell::cargo("build --release --package polder");
-    // Where everything else is built it would take the place of the program under test.
+    println!("   building the release {commit}");
+    let (source, archive) = (binary.with_file_name("source"), binary.with_file_name("source").join("source.tar"));
+    fs::create_dir_all(&source).map_err(at(&source))?;
+    execute(command("git", ["archive", commit, "--output"]).arg(&archive))?;
+    execute(command("tar", ["xf"]).arg(&archive).current_dir(&source))?;
+    let mut build = cargo("build --locked --release --package polder");
+    // In the shared target folder it would replace the program under test.
     execute(build.current_dir(&source).env("CARGO_TARGET_DIR", source.join("target")))?;
-    fs::copy(source.join("target/release/polder"), folder.join("polder")).map_err(failed)?;
-    execute(&mut command("git", ["worktree", "remove", "--force", &shown]))?;
-    fs::write(folder.join("commit"), commit).map_err(failed)
-}
-
-/// The newest release that this revision comes after.
-fn latest_release() -> Option<String> {
-    let words = ["tag", "--list", "--merged", "HEAD", "--no-contains", "HEAD", "--sort=-creatordate", "v[0-9]*"];
-    let tags = output(&mut command("git", words)).ok()?;
-    tags.lines().next().map(str::to_owned)
-}
-
-fn named_revision() -> Outcome<String> {
-    let named = fs::read_to_string(root().join(UPGRADE_FROM)).map_err(|e| format!("{UPGRADE_FROM}: {e}"))?;
-    Ok(named.trim().to_owned())
-}
-
-/// A variable of the environment that says something.
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
+    fs::rename(source.join("target/release/polder"), &binary).map_err(at(&binary))?;
+    fs::remove_dir_all(&source).map_err(at(&source))
 }

@@ -15,6 +15,11 @@ pub const HELM_3: Package = Package { folder: "helm-3.19", spec: "kubernetes-hel
 pub const HELM_4: Package = Package { folder: "helm-4.2", spec: "kubernetes-helm==4.2.0" };
 pub const KUBERNETES: Package = Package { folder: "kubernetes-1.34", spec: "kubernetes-server==1.34.3" };
 pub const MINIO: Package = Package { folder: "minio-2025", spec: "minio-server==2025.01.20.14.49.07" };
+pub const OLDEST_RUST: Package = Package {
+    folder: "rust-oldest",
+    spec: concat!("rust=", env!("CARGO_PKG_RUST_VERSION"), " rust-std-aarch64-apple-darwin"),
+};
+pub const CARGO_DENY: Package = Package { folder: "cargo-deny-0.19", spec: "cargo-deny==0.19.0" };
 pub const PROMETHEUS: Package = Package { folder: "prometheus-2.34", spec: "prometheus==2.34.0" };
 pub const REDIS_7_2: Package = Package { folder: "redis-7.2", spec: "redis-server==7.2.11" };
 pub const REDIS_8_8: Package = Package { folder: "redis-8.8", spec: "redis-server==8.8.0" };
@@ -29,7 +34,7 @@ pub const VAULT: Package = Package { folder: "vault-2.0", spec: "vault==2.0.1" }
 pub struct Package {
     /// The name of its environment; its programs are in `FOLDER/bin`.
     folder: &'static str,
-    /// `NAME==VERSION`.
+    /// `NAME==VERSION`, and any packages that go with it.
     spec: &'static str,
 }
 
@@ -63,7 +68,7 @@ impl Package {
         }
         println!("   installing {} from conda-forge", self.spec);
         let options = ["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"];
-        execute(command("micromamba", options).arg(&folder).arg(self.spec).stdout(Stdio::null()))?;
+        execute(command("micromamba", options).arg(&folder).args(self.spec.split(' ')).stdout(Stdio::null()))?;
         fs::write(&stamp, self.spec).map_err(failed)
     }
 }

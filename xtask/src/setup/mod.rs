@@ -9,7 +9,8 @@ mod packages;
 
 pub use packages::{check_packages, install_packages};
 
-use crate::shell::{Outcome, cargo, command, execute, is_installed, nightly_cargo, root, succeeds};
+use crate::shell::{Outcome, cargo, command, execute, is_installed, root, succeeds};
+use builds::Profile;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -71,7 +72,7 @@ pub enum Need {
     Python,
     /// The Python linter.
     Ruff,
-    /// A Python environment with `tests/requirements.txt`.
+    /// A Python environment with pytest and redis-py.
     PythonClients,
     /// A Python environment with schemathesis.
     Schemathesis,
@@ -113,24 +114,24 @@ pub enum Need {
     Actionlint,
     /// cosign from conda-forge, skopeo, and a registry to push to.
     ReleaseTools,
-    /// `cargo deny`.
+    /// The oldest supported Rust with the standard library for macOS, from conda-forge.
+    OldestRust,
+    /// `cargo deny`, from conda-forge.
     CargoDeny,
-    /// `cargo fuzz` and a nightly toolchain.
+    /// `cargo fuzz`.
     CargoFuzz,
     /// The compiler's `llvm-profdata`.
     LlvmTools,
-    /// The release build of `polder`.
+    /// The `polder` under test: the one that `E2E_BIN` names, or a build of the run's profile.
     Binary,
-    /// The release build of all Rust tests.
-    TestBinaries,
     /// `polder` with link-time optimisation, as it is packaged.
     Shipped,
     /// The result of an earlier `cargo xtask pgo`.
     PgoBinary,
     /// The tarball and the Debian package.
     Packages,
-    /// The last release, to upgrade from.
-    OldBinary,
+    /// The binary of the release at this commit.
+    Released(&'static str),
     /// A build of `polder` that loses writes.
     Mutant,
     /// The example that uses the Rust crate `redis`.
@@ -144,17 +145,50 @@ pub enum Need {
 /// Provides each prerequisite at most once.
 #[derive(Default)]
 pub struct Setup {
+    profile: Profile,
+    /// A binary to test in place of a build.
+    given: Option<PathBuf>,
     tried: BTreeMap<Need, Outcome>,
 }
 
 impl Setup {
+    /// For tests of this profile, or of the binary that `E2E_BIN` names.
+    pub fn for_tests(profile: Profile) -> Setup {
+        let given = std::env::var_os("E2E_BIN").and_then(|path| std::path::absolute(path).ok());
+        Setup { profile, given, tried: BTreeMap::new() }
+    }
+
     /// Makes a prerequisite available, or says why it is not.
     pub fn provide(&mut self, need: Need) -> Outcome {
-        self.tried.entry(need).or_insert_with(|| check_packages(&[need]).and_then(|()| provide(need))).clone()
+        if let (Need::Binary, Some(given)) = (need, &self.given) {
+            return require(given.is_file(), &format!("E2E_BIN names {}, which is not a file", given.display()));
+        }
+        let attempt = || check_packages(&[need]).and_then(|()| provide(need, self.profile));
+        self.tried.entry(need).or_insert_with(attempt).clone()
+    }
+
+    /// The environment variables that tell the tests where things are.
+    pub fn variables(&self) -> Vec<(&'static str, PathBuf)> {
+        vec![
+            ("PYTHONPATH", root().join("tests")),
+            ("E2E_BIN", self.given.clone().unwrap_or_else(|| self.profile.program("polder"))),
+            ("E2E_PACKAGES", target().join("packages")),
+            ("E2E_RUST_CLIENT", Profile::Quick.program("rust-client")),
+            ("E2E_LOAD", Profile::Release.program("load")),
+            ("E2E_VALKEY_SOURCE", cache().join("valkey-source").join(downloads::VALKEY_TREE)),
+            ("E2E_CONDA", conda::environments()),
+            ("E2E_SUITES", cache().join("suites")),
+            ("E2E_SUITES_RUST", cache().join("suites-rust")),
+            ("E2E_BULLMQ", cache().join("bullmq")),
+            ("E2E_SESSION_STORES", cache().join("session-stores")),
+            ("E2E_CONSOLE", cache().join("console")),
+            ("E2E_OIDC", cache().join("oidc")),
+            ("E2E_UNICODE_DATA", packages::UNICODE_DATA.into()),
+        ]
     }
 }
 
-fn provide(need: Need) -> Outcome {
+fn provide(need: Need, profile: Profile) -> Outcome {
     match need {
         Need::FaultTools
         | Need::Redis
@@ -206,22 +240,19 @@ fn provide(need: Need) -> Outcome {
         Need::ValkeySource => downloads::valkey_source(),
         Need::Actionlint => conda::ACTIONLINT.install().and_then(|()| conda::SHELLCHECK.install()),
         Need::ReleaseTools => conda::COSIGN.install(),
-        Need::CargoDeny => require(is_installed("cargo-deny"), "run `cargo install --locked cargo-deny`"),
-        Need::CargoFuzz => {
-            require(succeeds(&mut nightly_cargo("--version")), "run `rustup toolchain install nightly`")?;
-            require(is_installed("cargo-fuzz"), "run `cargo install --locked cargo-fuzz`")
-        }
+        Need::OldestRust => conda::OLDEST_RUST.install(),
+        Need::CargoDeny => conda::CARGO_DENY.install(),
+        Need::CargoFuzz => require(is_installed("cargo-fuzz"), "run `cargo install --locked cargo-fuzz`"),
         Need::LlvmTools => crate::pgo::Toolchain::find().map(drop),
-        Need::Binary => builds::program("polder"),
-        Need::TestBinaries => builds::tests(),
+        Need::Binary => profile.build("polder"),
         Need::Shipped => execute(&mut cargo("build --locked --profile dist --package polder")),
         Need::PgoBinary => require(target().join(crate::pgo::BINARY).is_file(), "run `cargo xtask pgo` first"),
         Need::Packages => execute(&mut cargo("xtask package")),
-        Need::OldBinary => builds::old_binary(),
+        Need::Released(commit) => builds::build_released(commit),
         Need::Mutant => crate::mutants::binary(),
-        Need::RustClient => execute(&mut cargo("build --locked --package rust-client")),
-        Need::Load => builds::program("load"),
-        Need::Nemesis => builds::program("nemesis"),
+        Need::RustClient => Profile::Quick.build("rust-client"),
+        Need::Load => Profile::Release.build("load"),
+        Need::Nemesis => Profile::Release.build("nemesis"),
     }
 }
 
@@ -263,26 +294,6 @@ pub fn python(needs: &[Need]) -> OsString {
         Some((_, environment)) => environment.program("python").into_os_string(),
         None => find_python().unwrap_or_else(|_| "python3".to_owned()).into(),
     }
-}
-
-/// The environment variables that tell the tests where things are.
-pub fn variables() -> Vec<(&'static str, PathBuf)> {
-    vec![
-        ("PYTHONPATH", root().join("tests")),
-        ("E2E_BIN", builds::release("polder")),
-        ("E2E_PACKAGES", target().join("packages")),
-        ("E2E_RUST_CLIENT", target().join("debug/rust-client")),
-        ("E2E_LOAD", builds::release("load")),
-        ("E2E_VALKEY_SOURCE", cache().join("valkey-source").join(downloads::VALKEY_TREE)),
-        ("E2E_CONDA", conda::environments()),
-        ("E2E_SUITES", cache().join("suites")),
-        ("E2E_SUITES_RUST", cache().join("suites-rust")),
-        ("E2E_BULLMQ", cache().join("bullmq")),
-        ("E2E_SESSION_STORES", cache().join("session-stores")),
-        ("E2E_CONSOLE", cache().join("console")),
-        ("E2E_OIDC", cache().join("oidc")),
-        ("E2E_UNICODE_DATA", packages::UNICODE_DATA.into()),
-    ]
 }
 
 /// `PATH` with etcd 3.5 in front.

@@ -1,27 +1,39 @@
-//! `cargo xtask test`: selects parts, checks their prerequisites, builds once, and runs the parts one at a time.
+//! `cargo xtask test`: selects parts, provides their prerequisites, runs the checks one at a time, and then the end-to-end
+//! parts side by side.
 //!
-//! Invariants: every selected part either runs or fails; none is skipped, and none is run a second time.
+//! Invariants: a run passes only if every selected part ran and passed; no part is run a second time.
 
 pub mod nightly;
 mod parts;
+mod pytest;
 mod runners;
 mod summary;
 
+use crate::setup::builds::Profile;
 use crate::setup::{Need, Setup};
 use crate::shell::Outcome;
 use clap::Args;
-use parts::{Body, PARTS, Part, Tier};
+use parts::{ALIASES, Body, PARTS, Part, Tier};
 use std::time::Instant;
 use summary::Row;
 
 #[derive(Args, Default)]
 pub struct Options {
-    /// Parts to run, or `e2e` for those with real clients [default: the gate, or with --long all other parts]
+    /// Parts to run, or the groups `lints` and `e2e` [default: the gate, or with --long all other parts]
     #[arg(value_name = "PART")]
     parts: Vec<String>,
     /// Run the long parts, and judge measured times against their documented bounds
     #[arg(long)]
     long: bool,
+    /// Test the release build, as long parts do, instead of the quick one
+    #[arg(long)]
+    release: bool,
+    /// Run only the end-to-end cases whose names match this expression of pytest's
+    #[arg(short, value_name = "EXPRESSION")]
+    keyword: Option<String>,
+    /// End-to-end parts to run at a time; 1 shows their output as it comes [default: twice the cores; 1 for long parts]
+    #[arg(short, long)]
+    jobs: Option<usize>,
     /// Run the parts with real clients against redis-server, to show that they expect what Redis does
     #[arg(long, value_name = "TARGET", value_parser = ["redis"])]
     against: Option<String>,
@@ -37,31 +49,53 @@ pub fn run(options: &Options) -> Outcome {
         return Ok(());
     }
     let began = Instant::now();
-    let parts = select(&options.parts, options.long)?;
-    let mut setup = Setup::default();
+    let mut parts = select(&options.parts, options.long)?;
+    parts.retain(|part| options.keyword.is_none() || part.is_end_to_end());
+    if parts.is_empty() {
+        return Err("no part is selected; -k applies to end-to-end parts, and `lints` has no long ones".to_owned());
+    }
     if !options.long {
         // Before the build, so that one message names everything that is missing. In a long run only the part fails.
         crate::setup::check_packages(&needs_of(&parts, options))?;
     }
     let mut rows = Vec::new();
-    for part in parts {
-        println!("\n══ {}: {}", part.name, part.about);
-        let needs = needs_of(&[part], options);
-        let began = Instant::now();
-        let row = match needs.iter().try_for_each(|need| setup.provide(*need)) {
-            Ok(()) => runners::run(part, &needs, options),
-            Err(reason) => Row::failed(format!("could not run: {reason}")),
-        };
-        rows.push((part.name, began.elapsed(), row));
+    if let Err(why) = run_parts(&parts, options, &mut rows) {
+        rows.push(Row::failed("(stopped)", why));
     }
     if summary::print(&rows, began.elapsed()) { Ok(()) } else { Err("some parts failed".to_owned()) }
 }
 
-/// `cargo xtask verify`: the parts of the gate that start no cluster.
+/// Adds a row for each part. A failed build stops the run, and so does a failed check or download of the gate.
+fn run_parts(parts: &[&Part], options: &Options, rows: &mut Vec<Row>) -> Outcome {
+    let is_release = options.release || options.long || parts.iter().any(|part| part.tier == Tier::Long);
+    let mut setup = Setup::for_tests(if is_release { Profile::Release } else { Profile::Quick });
+    let mut end_to_end = Vec::new();
+    for part in parts {
+        let needs = needs_of(&[part], options);
+        if needs.contains(&Need::Binary) {
+            setup.provide(Need::Binary)?;
+        }
+        match (needs.iter().try_for_each(|need| setup.provide(*need)), &part.body) {
+            (Err(reason), _) => rows.push(Row::failed(part.name, format!("could not run: {reason}"))),
+            (Ok(()), Body::Check(checks)) => {
+                println!("══ {}: {}", part.name, part.about);
+                rows.push(Row::of(part.name, checks));
+            }
+            (Ok(()), _) => end_to_end.push(*part),
+        }
+        if part.tier == Tier::Gate && parts.len() > rows.len() && !rows.iter().all(Row::has_passed) {
+            return Err(format!("{} failed, so the remaining parts did not run", part.name));
+        }
+    }
+    if !end_to_end.is_empty() {
+        rows.extend(pytest::run(&end_to_end, &setup, options)?);
+    }
+    Ok(())
+}
+
+/// `cargo xtask verify`: the gate without its end-to-end parts.
 pub fn verify() -> Outcome {
-    let is_static = |part: &&Part| part.tier == Tier::Gate && matches!(part.body, Body::Check(_));
-    let parts = PARTS.iter().filter(is_static).map(|part| part.name.to_owned()).collect();
-    run(&Options { parts, ..Options::default() })
+    run(&Options { parts: vec!["lints".to_owned(), "unit".to_owned()], ..Options::default() })
 }
 
 /// `cargo xtask setup`.
@@ -72,21 +106,22 @@ pub fn install_packages(options: &Options) -> Outcome {
 fn list() {
     for (tier, title) in [(Tier::Gate, "cargo xtask test"), (Tier::Long, "cargo xtask test --long")] {
         println!("{title}");
-        PARTS.iter().filter(|part| part.tier == tier).for_each(|part| println!("  {:<16} {}", part.name, part.about));
+        PARTS.iter().filter(|part| part.tier == tier).for_each(|part| println!("  {:<18} {}", part.name, part.about));
     }
 }
 
-/// The named parts of either tier; without names, all parts of one.
+/// The named parts of either tier, and the named groups of one; without names, all parts of one.
 fn select(names: &[String], long: bool) -> Outcome<Vec<&'static Part>> {
-    let is_known = |name: &String| name == "e2e" || PARTS.iter().any(|part| part.name == name);
+    let resolve = |name| ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, part)| *part);
+    let names: Vec<&str> = names.iter().map(String::as_str).map(resolve).collect();
+    let is_known = |name: &str| PARTS.iter().any(|part| part.name == name || part.group() == Some(name));
     if let Some(unknown) = names.iter().find(|name| !is_known(name)) {
         return Err(format!("there is no part {unknown:?}; `cargo xtask test --list` names them"));
     }
     let tier = if long { Tier::Long } else { Tier::Gate };
-    let has = |wanted: &str| names.iter().any(|name| name == wanted);
     let is_selected = |part: &&Part| {
-        let in_group = names.is_empty() || (has("e2e") && matches!(part.body, Body::Python(_)));
-        has(part.name) || (in_group && part.tier == tier)
+        let in_group = names.is_empty() || part.group().is_some_and(|group| names.contains(&group));
+        names.contains(&part.name) || (in_group && part.tier == tier)
     };
     Ok(PARTS.iter().filter(is_selected).collect())
 }
@@ -94,8 +129,8 @@ fn select(names: &[String], long: bool) -> Outcome<Vec<&'static Part>> {
 fn needs_of(parts: &[&Part], options: &Options) -> Vec<Need> {
     // The reference run needs redis-server where the product would be.
     let target = |need: Need| if need == Need::Binary && options.against.is_some() { Need::Redis } else { need };
-    let python = parts.iter().any(|part| matches!(part.body, Body::Python(_))).then_some(Need::Python);
-    python.into_iter().chain(parts.iter().flat_map(|part| part.needs).copied().map(target)).collect()
+    let pytest = parts.iter().any(|part| part.is_end_to_end()).then_some([Need::Python, Need::PythonClients]);
+    pytest.into_iter().flatten().chain(parts.iter().flat_map(|part| part.needs).copied().map(target)).collect()
 }
 
 #[cfg(test)]
@@ -128,6 +163,38 @@ mod tests {
     fn the_gate_needs_no_root() {
         let gate = select(&[], false).expect("no names");
         assert!(!needs_of(&gate, &Options::default()).contains(&Need::Root));
+    }
+
+    #[test]
+    fn the_steps_of_ci_cover_the_gate() {
+        assert_eq!(selected(&["unit", "lints", "e2e"], false), selected(&[], false));
+    }
+
+    #[test]
+    fn an_alias_selects_its_part() {
+        ALIASES.iter().for_each(|(alias, part)| assert_eq!(selected(&[alias], false), [*part]));
+    }
+
+    #[test]
+    fn every_file_of_plain_cases_is_a_part() {
+        let files = names_in("tests/e2e").filter(|name| name.starts_with("test_") && name != "test_parts.py");
+        for file in files {
+            assert!(PARTS.iter().any(|part| matches!(part.body, Body::Cases(name) if name == file)), "{file}");
+        }
+    }
+
+    #[test]
+    fn every_release_has_a_rolling_upgrade() {
+        let upgrades = || PARTS.iter().filter(|part| matches!(part.body, Body::Python("upgrade")));
+        for commit in names_in("tests/release").filter(|name| name.chars().all(|c| c.is_ascii_hexdigit())) {
+            let mut needs = upgrades().flat_map(|part| part.needs);
+            assert!(needs.any(|need| matches!(need, Need::Released(name) if *name == commit)), "{commit}");
+        }
+    }
+
+    fn names_in(folder: &str) -> impl Iterator<Item = String> {
+        let entries = crate::shell::root().join(folder).read_dir().expect("the folder exists");
+        entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned())
     }
 
     #[test]

@@ -5,7 +5,7 @@ use crate::setup::Need;
 use crate::shell::Outcome;
 use serde_json::{Value, json};
 
-/// Each job begins with the gate's build. This many parts repay it, and stay far below a job's time limit.
+/// Each job begins with a release build. This many parts repay it, and stay far below a job's time limit.
 const PARTS_PER_JOB: usize = 8;
 
 /// Prints the workflow's matrix as one line of JSON.
@@ -24,8 +24,8 @@ fn jobs() -> Vec<Vec<&'static Part>> {
 
 /// Whether a part compiles the workspace another time, which a runner's disk has no room for beside other parts.
 fn has_own_build(part: &Part) -> bool {
-    let runs_cargo = matches!(part.body, Body::Check(_)) && !part.needs.contains(&Need::TestBinaries);
-    runs_cargo || part.needs.iter().any(|need| matches!(need, Need::Shipped | Need::Packages | Need::OldBinary))
+    let runs_cargo = matches!(part.body, Body::Check(_));
+    runs_cargo || part.needs.iter().any(|need| matches!(need, Need::Shipped | Need::Packages | Need::Released(_)))
 }
 
 /// A container's default profile forbids mounts and new namespaces, also to root.
@@ -38,7 +38,6 @@ fn describe(parts: &[&Part]) -> Value {
     json!({
         "parts": parts.iter().map(|part| part.name).collect::<Vec<_>>().join(" "),
         "privileged": parts.iter().any(|part| needs_privileges(part)),
-        "cargo_deny": any_needs(Need::CargoDeny),
         "cargo_fuzz": any_needs(Need::CargoFuzz),
         "llvm_tools": any_needs(Need::LlvmTools),
     })
@@ -62,7 +61,7 @@ mod tests {
         let job = |name| jobs().into_iter().find(|job| job.iter().any(|part| part.name == name)).map(|j| describe(&j));
         let field = |name, field: &str| job(name).expect("a long part")[field].clone();
         assert_eq!([field("disks", "privileged"), field("tcl", "privileged")], [true, false]);
-        assert_eq!([field("fuzz", "cargo_fuzz"), field("deny", "cargo_deny")], [true, true]);
+        assert_eq!([field("fuzz", "cargo_fuzz"), field("deny", "cargo_fuzz")], [true, false]);
         assert_eq!([field("pgo", "llvm_tools"), field("tcl", "llvm_tools")], [true, false]);
         assert_eq!(field("mutants", "parts"), "mutants");
     }

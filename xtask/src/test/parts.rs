@@ -1,11 +1,10 @@
-//! The table of test parts, in the order in which they run.
+//! The table of test parts, in the order in which they start.
 
 use super::runners;
 use crate::setup::Need::{self, *};
-use crate::setup::builds;
 use crate::shell::Outcome;
-use crate::{architecture, lints, modules, mutants, pgo, sources, workflows};
-use Body::{Check, Nemesis as Faults, Python as Py, Simulator};
+use crate::{architecture, lints, modules, mutants, pgo, portability, sources, workflows};
+use Body::{Cases, Check, Nemesis as Faults, Python as Py};
 
 /// When a part runs without being named.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,8 +19,8 @@ pub enum Tier {
 pub enum Body {
     /// Functions of this program; each counts as one check.
     Check(&'static [fn() -> Outcome]),
-    /// `polder sim`, once with each of these option lists.
-    Simulator(&'static [&'static str]),
+    /// A file of plain pytest cases in `tests/e2e`. New end-to-end tests take this form.
+    Cases(&'static str),
     /// `nemesis` with these options.
     Nemesis(&'static str),
     /// A Python module of `tests/e2e`, and its arguments.
@@ -37,6 +36,22 @@ pub struct Part {
     pub about: &'static str,
 }
 
+impl Part {
+    /// Whether it runs under pytest.
+    pub fn is_end_to_end(&self) -> bool {
+        !matches!(self.body, Check(_))
+    }
+
+    /// The name that selects it together with its like.
+    pub fn group(&self) -> Option<&'static str> {
+        if self.is_end_to_end() {
+            Some("e2e")
+        } else {
+            (self.tier == Tier::Gate && self.name != "unit").then_some("lints")
+        }
+    }
+}
+
 const fn gate(name: &'static str, body: Body, needs: &'static [Need], about: &'static str) -> Part {
     Part { name, tier: Tier::Gate, body, needs, about }
 }
@@ -45,18 +60,9 @@ const fn long(name: &'static str, body: Body, needs: &'static [Need], about: &'s
     Part { name, tier: Tier::Long, body, needs, about }
 }
 
-/// 200 seeds is the smallest batch in which the simulator demands that every kind of fault has fired.
-const FIXED_SEEDS: &[&str] = &["--regressions", "--twice --first 1 --seeds 10", "--first 1001 --seeds 200"];
-const FRESH_SEEDS: &[&str] = &[
-    "--twice --seeds 50",
-    "--seconds 240",
-    "--layer sessions --seconds 30",
-    "--layer registry --seconds 60",
-    "--layer idempotency --seconds 15",
-    "--layer metering --seconds 15",
-    "--layer erasure --seconds 15",
-    "--speed",
-];
+/// Other names of parts.
+pub const ALIASES: &[(&str, &str)] =
+    &[("build", "unit"), ("sim", "unit"), ("fsync", "unit"), ("unit-debug", "unit-fresh")];
 
 const SUITES: &[Need] = &[ClientSuites, Etcd, EtcdClientSuite, Binary];
 
@@ -70,16 +76,17 @@ pub const PARTS: &[Part] = &[
     gate("console-lint", Check(&[lints::console_types, lints::console_lints, lints::console_format]), &[WebTools],
         "types, lints and format of the console's files"),
     gate("workflows", Check(&[workflows::lint, workflows::commands]), &[Actionlint], "actionlint on the GitHub workflows"),
-    gate("clippy", Check(&[lints::clippy]), &[], "lints of all Rust targets"),
-    gate("build", Check(&[builds::tests]), &[], "the one optimised build: the binary and all Rust tests"),
-    gate("unit", Check(&[runners::rust_tests]), &[TestBinaries], "all Rust tests"),
-    gate("sim", Simulator(FIXED_SEEDS), &[Binary], "simulated clusters with faults, from fixed seeds"),
+    gate("clippy", Check(&[lints::clippy]), &[], "lints of all Rust targets, including the fuzzer's"),
+    gate("unit", Check(&[runners::rust_tests]), &[], "cargo test --workspace: all Rust tests, fixed simulator seeds, the main job"),
+    gate("glibc", Check(&[portability::glibc]), &[], "the binary runs with the glibc of RHEL 9"),
+    gate("macos", Check(&[portability::macos]), &[OldestRust], "all Rust targets type-check for Apple silicon"),
+
+    gate("verdicts", Cases("test_verdicts.py"), &[], "a part that crashes, skips or checks nothing fails"),
     gate("harness", Py("harness_test"), &[], "the checkers of the end-to-end tests"),
     gate("bench-report", Py("bench_report"), &[], "the verdicts of the benchmarks, and the updates of their page"),
     gate("release", Py("release"), &[Binary], "the data and the interfaces of each release still work"),
     gate("migration", Py("migration"), &[Binary], "a release's engine becomes tables, with kill -9 and with encryption"),
     gate("main-job", Py("main_job"), &[Redis, Binary], "start, use, lose a node, stop, start again"),
-    gate("fsync", Py("fsync"), &[Binary], "no write is acknowledged before a majority has synced it"),
     gate("kills", Py("kills quick"), &[Binary], "leaders killed and paused under load"),
     gate("failover", Py("failover quick"), &[Binary], "clients of other nodes do not notice a leader's crash"),
     gate("etcd", Py("etcd"), &[Etcd, Binary], "etcdctl beside a real etcd, watchers, fencing"),
@@ -140,9 +147,9 @@ pub const PARTS: &[Part] = &[
 
     long("docs", Check(&[lints::documentation]), &[], "rustdoc without warnings"),
     long("deny", Check(&[lints::licences, lints::advisories]), &[CargoDeny], "licences and advisories of dependencies"),
-    long("unit-debug", Check(&[runners::rust_tests_with_overflow_checks]), &[],
-        "all Rust tests with overflow checks and fresh property-test seeds"),
-    long("sim-fresh", Simulator(FRESH_SEEDS), &[Binary], "the simulator with fresh seeds"),
+    long("oldest-rust", Check(&[portability::oldest_rust]), &[OldestRust], "all Rust targets type-check with the oldest supported Rust"),
+    long("unit-fresh", Check(&[runners::rust_tests_with_fresh_seed]), &[], "all Rust tests with a fresh seed for property tests"),
+    long("sim-fresh", Check(&[runners::simulate_fresh_seeds]), &[], "the simulator with fresh seeds"),
     long("mutants", Check(&[mutants::hunt_all]), &[], "the simulator catches each planted fault"),
     long("fuzz", Check(&[runners::fuzz]), &[CargoFuzz], "each fuzz target, briefly"),
     long("nemesis", Faults(""), &[Root, Namespaces, FaultTools, Binary, Nemesis],
@@ -158,13 +165,13 @@ pub const PARTS: &[Part] = &[
     long("idempotency", Py("idempotency"), &[Binary], "no request with an idempotency key runs twice while nodes are killed"),
     long("shop", Py("shop"), &[Binary], "examples/shop loses no login or order while each of its processes is killed"),
     long("kills-long", Py("kills"), &[Binary], "twenty kills and ten pauses, with bounds on failover time"),
-        long("failover-long", Py("failover"), &[Binary], "twenty leader kills that no client notices"),
+    long("failover-long", Py("failover"), &[Binary], "twenty leader kills that no client notices"),
     long("jobs", Py("jobs"), &[JobQueues, Binary], "Celery through leader kills; Sidekiq with a job of 1 MB"),
     long("pressure", Py("pressure"), &[Root, Binary], "a rolling restart, stalled and slow disks"),
     long("memory-limited", Py("memory limited"), &[Root, Etcd, Binary], "heavy loads on nodes limited to 1 GiB"),
     long("disks", Py("disks"), &[Root, Binary], "full disks, a lagging replica, every kind of corruption"),
     long("alerts-faults", Py("alerts faults"), &[Root, Alertmanager, Binary], "a kill, a full disk and a lost majority reach a webhook and Alertmanager"),
-    long("lost-files", Check(&[runners::lost_files]), &[TestBinaries], "every file lost or cut, after each kind of stop"),
+    long("lost-files", Check(&[runners::lost_files]), &[], "every file lost or cut, after each kind of stop"),
     long("checks-partition", Py("checks_partition"), &[Root, Namespaces, FaultTools, Binary],
         "a node that is cut off marks no healthy instance as down"),
     long("links", Py("links"), &[Namespaces, FaultTools, Binary], "peer links heal when an address drops all packets"),
@@ -198,7 +205,7 @@ pub const PARTS: &[Part] = &[
     long("import-later", Py("import_later"), &[PythonClients, Redis88, Valkey91, Binary], "every type from Redis 8.8 and Valkey 9.1"),
     long("export-later", Py("export_later"), &[PythonClients, Redis, Redis72, Redis88, Valkey91, Binary], "RDB exports load in Redis 8.8 and Valkey 9.1"),
     long("later-commands", Py("later_commands"), &[Redis72, Redis88, Valkey91, Binary], "newer commands beside the servers that define them"),
-    long("differential", Py("differential"), &[Etcd, Redis72, TestBinaries], "random requests beside real etcd and Redis"),
+    long("differential", Py("differential"), &[Etcd, Redis72], "random requests beside real etcd and Redis"),
     long("etcd-3.4", Py("etcd_commands"), &[Etcd, Binary], "every command of etcdctl 3.4, beside etcd"),
     long("etcd-3.5", Py("etcd_commands"), &[LaterEtcd, Binary], "the same with version 3.5"),
     long("etcd-bad-input", Py("etcd_bad_input"), &[Etcd, Binary], "oversized, wrong and abandoned requests; no leader"),
@@ -233,6 +240,7 @@ pub const PARTS: &[Part] = &[
     long("release-artifacts", Py("release_artifacts"), &[Root, Docker, Helm, ReleaseTools, Curl, Binary],
         "a release is made, signed, verified, and pushed to a registry"),
     long("migration-full", Py("migration full-disk"), &[Root, Binary], "an engine that cannot be migrated for lack of space"),
-    long("traces-mixed", Py("traces mixed"), &[OtlpMessages, Binary, OldBinary], "tracing beside a node of the last release"),
-    long("upgrade", Py("upgrade"), &[Binary, OldBinary], "a rolling upgrade from the last release, under load"),
+    long("traces-mixed", Py("traces mixed"), &[OtlpMessages, Binary, Released("c818b2e")], "tracing beside a node that has none"),
+    long("upgrade", Py("upgrade"), &[Binary, Released("291a39f8")], "a rolling upgrade from the last release, under load"),
+    long("upgrade-first", Py("upgrade"), &[Binary, Released("c818b2e")], "the same from the first release"),
 ];

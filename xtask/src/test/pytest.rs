@@ -1,0 +1,119 @@
+//! Runs the end-to-end parts side by side, in one session of pytest with xdist.
+//!
+//! ```text
+//!   parts ─▶ plan.json ─▶ tests/e2e/conftest.py ─▶ one case for each program, and plain cases ─▶ results.jsonl ─▶ rows
+//! ```
+
+use super::Options;
+use super::parts::{Body, Part, Tier};
+use super::summary::Row;
+use crate::package::at;
+use crate::setup::builds::{self, Profile};
+use crate::setup::{self, Need, Setup, downloads};
+use crate::shell::{Outcome, command, execute};
+use serde_json::{Value, json};
+use std::fs;
+
+/// Parts mostly wait for elections, expiries and timeouts.
+const JOBS_PER_CORE: usize = 2;
+/// More clusters than this at a time would wait for the disk.
+const JOBS_MAX: usize = 16;
+
+/// Runs parts whose needs are provided, and returns a row for each that `-k` left in.
+pub fn run(parts: &[&Part], setup: &Setup, options: &Options) -> Outcome<Vec<Row>> {
+    let folder = tempfile::tempdir().map_err(|e| format!("a temporary folder: {e}"))?;
+    let (plan, results) = (folder.path().join("plan.json"), folder.path().join("results.jsonl"));
+    let entries: Value = parts.iter().map(|part| plan_entry(part, options)).collect();
+    fs::write(&plan, entries.to_string()).map_err(at(&plan))?;
+
+    let mut pytest = command(&downloads::CLIENTS.program("pytest").to_string_lossy(), ["tests/e2e"]);
+    match options.jobs.unwrap_or_else(|| default_jobs(parts, options)) {
+        0 | 1 => pytest.arg("--capture=no"),
+        // One case at a time to each worker, so that the table's order holds.
+        jobs => pytest.arg(format!("--numprocesses={jobs}")).arg("--maxschedchunk=1"),
+    };
+    pytest.args(options.keyword.iter().flat_map(|expression| ["-k", expression]));
+    pytest.envs(setup.variables()).env("E2E_PLAN", &plan).env("E2E_RESULTS", &results);
+    pytest.env("E2E_TARGET", options.against.as_deref().unwrap_or("polder"));
+    let exit = execute(pytest.env("E2E_JUDGE_TIMES", if options.long { "1" } else { "0" }));
+    let names: Vec<&str> = parts.iter().map(|part| part.name).collect();
+    rows(&names, &fs::read_to_string(&results).unwrap_or_default(), exit, options.keyword.is_some())
+}
+
+/// Long parts measure times or change the machine's network and mounts, so they run alone.
+fn default_jobs(parts: &[&Part], options: &Options) -> usize {
+    if options.long || parts.iter().any(|part| part.tier == Tier::Long) {
+        return 1;
+    }
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    (cores * JOBS_PER_CORE).min(JOBS_MAX).min(parts.len())
+}
+
+fn plan_entry(part: &Part, options: &Options) -> Value {
+    let (program, words) = match part.body {
+        Body::Cases(file) => return json!({ "name": part.name, "file": file }),
+        Body::Python(words) => (setup::python(part.needs), format!("-u -m e2e.{words}")),
+        Body::Nemesis(words) => (Profile::Release.program("nemesis").into(), words.to_owned()),
+        Body::Check(_) => unreachable!("checks run in this process"),
+    };
+    let mut variables = json!({});
+    for need in part.needs {
+        match need {
+            Need::LaterEtcd => variables["PATH"] = setup::path_with_later_etcd().to_string_lossy().into(),
+            Need::Released(commit) => variables["E2E_OLD_BIN"] = builds::released(commit).to_string_lossy().into(),
+            _ => {}
+        }
+    }
+    json!({
+        "name": part.name,
+        "command": [&*program.to_string_lossy()].into_iter().chain(words.split_whitespace()).collect::<Value>(),
+        "variables": variables,
+        // Only ends a hang: the limits are many times what a part takes.
+        "limit_minutes": if part.tier == Tier::Gate { 15 } else { 120 },
+        // Against Redis, checks of what only Polder has do not apply.
+        "may_skip": options.against.is_some(),
+        "may_rerun": part.tier == Tier::Long,
+    })
+}
+
+/// Sums the cases of each part. A part without a case fails, and so does a failed session in which no case failed.
+fn rows(parts: &[&str], results: &str, exit: Outcome, is_filtered: bool) -> Outcome<Vec<Row>> {
+    let cases: Result<Vec<Row>, _> = results.lines().map(serde_json::from_str).collect();
+    let mut cases = cases.map_err(|e| format!("the results of pytest: {e}"))?;
+    let mut rows = Vec::new();
+    for part in parts {
+        let sum = cases.extract_if(.., |case| case.part == *part).reduce(Row::merge);
+        rows.extend(sum.or_else(|| (!is_filtered).then(|| Row::failed(part, "it did not run".to_owned()))));
+    }
+    if rows.iter().all(Row::has_passed) {
+        rows.extend(exit.err().map(|why| Row::failed("pytest", why)));
+    }
+    Ok(rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PASSED: &str = "{\"part\": \"a\", \"passed\": 3}\n";
+    const FAILED: &str = "{\"part\": \"a\", \"failures\": [\"x\"]}\n";
+
+    fn failed(parts: &[&str], results: &str, exit: Outcome, is_filtered: bool) -> Vec<String> {
+        let rows = rows(parts, results, exit, is_filtered).expect("valid JSON");
+        rows.into_iter().filter(|row| !row.has_passed()).map(|row| row.part).collect()
+    }
+
+    #[test]
+    fn a_run_passes_only_if_every_part_ran_and_pytest_agrees() {
+        assert!(failed(&["a"], PASSED, Ok(()), false).is_empty());
+        assert_eq!(failed(&["a"], &[PASSED, FAILED, PASSED].concat(), Ok(()), false), ["a"]);
+        assert_eq!(failed(&["a", "b"], PASSED, Ok(()), false), ["b"]);
+        assert_eq!(failed(&["a"], PASSED, Err("signal 9".to_owned()), false), ["pytest"]);
+    }
+
+    #[test]
+    fn a_filter_may_leave_parts_out_but_must_match_something() {
+        assert!(failed(&["a", "b"], PASSED, Ok(()), true).is_empty());
+        assert_eq!(failed(&["a"], "", Err("exit status: 5".to_owned()), true), ["pytest"]);
+    }
+}
