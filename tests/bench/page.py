@@ -1,7 +1,7 @@
-"""The generated sections of docs/benchmarks.md. A run replaces the lines of the rows that it measured and keeps the rest.
+"""The generated sections of docs/reference/benchmarks.md. A run replaces the rows that it measured and keeps the rest.
 
-A section holds one or more tables. The first cell of each line names its row. The last cell in the first table is the
-number of a setup (profile, machine, peers, runs) in the list below the tables, so rows of different runs can coexist.
+A section holds one or more tables, and below them the setups (profile, machine, peers, runs) that measured its rows.
+The first cell of each line names its row. The page gets rounded figures; exact ones and targets go to the terminal.
 """
 
 import re
@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-PAGE = Path(__file__).resolve().parents[2] / "docs/benchmarks.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs/reference/benchmarks.md"
 END = "<!-- end of what is measured -->"
 
 # The lines of one table, each as its cells.
@@ -38,6 +38,31 @@ class Entry:
     setup: str
 
 
+def excerpt(section: Section, headings: Sequence[Sequence[str]], measured: Entry) -> Entry:
+    """The columns that `section` publishes of a measurement with these `headings`, rounded."""
+    tables = []
+    for wanted, names, lines in zip(section.headings, headings, measured.tables, strict=False):
+        records = [dict(zip(names, cells, strict=True)) for cells in lines]
+        tables.append([[cell[name] if name == "work" else rounded(cell[name]) for name in wanted] for cell in records])
+    return Entry(tables, measured.setup)
+
+
+def rounded(text: str) -> str:
+    """Rounds each figure to two significant digits, and a ratio below 1 to one: runs differ by more than that."""
+
+    def figure(match: re.Match[str]) -> str:
+        value = float(match[0].replace(",", ""))
+        digits = 1 if value < 1 and text.startswith(" ×", match.end()) else 2
+        return format(float(f"{value:.{digits}g}"), ",.15g")
+
+    return re.sub(r"\b\d+(?:,\d{3})*(?:\.\d+)?", figure, text)
+
+
+def published(section: Section) -> dict[str, Entry]:
+    """The rows that the page has in a section."""
+    return parse(section, PAGE.read_text(encoding="utf-8").split(section.begin)[1].split(END)[0])
+
+
 def update(section: Section, row: str, entry: Entry, page: Path = PAGE) -> None:
     """Replaces one row on the page."""
     before, rest = page.read_text(encoding="utf-8").split(section.begin)
@@ -49,28 +74,27 @@ def update(section: Section, row: str, entry: Entry, page: Path = PAGE) -> None:
 def render(section: Section, entries: dict[str, Entry]) -> str:
     """The tables and their setups as Markdown."""
     rows = [row for row in section.rows if row in entries]
-    setups = list(dict.fromkeys(entries[row].setup for row in rows))
     blocks = []
     for index, heading in enumerate(section.headings):
-        lines = [["row", *heading, "setup"] if index == 0 else ["row", *heading]]
-        for row in rows:
-            setup = [str(setups.index(entries[row].setup) + 1)] if index == 0 else []
-            lines += [[f"`{row}`", *cells, *setup] for cells in entries[row].tables[index]]
+        lines = [["row", *heading], *([f"`{row}`", *cells] for row in rows for cells in entries[row].tables[index])]
         text = [f"| {' | '.join(cells)} |" for cells in lines]
         blocks.append("\n".join([text[0], "|---" * len(lines[0]) + "|", *text[1:]]))
-    blocks.append("\n".join(f"{number}. {setup}" for number, setup in enumerate(setups, 1)))
+    setups = dict.fromkeys(entries[row].setup for row in rows)
+    for setup in setups:
+        names = ", ".join(f"`{row}`" for row in rows if entries[row].setup == setup)
+        blocks.append(f"Setup: {setup}" if len(setups) == 1 else f"Setup of {names}: {setup}")
     return "\n\n".join(blocks)
 
 
 def parse(section: Section, text: str) -> dict[str, Entry]:
     """The inverse of `render`."""
-    setups = dict(re.findall(r"^(\d+)\. (.+)$", text, re.MULTILINE))
     entries: dict[str, Entry] = {}
     for index, table in enumerate(re.findall(r"(?:^\|.*\n?)+", text, re.MULTILINE)):
         for line in table.splitlines()[2:]:
             name, *cells = (cell.strip() for cell in line.split("|")[1:-1])
             entry = entries.setdefault(name.strip("`"), Entry([[] for _ in section.headings], ""))
-            if index == 0:
-                entry.setup = setups[cells.pop()]
             entry.tables[index].append(cells)
+    for names, setup in re.findall(r"^Setup([^:]*): (.+)$", text, re.MULTILINE):
+        for row in re.findall(r"`(.+?)`", names) or entries:
+            entries[row].setup = setup
     return entries

@@ -1,4 +1,4 @@
-"""Which rows outside the speed table are published on docs/benchmarks.md, and in which section."""
+"""Which rows outside the speed table are published on docs/reference/benchmarks.md, and in which section."""
 
 import os
 import platform
@@ -12,25 +12,22 @@ from . import page
 from .results import Result
 from .systems import version
 
-HEADINGS = [("work", "Polder", "peer", "ratio", "target", "verdict")]
-VERDICTS = {True: "reached", False: "**falls short**", None: ""}
+HEADINGS = [("work", "Polder", "peer", "ratio")]
 SECTIONS = [
-    page.Section("strings", ("one", "sharded", "reads", "etcd", "memory", "idle", "reopen"), HEADINGS),
-    page.Section("structures", ("structures", "depth", "bitmap", "delete"), HEADINGS),
-    page.Section("coordination", ("coordination",), HEADINGS),
-    page.Section("placement", ("hot", "plan"), HEADINGS),
     page.Section(
         "discovery", ("registry-writes", "registry-reads", "registry-blocking", "registry-checks", "sessions"), HEADINGS
     ),
+    page.Section("backups", ("backups",), HEADINGS),
+    page.Section("data", ("memory", "idle", "reopen", "structures", "depth", "delete", "coordination"), HEADINGS),
 ]
-# The speed table publishes the same work, so these results are only printed: by row, how their descriptions begin.
-SUPERSEDED = {"sharded": "SET,", "reads": "GET, pipeline 16,", "coordination": "put, 64 clients"}
+# The speed table has the page's only rates of SET, GET and put. By row, how the results begin that would repeat them.
+SUPERSEDED = {"coordination": ("put, 64 clients",), "backups": ("SET ", "GET ", "the restorable time")}
 # These rows ignore the number of runs.
-MEASURED_ONCE = ("memory", "idle", "reopen", "delete", "hot", "plan", "registry-checks")
+MEASURED_ONCE = ("memory", "idle", "reopen", "delete", "backups", "registry-checks")
 # The programs that each row compares with.
 PEERS = {
-    "redis-server": ("one", "sharded", "reads", "memory", "reopen", "structures", "depth", "delete"),
-    "etcd": ("etcd", "reopen", "coordination"),
+    "redis-server": ("memory", "reopen", "structures", "depth", "delete"),
+    "etcd": ("reopen", "coordination"),
     "Consul": ("registry-writes", "registry-reads", "registry-blocking", "registry-checks"),
 }
 
@@ -62,11 +59,12 @@ def publish(row: str, results: list[Result], runs: int) -> None:
     if section is None:
         return
     current = [r for r in results if row not in SUPERSEDED or not r.work.startswith(SUPERSEDED[row])]
-    lines = [[r.work, r.ours, r.beside, r.ratio, r.least, VERDICTS[r.reached]] for r in current]
+    lines = [[r.work, r.ours, r.beside, r.ratio] for r in current]
     peers = [
         peer(name, consul.program(), "version") if name == "Consul" else peer(name, name, "--version")
         for name, rows in PEERS.items()
         if row in rows
     ]
-    page.update(section, row, page.Entry([lines], f"{setup(peers, 1 if row in MEASURED_ONCE else runs)}."))
-    print(f"  written to docs/{page.PAGE.name}", flush=True)
+    measured = page.Entry([lines], f"{setup(peers, 1 if row in MEASURED_ONCE else runs)}.")
+    page.update(section, row, page.excerpt(section, HEADINGS, measured))
+    print(f"  written to {page.PAGE}", flush=True)

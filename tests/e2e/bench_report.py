@@ -1,11 +1,11 @@
-"""The verdicts of the speed table, and the updates of docs/benchmarks.md. No benchmark runs."""
+"""The verdicts of the speed table, and the updates of docs/reference/benchmarks.md. No benchmark runs."""
 
 import tempfile
 from pathlib import Path
 
-from bench import page, sections
+from bench import chart, page, sections
 from bench.speed import table
-from bench.speed.report import Target, verdict
+from bench.speed.report import HEADINGS, Target, verdict
 
 from .harness.report import Report, main
 
@@ -46,8 +46,20 @@ def published_sections(report: Report) -> None:
     text = page.PAGE.read_text(encoding="utf-8")
     for section in (table.PLAIN, table.PGO, table.SECURE, *sections.SECTIONS):
         if report.equal(f"the page has the section `{section.name}` once", text.count(section.begin), 1):
-            entries = page.parse(section, text.split(section.begin)[1].split(page.END)[0])
-            report.equal(f"unknown rows in `{section.name}`", set(entries) - set(section.rows), set())
+            written = f"{section.begin}\n\n{page.render(section, page.published(section))}\n\n{page.END}"
+            report.check(f"`{section.name}` is as a run writes it", written in text, written)
+    drawn = chart.draw(page.published(table.PLAIN))
+    report.equal("the chart shows the table", chart.FILE.read_text(encoding="utf-8"), drawn)
+
+
+def excerpts(report: Report) -> None:
+    """The page gets rounded figures, and neither targets nor verdicts."""
+    line = ["SET of 128 bytes", "1,234,567/s · p99 5.18 ms", "996/s", "0.48 ×; 3.13 ×", "≥ 0.7 ×", SHORT]
+    measured = page.Entry([[line], []], "Setup.")
+    expected = ["SET of 128 bytes", "1,200,000/s · p99 5.2 ms", "1,000/s", "0.5 ×; 3.1 ×"]
+    report.equal("a published row", page.excerpt(table.PLAIN, HEADINGS, measured).tables, [[expected], []])
+    ratios = page.excerpt(table.SECURE, HEADINGS, measured).tables
+    report.equal("a variant has only ratios", ratios, [[[expected[0], expected[-1]]]])
 
 
 def body(report: Report) -> None:
@@ -55,6 +67,7 @@ def body(report: Report) -> None:
     for name, targets, expected in VERDICTS:
         report.equal(name, verdict(targets), expected)
     partial_updates(report)
+    excerpts(report)
     published_sections(report)
 
 

@@ -10,7 +10,7 @@ from .meter import Run
 TOLERANCE = 0.10
 HEADINGS = [
     ("work", "Polder", "peer", "ratio", "target", "verdict"),
-    ("Polder: CPU per operation, µs", "peak memory, MiB", "peer: CPU per operation, µs", "peak memory, MiB"),
+    ("Polder: CPU per operation, µs", "Polder: peak MiB", "peer: CPU per operation, µs", "peer: peak MiB"),
 ]
 
 

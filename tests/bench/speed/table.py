@@ -7,7 +7,7 @@ from functools import partial
 
 from e2e.harness.cluster import BINARY
 
-from .. import page, sections
+from .. import chart, page, sections
 from . import growth, move, queues, rates
 from .deployments import valkey_program
 from .options import Options
@@ -34,8 +34,12 @@ SEPARATE: dict[str, Callable[[Options], Row]] = {
     "growth": growth.row,
 }
 ROWS = [*SHARED, *SEPARATE]
-PLAIN, SECURE = page.Section("speed", ROWS, HEADINGS), page.Section("speed, secure", ROWS, HEADINGS)
-PGO = page.Section("speed, pgo", ROWS, HEADINGS)
+TERMINAL = page.Section("terminal", ROWS, HEADINGS)
+# `leader-cpu` repeats figures of the second table.
+PLAIN = page.Section("speed", [row for row in ROWS if row != "leader-cpu"], [*sections.HEADINGS, HEADINGS[1]])
+# Rates of separate runs cannot be compared, so the variants publish only their ratios to the peer.
+SECURE = page.Section("speed, secure", list(chart.LABELS), [("work", "ratio")])
+PGO = page.Section("speed, pgo", list(chart.LABELS), [("work", "ratio")])
 
 
 class Table:
@@ -63,9 +67,9 @@ class Table:
             if name in names:
                 self._measure(name, partial(row, self.options))
         if self.entries:
-            print(f"\n{page.render(self.section, self.entries)}", flush=True)
+            print(f"\n{page.render(TERMINAL, self.entries)}", flush=True)
             if self.writes_page:
-                print(f"\nwritten to docs/{page.PAGE.name}", flush=True)
+                print(f"\nwritten to {page.PAGE}", flush=True)
 
     def _measure(self, name: str, row: Callable[[], Row]) -> None:
         print(f"── {name}", flush=True)
@@ -79,4 +83,5 @@ class Table:
         print(f"  {'  |  '.join(tables[0][0])}  ({time.monotonic() - began:.0f} s)", flush=True)
         self.entries[name] = page.Entry(tables, self.setup)
         if self.writes_page:
-            page.update(self.section, name, self.entries[name])
+            page.update(self.section, name, page.excerpt(self.section, HEADINGS, self.entries[name]))
+            chart.FILE.write_text(chart.draw(page.published(PLAIN)), encoding="utf-8")
