@@ -1,4 +1,4 @@
-# A tag becomes a release. Each job is a step of `cargo xtask release`; docs/releasing.md describes them and the
+# A tag becomes a release. Each job is a step of `cargo xtask release`; docs/contributing/releasing.md describes them and the
 # variables and secrets. No job that makes an artifact restores a cache.
 name: release
 

@@ -1,4 +1,4 @@
-# Three nodes on one machine. Every port but DNS needs TLS and a login. All are published on loopback only. See docs/docker.md.
+# Three nodes on one machine. Every port but DNS needs TLS and a login. All are published on loopback only. See docs/operate/docker.md.
 #
 #   docker compose up --detach --wait
 #   docker compose exec -T n1 polder container ca > ca.crt

@@ -1,6 +1,6 @@
 """The same requests and `consul` commands against Polder and against Consul 1.7.3.
 
-Answers must be equal after `Side.normal`, which removes only what docs/consul.md lists among the differences.
+Answers must be equal after `Side.normal`, which removes only what docs/reference/differences.md lists.
 """
 
 import json
@@ -152,9 +152,10 @@ def is_synced(client: Client) -> bool:
 
 def documented(report: Report) -> None:
     """Every difference that this part accepts has a row in the manual."""
-    rows = set(re.findall(r"(?m)^\| ([^|]+?) \|", (ROOT / "docs/consul.md").read_text(encoding="utf-8")))
+    page = (ROOT / "docs/reference/differences.md").read_text(encoding="utf-8")
+    rows = set(re.findall(r"(?m)^\| ([^|]+?) \|", page.split("\n## Consul\n")[1].split("\n## ")[0]))
     accepted = NORMALIZED | {step.difference.topic for step in SCRIPT if step.difference}
-    report.equal("docs/consul.md states every difference", accepted - rows, set())
+    report.equal("docs/reference/differences.md states every difference", accepted - rows, set())
 
 
 def commands(report: Report, polder: Side, consul: Side) -> None:

@@ -13,7 +13,7 @@ NO_SESSION = "00000000-0000-0000-0000-000000000000"
 
 @dataclass
 class Difference:
-    """Statuses that differ on purpose. `topic` names a row of the table of differences in docs/consul.md."""
+    """Statuses that differ on purpose. `topic` names a row of docs/reference/differences.md#consul."""
 
     topic: str
     consul: int

@@ -366,7 +366,7 @@ def environment(report: Report, shell: Shell) -> None:
 
 def deploy_files(report: Report, shell: Shell) -> None:
     version = shell.cli("--version")[1].split()[1]
-    files = ["deploy/compose/compose.yaml", "deploy/docker/Dockerfile", "docs/docker.md"]
+    files = ["deploy/compose/compose.yaml", "deploy/docker/Dockerfile", "docs/operate/docker.md"]
     tags = {tag for file in files for tag in re.findall(r"\bpolder:(\d+\.\d+\.[\w.-]+)", (ROOT / file).read_text())}
     report.equal("Compose and the docs name the image of this version", tags, {version})
 

@@ -1,4 +1,4 @@
-"""What docs/dns.md says of other programs and of wildcard addresses. It runs in a network namespace of its own."""
+"""What docs/develop/discovery.md says of other programs and of wildcard addresses. It runs in a network namespace of its own."""
 
 import csv
 import os
@@ -16,7 +16,7 @@ from .harness.dig import NoReply, dig
 from .harness.nodes import Nodes
 from .harness.report import Report
 
-PAGE = cluster.ROOT / "docs/dns.md"
+PAGE = cluster.ROOT / "docs/develop/discovery.md"
 DNS_PORT, STATS_PORT = 8600, 8404
 # The addresses of the page's examples, and a pair of IPv6.
 ADDRESSES = ["192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::1", "2001:db8::2"]

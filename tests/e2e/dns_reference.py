@@ -1,4 +1,4 @@
-"""The same registrations and DNS questions for Polder and for real Consul. Every difference is a row of docs/dns.md."""
+"""The same registrations and DNS questions for Polder and for real Consul. The manual lists every difference."""
 
 import re
 from typing import Any
@@ -8,7 +8,7 @@ from .harness.consul import Client, RealConsul
 from .harness.dig import Reply, dig
 from .harness.report import Report
 
-PAGE = cluster.ROOT / "docs/dns.md"
+PAGE = cluster.ROOT / "docs/reference/differences.md"
 MANY = 40
 
 # Node, its address, the instance, and the status of its check.
@@ -105,7 +105,7 @@ def summary(reply: Reply) -> str:
 
 def documented() -> list[tuple[str, str, str]]:
     """The rows of the page's table of differences: the question, Polder's response and Consul's."""
-    section = PAGE.read_text(encoding="utf-8").split("## Differences from Consul")[1].split("\n## ")[0]
+    section = PAGE.read_text(encoding="utf-8").split("\n## DNS\n")[1].split("\n## ")[0]
     return re.findall(r"^\| `([^`]+)` \| ([^|]+) \| ([^|]+) \|", section, re.MULTILINE)
 
 

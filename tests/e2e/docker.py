@@ -299,7 +299,7 @@ def import_program(engine: Engine, program: str, tag: str, *lines: str) -> None:
 
 
 def application(report: Report, cluster: Project) -> None:
-    """The service of docs/docker.md, on the running cluster."""
+    """The service of docs/operate/docker.md, on the running cluster."""
     engine = cluster.engine
     import_program(engine, "redis-cli", "app")
     healthy = {node: {"condition": "service_healthy"} for node in REDIS_PORTS}

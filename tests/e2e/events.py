@@ -26,8 +26,12 @@ def fields(system, index, kind, node=None):
 def documented(report):
     source = "".join(path.read_text() for path in (ROOT / "crates/server/src").rglob("*.rs"))
     logged = set(re.findall(r'\bevent = "([a-z-]+)",\s', source)) - {"name"}
-    listed = set(re.findall(r"`([a-z-]+)`", (ROOT / "docs/logs.md").read_text()))
-    report.check("docs/logs.md lists every event", len(logged) > 30 and logged <= listed, sorted(logged - listed))
+    listed = set(re.findall(r"`([a-z-]+)`", (ROOT / "docs/operate/troubleshooting.md").read_text()))
+    report.check(
+        "docs/operate/troubleshooting.md lists every event",
+        len(logged) > 30 and logged <= listed,
+        sorted(logged - listed),
+    )
 
 
 def story(report, system):

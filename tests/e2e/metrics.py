@@ -74,7 +74,7 @@ def requests(report, system):
 def internals(report, system):
     """The write path, the links and the process."""
     pages = [Scrape(system, index) for index in range(3)]
-    report.equal("docs/metrics.md describes the page", undocumented(pages[1]), [])
+    report.equal("docs/reference/metrics.md describes the page", undocumented(pages[1]), [])
     everywhere = [
         "polder_fsync_duration_seconds_sum",
         "polder_apply_duration_seconds_sum",

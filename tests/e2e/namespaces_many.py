@@ -18,7 +18,7 @@ from .harness.scrapes import Scrape
 COUNT = int(sys.argv[1]) if len(sys.argv) > 1 else 1000
 CLIENTS = 8
 RESTART_SECONDS = 300
-# The bound that docs/metrics.md states for three nodes.
+# The bound that docs/reference/metrics.md states for three nodes.
 SERIES_MAX = 12_000
 
 

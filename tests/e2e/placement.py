@@ -22,7 +22,7 @@ REPLICAS = 3
 SETTINGS = {"placement.repair_after": "5s"}
 KEYS = 300
 VALUE = 2_000
-# What clients try again, by docs/errors.md, and connections that ended with a node.
+# What clients try again, by docs/reference/errors.md, and connections that ended with a node.
 RETRYABLE = {"CLUSTERDOWN", "TRYAGAIN", "UNKNOWNOUTCOME", "BUSY", "Lost", "NotSent"}
 # How long all shards may take to have all their replicas again, a few of them moving at a time.
 SETTLE_SECONDS = 90.0

@@ -19,7 +19,7 @@ from .harness.secure import SecureNodes
 
 DEPLOY = ROOT / "deploy/prometheus"
 VARIABLES = {"$job": "polder", "$instance": ".+", "$namespace": ".+", "$__rate_interval": "1m"}
-# Names that promtool's lint dislikes. docs/metrics.md says why they stay.
+# Names that promtool's lint dislikes. docs/reference/metrics.md says why they stay.
 LINTED = [
     "polder_cpu_microseconds_total",
     "polder_log_sync_microseconds",
@@ -171,7 +171,9 @@ def pages(report, system):
     report.equal(
         "the etcd port has what etcd's mixin reads", [name for name in ETCD_MIXIN if f"\n{name}" not in etcd], []
     )
-    report.equal("docs/metrics.md describes every metric", [undocumented(scrape) for scrape in scrapes], [[]] * 3)
+    report.equal(
+        "docs/reference/metrics.md describes every metric", [undocumented(scrape) for scrape in scrapes], [[]] * 3
+    )
     report.equal("and no other", sorted(documented().keys() - {name for s in scrapes for name in s.types}), [])
 
 

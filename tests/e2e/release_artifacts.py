@@ -56,7 +56,7 @@ class Release:
         return self.folder / f"polder_{self.version}_{SHORT_NAMES[architecture]}.deb"
 
     def verifies(self, key: str = "ours") -> tuple[bool, bool]:
-        """The two commands of docs/releasing.md: whether the signature holds, and whether the checksums do."""
+        """The two commands of docs/contributing/releasing.md: whether the signature holds, and whether the checksums do."""
         options = ["--key", self.engine.folder / f"{key}.pub", "--insecure-ignore-tlog"]
         signature = [self.cosign, "verify-blob", *options, "--bundle", "SHA256SUMS.sigstore.json", "SHA256SUMS"]
         checksums = ["sha256sum", "--check", "--ignore-missing", "SHA256SUMS"]

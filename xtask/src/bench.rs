@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 
 #[derive(Args)]
 pub struct Options {
-    /// Rows to measure, such as `set` or `queue`, or `all`; without any, the speed table of docs/benchmarks.md
+    /// Rows to measure, such as `set` or `queue`, or `all`; without any, the speed table of docs/reference/benchmarks.md
     #[arg(value_name = "ROW")]
     rows: Vec<String>,
     /// Runs of each side, alternating; the median counts

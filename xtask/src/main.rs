@@ -6,7 +6,7 @@
 //!   setup    installs the Debian packages that `test` needs
 //!   fix      formats, and applies the linters' suggestions
 //!   mutants  plants faults in the core and shows that the simulator catches them
-//!   bench    the tables of docs/benchmarks.md, measured beside Valkey, Redis, etcd and Consul
+//!   bench    the tables of docs/reference/benchmarks.md, measured beside Valkey, Redis, etcd and Consul
 //!   pgo      the binary of a release, with profile-guided optimisation
 //!   package  a tarball and a Debian package
 //!   image    the container image
@@ -54,7 +54,7 @@ enum Task {
     Fix,
     /// Break the core on purpose, one way at a time, and show that the simulator notices
     Mutants(mutants::Options),
-    /// Measure beside Valkey and etcd, and write docs/benchmarks.md
+    /// Measure beside Valkey and etcd, and write docs/reference/benchmarks.md
     Bench(bench::Options),
     /// Build target/pgo/polder with profile-guided optimisation
     Pgo,

@@ -211,7 +211,7 @@ fn install(release: &Release, prefix: &Path, installed_at: &str, zsh_folder: &st
     copy(&release.binary, &prefix.join("bin/polder"))?;
     let unit = read("deploy/systemd/polder.service")?.replace("=/usr/bin/", &format!("={installed_at}/bin/"));
     write(&prefix.join("lib/systemd/system/polder.service"), unit)?;
-    copy(&root().join("docs/install.md"), &prefix.join("share/doc/polder/install.md"))?;
+    copy(&root().join("docs/start/install.md"), &prefix.join("share/doc/polder/install.md"))?;
     copy(&root().join("CHANGELOG.md"), &prefix.join("share/doc/polder/CHANGELOG.md"))?;
     write(&prefix.join("share/doc/polder/THIRD-PARTY-LICENSES"), licenses::third_party()?)?;
     for file in MONITORING_FILES {

@@ -47,7 +47,7 @@ pub struct Event {
     pub seq: u64,
     /// How much it matters.
     pub severity: EventSeverity,
-    /// The stable name, such as `leader-elected`. docs/logs.md lists them.
+    /// The stable name, such as `leader-elected`. docs/operate/troubleshooting.md lists them.
     pub kind: String,
     /// For people. The wording may change between releases.
     pub message: String,

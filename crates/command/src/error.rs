@@ -1,5 +1,5 @@
 //! Faults of the cluster, as opposed to errors of a command: each says what the client may do next.
-//! The codes are documented for users in docs/errors.md.
+//! The codes are documented for users in docs/reference/errors.md.
 
 use crate::Reply;
 use stdx::NodeId;

@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Errors that say that the server cannot serve now (docs/errors.md; those of Redis are among them).
+/// Errors that say that the server cannot serve now (docs/reference/errors.md; those of Redis are among them).
 const RETRYABLE: &[&str] = &["CLUSTERDOWN", "TRYAGAIN", "UNKNOWNOUTCOME", "BUSY", "LOADING", "OOM", "MASTERDOWN"];
 
 /// Why a source that was started again is not read on: cursors into it are worth nothing, and it may have lost what it held.

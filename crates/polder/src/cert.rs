@@ -227,7 +227,10 @@ fn revoke(dir: &Path, files: &[PathBuf]) -> Result<Output, Failure> {
     for file in files {
         let leaf = pem::load(file, pem::certificates)?.swap_remove(0);
         if leaf == *ca.certificate() {
-            return Err(Failure::usage(format!("{} is the CA itself: replace it, see docs/tls.md", file.display())));
+            return Err(Failure::usage(format!(
+                "{} is the CA itself: replace it, see docs/secure/tls.md",
+                file.display()
+            )));
         }
         ca.revoke(&[], std::slice::from_ref(&leaf)).map_err(|e| Failure::usage(format!("{}: {e}", file.display())))?;
         certificates.push(leaf);

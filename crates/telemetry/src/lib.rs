@@ -5,7 +5,7 @@
 //!   (owned by what they count)  (run on each scrape)
 //! ```
 //!
-//! To add a metric, add one line to a collector, and one to docs/metrics.md:
+//! To add a metric, add one line to a collector, and one to docs/reference/metrics.md:
 //!
 //! ```
 //! let mut metrics = telemetry::Registry::default();

@@ -17,7 +17,7 @@ pub enum Fate {
 /// Codes and lines that say that nothing happened and are no [`Fault`]: redirections, and requests that never ran.
 const REFUSALS: [&str; 5] = ["MOVED ", "ASK ", "CROSSSLOT ", "EXECABORT ", "ERR max number of clients reached"];
 
-/// The fate that a reply tells of; `docs/errors.md` is the contract.
+/// The fate that a reply tells of; `docs/reference/errors.md` is the contract.
 #[must_use]
 pub fn fate(reply: &Reply) -> Fate {
     let Reply::Error(line) = reply else { return Fate::Done };

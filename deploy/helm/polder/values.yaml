@@ -1,4 +1,4 @@
-# Polder's chart. docs/kubernetes.md explains installing, scaling and upgrading; values.schema.json checks these values.
+# Polder's chart. docs/operate/kubernetes.md explains installing, scaling and upgrading; values.schema.json checks these values.
 
 # The name of the StatefulSet and the clients' Service, and the prefix of all other names. By default RELEASE-polder,
 # or RELEASE if that contains "polder".
@@ -20,7 +20,7 @@ replicas: 3
 # Replicas of each shard in the built-in namespaces. The controller raises it, and never lowers it.
 replicationFactor: 3
 
-# The scaling policy (docs/scaling.md). Targets are per node, and 0 disables one.
+# The scaling policy (docs/operate/nodes.md). Targets are per node, and 0 disables one.
 autoscaling:
   enabled: false
   maxReplicas: 9
@@ -38,7 +38,7 @@ upgrade:
   # How long a pod may be unready, or a wait make no progress, before the controller reports itself blocked.
   readyTimeout: 10m
 
-# Settings of nodes and gateways (docs/configuration.md), such as `log: {level: debug}`. Pass secrets in extraEnv.
+# Settings of nodes and gateways (docs/reference/settings.md), such as `log: {level: debug}`. Pass secrets in extraEnv.
 settings: {}
 
 # One volume for each node. Kubernetes does not let these values change after the installation.
@@ -120,7 +120,7 @@ encryption:
   existingSecret: ""
 
 backup:
-  # s3://BUCKET/PREFIX?OPTIONS (docs/backups.md), or with existingClaim a folder in /var/backups/polder. Empty: no schedule.
+  # s3://BUCKET/PREFIX?OPTIONS (docs/operate/backups.md), or with existingClaim a folder in /var/backups/polder. Empty: no schedule.
   destination: ""
   fullEvery: 1d
   keep: 7d
@@ -134,7 +134,7 @@ backup:
 service:
   type: ClusterIP
   annotations: {}
-  # The ports of namespaces (docs/namespaces.md), such as [{name: shop, port: 6400}].
+  # The ports of namespaces (docs/concepts/namespaces.md), such as [{name: shop, port: 6400}].
   extraPorts: []
 
 # Service discovery: Consul's API on port 8500 of the Service, and DNS on port 53 of the Service NAME-dns. DNS has no TLS and no login.

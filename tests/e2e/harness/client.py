@@ -6,7 +6,7 @@ import time
 from . import proc
 from .resp import Connection, Lost, NotSent, ReplyError
 
-# Errors that promise that nothing was written; docs/errors.md.
+# Errors that promise that nothing was written; docs/reference/errors.md.
 SAFE = {"CLUSTERDOWN", "TRYAGAIN", "BUSY", "OOM", "LOADING"}
 # The error that says that nobody knows.
 UNKNOWN = "UNKNOWNOUTCOME"

@@ -1,7 +1,7 @@
 """The system under test: a development cluster of the real binary, or redis-server in its place.
 
 `E2E_TARGET=redis` runs a part against Debian's redis-server and Redis Cluster. That run shows that a test asks for
-what Redis does, not for what Polder happens to do; see docs/testing.md.
+what Redis does, not for what Polder happens to do; see docs/contributing/testing.md.
 """
 
 import http.client

@@ -1,4 +1,4 @@
-"""Programs that consume the registry, configured as docs/discovery.md says, and web servers for them to find.
+"""Programs that consume the registry, configured as docs/develop/discovery.md says, and web servers for them to find.
 
 The configurations have fixed ports, so a test needs a network namespace of its own.
 """
@@ -17,7 +17,7 @@ from . import conda, proc
 from .cluster import ROOT, Node
 from .consul import LOOPBACK, Client
 
-MANUAL = ROOT / "docs/discovery.md"
+MANUAL = ROOT / "docs/develop/discovery.md"
 HAPROXY = "/usr/sbin/haproxy"
 CONSUL_PORT, DNS_PORT = 8500, 8600
 TRAEFIK_PORT, HAPROXY_PORT, PROMETHEUS_PORT = 8080, 8081, 9090

@@ -1,10 +1,10 @@
-"""The metrics page of a node, and its reference in docs/metrics.md."""
+"""The metrics page of a node, and its reference in docs/reference/metrics.md."""
 
 import re
 
 from .cluster import ROOT
 
-REFERENCE = ROOT / "docs/metrics.md"
+REFERENCE = ROOT / "docs/reference/metrics.md"
 SAMPLE = re.compile(r"(\w+)(?:\{(.*)\})? (\S+)")
 LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 ROW = re.compile(r"^\| `(\w+)` \| (counter|gauge|histogram) \|([^|]*)\|", re.MULTILINE)

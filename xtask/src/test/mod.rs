@@ -199,9 +199,10 @@ mod tests {
 
     #[test]
     fn the_manual_describes_every_part() {
-        let page = std::fs::read_to_string(crate::shell::root().join("docs/testing.md")).expect("the page exists");
+        let page = std::fs::read_to_string(crate::shell::root().join("docs/contributing/testing.md"))
+            .expect("the page exists");
         let names = PARTS.iter().map(|part| part.name);
         let missing: Vec<_> = names.filter(|name| !page.contains(&format!("`{name}`"))).collect();
-        assert!(missing.is_empty(), "docs/testing.md lacks {missing:?}");
+        assert!(missing.is_empty(), "docs/contributing/testing.md lacks {missing:?}");
     }
 }

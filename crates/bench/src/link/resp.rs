@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 const READ_BYTES_MIN: usize = 16 * 1024;
 /// A longer first word of an error is not a code.
 const CODE_BYTES_MAX: usize = 32;
-/// The codes that docs/errors.md says to retry.
+/// The codes that docs/reference/errors.md says to retry.
 const TRANSIENT_CODES: [&str; 8] =
     ["BUSY", "CLUSTERDOWN", "LOADING", "MOVED", "STALE", "THROTTLED", "TRYAGAIN", "UNKNOWNOUTCOME"];
 

@@ -78,7 +78,8 @@ pub async fn findings(node: &Node) -> Vec<Finding> {
     let mut findings = Vec::new();
     if status.stores_data && !status.enabled {
         let message = "the data directory is not encrypted: whoever gets the disk can read the data";
-        let remedy = "encrypt the volume, or set encryption.key and restart the nodes one by one (docs/encryption.md)";
+        let remedy =
+            "encrypt the volume, or set encryption.key and restart the nodes one by one (docs/secure/encryption.md)";
         findings.push(Finding::of_node(Severity::Info, "encryption-off", message, remedy));
     } else if status.plaintext_bytes > 0 {
         let message = "encryption is on, and some files are still in plaintext";

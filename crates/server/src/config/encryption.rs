@@ -68,7 +68,9 @@ pub(super) fn check(typed: &Typed<'_>, settings: &EncryptionSettings, report: &m
         }
         None => {}
         Some(url) => match (master_key::open(url), master_key::file_path(url)) {
-            (Err(why), _) => report.error(&origin, format!("`{KEY}`: {why}"), "correct it; see docs/encryption.md"),
+            (Err(why), _) => {
+                report.error(&origin, format!("`{KEY}`: {why}"), "correct it; see docs/secure/encryption.md");
+            }
             (Ok(_), Some(path)) => check_key_file(&path, &typed.data_dir, &origin, report),
             (Ok(_), None) if is_plain_http(url) => {
                 let what = format!("`{KEY}`: data keys travel to the key service without TLS");

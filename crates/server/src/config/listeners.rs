@@ -104,7 +104,7 @@ fn check_protection(typed: &Typed<'_>, config: &Config, report: &mut Report) {
     if !open.is_empty() {
         report.note(format!(
             "protected mode is off: whoever reaches {} can read, change and delete everything, clients as long as the default user has no password; \
-             to secure the cluster, set tls.peers and tls.clients to \"require\" and auth.required = true (docs/tls.md, \"Moving a cluster to TLS\")",
+             to secure the cluster, set tls.peers and tls.clients to \"require\" and auth.required = true (docs/secure/tls.md, \"Moving a cluster to TLS\")",
             open.join(", ")
         ));
     }

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! Invariants: a [`Config`] that exists is consistent, so nobody checks it again; the table in `settings` is the only list of
-//! keys, and the parser, the environment's names, `polder config print-default` and docs/configuration.md all come from it.
+//! keys, and the parser, the environment's names, `polder config print-default` and docs/reference/settings.md all come from it.
 //!
 //! Not here: reading it again while the node runs (`CONFIG SET` is a command and lives with the commands).
 

@@ -1,4 +1,4 @@
-//! The settings written out for people: an annotated default file, and the table of docs/configuration.md.
+//! The settings written out for people: an annotated default file, and the table of docs/reference/settings.md.
 
 use super::settings::{PEER_FIELDS, SETTINGS, Setting};
 use std::fmt::Write;
@@ -50,7 +50,7 @@ pub fn plain_default() -> String {
     SETTINGS.iter().map(|setting| format!("{} = {}\n", setting.key, value(setting))).collect()
 }
 
-/// The reference table of docs/configuration.md.
+/// The reference table of docs/reference/settings.md.
 #[must_use]
 pub fn markdown() -> String {
     let mut out = String::from("| setting | default | values | meaning |\n|---|---|---|---|\n");

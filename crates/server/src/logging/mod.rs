@@ -5,7 +5,7 @@
 //!                                                  └─▶ standard error, if the log level allows
 //! ```
 //!
-//! A line with the field `event` is an event. Its name and fields are stable, and listed in docs/logs.md. No line holds a key, a value
+//! A line with the field `event` is an event. Its name and fields are stable, and listed in docs/operate/troubleshooting.md. No line holds a key, a value
 //! or a secret: lines end up in debug bundles.
 
 mod escaping;

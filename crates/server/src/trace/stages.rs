@@ -1,4 +1,4 @@
-//! Turns the timelines of a request into a tree of stages. docs/tracing.md says what each stage covers.
+//! Turns the timelines of a request into a tree of stages. docs/operate/troubleshooting.md says what each stage covers.
 
 use super::context::new_trace_id;
 use super::hop::Hop;

@@ -1,4 +1,4 @@
-//! The checks of `polder doctor`: what this node finds unsafe or unwise in itself and in the cluster. docs/security.md lists them.
+//! The checks of `polder doctor`: what this node finds unsafe or unwise in itself and in the cluster. docs/secure/checklist.md lists them.
 
 mod machine;
 mod security;

@@ -55,19 +55,21 @@ pub fn of_settings(config: &Config) -> Vec<Finding> {
         let reach = if severity == Info { " (only on this machine)" } else { "" };
         let (message, remedy) = match mode {
             TlsMode::Require => continue,
-            TlsMode::Off => {
-                (format!("TLS is off: {exposure}{reach}"), "turn TLS on node by node, as docs/tls.md describes".into())
-            }
+            TlsMode::Off => (
+                format!("TLS is off: {exposure}{reach}"),
+                "turn TLS on node by node, as docs/secure/tls.md describes".into(),
+            ),
             TlsMode::Allow | TlsMode::Prefer => (
                 format!("{setting} = \"{}\" still accepts plain text: {exposure}{reach}", mode.name()),
-                format!("finish the move to TLS with {setting} = \"require\" (docs/tls.md)"),
+                format!("finish the move to TLS with {setting} = \"require\" (docs/secure/tls.md)"),
             ),
         };
         findings.push(Finding::of_node(severity, check, message, remedy));
     }
     if !config.auth.required {
         let message = "logins are not required: whoever reaches the HTTP port can delete namespaces and remove nodes";
-        let remedy = "create users (`polder user`), then set auth.required = true on every node (docs/access.md)";
+        let remedy =
+            "create users (`polder user`), then set auth.required = true on every node (docs/secure/access.md)";
         findings.push(Finding::of_node(
             if_exposed(Critical, &[config.listen.http]),
             "auth-not-required",
@@ -143,8 +145,10 @@ pub fn of_certificates(node: &Node) -> Vec<Finding> {
         Finding::of_node(severity, check, message, format!("{remedy}{more}"))
     };
     let severity = if is_urgent { Critical } else { Warning };
-    let warnings =
-        report.warnings.iter().map(|text| finding(severity, "certificate", text, " (`polder cert`, docs/tls.md)"));
+    let warnings = report
+        .warnings
+        .iter()
+        .map(|text| finding(severity, "certificate", text, " (`polder cert`, docs/secure/tls.md)"));
     let errors =
         report.reload_errors.iter().map(|text| finding(Warning, "tls-reload", text, ", before the next restart"));
     warnings.chain(errors).collect()

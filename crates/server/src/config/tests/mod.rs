@@ -80,7 +80,7 @@ fn annotated_default_says_the_defaults() {
 /// `POLDER_UPDATE_DOCS=1 cargo test -p server --lib documentation` writes the table anew.
 #[test]
 fn documentation_has_the_table() {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/settings.md");
     let text = std::fs::read_to_string(&path).unwrap();
     let (begin, end) = ("<!-- settings: generated -->\n", "<!-- /settings -->");
     let from = text.find(begin).unwrap() + begin.len();
