@@ -1,6 +1,6 @@
 """Traces over OTLP and slow requests, on three nodes and a gateway.
 
-The argument `mixed` runs a cluster with one node of the last release instead.
+The argument `mixed` runs a cluster with one node of the release in `E2E_OLD_BIN` instead.
 """
 
 import base64
@@ -29,6 +29,8 @@ CALLER_SPAN = "00f067aa0ba902b7"
 CALLER_LIMIT = 20
 SLOW_SYNC_MS = 300
 QUEUE_TRACES_MAX = 4096
+# From this cluster version on, nodes exchange trace context and slow requests.
+OBSERVABILITY_VERSION = 22
 STAGES = ["queue", "evaluate", "batch", "replicate", "replicate/fsync", "apply"]
 
 
@@ -393,39 +395,61 @@ def body(report):
 
 
 class Mixed(Nodes):
-    """The third node runs the last release."""
+    """The third node runs an earlier release."""
 
     def __init__(self, receiver, old):
         super().__init__({})
-        self.receiver, self.old = receiver, old
+        self.old = old
+        # A release without tracing ignores these variables; it would refuse the flags.
+        self.environment |= {"POLDER_TELEMETRY_OTLP_ENDPOINT": receiver.url, "POLDER_TELEMETRY_SLOW_THRESHOLD": "1ms"}
 
     def launcher(self, index):
         return [str(self.old)] if index == 2 else self.command
 
-    def options(self, index):
-        return [] if index == 2 else set_flags({"otlp_endpoint": self.receiver.url, "slow_threshold": "1ms"})
+
+def traces_stay_local(report, system, receiver):
+    for node in system.nodes[:2]:
+        trace_id, reply = send(node, ("SET", KEY, VALUE))
+        trace, what = receiver.trace(trace_id), f"a SET on node {node.index + 1}"
+        report.equal(
+            f"{what} has only that node's spans",
+            (reply, {span.node for span in trace.spans}),
+            ("OK", {node.index + 1}),
+        )
+        report.check(
+            f"{what} was forwarded or synced", trace.named("forward") or trace.named("fsync"), str(trace.paths())
+        )
+    report.equal("the other nodes are not asked for slow requests", slow_requests(system, 0)["missing"], [2, 3])
+
+
+def traces_span_releases(report, system, receiver):
+    missing = [slow_requests(system, node.index)["missing"] for node in system.nodes]
+    report.equal("each node gets the slow requests of all", missing, [[], [], []])
+    # Without the second node, every write waits for the syncs of both releases.
+    system.wait_led_by(0)
+    system.stop_node(1)
+    for node in (system.nodes[0], system.nodes[2]):
+        trace_id, reply = send(node, ("SET", KEY, VALUE))
+        synced = {span.node for span in receiver.trace(trace_id).named("fsync")}
+        report.equal(f"a SET on node {node.index + 1} has the syncs of both releases", (reply, synced), ("OK", {1, 3}))
 
 
 def mixed(report):
+    if not OLD:
+        raise RuntimeError("E2E_OLD_BIN has to name the program of an earlier release")
     with Receiver() as receiver, Mixed(receiver, OLD).start() as system:
         system.settle()
         mark = system.mark(2)
-        for node in system.nodes[:2]:
-            trace_id, reply = send(node, ("SET", KEY, VALUE))
-            trace, what = receiver.trace(trace_id), f"a SET on node {node.index + 1}"
-            report.equal(
-                f"{what} has only that node's spans",
-                (reply, {span.node for span in trace.spans}),
-                ("OK", {node.index + 1}),
-            )
-            report.check(
-                f"{what} was forwarded or synced", trace.named("forward") or trace.named("fsync"), str(trace.paths())
-            )
-        report.equal("the other nodes are not asked for slow requests", slow_requests(system, 0)["missing"], [2, 3])
+        if system.status(2)["knows"] >= OBSERVABILITY_VERSION:
+            traces_span_releases(report, system, receiver)
+        else:
+            traces_stay_local(report, system, receiver)
         report.equal("the old node serves", ask(system.nodes[2].redis, "GET", KEY), VALUE.encode())
         complaints = [
             line for line in system.log(2)[mark:].splitlines() if "link" in line.lower() and "INFO" not in line
         ]
+        if 1 not in system.processes:
+            complaints = [line for line in complaints if json.loads(line).get("peer") != "n2"]
         report.equal("the old node got no message that it cannot read", complaints, [])
 
 

@@ -1,6 +1,6 @@
 """A rolling upgrade: nodes of an older program end one by one and go on with this one, while clients of Redis and of etcd write and read.
 
-`E2E_OLD_BIN` is the older program. Without it, it is the one that `cargo xtask test --long upgrade` builds.
+`E2E_OLD_BIN` is the older program. `cargo xtask test --long` builds each release in tests/release, and runs this part from it.
 
 Before that, `polder cluster upgrade` leads through an upgrade of nodes of this very program, which act as an earlier version: one that
 knows only the first level of a cluster.
@@ -8,6 +8,7 @@ knows only the first level of a cluster.
 
 import base64
 import http.client
+import importlib
 import json
 import os
 import re
@@ -17,6 +18,8 @@ import urllib.error
 import urllib.request
 from collections import Counter
 from pathlib import Path
+
+from release.fixture import differences
 
 from .etcd import ask, b64
 from .harness import cluster, proc, rolling
@@ -28,7 +31,7 @@ from .harness.resp import Connection, Lost, NotSent, ReplyError
 from .kills import Load, check_history, groups_of
 
 GIVEN = os.environ.get("E2E_OLD_BIN")
-OLD = Path(GIVEN or cluster.ROOT / ".cache/old/polder").resolve()
+OLD = Path(GIVEN).resolve() if GIVEN else None
 
 # The first node is to lead every namespace that is one shard. So the old program leads these with a new follower, then the new one with an
 # old follower.
@@ -51,6 +54,11 @@ REFUSED = 2
 NOT_NOW = 7
 # What etcd's clients try again, elsewhere: `Unavailable`.
 UNAVAILABLE = 503
+# The cluster version that each command needs. Releases from that version on have the command.
+LATER_COMMANDS = {("DELEX", "k"): 16, ("MSETEX", 1, "k", "v"): 16, ("DIGEST", "k"): 16, ("XDELEX", "s", "IDS", 1, 1): 16}
+# Namespaces, roles, API tokens and large values, and the cluster version that they need.
+TENANTS = importlib.import_module("release.291a39f8.tenants")
+TENANTS_VERSION = 17
 
 # A value of each type, and how it is read.
 VALUES = [
@@ -68,7 +76,7 @@ class Upgraded(Nodes):
     """Nodes that run the older program, but for those in `new`."""
 
     def __init__(self):
-        super().__init__({})
+        super().__init__({"region": "eu"})
         self.new = set()
 
     def launcher(self, index):
@@ -147,7 +155,7 @@ class Puts:
 
 
 class Counts:
-    """Clients at both ports of every node, which send INCR again whenever docs/errors.md says that it was not carried out: after a clean
+    """Clients at both ports of every node, which send INCR again whenever docs/reference/errors.md says that it was not carried out: after a clean
     error, and when a node that ends has closed the connection. Each answer has to be one more than the one before."""
 
     def __init__(self, system):
@@ -228,19 +236,30 @@ def mixed(report, system):
         report.becomes(name, lambda index=index, wanted=wanted: serves(system, index) & wanted, wanted, LEAD_SECONDS)
 
 
-def later_commands_wait(report, system):
-    """An upgraded node answers commands that the old program lacks with an error, and goes on forwarding others."""
-    commands = [("DELEX", "k"), ("MSETEX", 1, "k", "v"), ("DIGEST", "k"), ("MULTI",), ("XDELEX", "s", "IDS", 1, 1), ("EXEC",), ("SET", "k", "v")]
+def later_commands_wait(report, system, version):
+    """An upgraded node refuses the commands that need a higher cluster version, also in a transaction, and serves the others."""
+    commands = [*LATER_COMMANDS, ("MULTI",), *LATER_COMMANDS, ("EXEC",), ("SET", "k", "v")]
     with Connection(system.nodes[ORDER[0]].redis) as connection:
-        replies = [str(reply) for reply in connection.pipeline(commands)]
-    waiting = [words[0] for words, reply in zip(commands, replies, strict=True) if "needs cluster version" in reply]
-    report.equal("later commands wait for the end of the upgrade", (waiting, replies[-1]), (["DELEX", "MSETEX", "DIGEST", "XDELEX"], "OK"))
+        replies = list(zip(commands, connection.pipeline(commands), strict=True))
+    errors = [words[0] if "needs cluster version" in str(reply) else reply.code for words, reply in replies if isinstance(reply, ReplyError)]
+    waiting = [words[0] for words, needed in LATER_COMMANDS.items() if needed > version]
+    wanted = [*waiting, *waiting, "EXECABORT"] if waiting else []
+    report.equal(f"at cluster version {version}, {len(waiting)} commands wait for the end of the upgrade", (errors, replies[-1][1]), (wanted, "OK"))
 
 
 def read_values(node):
     """The values of all types, as one node answers."""
     client = Client([node.redis])
     return [client.patiently(*read) for _, read in VALUES]
+
+
+def add_tenants(report, system, batches, batch):
+    """The running program adds a batch, and reads it together with those of the programs before it."""
+    if system.status(0)["level"] >= TENANTS_VERSION:
+        system.settle()
+        batches.append(batch)
+        TENANTS.write(system, batches)
+        report.equal(f"namespaces and users of {batches}", differences(TENANTS.read(system, batches))[:5], [])
 
 
 def roll(report, system, install, *flags):
@@ -261,10 +280,13 @@ def rolling_upgrade(report):
     """One node after the other gets the new program by hand; then `--exec` rolls them all back, and upgrades them again."""
     with Upgraded() as system:
         system.start()
+        old = system.status(0)
+        report.note(f"the upgrade starts from Polder {old['version']} at cluster version {old['level']}")
         client = Client([system.nodes[0].redis])
         for write, _ in VALUES:
             client.patiently(*write)
-        kept = read_values(system.nodes[0])
+        kept, batches = read_values(system.nodes[0]), []
+        add_tenants(report, system, batches, "old")
         load = Load(system, groups_of(system))
         load.start()
         try:
@@ -274,8 +296,10 @@ def rolling_upgrade(report):
                     restart(report, system, index, f"node {index + 1} is upgraded")
                     if len(system.new) < system.count:
                         mixed(report, system)
-                        later_commands_wait(report, system)
+                        later_commands_wait(report, system, old["level"])
+                add_tenants(report, system, batches, "upgraded")
                 roll(report, system, system.new.discard, "--rollback")
+                add_tenants(report, system, batches, "rolled-back")
                 roll(report, system, system.new.add)
         finally:
             load.finish()
@@ -287,7 +311,10 @@ def rolling_upgrade(report):
         for node, endpoint in zip(system.nodes, puts.endpoints):
             report.equal(f"etcd: acknowledged puts lost, as node {node.index + 1} has it", puts.lost(endpoint)[:5], [])
             report.equal(f"what the old program wrote, as node {node.index + 1} has it", read_values(node), kept)
+        report.equal("the cluster version stays until the upgrade is finalized", levels(system)[0], {old["level"]})
         finish(report, system)
+        later_commands_wait(report, system, levels(system)[1])
+        add_tenants(report, system, batches, "finalized")
         report.equal("all nodes stop cleanly", system.stop(), 0)
 
 
@@ -373,8 +400,8 @@ def body(report):
         report.skip("a rolling upgrade", "it is from one Polder to another")
         return
     report.run("an upgrade with guidance", guided_upgrade, report)
-    if not GIVEN and not OLD.exists():
-        report.skip("a rolling upgrade", "there is no older program: `cargo xtask test --long upgrade` builds one, or give it as E2E_OLD_BIN")
+    if not OLD:
+        report.skip("a rolling upgrade", "there is no older program: give it as E2E_OLD_BIN")
         return
     report.run("a rolling upgrade", rolling_upgrade, report)
 

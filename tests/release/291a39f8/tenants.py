@@ -74,6 +74,11 @@ def _carts(batch):
     return [f"{batch}:cart:{n}" for n in range(16)]
 
 
+def _in_carts(node, commands):
+    """The data API forwards commands, where the sharded port of a larger cluster would redirect them."""
+    return api(node, "POST", "data/redis", {"namespace": "carts", "commands": commands})["replies"]
+
+
 def _write_users(node, batch):
     user = f"app-{batch}"
     role = {"name": batch, "rights": ["audit"], "namespaces": ["orders"], "rules": [f"~{batch}:*", "+@read"]}
@@ -97,7 +102,7 @@ def write(system, batches):
     redis_writes(node.redis, [login("deleted"), ("SET", "key", batch)])
     api(node, "DELETE", "namespaces/deleted")
     redis_writes(node.redis, [login("orders"), *_record_writes(batches)])
-    redis_writes(node.cluster, [login("carts"), *(("SET", key, key) for key in _carts(batch))])
+    _in_carts(node, [("SET", key, key) for key in _carts(batch)])
     _write_users(node, batch)
 
 
@@ -122,11 +127,11 @@ def read(system, batches):
         stored = api(node, "GET", f"namespaces/{name}")
         yield f"namespace {name}", {field: stored[field] for field in settings}, settings
     yield "a deleted namespace", fetch(node.http, "/api/v1/namespaces/deleted")[0], 404
-    # The namespaces' own consistency levels allow stale reads.
+    # The namespace's own consistency level allows stale reads.
     linearizable = ("POLDER", "CONSISTENCY", "linearizable"), "OK"
     yield from redis_reads("orders", node.redis, [(login("orders"), "OK"), linearizable, *_record_reads(batches)])
-    carts = [(("GET", key), key) for batch in batches for key in _carts(batch)]
-    yield from redis_reads("carts", node.cluster, [(login("carts"), "OK"), linearizable, *carts])
+    carts = [key for batch in batches for key in _carts(batch)]
+    yield "carts", _in_carts(node, [("GET", key) for key in carts]), carts
     for batch in batches:
         yield from _read_users(node, batch)
     serials = api(node, "GET", "revoked-certificates")["serials"]
