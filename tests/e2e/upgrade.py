@@ -276,6 +276,18 @@ def roll(report, system, install, *flags):
     report.equal(f"{what} restarts each node once", sorted(done.turns), list(range(system.count)))
 
 
+def roll_back(report, system):
+    """Takes every node back. If the new program has no higher cluster version, the upgrade counts as finalized, and that takes `--restart`."""
+    versions, supported = levels(system)
+    if versions == {supported}:
+        refused = rolling.run(system, lambda _: 1, "--rollback")
+        got = (refused.code, refused.turns, "--restart" in refused.stderr)
+        report.equal("at the same cluster version, --rollback is refused and names --restart", got, (REFUSED, [], True))
+        roll(report, system, system.new.discard, "--restart")
+    else:
+        roll(report, system, system.new.discard, "--rollback")
+
+
 def rolling_upgrade(report):
     """One node after the other gets the new program by hand; then `--exec` rolls them all back, and upgrades them again."""
     with Upgraded() as system:
@@ -298,7 +310,7 @@ def rolling_upgrade(report):
                         mixed(report, system)
                         later_commands_wait(report, system, old["level"])
                 add_tenants(report, system, batches, "upgraded")
-                roll(report, system, system.new.discard, "--rollback")
+                roll_back(report, system)
                 add_tenants(report, system, batches, "rolled-back")
                 roll(report, system, system.new.add)
         finally:
