@@ -36,8 +36,9 @@ def schemathesis(report, system, description, mode, checks):
     report.equal(f"schemathesis finds nothing with {mode} data", code, 0)
 
 
-def harmless(description):
-    """The description without the valid requests that would wreck the cluster or take other programs' ports."""
+def harmless(description, folder):
+    """The description without the valid requests that would wreck the cluster, take other programs' ports,
+    probe other hosts or write outside `folder`."""
     description = copy.deepcopy(description)
     schemas = description["components"]["schemas"]
     del description["paths"][f"{PREFIX}/recovery/force-leaders"]
@@ -51,6 +52,13 @@ def harmless(description):
     port = {"enum": [None, 0, proc.free_base_port(range(3))]}
     for name in ("CreateNamespace", "UpdateNamespace"):
         schemas[name]["properties"]["port"] = port
+    closed = f"127.0.0.1:{proc.free_base_port([0])}"
+    schemas["RegisterCheck"]["properties"]["target"] = {"enum": [None, closed, f"http://{closed}/"]}
+    schemas["StartBackup"]["properties"] |= {
+        "destination": {"enum": ["relative", str(folder / "backups")]},
+        "subject_keys": {"enum": [None, str(folder / "subject-keys")]},
+        "key": {"enum": [None, f"file:{folder}/absent.key"]},
+    }
     return description
 
 
@@ -64,7 +72,7 @@ def body(report):
         before = freeze(system)
         schemathesis(report, system, description, "negative", f"{CHECKS},{REJECTION_CHECKS}")
         report.equal("invalid requests change nothing", maps(system), before)
-        schemathesis(report, system, harmless(description), "positive", f"{CHECKS},use_after_free")
+        schemathesis(report, system, harmless(description, system.data), "positive", f"{CHECKS},use_after_free")
         report.check("valid requests reached the cluster map", maps(system)[0]["version"] > before[0]["version"])
         system.wait_ready()
         report.equal("no node was restarted", sorted(system.pids()), pids)
