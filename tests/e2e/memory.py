@@ -12,9 +12,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 
-from .harness import proc
+from .harness import cgroups, proc
 from .harness.nodes import Nodes
 from .harness.report import main
 from .harness.resp import Connection, Lost, NotSent, ReplyError, ask, encode
@@ -23,7 +22,6 @@ MIB = 1 << 20
 LIMIT_BYTES = 1024 * MIB
 REPLY_SECONDS = 180.0
 BATCH = 5_000
-CGROUPS = Path("/sys/fs/cgroup")
 
 
 @dataclass
@@ -47,8 +45,8 @@ class LimitedNodes(Nodes):
 
     def __init__(self):
         super().__init__({})
-        is_v1 = (CGROUPS / "memory").is_dir()
-        parent = CGROUPS / "memory" if is_v1 else CGROUPS
+        is_v1 = (cgroups.ROOT / "memory").is_dir()
+        parent = cgroups.own_v1().get("memory", cgroups.ROOT / "memory") if is_v1 else cgroups.ROOT
         self.groups = [parent / f"polder-e2e-{os.getpid()}-{index}" for index in range(self.count)]
         for group in self.groups:
             group.mkdir()

@@ -18,16 +18,18 @@ import os
 import shutil
 import subprocess
 import tempfile
+import tomllib
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Self
 
-from . import conda, proc
+from . import cgroups, conda, proc
 from .cluster import ROOT
 
+VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 # The tag that deploy/compose and the chart use by default.
-IMAGE = "polder:0.1.0"
+IMAGE = f"polder:{VERSION}"
 # Stands in for debian:bookworm-slim.
 BASE = "polder-test-base:bookworm"
 CACHE = ROOT / ".cache/docker"
@@ -87,10 +89,12 @@ class Engine:
                 self.print_logs()
 
     def _start(self) -> None:
+        # A relative parent is below the engine's own cgroup, which v2 does not allow.
+        parent = self.folder.name if cgroups.own_v1() else f"/{self.folder.name}"
         daemon = [
             *("dockerd", "--host", self.host, "--pidfile", self.folder / "docker.pid"),
             *("--data-root", self.folder / "data", "--exec-root", self.folder / "exec"),
-            *("--exec-opt", "native.cgroupdriver=cgroupfs", "--cgroup-parent", f"/{self.folder.name}"),
+            *("--exec-opt", "native.cgroupdriver=cgroupfs", "--cgroup-parent", parent),
         ]
         # On SIGTERM dockerd stops its containers, so none outlives a test that is killed.
         isolated = ["unshare", "--net", "--mount", "setpriv", "--pdeathsig", "TERM", "sh", "-c", PREPARE, "sh"]
@@ -109,10 +113,9 @@ class Engine:
         finally:
             self.daemon.terminate()
             self.daemon.wait()
-        cgroups = Path("/sys/fs/cgroup")
-        for cgroup in [cgroups / self.folder.name, *cgroups.glob(f"*/{self.folder.name}")]:
+        for parent in [cgroups.ROOT, *cgroups.ROOT.iterdir(), *cgroups.own_v1().values()]:
             with suppress(OSError):
-                cgroup.rmdir()
+                (parent / self.folder.name).rmdir()
 
     @property
     def namespace(self) -> str:
