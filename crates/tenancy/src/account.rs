@@ -52,6 +52,9 @@ pub struct Ticket {
     pub until: Mono,
     since: Mono,
     place: Option<(Lane, Place)>,
+    /// False for `Class::Connection`. The commands pipelined behind a refused `MULTI` or `SELECT` would run outside their
+    /// transaction, or in another database.
+    is_refusable: bool,
 }
 
 /// Counts of all tenants of a node, for metrics.
@@ -194,7 +197,8 @@ impl Account {
             Err(refusal) => return Admission::Refused(self.refuse(refusal)),
         };
         let place = self.books.lock().pacer.enqueue(class, now);
-        let admission = self.resume(Ticket { until: now + wait, since: now, place }, now);
+        let is_refusable = class != Class::Connection;
+        let admission = self.resume(Ticket { until: now + wait, since: now, place, is_refusable }, now);
         if let Admission::Delayed(_) = admission {
             let Counters { delayed_by_quota, delayed_by_fair_share, .. } = &*self.counters;
             (if wait.is_zero() { delayed_by_fair_share } else { delayed_by_quota }).fetch_add(1, Relaxed);
@@ -213,6 +217,8 @@ impl Account {
             Admission::Granted
         } else if now.since(ticket.since) < PACED_WAIT_MAX {
             Admission::Delayed(Ticket { until: now + wait.min(RECHECK), ..ticket })
+        } else if !ticket.is_refusable {
+            Admission::Granted
         } else {
             self.books.lock().pacer.line(lane).cancel(place);
             Admission::Refused(self.refuse(Refusal { cause: Cause::Overload, retry_after: wait.min(PACED_WAIT_MAX) }))

@@ -343,6 +343,24 @@ fn a_script_that_times_out_beside_a_writer_starts_a_probation() {
 }
 
 #[test]
+fn pacing_never_refuses_a_command_that_changes_the_connection() {
+    let world = World::new(16);
+    let account = world.nodes[0].account(DEFAULT_NAMESPACE, b"ada");
+    {
+        let mut books = account.books.lock();
+        let line = books.pacer.line(pacer::Lane::Requests);
+        line.set_pace(0.01, world.now);
+        line.charge(10.0, world.now);
+    }
+    let a_minute_later = |class| {
+        let Admission::Delayed(ticket) = account.admit(class, world.now) else { panic!("the tenant is paced") };
+        account.resume(ticket, world.now + Duration::from_secs(60))
+    };
+    assert!(matches!(a_minute_later(Class::Read), Admission::Refused(_)));
+    assert!(matches!(a_minute_later(Class::Connection), Admission::Granted));
+}
+
+#[test]
 fn requests_on_credit_count_against_the_rate() {
     let mut world = World::new(15);
     world.limit("ada", Resource::Rate, 30_000);
