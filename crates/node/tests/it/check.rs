@@ -23,6 +23,7 @@ const CHECKED: Duration = Duration::from_secs(15);
 struct Bench {
     replicas: Vec<(StateSide<()>, Store, MemEngine)>,
     leader: usize,
+    term: u64,
     last: u64,
     now: Mono,
     /// What each replica found.
@@ -44,14 +45,8 @@ impl Bench {
         let replicas: Vec<_> = (1..=3).map(replica).collect();
         let last = replicas[0].1.replica(SHARD).unwrap().applied().index;
         let found = vec![Vec::new(); 3];
-        let mut bench = Bench { replicas, leader: 0, last, now: BEGIN, found, damaged: Vec::new() };
-        for at in 0..3 {
-            let role = if at == 0 { Role::Leader } else { Role::Follower };
-            let event = StateEvent::Role { shard: SHARD, role, term: TERM, leader: Some(NodeId(1)) };
-            bench.tell(vec![(at, StateInput::Event(event))]);
-        }
-        let first = bench.committed(vec![Bytes::new()]);
-        bench.tell(first);
+        let mut bench = Bench { replicas, leader: 0, term: TERM, last, now: BEGIN, found, damaged: Vec::new() };
+        bench.elect(0, TERM);
         for i in 0..30 {
             let words = ["SET".to_owned(), format!("key{i}"), "x".repeat(40)].map(Bytes::from);
             bench.ask(Work::Single(Command::parse(words.into_iter().collect()).unwrap()));
@@ -59,12 +54,24 @@ impl Bench {
         bench
     }
 
+    /// Makes one replica the leader, and commits the first entry of its term.
+    fn elect(&mut self, leader: usize, term: u64) {
+        (self.leader, self.term) = (leader, term);
+        for at in 0..3 {
+            let role = if at == leader { Role::Leader } else { Role::Follower };
+            let event = StateEvent::Role { shard: SHARD, role, term, leader: Some(NodeId(leader as u64 + 1)) };
+            self.tell(vec![(at, StateInput::Event(event))]);
+        }
+        let first = self.committed(vec![Bytes::new()]);
+        self.tell(first);
+    }
+
     /// Entries become committed, and every replica hears of it.
     fn committed(&mut self, data: Vec<Bytes>) -> Vec<(usize, StateInput<()>)> {
         let mut entries = Vec::new();
         for data in data {
             self.last += 1;
-            entries.push(Entry { index: self.last, term: TERM, kind: EntryKind::Normal, data });
+            entries.push(Entry { index: self.last, term: self.term, kind: EntryKind::Normal, data });
         }
         let event = |at| (at, StateInput::Event(StateEvent::Committed(SHARD, entries.clone())));
         (0..self.replicas.len()).map(event).collect()
@@ -83,7 +90,7 @@ impl Bench {
                     StateOutput::Consensus(ConsensusInput::Propose { shard, sequence, entries, .. }) => {
                         assert_eq!(shard, SHARD, "no other shard is led");
                         let (count, index) = (entries.len() as u64, self.last + 1);
-                        let placed = StateEvent::Proposed { shard, sequence, count, term: TERM, index };
+                        let placed = StateEvent::Proposed { shard, sequence, count, term: self.term, index };
                         queue.push_back((at, StateInput::Event(placed)));
                         queue.extend(self.committed(entries));
                     }
@@ -181,6 +188,16 @@ fn the_odd_one_is_rebuilt_whoever_leads() {
             assert!(bench.told(at).starts_with(&expected), "{:?}", bench.found);
         }
     }
+}
+
+#[test]
+fn a_requested_check_survives_a_change_of_leader() {
+    let mut bench = Bench::new(Duration::ZERO);
+    bench.change(2, b"rotten");
+    bench.ask(Work::Control(cluster::Control::Check(cluster::Check::Begin)));
+    bench.elect(1, TERM + 1);
+    bench.pass(CHECKED);
+    assert_eq!(bench.damaged, [2]);
 }
 
 #[test]

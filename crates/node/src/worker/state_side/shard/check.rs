@@ -109,19 +109,13 @@ impl<R: Clone> Shard<R> {
         &mut self,
         step: &CheckStep,
         task: Task<R>,
-        now: Mono,
         wall: WallMs,
         rng: &mut Rng,
         out: &mut Vec<StateOutput<R>>,
     ) {
         self.evaluations += 1;
         let order = self.evaluations;
-        if *step == CheckStep::Begin {
-            self.check = Check { due_at: Some(now), ..Check::default() };
-            self.reply_as_leader(order, task, Reply::OK, now, out);
-        } else {
-            self.say(step, vec![Waiter { order, task, reply: Reply::OK, wrote: true }], wall, rng, out);
-        }
+        self.say(step, vec![Waiter { order, task, reply: Reply::OK, wrote: true }], wall, rng, out);
     }
 
     /// Says something in the log, with an entry of its own.
@@ -184,7 +178,11 @@ impl<R: Clone> Shard<R> {
     /// As `compare`.
     pub(super) fn learn(&mut self, at: u64, step: CheckStep, out: &mut Vec<StateOutput<R>>) -> Step {
         match step {
-            CheckStep::Begin => Ok(()),
+            // Every replica notes the request, because leadership may move before the first span begins.
+            CheckStep::Begin => {
+                self.check = Check { due_at: Some(Mono(0)), ..Check::default() };
+                Ok(())
+            }
             CheckStep::Span { bytes, after } => {
                 self.compare(true, out)?;
                 // What cannot be read costs a check, no replica: see `sum_up`.

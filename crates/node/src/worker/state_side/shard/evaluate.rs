@@ -42,7 +42,7 @@ impl<R: Clone> Shard<R> {
         let Some(task) = self.admit_during_restore(task, now, wall, rng, out)? else { return Ok(()) };
         let Some(task) = self.admit_once(task, now, rng, out)? else { return Ok(()) };
         if let Work::Control(Control::Check(step)) = &task.request.work {
-            self.hear(&step.clone(), task, now, wall, rng, out);
+            self.hear(&step.clone(), task, wall, rng, out);
             return Ok(());
         }
         let brief = match self.probe(&task, wall) {
