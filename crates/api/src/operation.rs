@@ -274,7 +274,7 @@ impl Operation {
     /// `UnknownRoute` or `MethodNotAllowed`.
     pub fn route(method: &str, path: &str) -> Result<(Operation, String), Error> {
         let wanted = if method == "HEAD" { "GET" } else { method };
-        let mut candidates = OPERATIONS.iter().filter(|spec| spec.method == wanted);
+        let mut candidates = Operation::specs_at(path).filter(|spec| spec.method == wanted);
         if let Some((operation, name)) = candidates.find_map(|spec| Some((spec.operation, spec.name_in(path)?))) {
             return Ok((operation, percent_decode_str(name).decode_utf8_lossy().into_owned()));
         }
@@ -287,8 +287,15 @@ impl Operation {
     /// The methods of a path, as in the `Allow` header.
     #[must_use]
     pub fn allowed_methods(path: &str) -> String {
-        let matching = OPERATIONS.iter().filter(|spec| spec.name_in(path).is_some());
-        matching.map(|spec| spec.method).collect::<Vec<_>>().join(", ")
+        Operation::specs_at(path).map(|spec| spec.method).collect::<Vec<_>>().join(", ")
+    }
+
+    /// The operations of a path. As in OpenAPI, a literal path hides the templates that also match it.
+    fn specs_at(path: &str) -> impl Iterator<Item = &'static Spec> {
+        let rest = path.strip_prefix(PREFIX);
+        let is_literal = move |spec: &Spec| rest == Some(spec.path);
+        let has_literal = OPERATIONS.iter().any(is_literal);
+        OPERATIONS.iter().filter(move |spec| if has_literal { is_literal(spec) } else { spec.name_in(path).is_some() })
     }
 
     /// Its method, and its path with the placeholder of a name.

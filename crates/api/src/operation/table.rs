@@ -596,7 +596,7 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .summary("Hourly usage records.")
         .request(SchemaGenerator::subschema_for::<crate::UsageQuery>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::UsageList>))
-        .errors(&[409]),
+        .errors(&[404, 409]),
     Spec::new(Operation::QueryAdvice, "POST", "/cost/advice/query", 200)
         .access(VIEW)
         .read_only()
