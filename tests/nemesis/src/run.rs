@@ -179,8 +179,10 @@ impl Run<'_> {
             }
             active = still;
             done = done.and_then(|()| end_all(over, cluster, clock, fired));
+            // A fault that began late may still hold what the next of its kind needs, such as the TAP ports.
+            let is_free = |kind: &str| active.iter().all(|going| fired[going.place].kind != kind);
             if done.is_ok()
-                && let Some(planned) = plan.next_if(|p| now >= Mono(p.at_ms * 1_000_000))
+                && let Some(planned) = plan.next_if(|p| now >= Mono(p.at_ms * 1_000_000) && is_free(p.kind.name))
             {
                 done = begin(&planned, cluster, clock, fired).map(|begun| active.extend(begun));
             }
