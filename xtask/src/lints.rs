@@ -21,9 +21,9 @@ pub fn ruff() -> Outcome {
     run_ruff("check --quiet")
 }
 
-/// The examples pass mypy's strict checks.
+/// The example and the manual's tools pass mypy's strict checks.
 pub fn python_types() -> Outcome {
-    let words = "--strict --python-version 3.11 --cache-dir .cache/mypy examples/shop".split(' ');
+    let words = "--strict --python-version 3.11 --cache-dir .cache/mypy examples/shop tests/manual".split(' ');
     execute(&mut command(&downloads::RUFF.program("mypy").display().to_string(), words))
 }
 

@@ -14,6 +14,7 @@ pub const KUBECTL: Package = Package { folder: "kubectl-1.34", spec: "kubernetes
 pub const HELM_3: Package = Package { folder: "helm-3.19", spec: "kubernetes-helm==3.19.0" };
 pub const HELM_4: Package = Package { folder: "helm-4.2", spec: "kubernetes-helm==4.2.0" };
 pub const KUBERNETES: Package = Package { folder: "kubernetes-1.34", spec: "kubernetes-server==1.34.3" };
+pub const MDBOOK: Package = Package { folder: "mdbook", spec: "mdbook==0.5.2" };
 pub const MINIO: Package = Package { folder: "minio-2025", spec: "minio-server==2025.01.20.14.49.07" };
 pub const OLDEST_RUST: Package = Package {
     folder: "rust-oldest",

@@ -110,6 +110,8 @@ pub enum Need {
     EtcdClientSuite,
     /// The tests of Valkey 8.1.
     ValkeySource,
+    /// mdBook, from conda-forge.
+    MdBook,
     /// actionlint and shellcheck, from conda-forge.
     Actionlint,
     /// cosign from conda-forge, skopeo, and a registry to push to.
@@ -240,6 +242,7 @@ fn provide(need: Need, profile: Profile) -> Outcome {
         Need::ValkeySource => downloads::valkey_source(),
         Need::Actionlint => conda::ACTIONLINT.install().and_then(|()| conda::SHELLCHECK.install()),
         Need::ReleaseTools => conda::COSIGN.install(),
+        Need::MdBook => conda::MDBOOK.install(),
         Need::OldestRust => conda::OLDEST_RUST.install(),
         Need::CargoDeny => conda::CARGO_DENY.install(),
         Need::CargoFuzz => require(is_installed("cargo-fuzz"), "run `cargo install --locked cargo-fuzz`"),

@@ -56,6 +56,7 @@ fn plan_entry(part: &Part, options: &Options) -> Value {
         Body::Nemesis(words) => (Profile::Release.program("nemesis").into(), words.to_owned()),
         Body::Check(_) => unreachable!("checks run in this process"),
     };
+    let program = program.to_string_lossy();
     let mut variables = json!({});
     for need in part.needs {
         match need {
@@ -66,7 +67,7 @@ fn plan_entry(part: &Part, options: &Options) -> Value {
     }
     json!({
         "name": part.name,
-        "command": [&*program.to_string_lossy()].into_iter().chain(words.split_whitespace()).collect::<Value>(),
+        "command": std::iter::once(&*program).chain(words.split_whitespace()).collect::<Value>(),
         "variables": variables,
         // Only ends a hang: the limits are many times what a part takes.
         "limit_minutes": if part.tier == Tier::Gate { 15 } else { 120 },
