@@ -32,7 +32,9 @@ RUNS = (
     (("--ignore-encoding",), "type/stream type/stream-cgroups".split()),
     ((), "scripting functions slowlog latency-monitor introspection-2 info-command protocol dump".split()),
     (("--ignore-encoding",), ("keyspace", "pubsub", "pause")),
-    ((), "acl acl-v2".split()),
+    # Apart, because acl leaves acllog-max-len at 0.
+    ((), ("acl",)),
+    ((), ("acl-v2",)),
     (("--ignore-encoding",), "sort geo hyperloglog lazyfree querybuf other introspection".split()),
     ((), ("tracking",)),
 )
