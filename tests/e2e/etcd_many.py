@@ -110,9 +110,10 @@ def lease_share(system):
 def leases(report, ours, theirs):
     """Leases of which none ends: the generator fails when one does."""
     name = f"{LEASES:,} leases, each renewed every {RENEWED_SECONDS} s"
-    (share, p99), (other, other_p99) = lease_share(ours), lease_share(theirs)
-    report.note(f"{name}: {share:.1%} of a core, p99 {p99:.1f} ms; etcd: {other:.1%}, p99 {other_p99:.1f} ms")
+    share, p99 = lease_share(ours)
     report.check(f"{name}, take less than {CORE_SHARE:.0%} of a core", share < CORE_SHARE, f"{share:.1%}")
+    other, other_p99 = lease_share(theirs)
+    report.note(f"{name}: {share:.1%} of a core, p99 {p99:.1f} ms; etcd: {other:.1%}, p99 {other_p99:.1f} ms")
 
 
 def body(report):

@@ -72,7 +72,10 @@ def read(node, name, layout):
 
 def delete(node, name, _):
     """Whether the namespace was deleted."""
-    return call(node, "DELETE", f"/namespaces/{name}")[0] == 204
+    status, answer = call(node, "DELETE", f"/namespaces/{name}")
+    if status != 204:
+        print(f"        deleting {name}: {status} {answer}", flush=True)
+    return status == 204
 
 
 @contextmanager
