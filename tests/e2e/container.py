@@ -320,7 +320,8 @@ def cluster(report: Report, shell: Shell) -> None:
     }
     fourth.start(POLDER_JOIN_TOKEN=first.cli("cluster", "token")[1].split()[0], **join)
     report.equal("a container joins with only a token", fourth.call((password,), "GET", "k", tls=trust), b"3")
-    says(report, "and its commands work", fourth.cli("status"), 0)
+    # Shards are moving to it, and `status` exits with 3 while one is between leaders.
+    report.becomes("and its commands work", lambda: fourth.cli("status")[0], 0)
     report.check("it logs no password", "Generated password" not in fourth.log())
     fourth.restart(POLDER_NODE="4")
     report.equal("it stays a member without the token", fourth.call((password,), "GET", "k", tls=trust), b"3")
