@@ -28,21 +28,6 @@ jobs:
           jobs=$(cargo xtask nightly-jobs)
           echo "jobs=$jobs" >> "$GITHUB_OUTPUT"
 
-  # The gate runs these parts on the quick build.
-  release-build:
-    runs-on: ubuntu-24.04
-    container:
-      image: rust:1.95-bookworm
-      options: --init
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - uses: ./.github/actions/prepare
-      - run: cargo xtask setup e2e
-      - run: cargo xtask test --release e2e
-
   test:
     name: ${{ matrix.parts }}
     needs: plan

@@ -22,7 +22,7 @@ from . import proc
 from .resp import Lost, NotSent, ReplyError, ask
 
 ROOT = Path(__file__).resolve().parents[3]
-BINARY = Path(os.environ.get("E2E_BIN", ROOT / "target/debug/polder"))
+BINARY = Path(os.environ.get("E2E_BIN", ROOT / "target/release/polder"))
 
 # Distances of the listeners from the base port; node i adds i.
 CLUSTER_OFFSET = 1000

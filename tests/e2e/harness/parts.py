@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import subprocess
 import time
 from dataclasses import dataclass, field
@@ -46,13 +47,15 @@ class Program:
         # Some parts run other projects' pytest suites, which must not take themselves for workers of this one.
         variables = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
         variables |= {**self.variables, "E2E_RESULT": str(result_file), "E2E_END": str(time.time() + limit)}
-        process = subprocess.Popen(self.command, env=variables, stdin=subprocess.DEVNULL)
+        # Linux shares the CPU among sessions first, so a part with many busy threads cannot starve the others.
+        process = subprocess.Popen(self.command, env=variables, stdin=subprocess.DEVNULL, start_new_session=True)
         try:
             return process.wait(limit + CLEANUP_SECONDS)
         except KeyboardInterrupt:
-            # The part got the signal too, and is stopping its clusters.
+            # It stops its clusters before it exits.
+            process.terminate()
             process.wait(CLEANUP_SECONDS)
             raise
         except subprocess.TimeoutExpired:
-            process.kill()
+            os.killpg(process.pid, signal.SIGKILL)
             return process.wait()

@@ -1,7 +1,7 @@
 //! What the tests build.
 //!
-//! The binary and the Rust tests have the same dependency features (`architecture::check_features`), so `cargo run`,
-//! `cargo test --workspace` and the gate share every compiled library.
+//! The binary and the Rust tests have the same dependency features (`architecture::check_features`), so `cargo run` and
+//! `cargo test --workspace` share every compiled library.
 
 use super::{cache, target};
 use crate::package::at;

@@ -25,9 +25,9 @@ pub struct Options {
     /// Run the long parts, and judge measured times against their documented bounds
     #[arg(long)]
     long: bool,
-    /// Test the release build, as long parts do, instead of the quick one
-    #[arg(long)]
-    release: bool,
+    /// Run end-to-end parts on the quick build instead of the release build: it is ready sooner after an edit
+    #[arg(long, conflicts_with = "long")]
+    quick: bool,
     /// Run only the end-to-end cases whose names match this expression of pytest's
     #[arg(short, value_name = "EXPRESSION")]
     keyword: Option<String>,
@@ -67,8 +67,7 @@ pub fn run(options: &Options) -> Outcome {
 
 /// Adds a row for each part. A failed build stops the run, and so does a failed check or download of the gate.
 fn run_parts(parts: &[&Part], options: &Options, rows: &mut Vec<Row>) -> Outcome {
-    let is_release = options.release || options.long || parts.iter().any(|part| part.tier == Tier::Long);
-    let mut setup = Setup::for_tests(if is_release { Profile::Release } else { Profile::Quick });
+    let mut setup = Setup::for_tests(if options.quick { Profile::Quick } else { Profile::Release });
     let mut end_to_end = Vec::new();
     for part in parts {
         let needs = needs_of(&[part], options);

@@ -62,9 +62,7 @@ const fn long(name: &'static str, body: Body, needs: &'static [Need], about: &'s
 
 /// Other names of parts.
 pub const ALIASES: &[(&str, &str)] =
-    &[("build", "unit"), ("sim", "unit"), ("fsync", "unit"), ("unit-debug", "unit-fresh")];
-
-const SUITES: &[Need] = &[ClientSuites, Etcd, EtcdClientSuite, Binary];
+    &[("build", "unit"), ("sim", "unit"), ("fsync", "unit"), ("unit-debug", "unit-fresh"), ("suites-all", "suites")];
 
 #[rustfmt::skip]
 pub const PARTS: &[Part] = &[
@@ -184,8 +182,7 @@ pub const PARTS: &[Part] = &[
     long("tls-idle", Py("tls_idle"), &[Binary], "10,000 idle TLS connections within the memory budget"),
     long("admin-api-fuzz", Py("admin_api_fuzz"), &[Schemathesis, Binary], "schemathesis against the OpenAPI description"),
     long("tcl", Py("tcl"), &[Tcl, ValkeySource, Binary], "all of Valkey's own tests that apply"),
-    long("suites", Py("suites"), SUITES, "the test suites of redis-py, RQ, django-redis and two etcd clients"),
-    long("suites-all", Py("suites all"), SUITES, "the same with every protocol and with asyncio"),
+    long("suites", Py("suites all"), &[ClientSuites, Etcd, EtcdClientSuite, Binary], "the test suites of redis-py, RQ, django-redis and two etcd clients"),
     long("suites-kills", Py("suites kills"), &[ClientSuites, Binary], "RQ and django-redis while leaders are killed"),
     long("bullmq", Py("bullmq"), &[BullMq, Binary], "an application on BullMQ, also while leaders are killed"),
     long("cost-kills", Py("cost kills"), &[Binary], "metered usage against the clients' counts, while leaders are killed under steady load"),
