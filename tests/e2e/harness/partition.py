@@ -1,6 +1,7 @@
 """Partitions without root: every peer link goes through a TCP proxy that can hold its bytes."""
 
 import socket
+import struct
 import threading
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -8,15 +9,35 @@ from pathlib import Path
 from . import proc
 from .gateway import EVERY, WithGateway
 
+NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST = 4, 20, 1
+# Of the inode in a reply: behind the netlink header, at the end of `inet_diag_msg`.
+INODE_OFFSET = 16 + 68
 
-def _sockets_of(pid):
-    """The local ports of a process's IPv4 TCP sockets."""
-    links = set()
+
+def _remote_inode(connection: socket.socket) -> int:
+    """The inode of the other end of a local IPv4 connection, by sock_diag(7).
+
+    /proc/net/tcp lists every socket of the machine. Beside other tests, reading it can outlast a peer's handshake.
+    """
+    (source, source_port), (target, target_port) = connection.getpeername(), connection.getsockname()
+    any_state = no_cookie = -1
+    request = struct.pack("=BB2xi", socket.AF_INET, socket.IPPROTO_TCP, any_state)
+    addresses = socket.inet_aton(source), socket.inet_aton(target)
+    request += struct.pack("!HH16s16s4xq", source_port, target_port, *addresses, no_cookie)
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(struct.pack("=IHH8x", 16 + len(request), SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST) + request)
+        reply = kernel.recv(4096)
+    if struct.unpack_from("=4xH", reply) != (SOCK_DIAG_BY_FAMILY,):
+        raise ConnectionError("the other end is gone")
+    return struct.unpack_from("=I", reply, INODE_OFFSET)[0]
+
+
+def _has_socket(pid: int, inode: int) -> bool:
     for descriptor in Path(f"/proc/{pid}/fd").iterdir():
         with suppress(OSError):
-            links.add(str(descriptor.readlink()))
-    rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
-    return {int(row[1].split(":")[1], 16) for row in rows if f"socket:[{row[9]}]" in links}
+            if str(descriptor.readlink()) == f"socket:[{inode}]":
+                return True
+    return False
 
 
 class Partitioned(WithGateway):
@@ -57,14 +78,13 @@ class Partitioned(WithGateway):
     def _accept(self, index):
         with suppress(OSError):
             while True:
-                inbound, (_, source_port) = self.listeners[index].accept()
-                threading.Thread(target=self._link, args=(inbound, source_port, index), daemon=True).start()
+                inbound, _ = self.listeners[index].accept()
+                threading.Thread(target=self._link, args=(inbound, index), daemon=True).start()
 
-    def _link(self, inbound, source_port, index):
+    def _link(self, inbound, index):
         with inbound, suppress(OSError):
-            dialers = [
-                node for node, process in list(self.processes.items()) if source_port in _sockets_of(process.pid)
-            ]
+            inode = _remote_inode(inbound)
+            dialers = [node for node, process in list(self.processes.items()) if _has_socket(process.pid, inode)]
             if not dialers:
                 return
             with socket.create_connection(("127.0.0.1", self.hidden_base + index)) as outbound:
