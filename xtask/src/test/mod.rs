@@ -31,7 +31,7 @@ pub struct Options {
     /// Run only the end-to-end cases whose names match this expression of pytest's
     #[arg(short, value_name = "EXPRESSION")]
     keyword: Option<String>,
-    /// End-to-end parts to run at a time; 1 shows their output as it comes [default: twice the cores; 1 for long parts]
+    /// End-to-end parts to run at a time; 1 shows their output as it comes [default: twice the cores]
     #[arg(short, long)]
     jobs: Option<usize>,
     /// Run the parts with real clients against redis-server, to show that they expect what Redis does

@@ -34,9 +34,16 @@ pub struct Part {
     pub body: Body,
     pub needs: &'static [Need],
     pub about: &'static str,
+    /// Whether no other part may run beside it.
+    pub is_alone: bool,
 }
 
 impl Part {
+    /// For a part that keeps all cores busy. Beside others, its requests and theirs could miss the shipped timeouts.
+    const fn alone(self) -> Part {
+        Part { is_alone: true, ..self }
+    }
+
     /// Whether it runs under pytest.
     pub fn is_end_to_end(&self) -> bool {
         !matches!(self.body, Check(_))
@@ -53,11 +60,12 @@ impl Part {
 }
 
 const fn gate(name: &'static str, body: Body, needs: &'static [Need], about: &'static str) -> Part {
-    Part { name, tier: Tier::Gate, body, needs, about }
+    Part { name, tier: Tier::Gate, body, needs, about, is_alone: false }
 }
 
+/// Long parts measure times or change the machine's network and mounts, so they run alone.
 const fn long(name: &'static str, body: Body, needs: &'static [Need], about: &'static str) -> Part {
-    Part { name, tier: Tier::Long, body, needs, about }
+    Part { name, tier: Tier::Long, body, needs, about, is_alone: true }
 }
 
 /// Other names of parts.
@@ -79,9 +87,16 @@ pub const PARTS: &[Part] = &[
     gate("glibc", Check(&[portability::glibc]), &[], "the binary runs with the glibc of RHEL 9"),
     gate("macos", Check(&[portability::macos]), &[OldestRust], "all Rust targets type-check for Apple silicon"),
 
-    gate("verdicts", Cases("test_verdicts.py"), &[], "a part that crashes, skips or checks nothing fails"),
+    // The longest start first. A worker takes two parts at the start, so a short one follows each.
+    gate("console", Py("console"), &[Browser, WebTools, Binary], "every page in Chromium: edits, odd keys, a viewer, failures, axe"),
     gate("harness", Py("harness_test"), &[], "the checkers of the end-to-end tests"),
+    gate("chaos", Py("chaos"), &[Redis, Etcd, Binary], "polder chaos: a local run, the user's commands, refusals, Ctrl-C, undecided runs"),
     gate("bench-report", Py("bench_report"), &[], "the verdicts of the benchmarks, and the updates of their page"),
+    gate("tcl-quick", Py("tcl quick"), &[Tcl, ValkeySource, Binary], "Valkey's own tests that do not depend on timing"),
+    gate("events", Py("events"), &[Binary], "events, log levels, the log's rate limit; no secret in a debug bundle"),
+    gate("audit-limits", Py("audit_limits"), &[Binary], "the audit log's retention, a full queue, and no majority"),
+    gate("dns", Py("dns"), &[Dig, Binary], "DNS with dig: health, sizes, malformed packets, answers without a majority"),
+    gate("verdicts", Cases("test_verdicts.py"), &[], "a part that crashes, skips or checks nothing fails"),
     gate("release", Py("release"), &[Binary], "the data and the interfaces of each release still work"),
     gate("migration", Py("migration"), &[Binary], "a release's engine becomes tables, with kill -9 and with encryption"),
     gate("main-job", Py("main_job"), &[Redis, Binary], "start, use, lose a node, stop, start again"),
@@ -90,7 +105,6 @@ pub const PARTS: &[Part] = &[
     gate("etcd", Py("etcd"), &[Etcd, Binary], "etcdctl beside a real etcd, watchers, fencing"),
     gate("etcd-protocol", Py("etcd_protocol"), &[Etcd, EtcdClients, Binary], "HTTP/2, JSON, WebSockets and health, beside etcd"),
     gate("etcd-identity", Py("etcd_identity"), &[Etcd, EtcdClients, Binary], "cluster users on the etcd port; every method's refusals"),
-    gate("etcd-answers", Py("etcd_answers"), &[Etcd, EtcdClients, Binary], "answers of 70 MB on small nodes, beside etcd"),
     gate("access", Py("access"), &[Binary], "users across nodes, kill -9 of all nodes"),
     gate("identity", Py("identity"), &[Binary], "passwords, tokens, certificates and roles; revocation, floods, lost credentials"),
     gate("authorization", Py("authorization"), &[Binary], "every command and route is refused to those without the right"),
@@ -99,7 +113,6 @@ pub const PARTS: &[Part] = &[
     gate("checks", Py("checks"), &[OtlpMessages, OpenSsl, Binary], "every kind of health check, hostile targets, the guard, takeover"),
     gate("consul", Py("consul_api"), &[Binary], "Consul's HTTP API: any node, blocking queries, roles, audit, bad input"),
     gate("consul-reference", Py("consul_reference"), &[Consul, Binary], "the same requests and consul commands to Polder and to Consul"),
-    gate("dns", Py("dns"), &[Dig, Binary], "DNS with dig: health, sizes, malformed packets, answers without a majority"),
     gate("dns-reference", Py("dns_reference"), &[Dig, Consul, Binary], "the same DNS questions to Polder and to Consul"),
     gate("discovery-ports", Py("discovery_ports"), &[Binary], "the Consul and DNS ports of dev, init and join; ports that are taken"),
     gate("tls", Py("tls"), &[PythonClients, Redis, Etcd, OpenSsl, Binary], "TLS on every port; bad certificates, plain text, stalls"),
@@ -112,26 +125,19 @@ pub const PARTS: &[Part] = &[
     gate("namespaces", Py("namespaces"), &[PythonClients, Etcd, Binary], "tenants see nothing of each other; logins, ports, deletion"),
     gate("consistency", Py("consistency"), &[Etcd, Binary], "consistency levels and tokens, also on a node that is cut off"),
     gate("one-server", Py("one_server"), &[Binary], "clients, subscribers, settings and INFO span the nodes; Sentinel"),
-    gate("memory", Py("memory"), &[Etcd, Binary], "large requests and replies on a small budget; long reads"),
-    gate("large", Py("large"), &[Binary], "long keys and members and large strings, also after kill -9"),
-    gate("bad-input", Py("bad_input"), &[Binary], "malformed, oversized and foreign input; misbehaving clients"),
     gate("admin-api", Py("admin_api"), &[Binary], "namespaces, JSON errors and --json"),
     gate("data-api", Py("data_api"), &[Binary], "browser sessions and CSRF; Redis commands and etcd keys over HTTP"),
     gate("data-requests", Py("data_requests"), &[Binary], "consistency headers, idempotency keys, long polls, a full HTTP port"),
     gate("services", Py("services"), &[Binary], "polder service and its API: health, maintenance, pages, permissions, audit"),
     gate("quotas", Py("quotas"), &[Binary], "rates, connections, bandwidth, script time and storage hold across three nodes"),
     gate("sessions", Py("sessions"), &[Binary], "application sessions: races, caps, expiry, a leader kill, permissions, secrecy"),
-    gate("fair-shares", Py("fair_shares"), &[Binary], "heavy tenants are paced, and lease renewals and admin requests get through"),
     gate("metering", Py("metering"), &[Etcd, Binary], "usage of every port, storage and zones; records in a restore"),
     gate("cost", Py("cost"), &[Binary], "metering through leader kills; prices, bills, budgets, advice and CSV"),
-    gate("console", Py("console"), &[Browser, WebTools, Binary], "every page in Chromium: edits, odd keys, a viewer, failures, axe"),
     gate("audit", Py("audit"), &[Binary], "what the audit log records; tampering is detected; leader kills lose no record"),
     gate("privacy", Py("privacy"), &[Binary], "rules, tags, exports, retention and legal holds, across a split and a merge"),
     gate("erasure", Py("erasure"), &[PythonClients, Binary], "an erased subject is in no file and no restore; altered certificates fail"),
-    gate("audit-limits", Py("audit_limits"), &[Binary], "the audit log's retention, a full queue, and no majority"),
     gate("metrics", Py("metrics"), &[Binary], "the values and the bound of metrics, their history, hot shards and keys"),
     gate("alerts", Py("alerts"), &[Binary], "alert rules, silences, failing receivers, and the hand-over of the evaluator"),
-    gate("events", Py("events"), &[Binary], "events, log levels, the log's rate limit; no secret in a debug bundle"),
     gate("damage", Py("disks damage"), &[Binary], "a corrupt log, corrupt tables, an emptied data directory"),
     gate("backups", Py("backups"), &[PythonClients, Binary], "backups into folders: failover, retention, a gap, damage, wrong keys"),
     gate("restore", Py("restore"), &[PythonClients, Binary], "restores into a namespace and a new cluster; refusals, kills, revisions"),
@@ -140,13 +146,16 @@ pub const PARTS: &[Part] = &[
     gate("chart", Py("chart"), &[Helm, Binary], "the Helm chart renders, and wrong values fail with their name"),
     gate("export", Py("export"), &[PythonClients, Redis, Binary], "RDB exports load in Redis; their limits, refusals and logins"),
     gate("bench", Py("bench"), &[Binary], "polder bench: each port, logins, Ctrl-C and bad input; it leaves no key behind"),
-    gate("chaos", Py("chaos"), &[Redis, Etcd, Binary], "polder chaos: a local run, the user's commands, refusals, Ctrl-C, undecided runs"),
     gate("recovery", Py("recovery"), &[PythonClients, Binary], "two of five nodes go on after losing the majority"),
     gate("eviction", Py("eviction"), &[Binary], "a full cache whose leader is killed"),
     gate("splits", Py("splits quick"), &[PythonClients, Binary], "splits and merges under load, then kill -9 of all nodes"),
     gate("pubsub", Py("pubsub quick"), &[PythonClients, Binary], "channels across nodes, a subscriber that does not read"),
     gate("manual", Cases("test_manual.py"), &[MdBook, Redis, Etcd, Curl, Dig, Binary], "the book builds, its links and examples work, its reference is current"),
-    gate("tcl-quick", Py("tcl quick"), &[Tcl, ValkeySource, Binary], "Valkey's own tests that do not depend on timing"),
+    gate("etcd-answers", Py("etcd_answers"), &[Etcd, EtcdClients, Binary], "answers of 70 MB on small nodes, beside etcd").alone(),
+    gate("memory", Py("memory"), &[Etcd, Binary], "large requests and replies on a small budget; long reads").alone(),
+    gate("large", Py("large"), &[Binary], "long keys and members and large strings, also after kill -9").alone(),
+    gate("bad-input", Py("bad_input"), &[Binary], "malformed, oversized and foreign input; misbehaving clients").alone(),
+    gate("fair-shares", Py("fair_shares"), &[Binary], "heavy tenants are paced, and lease renewals and admin requests get through").alone(),
 
     long("docs", Check(&[lints::documentation]), &[], "rustdoc without warnings"),
     long("deny", Check(&[lints::licences, lints::advisories]), &[CargoDeny], "licences and advisories of dependencies"),

@@ -1,4 +1,4 @@
-//! Runs the end-to-end parts side by side, in one session of pytest with xdist.
+//! Runs the end-to-end parts under pytest: most side by side with xdist, and then those that need the machine alone.
 //!
 //! ```text
 //!   parts ─▶ plan.json ─▶ tests/e2e/conftest.py ─▶ one case for each program, and plain cases ─▶ results.jsonl ─▶ rows
@@ -10,43 +10,55 @@ use super::summary::Row;
 use crate::package::at;
 use crate::setup::builds::{self, Profile};
 use crate::setup::{self, Need, Setup, downloads};
-use crate::shell::{Outcome, command, execute};
+use crate::shell::{Outcome, command};
 use serde_json::{Value, json};
 use std::fs;
+use std::path::Path;
 
 /// Parts mostly wait for elections, expiries and timeouts.
 const JOBS_PER_CORE: usize = 2;
 /// More clusters than this at a time would wait for the disk.
 const JOBS_MAX: usize = 16;
+/// Pytest's exit code when it found no case. `-k` may match cases of only one session.
+const EXIT_NO_CASES: i32 = 5;
 
 /// Runs parts whose needs are provided, and returns a row for each that `-k` left in.
 pub fn run(parts: &[&Part], setup: &Setup, options: &Options) -> Outcome<Vec<Row>> {
     let folder = tempfile::tempdir().map_err(|e| format!("a temporary folder: {e}"))?;
-    let (plan, results) = (folder.path().join("plan.json"), folder.path().join("results.jsonl"));
+    let results = folder.path().join("results.jsonl");
+    let (alone, shared): (Vec<&Part>, Vec<&Part>) = parts.iter().partition(|part| part.is_alone || options.long);
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let jobs = options.jobs.unwrap_or((cores * JOBS_PER_CORE).min(JOBS_MAX)).min(shared.len());
+    let mut exit = Ok(());
+    for (parts, jobs) in [(shared, jobs), (alone, 1)].into_iter().filter(|(parts, _)| !parts.is_empty()) {
+        exit = exit.and(session(&parts, jobs, &results, setup, options));
+    }
+    let names: Vec<&str> = parts.iter().map(|part| part.name).collect();
+    rows(&names, &fs::read_to_string(&results).unwrap_or_default(), exit, options.keyword.is_some())
+}
+
+/// Runs pytest once, which appends to `results`.
+fn session(parts: &[&Part], jobs: usize, results: &Path, setup: &Setup, options: &Options) -> Outcome {
+    let plan = results.with_file_name("plan.json");
     let entries: Value = parts.iter().map(|part| plan_entry(part, options)).collect();
     fs::write(&plan, entries.to_string()).map_err(at(&plan))?;
 
     let mut pytest = command(&downloads::CLIENTS.program("pytest").to_string_lossy(), ["tests/e2e"]);
-    match options.jobs.unwrap_or_else(|| default_jobs(parts, options)) {
+    match jobs {
         0 | 1 => pytest.arg("--capture=no"),
         // One case at a time to each worker, so that the table's order holds.
         jobs => pytest.arg(format!("--numprocesses={jobs}")).arg("--maxschedchunk=1"),
     };
     pytest.args(options.keyword.iter().flat_map(|expression| ["-k", expression]));
-    pytest.envs(setup.variables()).env("E2E_PLAN", &plan).env("E2E_RESULTS", &results);
+    pytest.envs(setup.variables()).env("E2E_PLAN", &plan).env("E2E_RESULTS", results);
     pytest.env("E2E_TARGET", options.against.as_deref().unwrap_or("polder"));
-    let exit = execute(pytest.env("E2E_JUDGE_TIMES", if options.long { "1" } else { "0" }));
-    let names: Vec<&str> = parts.iter().map(|part| part.name).collect();
-    rows(&names, &fs::read_to_string(&results).unwrap_or_default(), exit, options.keyword.is_some())
-}
-
-/// Long parts measure times or change the machine's network and mounts, so they run alone.
-fn default_jobs(parts: &[&Part], options: &Options) -> usize {
-    if options.long || parts.iter().any(|part| part.tier == Tier::Long) {
-        return 1;
+    pytest.env("E2E_JUDGE_TIMES", if options.long { "1" } else { "0" });
+    let status = pytest.status().map_err(|e| format!("pytest could not be started: {e}"))?;
+    if status.success() || status.code() == Some(EXIT_NO_CASES) {
+        Ok(())
+    } else {
+        Err(format!("pytest failed: {status}"))
     }
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    (cores * JOBS_PER_CORE).min(JOBS_MAX).min(parts.len())
 }
 
 fn plan_entry(part: &Part, options: &Options) -> Value {
@@ -89,6 +101,9 @@ fn rows(parts: &[&str], results: &str, exit: Outcome, is_filtered: bool) -> Outc
     if rows.iter().all(Row::has_passed) {
         rows.extend(exit.err().map(|why| Row::failed("pytest", why)));
     }
+    if rows.is_empty() {
+        rows.push(Row::failed("pytest", "no case matches -k".to_owned()));
+    }
     Ok(rows)
 }
 
@@ -115,6 +130,6 @@ mod tests {
     #[test]
     fn a_filter_may_leave_parts_out_but_must_match_something() {
         assert!(failed(&["a", "b"], PASSED, Ok(()), true).is_empty());
-        assert_eq!(failed(&["a"], "", Err("exit status: 5".to_owned()), true), ["pytest"]);
+        assert_eq!(failed(&["a"], "", Ok(()), true), ["pytest"]);
     }
 }
