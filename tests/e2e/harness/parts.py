@@ -47,8 +47,10 @@ class Program:
         # Some parts run other projects' pytest suites, which must not take themselves for workers of this one.
         variables = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
         variables |= {**self.variables, "E2E_RESULT": str(result_file), "E2E_END": str(time.time() + limit)}
+        # If pytest is killed, the part still stops its clusters.
+        command = ["setpriv", "--pdeathsig", "TERM", *self.command]
         # Linux shares the CPU among sessions first, so a part with many busy threads cannot starve the others.
-        process = subprocess.Popen(self.command, env=variables, stdin=subprocess.DEVNULL, start_new_session=True)
+        process = subprocess.Popen(command, env=variables, stdin=subprocess.DEVNULL, start_new_session=True)
         try:
             return process.wait(limit + CLEANUP_SECONDS)
         except KeyboardInterrupt:
