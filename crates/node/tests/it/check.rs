@@ -241,7 +241,7 @@ fn replicas_are_compared_when_all_nodes_know_how() {
     bench.pass(CHECKED);
     let last = bench.last;
     bench.check();
-    assert_eq!((bench.last, &bench.found), (last, &vec![Vec::new(); 3]), "nothing is said in the log");
+    assert_eq!((bench.last, &bench.found), (last + 1, &vec![Vec::new(); 3]), "only the request is logged");
     bench.tell(level(Level::LATEST));
     bench.pass(CHECKED);
     assert_eq!(bench.found, vec![vec![None]; 3], "what was asked for is done then");
