@@ -4,27 +4,18 @@ use crate::package::require;
 use crate::setup::builds::Profile;
 use crate::setup::{conda, target};
 use crate::shell::{Outcome, cargo, command, execute_quoting, output};
-use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
 
 const APPLE: &str = "aarch64-apple-darwin";
-/// Dependencies whose build scripts only compile C, which would take Apple's SDK. Type checking does without them.
-const C_LIBRARIES: [&str; 3] = ["libmimalloc-sys", "mlua-sys", "ring"];
 /// The newest glibc that the binary may need: that of RHEL 9 and Amazon Linux 2023.
 const GLIBC_MAX: [u32; 2] = [2, 34];
 
 /// All targets type-check for macOS. The compiler is the oldest supported one, which comes with a matching library.
 pub fn macos() -> Outcome {
-    let metadata = output(&mut cargo(&format!("metadata --locked --format-version 1 --filter-platform {APPLE}")))?;
-    let metadata: Value = serde_json::from_str(&metadata).map_err(|e| format!("cargo metadata: {e}"))?;
-    let packages = metadata["packages"].as_array().into_iter().flatten();
-    let libraries = packages.filter(|package| C_LIBRARIES.iter().any(|name| package["name"] == *name));
     let mut check = check_with_oldest_rust();
-    for links in libraries.filter_map(|package| package["links"].as_str()) {
-        // Cargo skips a build script whose output is configured.
-        check.arg(format!("--config=target.{APPLE}.{links}.rustc-link-lib=[]"));
-    }
+    // Compiling the dependencies' C would take Apple's SDK. Type checking reads no object file, so none is made.
+    check.env("TARGET_CC", "true").env("TARGET_AR", "true");
     execute_quoting(check.args(["--target", APPLE]), &["error", "-->"])
 }
 
@@ -34,7 +25,7 @@ pub fn oldest_rust() -> Outcome {
 }
 
 fn check_with_oldest_rust() -> Command {
-    let mut check = cargo("check --locked --workspace --all-targets --quiet");
+    let mut check = cargo("check --locked --workspace --all-targets --keep-going --quiet");
     check.env("RUSTC", conda::OLDEST_RUST.program("rustc")).env("CARGO_TARGET_DIR", target().join("oldest-rust"));
     check
 }

@@ -109,7 +109,7 @@ impl Bank {
 
     fn read(&self, bank: usize, in_transaction: bool) -> Step {
         let read = with("MGET", &all_keys(self.lives.name(bank)));
-        let commands = if in_transaction { vec![words(&["MULTI"]), read, words(&["EXEC"])] } else { vec![read] };
+        let commands = if in_transaction { vec![words(&[b"MULTI"]), read, words(&[b"EXEC"])] } else { vec![read] };
         self.send(bank, commands)
     }
 }
@@ -133,7 +133,7 @@ fn with(name: &str, keys: &[Bytes]) -> Vec<Bytes> {
 
 fn transaction(bank: &[u8], from: usize, to: usize, minus: Vec<Bytes>, plus: Vec<Bytes>) -> Vec<Vec<Bytes>> {
     let count = |account| words(&[b"INCR", &version(bank, account)[..]]);
-    vec![words(&["MULTI"]), minus, count(from), plus, count(to), words(&["EXEC"])]
+    vec![words(&[b"MULTI"]), minus, count(from), plus, count(to), words(&[b"EXEC"])]
 }
 
 /// The integers of an answer to MGET; `None` if a key is missing or no number.

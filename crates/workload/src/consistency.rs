@@ -92,10 +92,10 @@ impl WeakReads {
     fn pipeline(&self, client: ClientId, namespace: Namespace, rng: &mut Rng) -> Vec<Vec<Bytes>> {
         let mut commands = Vec::new();
         if let Some(token) = self.token(client, namespace, rng) {
-            commands.push(words(&[&b"POLDER"[..], b"TOKEN", &token]));
+            commands.push(words(&[b"POLDER", b"TOKEN", &token]));
         }
         if rng.one_in(3) {
-            commands.push(words(&["POLDER", "CONSISTENCY", &draw_level(rng).to_string()]));
+            commands.push(words(&[b"POLDER", b"CONSISTENCY", draw_level(rng).to_string().as_bytes()]));
         }
         let mut key = self.key(namespace, rng.below(self.keys));
         let count = if rng.one_in(3) { rng.range(2, PIPELINE_MAX + 1) } else { 1 };
@@ -104,7 +104,7 @@ impl WeakReads {
                 commands.push(words(&[b"INCR", &key[..]]));
             } else {
                 if rng.one_in(2) {
-                    commands.push(words(&["POLDER", "CONSISTENCY", &draw_level(rng).to_string(), "ONCE"]));
+                    commands.push(words(&[b"POLDER", b"CONSISTENCY", draw_level(rng).to_string().as_bytes(), b"ONCE"]));
                 }
                 commands.push(words(&[b"GET", &key[..]]));
             }
@@ -113,7 +113,7 @@ impl WeakReads {
             }
         }
         if rng.one_in(2) {
-            commands.push(words(&["POLDER", "TOKEN"]));
+            commands.push(words(&[b"POLDER", b"TOKEN"]));
         }
         commands
     }

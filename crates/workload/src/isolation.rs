@@ -106,9 +106,9 @@ impl Workload for Isolation {
         let key = format!("{}{}", self.beginning, rng.below(self.keys));
         let command = if rng.one_in(4) {
             self.values += 1;
-            words(&["SET", &key, &format!("v{}", self.values)])
+            words(&[b"SET", key.as_bytes(), format!("v{}", self.values).as_bytes()])
         } else {
-            words(&["GET", &key])
+            words(&[b"GET", key.as_bytes()])
         };
         // On the cluster port a client changes connections with each redirection.
         let port = if stays(client) { Namespace::Plain } else { self.port };

@@ -97,8 +97,8 @@ impl Pace {
 }
 
 /// Words of a command.
-pub(crate) fn words<W: AsRef<[u8]>>(all: &[W]) -> Vec<Bytes> {
-    all.iter().map(|w| Bytes::copy_from_slice(w.as_ref())).collect()
+pub(crate) fn words(all: &[&[u8]]) -> Vec<Bytes> {
+    all.iter().map(|word| Bytes::copy_from_slice(word)).collect()
 }
 
 /// Most commands of one request of a conclusion: its answer stays small.

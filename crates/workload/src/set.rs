@@ -53,7 +53,7 @@ impl Set {
         let mut command = words(&[name, key]);
         for _ in 0..count {
             self.fields += 1;
-            command.extend(words(&[format!("f{}", self.fields), format!("v{}", self.fields)]));
+            command.extend([format!("f{}", self.fields), format!("v{}", self.fields)].map(Bytes::from));
         }
         command
     }

@@ -68,24 +68,20 @@ impl Stream {
     fn command(&mut self, client: ClientId, n: usize, rng: &mut Rng) -> Vec<Bytes> {
         let key = self.lives.name(n).clone();
         if !self.made.contains(&key) {
-            return words::<&[u8]>(&[b"XGROUP", b"CREATE", &key[..], GROUP, b"0", b"MKSTREAM"]);
+            return words(&[b"XGROUP", b"CREATE", &key[..], GROUP, b"0", b"MKSTREAM"]);
         }
         if rng.one_in(self.reads) {
-            return if rng.one_in(2) {
-                words::<&[u8]>(&[b"XLEN", &key[..]])
-            } else {
-                words::<&[u8]>(&[b"XRANGE", &key[..], b"-", b"+"])
-            };
+            return if rng.one_in(2) { words(&[b"XLEN", &key[..]]) } else { words(&[b"XRANGE", &key[..], b"-", b"+"]) };
         }
         if rng.one_in(2) {
             self.tokens += 1;
-            return words::<&[u8]>(&[b"XADD", &key[..], b"*", b"t", self.tokens.to_string().as_bytes()]);
+            return words(&[b"XADD", &key[..], b"*", b"t", self.tokens.to_string().as_bytes()]);
         }
         let held = self.held.entry((client, key.clone())).or_default();
         if !held.is_empty() && rng.one_in(2) {
             let count = rng.range(1, held.len() as u64 + 1) as usize;
             let ids: Vec<Bytes> = held.drain(..count).collect();
-            return [words::<&[u8]>(&[b"XACK", &key[..], GROUP]), ids].concat();
+            return [words(&[b"XACK", &key[..], GROUP]), ids].concat();
         }
         let count = rng.range(1, MAX_TAKEN + 1).to_string();
         let from: &[u8] = if rng.one_in(12) { b"0" } else { b">" };
@@ -94,7 +90,7 @@ impl Stream {
 }
 
 fn read_group(key: &[u8], consumer: &[u8], count: &[u8], from: &[u8]) -> Vec<Bytes> {
-    words::<&[u8]>(&[b"XREADGROUP", b"GROUP", GROUP, consumer, b"COUNT", count, b"STREAMS", key, from])
+    words(&[b"XREADGROUP", b"GROUP", GROUP, consumer, b"COUNT", count, b"STREAMS", key, from])
 }
 
 /// The key of one of this workload's commands.
@@ -146,10 +142,10 @@ impl Workload for Stream {
         };
         // One after the other: what was there is delivered, and what is delivered is pending.
         [
-            phase(&|key| words::<&[u8]>(&[b"XGROUP", b"CREATE", key, GROUP, b"0", b"MKSTREAM"])),
-            phase(&|key| words::<&[u8]>(&[b"XRANGE", key, b"-", b"+"])),
+            phase(&|key| words(&[b"XGROUP", b"CREATE", key, GROUP, b"0", b"MKSTREAM"])),
+            phase(&|key| words(&[b"XRANGE", key, b"-", b"+"])),
             phase(&|key| read_group(key, LAST_CONSUMER, ALL, b">")),
-            phase(&|key| words::<&[u8]>(&[b"XPENDING", key, GROUP, b"-", b"+", ALL])),
+            phase(&|key| words(&[b"XPENDING", key, GROUP, b"-", b"+", ALL])),
         ]
         .concat()
     }

@@ -11,11 +11,9 @@
 //! Rules stand in the bridge's forward hook, so they meet what nodes say to each other, never what a client says to a node.
 
 use crate::tools::{Outcome, feed, run};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
-use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -68,7 +66,7 @@ impl Net {
         net.build()?;
         let hub = format!("/run/netns/{}", hub());
         let file = File::open(&hub).map_err(|e| format!("{hub}: {e}"))?;
-        move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network)).map_err(|e| format!("{hub}: {e}"))?;
+        enter_namespace(&file).map_err(|e| format!("{hub}: {e}"))?;
         Ok(net)
     }
 
@@ -250,4 +248,16 @@ fn leftovers() -> Vec<String> {
     };
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     names.filter(|name| name.starts_with(PREFIX)).collect()
+}
+
+#[cfg(target_os = "linux")]
+fn enter_namespace(namespace: &File) -> rustix::io::Result<()> {
+    use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+    move_into_link_name_space(std::os::fd::AsFd::as_fd(namespace), Some(LinkNameSpaceType::Network))
+}
+
+/// Only Linux has network namespaces. `cargo test --workspace` builds this program everywhere.
+#[cfg(not(target_os = "linux"))]
+fn enter_namespace(_namespace: &File) -> rustix::io::Result<()> {
+    Err(rustix::io::Errno::NOSYS)
 }

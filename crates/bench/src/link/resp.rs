@@ -116,9 +116,9 @@ impl RespLink {
 impl Link for RespLink {
     fn send(&mut self, request: Request, key: &[u8], value: &[u8]) {
         match request.operation {
-            Operation::Read => encode_request(&[b"GET", key], &mut self.output),
-            Operation::Write => encode_request(&[b"SET", key, value], &mut self.output),
-            Operation::Delete => encode_request(&[b"DEL", key], &mut self.output),
+            Operation::Read => encode_request::<&[u8]>(&[b"GET", key], &mut self.output),
+            Operation::Write => encode_request::<&[u8]>(&[b"SET", key, value], &mut self.output),
+            Operation::Delete => encode_request::<&[u8]>(&[b"DEL", key], &mut self.output),
         }
         self.in_flight.push_back(request);
     }

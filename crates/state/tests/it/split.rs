@@ -159,7 +159,7 @@ fn a_shard_is_emptied_in_steps() {
 /// Keys with what they hold.
 fn dumps(shard: &mut Shard) -> Vec<(Bytes, Reply)> {
     let names = names(shard);
-    let dump = |name: Bytes| (name.clone(), shard.run(&command(&[b"DUMP", &name[..]]).unwrap()));
+    let dump = |name: Bytes| (name.clone(), shard.run(&command(&[&b"DUMP"[..], &name]).unwrap()));
     names.into_iter().map(dump).collect()
 }
 

@@ -52,7 +52,10 @@ fn check(given: &[Given], broken: Option<&str>) {
                 client: ClientId(*client),
                 node: 1,
                 connection: *client,
-                request: Request { namespace: Namespace::Plain, commands: vec![words(&command)] },
+                request: Request {
+                    namespace: Namespace::Plain,
+                    commands: vec![words(&Vec::from_iter(command.iter().map(|word| word.as_bytes())))],
+                },
                 invoked: Mono(from * second),
                 ended: Mono(to * second),
                 outcome,

@@ -41,13 +41,14 @@ pub(crate) fn history(given: &[Given<'_>]) -> Vec<Operation> {
 /// and node.
 pub(crate) fn pipeline(connection: u64, ms: u64, commands: &str, replies: &str) -> Operation {
     let commands: Vec<Vec<&str>> = commands.split("; ").map(|command| command.split(' ').collect()).collect();
+    let encode = |command: &Vec<&str>| words(&Vec::from_iter(command.iter().map(|word| word.as_bytes())));
     let answers = commands.iter().zip(replies.split("; ")).map(|(command, answer)| reply(command[0], answer));
     Operation {
         client: ClientId(connection),
         node: connection,
         connection,
         outcome: if replies == "?" { Outcome::Lost } else { Outcome::Answered(answers.collect()) },
-        request: Request { namespace: Namespace::Plain, commands: commands.iter().map(|c| words(c)).collect() },
+        request: Request { namespace: Namespace::Plain, commands: commands.iter().map(encode).collect() },
         invoked: Mono(ms * 1_000_000),
         ended: Mono((ms + 1) * 1_000_000),
     }
