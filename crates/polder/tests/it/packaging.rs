@@ -17,10 +17,12 @@ fn polder(words: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_polder")).args(words).output().unwrap()
 }
 
+/// Loads it with /var/lib moved into a temporary folder, because the data directory must be writable.
 fn load(text: &str) -> server::config::Config {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("polder.toml");
-    std::fs::write(&file, text).unwrap();
+    let moved = format!("\"{}/var/lib/", dir.path().display());
+    std::fs::write(&file, text.replace("\"/var/lib/", &moved)).unwrap();
     server::config::load(&server::config::Sources { file: Some(file), ..Default::default() }).unwrap()
 }
 
@@ -42,7 +44,8 @@ fn the_unit_keeps_the_data_private() {
 #[test]
 fn the_example_runs_one_node_in_the_directory_of_the_unit() {
     let config = load(EXAMPLE);
-    assert_eq!(config.data_dir, Path::new("/var/lib").join(unit("Service", "StateDirectory").unwrap()));
+    let directory = Path::new("/var/lib").join(unit("Service", "StateDirectory").unwrap());
+    assert!(EXAMPLE.lines().any(|line| line == format!("data_dir = {directory:?}")));
     assert_eq!(config.peers.len(), 1);
 }
 
