@@ -10,6 +10,9 @@ use redis::Commands as _;
 use std::fs;
 use std::process::Command;
 
+/// The value whose sync is blocked.
+const MARKER: &str = "not yet synced";
+
 #[test]
 fn a_single_node_acknowledges_only_what_it_has_synced() {
     check(1, &[0]);
@@ -40,22 +43,23 @@ fn check(count: usize, held: &[usize]) {
         node.set_variable("LD_LIBRARY_PATH", folder.path());
         node.set_variable("LD_PRELOAD", library.file_name().unwrap());
         node.set_variable("SYNC_HOLD_FILE", hold_file(index));
+        node.set_variable("SYNC_HOLD_MARKER", MARKER);
     }
     Node::start_all(&mut nodes);
     let leader = nodes[0].leader("default");
-    let set = || redis(&nodes[leader]).set::<_, _, ()>("synced", "yes");
-    let put = || etcd_put(&nodes[leader], "synced", "yes");
-    set().unwrap();
-    put().unwrap();
+    let set = |value: &str| redis(&nodes[leader]).set::<_, _, ()>("key", value);
+    let put = |value: &str| etcd_put(&nodes[leader], "key", value);
+    set("before").unwrap();
+    put("before").unwrap();
 
     held.iter().for_each(|distance| fs::write(hold_file(leader + distance), "").unwrap());
     std::thread::scope(|scope| {
-        scope.spawn(|| put().expect_err("an etcd put was acknowledged before its sync"));
-        let error = set().expect_err("a SET was acknowledged before its sync");
+        scope.spawn(|| put(MARKER).expect_err("an etcd put was acknowledged before its sync"));
+        let error = set(MARKER).expect_err("a SET was acknowledged before its sync");
         assert!(matches!(error.code(), Some("UNKNOWNOUTCOME" | "TRYAGAIN" | "CLUSTERDOWN")), "{error}");
     });
 
     held.iter().for_each(|distance| fs::remove_file(hold_file(leader + distance)).unwrap());
-    wait_for("a SET after the syncs return", || set().ok());
-    wait_for("an etcd put after the syncs return", || put().ok());
+    wait_for("a SET after the syncs return", || set("after").ok());
+    wait_for("an etcd put after the syncs return", || put("after").ok());
 }
