@@ -34,12 +34,13 @@ struct Cached {
 }
 
 impl ExpiryCounts {
-    pub(super) fn get(&self, shard: &ShardHandle, cx: Context<'_>) -> Arc<ExpiryCount> {
+    /// The count of a replica that has applied the log up to `index`.
+    pub(super) fn get(&self, shard: &ShardHandle, index: u64, cx: Context<'_>) -> Arc<ExpiryCount> {
         if let Some(cached) = self.0.lock().get_mut(&shard.id) {
             let entries = cached.count.entries();
             let reuse = REUSE_PER_KEY * u32::try_from(entries).unwrap_or(u32::MAX);
             let is_recent = entries > ALWAYS_FRESH_MAX && cx.now.since(cached.at) < reuse;
-            let is_fresh = is_recent || cached.applied == shard.applied();
+            let is_fresh = is_recent || cached.applied == index;
             if is_fresh || entries >= FOREGROUND_MAX {
                 cached.is_wanted |= !is_fresh;
                 return cached.count.clone();
@@ -50,7 +51,8 @@ impl ExpiryCounts {
 
     /// Counts up to `limit` keys. The replica is locked for one step at a time.
     fn renew(&self, shard: &ShardHandle, limit: u64, cx: Context<'_>) -> Arc<ExpiryCount> {
-        let (mut count, applied) = (ExpiryCount::default(), shard.applied());
+        let applied = shard.local.as_ref().map_or(0, |local| local.replica.applied().index);
+        let mut count = ExpiryCount::default();
         let mut is_complete = false;
         while let Some(local) = shard.local.as_ref().filter(|_| !is_complete && count.entries() < limit) {
             let view = local.replica.read();

@@ -74,12 +74,14 @@ impl Report {
             let local =
                 shard.local.as_ref().filter(|_| !shard.fenced() && !shard.awaits_slots() && !shard.is_restoring())?;
             let is_counted = shard.layout != cluster::Layout::Sharded || shard.leader() == Some(cx.gateway.node);
-            let expiring = (keyspace && is_counted).then(|| cx.gateway.expiry_counts.get(shard, cx));
+            // The replica goes on applying during the count. The report with the highest index wins, so this one
+            // claims only the index that all its figures reflect.
+            let index = local.replica.applied().index;
+            let expiring = (keyspace && is_counted).then(|| cx.gateway.expiry_counts.get(shard, index, cx));
             let view = local.replica.read();
-            let applied = view.applied();
-            let env = shard.env(0, 2, cx.wall, applied.stamp_ms);
+            let env = shard.env(0, 2, cx.wall, view.applied().stamp_ms);
             let stats = DataStats::read(&view, &local.directory, env, expiring.as_deref()).ok()?;
-            Some(DataReport::new(applied.index, stats))
+            Some(DataReport::new(index, stats))
         };
         let data = cx.table.shards_of(namespace).filter_map(|shard| read(shard)).reduce(DataReport::add);
         Report { data, ..Report::without_data(namespace, cx) }
