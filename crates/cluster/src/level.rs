@@ -73,6 +73,8 @@ pub enum Feature {
     Tenants = 23,
     /// Privacy rules, erasures and sealed backups. An earlier release could not decode their messages, or keep their index.
     Privacy = 24,
+    /// Every format and message that release 0.2 adds. An earlier release could not decode them.
+    Resilience = 25,
 }
 
 impl Feature {
@@ -108,6 +110,7 @@ const ENABLED: &[(Feature, &str)] = &[
     (Feature::Observability, "alerts, events, history and traces cover all nodes"),
     (Feature::Tenants, "namespaces and users can have quotas, share the cluster fairly, and be metered"),
     (Feature::Privacy, "the data of a person can be exported and erased, also from backups"),
+    (Feature::Resilience, "the cluster recovers from wrong clocks, full disks and damaged tables"),
 ];
 
 impl Level {
