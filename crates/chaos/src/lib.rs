@@ -15,6 +15,7 @@
 mod client;
 pub mod drivers;
 mod experiment;
+mod expiry;
 mod judge;
 mod load;
 mod lock;

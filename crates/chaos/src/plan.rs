@@ -1,6 +1,7 @@
 //! What a run will do. The options and the seed determine it.
 
 use crate::drivers::FaultKind;
+use crate::expiry::{self, Expiry};
 use crate::lock::Lock;
 use crate::targets::{Shard, Target};
 use serde::Serialize;
@@ -11,7 +12,8 @@ use workload::Workload;
 const COORDINATION: &str = "coordination";
 
 /// The workloads, in the order of a report. The last uses etcd's API, and the others Redis'.
-pub const WORKLOADS: [&str; 8] = ["register", "counter", "set", "append", "queue", "bank", "lock", COORDINATION];
+pub const WORKLOADS: [&str; 9] =
+    ["register", "counter", "set", "append", "queue", "bank", "lock", expiry::NAME, COORDINATION];
 
 /// Clients run without a fault for this long before the first one and after each recovery.
 pub(crate) const QUIET: Duration = Duration::from_secs(2);
@@ -149,6 +151,7 @@ impl Plan {
             match *name {
                 COORDINATION => Some(Box::new(workload::Coordination::new(&options, rng.next_u64()))),
                 "lock" => Some(Box::new(Lock::new(&options))),
+                expiry::NAME => Some(Box::new(Expiry::new(&options))),
                 name => workload::by_name(name, &options, rng.next_u64()),
             }
         };

@@ -1,12 +1,13 @@
 //! A cluster of child processes on this machine.
 
+use super::faketime::FakeClock;
 use super::proxy::{Cut, Network};
 use super::{Driver, FaultKind, process};
 use crate::Node;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fmt::Write as _;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Seek as _, SeekFrom};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::Range;
 use std::os::unix::process::CommandExt;
@@ -30,20 +31,30 @@ const FAULTS: [(&str, &str); 6] = [
     ("restart", "SIGTERM, then a restart"),
 ];
 
+/// It needs a library in every node, so it is offered only on request.
+const CLOCK: &str = "clock";
+/// Successive clock faults go this far ahead and behind in turn.
+const CLOCK_STEP_DAYS: i32 = 30;
+/// A node logs this event when it finds its clock wrong.
+const CLOCK_EVENT: &str = "clock-skew";
+
 /// A local cluster. Its nodes are killed when it is dropped and, on Linux, when the thread that started them ends in any way.
 #[derive(Debug)]
 pub struct Local {
     processes: Vec<Process>,
     network: Network,
+    /// The step of the last clock fault, and the length of its node's log before it.
+    last_step: (i32, u64),
 }
 
 impl Local {
     /// Starts `count` nodes of `binary` on free ports, with their data and logs in `directory`. It does not wait for them.
+    /// `faults` are those that the user has named.
     ///
     /// # Errors
     /// A port, a file or a process cannot be had.
-    pub fn start(binary: &Path, directory: &Path, count: u8) -> io::Result<Local> {
-        let mut local = Local { processes: Vec::new(), network: Network::default() };
+    pub fn start(binary: &Path, directory: &Path, count: u8, faults: &[String]) -> io::Result<Local> {
+        let mut local = Local { processes: Vec::new(), network: Network::default(), last_step: (-CLOCK_STEP_DAYS, 0) };
         let mut ports = FreePorts::of_process(std::process::id());
         let (mut peers, mut listens) = (String::new(), Vec::new());
         for id in 1..=u64::from(count) {
@@ -61,6 +72,7 @@ impl Local {
                 node,
                 binary: binary.to_owned(),
                 directory,
+                clock: None,
                 child: None,
                 is_stopping: false,
             });
@@ -70,6 +82,9 @@ impl Local {
             fs::create_dir_all(&process.directory)?;
             let settings = format!("node = {}\n{SETTINGS}{listen}{peers}", process.node.id);
             fs::write(process.directory.join("polder.toml"), settings)?;
+            if faults.iter().any(|fault| fault == CLOCK) {
+                process.clock = Some(FakeClock::new(&process.directory)?);
+            }
             process.start()?;
         }
         Ok(local)
@@ -104,9 +119,12 @@ impl Driver for Local {
     }
 
     fn faults(&self) -> Vec<FaultKind> {
+        let has_clocks = self.processes.iter().all(|process| process.clock.is_some());
         FAULTS
+            .into_iter()
+            .chain(has_clocks.then_some((CLOCK, "the node's wall clock steps by 30 days, and back")))
             .map(|(name, description)| FaultKind { all_nodes: name == "kill-all", ..FaultKind::new(name, description) })
-            .into()
+            .collect()
     }
 
     fn inject(&mut self, fault: &str, node: &Node) -> Result<(), String> {
@@ -114,20 +132,36 @@ impl Driver for Local {
             "partition" => self.network.set(Some(Cut::Both(node.id))),
             "one-way" => self.network.set(Some(Cut::Inbound(node.id))),
             "pause" => self.process(node)?.signal(Signal::STOP)?,
+            CLOCK => {
+                let days = -self.last_step.0;
+                self.last_step = (days, self.process(node)?.log().metadata().map_or(0, |log| log.len()));
+                self.process(node)?.step_clock(days)?;
+            }
             "restart" => self.process(node)?.stop(Signal::TERM)?,
             _ => self.process(node)?.stop(Signal::KILL)?,
         }
         Ok(())
     }
 
-    fn is_in_effect(&mut self, _fault: &str, _node: &Node) -> bool {
-        self.network.has_stalled()
+    fn is_in_effect(&mut self, fault: &str, node: &Node) -> bool {
+        let (_, since) = self.last_step;
+        match fault {
+            CLOCK => self
+                .process(node)
+                .is_ok_and(|process| process.log_since(since).is_ok_and(|log| log.contains(CLOCK_EVENT))),
+            _ => self.network.has_stalled(),
+        }
+    }
+
+    fn is_verified(&self, fault: &str) -> bool {
+        fault == CLOCK
     }
 
     fn undo(&mut self, fault: &str, node: &Node) -> Result<(), String> {
         match fault {
             "partition" | "one-way" => self.network.set(None),
             "pause" => self.process(node)?.signal(Signal::CONT)?,
+            CLOCK => self.process(node)?.step_clock(0)?,
             _ => self.process(node)?.restart()?,
         }
         Ok(())
@@ -150,6 +184,7 @@ struct Process {
     node: Node,
     binary: PathBuf,
     directory: PathBuf,
+    clock: Option<FakeClock>,
     /// Not reaped yet, so its process ID is still its own.
     child: Option<Child>,
     /// Whether a fault has told it to exit.
@@ -161,6 +196,17 @@ impl Process {
         self.directory.join("log.txt")
     }
 
+    fn log_since(&self, offset: u64) -> io::Result<String> {
+        let mut log = File::open(self.log())?;
+        log.seek(SeekFrom::Start(offset))?;
+        io::read_to_string(log)
+    }
+
+    fn step_clock(&self, days: i32) -> Result<(), String> {
+        let clock = self.clock.as_ref().ok_or_else(|| format!("{} has the machine's clock", self.node.name))?;
+        clock.set(days).map_err(|error| format!("{}: {error}", self.node.name))
+    }
+
     fn start(&mut self) -> io::Result<()> {
         let log = File::options().create(true).append(true).open(self.log())?;
         let mut command = Command::new(&self.binary);
@@ -169,6 +215,9 @@ impl Process {
         // These would override the file, and could name a real node's data.
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"POLDER_")) {
             command.env_remove(name);
+        }
+        if let Some(clock) = &self.clock {
+            clock.attach(&mut command);
         }
         // A process group of its own keeps Ctrl-C from it.
         command.process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);

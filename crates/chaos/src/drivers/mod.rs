@@ -2,6 +2,7 @@
 
 mod commands;
 mod docker;
+mod faketime;
 mod kubernetes;
 mod local;
 pub mod process;

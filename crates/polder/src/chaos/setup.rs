@@ -71,7 +71,7 @@ fn local(args: &ChaosArgs, run: &str, terminal: &Terminal) -> Result<Setup, Fail
         None => std::env::current_exe().map_err(|error| failed(&error))?,
     };
     let directory = TempDir::with_prefix("polder-chaos-").map_err(|error| failed(&error))?;
-    let started = Local::start(&binary, directory.path(), args.nodes.unwrap_or(LOCAL_NODES));
+    let started = Local::start(&binary, directory.path(), args.nodes.unwrap_or(LOCAL_NODES), &args.faults);
     let mut driver = started.map_err(|error| failed(&format!("{}: {error}", binary.display())))?;
     let client = Client::new(&driver.nodes()[0].http);
     let status = wait_for(START_TIMEOUT, || {
