@@ -164,6 +164,21 @@ tests:
               summary: "The node certificate of a has less than 14 days left."
               runbook_url: docs/runbooks.md#certificate-expiring
 
+  - name: clock-skew
+    interval: 1m
+    input_series:
+      - series: 'polder_clock_skew_seconds{job="polder", instance="a"}'
+        values: '0 1.5 -3600'
+    alert_rule_test:
+      - {alertname: PolderClockSkew, eval_time: 1m, exp_alerts: []}
+      - alertname: PolderClockSkew
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: "polder", instance: "a", severity: "warning"}
+            exp_annotations:
+              summary: "The clock of a differs from the cluster time."
+              runbook_url: docs/runbooks.md#clock-skew
+
   - name: error-rate
     interval: 1m
     input_series:

@@ -70,6 +70,7 @@ impl<'a> Cluster<'a> {
             Rule::ReplicasDiffer => of_cluster(self.replicas_differ(threshold)),
             Rule::BackupLate => of_cluster(self.backup_late(threshold)),
             Rule::CertificateExpiring => of_nodes(certificate_expiring),
+            Rule::ClockSkew => of_nodes(clock_skew),
             Rule::ErrorRate => of_cluster(self.error_rate(threshold)),
             Rule::QuotaNearlyReached => of_cluster(self.quotas(threshold)),
             Rule::BudgetSpent => of_cluster(self.budget_spent(threshold)),
@@ -189,6 +190,19 @@ fn certificate_expiring(node: u64, facts: &Facts, threshold: f64) -> Verdict {
         0 => format!("{which} of node {node} has expired."),
         _ => format!("{which} of node {node} expires in {days:.1} days."),
     })
+}
+
+fn clock_skew(node: u64, facts: &Facts, threshold: f64) -> Verdict {
+    let seconds = facts.clock_skew_seconds;
+    verdict(seconds.abs() > threshold, || format!("The clock of node {node} is {}.", describe_skew(seconds)))
+}
+
+/// `9.0 hours ahead of the cluster time`.
+#[must_use]
+pub fn describe_skew(seconds: f64) -> String {
+    let units = [(DAY_SECONDS, "days"), (3600.0, "hours"), (60.0, "minutes")];
+    let (size, unit) = units.into_iter().find(|(size, _)| seconds.abs() >= 2.0 * size).unwrap_or((1.0, "seconds"));
+    format!("{:.1} {unit} {} the cluster time", seconds.abs() / size, if seconds > 0.0 { "ahead of" } else { "behind" })
 }
 
 /// `a, b, c and 4 more`.

@@ -25,6 +25,8 @@ pub struct Facts {
     pub budget_shares: Option<BTreeMap<String, f64>>,
     /// Of its certificate and its CAs, the one that expires first.
     pub certificate: Option<Certificate>,
+    /// How far its machine's clock is ahead of the cluster time; negative if it is behind.
+    pub clock_skew_seconds: f64,
     /// Its requests of the last minute.
     pub requests: u64,
     /// Those of them that failed through the cluster's fault.

@@ -24,6 +24,8 @@ pub enum Rule {
     BackupLate,
     /// A node's certificate or CA expires soon.
     CertificateExpiring,
+    /// A node's wall clock differs from the cluster time.
+    ClockSkew,
     /// Many requests fail through the cluster's fault.
     ErrorRate,
     /// A namespace or a user has nearly reached a quota.
@@ -76,7 +78,7 @@ struct Row {
     remedy: &'static str,
 }
 
-const ROWS: [Row; 11] = [
+const ROWS: [Row; 12] = [
     Row {
         rule: Rule::NodeDown,
         name: "node-down",
@@ -156,6 +158,16 @@ const ROWS: [Row; 11] = [
         is_per_node: true,
         description: "A node's certificate, or a CA that it trusts, expires soon.",
         remedy: "Replace the file, for example with `polder cert node`. The node loads it without a restart.",
+    },
+    Row {
+        rule: Rule::ClockSkew,
+        name: "clock-skew",
+        severity: Severity::Warning,
+        threshold: Some((2.0, 1e8, "seconds")),
+        for_seconds: 0,
+        is_per_node: true,
+        description: "The clock of a node's machine differs from the cluster time.",
+        remedy: "Repair the machine's time synchronisation. The node serves by the cluster time meanwhile, and needs no restart.",
     },
     Row {
         rule: Rule::ErrorRate,

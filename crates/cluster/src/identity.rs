@@ -58,7 +58,7 @@ pub fn believe(node: u64, joined: u64, last: Option<&Life>, runs: bool, theirs: 
     Ok(())
 }
 
-/// Wall clocks that differ by more are set wrong: synchronised ones differ by milliseconds. Keys expire by the clock of whoever leads.
+/// Wall clocks that differ by more are set wrong: synchronised ones differ by milliseconds.
 pub const CLOCKS_APART_MAX: Duration = Duration::from_secs(60);
 
 /// By how many seconds a wall clock is off, as another one sees it.

@@ -63,7 +63,8 @@ pub use level::{Feature, Level, Rise};
 pub use map::{ClusterMap, Forming, NodeRecord, Retired, SHARDS_DEFAULT, SHARDS_MAX, ShardRecord, bootstrap};
 pub use merge::Merging;
 pub use message::{
-    Changes, Fitness, ForwardedReply, Pause, PeerMessage, Publication, ReadMarks, SnapshotChunk, SnapshotId, Unblock,
+    Changes, Clocks, Fitness, ForwardedReply, Pause, PeerMessage, Publication, ReadMarks, SnapshotChunk, SnapshotId,
+    Unblock,
 };
 pub use namespace::{CLUSTER_NAMESPACE, DEFAULT_NAMESPACE, Layout, NamespaceId, NamespaceRecord, NamespaceSettings};
 pub use order::{NODES_MAX, Order, REPLICAS_MAX, Refusal, carry_out, carry_out_all};

@@ -119,6 +119,15 @@ pub struct Changes {
     pub keys: Option<Vec<(Bytes, SessionId)>>,
 }
 
+/// The clocks of a heartbeat's sender, in microseconds since the epoch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Clocks {
+    /// The wall clock of its machine.
+    pub machine_us: u64,
+    /// Its cluster time; `None` until it has synchronised.
+    pub cluster_us: Option<u64>,
+}
+
 /// The part of a heartbeat that lets the receiver's replicas serve bounded reads.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReadMarks {
@@ -164,6 +173,8 @@ pub enum PeerMessage {
         omits_round_trips: bool,
         /// What bounded reads rest on.
         marks: ReadMarks,
+        /// `None` below protocol version 5.
+        clocks: Option<Clocks>,
     },
     /// "All your replicas of these groups match mine: let us stop ticking until one of us fails or something happens."
     Hibernate {

@@ -137,7 +137,7 @@ impl<D: Disk> Source for LocalReplicas<'_, D> {
                     Op::DeleteRange(..) => true,
                 });
                 if !batch.is_empty() {
-                    places.push((entry.index, stamp.0));
+                    places.push((entry.index, stamp.ms()));
                     batches.push(batch);
                 }
             }

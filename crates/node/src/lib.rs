@@ -35,6 +35,7 @@ mod safe_time;
 
 mod shared;
 mod storage_quota;
+mod time;
 mod users;
 mod uses;
 pub mod watch;
@@ -55,6 +56,7 @@ pub use shared::{Extent, Local, ShardHandle};
 pub use state::coordination::Limits as CoordinationLimits;
 pub use state::{Backlog, Budget, Policy, ScriptLimits, ScriptServer};
 pub use storage_quota::StorageQuota;
+pub use time::{ClockState, ClockStatus, REWIND_ABOVE_MS, ShardTime};
 pub use users::KnownUsers;
 
 pub use worker::{

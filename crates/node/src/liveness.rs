@@ -1,6 +1,7 @@
 //! One exchange of liveness per pair of nodes, whatever the number of shards: who is heard, who leads what, whose cluster map and users
 //! are newer, and who is slow. Why silence has a fixed limit: docs/adr/0018-silence-is-measured-by-the-election-timeout.md.
 
+mod clocks;
 mod judge;
 mod map_sync;
 mod marks;
@@ -11,6 +12,7 @@ mod vitals;
 pub use vitals::{Health, LogTimes};
 
 use crate::routes::Shared;
+use crate::time::{ClusterClock, Sample};
 use crate::users::KnownUsers;
 use access::Users;
 use cluster::vitals::RoundTrips;
@@ -90,6 +92,9 @@ pub struct Liveness {
     comparison: Comparison,
     judge: Judge,
     map_sync: MapSync,
+    clock: ClusterClock,
+    /// For how many heartbeats this node has led each shard, while it has not synchronised.
+    rounds_led: BTreeMap<ShardId, u32>,
     /// What the shell says of this node.
     condition: Fitness,
     /// Whether others lead better than this node.
@@ -111,6 +116,8 @@ impl Liveness {
         let peers = peers.into_iter().map(|id| (id, Peer::default())).collect();
         Liveness {
             map_sync: MapSync::new(shared.table().map.clone(), timeout / 2),
+            clock: ClusterClock::new(shared.node, timeout),
+            rounds_led: BTreeMap::new(),
             shared,
             users,
             timeout,
@@ -175,6 +182,7 @@ impl Liveness {
                 vitals: Some(vitals.clone()),
                 omits_round_trips: peer.has_round_trips && !is_refresh_due(self.round, position, peers),
                 marks: marks.remove(id).unwrap_or_default(),
+                clocks: Some(self.clock.clocks(now)),
             };
             peer.has_round_trips = true;
             peer.told.clone_from(&leading);
@@ -208,7 +216,10 @@ impl Liveness {
                 vitals,
                 omits_round_trips,
                 marks,
+                clocks,
             } => {
+                let held = Duration::from_micros(held_us.unwrap_or(0));
+                self.clock.record(from, Sample { clocks: *clocks, echo: Mono(*echo), held, received: now });
                 (peer.their_sent_at, peer.their_sent_heard) = (*sent_at, now);
                 peer.answer(*echo, *held_us, now);
                 self.comparison.is_stale |= peer.update_vitals(vitals.as_ref(), *omits_round_trips);

@@ -4,6 +4,7 @@ use crate::backlog::Streams;
 use crate::known_long::KnownLong;
 use crate::safe_time::SafeTime;
 use crate::storage_quota::StorageQuota;
+use crate::time::ShardTime;
 use crate::uses::Uses;
 use cluster::recovery::LogEnd;
 use cluster::{ClusterMap, Feature, Freshness, Layout, Merging, NamespaceId, Resource, Retention, SlotRange};
@@ -19,10 +20,6 @@ use std::sync::atomic::{
 use std::time::Duration;
 use stdx::{Mono, NodeId, ShardId, WallMs};
 use storage::{EngineError, Replica};
-
-/// While a shard's time is ahead of the wall clock, it goes on slower by one part in so many: the wall clock catches
-/// up, and nothing expires early.
-const SLOWER_BY_ONE_IN: u32 = 8;
 
 /// One shard as this node sees it. Written by the worker that owns the local replica (or by liveness messages when there
 /// is none), read by every connection.
@@ -48,9 +45,8 @@ pub struct ShardHandle {
     heard: Arc<AtomicBool>,
     /// Likewise.
     reigns: Arc<Reigns>,
-    time_ms: AtomicU64,
-    /// Where a wall clock or a stamp last brought the shard's time, and since when it goes on from there by itself.
-    time_from: Mutex<(u64, Option<Mono>)>,
+    /// The time by which its keys expire.
+    pub time: ShardTime,
     applied: AtomicU64,
     committed: AtomicU64,
     log_end: Mutex<LogEnd>,
@@ -192,8 +188,7 @@ impl ShardHandle {
             fenced: AtomicBool::new(false),
             heard: Arc::default(),
             reigns: Arc::default(),
-            time_ms: AtomicU64::new(0),
-            time_from: Mutex::default(),
+            time: ShardTime::default(),
             applied: AtomicU64::new(0),
             committed: AtomicU64::new(0),
             log_end: Mutex::default(),
@@ -318,6 +313,12 @@ impl ShardHandle {
         }
     }
 
+    /// The node that runs the shard's background jobs: its leader, unless that is `this` node and has yet to compare its clock with others.
+    #[must_use]
+    pub fn job_leader(&self, this: NodeId) -> Option<NodeId> {
+        self.leader().filter(|leader| *leader != this || self.time.is_checked())
+    }
+
     /// The term of `leader`.
     #[must_use]
     pub fn term(&self) -> u64 {
@@ -344,7 +345,7 @@ impl ShardHandle {
             && !self.is_restoring()
             && !self.is_sealed()
             && match freshness {
-                Freshness::Latest => self.lease_valid(now),
+                Freshness::Latest => self.lease_valid(now) && self.time.is_checked(),
                 Freshness::Ordered => false,
                 Freshness::Index(index) => self.applied() >= index,
                 Freshness::Age(ms) => {
@@ -417,39 +418,20 @@ impl ShardHandle {
         self.heard.store(heard, Release);
     }
 
-    /// The shard's time at `wall`, in milliseconds since the epoch: never goes back here, whatever the wall clock does,
-    /// and not behind `stamp_ms`, the time of the state that is read. A key that was seen to expire stays expired.
-    #[must_use]
-    pub fn time_ms(&self, wall: WallMs, stamp_ms: u64) -> u64 {
-        let now = wall.0.max(stamp_ms);
-        let latest = self.time_ms.load(Acquire);
-        if now > latest { now.max(self.time_ms.fetch_max(now, Release)) } else { latest }
-    }
-
-    /// Lets the shard's time go on by the monotonic clock; to be called at each tick. A wall clock that was far ahead
-    /// for a moment, here or at an earlier leader, would otherwise stop all expiry until the others have caught up.
-    pub fn pass_time(&self, now: Mono, stamp_ms: u64) {
-        let mut from = self.time_from.lock();
-        let (from_ms, since) = &mut *from;
-        // Since this tick, not the one that found the time moved: that may have been after its `now` was read.
-        let passed = now.since(*since.get_or_insert(now));
-        let due_ms = from_ms.saturating_add((passed - passed / SLOWER_BY_ONE_IN).as_millis() as u64);
-        let latest_ms = self.time_ms(WallMs(due_ms), stamp_ms);
-        if latest_ms > due_ms {
-            *from = (latest_ms, None);
-        }
-    }
-
     /// The surroundings of a command that is evaluated here, on state stamped `proven_ms`.
     #[must_use]
     pub fn env(&self, db: u16, resp: u8, wall: WallMs, proven_ms: u64) -> Env {
+        self.env_at(db, resp, self.time.read_ms(wall, proven_ms), proven_ms)
+    }
+
+    pub(crate) fn env_at(&self, db: u16, resp: u8, now_ms: u64, proven_ms: u64) -> Env {
         let layout = match self.layout {
             Layout::Sharded => state::Layout::Sharded,
             Layout::Colocated | Layout::System | Layout::Coordination => state::Layout::Colocated,
         };
         Env {
             db,
-            now_ms: self.time_ms(wall, proven_ms),
+            now_ms,
             proven_ms,
             layout,
             resp3: resp >= 3,

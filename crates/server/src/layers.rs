@@ -127,9 +127,9 @@ impl LayerNamespace {
         self.api.exists()
     }
 
-    /// The node that leads its shard, as far as this node knows.
+    /// The node that leads its shard and runs its jobs, as far as this node knows.
     pub fn leader(&self) -> Option<stdx::NodeId> {
-        self.api.shard(&self.api.node.shared.table())?.leader()
+        self.api.shard(&self.api.node.shared.table())?.job_leader(self.api.node.id)
     }
 }
 

@@ -49,7 +49,7 @@ impl LiveCluster {
     fn leads(&self) -> bool {
         let table = self.0.shared.table();
         table.map.level.allows(Feature::Privacy)
-            && table.shards.get(&ShardId::SYSTEM).and_then(|shard| shard.leader()) == Some(self.0.id)
+            && table.shards.get(&ShardId::SYSTEM).and_then(|shard| shard.job_leader(self.0.id)) == Some(self.0.id)
     }
 }
 

@@ -135,7 +135,18 @@ impl Sessions {
         let mut entries = self.keyspace.commit(txn).await?.reads.into_iter().flatten();
         let (Some(record), Some(data)) = (entries.next(), entries.next()) else { return Err(Error::NotFound) };
         let stored = Stored::decode(record)?;
-        if stored.record.is_live(self.now()) { Ok((stored, data.value)) } else { Err(Error::NotFound) }
+        let now = self.now();
+        if stored.record.is_live(now) {
+            return Ok((stored, data.value));
+        }
+        // The sweeper is behind, as after a step of the clocks. Their correction must not revive a session that was reported as expired.
+        if !stored.record.is_live(crate::sweep::horizon(now)) {
+            let mut txn = Txn::default();
+            keys::delete(txn.if_revision(keys::record(handle), stored.mod_revision), handle);
+            // The answer is right even if this fails.
+            let _ = self.keyspace.commit(txn).await;
+        }
+        Err(Error::NotFound)
     }
 
     /// The tag of a user's sessions. `None` if no user has ever had one.

@@ -17,10 +17,15 @@ const BATCH_ENTRIES: usize = 100;
 /// Enough bytes for more than a batch of index entries.
 const BATCH_BYTES: u32 = 16 << 10;
 
+/// Sessions that had expired at this time may be deleted.
+pub(crate) fn horizon(now: WallMs) -> WallMs {
+    WallMs(now.0.saturating_sub(SWEEP_GRACE.as_secs() * 1000))
+}
+
 impl Sessions {
     /// Handles one batch of due index entries, and returns whether more are due. Any node may call it at any time.
     pub async fn sweep(&self) -> Result<bool, Error> {
-        let horizon = WallMs(self.now().0.saturating_sub(SWEEP_GRACE.as_secs() * 1000));
+        let horizon = horizon(self.now());
         // A stale entry is harmless: each write below depends on a record that is read afterwards.
         let request = keys::deadlines_before(horizon).request();
         let mut page = self.keyspace.page(request, BATCH_BYTES, Consistency::Eventual).await?;

@@ -83,6 +83,10 @@ pub enum Kind {
     Drift,
     /// A wall clock jumped.
     ClockStep,
+    /// One of a minority of wall clocks was off by hours or years.
+    ClockLeap,
+    /// All of them were, until they were corrected.
+    AllClocksLeap,
     /// A replica moved to another node.
     Move,
     /// A new node took part.
@@ -147,7 +151,7 @@ pub enum Kind {
 
 impl Kind {
     /// All of them, in the order of reports.
-    pub const ALL: [Kind; 67] = [
+    pub const ALL: [Kind; 69] = [
         Kind::Loss,
         Kind::Delay,
         Kind::Duplication,
@@ -184,6 +188,8 @@ impl Kind {
         Kind::EngineDamage,
         Kind::Skew,
         Kind::Drift,
+        Kind::ClockLeap,
+        Kind::AllClocksLeap,
         Kind::ClockStep,
         Kind::Move,
         Kind::Join,
@@ -258,6 +264,8 @@ impl Kind {
             Kind::Skew => "wall clock skew",
             Kind::Drift => "monotonic clock drift",
             Kind::ClockStep => "wall clock step",
+            Kind::ClockLeap => "wall clock leap",
+            Kind::AllClocksLeap => "leap of all wall clocks",
             Kind::Move => "replica moved",
             Kind::Join => "node joined",
             Kind::Gateway => "dead gateway removed",

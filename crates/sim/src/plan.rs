@@ -16,6 +16,16 @@ const DOWN_MS_MAX: u64 = 5_000;
 const FAULTS_MAX: usize = 400;
 /// Clocks step by up to so much at a time, either way.
 pub const CLOCK_STEP_MS_MAX: u64 = 10_000;
+/// The largest leap of a clock: three years.
+pub const LEAP_MS_MAX: u64 = 3 * 365 * 24 * 3_600_000;
+/// A node that starts with a wrong clock takes the time from heartbeats, to within this many milliseconds.
+const SYNC_ERROR_MS: u64 = 1_000;
+/// How long a monotonic clock drifts uncorrected, in seconds: through a partition, or within the width of a round trip.
+const HOLDOVER_S_MAX: u64 = 200;
+/// Separates the random stream of leaps from the rest of the plan.
+const LEAPS_STREAM: u64 = 0x6c65_6170;
+/// One suitable seed in this many has leaps. In one of this many of those, all clocks leap.
+const LEAPS_ONE_IN: u64 = 3;
 /// After one of these, in milliseconds, a client gives up waiting, closes its connection and never learns the outcome.
 const PATIENCE_MS: [u64; 4] = [7_000, 7_000, 2_000, 400];
 /// Before this no fault happens, so that there is something to lose.
@@ -80,6 +90,8 @@ pub enum LoadKind {
     Linearizable,
     /// Reads at every consistency level.
     WeakReads(Protocol),
+    /// Keys with deadlines.
+    Expiry,
     /// The same keys in several namespaces.
     Namespaces,
 }
@@ -177,6 +189,7 @@ impl Plan {
         plan.draw_placement(&mut rng.fork());
         plan.draw_weak_reads(&mut Rng::new(seed ^ WEAK_READS_STREAM));
         plan.draw_namespaces(&mut Rng::new(seed ^ NAMESPACES_STREAM));
+        plan.draw_leaps(&mut Rng::new(seed ^ LEAPS_STREAM));
         // With the usual short log, the archive would have little but gaps.
         if plan.upkeep.chores.iter().any(|chore| chore.work == crate::Work::Backup && chore.dice % 4 != 0) {
             plan.shape.log_bytes_kept *= ARCHIVED_LOG_FACTOR;
@@ -234,6 +247,45 @@ impl Plan {
         }
     }
 
+    /// Clocks that are off by hours and years, and keys that expire meanwhile. Members and replication factors are fixed, so that a minority
+    /// stays one. A node that starts under a wrong clock is part of the fault.
+    fn draw_leaps(&mut self, rng: &mut Rng) {
+        let changes_members =
+            |work| matches!(work, crate::Work::Join(_) | crate::Work::Leave(_) | crate::Work::Upgrade);
+        if !rng.one_in(LEAPS_ONE_IN)
+            || self.has(Kind::Replicate)
+            || self.has(Kind::Reside)
+            || self.upkeep.chores.iter().any(|chore| changes_members(chore.work))
+        {
+            return;
+        }
+        let minority = (self.shape.nodes - 1) / 2;
+        let kind = if minority == 0 || rng.one_in(LEAPS_ONE_IN) { Kind::AllClocksLeap } else { Kind::ClockLeap };
+        if kind == Kind::AllClocksLeap {
+            // Join tokens, backups and audit records would expire, as they should.
+            self.upkeep = Upkeep::default();
+            self.faults.retain(|fault| fault.node.0 <= self.shape.nodes);
+        }
+        // The other clocks are right, which makes the checkers' bound tight.
+        self.shape.skew_ms_max = 0;
+        self.faults.retain(|fault| fault.kind != Kind::ClockStep);
+        self.workloads.push(Load { kind: LoadKind::Expiry, seed: rng.next_u64(), clients: rng.range(2, 5) });
+        let (first, mut at) = (rng.below(self.shape.nodes), CALM);
+        while at < self.faulty {
+            let node = NodeId(1 + (first + rng.below(minority.max(1))) % self.shape.nodes);
+            let lasts = Duration::from_millis(rng.range(300, DOWN_MS_MAX));
+            let leap = Fault { at, kind, node, peer: node, lasts, dice: rng.next_u64() };
+            self.faults.push(leap);
+            self.faults.extend(rng.one_in(4).then_some(Fault { kind: Kind::Kill, lasts: lasts / 4, ..leap }));
+            at += Duration::from_millis(rng.range(500, DOWN_MS_MAX));
+        }
+    }
+
+    /// Whether a fault of this kind is planned.
+    pub(crate) fn has(&self, kind: Kind) -> bool {
+        self.faults.iter().any(|fault| fault.kind == kind)
+    }
+
     /// Orders of these kinds throughout the faulty phase.
     fn draw_series(&mut self, kinds: &[Kind], rng: &mut Rng) {
         let mut at = CALM;
@@ -249,11 +301,19 @@ impl Plan {
         self.shape.nodes.min(REPLICAS) as usize
     }
 
-    /// The farthest that any wall clock is ever from true time.
+    /// The farthest that the cluster time may be from true time. The size of a minority's leaps does not count.
     #[must_use]
     pub fn clock_error(&self) -> Duration {
+        self.healed_clock_error() + Duration::from_millis(if self.has(Kind::AllClocksLeap) { LEAP_MS_MAX } else { 0 })
+    }
+
+    /// The same once all leaps are over.
+    pub(crate) fn healed_clock_error(&self) -> Duration {
         let steps = self.faults.iter().filter(|f| f.kind == Kind::ClockStep).count() as u64;
-        Duration::from_millis(self.shape.skew_ms_max + steps * CLOCK_STEP_MS_MAX)
+        // Without a majority, the time runs on the monotonic clock.
+        let drift_ms = (self.shape.drift_ppm_max * HOLDOVER_S_MAX).div_ceil(1000);
+        let sync_ms = if self.has(Kind::ClockLeap) || self.has(Kind::AllClocksLeap) { SYNC_ERROR_MS } else { 0 };
+        Duration::from_millis(self.shape.skew_ms_max + steps * CLOCK_STEP_MS_MAX + drift_ms + sync_ms)
     }
 
     /// Without faults: `nodes` nodes, two workers each, under a steady load of four clients for each of `workloads`, for

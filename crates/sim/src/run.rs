@@ -169,6 +169,7 @@ fn phases(world: &mut World) -> Result<(), Failure> {
     world.conclude();
     wait(world, CONCLUDE_MAX, open)?;
     wait(world, PLACE_MAX, |w| w.misplaced())?;
+    wait(world, CATCH_UP_MAX, World::untimely)?;
     world.conclude_backups();
     wait(world, UPKEEP_MAX, |w| w.unarchived())?;
     wait(world, CATCH_UP_MAX, |w| w.lagging().or_else(|| w.untold()))?;

@@ -78,7 +78,7 @@ pub use read::{declares_no_writes, evaluate_read, prefetch, serves};
 pub use scripting::{ScriptLimits, ScriptServer, Scripts};
 pub use stats::{DataStats, DatabaseStats, ExpiryCount, KeyCounters};
 pub use streams::{Backlog, backlogs, stream_written};
-pub use sweep::{Collected, Expired};
+pub use sweep::{Collected, Deadline, Expired};
 pub use touched::ChangedKeys;
 pub use wait::Wait;
 pub use watches::{Outcome as WatchOutcome, TooManyWatched, Watches};

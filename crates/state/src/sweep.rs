@@ -31,6 +31,14 @@ pub struct Expired {
     pub next_due_ms: Option<u64>,
 }
 
+/// An entry of the expiry index: a key, or the next fields of a hash.
+#[derive(Debug)]
+pub struct Deadline {
+    /// When it expires, in milliseconds since the epoch.
+    pub at_ms: u64,
+    index: Bytes,
+}
+
 /// What a step of background deletion did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Collected {
@@ -52,6 +60,52 @@ impl ProposalBuilder {
             Ok(Reply::Null)
         })?;
         Ok(done)
+    }
+
+    /// The deadlines from the present until `until_ms`, in order, as far as they fit into `bytes_max`.
+    ///
+    /// # Errors
+    /// When the engine cannot read.
+    pub fn deadlines(
+        &mut self,
+        on: &mut Leading<'_>,
+        env: Env,
+        until_ms: u64,
+        bytes_max: usize,
+    ) -> Result<Vec<Deadline>, EngineError> {
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        self.run(on, env, |ctx| {
+            ctx.scan(&records::expiry_start(env.now_ms), &records::expiry_start(until_ms), &mut |key, _| {
+                found.extend(
+                    records::locator_of_expiry(key)
+                        .map(|(at_ms, _)| Deadline { at_ms, index: Bytes::copy_from_slice(key) }),
+                );
+                bytes += size_of::<Deadline>() + key.len();
+                if bytes < bytes_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+            Ok(Reply::Null)
+        })?;
+        Ok(found)
+    }
+
+    /// Proposes what the passing of a deadline would delete, up to `max` fields, unless the deadline has changed since.
+    ///
+    /// # Errors
+    /// When the engine cannot read.
+    pub fn expire_at(
+        &mut self,
+        on: &mut Leading<'_>,
+        env: Env,
+        deadline: &Deadline,
+        max: usize,
+    ) -> Result<(), EngineError> {
+        self.run(on, Env { now_ms: deadline.at_ms + 1, proven_ms: u64::MAX, ..env }, |ctx| {
+            if ctx.get(&deadline.index)?.is_some() {
+                expire_one(ctx, &deadline.index, max)?;
+            }
+            Ok(Reply::Null)
+        })?;
+        Ok(())
     }
 
     /// Proposes the deletion of about `max` records of garbage. When there is none, keys make room in a namespace that holds too much.

@@ -16,4 +16,4 @@ pub use escape::{escape, escape_json, escape_lines};
 pub use id::{NodeId, ShardId};
 pub use leading::LeadingBytes;
 pub use rng::Rng;
-pub use time::{Mono, WallMs};
+pub use time::{Mono, WallMs, WallOffset};

@@ -30,6 +30,30 @@ impl Sub<Duration> for Mono {
     }
 }
 
-/// Milliseconds since the Unix epoch, as the wall clock says. It may jump; a shard's own stamps never go back.
+/// Milliseconds since the Unix epoch. Within a node it is the cluster time, which may jump.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash)]
 pub struct WallMs(pub u64);
+
+/// A wall clock, as its distance from the monotonic clock in microseconds.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct WallOffset(pub i64);
+
+impl WallOffset {
+    /// The clock that shows `wall_us`, in microseconds since the epoch, at `now`.
+    #[must_use]
+    pub fn between(now: Mono, wall_us: u64) -> WallOffset {
+        WallOffset(i64::try_from(wall_us).unwrap_or(i64::MAX).saturating_sub_unsigned(now.0 / 1000))
+    }
+
+    /// Its reading at `now`, in microseconds since the epoch.
+    #[must_use]
+    pub fn micros(self, now: Mono) -> u64 {
+        (now.0 / 1000).saturating_add_signed(self.0)
+    }
+
+    /// Its reading at `now`.
+    #[must_use]
+    pub fn wall(self, now: Mono) -> WallMs {
+        WallMs(self.micros(now) / 1000)
+    }
+}

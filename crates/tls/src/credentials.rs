@@ -7,6 +7,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, NoServerSessionStorage};
+use rustls::time_provider::TimeProvider;
 use rustls::{CertificateError, ClientConfig, ServerConfig, SupportedProtocolVersion};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,6 +30,16 @@ pub struct Files {
     pub crl: Option<PathBuf>,
     /// The names that make a certificate a node's. `None` if peers do not use TLS.
     pub peer_names: Option<Vec<String>>,
+}
+
+/// The clock by which handshakes check certificates.
+#[derive(Clone, Copy, Debug)]
+pub struct Clock(pub fn() -> WallMs);
+
+impl TimeProvider for Clock {
+    fn current_time(&self) -> Option<UnixTime> {
+        Some(unix(self.0()))
+    }
 }
 
 /// The bytes of a node's files at one moment. Not `Debug`, as it holds the key.
@@ -213,6 +224,19 @@ impl Credentials {
             verifier.check_chain(self.pair.chain(), unix(now)).map_err(|error| refused(error).of(&files.cert))?;
         }
         Ok(self)
+    }
+
+    /// Makes handshakes use `clock` instead of the system's.
+    #[must_use]
+    pub fn with_clock(mut self, clock: Clock) -> Credentials {
+        let (acceptor, dialler) = self.peers.as_mut().map(|(acceptor, dialler)| (acceptor, dialler)).unzip();
+        for config in [&mut self.redis, &mut self.etcd, &mut self.http].into_iter().chain(acceptor) {
+            Arc::make_mut(config).time_provider = Arc::new(clock);
+        }
+        if let Some(config) = dialler {
+            Arc::make_mut(config).time_provider = Arc::new(clock);
+        }
+        self
     }
 
     /// The configuration for accepting connections. `None` for the peer port if peers do not use TLS.

@@ -25,7 +25,7 @@ mod verify;
 pub use authorities::Authorities;
 pub use certificate::{Certificate, show_time};
 pub use client::{ClientOptions, server_name};
-pub use credentials::{Contents, Credentials, Files, Service, Validity};
+pub use credentials::{Clock, Contents, Credentials, Files, Service, Validity};
 pub use error::{Error, Problem, describe, describe_io};
 pub use key_pair::KeyPair;
 pub use verify::NODE_NAME;

@@ -1,6 +1,6 @@
 //! Deadlines: strings with PX, PEXPIRE and PERSIST, read with GET and PTTL, against the clock of the history.
 //!
-//! A shard's own clock never goes back, and is never farther from true time than the option `clock_error` says. So a
+//! A shard's time is never farther from true time than the option `clock_error` says. So a
 //! deadline that a command set between two times lies between two times, and each answer narrows it: who saw the key
 //! alive shows that the deadline was not over, who saw it gone shows that it was, and gone it stays until it is written.
 //! The search for an order of the operations keeps such a pair of bounds with each possible state; an answer that no
@@ -27,6 +27,9 @@ const MAX_TTL_MS: u64 = 4_000;
 
 /// Clocks are compared in whole milliseconds.
 const ROUNDING_MS: i64 = 1;
+
+/// A shard's time goes back only if it is further ahead of the clocks than this, in milliseconds.
+const REWIND_ABOVE_MS: i64 = 5_000;
 
 /// Later than any time.
 const NEVER_MS: i64 = i64::MAX / 4;
@@ -137,8 +140,13 @@ impl Expiry {
     fn event<'a>(&self, call: &Call<'a>) -> Event<Asked<'a>> {
         let ms = |at: Mono| i64::try_from(at.0 / 1_000_000).unwrap_or(NEVER_MS);
         let latest = call.done_at().map_or(NEVER_MS, |at| ms(at) + 1 + self.error_ms);
-        let asked =
-            Asked { words: call.words, reply: call.reply(), earliest: ms(call.invoked) - self.error_ms, latest };
+        let asked = Asked {
+            words: call.words,
+            reply: call.reply(),
+            earliest: ms(call.invoked) - self.error_ms,
+            latest,
+            may_rewind: 2 * self.error_ms > REWIND_ABOVE_MS,
+        };
         Event { call: asked, position: call.position, invoked: call.invoked, ended: call.done_at(), after: None }
     }
 }
@@ -149,6 +157,8 @@ struct Asked<'a> {
     reply: Option<&'a Reply>,
     earliest: i64,
     latest: i64,
+    /// Whether clocks are wrong enough for the shard's time to be rewound.
+    may_rewind: bool,
 }
 
 /// A key that is there, or whose deadline has not been seen to pass.
@@ -163,7 +173,7 @@ struct Alive {
 struct Deadline {
     earliest: i64,
     latest: i64,
-    /// What was left when it was set. The shard's clock never goes back, so more is never left, however wrong clocks are.
+    /// What was left when it was set. More is left only after a rewind.
     given: i64,
 }
 
@@ -262,7 +272,7 @@ impl Alive {
         let earliest = earliest.max(call.earliest.saturating_add(left));
         let latest = latest.min(call.latest.saturating_add(left));
         let deadline = Some(Deadline { earliest, latest, given });
-        ((0..=given).contains(&left) && earliest <= latest).then_some(Alive { deadline, ..self })
+        (left >= 0 && (left <= given || call.may_rewind) && earliest <= latest).then_some(Alive { deadline, ..self })
     }
 }
 
@@ -343,7 +353,8 @@ mod tests {
     fn no_more_is_left_than_was_given() {
         let left = |ms| [SET, (1, 2, 3, "PTTL K", ms)];
         assert!(accepts(Duration::from_secs(60), &left("10000")));
-        assert!(!accepts(Duration::from_secs(60), &left("10001")));
+        assert!(!accepts(Duration::from_secs(2), &left("10001")));
+        assert!(accepts(Duration::from_secs(60), &left("20000")), "unless clocks are wrong enough for a rewind");
     }
 
     #[test]

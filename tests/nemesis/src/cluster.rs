@@ -15,7 +15,7 @@ pub const REDIS: u16 = 6379;
 /// The sharded Redis port.
 const REDIS_CLUSTER: u16 = 7379;
 const PEER: u16 = 8379;
-const HTTP: u16 = 9379;
+pub const HTTP: u16 = 9379;
 /// etcd's API.
 const ETCD: u16 = 2379;
 

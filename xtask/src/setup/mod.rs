@@ -22,6 +22,8 @@ pub enum Need {
     Root,
     /// Network namespaces, and the tools that configure them.
     Namespaces,
+    /// libfaketime and its wrapper.
+    Faketime,
     /// nftables, libfaketime and libfiu.
     FaultTools,
     /// redis-server, redis-cli and redis-benchmark.
@@ -198,6 +200,7 @@ fn provide(need: Need, profile: Profile) -> Outcome {
         | Need::PrometheusServer
         | Need::HaProxy
         | Need::Dig
+        | Need::Faketime
         | Need::Valgrind
         | Need::Etcd
         | Need::OpenSsl

@@ -25,6 +25,7 @@ fn packages_of(need: Need) -> &'static [Package] {
             ("iptables", "/usr/sbin/iptables"),
         ],
         Need::OpenSsl => &[("openssl", "openssl")],
+        Need::Faketime => &[("faketime", "faketime")],
         Need::Dig => &[("bind9-dnsutils", "dig")],
         Need::HaProxy => &[("haproxy", "/usr/sbin/haproxy")],
         Need::Valgrind => &[("valgrind", "valgrind")],

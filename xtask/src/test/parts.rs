@@ -96,6 +96,7 @@ pub const PARTS: &[Part] = &[
     gate("events", Py("events"), &[Binary], "events, log levels, the log's rate limit; no secret in a debug bundle"),
     gate("audit-limits", Py("audit_limits"), &[Binary], "the audit log's retention, a full queue, and no majority"),
     gate("dns", Py("dns"), &[Dig, Binary], "DNS with dig: health, sizes, malformed packets, answers without a majority"),
+    gate("clocks", Cases("test_clocks.py"), &[Faketime, Binary], "wrong wall clocks on one node and on all; chaos reports early expiry"),
     gate("verdicts", Cases("test_verdicts.py"), &[], "a part that crashes, skips or checks nothing fails"),
     gate("release", Py("release"), &[Binary], "the data and the interfaces of each release still work"),
     gate("migration", Py("migration"), &[Binary], "a release's engine becomes tables, with kill -9 and with encryption"),
@@ -251,5 +252,6 @@ pub const PARTS: &[Part] = &[
     long("migration-full", Py("migration full-disk"), &[Root, Binary], "an engine that cannot be migrated for lack of space"),
     long("traces-mixed", Py("traces mixed"), &[OtlpMessages, Binary, Released("c818b2e")], "tracing beside a node that has none"),
     long("upgrade", Py("upgrade"), &[Binary, Released("291a39f8")], "a rolling upgrade from the last release, under load"),
+    long("upgrade-clocks", Cases("test_upgrade_clocks.py"), &[Faketime, Binary, Released("291a39f8")], "an upgrade heals shards whose time is ahead"),
     long("upgrade-first", Py("upgrade"), &[Binary, Released("c818b2e")], "the same from the first release"),
 ];

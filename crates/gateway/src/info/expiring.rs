@@ -56,7 +56,7 @@ impl ExpiryCounts {
         let mut is_complete = false;
         while let Some(local) = shard.local.as_ref().filter(|_| !is_complete && count.entries() < limit) {
             let view = local.replica.read();
-            let now_ms = shard.time_ms(cx.wall, view.applied().stamp_ms);
+            let now_ms = shard.time.read_ms(cx.wall, view.applied().stamp_ms);
             // The worker meets the same failure of the engine, and quarantines the replica.
             is_complete = count.step(&view, shard.held(), now_ms).unwrap_or(true);
         }

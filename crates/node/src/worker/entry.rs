@@ -7,17 +7,37 @@
 //!  └────────┴────────────────┴────────────────┴────────────────┴──────────────┘
 //! ```
 //! Integers are little-endian; the batch is encoded as `storage::Batch` documents. Empty bytes are entries
-//! of Raft's own.
+//! of Raft's own. The version is 1, or 2 for an entry that rewinds the shard's time.
 
 use bytes::Bytes;
 use stdx::codec::{DecodeError, Put, Reader};
 use stdx::{NodeId, WallMs};
 use storage::Batch;
 
-/// The version written today.
+/// The version of an ordinary entry.
 const VERSION: u8 = 1;
+/// That of a rewind, from `Feature::Resilience` on.
+const VERSION_REWIND: u8 = 2;
 /// Bytes before the batch.
 const HEADER_BYTES: usize = 25;
+
+/// An entry's effect on the shard's time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stamp {
+    /// The time is at least this.
+    Advance(WallMs),
+    /// The time goes back to this.
+    Rewind(WallMs),
+}
+
+impl Stamp {
+    /// In milliseconds since the epoch.
+    #[must_use]
+    pub fn ms(self) -> u64 {
+        let (Stamp::Advance(time) | Stamp::Rewind(time)) = self;
+        time.0
+    }
+}
 
 /// A decoded payload.
 #[derive(Debug)]
@@ -26,8 +46,8 @@ pub struct Payload {
     pub proposer: NodeId,
     /// That side's count of proposals.
     pub sequence: u64,
-    /// The shard's time: never goes back.
-    pub stamp: WallMs,
+    /// The shard's time.
+    pub stamp: Stamp,
     /// The effects.
     pub batch: Batch,
 }
@@ -37,10 +57,10 @@ impl Payload {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(HEADER_BYTES + 8 + self.batch.size() + self.batch.ops.len() * 8);
-        out.put_u8(VERSION);
+        out.put_u8(if matches!(self.stamp, Stamp::Rewind(_)) { VERSION_REWIND } else { VERSION });
         out.put_u64(self.proposer.0);
         out.put_u64(self.sequence);
-        out.put_u64(self.stamp.0);
+        out.put_u64(self.stamp.ms());
         self.batch.encode(&mut out);
         out.into()
     }
@@ -51,13 +71,15 @@ impl Payload {
     /// On an unknown version or malformed bytes: the entry was written by a newer Polder or is damaged.
     pub fn decode(bytes: Bytes) -> Result<Payload, DecodeError> {
         let mut r = Reader::new(bytes);
-        if r.u8()? != VERSION {
-            return Err(DecodeError::Malformed("entry version"));
-        }
+        let stamp = match r.u8()? {
+            VERSION => Stamp::Advance,
+            VERSION_REWIND => Stamp::Rewind,
+            _ => return Err(DecodeError::Malformed("entry version")),
+        };
         let payload = Payload {
             proposer: NodeId(r.u64()?),
             sequence: r.u64()?,
-            stamp: WallMs(r.u64()?),
+            stamp: stamp(WallMs(r.u64()?)),
             batch: Batch::decode(&mut r)?,
         };
         r.finish()?;
@@ -73,15 +95,21 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let batch = Batch { ops: vec![Op::Put("k".into(), "v".into()), Op::Delete("d".into())] };
-        let payload = Payload { proposer: NodeId(2), sequence: 3, stamp: WallMs(4), batch };
+        let payload = Payload { proposer: NodeId(2), sequence: 3, stamp: Stamp::Advance(WallMs(4)), batch };
         let bytes = payload.encode();
         let expected = [
             1, 2, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 2, 1, 1, b'k', 1, b'v', 2, 1,
             b'd',
         ];
         assert_eq!(bytes.as_ref(), expected);
+        let rewind = Payload { stamp: Stamp::Rewind(WallMs(4)), batch: Batch::default(), ..payload }.encode();
+        assert_eq!((rewind[0], &rewind[1..HEADER_BYTES]), (2, &expected[1..HEADER_BYTES]));
+        assert_eq!(Payload::decode(rewind).unwrap().stamp, Stamp::Rewind(WallMs(4)));
         let back = Payload::decode(bytes.clone()).unwrap();
-        assert_eq!((back.proposer, back.sequence, back.stamp, back.batch), (NodeId(2), 3, WallMs(4), payload.batch));
+        assert_eq!(
+            (back.proposer, back.sequence, back.stamp, back.batch),
+            (NodeId(2), 3, Stamp::Advance(WallMs(4)), payload.batch)
+        );
         for cut in 0..bytes.len() {
             assert!(Payload::decode(bytes.slice(..cut)).is_err(), "cut at {cut}");
         }

@@ -108,7 +108,7 @@ impl Bench {
 
     /// The shard's time, as whoever reads at the leader finds it.
     fn time_ms(&self) -> u64 {
-        self.replicas[self.leader].1.time_ms(self.wall(), 0)
+        self.replicas[self.leader].1.time.read_ms(self.wall(), 0)
     }
 }
 
@@ -123,7 +123,7 @@ fn locks_are_released_though_a_wall_clock_was_a_year_ahead() {
     bench.pass(600);
     assert_eq!(bench.ask("set lock b nx px 1000"), Reply::OK);
     bench.lead(1);
-    assert!(bench.time_ms() > WALL.0 + YEAR_MS, "no leader is behind another");
+    assert_eq!(bench.time_ms(), bench.wall().0, "every replica is rewound");
     bench.pass(900);
     assert_eq!(bench.ask("set lock c nx px 1000"), Reply::Null, "not early");
     bench.pass(600);
@@ -131,17 +131,43 @@ fn locks_are_released_though_a_wall_clock_was_a_year_ahead() {
 }
 
 #[test]
-fn the_wall_clock_is_followed_again_once_it_has_caught_up() {
+fn a_small_lead_is_slewed_away() {
     let mut bench = Bench::new();
-    bench.ahead_ms = 10_000;
+    bench.ahead_ms = 4_000;
+    bench.ask("set k v");
     let ahead_ms = bench.time_ms();
     bench.ahead_ms = 0;
     assert_eq!(bench.time_ms(), ahead_ms, "it never goes back");
-    bench.pass(40_000);
+    bench.pass(16_000);
     assert!(bench.time_ms() > bench.wall().0);
-    bench.pass(60_000);
+    bench.pass(24_000);
     for _ in 0..100 {
         bench.pass(TICK_MS);
         assert_eq!(bench.time_ms(), bench.wall().0);
     }
+}
+
+#[test]
+fn a_rewind_revives_nothing_and_new_deadlines_hold_at_once() {
+    let mut bench = Bench::new();
+    // More than one step of the rewind deletes.
+    for key in 0..2_500 {
+        bench.ask(&format!("set {key} v ex 60"));
+    }
+    bench.ask("hset h short v kept v");
+    bench.ask("hexpire h 60 fields 1 short");
+    bench.ask(&format!("set long v px {}", 2 * YEAR_MS));
+    bench.ahead_ms = YEAR_MS;
+    assert_eq!(bench.ask("get 999"), Reply::Null);
+    bench.ask("set renewed v px 100");
+
+    bench.ahead_ms = 0;
+    bench.pass(TICK_MS);
+    assert_eq!(bench.ask("pttl long"), Reply::Integer((2 * YEAR_MS - TICK_MS) as i64));
+    bench.ask(&format!("set new v pxat {}", WALL.0 + 10_000));
+    bench.ask("pexpire renewed 10000");
+    bench.pass(1_000);
+    bench.lead(1);
+    let counts = ["exists new renewed long h", "dbsize", "hlen h"].map(|line| bench.ask(line));
+    assert_eq!(counts, [4, 4, 1].map(Reply::Integer));
 }

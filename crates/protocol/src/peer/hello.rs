@@ -10,7 +10,7 @@ use stdx::{NodeId, WallMs};
 /// The latest version of the protocol between nodes that this build speaks. It rises with fields or messages that a peer can do
 /// without, which `encode_for` then leaves out for earlier versions. What every node has to understand needs a level of the cluster
 /// instead (`cluster::Feature`).
-pub const PROTOCOL_VERSION: u8 = 4;
+pub const PROTOCOL_VERSION: u8 = 5;
 
 /// The earliest that it speaks, with nodes that know no later one.
 pub(super) const OLDEST_VERSION: u8 = 1;

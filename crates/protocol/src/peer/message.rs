@@ -55,6 +55,8 @@ const WITH_VITALS: u8 = 2;
 const WITH_INDEXES: u8 = 3;
 /// The version that added map deltas, heartbeats without round trips, and filter leases for pub/sub.
 const WITH_DELTAS: u8 = 4;
+/// The version that added clocks to heartbeats.
+const WITH_CLOCKS: u8 = 5;
 
 /// Appends the frame of `message` to `out`; frames may follow each other in one buffer.
 ///
@@ -151,6 +153,7 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             vitals,
             omits_round_trips,
             marks,
+            clocks,
         } => {
             sent_at.put(out);
             echo.put(out);
@@ -174,6 +177,9 @@ fn put_body(message: &PeerMessage, version: u8, out: &mut Vec<u8>) {
             if version >= WITH_INDEXES {
                 marks.applied.put(out);
                 marks.wanted.put(out);
+            }
+            if version >= WITH_CLOCKS {
+                clocks.put(out);
             }
         }
         PeerMessage::Hibernate { shards } => shards.put(out),
@@ -256,6 +262,7 @@ fn take_body(kind: u8, version: u8, r: &mut Reader) -> Result<Option<PeerMessage
             } else {
                 ReadMarks::default()
             },
+            clocks: if version >= WITH_CLOCKS { Option::read(r)? } else { None },
         },
         tag::HIBERNATE => PeerMessage::Hibernate { shards: Vec::read(r)? },
         tag::MAP_WANTED => PeerMessage::MapWanted,

@@ -157,6 +157,7 @@ fn samples() -> Vec<PeerMessage> {
             vitals: Some(vitals(900)),
             omits_round_trips: false,
             marks: ReadMarks::default(),
+            clocks: None,
         },
         PeerMessage::Hibernate { shards: vec![(ShardId(1), 2, 3)] },
         PeerMessage::MapWanted,
@@ -361,6 +362,17 @@ fn a_heartbeat_omits_round_trips_only_from_version_4_on() {
     assert_eq!(body(&full), "80808080802007020003c80104010c0d0101ac02000101840780808010020201900303000000");
     assert_eq!(body(&short), "80808080802007020003c80104010c0d0101ac02010101840780808010000000");
     (1..4).for_each(|version| assert_eq!(frame_in(version, &short), frame_in(version, &full)));
+}
+
+#[test]
+fn a_heartbeat_carries_clocks_from_version_5_on() {
+    let without = samples().swap_remove(2);
+    let mut with = without.clone();
+    let PeerMessage::Liveness { clocks, .. } = &mut with else { unreachable!("the third sample") };
+    *clocks = Some(cluster::Clocks { machine_us: 300, cluster_us: Some(7) });
+    let body = |version| hex(&frame_in(version, &with)[HEADER_BYTES..]);
+    assert_eq!(body(5), body(4) + "01ac020107");
+    (1..5).for_each(|version| assert_eq!(frame_in(version, &with), frame_in(version, &without)));
 }
 
 /// A node of the first version reads no byte that it does not know: a link on which it met one would end.
@@ -659,6 +671,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
                 vitals: full.then(|| vitals(sent_at)),
                 omits_round_trips: !full,
                 marks: ReadMarks { applied: vec![(ShardId(3), echo)], wanted: vec![ShardId(4)] },
+                clocks: Some(cluster::Clocks { machine_us: echo, cluster_us: full.then_some(sent_at) }),
             }),
         vec((shard(), any::<u64>(), any::<u64>()), 0..9).prop_map(|shards| PeerMessage::Hibernate { shards }),
         (any::<u64>(), any_bytes(), any_bytes()).prop_map(|(id, key, value)| {

@@ -1,7 +1,7 @@
 //! How values are laid out in bodies.
 
 use bytes::Bytes;
-use cluster::Fitness;
+use cluster::{Clocks, Fitness};
 use stdx::codec::{DecodeError, Put, Reader};
 use stdx::{NodeId, ShardId};
 
@@ -95,6 +95,15 @@ impl Wire for Fitness {
             4 => Ok(Fitness::Impaired),
             _ => Err(DecodeError::Malformed("fitness")),
         }
+    }
+}
+
+impl Wire for Clocks {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.machine_us, self.cluster_us).put(out);
+    }
+    fn read(r: &mut Reader) -> Result<Clocks, DecodeError> {
+        Ok(Clocks { machine_us: u64::read(r)?, cluster_us: Option::read(r)? })
     }
 }
 

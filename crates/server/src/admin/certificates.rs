@@ -96,6 +96,12 @@ fn sign(settings: &TlsSettings, request: &CertificateRequest) -> Result<NodeCert
              from `polder cert node`",
         ));
     };
+    // The certificate and the revocation list are dated by the machine's clock.
+    if let Some(skew) = cluster::Skew::between(crate::clock::wall(), crate::clock::machine()) {
+        let why =
+            format!("the clock of this node is {skew} the cluster time; correct it, or join through another node");
+        return Err(Error::new(ErrorCode::Unavailable, why));
+    }
     let authority = Authority::load(ca, key).map_err(unusable)?;
     let validity = Validity::from_now(NODE_LIFETIME).map_err(unusable)?;
     let certificate = authority.sign_node(&request.request, &request.hosts, validity).map_err(explain)?;

@@ -78,7 +78,7 @@ pub fn debug_info(node: &Node) -> DebugInfo {
         version: VERSION.to_owned(),
         system: format!("{} {}", platform::os_release().unwrap_or_default(), std::env::consts::ARCH),
         uptime_seconds: clock::now().since(node.gateway.started).as_secs(),
-        now_ms: clock::wall().0,
+        now_ms: clock::machine().0,
         configuration: node.config.effective.clone(),
         log,
     }

@@ -149,9 +149,6 @@ pub async fn read_hello(stream: &mut (impl AsyncRead + Unpin), buffer: &mut Byte
 /// Logs a warning if the two wall clocks are far apart. The peer does the same for the link in the other direction.
 pub fn warn_on_clock_skew(theirs: &Hello) {
     if let Some(skew) = Skew::between(clock::wall(), theirs.wall) {
-        tracing::warn!(
-            "the wall clock of {} is {skew} this node's: synchronise both machines; keys expire by the clock of whoever leads",
-            theirs.node
-        );
+        tracing::warn!("the wall clock of {} is {skew} this node's: synchronise both machines", theirs.node);
     }
 }

@@ -88,7 +88,7 @@ impl Node {
         let mut agent = self.backups.agent.lock();
         // Read under the lock, so that the agent never sees the map or the time go back.
         let (table, now, wall) = (self.shared.table(), clock::now(), clock::wall());
-        let leader = |shard: ShardId| table.shards.get(&shard)?.leader();
+        let leader = |shard: ShardId| table.shards.get(&shard)?.job_leader(self.id);
         let alive = |node: NodeId| node == self.id || self.gateway.alive(node);
         let outputs = step(
             &mut agent,

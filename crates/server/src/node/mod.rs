@@ -23,6 +23,7 @@ mod return_paths;
 mod rewriting;
 mod shredder;
 mod tenants;
+mod time;
 mod traces;
 mod users;
 mod version;
@@ -193,7 +194,8 @@ impl Node {
         keys: Arc<NodeKeys>,
     ) -> Node {
         // A peer is suspected after an election timeout without a heartbeat.
-        let liveness = Liveness::new(shared.clone(), gateway.users.clone(), [], config.raft.election_timeout);
+        let mut liveness = Liveness::new(shared.clone(), gateway.users.clone(), [], config.raft.election_timeout);
+        clock::publish(liveness.compare_clocks(clock::now(), clock::machine_offset()));
         let peers = Peers::new(config.limits.peer_queue_bytes, memory.budget.clone());
         crate::logging::journal::restore(diagnostics::load(SideFile::EVENTS, &config, &*keys));
         let differences: Vec<(u32, String)> = diagnostics::load(SideFile::DIFFERENCES, &config, &*keys);

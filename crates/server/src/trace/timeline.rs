@@ -2,7 +2,6 @@
 
 use crate::clock;
 use prost::Message;
-use std::time::{SystemTime, UNIX_EPOCH};
 use stdx::Mono;
 
 /// What one node did for one request. The asker sets the keys that it knows, and the node fills in the rest from its journal.
@@ -71,8 +70,8 @@ pub struct ClockReading {
 
 impl ClockReading {
     pub fn now() -> ClockReading {
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        ClockReading { mono: clock::now().0, unix: u64::try_from(unix.as_nanos()).unwrap_or(u64::MAX) }
+        let now = clock::now();
+        ClockReading { mono: now.0, unix: now.0.saturating_add_signed(clock::cluster_offset().0.saturating_mul(1000)) }
     }
 
     /// A monotonic time of the same node, since the epoch.

@@ -101,7 +101,8 @@ impl Layer {
         plan.workloads.clear();
         // Layers use no sharded namespace, need the current cluster version, and read pages that exceed the small frames.
         (plan.shape.shards, plan.shape.frame_bytes_max, plan.shape.merge_cold) = (1, 0, false);
-        plan.faults.retain(|fault| !matches!(fault.kind, Kind::Split | Kind::Merge | Kind::Namespace));
+        plan.faults
+            .retain(|fault| !matches!(fault.kind, Kind::Split | Kind::Merge | Kind::Namespace | Kind::AllClocksLeap));
         plan.upkeep.chores.retain(|chore| matches!(chore.work, Work::Join(_) | Work::Leave(_) | Work::Gateway));
         if self == Layer::Erasure {
             // Its checker searches the logs' files.

@@ -43,7 +43,7 @@ impl SimNode {
         step: impl FnOnce(&mut Agent, &Surroundings<'_>) -> Vec<Output>,
     ) {
         let table = self.table();
-        let leader = |shard: ShardId| table.shards.get(&shard)?.leader();
+        let leader = |shard: ShardId| table.shards.get(&shard)?.job_leader(self.id);
         let alive = |node: NodeId| self.liveness.alive(node);
         let cx = Surroundings { node: self.id, now, wall, map: &table.map, leader: &leader, alive: &alive };
         for output in step(&mut self.backups.agent, &cx) {

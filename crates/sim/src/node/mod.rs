@@ -275,8 +275,18 @@ impl SimNode {
         }
     }
 
+    /// Updates the cluster time.
+    pub fn compare_clocks(&mut self, now: Mono, machine: stdx::WallOffset) {
+        self.liveness.compare_clocks(now, machine);
+    }
+
+    /// The result of that.
+    pub fn clock(&self) -> node::ClockStatus {
+        self.liveness.clock()
+    }
+
     /// The periodic work of all machines; `round` counts ticks.
-    pub fn tick(&mut self, round: u64, now: Mono, out: &mut Vec<NodeEffect>) {
+    pub fn tick(&mut self, round: u64, now: Mono, machine: stdx::WallOffset, out: &mut Vec<NodeEffect>) {
         for worker in 0..self.workers.len() {
             self.watch_sync(worker, now, out);
             self.consensus_input(worker, ConsensusInput::Tick, out);
@@ -301,6 +311,7 @@ impl SimNode {
                     out.push(NodeEffect::SyncLog(worker));
                 }
             }
+            self.compare_clocks(now, machine);
             self.liveness.tick(now, &mut live);
             self.live(live, now, out);
         }

@@ -425,6 +425,7 @@ fn draw(Load { kind, seed, .. }: Load, group: usize, plan: &Plan) -> Box<dyn Wor
         LoadKind::WeakReads(protocol) => {
             Box::new(workload::WeakReads::new(&options, protocol, plan.shape.drift_ppm_max))
         }
+        LoadKind::Expiry => Box::new(workload::Expiry::new(&options, rng.next_u64())),
         LoadKind::Namespaces => Box::new(workload::Isolation::new(&options)),
         LoadKind::Linearizable if seed.is_multiple_of(COORDINATION_ONE_IN) => {
             Box::new(workload::Coordination::new(&options, rng.next_u64()))

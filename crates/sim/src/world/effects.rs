@@ -319,6 +319,7 @@ impl World {
         if !self.may_start(id) {
             return;
         }
+        self.keep_time_decidable(1);
         let Some(slot) = self.nodes.get_mut(&id) else { return };
         slot.life += 1;
         slot.due.iter_mut().for_each(|due| *due = Due::default());
@@ -327,7 +328,8 @@ impl World {
         let (life, now) = (slot.life, slot.mono(self.now));
         let origin = if slot.founded { Origin::Existing } else { Origin::Founding };
         match Start::run(id, &self.plan.shape, &slot.disks, origin, now, &mut self.disks) {
-            Ok(Start { process, recovered }) => {
+            Ok(Start { mut process, recovered }) => {
+                process.compare_clocks(now, slot.machine_clock(self.now));
                 (slot.process, slot.founded) = (Some(process), true);
                 if let Err(why) = self.invariants.started(id, &recovered) {
                     self.break_rule(why);

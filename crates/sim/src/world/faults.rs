@@ -50,6 +50,7 @@ impl World {
             | Kind::Pause
             | Kind::StuckState
             | Kind::StuckConsensus => self.process_fault(number, fault),
+            Kind::ClockLeap | Kind::AllClocksLeap => self.leap(fault),
             Kind::Move
             | Kind::Split
             | Kind::Merge
@@ -243,6 +244,8 @@ impl World {
                 self.congest(fault.node, None);
                 self.cut(fault, false);
             }
+            Kind::ClockLeap => self.end_leap(Some(fault.node)),
+            Kind::AllClocksLeap => self.end_leap(None),
             Kind::PartialPartition if self.nodes.len() > 2 => self.cut(fault, false),
             Kind::SlowLink => {
                 self.network.slow(fault.node, fault.peer, Duration::ZERO);
@@ -316,6 +319,7 @@ impl World {
         self.healed = true;
         self.note("the cluster is healed".into());
         self.network.heal();
+        self.end_leap(None);
         self.relink_torn();
         for id in self.ids() {
             self.resume(id);

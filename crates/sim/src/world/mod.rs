@@ -4,6 +4,7 @@ mod agenda;
 mod archivist;
 mod auditor;
 mod clients;
+mod clocks;
 mod effects;
 mod erasures;
 mod faults;
@@ -385,12 +386,14 @@ impl World {
             self.break_rule(why);
         }
         self.after(TICK, Event::Tick(id, life, round + 1));
-        self.with(id, Some(life), |node, now, _, out| node.tick(round, now, out));
+        let machine = self.nodes[&id].machine_clock(self.now);
+        self.with(id, Some(life), |node, now, _, out| node.tick(round, now, machine, out));
         if self.archivist.is_some() {
             self.with(id, Some(life), |node, now, wall, out| node.with_agent(now, wall, out, backup::Agent::tick));
         }
         if round.is_multiple_of(ATTEND_TICKS) {
             self.attend(id);
+            self.check_time(id);
         }
     }
 

@@ -6,7 +6,7 @@ use crate::node::{Disks, SimNode};
 use crate::plan::Shape;
 use cluster::Level;
 use std::time::Duration;
-use stdx::{Mono, Rng, ShardId, WallMs};
+use stdx::{Mono, Rng, ShardId, WallMs, WallOffset};
 
 /// Wall clocks start here, in milliseconds since 1970.
 pub const EPOCH_MS: u64 = 1_700_000_000_000;
@@ -86,6 +86,8 @@ pub struct Slot {
     drift_ppm: i64,
     /// What the wall clock is off.
     pub wall_offset_ms: i64,
+    /// Added to that during a leap.
+    pub leap_ms: i64,
 }
 
 impl Slot {
@@ -117,6 +119,7 @@ impl Slot {
             uptime: rng.below(UPTIME_S_MAX) * 1_000_000_000,
             drift_ppm,
             wall_offset_ms,
+            leap_ms: 0,
         }
     }
 
@@ -126,9 +129,18 @@ impl Slot {
         Mono((i128::from(now.0) + drift) as u64 + self.uptime)
     }
 
-    /// Its wall clock.
+    /// The wall clock of its machine.
+    pub fn machine_clock(&self, now: Mono) -> WallOffset {
+        let start_ms = EPOCH_MS.saturating_add_signed(self.wall_offset_ms + self.leap_ms);
+        WallOffset::between(self.mono(now), start_ms * 1000 + now.0 / 1000)
+    }
+
+    /// The cluster time of its process.
     pub fn wall(&self, now: Mono) -> WallMs {
-        WallMs((EPOCH_MS + now.0 / 1_000_000).saturating_add_signed(self.wall_offset_ms))
+        self.process
+            .as_ref()
+            .map_or_else(|| self.machine_clock(now), |process| process.clock().cluster)
+            .wall(self.mono(now))
     }
 
     /// How far the process has applied a shard; 0 without one.

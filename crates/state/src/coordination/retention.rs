@@ -17,6 +17,8 @@ use storage::EngineError;
 
 /// Notes within the longest life. A key outlives its rule by up to one interval between them.
 const NOTES: u64 = 32;
+/// How long notes may lie in the future, in milliseconds.
+const FUTURE_NOTES_MS: u64 = 3_600_000;
 /// Keys below this one begin with a zero byte and belong to layers, which have their own expiry.
 const FIRST_KEY: &[u8] = &[1];
 
@@ -35,6 +37,7 @@ pub(crate) fn enforce_retention(ctx: &mut Ctx<'_>, policy: &mut Policy, max: usi
     }
     let (now_ms, txn) = (ctx.env.now_ms, ctx.txn()?);
     let (rules, revision) = (txn.matcher()?.retention.clone(), Keyspace::open(txn)?.head.revision);
+    redate_future_notes(&mut policy.notes, &mut txn.overlay.numbers.future_notes_since_ms, now_ms);
     let mut due = Vec::new();
     for ((selector, max_age_ms), notes) in rules.into_iter().zip(&mut policy.notes) {
         // The first note is that of the last finished pass. It keeps an idle namespace from writing new ones.
@@ -64,6 +67,16 @@ pub(crate) fn enforce_retention(ctx: &mut Ctx<'_>, policy: &mut Policy, max: usi
     Ok(true)
 }
 
+/// Notes from before a rewind of the shard's time would hold up their rule. They move to the present only after a while: if the clocks
+/// went back by mistake, their correction would make all keys look old.
+fn redate_future_notes(notes: &mut [Vec<Note>], since_ms: &mut Option<u64>, now_ms: u64) {
+    if notes.iter().filter_map(|notes| notes.last()).all(|(at_ms, _)| *at_ms <= now_ms) {
+        *since_ms = None;
+    } else if now_ms.abs_diff(*since_ms.get_or_insert(now_ms)) >= FUTURE_NOTES_MS {
+        notes.iter_mut().flatten().for_each(|(at_ms, _)| *at_ms = now_ms.min(*at_ms));
+    }
+}
+
 /// Takes one step of a pass, and returns the key at which it goes on.
 fn delete_old_keys(txn: &mut Txn<'_>, pass: &RetentionPass, max: usize) -> Result<Option<Bytes>, EngineError> {
     let end = Some(Bytes::copy_from_slice(&successor(pass.selector.prefix()))).filter(|end| !end.is_empty());
@@ -82,4 +95,19 @@ fn delete_old_keys(txn: &mut Txn<'_>, pass: &RetentionPass, max: usize) -> Resul
     })?;
     delete_keys(txn, old.iter())?;
     Ok(next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn future_notes_are_redated_once_the_earlier_time_has_lasted() {
+        let (mut notes, mut since_ms) = ([vec![(5, 1), (1 << 40, 2)]], None);
+        redate_future_notes(&mut notes, &mut since_ms, 10);
+        redate_future_notes(&mut notes, &mut since_ms, FUTURE_NOTES_MS);
+        assert_eq!(notes[0], [(5, 1), (1 << 40, 2)]);
+        redate_future_notes(&mut notes, &mut since_ms, 10 + FUTURE_NOTES_MS);
+        assert_eq!(notes[0], [(5, 1), (10 + FUTURE_NOTES_MS, 2)]);
+    }
 }

@@ -59,7 +59,7 @@ impl History {
         let part_ms = keep_ms / NOTES;
         let unseen = self.0.last().map_or(0, |last| present.time_ms.saturating_sub(last.time_ms));
         let jumped = unseen.saturating_sub(part_ms.saturating_mul(2));
-        self.0.iter_mut().for_each(|note| note.time_ms += jumped);
+        self.0.iter_mut().for_each(|note| note.time_ms = (note.time_ms + jumped).min(present.time_ms));
         let is_past = |note: &Note, ms: u64| present.time_ms >= note.time_ms.saturating_add(ms);
         if self.0.last().is_none_or(|last| is_past(last, part_ms)) {
             self.0.push(present);

@@ -79,6 +79,8 @@ pub(crate) struct Numbers {
     pub(crate) has_tags: Option<bool>,
     /// How far a retention rule has come in deleting old etcd keys.
     pub(crate) retention_pass: Option<crate::coordination::RetentionPass>,
+    /// When this leader first found retention notes that lie in the future.
+    pub(crate) future_notes_since_ms: Option<u64>,
 }
 
 /// What the overlay knows of a key.

@@ -76,6 +76,14 @@ groups:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than 14 days left."
           runbook_url: docs/runbooks.md#certificate-expiring
 
+      - alert: PolderClockSkew
+        expr: abs(polder_clock_skew_seconds) > 2
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the cluster time."
+          runbook_url: docs/runbooks.md#clock-skew
+
       - alert: PolderErrorRate
         expr: |
           sum by (job) (rate(polder_request_errors_total{kind="server", protocol!="admin"}[5m]))

@@ -1,21 +1,18 @@
 //! Wall clocks that jump. The monotonic clock is left alone: leases are measured with it.
 
 use super::{Fault, shuffled};
-use crate::cluster::{Cluster, REDIS};
+use crate::cluster::{Cluster, HTTP};
+use crate::http;
 use crate::net::address;
 use crate::tools::Outcome;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::net::SocketAddr;
+use std::time::{SystemTime, UNIX_EPOCH};
 use stdx::Rng;
 
 /// How far clocks jump: this part of what the run allows.
 const PARTS: [i64; 3] = [1, 2, 10];
 
-/// How long a node may take to say what time it is.
-const ASK_LIMIT: Duration = Duration::from_millis(500);
-
-/// How often it is asked: an answer that was long on its way says nothing about a small step.
+/// How often a node is asked for its time: an answer that was long on its way says nothing about a small step.
 const ASK_TIMES: u32 = 20;
 
 /// Steps of some nodes' clocks; at the end about half of them go back at once, the others keep their offset.
@@ -53,17 +50,10 @@ impl Fault for Step {
     }
 }
 
-/// How far a node's wall clock is ahead of this machine's, in milliseconds, as the node says (`TIME`).
+/// How far a node's wall clock is ahead of this machine's, in milliseconds, as the node says.
 fn ahead_ms(node: usize) -> Option<i64> {
-    let mut stream = TcpStream::connect_timeout(&SocketAddr::from((address(node), REDIS)), ASK_LIMIT).ok()?;
-    stream.set_read_timeout(Some(ASK_LIMIT)).ok()?;
-    stream.write_all(b"TIME\r\n").ok()?;
-    let mut answer = [0; 128];
-    let n = stream.read(&mut answer).ok()?;
-    let text = std::str::from_utf8(&answer[..n]).ok()?;
-    // Two strings: seconds, and microseconds within the second.
-    let mut lines = text.split("\r\n");
-    let (seconds, micros): (i64, i64) = (lines.nth(2)?.parse().ok()?, lines.nth(1)?.parse().ok()?);
+    let (_, body) = http::get(SocketAddr::from((address(node), HTTP)), "/api/v1/debug").ok()?;
+    let theirs = serde_json::from_str::<serde_json::Value>(&body).ok()?["now_ms"].as_i64()?;
     let ours = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_millis();
-    Some(seconds * 1000 + micros / 1000 - i64::try_from(ours).ok()?)
+    Some(theirs - i64::try_from(ours).ok()?)
 }

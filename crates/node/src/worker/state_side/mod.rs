@@ -310,7 +310,9 @@ impl<R: Clone> StateSide<R> {
         if self.transfers.is_installing(id) {
             return;
         }
-        shard.handle.pass_time(now, shard.applied.stamp_ms);
+        if shard.handle.time.tick(now, shard.applied.stamp_ms) || shard.wants_rewind(now, wall) {
+            self.touched.insert(id);
+        }
         let ended = shard.end_due_tails(now, out);
         match ended.and_then(|()| shard.end_due_waits(now, wall, &mut self.rng, out)) {
             Ok(false) => {}

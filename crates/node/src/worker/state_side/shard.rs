@@ -14,6 +14,7 @@ mod propose;
 mod queue;
 mod reign;
 mod restore;
+mod rewind;
 mod split;
 mod subjects;
 mod sweep;
@@ -41,6 +42,7 @@ use command::{Coordinate, Fault, Reply, SessionId};
 use coordination::Tail;
 use long_read::HeldRead;
 use queue::Queue;
+use rewind::Rewind;
 use state::coordination::Limits;
 use state::{Budget, Env, Overlay, ProposalBuilder, Scripts, Watches};
 use std::collections::{BTreeMap, VecDeque};
@@ -138,6 +140,7 @@ pub struct Shard<R> {
     split: Split,
     /// What the log and this leader's proposals say about restores, once this term has needed it.
     restore: Option<state::restore::Progress>,
+    rewind: Rewind,
     pub sweep_at: Mono,
     /// The position at which a sweep left nothing to do, and when a key of that state expires, in ms.
     swept: Option<(u64, Option<u64>)>,
@@ -204,6 +207,7 @@ impl<R: Clone> Shard<R> {
             held_cuts: VecDeque::new(),
             split,
             restore: None,
+            rewind: Rewind::default(),
             sweep_at: Mono(0),
             swept: None,
             swept_with: (false, 0),
@@ -238,8 +242,13 @@ impl<R: Clone> Shard<R> {
     }
 
     fn evaluates(&self) -> bool {
+        !self.rewind.is_running && self.can_build()
+    }
+
+    fn can_build(&self) -> bool {
         self.reign.is_some_and(|r| r.begun && r.settling.is_none())
             && !self.fenced
+            && self.handle.time.is_checked()
             && !self.split.pauses()
             && self.held_read.is_none()
             && self.overlay.bytes() < OVERLAY_BYTES_MAX
@@ -316,6 +325,9 @@ impl<R: Clone> Shard<R> {
             reign.settling = None;
         }
         self.release_read(now, wall, rng, out)?;
+        if self.wants_rewind(now, wall) {
+            self.rewind(now, wall, rng, out)?;
+        }
         while (self.evaluates() && !self.wants_turn()) || (self.reign.is_none() && !self.pending.has_unplaced()) {
             let Some(task) = self.waiting.pop_front() else { break };
             if self.evaluates() {
@@ -328,7 +340,11 @@ impl<R: Clone> Shard<R> {
     }
 
     fn env(&self, db: u16, resp: u8, wall: WallMs) -> Env {
-        self.handle.env(db, resp, wall, self.applied.stamp_ms)
+        self.handle.env_at(db, resp, self.time_ms(wall), self.applied.stamp_ms)
+    }
+
+    fn time_ms(&self, wall: WallMs) -> u64 {
+        self.handle.time.advance_ms(wall, self.applied.stamp_ms)
     }
 
     /// Ends a round: proposes what was built, and asks for the proofs that are wanted.

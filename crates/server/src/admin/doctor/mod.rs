@@ -1,5 +1,6 @@
 //! The checks of `polder doctor`: what this node finds unsafe or unwise in itself and in the cluster. docs/secure/checklist.md lists them.
 
+mod clocks;
 mod machine;
 mod security;
 mod topology;
@@ -17,6 +18,7 @@ pub async fn findings(node: &Node) -> Findings {
     findings.extend(security::of_certificates(node));
     findings.extend(security::of_keyspaces(node, &map).await);
     findings.extend(super::encryption::findings(node).await);
+    findings.extend(clocks::of_clocks(node));
     findings.extend(topology::of_map(&map, config.knows));
     findings.extend(health(node));
     findings.extend(backups(node));

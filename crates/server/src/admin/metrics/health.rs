@@ -20,6 +20,11 @@ pub(super) fn collect(node: &Node, metrics: &mut Registry) {
             round_trips.set(&[("node", &id.to_string())], time.as_micros() as u64);
         }
     }
+    let status = node.clock();
+    let help = "How far the machine's clock is ahead of the cluster time.";
+    metrics.gauges("polder_clock_skew_seconds", help).set(&[], status.skew_seconds());
+    let help = "Whether a majority of clocks confirms this node's cluster time.";
+    metrics.gauges("polder_clock_synchronised", help).set(&[], status.state == node::ClockState::Synchronised);
     let mut sync = metrics.gauges("polder_log_sync_microseconds", "Fsync time of this node's slowest log.");
     if let Some(micros) = node.health(node.id, now).vitals.and_then(|vitals| vitals.sync_us) {
         sync.set(&[], micros);

@@ -24,6 +24,7 @@ fn heartbeat() -> PeerMessage {
         sent_at: 1,
         echo: 0,
         marks: Default::default(),
+        clocks: None,
         leading: Vec::new(),
         full: true,
         map_version: 1,

@@ -101,7 +101,8 @@ impl Transport {
     pub fn start(config: &Config) -> Result<Transport, StartError> {
         let Some(files) = config.tls.files.clone() else { return Ok(Transport::default()) };
         let contents = files.read();
-        let credentials = Credentials::load(&files, &contents, clock::wall()).map_err(StartError::Tls)?;
+        let credentials = Credentials::load(&files, &contents, clock::for_certificates()).map_err(StartError::Tls)?;
+        let credentials = credentials.with_clock(tls::Clock(clock::for_certificates));
         let client_handshakes = (config.limits.max_clients / 4).clamp(32, CLIENT_HANDSHAKES_MAX);
         let secure = Arc::new(Secure {
             settings: config.tls.clone(),

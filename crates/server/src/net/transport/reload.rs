@@ -82,7 +82,8 @@ impl Follower {
     fn load(&self, is_new: bool) {
         let secure = &*self.secure;
         let before = secure.loaded();
-        let (credentials, errors) = before.credentials.reload(&secure.files, &self.tried, clock::wall());
+        let (credentials, errors) = before.credentials.reload(&secure.files, &self.tried, clock::for_certificates());
+        let credentials = credentials.map(|new| new.with_clock(tls::Clock(clock::for_certificates)));
         let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
         let known = secure.reload_errors.lock().clone();
         if let Some(credentials) = credentials.filter(|_| is_new || errors != known) {

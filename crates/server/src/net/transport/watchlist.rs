@@ -96,7 +96,7 @@ impl Entry {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the certificate is malformed"));
         };
         // An intermediate CA that had expired before the handshake was not a part of the verified path.
-        let now = clock::wall();
+        let now = clock::for_certificates();
         let expires = parsed.flatten().map(|ca| ca.expires).filter(|end| *end > now).fold(expires, Ord::min);
         Ok(Entry {
             chain: chain.to_vec(),
@@ -109,7 +109,7 @@ impl Entry {
 
     /// Why the entry's connections have to end, if they do.
     fn objection(&self, loaded: &Loaded, ca_grace: Duration) -> Option<&'static str> {
-        let (now, wall) = (clock::now(), clock::wall());
+        let (now, wall) = (clock::now(), clock::for_certificates());
         // A handshake accepts the certificate for all of its last second.
         if wall.0 / 1000 > self.certificate.expires.0 / 1000 {
             return Some("the certificate has expired");

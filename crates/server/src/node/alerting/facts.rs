@@ -79,6 +79,7 @@ impl Node {
             backup_lag_seconds: self.backup_lag(&table.map, wall),
             budget_shares: self.alerting.budget_shares.lock().clone(),
             certificate: self.first_expiring_certificate(wall),
+            clock_skew_seconds: self.clock().skew_seconds(),
             requests,
             errors,
             quotas: self.fullest_quotas(),

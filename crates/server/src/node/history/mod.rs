@@ -131,9 +131,13 @@ pub async fn keep_history(node: Arc<Node>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let now = node.totals();
+        let (now, is_checked) = (node.totals(), node.clock().state >= node::ClockState::Holdover);
         let sample = node.sample(&before, &now);
-        node.history.timeline.lock().add(clock::wall(), &sample);
+        let mut timeline = node.history.timeline.lock();
+        // A sample drops all that are later, which a wrong clock must not cause.
+        if is_checked || !timeline.ends_after(clock::wall()) {
+            timeline.add(clock::wall(), &sample);
+        }
         before = now;
     }
 }

@@ -137,6 +137,11 @@ impl Timeline {
         }
     }
 
+    /// Whether it has samples from after `at`.
+    pub fn ends_after(&self, at: WallMs) -> bool {
+        self.0[0].back().is_some_and(|(start_ms, _)| *start_ms > at.0)
+    }
+
     /// The points of each series, from the coarsest tier that fits the steps.
     pub fn series(&self, range: HistoryRange) -> BTreeMap<&'static str, Vec<Option<f64>>> {
         let tier = TIERS.iter().rposition(|(step_ms, _)| range.step_ms.is_multiple_of(*step_ms)).unwrap_or(0);

@@ -3,7 +3,7 @@
 use super::check::step_of;
 use super::{Shard, Step};
 use crate::io::StateOutput;
-use crate::worker::entry::Payload;
+use crate::worker::entry::{Payload, Stamp};
 use bytes::Bytes;
 use consensus::{Entry, EntryKind};
 use storage::EngineError;
@@ -65,7 +65,12 @@ impl<R: Clone> Shard<R> {
             if entry.kind == EntryKind::Normal && !entry.data.is_empty() {
                 let mut p = Payload::decode(entry.data)
                     .map_err(|e| EngineError::Damaged(format!("entry {}: {e}", entry.index)))?;
-                applied.stamp_ms = applied.stamp_ms.max(p.stamp.0);
+                applied.stamp_ms = applied.stamp_ms.max(p.stamp.ms());
+                if let Stamp::Rewind(time) = p.stamp {
+                    // Readers of the earlier state still go by its stamp.
+                    self.handle.time.reset();
+                    applied.stamp_ms = time.0;
+                }
                 batches.push(std::mem::take(&mut p.batch));
                 payload = Some(p);
             }
@@ -121,6 +126,8 @@ impl<R: Clone> Shard<R> {
     pub fn installed(&mut self, out: &mut Vec<StateOutput<R>>) -> Step {
         self.check.give_up();
         self.applied = self.replica.applied();
+        // The snapshot may be from behind a rewind.
+        self.handle.time.reset();
         self.rebuilt = self.fenced;
         self.handle.set_applied(self.applied.index);
         self.split.note(&[], self.handle.held());

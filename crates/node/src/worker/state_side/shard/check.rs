@@ -309,7 +309,12 @@ mod tests {
     #[test]
     fn a_step_is_found_in_its_entry_and_in_no_other() {
         let span = CheckStep::Span { bytes: 300, after: Bytes::from_static(b"k") };
-        let payload = Payload { proposer: NodeId(1), sequence: 1, stamp: WallMs(1), batch: batch_of(&span) };
+        let payload = Payload {
+            proposer: NodeId(1),
+            sequence: 1,
+            stamp: crate::worker::entry::Stamp::Advance(WallMs(1)),
+            batch: batch_of(&span),
+        };
         let mut entry = Entry { term: 1, index: 1, kind: EntryKind::Normal, data: payload.encode() };
         assert_eq!(step_of(&entry), Some(span));
         entry.data = Payload { batch: Batch { ops: vec![Op::Delete(Bytes::from_static(KEY))] }, ..payload }.encode();

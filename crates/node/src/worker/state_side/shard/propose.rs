@@ -2,7 +2,7 @@
 
 use super::{IN_FLIGHT_MAX, Reign, Shard, Told};
 use crate::io::{ConsensusInput, StateOutput};
-use crate::worker::entry::Payload;
+use crate::worker::entry::{Payload, Stamp};
 use crate::worker::state_side::pending::Waiter;
 use crate::worker::state_side::stored_replies::StoredReplies;
 use state::Leading;
@@ -51,7 +51,7 @@ impl<R: Clone> Shard<R> {
             };
             builder.finish_with(on, replies)
         };
-        self.propose(batch, term, waiters, wall, out);
+        self.propose(batch, term, waiters, self.stamp(wall), out);
         self.pending.announce(told);
     }
 
@@ -66,25 +66,39 @@ impl<R: Clone> Shard<R> {
     ) -> Option<u64> {
         // The entry under construction has the number that comes next.
         self.seal(wall, rng, out);
+        self.log_stamped(batch, waiters, self.stamp(wall), out)
+    }
+
+    /// Like `log_alone`, when no entry is under construction.
+    pub(super) fn log_stamped(
+        &mut self,
+        batch: Batch,
+        waiters: Vec<Waiter<R>>,
+        stamp: Stamp,
+        out: &mut Vec<StateOutput<R>>,
+    ) -> Option<u64> {
         let term = self.reign?.term;
         let sequence = self.next_sequence;
-        self.propose(batch, term, waiters, wall, out);
+        self.propose(batch, term, waiters, stamp, out);
         // Nobody's copy of a key is out of date by it.
         self.pending.announce(Told { notices: Vec::new(), changed: Some(Vec::new()) });
         Some(sequence)
     }
 
-    pub(super) fn propose(
+    fn stamp(&self, wall: WallMs) -> Stamp {
+        Stamp::Advance(WallMs(self.time_ms(wall)))
+    }
+
+    fn propose(
         &mut self,
         batch: Batch,
         term: u64,
         waiters: Vec<Waiter<R>>,
-        wall: WallMs,
+        stamp: Stamp,
         out: &mut Vec<StateOutput<R>>,
     ) {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
-        let stamp = WallMs(self.handle.time_ms(wall, self.applied.stamp_ms));
         self.written += batch.ops.iter().filter(|op| matches!(op, Op::Put(..))).count();
         let data = Payload { proposer: self.node, sequence, stamp, batch }.encode();
         let (shard, epoch) = (self.handle.id, self.epoch);

@@ -1,6 +1,6 @@
 //! Leadership: how it begins and ends, and what becomes of the replies that rest on it.
 
-use super::{Held, REFUSED_PAUSE, Reign, Shard};
+use super::{Held, REFUSED_PAUSE, Reign, Rewind, Shard};
 use crate::io::{StateOutput, Task};
 use crate::worker::state_side::pending::Waiter;
 use command::Fault;
@@ -20,6 +20,11 @@ impl<R: Clone> Shard<R> {
         self.scripts.rest();
         self.split.rest();
         self.swept = None;
+        self.rewind = Rewind::default();
+        if self.reign.is_some() {
+            // No other leader would rewind a time that this one has not logged.
+            self.handle.time.reset();
+        }
         self.reign = reign.map(|term| Reign { term, begun: false, settling: None });
     }
 
@@ -79,6 +84,7 @@ impl<R: Clone> Shard<R> {
     pub fn refused(&mut self, sequence: u64, fault: &Fault, now: Mono, out: &mut Vec<StateOutput<R>>) {
         let Some((epoch, refused)) = self.pending.refused(sequence) else { return };
         self.split.refused(now);
+        self.rewind.back_off(now);
         let (again, gone) =
             if matches!(fault, Fault::NotLeader { .. }) { (refused, Vec::new()) } else { (Vec::new(), refused) };
         // What a later reign evaluated does not rest on what an earlier one proposed.

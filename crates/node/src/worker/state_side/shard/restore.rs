@@ -102,7 +102,7 @@ impl<R: Clone> Shard<R> {
                 Answer::Behind(Reply::Error(format!("ERR the shard has {} of {parts} parts", progress.parts).into()))
             }
             RestoreStep::Finish { time_ms, replaced_revision, .. } => {
-                let now_ms = self.handle.time_ms(wall, self.applied.stamp_ms);
+                let now_ms = self.time_ms(wall);
                 let clock = RevisionClock { now_ms, restored_ms: time_ms, replaced: replaced_revision };
                 self.finish_loading(progress, clock, payload)?
             }

@@ -467,7 +467,7 @@ impl<R: Clone> Shard<R> {
                 }
                 let batch = split::open(&self.replica.read(), slots)?;
                 // What expired there stays expired.
-                let wall = wall.max(WallMs(stamp_ms));
+                self.handle.time.advance_ms(wall, stamp_ms);
                 self.log_alone(batch, Vec::new(), wall, rng, out);
             }
             Handoff::Ack(_) => {}

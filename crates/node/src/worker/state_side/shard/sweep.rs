@@ -14,7 +14,7 @@ const COLLECT_STEP: usize = 1000;
 impl<R: Clone> Shard<R> {
     /// Whether a sweep could find something: the shard changed since the last one, or a key has expired.
     pub fn may_sweep(&self, wall: WallMs) -> bool {
-        let now_ms = self.handle.time_ms(wall, self.applied.stamp_ms);
+        let now_ms = self.time_ms(wall);
         let is_swept =
             self.swept.is_some_and(|(at, due)| at == self.applied.index && due.is_none_or(|due| now_ms <= due));
         !self.handle.is_restoring() && (!is_swept || self.swept_with != self.sweep_settings())

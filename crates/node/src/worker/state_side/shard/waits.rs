@@ -83,7 +83,7 @@ impl<R: Clone> Shard<R> {
 
     /// Whether something is due for those who wait: they are asked again when the round ends.
     pub fn wake_due(&mut self, wall: WallMs) -> bool {
-        self.room.next_due_ms().is_some() && self.room.wake_due(self.handle.time_ms(wall, self.applied.stamp_ms))
+        self.room.next_due_ms().is_some() && self.room.wake_due(self.time_ms(wall))
     }
 
     fn kind_of(&mut self, db: u16, key: &Bytes, wall: WallMs, rng: &mut Rng) -> Result<Option<Type>, EngineError> {

@@ -149,14 +149,14 @@ impl<R: Clone> Shard<R> {
         out: &mut Vec<StateOutput<R>>,
     ) -> Step {
         let stands_still = self.pending.is_empty() && self.builder.is_none();
-        let (batch, wall) = match self.split.merge.halt.take_if(|halt| stands_still && !matches!(halt, Halt::Logged)) {
-            Some(Halt::Retire(number)) => (self.retirement(extent, number)?, wall),
+        let batch = match self.split.merge.halt.take_if(|halt| stands_still && !matches!(halt, Halt::Logged)) {
+            Some(Halt::Retire(number)) => self.retirement(extent, number)?,
             Some(Halt::Absorb(payload)) => {
                 // What expired there stays expired.
-                let wall = wall.max(WallMs(payload.stamp_ms));
-                (self.absorption(extent, payload)?, wall)
+                self.handle.time.advance_ms(wall, payload.stamp_ms);
+                self.absorption(extent, payload)?
             }
-            Some(Halt::Logged | Halt::Reconcile) | None => (self.impatience(extent, now)?, wall),
+            Some(Halt::Logged | Halt::Reconcile) | None => self.impatience(extent, now)?,
         };
         if let Some(batch) = batch {
             self.log_alone(batch, Vec::new(), wall, rng, out);

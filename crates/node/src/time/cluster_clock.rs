@@ -1,0 +1,202 @@
+//! The cluster time: an offset to this node's monotonic clock that follows the median of the members' wall clocks.
+//!
+//! A heartbeat bounds its sender's clock from both sides, so a delay widens a sample and never falsifies it. The *median* is the interval from
+//! the latest time that a majority has reached to the earliest that a majority has not passed. The offset moves only when it falls outside.
+//! Every majority includes a correct clock, so it then moves towards the correct ones.
+
+use cluster::Clocks;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use stdx::{Mono, NodeId, WallOffset};
+
+/// The error of reading two clocks one after the other, in microseconds.
+const READ_ERROR_US: i64 = 500;
+/// Two monotonic clocks drift apart by less than one part in this many.
+const DRIFT_ONE_IN: u32 = 500;
+/// A sample counts for this many failure-detection timeouts.
+const SAMPLE_TIMEOUTS: u32 = 2;
+/// After a larger correction, in microseconds, a starting node waits one more round: threads may still hold the earlier time.
+const SETTLED_US: u64 = 50_000;
+
+/// How far a node can rely on its cluster time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum ClockState {
+    /// It has heard no other clock since its start, and follows its own.
+    Unchecked,
+    /// It has heard too few clocks, or they disagree. It follows the earliest, so that nothing expires early.
+    Estimated,
+    /// It has been synchronised, and runs on its monotonic clock while no majority agrees.
+    Holdover,
+    /// A majority of wall clocks confirms it.
+    Synchronised,
+}
+
+/// The clocks of this node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ClockStatus {
+    /// How reliable `cluster` is.
+    pub state: ClockState,
+    /// The cluster time.
+    pub cluster: WallOffset,
+    /// The machine's wall clock.
+    pub machine: WallOffset,
+    /// Whether the clocks of a majority are known. Without them, the cluster time cannot follow a correction.
+    pub hears_majority: bool,
+}
+
+impl ClockStatus {
+    /// How far the machine's clock is ahead of the cluster time; negative if it is behind.
+    #[must_use]
+    pub fn skew_seconds(&self) -> f64 {
+        (self.machine.0.saturating_sub(self.cluster.0) / 1000) as f64 / 1000.0
+    }
+}
+
+/// The clocks in a peer's heartbeat. All other times are on this node's monotonic clock.
+#[derive(Clone, Copy, Debug)]
+pub struct Sample {
+    /// `None` from an earlier release. Its clock is taken to agree with this machine's.
+    pub clocks: Option<Clocks>,
+    /// When the heartbeat that it answers left this node.
+    pub echo: Mono,
+    /// How long the peer had held that heartbeat.
+    pub held: Duration,
+    pub received: Mono,
+}
+
+impl Sample {
+    /// The offsets that a clock can have at `now`, if it showed `reading_us` when the heartbeat was sent.
+    fn interval(&self, reading_us: u64, now: Mono) -> Interval {
+        let error = READ_ERROR_US + (now.since(self.echo) / DRIFT_ONE_IN).as_micros() as i64;
+        let offset = |sent: Mono| WallOffset::between(sent, reading_us).0;
+        Interval { low: offset(self.received) - error, high: offset(self.sent_after()).saturating_add(error) }
+    }
+
+    fn sent_after(&self) -> Mono {
+        (self.echo + self.held).min(self.received)
+    }
+}
+
+/// A range of offsets, in microseconds.
+#[derive(Clone, Copy, Debug)]
+struct Interval {
+    low: i64,
+    high: i64,
+}
+
+impl Interval {
+    /// `None` without the clocks of a majority.
+    fn median(clocks: &mut [Interval], members: usize) -> Option<Interval> {
+        let majority = members / 2 + 1;
+        let low = clocks.select_nth_unstable_by_key(clocks.len().checked_sub(majority)?, |clock| clock.low).1.low;
+        let high = clocks.select_nth_unstable_by_key(majority - 1, |clock| clock.high).1.high;
+        assert!(low <= high, "two majorities share a clock");
+        Some(Interval { low, high })
+    }
+
+    fn width(self) -> Duration {
+        Duration::from_micros(self.high.abs_diff(self.low))
+    }
+
+    fn nearest(self, offset: WallOffset) -> WallOffset {
+        WallOffset(offset.0.clamp(self.low, self.high))
+    }
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct ClusterClock {
+    node: NodeId,
+    timeout: Duration,
+    status: ClockStatus,
+    started: Option<Mono>,
+    samples: BTreeMap<NodeId, Sample>,
+}
+
+impl ClusterClock {
+    /// `timeout` is that of failure detection. Clocks agree if they are known to be within half of it.
+    pub fn new(node: NodeId, timeout: Duration) -> ClusterClock {
+        let (cluster, machine) = (WallOffset(0), WallOffset(0));
+        let status = ClockStatus { state: ClockState::Unchecked, cluster, machine, hears_majority: false };
+        ClusterClock { node, timeout, status, started: None, samples: BTreeMap::new() }
+    }
+
+    pub fn status(&self) -> ClockStatus {
+        self.status
+    }
+
+    /// The clocks for a heartbeat that is sent at `now`.
+    pub fn clocks(&self, now: Mono) -> Clocks {
+        let ClockStatus { state, cluster, machine, .. } = self.status;
+        Clocks {
+            machine_us: machine.micros(now),
+            cluster_us: (state >= ClockState::Holdover).then(|| cluster.micros(now)),
+        }
+    }
+
+    /// Stores the latest sample of a peer.
+    pub fn record(&mut self, peer: NodeId, sample: Sample) {
+        let Some(started) = self.started else { return };
+        // Otherwise it answers an earlier process, or nothing. It was still sent on a connection to this one.
+        let is_answer = (started..=sample.received).contains(&sample.echo);
+        self.samples
+            .insert(peer, if is_answer { sample } else { Sample { echo: started, held: Duration::ZERO, ..sample } });
+    }
+
+    /// Compares the clocks of `members`. `logged` gives the latest time of any local replica.
+    pub fn update(&mut self, now: Mono, machine: WallOffset, members: &[NodeId], logged: impl FnOnce() -> WallOffset) {
+        self.started.get_or_insert(now);
+        self.status.machine = machine;
+        if self.status.state == ClockState::Unchecked {
+            self.status.cluster = machine;
+        }
+        let lifetime = self.timeout * SAMPLE_TIMEOUTS;
+        self.samples.retain(|_, sample| now.since(sample.sent_after()) <= lifetime);
+
+        let mut clocks: Vec<Interval> = members.iter().filter_map(|member| self.wall_clock(*member, now)).collect();
+        let median = Interval::median(&mut clocks, members.len());
+        let is_agreed = median.is_some_and(|median| self.is_precise(median));
+        let (before, is_starting) = (self.status.cluster, self.status.state < ClockState::Holdover);
+        let is_known = !is_starting || is_agreed || self.estimate(now, &clocks, members.len(), logged());
+        if let Some(median) = median {
+            self.status.cluster = median.nearest(self.status.cluster);
+        }
+
+        let is_settled = !is_starting || before.0.abs_diff(self.status.cluster.0) <= SETTLED_US;
+        self.status.hears_majority = median.is_some();
+        self.status.state = match is_known && is_settled {
+            true if is_agreed => ClockState::Synchronised,
+            true => ClockState::Holdover,
+            false if self.samples.is_empty() => self.status.state,
+            false => ClockState::Estimated,
+        };
+    }
+
+    /// Sets the time of a starting node for which no majority agrees. Returns whether waiting would not improve it.
+    fn estimate(&mut self, now: Mono, clocks: &[Interval], members: usize, logged: WallOffset) -> bool {
+        let cluster_time = |sample: &Sample| Some(sample.interval(sample.clocks?.cluster_us?, now));
+        if let Some(theirs) = self.samples.values().filter_map(cluster_time).min_by_key(|theirs| theirs.width()) {
+            self.status.cluster = theirs.nearest(self.status.cluster);
+            return self.is_precise(theirs);
+        }
+        let earliest = clocks.iter().map(|clock| clock.high).fold(self.status.cluster.0, i64::min);
+        // A clock that is behind both the log and another clock is outvoted.
+        let confirmed = clocks.iter().map(|clock| clock.low.min(logged.0));
+        self.status.cluster = WallOffset(confirmed.fold(earliest, i64::max));
+        !clocks.is_empty() && clocks.len() == members && clocks.iter().all(|clock| self.is_precise(*clock))
+    }
+
+    fn wall_clock(&self, member: NodeId, now: Mono) -> Option<Interval> {
+        let WallOffset(machine) = self.status.machine;
+        let own = Interval { low: machine - READ_ERROR_US, high: machine.saturating_add(READ_ERROR_US) };
+        if member == self.node {
+            return Some(own);
+        }
+        let sample = self.samples.get(&member)?;
+        Some(sample.clocks.map_or(own, |clocks| sample.interval(clocks.machine_us, now)))
+    }
+
+    fn is_precise(&self, interval: Interval) -> bool {
+        interval.width() <= self.timeout / 2
+    }
+}

@@ -1,0 +1,20 @@
+//! The time by which things expire.
+//!
+//! ```text
+//!   wall clocks of all members ─ heartbeats ─▶ ClusterClock ─ cluster time ─▶ ShardTime ─ stamps ─▶ the shard's log
+//! ```
+//!
+//! Invariants:
+//! - Once a node has synchronised, its cluster time departs from the monotonic clock only as far as a majority of wall clocks does.
+//! - A shard's time goes back only through a log entry, and only after everything that had expired was deleted.
+//!
+//! Not here: leases and timeouts, which use the monotonic clock alone.
+
+mod cluster_clock;
+mod shard_time;
+#[cfg(test)]
+mod tests;
+
+pub use cluster_clock::{ClockState, ClockStatus};
+pub(crate) use cluster_clock::{ClusterClock, Sample};
+pub use shard_time::{REWIND_ABOVE_MS, ShardTime};

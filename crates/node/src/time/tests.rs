@@ -1,0 +1,107 @@
+use super::ClockState::{Estimated, Holdover, Synchronised, Unchecked};
+use super::*;
+use std::time::Duration;
+use stdx::{Mono, NodeId, WallMs, WallOffset};
+
+const TRUE_US: i64 = 1_800_000_000_000_000;
+const HOUR_S: i64 = 3_600;
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Members that exchange heartbeats without delay.
+struct Members {
+    clocks: Vec<ClusterClock>,
+    now: Mono,
+}
+
+impl Members {
+    fn new(count: u64) -> Members {
+        Members { clocks: (0..count).map(|id| ClusterClock::new(NodeId(id), TIMEOUT)).collect(), now: Mono(0) }
+    }
+
+    /// Runs the first nodes for three seconds, with clocks that are ahead by these seconds. Their logs end a minute ago.
+    /// Returns each one's state, and the error of its cluster time in seconds.
+    fn run(&mut self, ahead_s: &[i64]) -> Vec<(ClockState, i64)> {
+        let members: Vec<_> = (0..self.clocks.len() as u64).map(NodeId).collect();
+        for _ in 0..30 {
+            self.now = self.now + Duration::from_millis(100);
+            for (at, ahead) in ahead_s.iter().enumerate() {
+                let machine = WallOffset(TRUE_US + ahead * 1_000_000);
+                self.clocks[at].update(self.now, machine, &members, || WallOffset(TRUE_US - 60_000_000));
+                let clocks = Some(self.clocks[at].clocks(self.now));
+                let sample = Sample { clocks, echo: self.now, held: Duration::ZERO, received: self.now };
+                (0..ahead_s.len()).filter(|to| *to != at).for_each(|to| self.clocks[to].record(members[at], sample));
+            }
+        }
+        let statuses = self.clocks[..ahead_s.len()].iter().map(ClusterClock::status);
+        statuses.map(|status| (status.state, (status.cluster.0 - TRUE_US + 500_000).div_euclid(1_000_000))).collect()
+    }
+}
+
+#[test]
+fn a_minority_moves_nothing_and_a_majority_moves_all() {
+    for step in [HOUR_S, -HOUR_S] {
+        let mut members = Members::new(5);
+        assert_eq!(members.run(&[step, step, 0, 0, 0]), [(Synchronised, 0); 5]);
+        assert_eq!(members.run(&[step, step, 0]), [(Holdover, 0); 3], "most of the living are no majority");
+        assert_eq!(members.run(&[step]), [(Holdover, 0)]);
+        assert_eq!(members.run(&[step, step, step, 0, 0]), [(Synchronised, step); 5]);
+        assert_eq!(members.run(&[0; 5]), [(Synchronised, 0); 5]);
+    }
+}
+
+#[test]
+fn a_single_node_follows_its_clock() {
+    let mut members = Members::new(1);
+    for step in [0, HOUR_S, -HOUR_S] {
+        assert_eq!(members.run(&[step]), [(Synchronised, step)]);
+    }
+}
+
+#[test]
+fn a_starting_node_takes_the_time_of_a_running_one() {
+    for ahead in [[HOUR_S, 0], [-HOUR_S, 0], [0, HOUR_S], [0, -HOUR_S]] {
+        let mut members = Members::new(3);
+        members.run(&[0; 3]);
+        members.run(&[0; 2]);
+        members.clocks[0] = ClusterClock::new(NodeId(0), TIMEOUT);
+        assert_eq!(members.run(&ahead[..1]), [(Unchecked, ahead[0])]);
+        assert_eq!(members.run(&ahead), [(Holdover, 0); 2]);
+    }
+}
+
+#[test]
+fn starting_nodes_that_disagree_are_never_ahead() {
+    let mut members = Members::new(3);
+    assert_eq!(members.run(&[HOUR_S, 0]), [(Estimated, 0); 2]);
+    assert_eq!(members.run(&[HOUR_S]), [(Estimated, 0)]);
+
+    let mut members = Members::new(3);
+    assert_eq!(members.run(&[-HOUR_S, 0]), [(Estimated, -60); 2], "nor behind the log");
+    assert_eq!(members.run(&[-HOUR_S, 0, 0]), [(Synchronised, 0); 3]);
+}
+
+#[test]
+fn delayed_heartbeats_do_not_take_the_time_back() {
+    let mut members = Members::new(3);
+    members.run(&[0; 3]);
+    let (sent, received) = (members.now, members.now + Duration::from_millis(1_500));
+    let sample = Sample { clocks: Some(members.clocks[1].clocks(sent)), echo: sent, held: Duration::ZERO, received };
+    let (clock, ids) = (&mut members.clocks[0], [0, 1, 2].map(NodeId));
+    ids[1..].iter().for_each(|peer| clock.record(*peer, sample));
+    clock.update(received, WallOffset(TRUE_US), &ids, || WallOffset(0));
+    assert_eq!(clock.status().cluster, WallOffset(TRUE_US));
+}
+
+#[test]
+fn a_shard_ignores_the_clock_until_its_worker_has_seen_it_checked() {
+    let time = ShardTime::default();
+    time.set_trust(None, false);
+    assert_eq!(time.advance_ms(WallMs(9_000), 100), 100);
+    time.set_trust(Some(Mono(7)), true);
+    assert!(!time.tick(Mono(6), 100) && time.tick(Mono(7), 100));
+    assert_eq!(
+        [time.read_ms(WallMs(9_000), 100), time.read_ms(WallMs(200), 100)],
+        [9_000, 200],
+        "a read changes nothing"
+    );
+}

@@ -1,0 +1,20 @@
+//! Checks of this node's clock and of the time of its shards.
+
+use crate::node::Node;
+use api::Finding;
+use api::Severity::Warning;
+
+pub fn of_clocks(node: &Node) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if let Some(skew) = node.clock_skew() {
+        let remedy = "repair the machine's time synchronisation; a majority of wrong clocks would expire data early";
+        findings.push(Finding::of_node(Warning, "clock-skew", skew, remedy));
+    }
+    let lead_ms = node.shard_time_lead_ms();
+    if lead_ms > node::REWIND_ABOVE_MS {
+        let message = format!("the time of a shard is {}", alerts::describe_skew(lead_ms as f64 / 1000.0));
+        let remedy = "correct the clocks, and run `polder cluster upgrade --finish` if an upgrade is open; the shard then follows";
+        findings.push(Finding::of_node(Warning, "shard-time-ahead", message, remedy));
+    }
+    findings
+}

@@ -1,0 +1,133 @@
+"""Wrong wall clocks: a minority changes nothing, and the cluster follows when all are corrected."""
+
+import time
+
+import pytest
+
+from .harness import chaos, proc
+from .harness.alerting import firing
+from .harness.audit_log import audit, flush, query
+from .harness.clocks import DAY, HOUR, SETTINGS, SecureSteppedNodes, SteppedNodes
+from .harness.resp import Connection, ask
+from .harness.sessions import Sessions
+
+# Far below every step, and far above any delay on a busy machine.
+SLACK = 600
+
+
+def wait_until_swept(client):
+    """Once a key has expired and was deleted, the leader's background jobs have run on the present time."""
+    keys = client.call("DBSIZE")
+    client.call("SET", "marker", "v", "PX", 300)
+    proc.wait_for("a key to expire", lambda: client.call("DBSIZE") <= keys)
+
+
+def time_error(client):
+    return int(client.call("TIME")[0]) - time.time()
+
+
+def test_one_clock_changes_nothing_and_raises_an_alert():
+    with SecureSteppedNodes(SETTINGS).start() as system:
+        audit(system, "enable")
+        assert system.admin(0, "privacy", "retention", "set", "default", "cart:*", "1d")[0] == 0
+        sessions = [Sessions(system).create("ann")]
+        with system.connect(0) as client:
+            client.call("SET", "week", "v", "EX", 7 * DAY)
+            client.call("SET", "cart:1", "v")
+        flush(system)
+        records = query(system)
+        assert records
+
+        # Every node in turn, so that each leader is hit. The steps also pass the ends of the certificates.
+        for index, days in [(0, 400), (1, 400), (2, 400), (system.wait_leader(), -30)]:
+            system.step(days * DAY, index)
+            name = f"clock-skew/n{index + 1}"
+            alert = proc.wait_for(name, lambda name=name: firing(system, 0).get(name))
+            words = "400.0 days ahead of" if days > 0 else "30.0 days behind"
+            assert words in alert["summary"]
+            assert words in system.findings(index)["clock-skew"]
+            with system.connect(index) as client:
+                assert abs(time_error(client)) < SLACK
+                wait_until_swept(client)
+                client.call("SET", "tomorrow", "v", "EXAT", int(time.time()) + DAY)
+                for level in ("linearizable", "eventual"):
+                    client.call("POLDER", "CONSISTENCY", level)
+                    assert client.call("TTL", "week") == pytest.approx(7 * DAY, abs=SLACK)
+                    assert client.call("GET", "cart:1") == b"v"
+            sessions.append(Sessions(system, index).create("ann"))
+            assert all(map(Sessions(system, index).is_live, sessions))
+            system.step(0, index)
+            proc.wait_for(f"the end of {name}", lambda name=name: name not in firing(system, 0))
+
+        with system.connect(0) as client:
+            assert client.call("TTL", "tomorrow") == pytest.approx(DAY, abs=SLACK)
+        assert all(map(Sessions(system).is_live, sessions))
+        assert query(system)[: len(records)] == records
+
+
+def test_a_node_that_starts_ahead_expires_nothing():
+    with SteppedNodes(SETTINGS).start() as system:
+        system.settle()
+        wrong = system.wait_leader()
+        port, (second, third) = system.nodes[wrong].redis, {0, 1, 2} - {wrong}
+        ask(port, "SET", "hour", "v", "EX", HOUR)
+        assert system.stop() == 0
+
+        system.step(9 * HOUR, wrong)
+        system.start_node(wrong)
+        proc.wait_for("the node", lambda: system.status(wrong))
+        with Connection(port) as client:
+            client.call("POLDER", "CONSISTENCY", "eventual")
+            assert client.call("GET", "hour") == b"v", "alone"
+
+        system.start_node(second)
+        proc.wait_for("leaders", lambda: system.ready(wrong))
+        assert ask(port, "TTL", "hour") == pytest.approx(HOUR, abs=SLACK), "one clock against one"
+
+        system.start_node(third)
+        system.wait_led_by(wrong)
+        with Connection(port) as client:
+            wait_until_swept(client)
+            assert client.call("TTL", "hour") == pytest.approx(HOUR, abs=SLACK), "as the leader"
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_the_cluster_follows_when_all_clocks_are_corrected(nodes):
+    with SteppedNodes(SETTINGS, nodes=nodes).start() as system:
+        system.settle()
+        port, session = system.nodes[0].redis, Sessions(system).create("ann")
+        with Connection(port) as client:
+            client.pipeline([("SET", f"week:{n}", "v", "EX", 7 * DAY) for n in range(3000)])
+            client.call("SET", "year", "v", "EX", 365 * DAY)
+
+            system.step(30 * DAY)
+            proc.wait_for("the step", lambda: client.call("GET", "week:2999") is None and time_error(client) > DAY)
+            assert not Sessions(system).is_live(session)
+
+            system.step(0)
+            proc.wait_for("the rewind", lambda: client.call("TTL", "year") > 364 * DAY and time_error(client) < DAY)
+            client.call("SET", "tomorrow", "v", "EXAT", int(time.time()) + DAY)
+            assert sorted(client.call("KEYS", "*")) == [b"tomorrow", b"year"]
+            assert not Sessions(system).is_live(session)
+
+        system.kill_everything()
+        system.start()
+        assert sorted(ask(port, "KEYS", "*")) == [b"tomorrow", b"year"]
+        assert ask(port, "TTL", "tomorrow") == pytest.approx(DAY, abs=SLACK)
+
+
+def test_chaos_steps_a_clock():
+    code, report = chaos.run("--local", "--faults", "clock", "--workloads", "expiry", "--seconds", 1)
+    assert code == 0, chaos.findings(report)
+    assert [(fault["fault"], bool(fault["effect"])) for fault in report["faults"]] == [("clock", True)]
+
+
+def test_chaos_reports_early_expiry():
+    with SteppedNodes(SETTINGS, nodes=1).start() as system:
+        file = system.clock_file(0)
+        inject, undo = (f"echo {step} > {file}.new && mv {file}.new {file}" for step in ("+1d", "+0"))
+        faults = chaos.fault_file(system.data / "faults.toml", {"name": "clock", "inject": inject, "undo": undo})
+        target = ("--http", f"127.0.0.1:{system.nodes[0].http}", "--commands", faults)
+        code, report = chaos.run(*target, "--workloads", "expiry", "--seconds", 1)
+        assert code == chaos.FAILED, chaos.findings(report)
+        assert " s early" in str(report["violations"])
