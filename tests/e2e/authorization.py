@@ -36,7 +36,7 @@ OPERATIONS = {
         CreateUserSession ReadUserSession TouchUserSession UpdateUserSession RotateUserSession InspectUserSession
         ListUserSessions RevokeUserSession RevokeAllUserSessions
         ListRegistries ListServices GetService RegisterInstance DeregisterInstance SetMaintenance""",
-    "view": """QueryHistory GetHot ListSlowRequests
+    "view": """QueryHistory GetHot GetClusterStats ListSlowRequests
         GetCostSettings QueryCost QueryUsage QueryAdvice
         ListRestores ListBackups Describe GetStatus GetMetrics ListNamespaces GetNamespace GetMap GetPlan GetLogs GetFindings
         GetEncryption ListQuotas ListAlerts QueryEvents GetLogLevels""",
@@ -52,6 +52,7 @@ OPERATIONS = {
         SetRetention RemoveRetention AddLegalHold RemoveLegalHold
         RestoreCertificate UpdateAuditPolicy AddAuditRule RemoveAuditRule StartBackup StopBackup
         UpdateMetering SetPrices DeletePrices SetBill DeleteBill
+        InspectBackup ListRestoreJobs PreviewRestoreJob StartRestoreJob CancelRestoreJob
         BeginRestore CancelRestore RenewRestore LoadRestorePart PublishRestore""",
 }
 CLUSTER_COMMANDS = {

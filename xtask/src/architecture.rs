@@ -88,6 +88,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "shredding",
             "encryption",
             "remote",
+            "restore",
             "tls",
             "gateway",
             "node",

@@ -9,13 +9,16 @@ pub const HISTORY_SECONDS_MAX: u32 = 86_400;
 /// The most points of one series.
 pub const HISTORY_POINTS_MAX: usize = 400;
 
-/// A request for the latest history.
+/// A request for a span of the history.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HistoryQuery {
     /// How far back it reaches.
     #[schemars(range(min = 1, max = HISTORY_SECONDS_MAX))]
     pub range_seconds: u32,
+    /// Where it ends, in milliseconds since 1970. By default, and at the latest, now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until_ms: Option<u64>,
 }
 
 /// The history of all nodes that answered.

@@ -40,9 +40,11 @@ mod quota;
 mod recovery;
 mod request;
 mod restore;
+mod restore_job;
 mod service;
 mod session;
 mod slow;
+mod stats;
 mod status;
 mod token;
 mod user;
@@ -98,6 +100,10 @@ pub use restore::{
     PART_BYTES_MAX, PublishRestore, RESTORE_BODY_BYTES_MAX, RESTORE_TIMEOUT_MS, Restore, RestoreList, RestoreNamespace,
     RestoreShard, RestoreUsers,
 };
+pub use restore_job::{
+    BackupContents, InspectBackup, RestoreEffect, RestoreJob, RestoreJobList, RestoreJobState, RestoreSelection,
+    RestoreWindow, RestoredNamespace, StartRestoreJob,
+};
 pub use service::{
     ChangedInstance, CheckKind, DeregisterInstance, HealthCounts, InstanceQuery, RegisterCheck, RegisterInstance,
     SERVICE_PAGE_BYTES, SERVICE_PAGE_MAX, SERVICE_TAGS_SHOWN_MAX, ServiceCheck, ServiceConsistency, ServiceDetail,
@@ -105,6 +111,7 @@ pub use service::{
 };
 pub use session::{BeginOidcLogin, CreateSession, NewSession, OidcCallback, OidcRedirect, SESSION_HEADER, Session};
 pub use slow::{SlowRequest, SlowRequests, Stage};
+pub use stats::{ClusterStats, NodeStats, ReplicaStats, ShardStats};
 pub use status::{CertificateStatus, Evidence, NodeStatus, ShardStatus, Status, TlsStatus};
 pub use token::{CreateToken, JoinToken};
 pub use user::{

@@ -32,6 +32,8 @@ pub enum Operation {
     QueryHistory,
     /// `GET /hot`
     GetHot,
+    /// `GET /cluster/stats`
+    GetClusterStats,
     /// `GET /quotas`
     ListQuotas,
     /// `PATCH /quotas/namespaces/{name}`
@@ -64,6 +66,16 @@ pub enum Operation {
     LoadRestorePart,
     /// `POST /restores/publish/{name}`
     PublishRestore,
+    /// `POST /backups/inspect`
+    InspectBackup,
+    /// `GET /restore-jobs`
+    ListRestoreJobs,
+    /// `POST /restore-jobs/preview`
+    PreviewRestoreJob,
+    /// `POST /restore-jobs`
+    StartRestoreJob,
+    /// `DELETE /restore-jobs/{name}`
+    CancelRestoreJob,
     /// `GET /whoami`
     WhoAmI,
     /// `PUT /whoami/password`

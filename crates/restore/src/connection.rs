@@ -1,11 +1,12 @@
 //! Calls to the cluster: choosing a node, retrying through failovers, and keeping the restore from timing out.
 
-use crate::{Control, Error};
+use crate::{Control, Error, Target};
 use api::http::HttpError;
-use api::{BeginRestore, BegunRestore, Client, ClientError, ErrorCode, Restore};
+use api::{BeginRestore, BegunRestore, ClientError, ErrorCode, Restore};
 use cluster::ClusterMap;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
@@ -25,11 +26,11 @@ const TIMEOUT_SLACK: Duration = Duration::from_secs(5);
 /// The nodes of the target cluster.
 pub struct Connection<'a> {
     /// The node that the user named.
-    entry: &'a Client,
+    entry: &'a dyn Target,
     /// The addresses in the cluster map, by node.
     advertised: BTreeMap<u64, String>,
     /// Those of them at which this very restore was seen. From here, an address may be unreachable or lead to another cluster.
-    verified: Mutex<BTreeMap<u64, Client>>,
+    verified: Mutex<BTreeMap<u64, Arc<dyn Target>>>,
     /// Which node takes the calls that are for no leader: 0 is `entry`, and the others follow.
     turn: AtomicUsize,
     leaders: Mutex<BTreeMap<u32, u64>>,
@@ -51,14 +52,18 @@ fn is_transient(error: &ClientError) -> bool {
 
 impl<'a> Connection<'a> {
     /// `map` is the cluster map of `entry`.
-    pub fn new(entry: &'a Client, map: &ClusterMap, timeout: Duration, control: &'a Control) -> Connection<'a> {
+    pub fn new(entry: &'a dyn Target, map: &ClusterMap, timeout: Duration, control: &'a Control) -> Connection<'a> {
         let advertised = map.nodes.iter().map(|(id, node)| (*id, node.http.clone())).collect();
         let (verified, leaders, is_cancelled) = Default::default();
         Connection { entry, advertised, verified, turn: AtomicUsize::new(0), leaders, is_cancelled, timeout, control }
     }
 
     /// Calls the leader of `shard` if that is known, or else any node, until the call succeeds or the timeout has passed.
-    pub fn call<T>(&self, shard: Option<u32>, call: impl Fn(&Client) -> Result<T, ClientError>) -> Result<T, Error> {
+    pub fn call<T>(
+        &self,
+        shard: Option<u32>,
+        call: impl Fn(&dyn Target) -> Result<T, ClientError>,
+    ) -> Result<T, Error> {
         self.call_within(self.timeout, shard, call)
     }
 
@@ -66,7 +71,7 @@ impl<'a> Connection<'a> {
         &self,
         limit: Duration,
         shard: Option<u32>,
-        call: impl Fn(&Client) -> Result<T, ClientError>,
+        call: impl Fn(&dyn Target) -> Result<T, ClientError>,
     ) -> Result<T, Error> {
         let (mut failing_since, mut pause) = (None, RETRY_PAUSE.0);
         loop {
@@ -92,18 +97,18 @@ impl<'a> Connection<'a> {
     fn attempt<T>(
         &self,
         shard: Option<u32>,
-        call: impl Fn(&Client) -> Result<T, ClientError>,
+        call: impl Fn(&dyn Target) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let leader = shard.and_then(|shard| self.leaders.lock().get(&shard).copied());
         if let Some(client) = leader.and_then(|node| self.verified.lock().get(&node).cloned()) {
-            return call(&client);
+            return call(&*client);
         }
         let turn = self.turn.load(Relaxed);
         let other = {
             let verified = self.verified.lock();
             (turn % (verified.len() + 1)).checked_sub(1).and_then(|at| verified.values().nth(at).cloned())
         };
-        call(other.as_ref().unwrap_or(self.entry)).inspect_err(|_| self.turn.store(turn + 1, Relaxed))
+        call(other.as_deref().unwrap_or(self.entry)).inspect_err(|_| self.turn.store(turn + 1, Relaxed))
     }
 
     /// Begins the restore. It waits for another one that has one of its namespaces, because that may have been killed.
@@ -121,9 +126,7 @@ impl<'a> Connection<'a> {
         thread::scope(|scope| {
             for (node, address) in &self.advertised {
                 scope.spawn(|| {
-                    let client = self.entry.at(address);
-                    let is_ours = |running: &Restore| running.request_id == begun.request_id;
-                    if client.restores().is_ok_and(|list| list.restores.iter().any(is_ours)) {
+                    if let Some(client) = self.entry.peer(address, begun.request_id) {
                         self.verified.lock().insert(*node, client);
                     }
                 });

@@ -65,7 +65,7 @@ impl SourceErasures {
         connection: &Connection<'_>,
         apply: Apply<'_, Error>,
     ) -> Result<LeftOut, Error> {
-        let target = connection.call(None, api::Client::map)?;
+        let target = connection.call(None, |client| client.map())?;
         let latest_ms = if target.level.allows(Feature::Privacy) { ask(connection, &[])?.latest_ms } else { None };
         // The target's backups can seal records only in the order in which the temporary store gives them.
         if self.keys.is_none() && target.backups.subject_keys.is_none() && latest_ms < Some(plan.started().0) {

@@ -15,11 +15,14 @@ mod control;
 mod erasures;
 mod load;
 mod request;
+mod target;
 mod users;
 
+pub use api::RestoredNamespace;
 pub use control::{Control, Progress};
+pub use target::Target;
 
-use api::{AccessChanges, BegunRestore, Client, ClientError, ErrorCode, PublishRestore, Restore, RestoreUsers};
+use api::{AccessChanges, BegunRestore, ClientError, ErrorCode, PublishRestore, Restore, RestoreUsers};
 use backup::{Archive, Plan};
 use connection::Connection;
 use erasures::SourceErasures;
@@ -91,21 +94,6 @@ pub struct Report {
     pub notes: Vec<String>,
 }
 
-/// One namespace of a [`Report`].
-#[derive(Clone, Debug, Serialize)]
-pub struct RestoredNamespace {
-    /// Its name in the cluster.
-    pub name: String,
-    /// Its name in the backup.
-    pub source: String,
-    /// Its layout.
-    pub layout: api::Layout,
-    /// The number of its shards.
-    pub shards: usize,
-    /// Whether it held data when the restore began.
-    pub replaced: bool,
-}
-
 /// Why a restore failed. Nothing was restored, unless the outcome is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -136,7 +124,7 @@ pub enum Error {
 ///
 /// # Errors
 /// See [`Error`].
-pub fn run(archive: &Archive, client: &Client, options: &Options, control: &Control) -> Result<Report, Error> {
+pub fn run(archive: &Archive, client: &dyn Target, options: &Options, control: &Control) -> Result<Report, Error> {
     control.set_phase("Reading the catalog");
     let sources: Vec<String> = options.namespaces.iter().map(|selection| selection.source.clone()).collect();
     let plan = archive.plan(options.at, &sources)?;

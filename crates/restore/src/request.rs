@@ -19,6 +19,11 @@ pub fn selections(plan: &Plan, options: &Options) -> Result<Vec<Selection>, Erro
     if options.namespaces.is_empty() {
         return Ok(names.into_iter().map(|name| Selection { source: name.clone(), target: name.clone() }).collect());
     }
+    let mut seen = BTreeSet::new();
+    if let Some(Selection { source, .. }) = options.namespaces.iter().find(|selection| !seen.insert(&selection.source))
+    {
+        return Err(Error::Usage(format!("namespace {} is named twice", escape(source))));
+    }
     match options.namespaces.iter().find(|selection| !names.contains(&&selection.source)) {
         Some(Selection { source, .. }) => Err(Error::Usage(format!(
             "namespace {} holds the cluster's own records and cannot be restored; --users restores its users",

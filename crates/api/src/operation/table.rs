@@ -36,6 +36,10 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .access(VIEW)
         .summary("The busiest shards and keys of the last seconds.")
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::Hot>)),
+    Spec::new(Operation::GetClusterStats, "GET", "/cluster/stats", 200)
+        .access(VIEW)
+        .summary("The size, keys and load of every shard, and the replicas of every node.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::ClusterStats>)),
     Spec::new(Operation::ListQuotas, "GET", "/quotas", 200)
         .access(VIEW)
         .summary("Lists the quotas and their use.")
@@ -117,6 +121,29 @@ pub(crate) const OPERATIONS: &[Spec] = &[
         .request(SchemaGenerator::subschema_for::<crate::PublishRestore>)
         .response(Body::Json(SchemaGenerator::subschema_for::<crate::AccessChanges>))
         .errors(&[404, 409, 500]),
+    Spec::new(Operation::InspectBackup, "POST", "/backups/inspect", 200)
+        .read_only()
+        .summary("The times and namespaces that the destination of a backup job can restore.")
+        .request(SchemaGenerator::subschema_for::<crate::InspectBackup>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::BackupContents>))
+        .errors(&[404, 409]),
+    Spec::new(Operation::ListRestoreJobs, "GET", "/restore-jobs", 200)
+        .summary("The running and recent restore jobs of this node.")
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::RestoreJobList>)),
+    Spec::new(Operation::PreviewRestoreJob, "POST", "/restore-jobs/preview", 200)
+        .read_only()
+        .summary("What a restore job would create and replace. Nothing is changed.")
+        .request(SchemaGenerator::subschema_for::<crate::StartRestoreJob>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::RestoreEffect>))
+        .errors(&[404, 409, 500]),
+    Spec::new(Operation::StartRestoreJob, "POST", "/restore-jobs", 202)
+        .summary("Makes this node restore namespaces from one of the cluster's own backups.")
+        .request(SchemaGenerator::subschema_for::<crate::StartRestoreJob>)
+        .response(Body::Json(SchemaGenerator::subschema_for::<crate::RestoreJob>))
+        .errors(&[404, 409, 500]),
+    Spec::new(Operation::CancelRestoreJob, "DELETE", "/restore-jobs/{name}", 202)
+        .summary("Asks this node's restore job with this ID to stop.")
+        .errors(&[404]),
     Spec::new(Operation::WhoAmI, "GET", "/whoami", 200)
         .access(Access::Login)
         .summary("The caller, its roles and its rights.")

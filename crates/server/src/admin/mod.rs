@@ -33,9 +33,11 @@ mod recording;
 mod recovery;
 mod reports;
 mod restore;
+mod restore_jobs;
 mod services;
 mod session;
 mod sessions;
+mod stats;
 mod status;
 mod tokens;
 mod traces;
@@ -79,6 +81,7 @@ pub async fn serve(node: Arc<Node>, etcd: Etcd, layers: Layers, registries: Arc<
         .with_state(node.clone());
     let app = v1::mount(app, guard, v1::Backend::Running(node.clone())).layer(Extension(etcd));
     let app = app.layer(Extension(layers)).layer(Extension(registries)).layer(Extension(session_stores));
+    let app = app.layer(Extension(restore_jobs::RestoreJobs::new(node.clone())));
     let app = app.layer(Extension(data::Capacity::default()));
     connections::accept(metrics::measure_requests(app, &node), listener, node.config.limits.max_http_clients).await;
 }

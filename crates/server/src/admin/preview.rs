@@ -11,9 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Each round moves one replica of every shard that needs it, so a few suffice.
 const ROUNDS_MAX: usize = 64;
 
-/// Fails as the command would. It needs no majority.
-pub async fn preview(node: &Node, order: Order) -> Result<Preview, Error> {
+/// Fails as the command would. It needs no majority, except to find the middle of a shard.
+pub async fn preview(node: &Node, mut order: Order) -> Result<Preview, Error> {
     commands::check_names(&order).map_err(|why| Error::new(ErrorCode::InvalidArgument, why))?;
+    if let Err(refused) = commands::complete(node, &mut order).await.map_err(commands::unavailable)? {
+        return Err(commands::classify(node, &order, refused.why).await);
+    }
     let survey = placement::cluster_view(node).await;
     let (map, rules) = (node.shared.table().map.clone(), node.config.placement);
     let work = move || {

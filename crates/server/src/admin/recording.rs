@@ -51,7 +51,7 @@ pub async fn recorded<T>(
 /// The operations whose bodies are known to hold no secret. Changes of users are described where they are submitted.
 fn has_public_body(operation: Operation) -> bool {
     use Operation::*;
-    matches!(operation, StartBackup | UpdateAlertRule | CreateSilence | SetLogLevel)
+    matches!(operation, StartBackup | StartRestoreJob | UpdateAlertRule | CreateSilence | SetLogLevel)
         || matches!(operation, UpdateMetering | SetPrices | SetBill | SetBudget | AddPrivacyRule | SetRetention)
         || matches!(
             operation,

@@ -1,6 +1,7 @@
 //! Serves `/api/v1`. One handler takes every path under `/api`, so that every error there is JSON.
 
 use super::access::{Caller, Gate, Remote, access_of, operation_of};
+use super::restore_jobs::RestoreJobs;
 use super::tokens::TokenError;
 use super::{
     audit, check, commands, metrics, namespaces, placement, reasons, recording, recovery, restore, status, tokens,
@@ -217,6 +218,7 @@ async fn execute(
         Operation::GetMetrics => Ok(metrics::page(State(node.clone())).await),
         Operation::QueryHistory => Ok(json(&super::history::query(node, parse_body(body)?).await?)),
         Operation::GetHot => Ok(json(&super::hot::list(node, caller, head).await)),
+        Operation::GetClusterStats => Ok(json(&super::stats::gather(node).await)),
         Operation::ListQuotas => Ok(json(&super::quotas::list(node))),
         Operation::UpdateNamespaceQuota => {
             Ok(json(&super::quotas::update_namespace(node, name, parse_body(body)?).await?))
@@ -237,6 +239,11 @@ async fn execute(
         | Operation::PublishRestore => {
             Ok(restore::execute(node, caller, operation, name, body).await?.map_or_else(empty, |body| json(&body)))
         }
+        Operation::InspectBackup => Ok(json(&RestoreJobs::of(head).inspect(parse_body(body)?).await?)),
+        Operation::ListRestoreJobs => Ok(json(&RestoreJobs::of(head).list())),
+        Operation::PreviewRestoreJob => Ok(json(&RestoreJobs::of(head).preview(caller, parse_body(body)?).await?)),
+        Operation::StartRestoreJob => Ok(json(&RestoreJobs::of(head).start(caller, parse_body(body)?).await?)),
+        Operation::CancelRestoreJob => RestoreJobs::of(head).cancel(name).map(|()| empty()),
         Operation::WhoAmI => Ok(json(&users::whoami(caller))),
         Operation::ChangePassword
         | Operation::ListUsers

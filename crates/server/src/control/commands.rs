@@ -45,8 +45,16 @@ pub async fn await_registration(node: &Node, order: &Order) {
     }
 }
 
-/// Sends a command to the leader. A split without a slot first gets the one that halves the shard.
+/// Completes a command, and sends it to the leader.
 pub async fn submit(node: &Node, order: &mut Order) -> AdminOutcome {
+    match complete(node, order).await? {
+        Ok(()) => node.run_admin_command(order).await,
+        refused => Ok(refused),
+    }
+}
+
+/// Fills in what a command leaves open: a split without a slot gets the one that halves the shard.
+pub async fn complete(node: &Node, order: &mut Order) -> AdminOutcome {
     if let Order::Split { shard, at: at @ None } = order {
         let map = node.shared.table().map.clone();
         // Otherwise the leader refuses the split, and says why.
@@ -57,7 +65,7 @@ pub async fn submit(node: &Node, order: &mut Order) -> AdminOutcome {
             }
         }
     }
-    node.run_admin_command(order).await
+    Ok(Ok(()))
 }
 
 /// Checks the names that a command would put into the cluster map. The leader does not: it must go on admitting members whose

@@ -28,7 +28,7 @@ pub(super) async fn list(cx: Context<'_>, query: AdviceQuery) -> Result<AdviceLi
     let hours_ms = activity.hours_ms();
     store.read(Period::Hour, hours_ms, |record| activity.add(record)).await.map_err(failure)?;
     let range_seconds = window_seconds.min(HISTORY_SECONDS_MAX);
-    let history = history::query(cx.node, HistoryQuery { range_seconds }).await?;
+    let history = history::query(cx.node, HistoryQuery { range_seconds, until_ms: None }).await?;
     let Gathered { reports: surveys, missing } = cx.node.gather::<Survey>(survey::TOPIC, &()).await;
 
     let map = cx.node.shared.table().map.clone();

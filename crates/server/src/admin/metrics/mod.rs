@@ -49,6 +49,7 @@ pub(super) async fn page(State(node): State<Arc<Node>>) -> Response {
     for collector in registered {
         collector.collect(&mut metrics).await;
     }
+    storage::namespace_sizes(&node, &mut metrics).await;
     machine::collect(&node, &mut metrics).await;
     ([(header::CONTENT_TYPE, telemetry::CONTENT_TYPE)], metrics.render()).into_response()
 }

@@ -2,7 +2,6 @@
 
 use super::requests::largest;
 use crate::node::Node;
-use node::ShardHandle;
 use std::sync::Arc;
 use telemetry::Registry;
 
@@ -24,15 +23,17 @@ pub(super) fn collect(node: &Node, metrics: &mut Registry) {
         let help = "Bytes that compaction has to move before every level is within its target.";
         metrics.gauge("polder_compaction_debt_bytes", help, engine.compaction_debt_bytes);
     }
-    namespace_sizes(node, metrics);
 }
 
-fn namespace_sizes(node: &Node, metrics: &mut Registry) {
-    let table = node.shared.table();
-    let size = |shard: &Arc<ShardHandle>| Some(shard.local.as_ref()?.replica.approximate_bytes());
-    let sizes = table.map.namespaces.iter().filter_map(|(id, namespace)| {
-        Some((namespace.name.as_str(), table.shards_of(*id).filter_map(size).reduce(|a, b| a + b)?))
-    });
+/// Namespaces share table files, so measuring them may read the tables' indexes from the disk.
+pub(super) async fn namespace_sizes(node: &Arc<Node>, metrics: &mut Registry) {
+    if node.config.is_gateway() {
+        return;
+    }
+    let measured = node.clone();
+    let sizes = tokio::task::spawn_blocking(move || measured.replica_bytes_by_namespace()).await.unwrap_or_default();
+    let map = node.shared.table().map.clone();
+    let sizes = sizes.into_iter().filter_map(|(id, bytes)| Some((map.namespaces.get(&id)?.name.as_str(), bytes)));
     let help = "Approximate size of this node's replicas of the largest namespaces.";
     let mut family = metrics.gauges("polder_namespace_size_bytes", help);
     largest(sizes.collect()).into_iter().for_each(|(namespace, bytes)| family.set(&[("namespace", namespace)], bytes));

@@ -4,7 +4,7 @@ mod erased;
 mod parts;
 mod publish;
 
-pub use parts::{load_part, read_part};
+pub use parts::{Part, load_part, read_part};
 
 use super::access::Caller;
 use super::commands::{self, unavailable};

@@ -26,6 +26,24 @@ pub struct Part {
     _memory: Reservation,
 }
 
+impl Part {
+    /// Takes a part from this process once the node has memory for its copies.
+    pub async fn admit(node: &Node, body: Bytes) -> Result<Part, Error> {
+        Ok(Part { _memory: reserve(node, body.len()).await?, body })
+    }
+}
+
+async fn reserve(node: &Node, length: usize) -> Result<Reservation, Error> {
+    if length > PART_BYTES_MAX {
+        return Err(Error::new(ErrorCode::BodyTooLarge, format!("a part has at most {PART_BYTES_MAX} bytes")));
+    }
+    if length >= LARGE_BYTES && !node.admits_request(0) {
+        let busy = |_| Error::new(ErrorCode::Unavailable, "the node has no memory for the part, or its disk is behind");
+        timeout(WAIT_MAX, node.request_turn(0)).await.map_err(busy)?;
+    }
+    Ok(node.memory.budget.reserve(length * WRITE_COPIES))
+}
+
 /// What a payload of this size adds to a timeout.
 pub(super) fn transfer_time(bytes: usize) -> Duration {
     Duration::from_secs(bytes as u64 / BYTES_PER_SECOND_MIN)
@@ -43,14 +61,7 @@ pub async fn read_part(node: &Node, request: Request) -> Result<Part, Error> {
         let why = "send the headers Content-Type: application/octet-stream and Content-Length";
         Error::new(ErrorCode::UnsupportedMediaType, why)
     })?;
-    if length > PART_BYTES_MAX {
-        return Err(Error::new(ErrorCode::BodyTooLarge, format!("a part has at most {PART_BYTES_MAX} bytes")));
-    }
-    if length >= LARGE_BYTES && !node.admits_request(0) {
-        let busy = |_| Error::new(ErrorCode::Unavailable, "the node has no memory for the part, or its disk is behind");
-        timeout(WAIT_MAX, node.request_turn(0)).await.map_err(busy)?;
-    }
-    let _memory = node.memory.budget.reserve(length * WRITE_COPIES);
+    let _memory = reserve(node, length).await?;
     let read = async {
         let (mut chunks, mut body) = (request.into_body().into_data_stream(), Vec::with_capacity(length));
         while let Some(chunk) = chunks.next().await {

@@ -102,15 +102,17 @@ pub struct HistoryRange {
 }
 
 impl HistoryRange {
-    /// The finest steps that cover the last `seconds`. They begin at multiples of their length, so points do not change between queries.
+    /// The finest steps that are still kept for the `seconds` before `until_ms`, or before now.
+    /// They begin at multiples of their length, so points do not change between queries.
     #[must_use]
-    pub fn latest(seconds: u32, now: WallMs) -> HistoryRange {
+    pub fn ending(seconds: u32, until_ms: Option<u64>, now: WallMs) -> HistoryRange {
         let range_ms = u64::from(seconds.max(1)) * 1_000;
-        let covers = |(step_ms, steps): &(u64, usize)| step_ms * *steps as u64 >= range_ms + 10 * step_ms;
+        let age_ms = until_ms.map_or(0, |until_ms| now.0.saturating_sub(until_ms));
+        let covers = |(step_ms, steps): &(u64, usize)| step_ms * *steps as u64 >= age_ms + range_ms + 10 * step_ms;
         let (unit_ms, _) = TIERS.into_iter().find(covers).unwrap_or(TIERS[2]);
         let step_ms = range_ms.div_ceil(HISTORY_POINTS_MAX as u64).next_multiple_of(unit_ms);
         let points = range_ms.div_ceil(step_ms);
-        let last = now.0.saturating_sub(SETTLE_MS) / step_ms;
+        let last = now.0.saturating_sub(age_ms.max(SETTLE_MS)) / step_ms;
         HistoryRange { start_ms: (last + 1).saturating_sub(points) * step_ms, step_ms, points: points as usize }
     }
 }
@@ -209,9 +211,15 @@ mod tests {
         (0..=2 * DAY).for_each(|at| timeline.add(WallMs(at * 1_000), &second(7)));
         assert!(timeline.memory_bytes() < 1 << 20 && timeline.encode().len() < 200_000);
         for seconds in [1, 2, 60, 799, 801, 900, 901, 3_600, 7_200, 7_201, 50_000, 86_400] {
-            let range = HistoryRange::latest(seconds, WallMs(2 * DAY * 1_000));
+            let range = HistoryRange::ending(seconds, None, WallMs(2 * DAY * 1_000));
             assert!(range.points <= 400 && range.points as u64 * range.step_ms >= u64::from(seconds) * 1_000);
             assert_eq!(timeline.series(range)["requests_per_second"], vec![Some(7.0); range.points], "{seconds}");
+        }
+        for age_seconds in [10, 890, 7_000, 80_000] {
+            let until_ms = (2 * DAY - age_seconds) * 1_000;
+            let range = HistoryRange::ending(300, Some(until_ms), WallMs(2 * DAY * 1_000));
+            assert_eq!((until_ms - range.start_ms) / range.step_ms + 1, range.points as u64, "{age_seconds}");
+            assert_eq!(timeline.series(range)["requests_per_second"], vec![Some(7.0); range.points], "{age_seconds}");
         }
         assert_eq!(Timeline::decode(timeline.encode()), Ok(timeline));
     }
