@@ -49,6 +49,7 @@ def set_up(system, redis):
 
 
 def audit_screen(report, console, name):
+    console.save_screenshot(name)
     report.equal(f"{name}: no serious axe findings in either theme", console.violations(), [])
     report.check(f"{name}: fits a phone", not console.overflows_on_phone())
 
@@ -349,7 +350,7 @@ def paths_in_menu(console):
 
 def every_page(report, console):
     paths = paths_in_menu(console)
-    report.equal("an admin has all pages", len(paths), 15)
+    report.equal("an admin has all pages", len(paths), 18)
     for path in paths:
         console.open(path)
         if path == "overview":

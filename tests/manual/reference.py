@@ -1,4 +1,4 @@
-"""The generated blocks of the reference pages, from the binary and a running node."""
+"""The generated blocks of the reference pages and of the console's types, from the binary and a running node."""
 
 import json
 import re
@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 from urllib.request import ProxyHandler, build_opener
 
-from . import cli
+from . import cli, typescript
 from .markdown import DOCS, ROOT, escape, read, table
 
 UPDATE_COMMAND = "E2E_BIN=target/debug/polder PYTHONPATH=tests python3 -m manual"
@@ -37,10 +37,11 @@ class Block:
     page: Path
     name: str
     generate: Callable[[Source], str]
+    comment: str = "<!-- {} -->"
 
     def updated_page(self, source: Source) -> str:
         """The page's text with this block generated afresh."""
-        begin, end = f"<!-- {self.name}: generated -->", f"<!-- /{self.name} -->"
+        begin, end = self.comment.format(f"{self.name}: generated"), self.comment.format(f"/{self.name}")
         before, rest = read(self.page).split(begin)
         _, after = rest.split(end)
         return f"{before}{begin}\n\n{self.generate(source)}\n\n{end}{after}"
@@ -75,6 +76,10 @@ def _operations(source: Source) -> str:
     return table(("operation", "success", "right", "meaning"), rows)
 
 
+def _api_types(source: Source) -> str:
+    return typescript.declarations(source.get("openapi.json"))
+
+
 def _built_in_alerts(source: Source) -> str:
     rows = [
         (
@@ -106,6 +111,7 @@ BLOCKS = [
     Block(DOCS / "reference/cli.md", "commands", lambda source: cli.reference(source.binary)),
     Block(DOCS / "reference/redis-commands.md", "commands", _redis_commands),
     Block(DOCS / "reference/http-api.md", "operations", _operations),
+    Block(ROOT / "crates/console/api.d.ts", "types", _api_types, comment="// {}"),
     Block(DOCS / "reference/alerts.md", "rules", _built_in_alerts),
     Block(DOCS / "reference/alerts.md", "prometheus", _prometheus_alerts),
 ]

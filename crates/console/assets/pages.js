@@ -3,6 +3,7 @@
 /**
  * @typedef {object} Page
  * @property {string} path Its address is `#/PATH`.
+ * @property {string} [parent] The path of the page that stands for it in the menu.
  * @property {string} title
  * @property {string} about One sentence under the title.
  * @property {string} group Its section of the menu.
@@ -15,6 +16,7 @@
 const modules = await Promise.all([
   import("./pages/overview.js"),
   import("./pages/nodes.js"),
+  import("./pages/node.js"),
   import("./pages/shards.js"),
   import("./pages/performance.js"),
   import("./pages/keys.js"),
@@ -25,8 +27,11 @@ const modules = await Promise.all([
   import("./pages/alerts.js"),
   import("./pages/events.js"),
   import("./pages/backups.js"),
+  import("./pages/restore.js"),
+  import("./pages/quotas.js"),
   import("./pages/cost.js"),
   import("./pages/users.js"),
+  import("./pages/personal-data.js"),
   import("./pages/audit.js"),
 ]);
 

@@ -116,6 +116,11 @@ class Console:
             self.button(name, self.dialog).click()
         expect(self.dialog).to_have_count(0)
 
+    def save_screenshot(self, name):
+        """Saves the screen in the folder that `E2E_SCREENSHOTS` names, if it is set."""
+        if folder := os.environ.get("E2E_SCREENSHOTS"):
+            self.page.screenshot(path=Path(folder, f"{name.replace(' ', '-')}.png"), full_page=not self.dialog.count())
+
     def violations(self):
         """What axe finds serious or critical on the screen, in the light and in the dark theme."""
         if not self.page.evaluate("'axe' in window"):

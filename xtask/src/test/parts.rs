@@ -89,6 +89,8 @@ pub const PARTS: &[Part] = &[
 
     // The longest start first. A worker takes two parts at the start, so a short one follows each.
     gate("console", Py("console"), &[Browser, WebTools, Binary], "every page in Chromium: edits, odd keys, a viewer, failures, axe"),
+    gate("console-operations", Py("console_operations"), &[Browser, WebTools, Binary], "nodes, sizes, quotas, restores and personal data in Chromium"),
+    gate("console-api", Cases("test_console_api.py"), &[Binary], "sizes of namespaces, ranges of history, restore jobs"),
     gate("harness", Py("harness_test"), &[], "the checkers of the end-to-end tests"),
     gate("chaos", Py("chaos"), &[Redis, Etcd, Binary], "polder chaos: a local run, the user's commands, refusals, Ctrl-C, undecided runs"),
     gate("bench-report", Py("bench_report"), &[], "the verdicts of the benchmarks, and the updates of their page"),

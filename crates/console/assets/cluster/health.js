@@ -11,11 +11,11 @@ import { toneOf } from "../ui/parts.js";
 /** @type {Record<ShardHealth, Tone>} */
 export const SHARD_TONES = { healthy: "good", "under-replicated": "warn", unavailable: "bad" };
 
-/** @param {Api.Node} node */
+/** @param {Api.NodeStatus} node */
 export const isDown = (node) => node.alive === false;
 
 /**
- * @param {Api.Node} node
+ * @param {Api.NodeStatus} node
  * @returns {Tone}
  */
 export function nodeTone(node) {
@@ -28,7 +28,7 @@ export const downNodes = (status) => status.nodes.filter(isDown).map((node) => n
 
 /**
  * A node may not know the leader of a shard that it does not host.
- * @param {Api.Shard} shard
+ * @param {Api.ShardStatus} shard
  * @param {number[]} down
  * @returns {ShardHealth}
  */
@@ -88,7 +88,7 @@ export function problemsOf(status, alerts) {
   const problems = [];
   if (unavailable > 0) {
     const remedy = down.length
-      ? `Start ${nodeList(down)} again, or repair the network. If their data is lost for good, run "polder cluster recover".`
+      ? `Start ${nodeList(down)} again, or repair the network. If their data is lost for good, run \`polder cluster recover\`.`
       : "An election takes a few seconds. If this lasts, look at the events.";
     problems.push(problem("bad", "shards", `${plural(unavailable, "shard is", "shards are")} unavailable`, remedy));
   }

@@ -3,13 +3,9 @@
 import { post } from "../lib/api.js";
 import { h, update } from "../lib/dom.js";
 import { compact, latency, size } from "../lib/format.js";
-import { remember } from "../lib/route.js";
-import { segments } from "../ui/parts.js";
 import { Plot, colorClass } from "../ui/plot.js";
+import { TimeRange } from "./time-range.js";
 
-/** @type {Record<string, number | undefined>} */
-const RANGE_SECONDS = { "5m": 300, "15m": 900, "1h": 3600, "6h": 21_600, "24h": 86_400 };
-const DEFAULT_RANGE = "15m";
 const MIB = 1024 * 1024;
 
 /** @typedef {(values: number[]) => number} Combine */
@@ -50,23 +46,33 @@ export function total(history, series) {
 
 /**
  * @param {import("../shell/view.js").View} view
- * @param {(history: Api.History) => void} onHistory
+ * @param {object} options
+ * @param {number} [options.node] The only node to show.
+ * @param {(history: Api.History) => void} [options.onCurrent] Gets a history that ends now, whatever range is shown.
  */
-export function historyPlots(view, onHistory) {
-  const wanted = view.params.get("range") ?? "";
-  let range = Object.hasOwn(RANGE_SECONDS, wanted) ? wanted : DEFAULT_RANGE;
-  const plots = PLOTS.map((options) => new Plot(options, view.signal));
+export function historyPlots(view, { node: only, onCurrent }) {
+  const range = new TimeRange(view.params, () => refresh());
+  /** @type {(fromMs: number, untilMs: number) => void} */
+  const onSelect = (fromMs, untilMs) => range.set((untilMs - fromMs) / 1000, untilMs);
+  const plots = PLOTS.map((options) => new Plot({ ...options, onSelect }, view.signal));
   const legend = h("div", "legend");
+  const isShown = (/** @type {number} */ node) => only === undefined || node === only;
   const load = async () => {
+    const { query } = range;
     /** @type {Api.History} */
-    const history = await post("/history/query", { range_seconds: RANGE_SECONDS[range] });
+    const all = await post("/history/query", query);
+    const history = {
+      ...all,
+      nodes: all.nodes.filter(({ node }) => isShown(node)),
+      missing: all.missing.filter(isShown),
+    };
     const nodes = history.nodes.map(({ node, series }) => ({ name: `Node ${node}`, color: node - 1, series }));
     PLOTS.forEach(({ series, format, combine }, index) => {
       const lines = nodes.map((node) => ({ ...node, values: node.series[series] ?? [] }));
       const now = latest(history, series);
       plots[index].set(
         { startMs: history.start_ms, stepMs: history.step_ms, lines },
-        now.length ? [h("span", "detail", combine === sum ? "total" : "worst"), format(combine(now))] : "–",
+        now.length ? [!only && h("span", "detail", combine === sum ? "total" : "worst"), format(combine(now))] : "–",
       );
     });
     update(
@@ -74,15 +80,10 @@ export function historyPlots(view, onHistory) {
       nodes.map(({ name, color }) => h("span", "", h("i", `swatch ${colorClass(color)}`), name)),
       history.missing.map((node) => h("span", "", h("i", "swatch"), `Node ${node}: no answer`)),
     );
-    onHistory(history);
+    onCurrent?.(query.until_ms ? await post("/history/query", { range_seconds: 10 }) : history);
   };
   const refresh = view.poll("the history", load, 5000);
-  const ranges = segments("Time range", Object.keys(RANGE_SECONDS), range, (choice) => {
-    range = choice;
-    remember({ range });
-    refresh();
-  });
-  const head = h("div", "section-head", h("h2", "", "Metrics"), legend, ranges);
+  const head = h("div", "section-head", h("h2", "", "Metrics"), legend, range.node);
   return h(
     "section",
     "section",

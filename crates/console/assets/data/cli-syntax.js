@@ -20,7 +20,7 @@ export function splitWords(line) {
 }
 
 /**
- * @param {Api.Reply} reply
+ * @param {Api.RedisReply | bigint} reply
  * @param {boolean} isNested
  * @returns {string}
  */
@@ -36,7 +36,7 @@ export function formatReply(reply, isNested = false) {
   return `"${escapeBytes(reply).replaceAll('"', '\\"')}"`;
 }
 
-/** @param {Api.Reply[]} items */
+/** @param {Api.RedisReply[]} items */
 function formatArray(items) {
   const width = String(items.length).length;
   const indent = `\n${" ".repeat(width + 2)}`;

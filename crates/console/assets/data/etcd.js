@@ -6,7 +6,7 @@ import { h } from "../lib/dom.js";
 import { count, duration, size } from "../lib/format.js";
 import { ask } from "../ui/dialog.js";
 import { ICONS, button, facts, iconButton, mono } from "../ui/parts.js";
-import { PAGE_SIZE, deleteKeyButton, keyHead, missingKey } from "./store.js";
+import { MEASURED_KEYS, PAGE_SIZE, deleteKeyButton, keyHead, missingKey } from "./store.js";
 import { comparison, nameField, valueField, valueView } from "./values.js";
 
 /** @import { Scope } from "./scope.js" */
@@ -20,7 +20,7 @@ export function etcdStore(scope) {
   const namespace = scope.name;
   return {
     searchHint: "Prefix, such as /registry/",
-    describe: async () => "etcd keys, in order",
+    describe: async () => "etcd keys",
     async list(query, after) {
       /** @type {Api.EtcdPage} */
       const page = await post("/data/etcd/range", {
@@ -36,6 +36,18 @@ export function etcdStore(scope) {
         rows: /** @type {import("./store.js").ListedKey[]} */ (rows),
         next: page.more ? page.entries.at(-1)?.key : undefined,
       };
+    },
+    async measure(query, after) {
+      /** @type {Api.EtcdPage} */
+      const { entries, more } = await post("/data/etcd/range", {
+        namespace,
+        key: unescapeBytes(query),
+        prefix: true,
+        after,
+        limit: MEASURED_KEYS,
+      });
+      const rows = entries.map(({ key, value }) => ({ key, bytes: toBytes(key).length + toBytes(value ?? "").length }));
+      return { rows, next: more ? entries.at(-1)?.key : undefined };
     },
     async open(key, changed) {
       /** @type {Api.EtcdPage} */

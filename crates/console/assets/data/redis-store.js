@@ -1,5 +1,6 @@
 // The data browser for Redis keys: the list, and what all types have in common.
 
+import { ApiError } from "../lib/api.js";
 import { escapeBytes, isSame, unescapeBytes } from "../lib/bytes.js";
 import { h, replace, update } from "../lib/dom.js";
 import { count, duration, plural, size } from "../lib/format.js";
@@ -8,7 +9,7 @@ import { durationField, select, selectField } from "../ui/fields.js";
 import { ICONS, button, empty, facts, iconButton } from "../ui/parts.js";
 import { HASH, LIST, SET, SORTED_SET } from "./collections.js";
 import { Redis, isError, isPattern, matching } from "./redis.js";
-import { deleteKeyButton, keyHead, missingKey } from "./store.js";
+import { MEASURED_KEYS, deleteKeyButton, keyHead, missingKey } from "./store.js";
 import { STREAM } from "./stream.js";
 import { STRING } from "./string.js";
 import { nameField } from "./values.js";
@@ -49,9 +50,36 @@ export function redisStore(scope) {
     filter,
     describe: async () => plural(await redis.call("DBSIZE"), "key"),
     list: (query, cursor) => list(redis, query, filter.value, cursor),
+    async measure(query, cursor) {
+      const { rows, next } = await redis.scan(["SCAN"], scanFilter(query, filter.value), cursor, MEASURED_KEYS);
+      return { rows: await sizesOf(redis, rows), next };
+    },
     open: (key, changed) => open(redis, key, changed),
     create: () => create(redis),
   };
+}
+
+/** @type {(query: string, type: string) => Command} */
+const scanFilter = (query, type) => [...matching(query), ...(type ? ["TYPE", type] : [])];
+
+/**
+ * Leaves out the keys that were deleted since the scan.
+ * @param {Redis} redis
+ * @param {Api.Blob[]} keys
+ * @returns {Promise<import("./store.js").SizedKey[]>}
+ */
+async function sizesOf(redis, keys) {
+  try {
+    const sizes = await redis.pipeline(keys.map((key) => ["MEMORY", "USAGE", key]));
+    return sizes.flatMap((bytes, index) =>
+      bytes === null ? [] : { key: keys[index], bytes: isError(bytes) ? undefined : bytes },
+    );
+  } catch (error) {
+    if (!(error instanceof ApiError) || error.code !== "body_too_large") throw error;
+    if (keys.length === 1) return [{ key: keys[0], bytes: undefined }];
+    const half = keys.length >> 1;
+    return [...(await sizesOf(redis, keys.slice(0, half))), ...(await sizesOf(redis, keys.slice(half)))];
+  }
 }
 
 /**
@@ -61,7 +89,7 @@ export function redisStore(scope) {
  * @param {ScanCursor | undefined} cursor
  */
 async function list(redis, query, type, cursor) {
-  const page = await redis.scan(["SCAN"], [...matching(query), ...(type ? ["TYPE", type] : [])], cursor);
+  const page = await redis.scan(["SCAN"], scanFilter(query, type), cursor);
   // A scan may take many pages to reach the key that was typed in full.
   const exact = query && !type && !isPattern(query) ? [unescapeBytes(query)] : [];
   /** @type {Api.Blob[]} */

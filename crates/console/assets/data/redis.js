@@ -13,7 +13,7 @@ const SEARCH_STRIDE = 1000;
 const SEARCH_CALLS_MAX = 50;
 
 /**
- * @param {Api.Reply} reply
+ * @param {Api.RedisReply} reply
  * @returns {reply is { error: string }}
  */
 export const isError = (reply) => typeof reply === "object" && reply !== null && "error" in reply;

@@ -9,7 +9,7 @@ import { badge, empty, notice } from "../ui/parts.js";
 /** @import { Child } from "../lib/dom.js" */
 /** @typedef {Api.DataNamespace & { db: number }} Scope */
 
-const DATABASES = 16;
+export const DATABASES = 16;
 const LAST_ITEM = "polder.namespace";
 
 /**
@@ -22,7 +22,7 @@ const LAST_ITEM = "polder.namespace";
  * @returns {Promise<Child>}
  */
 export async function chooseScope(view, isSupported, render, preferred, source = "/data/namespaces") {
-  /** @type {Api.DataNamespaces} */
+  /** @type {Api.DataNamespaceList} */
   const all = await get(source).catch((error) => {
     if (!(error instanceof ApiError) || error.code !== "unauthenticated") throw error;
     return { namespaces: [], refusal: "log in first: the default user has a password" };

@@ -7,6 +7,7 @@ import { ICONS, button, empty, mono } from "../ui/parts.js";
 
 /** @import { Child } from "../lib/dom.js" */
 /** @typedef {{ key: Api.Blob, tag: Child, note: string }} ListedKey */
+/** @typedef {{ key: Api.Blob, bytes: number | undefined }} SizedKey The size is unknown if the user may not read it. */
 /** @typedef {(next: Api.Blob | undefined) => void} Changed Reloads the list and shows the key `next`. */
 /**
  * @typedef {object} Store
@@ -14,11 +15,14 @@ import { ICONS, button, empty, mono } from "../ui/parts.js";
  * @property {HTMLSelectElement} [filter] A further control of the search.
  * @property {() => Promise<string>} describe A few words above the list.
  * @property {(query: string, cursor: any) => Promise<import("../ui/pager.js").Slice<ListedKey, any>>} list
+ * @property {(query: string, cursor: any) => Promise<import("../ui/pager.js").Slice<SizedKey, any>>} measure
  * @property {(key: Api.Blob, changed: Changed) => Promise<Child>} open
  * @property {() => Promise<Api.Blob | undefined>} create Asks for a new key, and returns it unless the user cancels.
  */
 
 export const PAGE_SIZE = 100;
+/** The keys of a page of `measure`: the most that one request can ask about. */
+export const MEASURED_KEYS = 1000;
 const TITLE_CHARS_MAX = 500;
 
 /**

@@ -19,7 +19,7 @@ import { nameField } from "./values.js";
  * @property {Api.Blob} name
  * @property {Record<string, any>} info The fields of XINFO GROUPS.
  * @property {{ maxDeliveries: number, deadLetter: Api.Blob | null, delayMs: number, error?: string }} policy With `error`, it is unknown.
- * @property {Api.Reply} deadLetters The length of the dead-letter stream.
+ * @property {Api.RedisReply} deadLetters The length of the dead-letter stream.
  */
 
 /** @param {any[]} flat */

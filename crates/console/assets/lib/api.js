@@ -46,6 +46,16 @@ export const sessionKey = {
  * @returns {Promise<any>}
  */
 export async function call(method, path, body) {
+  return parse(await send(method, path, body), path.startsWith("/data/"));
+}
+
+/**
+ * @param {string} method
+ * @param {string} path
+ * @param {object} [body]
+ * @returns {Promise<string>} The body of a success.
+ */
+async function send(method, path, body) {
   const key = sessionKey.get();
   const isRead = method === "GET" || path.endsWith("/query");
   let response, text;
@@ -61,8 +71,8 @@ export async function call(method, path, body) {
     const outcome = isRead ? "" : ", so the request may or may not have been carried out";
     throw new ApiError("unreachable", `the node does not answer${outcome}`);
   }
-  const answer = parse(text, path.startsWith("/data/"));
-  if (response.ok) return answer;
+  if (response.ok) return text;
+  const answer = parse(text, false);
   if (response.status === 401 && key && key === sessionKey.get() && path !== "/session") {
     sessionKey.clear();
     onLoggedOut();
@@ -78,6 +88,9 @@ export const get = (path) => call("GET", path);
  * @param {object} [body]
  */
 export const post = (path, body) => call("POST", path, body);
+
+/** @type {(path: string, body: object) => Promise<string>} */
+export const postForText = (path, body) => send("POST", path, body);
 
 /**
  * The path of a named thing.

@@ -6,9 +6,16 @@ const COMPACT = new Intl.NumberFormat("en", { notation: "compact", maximumSignif
 const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
 const MINUTE = new Intl.DateTimeFormat(undefined, { timeStyle: "short", hourCycle: "h23" });
 const DAY = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });
+const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
 const UTC_DAY = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric", timeZone: "UTC" });
 /** @type {Record<string, number>} */
 const UNIT_SECONDS = { d: 86_400, h: 3600, m: 60, s: 1 };
+const SIZE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+/** @type {[string, number][]} Decimal and binary units, ascending. */
+const UNIT_BYTES = SIZE_UNITS.flatMap((unit, power) => [
+  [unit.replace("i", ""), 1000 ** power],
+  [unit, 1024 ** power],
+]);
 
 /** @param {number} number */
 export const count = (number) => WHOLE.format(number);
@@ -26,7 +33,28 @@ export const plural = (number, one, many = `${one}s`) => `${count(number)} ${num
 /** @param {number} bytes */
 export function size(bytes) {
   const power = Math.min(Math.floor(Math.log2(Math.max(bytes, 1)) / 10), 5);
-  return `${ROUNDED.format(bytes / 1024 ** power)} ${["B", "KiB", "MiB", "GiB", "TiB", "PiB"][power]}`;
+  return `${ROUNDED.format(bytes / 1024 ** power)} ${SIZE_UNITS[power]}`;
+}
+
+/**
+ * A size that `parseSize` reads back without rounding.
+ * @param {number} bytes
+ */
+export function exactSize(bytes) {
+  const [unit, factor] = UNIT_BYTES.findLast(([, factor]) => bytes % factor === 0) ?? ["B", 1];
+  return `${bytes / factor} ${unit}`;
+}
+
+/**
+ * The bytes in a text such as `10 MB` or `1.5GiB`. The unit is required, so that `10` does not pass as ten bytes.
+ * @param {string} text
+ */
+export function parseSize(text) {
+  const [, number, name] = /^(\d+(?:\.\d+)?)\s*([a-z]+)$/.exec(text.trim().toLowerCase()) ?? [];
+  const [, factor = NaN] = UNIT_BYTES.find(([unit]) => unit.toLowerCase() === name) ?? [];
+  const bytes = Math.round(Number(number) * factor);
+  if (!Number.isSafeInteger(bytes)) throw new Error(`"${text}" is not a size such as 500 MB or 1.5 GiB`);
+  return bytes;
 }
 
 /** @param {number} seconds */
@@ -74,7 +102,12 @@ export const minute = (ms) => MINUTE.format(ms);
 export const utcDay = (ms) => UTC_DAY.format(ms);
 
 /** @param {number} ms */
-export const time = (ms) => `${DAY.format(ms)}, ${CLOCK.format(ms)}`;
+export function time(ms) {
+  const year = new Date(ms).getFullYear();
+  // A client can set an expiry beyond the range of dates.
+  if (Number.isNaN(year)) return "the far future";
+  return `${(year === new Date().getFullYear() ? DAY : DATE).format(ms)}, ${CLOCK.format(ms)}`;
+}
 
 /** @param {number} ms */
 export const ago = (ms) => `${duration((Date.now() - ms) / 1000)} ago`;

@@ -7,7 +7,7 @@ import { ago, duration, time } from "../lib/format.js";
 import { may } from "../lib/session.js";
 import { ask } from "../ui/dialog.js";
 import { checkField, durationField, numberField, selectField, textField } from "../ui/fields.js";
-import { ICONS, badge, button, card, empty, iconButton, loading, notice, stacked, toneOf } from "../ui/parts.js";
+import { ICONS, badge, button, card, empty, iconButton, loading, notice, prose, stacked, toneOf } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 
 /** @typedef {() => unknown} Refresh */
@@ -27,7 +27,7 @@ export const page = {
   render(view) {
     const content = h("div", "stack", loading());
     const refresh = view.poll("the alerts", async () => {
-      /** @type {Api.Alerts} */
+      /** @type {Api.AlertList} */
       const all = await get("/alerts");
       const add =
         may("operate") &&
@@ -49,14 +49,14 @@ export const page = {
   },
 };
 
-/** @param {Api.Labels} labels */
+/** @param {Record<string, string>} labels */
 const describeLabels = (labels) =>
   Object.entries(labels)
     .map((pair) => visible(pair.join(" ")))
     .join(", ");
 
 /**
- * @param {Api.Alerts} all
+ * @param {Api.AlertList} all
  * @param {Refresh} refresh
  */
 function active({ alerts, rules }, refresh) {
@@ -76,7 +76,11 @@ function active({ alerts, rules }, refresh) {
     [
       { title: "State", cell: state },
       { title: "Rule", kind: "nowrap", cell: (alert) => stacked(alert.rule, describeLabels(alert.labels)) },
-      { title: "What to do", kind: "wide", cell: (alert) => stacked(sentence(alert.summary), sentence(alert.remedy)) },
+      {
+        title: "What to do",
+        kind: "wide",
+        cell: (alert) => stacked(prose(sentence(alert.summary)), prose(sentence(alert.remedy))),
+      },
       { title: "Since", kind: "nowrap", cell: (alert) => ago(alert.since_ms) },
       may("operate") && { title: "Actions", kind: "buttons", cell: offer },
     ],
@@ -144,7 +148,7 @@ function silences(all, refresh) {
   );
 }
 
-/** @param {Api.Receiver[]} all */
+/** @param {Api.AlertReceiver[]} all */
 function receivers(all) {
   if (all.length === 0)
     return empty("Nobody is notified", "Add a webhook, Slack or Alertmanager to the nodes' configuration.");
@@ -171,7 +175,7 @@ function rules(all, refresh) {
   return table(
     "Rules",
     [
-      { title: "Rule", kind: "wide", cell: (rule) => stacked(rule.name, rule.description) },
+      { title: "Rule", kind: "wide", cell: (rule) => stacked(rule.name, prose(rule.description)) },
       {
         title: "Severity",
         cell: ({ severity, enabled }) => (enabled ? badge(toneOf(severity), severity) : badge("plain", "off")),
@@ -201,7 +205,7 @@ function editRule(rule) {
   const change = () => ({ threshold: threshold.value(), for_seconds: wait.value(), enabled: enabled.value() });
   return ask({
     title: `Change ${rule.name}`,
-    body: [h("p", "", rule.description), rule.threshold !== null && threshold.node, wait.node, enabled.node],
+    body: [h("p", "", prose(rule.description)), rule.threshold !== null && threshold.node, wait.node, enabled.node],
     action: "Save",
     run: () => call("PATCH", pathOf("/alerts/rules", rule.name), change()),
     done: "Saved.",

@@ -1,17 +1,21 @@
 // Searches the audit log. It does not poll, because each query is recorded in that log.
 
+import { describeDetail } from "../cluster/events.js";
 import { call, get, post } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { h, update } from "../lib/dom.js";
 import { duration, plural, size, time } from "../lib/format.js";
+import { currentRoute, href, remember } from "../lib/route.js";
 import { may } from "../lib/session.js";
 import { ask } from "../ui/dialog.js";
-import { listField, selectField, textField } from "../ui/fields.js";
+import { listField, selectField, textField, timeField } from "../ui/fields.js";
 import { Pager } from "../ui/pager.js";
 import { badge, button, card, empty, mono, notice, stacked } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 
 const PAGE_SIZE = 50;
+/** @type {Api.AuditCategory[]} */
+const CATEGORIES = ["login", "admin", "read", "write", "system"];
 /** @type {Record<string, import("../ui/parts.js").Tone>} */
 const OUTCOMES = { success: "good", failure: "warn", denied: "bad", unknown: "warn", started: "plain" };
 
@@ -24,29 +28,13 @@ export const page = {
   icon: "M12 3 5 6v6c0 4 3 7.5 7 9 4-1.5 7-5 7-9V6l-7-3ZM9 12l2 2 4-4",
   right: "audit",
   render(view) {
-    const [users, actions, namespaces] = [listField("User"), listField("Action"), listField("Namespace")];
-    const keys = textField("Key pattern");
-    const outcome = selectField("Outcome", [["", "Any"], ...Object.keys(OUTCOMES)]);
-    let filters = {};
+    const filters = filterForm(view.params, () => records.restart());
     /** @type {Pager<Api.AuditRecord, number>} */
     const records = new Pager(async (cursor) => {
       /** @type {Api.AuditPage} */
-      const page = await post("/audit/query", { ...filters, cursor, newest_first: true, limit: PAGE_SIZE });
+      const page = await post("/audit/query", { ...filters.query(), cursor, newest_first: true, limit: PAGE_SIZE });
       return { rows: page.records, next: page.more ? page.next : undefined };
     }, recordTable);
-    /** @param {Event} event */
-    const onsubmit = (event) => {
-      event.preventDefault();
-      const outcomes = outcome.value() ? [outcome.value()] : [];
-      filters = {
-        users: users.value(),
-        actions: actions.value(),
-        namespaces: namespaces.value(),
-        keys: keys.value() || null,
-        outcomes,
-      };
-      records.restart();
-    };
     const [off, retention] = [h("div"), h("span", "detail")];
     const load = async () => {
       const { enabled, max_age_ms, max_bytes } = await get("/audit");
@@ -58,16 +46,72 @@ export const page = {
       await records.restart();
     };
     const refresh = view.poll("the audit policy", load, Infinity);
-    const inputs = [users, actions, namespaces, keys, outcome].map((field) => field.node);
-    const form = h(
-      "form",
-      { class: "filters", onsubmit },
-      inputs,
-      h("button", { type: "submit", class: "button" }, "Search"),
-    );
-    return [off, card("Records", [form, records.node], retention)];
+    return [off, card("Records", [filters.node, records.node], retention)];
   },
 };
+
+/**
+ * The filters are kept in the address, so that a search can be shared.
+ * @param {URLSearchParams} params
+ * @param {() => unknown} search
+ */
+function filterForm(params, search) {
+  const given = (/** @type {string} */ name) => params.get(name) ?? undefined;
+  const fields = {
+    user: listField("User", { value: given("user") }),
+    action: listField("Action", { value: given("action") }),
+    namespace: listField("Namespace", { value: given("namespace") }),
+    keys: textField("Key pattern", { value: given("keys") }),
+    category: selectField("Category", [["", "Any"], ...CATEGORIES], given("category")),
+    outcome: selectField("Outcome", [["", "Any"], ...Object.keys(OUTCOMES)], given("outcome")),
+    since: timeField("From", Number(given("since")) || undefined),
+    until: timeField("Until", Number(given("until")) || undefined),
+  };
+  const read = () => ({
+    users: fields.user.value(),
+    actions: fields.action.value(),
+    namespaces: fields.namespace.value(),
+    keys: fields.keys.value() || null,
+    categories: [fields.category.value()].filter(Boolean),
+    outcomes: [fields.outcome.value()].filter(Boolean),
+    since_ms: fields.since.value(),
+    until_ms: fields.until.value(),
+  });
+  let query = read();
+  /** @param {Event} [event] */
+  const onsubmit = (event) => {
+    event?.preventDefault();
+    query = read();
+    remember(
+      Object.fromEntries(Object.entries(fields).map(([name, { value }]) => [name, String(value() ?? "") || undefined])),
+    );
+    search();
+  };
+  const clear = () => {
+    Object.values(fields).forEach(({ input }) => (input.value = ""));
+    onsubmit();
+  };
+  const buttons = h(
+    "div",
+    "actions",
+    h("button", { type: "submit", class: "button primary" }, "Search"),
+    button("Clear", clear),
+  );
+  const inputs = Object.values(fields).map(({ node }) => node);
+  return { node: h("form", { class: "filters roomy", onsubmit }, inputs, buttons), query: () => query };
+}
+
+/**
+ * A link that adds a filter to the current ones.
+ * @param {string} filter
+ * @param {string} value
+ */
+function narrowTo(filter, value) {
+  // The filters split their text at these characters.
+  if (/[\s,]/.test(value)) return visible(value);
+  const params = { ...Object.fromEntries(currentRoute().params), [filter]: value };
+  return h("a", { href: href("audit", params), title: `Show only this ${filter}` }, visible(value));
+}
 
 /**
  * @param {Api.AuditRecord[]} records
@@ -78,7 +122,7 @@ function recordTable(records, hasMore) {
     return empty("No records", hasMore && "None in this part of the log. The next page searches further back.");
   /** @param {Api.AuditRecord} record */
   const subject = ({ namespace, keys, detail }) =>
-    stacked(mono(visible([namespace, ...keys].filter(Boolean).join(" "))), visible(detail));
+    stacked(mono(visible([namespace, ...keys].filter(Boolean).join(" "))), describeDetail(detail));
   return table(
     "Records",
     [
@@ -87,14 +131,14 @@ function recordTable(records, hasMore) {
         title: "User",
         cell: (record) =>
           stacked(
-            visible(record.user) || "no login",
+            record.user ? narrowTo("user", record.user) : "no login",
             record.source && h("span", "nowrap", `${record.source} · ${record.port}`),
           ),
       },
       {
         title: "Action",
         kind: "nowrap",
-        cell: (record) => stacked(visible(record.action), record.count > 1 && plural(record.count, "time")),
+        cell: (record) => stacked(narrowTo("action", record.action), record.count > 1 && plural(record.count, "time")),
       },
       { title: "Subject", kind: "wide", cell: subject },
       { title: "Outcome", cell: (record) => badge(OUTCOMES[record.outcome] ?? "plain", record.outcome) },

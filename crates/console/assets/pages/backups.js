@@ -7,7 +7,7 @@ import { duration, size, time } from "../lib/format.js";
 import { may } from "../lib/session.js";
 import { ask, askToDelete } from "../ui/dialog.js";
 import { durationField, listField, textField } from "../ui/fields.js";
-import { badge, bar, button, card, mono, stacked } from "../ui/parts.js";
+import { badge, bar, button, card, mono, prose, stacked } from "../ui/parts.js";
 import { LiveTable } from "../ui/table.js";
 
 /** @type {Record<string, import("../ui/parts.js").Tone | undefined>} */
@@ -17,7 +17,7 @@ const TONES = { running: "info", done: "good", failed: "bad" };
 export const page = {
   path: "backups",
   title: "Backups",
-  about: 'Running and recent backup jobs. To restore one, run "polder restore".',
+  about: "Running and recent backup jobs.",
   group: "Operations",
   icon: "M3 5h18v4H3zM5 9v10h14V9M10 13h4",
   right: "view",
@@ -59,7 +59,7 @@ function state({ state, progress, problem, gap }) {
   const trouble = problem ?? gap;
   const tone = state === "running" && problem ? "warn" : (TONES[state] ?? "plain");
   const share = progress !== null && h("div", "meter", bar(progress), `${Math.round(100 * progress)}%`);
-  return [stacked(badge(tone, state), trouble && visible(sentence(trouble))), share];
+  return [stacked(badge(tone, state), trouble && prose(visible(sentence(trouble)))), share];
 }
 
 /** @param {Api.BackupJob} job */
@@ -72,7 +72,7 @@ function scope({ namespaces, encrypted, schedule }) {
 }
 
 /** @param {Api.BackupJob} job */
-function restorable({ restorable_from_ms: from, restorable_until_ms: until }) {
+export function restorable({ restorable_from_ms: from, restorable_until_ms: until }) {
   return until === null ? "–" : stacked(time(until), from !== null && from < until && `back to ${time(from)}`);
 }
 
@@ -83,6 +83,10 @@ function start(isSchedule) {
     hint: "A folder that all nodes share, or s3://BUCKET/PREFIX.",
   });
   const namespaces = listField("Namespaces", { placeholder: "All" });
+  const subjectKeys = textField("Subject keys", {
+    placeholder: "Those of earlier jobs, if any",
+    hint: "Another folder or prefix, for the keys that let erasures reach backups. Losing them loses the backups.",
+  });
   const every = durationField("Full backup every", { value: "1d", required: true });
   const keep = durationField("Keep restorable for", { value: "7d", required: true });
   const schedule = () => ({ full_every_ms: 1000 * Number(every.value()), keep_ms: 1000 * Number(keep.value()) });
@@ -91,6 +95,7 @@ function start(isSchedule) {
     body: [
       destination.node,
       namespaces.node,
+      subjectKeys.node,
       isSchedule && [
         h("div", "pair", every.node, keep.node),
         h("p", "detail", "This replaces the running schedule, if there is one."),
@@ -101,6 +106,7 @@ function start(isSchedule) {
       post("/backups", {
         destination: destination.value(),
         namespaces: namespaces.value(),
+        subject_keys: subjectKeys.value() || undefined,
         schedule: isSchedule ? schedule() : null,
       }),
     done: "The job has started.",

@@ -1,11 +1,13 @@
 // A command line for Redis commands.
 
 import { formatReply, splitWords } from "../data/cli-syntax.js";
+import { CommandHelp } from "../data/command-help.js";
 import { Redis } from "../data/redis.js";
-import { chooseScope } from "../data/scope.js";
+import { DATABASES, chooseScope } from "../data/scope.js";
 import { messageOf } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
-import { h } from "../lib/dom.js";
+import { h, newId, update } from "../lib/dom.js";
+import { plural } from "../lib/format.js";
 import { askToDelete } from "../ui/dialog.js";
 
 /** @import { Scope } from "../data/scope.js" */
@@ -13,6 +15,7 @@ import { askToDelete } from "../ui/dialog.js";
 const ENTRIES_MAX = 200;
 const OUTPUT_CHARS_MAX = 100_000;
 const HELP = `Type a Redis command, quoted as for redis-cli. The arrow keys recall earlier lines, and CLEAR empties the screen.
+Tab completes a name. HELP SET explains a command, HELP @hash a group, and HELP lists the groups.
 MULTI queues commands until EXEC. Commands that block or subscribe need redis-cli.`;
 
 /** @type {import("../pages.js").Page} */
@@ -41,7 +44,15 @@ function terminal(scope, signal) {
     { class: "output", role: "log", "aria-label": "Replies", tabindex: 0 },
     h("pre", "detail", HELP),
   );
-  const execute = interpreter(scope);
+  const help = new CommandHelp(new Redis(scope));
+  const [execute, hint] = [interpreter(scope, help), h("div", { class: "hint", id: newId() })];
+  /** @type {() => void} */
+  const showHint = () => {
+    const isAtEnd = output.scrollHeight - output.scrollTop - output.clientHeight < 2;
+    update(hint, help.hint(input.value));
+    if (isAtEnd) output.scrollTop = output.scrollHeight;
+  };
+  help.loaded.then(showHint);
   /** @type {string[]} Lines may hold secrets, so they end with the page. */
   const lines = [];
   let [position, running] = [0, Promise.resolve()];
@@ -59,10 +70,13 @@ function terminal(scope, signal) {
   /** @param {KeyboardEvent} event */
   const onkeydown = (event) => {
     const step = { ArrowUp: -1, ArrowDown: 1 }[event.key];
-    if (!step) return;
+    const completed = event.key === "Tab" && !event.shiftKey ? help.complete(input.value) : input.value;
+    // With nothing to complete, Tab moves the focus.
+    if (!step && completed === input.value) return;
     event.preventDefault();
-    position = Math.min(Math.max(position + step, 0), lines.length);
-    input.value = lines[position] ?? "";
+    if (step) position = Math.min(Math.max(position + step, 0), lines.length);
+    input.value = step ? (lines[position] ?? "") : completed;
+    showHint();
   };
   /** @param {Event} event */
   const onsubmit = (event) => {
@@ -70,6 +84,7 @@ function terminal(scope, signal) {
     const line = input.value.trim();
     if (!line) return;
     [input.value, position] = ["", lines.push(line)];
+    showHint();
     running = running.then(() => (signal.aborted ? undefined : run(line)));
   };
   const input = h("input", {
@@ -77,27 +92,30 @@ function terminal(scope, signal) {
     autocomplete: "off",
     autocapitalize: "off",
     spellcheck: "false",
+    "aria-describedby": hint.id,
     onkeydown,
+    oninput: showHint,
   });
   requestAnimationFrame(() => input.focus({ preventScroll: true }));
-  return h("div", "card terminal", output, h("form", { onsubmit }, h("span", "prompt", prompt), input));
+  return h("div", "card terminal", output, hint, h("form", { onsubmit }, h("span", "prompt", prompt), input));
 }
 
 /**
  * Each request is a connection of its own, so a transaction is collected here and sent whole.
  * @param {Scope} scope
+ * @param {CommandHelp} help
  * @returns {(line: string) => Promise<string>}
  */
-function interpreter(scope) {
+function interpreter(scope, help) {
   const redis = new Redis(scope);
   /** @type {Api.Blob[][] | undefined} */
   let queue;
   return async (line) => {
     const words = splitWords(line);
     const name = String(words[0]).toUpperCase();
-    if (name === "HELP") return HELP;
+    if (name === "HELP") return (words.length > 1 ? "" : `${HELP}\n`) + (await help.explain(words.slice(1).join(" ")));
     if (name === "SELECT") throw new Error("choose the database at the top of the page");
-    if (name.startsWith("FLUSH")) await confirmFlush(name, scope);
+    if (name.startsWith("FLUSH")) await confirmFlush(name, redis);
     if (name === "MULTI" && !queue) {
       queue = [];
       return "OK";
@@ -115,10 +133,24 @@ function interpreter(scope) {
 
 /**
  * @param {string} command
- * @param {Scope} scope
+ * @param {Redis} redis
  */
-async function confirmFlush(command, { name }) {
-  const warning = `It deletes every key of ${command === "FLUSHDB" ? "this database" : "the namespace"}.`;
+async function confirmFlush(command, redis) {
+  const { name, layout } = redis.scope;
+  const scopes =
+    command === "FLUSHDB" || layout !== "single"
+      ? [redis.scope]
+      : Array.from({ length: DATABASES }, (_, db) => ({ ...redis.scope, db }));
+  // A user may be allowed to flush and not to count.
+  const reach = await Promise.all(scopes.map((scope) => new Redis(scope).call("DBSIZE"))).then(
+    (sizes) =>
+      `: ${plural(
+        sizes.reduce((sum, keys) => sum + keys),
+        "key",
+      )} now`,
+    () => "",
+  );
+  const warning = `It deletes every key of ${command === "FLUSHDB" ? "this database" : "the namespace"}${reach}.`;
   const isConfirmed = await askToDelete({
     title: `Run ${command}`,
     warning,

@@ -8,7 +8,7 @@ import { remember } from "../lib/route.js";
 import { may } from "../lib/session.js";
 import { ask, inform } from "../ui/dialog.js";
 import { select, textField } from "../ui/fields.js";
-import { badge, bar, button, card, empty, missingNotice, notice, stacked } from "../ui/parts.js";
+import { badge, bar, button, card, empty, missingNotice, notice, prose, stacked } from "../ui/parts.js";
 import { Plot, colorClass } from "../ui/plot.js";
 import { LiveTable, table } from "../ui/table.js";
 
@@ -213,7 +213,7 @@ function adviceCard(view) {
     /** @type {import("../ui/table.js").Column<Api.Advice>[]} */
     const columns = [
       { title: "Subject", cell: (row) => row.namespace ?? "The cluster" },
-      { title: "Finding", kind: "wide", cell: (row) => stacked(visible(row.evidence), row.action) },
+      { title: "Finding", kind: "wide", cell: (row) => stacked(visible(row.evidence), prose(row.action)) },
       {
         title: "Saves a month",
         kind: "number",

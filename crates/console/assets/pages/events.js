@@ -1,11 +1,9 @@
 // The recent events of all nodes.
 
-import { post, sentence } from "../lib/api.js";
-import { visible } from "../lib/bytes.js";
+import { eventTable } from "../cluster/events.js";
+import { post } from "../lib/api.js";
 import { h, update } from "../lib/dom.js";
-import { time } from "../lib/format.js";
-import { badge, card, missingNotice, segments, stacked, toneOf } from "../ui/parts.js";
-import { LiveTable } from "../ui/table.js";
+import { card, missingNotice, segments } from "../ui/parts.js";
 
 const EVENTS_MAX = 1000;
 /** @type {Record<string, string>} */
@@ -22,22 +20,7 @@ export const page = {
   render(view) {
     let severity = SEVERITIES.All;
     const missing = h("div");
-    /** @type {LiveTable<Api.Event>} */
-    const events = new LiveTable({
-      label: "Events",
-      empty: ["No events"],
-      text: (event) => `${event.kind} ${event.message} ${fieldsOf(event)}`,
-      columns: [
-        { title: "Time", kind: "nowrap", cell: (event) => time(event.time_ms) },
-        { title: "Node", kind: "number", sort: (event) => event.node, cell: (event) => event.node },
-        {
-          title: "Severity",
-          cell: ({ severity }) => badge(severity === "info" ? "plain" : toneOf(severity), severity),
-        },
-        { title: "Kind", kind: "nowrap", sort: (event) => event.kind, cell: (event) => event.kind },
-        { title: "Event", kind: "wide", cell: (event) => stacked(visible(sentence(event.message)), fieldsOf(event)) },
-      ],
-    });
+    const events = eventTable(true);
     const load = async () => {
       const page = await post("/events/query", { severity, limit: EVENTS_MAX });
       events.set(page.events);
@@ -51,12 +34,3 @@ export const page = {
     return [missing, card("Newest first", events.node, [levels, events.filter])];
   },
 };
-
-/** @param {Api.Event} event */
-function fieldsOf({ fields }) {
-  return visible(
-    Object.entries(fields)
-      .map((pair) => pair.join(": "))
-      .join(" · "),
-  );
-}

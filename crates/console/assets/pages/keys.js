@@ -1,6 +1,7 @@
-// The data browser: a list of keys beside the chosen one.
+// The data browser: a list or tree of keys beside the chosen one.
 
 import { etcdStore } from "../data/etcd.js";
+import { KeyTree } from "../data/key-tree.js";
 import { redisStore } from "../data/redis-store.js";
 import { chooseScope } from "../data/scope.js";
 import { messageOf } from "../lib/api.js";
@@ -8,7 +9,7 @@ import { abbreviate, escapeBytes, isSame, unescapeBytes } from "../lib/bytes.js"
 import { h, replace, update } from "../lib/dom.js";
 import { remember } from "../lib/route.js";
 import { Pager } from "../ui/pager.js";
-import { ICONS, button, empty, iconButton, notice } from "../ui/parts.js";
+import { ICONS, button, empty, iconButton, notice, segments } from "../ui/parts.js";
 
 /** @import { Store, ListedKey } from "../data/store.js" */
 
@@ -25,7 +26,7 @@ export const page = {
       () => true,
       (scope) => {
         const store = scope.layout === "coordination" ? etcdStore(scope) : redisStore(scope);
-        return new Browser(store, scope.writable, view.params.get("key")).node;
+        return new Browser(store, scope.writable, view.params).node;
       },
     ),
 };
@@ -37,6 +38,8 @@ class Browser {
   #store;
   /** @type {Pager<ListedKey, any>} */
   #list;
+  #tree;
+  #isTree;
   #total = h("span", "detail");
   #detail = h("section", { class: "card key-detail", tabindex: -1, "aria-label": "The chosen key" });
   node;
@@ -44,9 +47,11 @@ class Browser {
   /**
    * @param {Store} store
    * @param {boolean} isWritable
-   * @param {string | null} key The escaped key to show first.
+   * @param {URLSearchParams} params
    */
-  constructor(store, isWritable, key) {
+  constructor(store, isWritable, params) {
+    this.#isTree = params.get("view") === "tree";
+    this.#tree = new KeyTree(store, (key, content) => this.#keyButton(key, content));
     this.#store = store;
     this.#list = new Pager(
       (cursor) => store.list(this.#query, cursor),
@@ -62,25 +67,47 @@ class Browser {
     const onsubmit = (event) => {
       event.preventDefault();
       this.#query = search.value;
-      this.#list.restart();
+      this.#search();
     };
     store.filter?.addEventListener("change", onsubmit);
     const add = isWritable && button("New key", () => this.#create(), { kind: "primary small", icon: ICONS.add });
     const reload = iconButton(ICONS.reload, "Reload the keys", () => this.#reloadList());
-    const head = h("div", "card-head", this.#total, h("div", "actions", reload, add));
+    const views = segments("View", ["List", "Tree"], this.#isTree ? "Tree" : "List", (choice) =>
+      this.#setView(choice === "Tree"),
+    );
+    const head = h("div", "card-head", this.#total, h("div", "actions", views, reload, add));
     const form = h("form", { class: "search", role: "search", onsubmit }, search, store.filter);
     this.node = h(
       "div",
       "browser",
-      h("section", { class: "card key-list", "aria-label": "Keys" }, head, form, this.#list.node),
+      h("section", { class: "card key-list", "aria-label": "Keys" }, head, form, this.#view.node),
       this.#detail,
     );
     this.#reloadList();
+    const key = params.get("key");
     this.#choose(key === null ? undefined : unescapeBytes(key));
   }
 
+  get #view() {
+    return this.#isTree ? this.#tree : this.#list;
+  }
+
+  /** @param {boolean} isTree */
+  #setView(isTree) {
+    const previous = this.#view.node;
+    this.#isTree = isTree;
+    remember({ view: isTree ? "tree" : undefined });
+    previous.replaceWith(this.#view.node);
+    this.#search();
+  }
+
+  #search() {
+    return this.#isTree ? this.#tree.restart(this.#query) : this.#list.restart();
+  }
+
   async #reloadList() {
-    this.#list.reload();
+    if (this.#isTree) this.#search();
+    else this.#list.reload();
     // The list shows what is wrong, if it is more than a missing permission to count.
     update(this.#total, await this.#store.describe().catch(() => ""));
   }
@@ -99,23 +126,24 @@ class Browser {
   #rows(keys, hasMore) {
     if (keys.length === 0)
       return hasMore ? empty("No match so far", "The next page searches further.") : empty("No keys");
-    const items = keys.map(({ key, tag, note }) => {
-      const isChosen = this.#chosen !== undefined && isSame(key, this.#chosen);
-      const onclick = () => this.#choose(key).then(() => this.#detail.focus({ preventScroll: true }));
-      const name = h("span", "mono name", abbreviate(key) || '""');
-      return h(
+    const items = keys.map(({ key, tag, note }) =>
+      h(
         "li",
         "",
-        h(
-          "button",
-          { type: "button", "aria-current": isChosen && "true", onclick },
-          tag,
-          name,
-          h("span", "detail", note),
-        ),
-      );
-    });
+        this.#keyButton(key, [tag, h("span", "mono name", abbreviate(key) || '""'), h("span", "detail", note)]),
+      ),
+    );
     return h("ul", "", items);
+  }
+
+  /**
+   * @param {Api.Blob} key
+   * @param {import("../lib/dom.js").Child} content
+   */
+  #keyButton(key, content) {
+    const isChosen = this.#chosen !== undefined && isSame(key, this.#chosen);
+    const onclick = () => this.#choose(key).then(() => this.#detail.focus({ preventScroll: true }));
+    return h("button", { type: "button", "aria-current": isChosen && "true", onclick }, content);
   }
 
   /** @param {Api.Blob | undefined} key */
@@ -123,7 +151,7 @@ class Browser {
     this.#chosen = key;
     remember({ key: key === undefined ? undefined : escapeBytes(key) });
     this.node.classList.toggle("has-key", key !== undefined);
-    this.#list.render();
+    this.#view.render();
     if (key === undefined)
       return replace(this.#detail, empty("No key is chosen", "Choose one from the list to see its value."));
     /** @param {Api.Blob | undefined} next */

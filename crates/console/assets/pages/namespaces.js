@@ -1,14 +1,15 @@
 // Namespaces: creating, changing and deleting them.
 
 import { operate } from "../cluster/operation.js";
+import { byNamespace, describeData, loadStats, pollStats, usageColumns } from "../cluster/stats.js";
 import { call, get, pathOf, post } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { count } from "../lib/format.js";
+import { compact, count } from "../lib/format.js";
 import { href } from "../lib/route.js";
 import { may } from "../lib/session.js";
-import { ask, askToDelete } from "../ui/dialog.js";
+import { ask, confirmation } from "../ui/dialog.js";
 import { listField, numberField, selectField, textField } from "../ui/fields.js";
-import { ICONS, badge, button, card, iconButton, stacked } from "../ui/parts.js";
+import { ICONS, badge, button, card, iconButton, notice, stacked } from "../ui/parts.js";
 import { LiveTable } from "../ui/table.js";
 
 const LAYOUTS = {
@@ -27,6 +28,8 @@ export const page = {
   icon: "M12 4 3 8.5l9 4.5 9-4.5L12 4ZM3 12.5l9 4.5 9-4.5M3 16.5 12 21l9-4.5",
   right: "view",
   render(view) {
+    /** @type {Map<string, import("../cluster/stats.js").Usage>} */
+    let usage = new Map();
     /** @type {LiveTable<Api.Namespace>} */
     const namespaces = new LiveTable({
       label: "Namespaces",
@@ -34,7 +37,12 @@ export const page = {
       text: ({ name, layout }) => `${name} ${layout} ${LAYOUTS[layout]}`,
       columns: [
         { title: "Name", sort: ({ name }) => name, cell: nameCell },
-        { title: "Layout", sort: ({ layout }) => layout, cell: ({ layout }) => stacked(layout, LAYOUTS[layout]) },
+        {
+          title: "Layout",
+          sort: ({ layout }) => layout,
+          cell: ({ layout, port }) => stacked(layout, [LAYOUTS[layout], port !== null && `, port ${port}`]),
+        },
+        ...usageColumns((/** @type {Api.Namespace} */ { name }) => usage.get(name)),
         {
           title: "Shards",
           kind: "number",
@@ -44,7 +52,6 @@ export const page = {
         { title: "Replicas", kind: "number", sort: ({ replicas }) => replicas, cell: ({ replicas }) => replicas },
         { title: "Reads", cell: ({ consistency }) => consistency },
         { title: "Regions", cell: ({ regions }) => regions.join(", ") || "any" },
-        { title: "Own port", cell: ({ port }) => port ?? "–" },
         may("operate") && { title: "Actions", kind: "buttons", cell: (namespace) => actions(namespace, refresh) },
       ],
     });
@@ -56,7 +63,11 @@ export const page = {
     view.setActions(
       may("operate") && button("New namespace", () => create().then(refresh), { kind: "primary", icon: ICONS.add }),
     );
-    return card("All namespaces", namespaces.node, namespaces.filter);
+    const missing = pollStats(view, (stats) => {
+      usage = byNamespace(stats);
+      namespaces.redraw();
+    });
+    return [missing, card("All namespaces", namespaces.node, namespaces.filter)];
   },
 };
 
@@ -130,20 +141,11 @@ function actions(namespace, refresh) {
       done: "Saved.",
     });
   };
-  const warning = "All of its data is deleted on every node. Only a backup can bring it back.";
-  const remove = () =>
-    askToDelete({
-      title: `Delete ${name}`,
-      warning,
-      name,
-      run: () => call("DELETE", path),
-      done: `${name} is deleted.`,
-    });
   return [
     button("Replicas", () => setReplicas(namespace).then(refresh), { kind: "small", name: `Replicas of ${name}` }),
     button("Regions", () => setRegions(namespace).then(refresh), { kind: "small", name: `Regions of ${name}` }),
     iconButton(ICONS.edit, `Change ${name}`, () => edit().then(refresh)),
-    may("admin") && iconButton(ICONS.remove, `Delete ${name}`, () => remove().then(refresh), built_in),
+    may("admin") && iconButton(ICONS.remove, `Delete ${name}`, () => remove(name).then(refresh), built_in),
   ];
 }
 
@@ -156,7 +158,7 @@ function setReplicas({ name, replicas }) {
     explanation: "Replicas are added or removed in the background.",
     action: "Apply",
     done: "The replication factor is set.",
-    command: () => ({ command: "set-replicas", namespace: name, replicas: wanted.value() }),
+    command: () => ({ command: "set-replicas", namespace: name, replicas: Number(wanted.value()) }),
   });
 }
 
@@ -170,5 +172,29 @@ function setRegions({ name, regions }) {
     action: "Apply",
     done: "The regions are set.",
     command: () => ({ command: "set-regions", namespace: name, regions: wanted.value() }),
+  });
+}
+
+/** @param {string} name */
+function remove(name) {
+  const typed = confirmation(name);
+  return ask({
+    title: `Delete ${name}`,
+    async review() {
+      const usage = byNamespace(await loadStats()).get(name);
+      const rate = usage?.requests_per_second ?? 0;
+      return [
+        notice("bad", `This deletes ${describeData(usage)} on every node. Only a backup can bring the data back.`),
+        rate > 0 && notice("warn", `Clients still send it about ${compact(rate)} requests per second.`),
+        typed.node,
+      ];
+    },
+    action: "Delete",
+    danger: true,
+    run() {
+      typed.check();
+      return call("DELETE", pathOf("/namespaces", name));
+    },
+    done: `${name} is deleted.`,
   });
 }

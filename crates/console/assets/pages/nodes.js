@@ -1,15 +1,15 @@
 // The nodes, the operations on them, and the findings of `polder doctor`.
 
 import { loadOf, nodeTone } from "../cluster/health.js";
-import { operate } from "../cluster/operation.js";
+import { nodeActions } from "../cluster/node-actions.js";
 import { get, post, sentence } from "../lib/api.js";
 import { count } from "../lib/format.js";
 import { may } from "../lib/session.js";
 import { ask } from "../ui/dialog.js";
-import { badge, button, card, mono, stacked, toneOf } from "../ui/parts.js";
+import { badge, button, card, mono, nodeLink, prose, stacked, toneOf } from "../ui/parts.js";
 import { LiveTable } from "../ui/table.js";
 
-/** @typedef {Api.Node & { replicas: number, leaders: number }} Row */
+/** @typedef {Api.NodeStatus & { replicas: number, leaders: number }} Row */
 
 /** @type {import("../pages.js").Page} */
 export const page = {
@@ -30,19 +30,23 @@ export const page = {
           title: "Node",
           kind: "nowrap",
           sort: (node) => node.id,
-          cell: (node) => stacked(`Node ${node.id}`, node.role !== "all" && node.role),
+          cell: (node) => stacked(nodeLink(node.id), node.role !== "all" && node.role),
         },
         {
           title: "State",
           sort: (node) => node.state,
-          cell: (node) => stacked(badge(nodeTone(node), node.state), node.evidence[0]?.why),
+          cell: (node) => stacked(badge(nodeTone(node), node.state), prose(node.evidence[0]?.why)),
         },
         { title: "Zone", sort: (node) => node.zone, cell: (node) => stacked(node.zone || "–", node.region) },
         { title: "Redis", kind: "nowrap", cell: (node) => mono(node.redis) },
         { title: "etcd", kind: "nowrap", cell: (node) => mono(node.etcd) },
         { title: "Replicas", kind: "number", sort: (node) => node.replicas, cell: (node) => count(node.replicas) },
         { title: "Leads", kind: "number", sort: (node) => node.leaders, cell: (node) => count(node.leaders) },
-        may("operate") && { title: "Actions", kind: "buttons", cell: (node) => actions(node, view.cluster.refresh) },
+        may("operate") && {
+          title: "Actions",
+          kind: "buttons",
+          cell: (node) => nodeActions(node, view.cluster.refresh),
+        },
       ],
     });
     view.onStatus((status) => nodes.set(status.nodes.map((node) => ({ ...node, ...loadOf(status, node.id) }))));
@@ -55,7 +59,7 @@ export const page = {
         {
           title: "Finding",
           kind: "wide",
-          cell: (finding) => stacked(sentence(finding.message), sentence(finding.remedy)),
+          cell: (finding) => stacked(prose(sentence(finding.message)), prose(sentence(finding.remedy))),
         },
       ],
     });
@@ -64,44 +68,6 @@ export const page = {
     return [card("Members", nodes.node, nodes.filter), card("Advice from this node", findings.node)];
   },
 };
-
-const OPERATIONS = {
-  drain: {
-    action: "Drain",
-    done: "is draining",
-    explanation: "Its replicas move to other nodes. It serves clients meanwhile.",
-  },
-  undrain: { action: "Undrain", done: "takes replicas again", explanation: "It may hold replicas again." },
-  "remove-node": {
-    action: "Remove",
-    done: "was removed",
-    explanation: "It leaves the cluster for good, and its process stops.",
-  },
-};
-
-/**
- * @param {Row} node
- * @param {() => unknown} refresh
- */
-function actions({ id, role, evidence, replicas }, refresh) {
-  /** @param {keyof typeof OPERATIONS} command */
-  const offer = (command) => {
-    const { action, done, explanation } = OPERATIONS[command];
-    const [title, danger] = [`${action} node ${id}`, command === "remove-node"];
-    const run = () =>
-      operate({
-        title,
-        explanation,
-        action,
-        danger,
-        done: `Node ${id} ${done}.`,
-        command: () => ({ command, node: id }),
-      });
-    return button(action, () => run().then(refresh), { kind: "small", name: title });
-  };
-  const isDraining = evidence.some(({ state }) => state === "draining");
-  return [role !== "gateway" && offer(isDraining ? "undrain" : "drain"), replicas === 0 && offer("remove-node")];
-}
 
 function compareReplicas() {
   return ask({

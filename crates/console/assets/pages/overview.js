@@ -6,7 +6,7 @@ import { get } from "../lib/api.js";
 import { h, update } from "../lib/dom.js";
 import { compact, count, plural, size } from "../lib/format.js";
 import { href } from "../lib/route.js";
-import { ICONS, badge, icon } from "../ui/parts.js";
+import { ICONS, badge, icon, nodeLink, prose } from "../ui/parts.js";
 
 /** @import { Child } from "../lib/dom.js" */
 
@@ -33,9 +33,11 @@ export const page = {
       ({ alerts } = await get("/alerts"));
       show();
     });
-    const plots = historyPlots(view, (latest) => {
-      history = latest;
-      show();
+    const plots = historyPlots(view, {
+      onCurrent(latest) {
+        history = latest;
+        show();
+      },
     });
     return [summary, plots];
   },
@@ -55,7 +57,7 @@ function verdict(status, alerts) {
         ? "The cluster needs help now"
         : "The cluster needs attention";
   const items = problems.map(({ summary, remedy, page }) =>
-    h("li", "", h("a", { href: href(page) }, summary), " ", remedy),
+    h("li", "", h("a", { href: href(page) }, prose(summary)), " ", prose(remedy)),
   );
   const detail = items.length
     ? h("ul", "", items)
@@ -116,7 +118,7 @@ function tiles(status, history) {
 
 /** @param {Api.Status} status */
 function zones(status) {
-  /** @param {Api.Node} node */
+  /** @param {Api.NodeStatus} node */
   const zoneOf = (node) => [node.region, node.zone].filter(Boolean).join(" / ");
   const names = [...new Set(status.nodes.map(zoneOf))].sort();
   const groups = names.map((name) => {
@@ -133,7 +135,7 @@ function zones(status) {
 
 /**
  * @param {Api.Status} status
- * @param {Api.Node} node
+ * @param {Api.NodeStatus} node
  */
 function nodeCard(status, node) {
   const { replicas, leaders } = loadOf(status, node.id);
@@ -144,7 +146,7 @@ function nodeCard(status, node) {
     h(
       "div",
       "node-head",
-      h("strong", "", `Node ${node.id}`),
+      h("strong", "", nodeLink(node.id)),
       h("span", "detail mono", node.redis),
       badge(tone, node.state),
     ),

@@ -57,7 +57,7 @@ function someTags(all) {
   return all.length > 0 && h("span", "tags", shown, all.length > TAGS_MAX && "…");
 }
 
-/** @param {Api.Instance} instance */
+/** @param {Api.ServiceInstance} instance */
 function endpoint({ address, port }) {
   return visible(port ? `${address.includes(":") ? `[${address}]` : address}:${port}` : address);
 }
@@ -67,10 +67,10 @@ function endpoint({ address, port }) {
  * @param {Scope} scope
  */
 function services(view, { name: namespace, writable }) {
-  /** @param {Api.Service} service */
+  /** @param {Api.ServiceSummary} service */
   const link = ({ name }) =>
     h("a", { class: "mono", href: href("services", { namespace, service: name }) }, visible(name));
-  /** @type {LiveTable<Api.Service>} */
+  /** @type {LiveTable<Api.ServiceSummary>} */
   const list = new LiveTable({
     label: "Services",
     empty: ["No services", "Register an instance on the Consul port, or with polder service register."],
@@ -83,7 +83,7 @@ function services(view, { name: namespace, writable }) {
   });
   const rest = h("div");
   const refresh = view.poll("the services", async () => {
-    /** @type {{ services: Api.Service[], more: boolean }} */
+    /** @type {{ services: Api.ServiceSummary[], more: boolean }} */
     const { services, more } = await get(`/services?${new URLSearchParams({ namespace })}`);
     list.set(services);
     update(
@@ -103,7 +103,7 @@ function services(view, { name: namespace, writable }) {
  */
 function instances(view, { name: namespace }, name) {
   let [state, writable] = ["all", false];
-  /** @type {LiveTable<Api.Instance>} */
+  /** @type {LiveTable<Api.ServiceInstance>} */
   const list = new LiveTable({
     label: "Instances",
     empty: ["No instances"],
@@ -141,7 +141,7 @@ function instances(view, { name: namespace }, name) {
   return h("div", "stack", head, card("Instances", list.node, [choose, list.filter]), rest);
 }
 
-/** @param {Api.Instance} instance */
+/** @param {Api.ServiceInstance} instance */
 function healthCell({ health, checks }) {
   const cause = health !== "passing" && checks.find((check) => check.health === health);
   const why = cause ? brief(cause.output.trim(), OUTPUT_CHARS_MAX) : checks.length === 0 && "It has no check.";
@@ -150,7 +150,7 @@ function healthCell({ health, checks }) {
 
 /**
  * @param {string} namespace
- * @param {Api.Instance} instance
+ * @param {Api.ServiceInstance} instance
  * @param {boolean} writable
  * @param {Refresh} refresh
  */
@@ -201,17 +201,17 @@ function endMaintenance(subject) {
   });
 }
 
-/** @param {Api.Instance} instance */
+/** @param {Api.ServiceInstance} instance */
 function details(instance) {
   const { id, node, weight, tags, meta, checks } = instance;
   /** @param {string[]} all */
   const lines = (all) => all.length > 0 && all.map((line) => h("div", "mono breakable", visible(line)));
-  /** @param {Api.Check} check */
+  /** @param {Api.ServiceCheck} check */
   const describe = ({ id, kind, target, interval_ms, of_node }) => {
     const rhythm = interval_ms !== null && `every ${duration(interval_ms / 1000)}`;
     return stacked(mono(visible(target ?? id)), [kind, rhythm, of_node && "of the node"].filter(Boolean).join(", "));
   };
-  /** @param {Api.Check} check */
+  /** @param {Api.ServiceCheck} check */
   const result = ({ health, output }) => stacked(healthBadge(health), mono(visible(output.trim())));
   const columns = [
     { title: "Check", cell: describe },

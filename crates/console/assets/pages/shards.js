@@ -2,16 +2,17 @@
 
 import { SHARD_TONES, downNodes, shardHealth } from "../cluster/health.js";
 import { operate } from "../cluster/operation.js";
+import { byShard, pollStats, usageColumns } from "../cluster/stats.js";
 import { get, sentence } from "../lib/api.js";
 import { h, update } from "../lib/dom.js";
 import { count, duration, nodeList } from "../lib/format.js";
 import { may } from "../lib/session.js";
 import { numberField } from "../ui/fields.js";
-import { badge, button, card, notice } from "../ui/parts.js";
+import { badge, button, card, nodeLink, notice, prose } from "../ui/parts.js";
 import { LiveTable } from "../ui/table.js";
 
 /** @import { Tone } from "../ui/parts.js" */
-/** @typedef {Api.Shard & { down: number[], health: import("../cluster/health.js").ShardHealth }} Row */
+/** @typedef {Api.ShardStatus & { down: number[], health: import("../cluster/health.js").ShardHealth }} Row */
 /** @typedef {{ tone: Tone, when: string, reason: string }} Step */
 
 /** @type {import("../pages.js").Page} */
@@ -25,7 +26,16 @@ export const page = {
   render(view) {
     /** @type {Set<string>} The namespaces whose shards can be split and merged. */
     let sharded = new Set();
-    const shards = shardTable((shard) => sharded.has(shard.namespace));
+    /** @type {Map<number, Api.ShardStats>} */
+    let usage = new Map();
+    const shards = shardTable(
+      (shard) => sharded.has(shard.namespace),
+      (shard) => usage.get(shard.id),
+    );
+    const missing = pollStats(view, (stats) => {
+      usage = byShard(stats);
+      shards.redraw();
+    });
     shards.filter.value = view.params.get("filter") ?? "";
     view.onStatus((status) => {
       const down = downNodes(status);
@@ -46,7 +56,7 @@ export const page = {
       empty: ["Nothing moves", "Every replica is where placement wants it."],
       columns: [
         { title: "When", kind: "nowrap", cell: (step) => badge(step.tone, step.when) },
-        { title: "What and why", kind: "wide", cell: (step) => sentence(step.reason) },
+        { title: "What and why", kind: "wide", cell: (step) => prose(sentence(step.reason)) },
       ],
     });
     const pause = h("div");
@@ -57,12 +67,15 @@ export const page = {
       update(pause, plan.paused && notice("warn", "Placement is paused: nothing is repaired, drained or balanced."));
       update(view.actions, may("operate") && pauseButton(plan.paused, refresh));
     });
-    return [pause, card("Moves", moves.node), card("Shards", shards.node, shards.filter)];
+    return [missing, pause, card("Moves", moves.node), card("Shards", shards.node, shards.filter)];
   },
 };
 
-/** @param {(shard: Row) => boolean} isSharded */
-function shardTable(isSharded) {
+/**
+ * @param {(shard: Row) => boolean} isSharded
+ * @param {(shard: Row) => Api.ShardStats | undefined} usageOf
+ */
+function shardTable(isSharded, usageOf) {
   /** @param {Row} shard */
   const replicas = ({ replicas, leader, down }) =>
     replicas
@@ -98,9 +111,10 @@ function shardTable(isSharded) {
         title: "Leader",
         kind: "nowrap",
         sort: ({ leader }) => leader ?? 0,
-        cell: ({ leader }) => (leader ? `Node ${leader}` : "–"),
+        cell: ({ leader }) => (leader ? nodeLink(leader) : "–"),
       },
       { title: "Replicas", cell: (shard) => h("span", "tags", replicas(shard)) },
+      ...usageColumns(usageOf),
       { title: "Term", kind: "number", sort: (shard) => shard.term, cell: (shard) => count(shard.term) },
       {
         title: "Applied",
@@ -146,7 +160,8 @@ function stepsOf(plan) {
  * @param {() => unknown} refresh
  */
 function pauseButton(isPaused, refresh) {
-  const [action, command] = isPaused ? ["Resume", "resume"] : ["Pause", "pause"];
+  const action = isPaused ? "Resume" : "Pause";
+  const command = isPaused ? "resume" : "pause";
   const explanation = isPaused
     ? "Placement starts moves again."
     : "No further move starts, not even one that repairs or drains.";

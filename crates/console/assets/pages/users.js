@@ -192,7 +192,7 @@ function editRole(role) {
 
 /** @param {Refresh} refresh */
 function tokenTable(refresh) {
-  /** @type {LiveTable<Api.Token>} */
+  /** @type {LiveTable<Api.ApiToken>} */
   const tokens = new LiveTable({
     label: "API tokens",
     empty: ["No API tokens"],

@@ -47,7 +47,13 @@ export function showShell(signal, exits) {
     const { path, params } = currentRoute();
     const page = path ? pages.find((page) => page.path === path) : pages[0];
     showMenu(false);
-    update(links, menu(pages, page));
+    update(
+      links,
+      menu(
+        pages.filter(({ parent }) => !parent),
+        page?.parent ?? page?.path,
+      ),
+    );
     document.querySelectorAll("dialog").forEach((dialog) => dialog.close());
     document.title = `${page?.title ?? "Not found"} · Polder`;
     if (page) showPage(main, page, new View(params, feed, AbortSignal.any([signal, visit.signal])));
@@ -75,7 +81,8 @@ export function showShell(signal, exits) {
  */
 async function showPage(main, page, view) {
   const body = h("div", { class: "stack", "aria-busy": "true" });
-  const head = h("div", "page-head", h("div", "", h("h1", "", page.title), h("p", "", page.about)), view.actions);
+  const head = h("div", "page-head", h("div", "", view.heading, h("p", "", page.about)), view.actions);
+  view.setTitle(page.title);
   replace(main, head, view.problems, body);
   try {
     replace(body, await page.render(view));
@@ -87,12 +94,12 @@ async function showPage(main, page, view) {
 
 /**
  * @param {Page[]} pages
- * @param {Page | undefined} current
+ * @param {string | undefined} current
  */
 function menu(pages, current) {
   return pages.map((page, index) => [
     page.group !== pages[index - 1]?.group && h("div", "group", page.group),
-    h("a", { href: href(page.path), "aria-current": page === current && "page" }, icon(page.icon), page.title),
+    h("a", { href: href(page.path), "aria-current": page.path === current && "page" }, icon(page.icon), page.title),
   ]);
 }
 

@@ -9,6 +9,7 @@ import { notice } from "../ui/parts.js";
 export class View {
   /** @type {Map<unknown, string>} Why polls fail at the moment. */
   #failures = new Map();
+  heading = h("h1");
   /** The buttons beside the page's title. */
   actions = h("div", "actions");
   problems = h("div", { class: "stack problems", role: "status" });
@@ -22,6 +23,12 @@ export class View {
     this.params = params;
     this.cluster = cluster;
     this.signal = signal;
+  }
+
+  /** @param {string} title */
+  setTitle(title) {
+    replace(this.heading, title);
+    document.title = `${title} · Polder`;
   }
 
   /** @param {import("../lib/dom.js").Children} buttons */

@@ -13,9 +13,9 @@ import { toast } from "./toast.js";
  * @property {Child} [body] Fields or an explanation.
  * @property {() => Child | Promise<Child>} [review] A second step that shows the effect. It is the only one without a body.
  * @property {string} action The label of the button that runs it.
- * @property {boolean} [danger]
+ * @property {boolean | (() => boolean)} [danger]
  * @property {() => Promise<unknown>} run
- * @property {string} done The message after success.
+ * @property {string} [done] The message after success.
  */
 
 /**
@@ -57,7 +57,8 @@ export function ask({ title, body, review, action, danger, run, done }) {
   function showStep(isReview) {
     isLastStep = isReview || !review;
     [input.hidden, effect.hidden, back.hidden] = [isReview, !isReview, !isReview || !body];
-    submit.className = `button ${danger && isLastStep ? "danger" : "primary"}`;
+    const isDangerous = typeof danger === "function" ? danger() : danger;
+    submit.className = `button ${isDangerous && isLastStep ? "danger" : "primary"}`;
     replace(submit, isLastStep ? action : "Review");
     replace(problem);
   }
@@ -70,11 +71,12 @@ export function ask({ title, body, review, action, danger, run, done }) {
       if (isLastStep) {
         await run();
         hasRun = true;
-        toast(done);
+        if (done) toast(done);
         dialog.close();
       } else {
         replace(effect, await review?.());
         showStep(true);
+        effect.querySelector("input")?.focus();
       }
     } catch (error) {
       if (dialog.open) replace(problem, notice("bad", messageOf(error)));
@@ -101,16 +103,28 @@ export function ask({ title, body, review, action, danger, run, done }) {
 }
 
 /**
+ * A field in which the user types the name of what is about to be lost.
+ * @param {string} name
+ */
+export function confirmation(name) {
+  const { node, value } = textField(`Type ${name} to confirm`);
+  const check = () => {
+    if (value() !== name) throw new Error("the name does not match");
+  };
+  return { node, check };
+}
+
+/**
  * Asks before something is removed.
  * @param {{ title: string, warning: Child, run: () => Promise<unknown>, done: string, action?: string, name?: string }} request
  *   With `name`, the user has to type it.
  */
 export function askToDelete({ title, warning, run, done, action = "Delete", name }) {
-  const typed = textField(`Type ${name} to confirm`, { required: true });
+  const typed = name === undefined ? undefined : confirmation(name);
   const checked = async () => {
-    if (name !== undefined && typed.value() !== name) throw new Error("the name does not match");
+    typed?.check();
     await run();
   };
-  const body = [h("p", "", warning), name !== undefined && typed.node];
+  const body = [h("p", "", warning), typed?.node];
   return ask({ title, body, action, danger: true, run: checked, done });
 }

@@ -56,6 +56,18 @@ export const durationField = (label, options = {}) =>
 export const listField = (label, options = {}) => field(label, options, (text) => text.split(/[\s,]+/).filter(Boolean));
 
 /**
+ * A time in the browser's zone. Its value is in milliseconds since 1970.
+ * @param {string} label
+ * @param {number | undefined} ms
+ * @param {Options} options
+ */
+export function timeField(label, ms, options = {}) {
+  const value = ms && new Date(ms - 60_000 * new Date(ms).getTimezoneOffset()).toJSON()?.slice(0, 19);
+  const attributes = { type: "datetime-local", step: 1, min: "1971-01-01T00:00", max: "9999-01-01T00:00", value };
+  return field(label, { ...attributes, ...options }, (text) => (text ? new Date(text).getTime() : undefined));
+}
+
+/**
  * @param {(string | [string, string])[]} choices Values, or pairs of a value and its text.
  * @param {string | undefined} chosen
  * @param {Attributes} attributes

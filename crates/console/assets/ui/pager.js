@@ -41,6 +41,11 @@ export class Pager {
     return this.#turnTo(this.#cursors);
   }
 
+  /** The same for a poll, which must not overtake the user's request for another page. */
+  async refresh() {
+    if (!this.node.hasAttribute("aria-busy")) await this.reload();
+  }
+
   /** Shows the rows that were loaded last. */
   render() {
     if (!this.#slice) return;

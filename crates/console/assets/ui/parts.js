@@ -2,6 +2,7 @@
 
 import { h, svg } from "../lib/dom.js";
 import { nodeList } from "../lib/format.js";
+import { href } from "../lib/route.js";
 
 /** @import { Child, Children } from "../lib/dom.js" */
 /** @typedef {"good" | "warn" | "bad" | "info" | "plain"} Tone */
@@ -16,6 +17,7 @@ export const ICONS = {
   edit: "M4 20h4L19 9l-4-4L4 16v4ZM13 7l4 4",
   remove: "M4 7h16M9 7V4h6v3M6 7l1 13h10l1-13M10 11v5M14 11v5",
   reload: "M20 12a8 8 0 1 1-2.5-5.8M20 4v4.5h-4.5",
+  download: "M12 4v11M7.5 11l4.5 4.5 4.5-4.5M5 20h14",
   open: "M14 4h6v6M20 4l-7 7M10 20H4v-6M4 20l7-7",
   back: "M14 6l-6 6 6 6",
   next: "M10 6l6 6-6 6",
@@ -77,7 +79,21 @@ export const tags = (names) =>
  * @param {Tone} tone
  * @param {Children} children
  */
-export const notice = (tone, ...children) => h("div", `notice ${tone}`, icon(ICONS[tone]), h("div", "", children));
+export const notice = (tone, ...children) =>
+  h("div", `notice ${tone}`, icon(ICONS[tone]), h("div", "", children.map(prose)));
+
+/**
+ * Shows the `quoted` commands and settings of a message as code. Not for keys or values, whose backticks are data.
+ * @param {Child} message
+ * @returns {Child}
+ */
+export function prose(message) {
+  if (typeof message !== "string" || !message.includes("`")) return message;
+  return message.split(/`([^`]+)`/).map((part, index) => (index % 2 ? h("code", "", part) : part));
+}
+
+/** @param {number} id */
+export const nodeLink = (id) => h("a", { href: href("node", { id }) }, `Node ${id}`);
 
 /** @param {number[]} missing The nodes that a report lacks. */
 export function missingNotice(missing) {
@@ -99,7 +115,7 @@ export function card(title, content, actions) {
  * @param {string} title
  * @param {Child} [hint]
  */
-export const empty = (title, hint) => h("div", "empty", h("strong", "", title), hint && h("p", "", hint));
+export const empty = (title, hint) => h("div", "empty", h("strong", "", title), hint && h("p", "", prose(hint)));
 
 export const loading = () => h("div", "empty loading", "Loading…");
 

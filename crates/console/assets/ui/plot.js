@@ -1,4 +1,4 @@
-// A line plot over time. The pointer or the arrow keys show the values at one time.
+// A line plot over time. The pointer or the arrow keys show the values at one time, and dragging selects a span.
 
 import { h, svg, update } from "../lib/dom.js";
 import { clock, minute, utcDay } from "../lib/format.js";
@@ -11,7 +11,9 @@ const MARGIN = { top: 8, right: 6, bottom: 20, left: 54 };
 const COLORS = 8;
 const TIME_LABEL_WIDTH = 64;
 const DAY_MS = 86_400_000;
-const TICK_MINUTES = [1, 2, 5, 10, 15, 20, 30, 60, 120, 180, 360, 720];
+/** A shorter drag is a click. */
+const DRAG_PIXELS_MIN = 8;
+const TICK_MINUTES = [0.25, 0.5, 1, 2, 5, 10, 15, 20, 30, 60, 120, 180, 360, 720];
 
 /** @param {number} index */
 export const colorClass = (index) => `color-${index % COLORS}`;
@@ -32,6 +34,8 @@ export class Plot {
   #data = { startMs: 0, stepMs: 1, lines: [] };
   /** @type {number | undefined} The index of the point under the cursor. */
   #cursor;
+  /** @type {number | undefined} The index at which a drag began. */
+  #anchor;
   #options;
   #headline = h("span", "plot-value");
   #canvas;
@@ -43,6 +47,7 @@ export class Plot {
    * @param {(value: number) => string} options.format
    * @param {number} options.floor The least top of the axis, so that noise near zero stays flat.
    * @param {boolean} [options.isBytes]
+   * @param {(fromMs: number, untilMs: number) => void} [options.onSelect]
    * @param {AbortSignal} signal
    */
   constructor(options, signal) {
@@ -53,6 +58,9 @@ export class Plot {
       role: "group",
       "aria-label": `${options.title}. The arrow keys read its values.`,
       onpointermove: (/** @type {PointerEvent} */ event) => this.#point(event),
+      onpointerdown: (/** @type {PointerEvent} */ event) => this.#beginDrag(event),
+      onpointerup: () => this.#endDrag(),
+      onpointercancel: () => (this.#anchor = undefined),
       onkeydown: (/** @type {KeyboardEvent} */ event) => this.#step(event),
       onpointerleave: () => this.#moveCursor(undefined),
       onblur: () => this.#moveCursor(undefined),
@@ -92,6 +100,26 @@ export class Plot {
     this.#moveCursor(Math.round(share * this.#lastIndex));
   }
 
+  /**
+   * A finger only reads values.
+   * @param {PointerEvent} event
+   */
+  #beginDrag(event) {
+    if (!this.#options.onSelect || event.pointerType === "touch" || event.button !== 0) return;
+    this.#canvas.setPointerCapture(event.pointerId);
+    this.#point(event);
+    this.#anchor = this.#cursor;
+  }
+
+  #endDrag() {
+    const [anchor, cursor, { startMs, stepMs }] = [this.#anchor, this.#cursor, this.#data];
+    this.#anchor = undefined;
+    if (anchor === undefined || cursor === undefined) return;
+    if ((Math.abs(cursor - anchor) * this.#innerWidth) / this.#lastIndex < DRAG_PIXELS_MIN) return;
+    this.#moveCursor(undefined);
+    this.#options.onSelect?.(startMs + Math.min(anchor, cursor) * stepMs, startMs + Math.max(anchor, cursor) * stepMs);
+  }
+
   /** @param {KeyboardEvent} event */
   #step(event) {
     const step = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
@@ -107,7 +135,7 @@ export class Plot {
   #draw() {
     const [{ lines }, { format, floor, isBytes = false }] = [this.#data, this.#options];
     const [width, last, bottom] = [this.#innerWidth, this.#lastIndex, HEIGHT - MARGIN.bottom];
-    if (width <= 0 || lines.length === 0) return;
+    if (width <= 0 || lines.length === 0) return update(this.#canvas);
     const top = axisTop(Math.max(floor, ...lines.map((line) => Math.max(...line.values.map(Number)))), isBytes);
     const x = (/** @type {number} */ index) => Math.round(10 * (MARGIN.left + (width * index) / last)) / 10;
     const y = (/** @type {number} */ value) => Math.round(10 * (bottom - ((bottom - MARGIN.top) * value) / top)) / 10;
@@ -116,7 +144,11 @@ export class Plot {
       svg("text", { x: MARGIN.left - 7, y: y(value) + 4, "text-anchor": "end" }, value ? format(value) : "0"),
     ]);
     const times = this.#ticks().map(({ index, ms }) =>
-      svg("text", { x: x(index), y: HEIGHT - 3, "text-anchor": "middle" }, this.#isDaily ? utcDay(ms) : minute(ms)),
+      svg(
+        "text",
+        { x: x(index), y: HEIGHT - 3, "text-anchor": "middle" },
+        this.#isDaily ? utcDay(ms) : ms % 60_000 ? clock(ms) : minute(ms),
+      ),
     );
     const paths = lines.map(({ color, values }) => {
       // `h0` draws a dot for a point between two gaps.
@@ -128,7 +160,22 @@ export class Plot {
     });
     const at = this.#cursor;
     const rule = at !== undefined && svg("path", { class: "cursor", d: `M${x(at)} ${MARGIN.top}V${bottom}` });
-    const drawing = svg("svg", { width: "100%", height: HEIGHT, "aria-hidden": "true" }, grid, times, paths, rule);
+    const selection =
+      at !== undefined &&
+      this.#anchor !== undefined &&
+      svg("path", {
+        class: "selection",
+        d: `M${x(this.#anchor)} ${MARGIN.top}H${x(at)}V${bottom}H${x(this.#anchor)}Z`,
+      });
+    const drawing = svg(
+      "svg",
+      { width: "100%", height: HEIGHT, "aria-hidden": "true" },
+      grid,
+      times,
+      paths,
+      rule,
+      selection,
+    );
     update(this.#canvas, drawing, at !== undefined && this.#readout(at));
   }
 

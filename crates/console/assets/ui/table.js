@@ -92,6 +92,11 @@ export class LiveTable {
     this.#render();
   }
 
+  /** Shows the rows again, after a change of something else that their cells read. */
+  redraw() {
+    this.#render();
+  }
+
   /** @param {number} page */
   #turnTo(page) {
     this.#page = page;

@@ -1,5 +1,6 @@
 // Short messages that disappear by themselves.
 
+import { messageOf } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { notice } from "./parts.js";
 
@@ -17,3 +18,6 @@ export function toast(message, tone = "good") {
   toasts.replaceChildren(node);
   setTimeout(() => node.remove(), SHOWN_MS);
 }
+
+/** @param {unknown} error */
+export const toastError = (error) => toast(messageOf(error), "bad");
