@@ -63,7 +63,7 @@ pub(crate) async fn measure(cluster: &Arc<Cluster>, plan: &Plan, control: &Arc<C
         errors: recorder.errors(),
         rate: plan.rate.zip(schedule).map(|(rate, schedule)| RateReport {
             per_second: rate,
-            sustained: RateReport::is_sustained(rate, seconds, total.requests),
+            sustained: RateReport::is_sustained(rate, seconds, recorder.total.on_schedule()),
             unsent: schedule.backlog(),
             send_delay_ms: recorder.send_delays.latency(),
         }),

@@ -9,6 +9,8 @@ use telemetry::Histogram;
 
 /// Servers choose the error codes. Kinds beyond this many are counted as `other`.
 const ERROR_KINDS_MAX: usize = 32;
+/// A reply after the window's end with at most this latency was in flight, and is no sign of a backlog.
+const IN_FLIGHT_LATENCY_MAX: Duration = Duration::from_millis(100);
 
 /// The measured time: from the end of the warm-up to the planned end, or to an interrupt.
 pub(crate) struct Window {
@@ -74,6 +76,8 @@ pub(crate) struct Successes {
     latencies: Distribution,
     /// Replies after the window's end. They count for latency, or a stall at the end would be hidden, but not for throughput.
     late: AtomicU64,
+    /// Those of them that were merely in flight.
+    in_flight: AtomicU64,
 }
 
 impl Successes {
@@ -81,11 +85,17 @@ impl Successes {
         self.latencies.add(latency);
         if is_late {
             self.late.fetch_add(1, Relaxed);
+            self.in_flight.fetch_add(u64::from(latency <= IN_FLIGHT_LATENCY_MAX), Relaxed);
         }
     }
 
     pub fn count(&self) -> u64 {
         self.latencies.histogram.count().saturating_sub(self.late.load(Relaxed))
+    }
+
+    /// The requests that kept up with an open loop. In a short run, those in flight at the end are a large share.
+    pub fn on_schedule(&self) -> u64 {
+        self.count() + self.in_flight.load(Relaxed)
     }
 
     pub fn series(&self, length: Duration) -> Series {
@@ -172,6 +182,12 @@ mod tests {
         let latency = series.latency_ms.unwrap();
         assert!((10.0..10.4).contains(&latency.p50), "{latency:?}");
         assert_eq!((latency.p99, latency.max), (500.0, 500.0));
+    }
+
+    #[test]
+    fn a_request_in_flight_at_the_end_is_on_schedule_and_a_backlog_is_not() {
+        let recorder = recorded([(1_000, 1_030, Ok(true)), (2_990, 3_020, Ok(true)), (2_500, 3_020, Ok(true))]);
+        assert_eq!((recorder.total.count(), recorder.total.on_schedule()), (1, 2));
     }
 
     #[test]

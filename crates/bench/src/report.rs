@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// A rate is sustained if this share of it succeeds. The rest allows for requests that are in flight at the end.
+/// A rate is sustained if this share of it succeeds.
 const SUSTAINED_SHARE: f64 = 0.99;
 /// Above this share of busy time, the generator's threads may limit the result.
 const GENERATOR_BUSY_MAX: f64 = 0.9;

@@ -1,6 +1,6 @@
 //! Prices, bills and budgets, and their changes.
 
-use crate::sheet::{currency_code, read_amount, read_sheet};
+use crate::sheet::{currency, read_amount, read_sheet};
 use crate::{Error, Money, Month, PriceSheet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -74,9 +74,9 @@ impl Change {
     pub fn in_currency(self, currency: Option<&str>) -> Result<Change, Error> {
         let Some(text) = currency else { return Ok(self) };
         let code =
-            currency_code(text).ok_or_else(|| Error::Invalid(format!("{text:?} is not a currency such as EUR")))?;
+            currency::code(text).ok_or_else(|| Error::Invalid(format!("{text:?} is not a currency such as EUR")))?;
         match self.currency {
-            Some(written) if written != code => {
+            Some(written) if currency::common(&written, &code).is_none() => {
                 Err(Error::Invalid(format!("the amounts are in {written}, not {code}")))
             }
             _ => Ok(Change { currency: Some(code), ..self }),
@@ -100,7 +100,7 @@ impl CostSettings {
             Edit::Budget(namespace, amount) => set(&mut self.budgets, namespace, amount, BUDGETS_MAX, "budget")?,
         }
         let entries = self.prices.len() + self.bills.len() + self.budgets.len();
-        match currency {
+        match &currency.as_ref().map(|written| currency::resolve(written, &self.currency)) {
             Some(code) if entries == 1 || self.currency.is_empty() => self.currency.clone_from(code),
             Some(code) if *code != self.currency => {
                 let why = format!("the other prices, bills and budgets are in {}, not {code}", self.currency);
@@ -150,6 +150,20 @@ mod tests {
         assert_eq!(serde_json::from_str::<CostSettings>(golden).unwrap(), settings);
         let priced = ["2026-02", "2026-03", "2027-01"].map(|text| settings.prices_in(month(text)).is_some());
         assert_eq!(priced, [false, true, true]);
+    }
+
+    #[test]
+    fn a_dollar_sign_fits_only_currencies_that_use_it() {
+        let budget = |namespace, amount| Change::budget(namespace, Some(amount)).unwrap();
+        for (first, second, currency) in
+            [("5 CAD", "$5", Some("CAD")), ("5", "$5", Some("USD")), ("5 EUR", "$5", None), ("$5", "5 EUR", None)]
+        {
+            let mut settings = CostSettings::default();
+            settings.apply(&budget("shop", first)).unwrap();
+            let applied = settings.apply(&budget("web", second));
+            assert_eq!(applied.ok().map(|()| settings.currency.as_str()), currency, "{first}, {second}");
+        }
+        assert!(budget("web", "$5").in_currency(Some("EUR")).is_err());
     }
 
     #[test]

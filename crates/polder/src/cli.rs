@@ -3,6 +3,7 @@
 mod audit;
 mod backup;
 mod bench;
+mod calendar;
 mod chaos;
 mod cluster;
 mod connection;
@@ -10,8 +11,10 @@ mod container;
 mod cost;
 mod encryption;
 mod export;
+mod help;
 mod kubernetes;
 mod namespace;
+mod node;
 mod observe;
 mod privacy;
 mod quota;
@@ -26,7 +29,7 @@ mod user;
 mod values;
 
 pub use self::audit::{AuditArgs, AuditCommand, FilterArgs, RecordFormat, RuleCommand};
-pub use self::backup::{BackupArgs, BackupCommand, JobArgs};
+pub use self::backup::{BackupArgs, BackupCommand, JobArgs, ScheduleArgs};
 pub use self::bench::{BenchArgs, BenchProtocol, BenchWorkload};
 pub use self::chaos::{ChaosArgs, chaos_duration};
 pub use self::encryption::{EncryptionArgs, EncryptionCommand, EncryptionScope};
@@ -42,8 +45,10 @@ pub use connection::{ConnectionArgs, ConnectionSettings};
 pub use container::{ContainerArgs, ContainerCommand, HealthArgs, VolumeArgs};
 pub use cost::{CostArgs, CostCommand, CostEditArgs, CostFormat, CostListingArgs};
 pub use export::ExportArgs;
+pub use help::command;
 pub use kubernetes::{ControllerArgs, KubernetesCommand, PodGatewayArgs, PodNodeArgs, SmokeTestArgs};
-pub use namespace::{NamespaceArgs, NamespaceCommand, join_consistency_bound};
+pub use namespace::{HistoryArgs, NamespaceArgs, NamespaceCommand, join_consistency_bound};
+pub use node::{NodeArgs, NodeCommand, OneNode};
 pub use observe::{AlertsArgs, AlertsCommand, DebugArgs, DebugCommand, EventsArgs, LogLevelArgs};
 pub use service::{RegisterArgs, ServiceArgs, ServiceCommand};
 pub use session::{NewSessionArgs, SessionArgs, SessionCommand};
@@ -54,12 +59,11 @@ pub use user::{
     DataAccess, GrantArgs, PasswordArgs, RoleArgs, RoleCommand, TokenCommand, UserArgs, UserCertCommand, UserCommand,
 };
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, FromArgMatches, Parser, Subcommand};
 use std::io::Write;
 use std::path::PathBuf;
-use std::sync::LazyLock;
 pub use values::{HttpAddress, certificate_host, redis_address};
-use values::{byte_count, path, peer_address};
+use values::{byte_rate, path, peer_address};
 
 /// Something failed while running; the message says what.
 pub const EXIT_FAILED: u8 = 1;
@@ -69,7 +73,7 @@ pub const EXIT_USAGE: u8 = 2;
 pub const EXIT_NO_LEADER: u8 = 3;
 /// `import`: it is done, but something was not moved or differs. `bench`: requests failed, or the rate was not sustained.
 pub const EXIT_INCOMPLETE: u8 = 4;
-/// `start`: the cluster has forgotten this node; it will not start again with its data.
+/// `start`: this node was removed from the cluster, and cannot start with its data.
 pub const EXIT_FORGOTTEN: u8 = 5;
 /// `start` and `join`: the other nodes refuse this one, as it was started.
 pub const EXIT_REFUSED: u8 = 6;
@@ -89,114 +93,111 @@ pub const DEV_NODES_MAX: u8 = 9;
 /// Highest base port whose ranges still fit below 65,536.
 pub const BASE_PORT_MAX: i64 = 65_535 - 3_000 - DEV_NODES_MAX as i64;
 
-/// Set in a build without `--release`, whose speed says nothing about Polder's.
-pub const QUICK_BUILD_NOTICE: Option<&str> = if cfg!(debug_assertions) {
-    Some("This is the quick build, which runs several times slower. To measure or deploy, build with --release.")
-} else {
-    None
-};
-
-/// The version, with the commit where the build was told it (`POLDER_GIT_HASH=… cargo build`); a tarball needs no git.
-static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("POLDER_GIT_HASH") {
-    Some(hash) => format!("{} (git {hash})", env!("CARGO_PKG_VERSION")),
-    None => env!("CARGO_PKG_VERSION").to_owned(),
-});
-
-/// A replicated, durable cluster behind the Redis protocol: acknowledged means safe.
+/// A replicated, durable store for Redis, etcd and Consul clients
 #[derive(Parser, Debug)]
-#[command(name = "polder", version = VERSION.as_str(), after_help = EXIT_CODES)]
+#[command(name = "polder", version = crate::version::VERSION.as_str())]
 pub struct Cli {
     #[command(subcommand)]
     pub command: Option<Command>,
 }
 
-const EXIT_CODES: &str = "Without a command: polder dev.
-
-Exit codes: 0 done, or stopped cleanly · 1 failed while running · 2 mistake in the command line or the configuration, nothing
-was started · 3 status: a shard has no leader · 4 import: something was not moved, or differs; bench: requests failed, or the rate was not sustained · 5 start: the cluster has forgotten
-this node · 6 start, join: the other nodes refuse this one, and say why · 7 cluster upgrade: no node may be restarted at the
-moment · 9 doctor: there are warnings or critical findings · 10 chaos: a violation was found · 11 chaos: undecided · 130 dev: a second Ctrl-C cut the clean stop short; import: Ctrl-C ended it, the same command goes on; restore, export, bench, chaos: Ctrl-C cancelled it";
+/// The command in this process's arguments. Exits after printing the help or a usage error.
+pub fn parse() -> Command {
+    let matches = command().get_matches_from(join_consistency_bound(std::env::args_os()));
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command()).exit());
+    cli.command.unwrap_or_default()
+}
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Run a cluster on this machine, one process per node, for development (the default)
+    /// Run a development cluster on this machine (the default)
     Dev(DevArgs),
-    /// Write the configurations and certificates of a new cluster with TLS and logins: a folder for each machine
+    /// Write the configurations and certificates of a new secure cluster
     Init(InitArgs),
     /// Create a CA, and issue, show and revoke certificates
     Cert(CertArgs),
-    /// Store the address and the credentials of a cluster under a name, and choose the one to use
+    /// Store and select the addresses and credentials of clusters
     Profile(ProfileArgs),
     /// Run one node
     Start(StartArgs),
-    /// Run one node that joins a cluster, with a token from `polder cluster token`; the same command starts it again later
+    /// Run one node that joins an existing cluster with a join token
     Join(JoinArgs),
-    /// Run one node in a container: create a CA, a certificate and a password in its volume, and listen on all interfaces
+    /// Run one node in a container, with generated certificates and a password
     Container(ContainerArgs),
-    /// Probe the node on this machine: exit with 0 if it is ready, and with 1 otherwise
+    /// Probe the local node: exit with 0 if it is ready, and with 1 otherwise
     Health(HealthArgs),
-    /// Ask a node how the cluster is
+    /// Show nodes, shards and leaders (short for `cluster status`)
     Status(StatusArgs),
-    /// List what is unsafe or unwise in a running cluster, each with its remedy
+    /// Find security and reliability problems, each with its remedy
     Doctor(DoctorArgs),
     /// Show the busiest shards and keys of the last seconds
     Top(TopArgs),
     /// Show recent slow requests, and the stages that took their time
     Slow(SlowArgs),
-    /// List services and their health; register and deregister instances, and put them into maintenance
+    /// List and register services, and show their health
     Service(ServiceArgs),
     /// List, show, create and revoke the sessions of an application's users
     Session(SessionArgs),
-    /// Meter each namespace and user; show their cost, set prices and budgets, and get advice
+    /// Meter usage, and manage prices, budgets and cost reports
     Cost(CostArgs),
     /// Show the built-in alerts, change their rules, and silence them
     Alerts(AlertsArgs),
-    /// List the cluster's recent events: starts, elections, failures, admin commands
+    /// List recent events: starts, elections, failures, admin commands
     Events(EventsArgs),
     /// Show or change the log level of running nodes
     LogLevel(LogLevelArgs),
-    /// Collect what a bug report needs
+    /// Collect diagnostics for a bug report
     Debug(DebugArgs),
-    /// Copy data into a cluster from a live Redis or Valkey, from its RDB or AOF files, or from an etcd snapshot
+    /// Import from a live Redis or Valkey, RDB or AOF files, or an etcd snapshot
     Import(ImportArgs),
     /// Restore a backup to a point in time, into a new cluster or into a new namespace
+    #[command(hide = true)]
     Restore(RestoreArgs),
     /// Write a namespace as an RDB file that Redis and Valkey load
     Export(ExportArgs),
-    /// See and order where replicas are, and who may join
+    /// Manage replica placement, shards, join tokens, upgrades and recovery
     Cluster(ClusterArgs),
+    /// List, inspect, drain and remove nodes
+    Node(NodeArgs),
     /// Create, inspect, change and delete namespaces: the tenants of a cluster
     Namespace(NamespaceArgs),
-    /// Limit what namespaces and users may use, and show how much they do
+    /// Set and show the rate, storage and connection limits of tenants
     Quota(QuotaArgs),
     /// Find, export and erase a person's data; retention rules and legal holds
     Privacy(PrivacyArgs),
-    /// Create, limit and delete keyspaces for etcd's clients
+    /// Manage etcd namespaces; superseded by `polder namespace` and `polder quota`
+    #[command(hide = true)]
     Keyspace(KeyspaceArgs),
-    /// Manage users, their passwords and API tokens, and revoke client certificates
+    /// Manage users, passwords, API tokens and revoked client certificates
     User(UserArgs),
     /// Manage roles: named sets of permissions and admin rights
     Role(RoleArgs),
     /// Query, export and verify the audit log, and choose what it records
     Audit(AuditArgs),
-    /// Back up to a folder or to S3, once or continuously; list and verify backups
+    /// Create, schedule, verify and restore backups
     Backup(BackupArgs),
-    /// Show and rotate the keys for encryption at rest, and make a master key
+    /// Create, show and rotate the keys for encryption at rest
     Encryption(EncryptionArgs),
-    /// Let the number of nodes follow the load
+    /// Scale the number of nodes with the load
     Scale(ScaleArgs),
     /// Measure the throughput and latency of a running cluster
     Bench(Box<BenchArgs>),
-    /// Inject faults into a cluster under load, and check that nothing is lost or stale
+    /// Inject faults under load, and check for lost writes and stale reads
     Chaos(Box<ChaosArgs>),
-    /// What the pods of the Helm chart run: nodes, gateways, the controller and the test
+    /// Run a component of the Helm chart
     #[command(subcommand)]
     Kubernetes(KubernetesCommand),
-    /// Run simulated clusters with faults and check what their clients saw
+    /// Run deterministic simulations of clusters with faults
     Sim(SimArgs),
     /// Check a configuration, or print the defaults
     #[command(subcommand)]
     Config(ConfigCommand),
+    /// Show the version and the build of this program
+    Version {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
     /// Print the completion script for a shell
     Completions {
         /// The shell that will load the script
@@ -204,7 +205,7 @@ pub enum Command {
     },
     /// Write a man page for each command
     Man {
-        /// Where the pages go, such as ~/.local/share/man/man1; created if it is missing
+        /// The output directory, such as ~/.local/share/man/man1; created if it is missing
         #[arg(value_name = "DIR")]
         dir: PathBuf,
     },
@@ -246,8 +247,8 @@ pub struct DevArgs {
     /// Require TLS and a login on every port but DNS, with certificates in DIR/certs, and encrypt the data with DIR/master.key; the data directory remembers this
     #[arg(long)]
     pub secure: bool,
-    /// Where configuration, data and logs of the nodes go
-    #[arg(long, value_name = "DIR", default_value = DEV_DATA, value_parser = path())]
+    /// The directory for the nodes' configuration, data and logs
+    #[arg(long = "data-dir", alias = "data", value_name = "DIR", default_value = DEV_DATA, value_parser = path())]
     pub data: PathBuf,
     /// Redis port of the first node; node i adds i, the Redis Cluster ports begin 1000 higher, peers 2000, Consul 2121, DNS 2221, HTTP 3000, and
     /// the etcd ports 4000 lower
@@ -257,7 +258,7 @@ pub struct DevArgs {
     /// Shards behind the Redis Cluster ports [default: 16, or as the data directory was created with]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(server::config::SHARDS_MAX)))]
     pub shards: Option<u16>,
-    /// Start and remove nodes as the load wants it, by the scaling policy in this file
+    /// Add and remove nodes according to the scaling policy in this file
     #[arg(long, value_name = "FILE")]
     pub scale: Option<PathBuf>,
 }
@@ -276,26 +277,26 @@ pub struct ConfigArgs {
 pub struct StartArgs {
     #[command(flatten)]
     pub config: ConfigArgs,
-    /// Die when the process with this number, which must be the parent, dies
+    /// Exit when the parent process, which has this PID, exits
     #[arg(long, value_name = "PID", hide = true)]
     pub die_with_parent: Option<i32>,
-    /// Act as an earlier version, which knows levels of a cluster up to this one: to try upgrades with one program
+    /// Support cluster versions only up to this one, to test upgrades with one binary
     #[arg(long, value_name = "LEVEL", hide = true, value_parser = clap::value_parser!(u32).range(1..))]
     pub knows: Option<u32>,
 }
 
 #[derive(Args, Debug)]
 pub struct JoinArgs {
-    /// Where any member listens for other nodes: HOST or HOST:PORT [default port: 8379]
+    /// The peer address of any member: HOST or HOST:PORT [default port: 8379]
     #[arg(value_name = "ADDRESS", value_parser = peer_address)]
     pub address: String,
-    /// What `polder cluster token` printed; better in POLDER_JOIN_TOKEN, where `ps` does not show it
+    /// The join token from `polder cluster token`; prefer POLDER_JOIN_TOKEN, which `ps` does not show
     #[arg(long, value_name = "TOKEN")]
     pub token: Option<String>,
     /// In a cluster with TLS, the HTTP address of the member that signs this node's certificate [default: ADDRESS, 1000 ports higher]
     #[arg(long, value_name = "ADDR", value_parser = HttpAddress::parse)]
     pub http: Option<HttpAddress>,
-    /// Where the node's data go
+    /// The node's data directory; the same command restarts the node from it
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -306,7 +307,7 @@ pub struct JoinArgs {
 pub struct StatusArgs {
     #[command(flatten)]
     pub connection: ConnectionArgs,
-    /// Print the node's JSON as it is
+    /// Print JSON
     #[arg(long)]
     pub json: bool,
 }
@@ -336,22 +337,22 @@ pub struct ImportArgs {
     /// The namespace to import into; without it, the one that the port and the login select
     #[arg(long, value_name = "NAME")]
     pub namespace: Option<String>,
-    /// Write so many bytes a second at most, such as 50MB
-    #[arg(long, value_name = "BYTES", value_parser = byte_count)]
-    pub limit: Option<u64>,
-    /// Connections that work side by side
+    /// Write at most this much per second, such as 50MB
+    #[arg(long, alias = "limit", value_name = "SIZE", value_parser = byte_rate)]
+    pub rate: Option<u64>,
+    /// The number of parallel connections
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
     pub connections: u8,
-    /// The cluster may hold keys; those of the source replace them
+    /// Allow a target that is not empty, and overwrite keys of the same name
     #[arg(long)]
     pub replace: bool,
-    /// Go on copying what changes in a live source until Ctrl-C, then compare: end the writers first
+    /// Keep copying changes from a live source until Ctrl-C, then compare; stop its writers before Ctrl-C
     #[arg(long)]
     pub follow: bool,
-    /// Read everything and say what could not be moved; write nothing
+    /// Read the source and report what cannot be imported; write nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Where it is kept how far the import has come: the same command goes on there
+    /// The progress file, from which the same command resumes an interrupted import
     #[arg(long, value_name = "FILE", default_value = "polder-import.json", value_parser = path())]
     pub state: PathBuf,
     /// Print the report as JSON
@@ -403,7 +404,7 @@ pub struct ScaleArgs {
 pub enum ScaleCommand {
     /// Show the scaling policy of a cluster, or replace it
     Policy {
-        /// The new one, as JSON; what it leaves out has its default
+        /// The whole new policy, as JSON; omitted fields get their defaults
         #[arg(value_name = "FILE")]
         file: Option<PathBuf>,
         #[command(flatten)]
@@ -417,14 +418,14 @@ pub enum ScaleCommand {
         /// The policy, as JSON [default: the defaults of every setting]
         #[arg(long, value_name = "FILE")]
         policy: Option<PathBuf>,
-        /// Draw the day as SVG, too
+        /// Also plot the day in this SVG file
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
         /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Follow the policy of a cluster until stopped: decide every few seconds, have nodes started, drain and remove them
+    /// Run the autoscaler until stopped: it adds, drains and removes nodes according to the policy
     Run(ScaleRunArgs),
 }
 
@@ -432,8 +433,8 @@ pub enum ScaleCommand {
 pub struct ScaleRunArgs {
     #[command(flatten)]
     pub connection: ConnectionArgs,
-    /// A shell command that brings the machines to $SCALE_NODES, because of $SCALE_REASON; $SCALE_REMOVE is the node to
-    /// switch off, if one is
+    /// A shell command that scales the machines to $SCALE_NODES; $SCALE_REASON says why, and $SCALE_REMOVE names the node to
+    /// stop, if any
     #[arg(long, value_name = "COMMAND", conflicts_with = "hook", required_unless_present_any = ["hook", "dry_run"])]
     pub exec: Option<String>,
     /// A web hook that does the same, http:// or https://host:port/path: it gets {"nodes": 4, "reason": "…", "remove": 5}
@@ -442,14 +443,14 @@ pub struct ScaleRunArgs {
     /// The CA of an https hook [default: the system's CAs]
     #[arg(long, value_name = "FILE", requires = "hook", value_parser = path())]
     pub hook_cacert: Option<PathBuf>,
-    /// Only say what would be done, and why
+    /// Print the decisions without acting on them
     #[arg(long)]
     pub dry_run: bool,
 }
 
 #[derive(Subcommand, Debug)]
 pub enum ConfigCommand {
-    /// Report every mistake of a configuration at once, or print its effective values; start nothing
+    /// Validate a configuration, and print all its errors or its effective values
     Check {
         #[command(flatten)]
         config: ConfigArgs,
@@ -486,7 +487,6 @@ pub fn print_json(value: &serde_json::Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     fn parse(line: &str) -> Result<Command, String> {
         let words = std::iter::once("polder").chain(line.split_whitespace());
@@ -495,7 +495,7 @@ mod tests {
 
     #[test]
     fn definition_is_consistent() {
-        Cli::command().debug_assert();
+        command().debug_assert();
     }
 
     #[test]
@@ -532,7 +532,7 @@ mod tests {
         let Ok(Command::Import(args)) = parse("import dump.rdb --to n1:6379,n2:6380 --limit 50MB") else {
             panic!("not import")
         };
-        assert_eq!((args.to.len(), args.limit, args.connections), (2, Some(50_000_000), 4));
+        assert_eq!((args.to.len(), args.rate, args.connections), (2, Some(50_000_000), 4));
         assert!(parse("import").is_err());
         assert!(redis_address("rediss://n1").is_ok());
         assert!(parse("import x --limit fast").unwrap_err().contains("50MB"));
@@ -580,6 +580,6 @@ mod tests {
         assert!(parse("stauts").is_err());
         let Ok(Command::Cluster(args)) = parse("cluster drain 4 --http 127.0.0.1:1") else { panic!("not cluster") };
         assert_eq!(args.connection.settings.http[0].address, "127.0.0.1:1");
-        assert_eq!(format!("{:?}", args.command), "Drain { node: 4 }");
+        assert_eq!(format!("{:?}", args.command), "Drain(OneNode { id: 4 })");
     }
 }

@@ -1,9 +1,9 @@
 //! `polder cluster`: where replicas are to be, and why; who may join.
 
 use crate::admin::{self, Failure, Output};
-use crate::cli::{AdmissionMode, ClusterArgs, ClusterCommand};
+use crate::cli::{AdmissionMode, ClusterArgs, ClusterCommand, NodeCommand};
 use crate::table::span;
-use crate::{recover, upgrade};
+use crate::{node, recover, status, upgrade};
 use api::{Client, Command, CreateToken, PastStep, Plan, StuckShards};
 use serde_json::json;
 use server::config::http_beside;
@@ -21,6 +21,7 @@ pub fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
             .map(|()| Output::done("done; `polder cluster plan` shows what follows from it\n"))
     };
     let output = match args.command {
+        ClusterCommand::Status => return status::show(client, as_json),
         ClusterCommand::Upgrade(args) => return upgrade::run(client, &args, as_json),
         ClusterCommand::Recover(args) => recover::run(client, &args, as_json)?,
         ClusterCommand::Plan => {
@@ -36,9 +37,9 @@ pub fn run(args: ClusterArgs) -> Result<ExitCode, Failure> {
             return token(client, &CreateToken { ttl_ms, node, gateways }, as_json);
         }
         ClusterCommand::Merge { shard } => Output::done(merge(client, shard)?),
-        ClusterCommand::Drain { node } => submit(Command::Drain { node })?,
-        ClusterCommand::Keep { node } => submit(Command::Undrain { node })?,
-        ClusterCommand::Forget { node } => submit(Command::RemoveNode { node })?,
+        ClusterCommand::Drain(id) => node::execute(client, NodeCommand::Drain(id))?,
+        ClusterCommand::Keep(id) => node::execute(client, NodeCommand::Undrain(id))?,
+        ClusterCommand::Forget(id) => node::execute(client, NodeCommand::Remove(id))?,
         ClusterCommand::Replicas { replicas, namespace } => submit(Command::SetReplicas { namespace, replicas })?,
         ClusterCommand::Reside { namespace, regions, .. } => submit(Command::SetRegions { namespace, regions })?,
         ClusterCommand::Admission { mode } => {

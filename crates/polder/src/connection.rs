@@ -50,9 +50,11 @@ impl ConnectionArgs {
         let profile = match self.profile.clone().or_else(|| variable("POLDER_PROFILE")) {
             Some(name) => profile::load(&name)?,
             // The current profile's credentials are not sent to an address that it does not list.
-            None => profile::load_current()?
-                .filter(|profile| profile.lists_all(&own.http) && applies(profile))
-                .unwrap_or_default(),
+            None => {
+                let fits = |profile: &ConnectionSettings| profile.lists_all(&own.http) && applies(profile);
+                let of_dev = || crate::dev::profile().filter(|profile| own.cacert.is_none() && fits(profile));
+                profile::load_current()?.filter(fits).or_else(of_dev).unwrap_or_default()
+            }
         };
         Ok(own.over(if has_token { profile.without_credentials() } else { profile }))
     }

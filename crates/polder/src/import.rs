@@ -43,7 +43,7 @@ pub fn run(args: &ImportArgs) -> ExitCode {
         dry_run: args.dry_run,
         state: args.state.clone(),
     };
-    let control = Arc::new(Control::new(args.limit));
+    let control = Arc::new(Control::new(args.rate));
     let runtime = match Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return failed(&error.to_string()),
@@ -129,7 +129,13 @@ fn target(args: &ImportArgs) -> Result<Vec<Address>, Failure> {
         password_file: password_file.clone(),
         ..ConnectionSettings::default()
     };
-    let settings = flags.over(profile.as_deref().map(profile::load).transpose()?.unwrap_or_default());
+    // As for other commands, a secure development cluster lends its profile only to plain addresses on this machine.
+    let is_local = |text: &String| {
+        !text.contains(['/', '@'])
+            && redis_address(text).is_ok_and(|to| ["127.0.0.1", "localhost"].contains(&to.host.as_str()))
+    };
+    let of_dev = || crate::dev::profile().filter(|_| cacert.is_none() && args.to.iter().all(is_local));
+    let settings = flags.over(profile.as_deref().map(profile::load).transpose()?.or_else(of_dev).unwrap_or_default());
     // Not parsed by clap, whose message would repeat a password.
     let nodes = args
         .to

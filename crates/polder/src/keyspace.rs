@@ -1,4 +1,4 @@
-//! `polder keyspace`: the coordination keyspaces of a cluster.
+//! `polder keyspace`: the hidden predecessor of `polder namespace`, for etcd namespaces only.
 
 use crate::admin::{self, Failure, Output};
 use crate::cli::{KeyspaceArgs, KeyspaceCommand, RetentionArgs};
@@ -27,8 +27,8 @@ pub fn run(args: KeyspaceArgs) -> Result<ExitCode, Failure> {
         KeyspaceCommand::Limit { name, keeps } => submit(Command::LimitKeyspace {
             name,
             quota_bytes: keeps.quota,
-            history_ms: history_ms(&keeps),
-            revisions: keeps.revisions,
+            history_ms: keeps.history.ms(),
+            revisions: keeps.history.revisions,
         })?,
         KeyspaceCommand::Delete { name, .. } => submit(Command::DeleteKeyspace { name })?,
     };
@@ -36,14 +36,10 @@ pub fn run(args: KeyspaceArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn history_ms(args: &RetentionArgs) -> Option<u64> {
-    args.history.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
-}
-
 /// Comes back when every node that answers serves the keyspace: a client may begin with any of them.
 fn create(client: &Client, name: &str, keeps: &RetentionArgs) -> Result<String, Failure> {
     let before = admin::map(client)?.next_shard;
-    let (quota_bytes, history_ms, revisions) = (keeps.quota, history_ms(keeps), keeps.revisions);
+    let (quota_bytes, history_ms, revisions) = (keeps.quota, keeps.history.ms(), keeps.history.revisions);
     admin::submit(client, &Command::CreateKeyspace { name: name.to_owned(), quota_bytes, history_ms, revisions })?;
     let serves = |map: &ClusterMap| {
         map.keyspace(name).is_ok_and(|(shard, record)| shard.0 >= before && record.forming.is_none())

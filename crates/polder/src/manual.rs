@@ -1,7 +1,6 @@
 //! `polder completions` and `polder man`, both generated from the definition of the command line.
 
-use crate::cli::{Cli, EXIT_FAILED, print};
-use clap::CommandFactory;
+use crate::cli::{self, EXIT_FAILED, print};
 use clap_complete::Shell;
 use std::path::Path;
 use std::process::ExitCode;
@@ -10,14 +9,14 @@ use std::process::ExitCode;
 pub fn print_completions(shell: Shell) -> ExitCode {
     // The generator panics on a failed write, so it does not get standard output, which may be a closed pipe.
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "polder", &mut script);
+    clap_complete::generate(shell, &mut cli::command(), "polder", &mut script);
     print(&String::from_utf8_lossy(&script));
     ExitCode::SUCCESS
 }
 
-/// Writes `polder.1` and a page for each subcommand, such as `polder-cluster-drain.1`.
+/// Writes `polder.1` and a page for each subcommand, such as `polder-node-drain.1`.
 pub fn write_man_pages(dir: &Path) -> ExitCode {
-    let mut command = Cli::command().disable_help_subcommand(true);
+    let mut command = cli::command().disable_help_subcommand(true);
     command.build();
     match std::fs::create_dir_all(dir).and_then(|()| write_pages(&command, dir)) {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,34 +1,49 @@
 //! `polder namespace`: the tenants of a cluster.
 
-use crate::admin::{Failure, Output, call};
-use crate::cli::{NamespaceArgs, NamespaceCommand};
+use crate::admin::{self, Failure, Output, call};
+use crate::cli::{HistoryArgs, NamespaceArgs, NamespaceCommand};
 use crate::cluster::names;
-use crate::table::{align, row};
-use api::{Client, CreateNamespace, Layout, Namespace, UpdateNamespace, UpdateQuota};
+use crate::shell::quote;
+use crate::table::{align, row, span};
+use api::{Client, Command, CreateNamespace, Layout, Namespace, UpdateNamespace, UpdateQuota};
 use serde_json::json;
+use std::path::Path;
 use std::process::ExitCode;
+use std::time::Duration;
 
 /// Runs the command.
 pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
-    let client = &args.connection.client()?;
-    let is_tls = client.transport().tls.is_some();
+    let connection = args.connection.resolve()?;
+    let client = &connection.client()?;
+    let ca_flag = client.transport().tls.as_ref().map(|_| ca_flag(connection.cacert.as_deref()));
+    let tls = ca_flag.as_deref();
+    let describe = |namespace: Namespace| {
+        Ok::<_, Failure>(with_quota(client, &namespace.name, with_history(client, &namespace, show(&namespace, tls))?))
+    };
     let output = match args.command {
         NamespaceCommand::Create { name, layout, shards, settings } => {
+            check_history(layout, settings.history)?;
             let (replicas, regions, consistency, port) =
                 (settings.replicas, settings.regions, settings.consistency, settings.port);
             let request = CreateNamespace { name, layout, shards, replicas, regions, consistency, port };
             let created = call(client, |client| client.create_namespace(&request))?;
-            let text = format!("Namespace {} is ready.\n{}\n", created.name, connecting(&created, is_tls).join("\n"));
+            if settings.history.is_given() {
+                set_history(client, &created, settings.history)?;
+            }
+            let text = format!("Namespace {} is ready.\n{}\n", created.name, connecting(&created, tls).join("\n"));
             Output { text, json: json!(created) }
         }
         NamespaceCommand::List => {
             let list = call(client, Client::namespaces)?;
             Output { text: render_list(&list.namespaces), json: json!(list) }
         }
-        NamespaceCommand::Show { name } => {
-            with_quota(client, &name, show(&call(client, |client| client.namespace(&name))?, is_tls))
-        }
+        NamespaceCommand::Show { name } => describe(call(client, |client| client.namespace(&name))?)?,
         NamespaceCommand::Set { name, settings, anywhere, limits } => {
+            if settings.history.is_given() {
+                let namespace = call(client, |client| client.namespace(&name))?;
+                check_history(namespace.layout, settings.history)?;
+                set_history(client, &namespace, settings.history)?;
+            }
             let quota = limits.request();
             if quota != UpdateQuota::default() {
                 call(client, |client| client.update_namespace_quota(&name, &quota))?;
@@ -40,7 +55,7 @@ pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
                 consistency: settings.consistency,
                 port: settings.port,
             };
-            with_quota(client, &name, show(&call(client, |client| client.update_namespace(&name, &request))?, is_tls))
+            describe(call(client, |client| client.update_namespace(&name, &request))?)?
         }
         NamespaceCommand::Delete { name, .. } => {
             call(client, |client| client.delete_namespace(&name))?;
@@ -49,6 +64,49 @@ pub fn run(args: NamespaceArgs) -> Result<ExitCode, Failure> {
     };
     output.print(args.json);
     Ok(ExitCode::SUCCESS)
+}
+
+/// A layout as `--layout` names it. JSON says `coordination` for `etcd`.
+pub fn layout_name(layout: Layout) -> String {
+    if layout == Layout::Coordination { "etcd".to_owned() } else { layout.to_string() }
+}
+
+fn check_history(layout: Layout, history: HistoryArgs) -> Result<(), Failure> {
+    if history.is_given() && layout != Layout::Coordination {
+        return Err(Failure::usage("--history and --revisions apply only to the etcd layout".to_owned()));
+    }
+    Ok(())
+}
+
+/// The admin command takes the name that etcd clients use, which differs for the built-in namespace.
+fn set_history(client: &Client, namespace: &Namespace, history: HistoryArgs) -> Result<(), Failure> {
+    let map = admin::map(client)?;
+    let keyspace = map.keyspaces().find(|(_, shard, _)| namespace.shards.iter().any(|own| own.id == shard.0));
+    let name = keyspace.map_or(namespace.name.as_str(), |(name, ..)| name).to_owned();
+    let (history_ms, revisions) = (history.ms(), history.revisions);
+    admin::submit(client, &Command::LimitKeyspace { name, quota_bytes: None, history_ms, revisions })
+}
+
+/// Adds how much history an etcd namespace keeps. In JSON, null stands for the default.
+fn with_history(client: &Client, namespace: &Namespace, mut output: Output) -> Result<Output, Failure> {
+    let Some(shard) = namespace.shards.first().filter(|_| namespace.layout == Layout::Coordination) else {
+        return Ok(output);
+    };
+    let retention = admin::map(client)?.shards.get(&shard.id).map(|record| record.retention).unwrap_or_default();
+    let shown = |limit: Option<u64>, format: fn(u64) -> String| match limit {
+        None => "default".to_owned(),
+        Some(0) => "0 (no limit)".to_owned(),
+        Some(limit) => format(limit),
+    };
+    let rows = [
+        row([&"history", &shown(retention.history_ms, |ms| span(Duration::from_millis(ms)))]),
+        row([&"revisions", &shown(retention.revisions, |count| count.to_string())]),
+    ];
+    output.text = format!("{}\n{}\n", output.text, align(&rows).join("\n"));
+    output.text.extend(retention.quota_bytes.map(crate::quota::keyspace_limit_note));
+    output.json["history_ms"] = json!(retention.history_ms);
+    output.json["revisions"] = json!(retention.revisions);
+    Ok(output)
 }
 
 /// Adds a namespace's limits to its description. A node of an earlier release has none to tell.
@@ -66,16 +124,25 @@ fn render_list(namespaces: &[Namespace]) -> String {
     let mut rows =
         vec![row([&"namespace", &"layout", &"shards", &"replicas", &"regions", &"consistency", &"port", &"state"])];
     rows.extend(namespaces.iter().map(|n| {
-        row([&n.name, &n.layout, &n.shards.len(), &n.replicas, &regions(n), &n.consistency, &port(n), &state(n)])
+        row([
+            &n.name,
+            &layout_name(n.layout),
+            &n.shards.len(),
+            &n.replicas,
+            &regions(n),
+            &n.consistency,
+            &port(n),
+            &state(n),
+        ])
     }));
     align(&rows).join("\n") + "\n"
 }
 
-fn show(namespace: &Namespace, is_tls: bool) -> Output {
+fn show(namespace: &Namespace, tls: Option<&str>) -> Output {
     let settings = [
         row([&"namespace", &namespace.name]),
         row([&"state", &state(namespace)]),
-        row([&"layout", &namespace.layout]),
+        row([&"layout", &layout_name(namespace.layout)]),
         row([&"replicas", &namespace.replicas]),
         row([&"regions", &regions(namespace)]),
         row([&"consistency", &namespace.consistency]),
@@ -102,7 +169,7 @@ fn show(namespace: &Namespace, is_tls: bool) -> Output {
                 &endpoint.own_address.as_deref().unwrap_or("-"),
             ]));
         }
-        sections.extend([align(&nodes), connecting(namespace, is_tls)]);
+        sections.extend([align(&nodes), connecting(namespace, tls)]);
     }
     let sections: Vec<_> = sections.iter().map(|lines| lines.join("\n") + "\n").collect();
     Output { text: sections.join("\n"), json: json!(namespace) }
@@ -120,21 +187,24 @@ fn port(namespace: &Namespace) -> String {
     namespace.port.map_or_else(|| "-".to_owned(), |port| port.to_string())
 }
 
-/// Command lines that reach the namespace through its first node.
-fn connecting(namespace: &Namespace, is_tls: bool) -> Vec<String> {
+/// Names the CA that this command trusts, so that it works from any folder. The system's CAs need no flag.
+fn ca_flag(ca: Option<&Path>) -> String {
+    let absolute = ca.map(|ca| std::path::absolute(ca).unwrap_or_else(|_| ca.to_owned()));
+    absolute.map(|ca| format!(" --cacert {}", quote(ca))).unwrap_or_default()
+}
+
+/// Command lines that reach the namespace through its first node. With TLS, `tls` is the flag for the CA.
+fn connecting(namespace: &Namespace, tls: Option<&str>) -> Vec<String> {
     let Some(endpoint) = namespace.endpoints.first() else { return Vec::new() };
     let name = stdx::escape(&namespace.name);
-    let tls = if is_tls { " --tls --cacert ca.crt" } else { "" };
+    let (ca, scheme, tls) = tls.map_or(("", "", ""), |ca| (ca, "https://", " --tls"));
     let client = |address: &str| {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
         let host = stdx::escape(host.trim_matches(['[', ']']));
         match namespace.layout {
-            Layout::Coordination if is_tls => {
-                format!("etcdctl --endpoints https://{} --cacert ca.crt", stdx::escape(address))
-            }
-            Layout::Coordination => format!("etcdctl --endpoints {}", stdx::escape(address)),
-            Layout::Sharded => format!("redis-cli -c -h {host} -p {port}{tls}"),
-            Layout::Single | Layout::System => format!("redis-cli -h {host} -p {port}{tls}"),
+            Layout::Coordination => format!("etcdctl --endpoints {scheme}{}{ca}", stdx::escape(address)),
+            Layout::Sharded => format!("redis-cli -c -h {host} -p {port}{tls}{ca}"),
+            Layout::Single | Layout::System => format!("redis-cli -h {host} -p {port}{tls}{ca}"),
         }
     };
     let shared = client(&endpoint.shared_address);
@@ -142,12 +212,18 @@ fn connecting(namespace: &Namespace, is_tls: bool) -> Vec<String> {
         endpoint.own_address.iter().map(|own| format!("Connect to its own port: {}", client(own))).collect();
     if namespace.built_in {
         lines.push(format!("Connect: {shared}"));
-    } else if namespace.layout == Layout::Coordination {
-        lines.push(format!("Log in as {name}/USER: {shared} --user {name}/root:PASSWORD"));
-        lines.push("It has users of its own, and is open to all until `auth enable`.".to_owned());
-    } else {
-        lines.push(format!("Log in as {name}/USER: {shared} --user {name}/USER --pass PASSWORD"));
-        lines.push(format!("Grant it to a user with the ACL rule namespaces={name}, home={name} or allnamespaces."));
+        return lines;
+    }
+    let is_etcd = namespace.layout == Layout::Coordination;
+    let password = if is_etcd { ":PASSWORD" } else { " --pass PASSWORD" };
+    lines.extend([
+        "Give a user access, and log in:".to_owned(),
+        format!("  polder role create {name}-writer --namespace {name} --access write"),
+        format!("  polder user create USER --role {name}-writer"),
+        format!("  {shared} --user {name}/USER{password}"),
+    ]);
+    if is_etcd {
+        lines.push("Without auth.required, it is open to all until `etcdctl auth enable`.".to_owned());
     }
     lines
 }

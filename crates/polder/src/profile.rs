@@ -121,7 +121,7 @@ fn write(dir: &Path, settings: &ConnectionSettings) -> Result<(), Failure> {
 }
 
 /// Reads a profile's file, or the one in a folder.
-fn read(path: &Path) -> Result<ConnectionSettings, Failure> {
+pub fn read(path: &Path) -> Result<ConnectionSettings, Failure> {
     let path = if path.is_dir() { path.join(FILE) } else { path.to_owned() };
     let wrong = |why: &str| Failure::usage(format!("profile {}: {why}", path.display()));
     let text = read_text(&path).map_err(|why| wrong(&why))?;

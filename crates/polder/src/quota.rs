@@ -17,6 +17,13 @@ pub fn run(args: QuotaArgs) -> Result<ExitCode, Failure> {
         HolderKind::User => call(client, |client| client.update_user_quota(name, request)),
     };
     let fair_shares = |list: &QuotaList| format!("Fair shares are {}.\n", if list.fair_shares { "on" } else { "off" });
+    let note = match &args.command {
+        Some(
+            QuotaCommand::Set { kind: HolderKind::Namespace, name, .. }
+            | QuotaCommand::Remove { kind: HolderKind::Namespace, name },
+        ) => keyspace_limit(client, name).map(keyspace_limit_note),
+        _ => None,
+    };
     let (list, text) = match args.command.unwrap_or(QuotaCommand::List) {
         QuotaCommand::List => {
             let list = call(client, Client::quotas)?;
@@ -32,8 +39,20 @@ pub fn run(args: QuotaArgs) -> Result<ExitCode, Failure> {
             (list, text)
         }
     };
-    Output { text, json: json!(list) }.print(args.json);
+    Output { text: text + &note.unwrap_or_default(), json: json!(list) }.print(args.json);
     Ok(ExitCode::SUCCESS)
+}
+
+/// The size limit that `polder keyspace` has given an etcd namespace.
+fn keyspace_limit(client: &Client, namespace: &str) -> Option<u64> {
+    let map = client.map().ok()?;
+    let (id, _) = map.namespace(namespace)?;
+    map.shards_of(id).find_map(|(_, shard)| shard.retention.quota_bytes)
+}
+
+/// Explains why a higher storage quota would have no effect.
+pub fn keyspace_limit_note(bytes: u64) -> String {
+    format!("A size limit of {} also applies; `polder keyspace limit --quota` changes it.\n", BinaryBytes(bytes))
 }
 
 fn changed(list: QuotaList, name: &str) -> (QuotaList, String) {

@@ -2,6 +2,7 @@
 
 use crate::admin::{Failure, Output, call};
 use crate::cli::{EXIT_INTERRUPTED, RestoreArgs};
+use crate::namespace::layout_name;
 use crate::table::{align, row};
 use ::restore::{Control, Error, Options, Progress, Report, UserMode};
 use api::{AccessChanges, Client, NameChanges};
@@ -165,9 +166,8 @@ struct Screen {
 
 impl Screen {
     fn new(requested: Option<WallMs>, owes_time: bool) -> Screen {
-        let style = ProgressStyle::with_template(
-            "{prefix} {bar:30} {percent:>3} %  {bytes} of {total_bytes}  {bytes_per_sec}  {eta} left",
-        );
+        let style =
+            ProgressStyle::with_template("{prefix} {bar:30} {percent:>3} %  {msg}  {bytes_per_sec}  {eta} left");
         let bar =
             style.ok().filter(|_| std::io::stderr().is_terminal()).map(|style| ProgressBar::new(1).with_style(style));
         Screen { bar, requested, owes_time, last_line: None, waiting: None }
@@ -185,13 +185,16 @@ impl Screen {
             self.waiting = Some((since, true));
             self.print(&format!("Waiting: {why}"));
         }
+        // The size is known only once the catalog has been read.
+        let amount = (now.total > 0).then(|| format!("{} of {}", HumanBytes(now.done), HumanBytes(now.total)));
         if let Some(bar) = &self.bar {
+            bar.set_message(amount.unwrap_or_default());
             bar.set_length(now.total.max(1));
             bar.set_position(now.done.min(now.total));
             bar.set_prefix(now.phase);
         } else if self.last_line.is_none_or(|(phase, at)| phase != now.phase || at.elapsed() > LINE_INTERVAL) {
             self.last_line = Some((now.phase, Instant::now()));
-            eprintln!("{}: {} of {}", now.phase, HumanBytes(now.done), HumanBytes(now.total));
+            eprintln!("{}{}", now.phase, amount.map(|amount| format!(": {amount}")).unwrap_or_default());
         }
     }
 
@@ -220,7 +223,7 @@ fn render(report: &Report, requested: Option<WallMs>) -> String {
     let mut rows = vec![row([&"namespace", &"from", &"layout", &"shards", &""])];
     rows.extend(report.namespaces.iter().map(|namespace| {
         let fate = if namespace.replaced { "replaces its data" } else { "" };
-        row([&namespace.name, &namespace.source, &namespace.layout, &namespace.shards, &fate])
+        row([&namespace.name, &namespace.source, &layout_name(namespace.layout), &namespace.shards, &fate])
     }));
     lines.extend(align(&rows));
     lines.extend(report.access.iter().flat_map(render_access));

@@ -9,10 +9,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 use stdx::{escape, escape_json};
 
-/// Asks one node and prints its view of the cluster.
+/// Runs the command.
 pub fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
-    let client = args.connection.client()?;
-    let body = admin::call(&client, Client::status_json)?;
+    show(&args.connection.client()?, args.json)
+}
+
+/// Asks one node and prints its view of the cluster.
+pub fn show(client: &Client, as_json: bool) -> Result<ExitCode, Failure> {
+    let body = admin::call(client, Client::status_json)?;
     let not_a_status = |error| {
         Failure::failed(format!(
             "the answer of {} is not a status: {error}\n    is it a Polder node?",
@@ -20,7 +24,7 @@ pub fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
         ))
     };
     let status = Status::parse(&body).map_err(not_a_status)?;
-    let text = if args.json { escape_json(&body) } else { render(&status) };
+    let text = if as_json { escape_json(&body) } else { render(&status) };
     print(&format!("{}\n", text.trim_end()));
     Ok(match status.leaderless() {
         _ if status.waiting => EXIT_FAILED.into(),
@@ -106,7 +110,7 @@ fn summary(status: &Status) -> String {
 }
 
 /// One line for each thing that is wrong with a node.
-fn explain(node: &NodeStatus) -> impl Iterator<Item = String> + '_ {
+pub fn explain(node: &NodeStatus) -> impl Iterator<Item = String> + '_ {
     node.evidence.iter().map(move |Evidence { state, why, by, seconds, .. }| {
         let by = if by.is_empty() { "the cluster map".to_owned() } else { crate::cluster::names('n', by) };
         let time = seconds.map_or_else(String::new, |s| format!(" for {}", span(Duration::from_secs(s))));

@@ -49,9 +49,17 @@ mod worker;
 
 /// What `GET /cluster/map` answers, and what is decided from it, for programs that steer a cluster from outside.
 pub use cluster::{
-    ClusterMap, Consistency, Level, Order, Role, SLOT_COUNT, placement::MERGE_BYTES_MAX, recovery, scaling, upgrade,
+    BackupKey, BackupSpec, ClusterMap, Consistency, Level, Order, Role, SLOT_COUNT, placement::MERGE_BYTES_MAX,
+    recovery, scaling, upgrade,
 };
 pub use datadir::{KEY_RING, allows_encryption, create_private_dir, make_private};
 pub use error::StartError;
 pub use net::{ConnectError, HANDSHAKES_MAX, connect_blocking};
 pub use server::{Server, run};
+
+/// Set in a build without `--release`, whose speed says nothing about Polder's.
+pub const QUICK_BUILD_NOTICE: Option<&str> = if cfg!(debug_assertions) {
+    Some("This is the quick build, which runs several times slower. To measure or deploy, build with --release.")
+} else {
+    None
+};

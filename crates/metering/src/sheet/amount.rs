@@ -1,11 +1,8 @@
 //! Amounts with a decimal point or comma, grouped thousands, an exponent, or a currency.
 
+use super::currency;
 use crate::Money;
 
-/// Signs that several currencies share, so they name none.
-const SHARED_SIGNS: [char; 2] = ['$', '¥'];
-/// Abbreviations of thousands, millions and billions that look like currency codes.
-const MAGNITUDES: [&str; 6] = ["tsd", "mil", "mio", "mln", "mrd", "bln"];
 const MARKS: [char; 2] = ['.', ','];
 
 /// An amount whose decimal mark may still be in doubt.
@@ -24,20 +21,10 @@ pub(crate) fn read_amount(text: &str) -> Result<(Money, Option<String>), String>
     Ok((amount.value(None)?, amount.currency))
 }
 
-/// The ISO 4217 form of a code or an unambiguous sign.
-pub(crate) fn currency_code(text: &str) -> Option<String> {
-    match text.trim() {
-        "€" => Some("EUR".to_owned()),
-        "£" => Some("GBP".to_owned()),
-        word if MAGNITUDES.iter().any(|magnitude| word.eq_ignore_ascii_case(magnitude)) => None,
-        code => (code.len() == 3 && code.bytes().all(|b| b.is_ascii_alphabetic())).then(|| code.to_ascii_uppercase()),
-    }
-}
-
 impl Amount {
     pub fn parse(text: &str) -> Result<Amount, String> {
         let wrong = |why: &str| format!("{text:?} {why}");
-        let is_filler = |c: &char| c.is_whitespace() || SHARED_SIGNS.contains(c) || matches!(c, '\'' | '’' | '+');
+        let is_filler = |c: &char| c.is_whitespace() || matches!(c, '\'' | '’' | '+');
         let compact: String = text.chars().filter(|c| !is_filler(c)).collect();
         let is_affix = |c: char| !c.is_ascii_digit() && !MARKS.contains(&c);
         let number = compact.trim_matches(is_affix);
@@ -48,9 +35,9 @@ impl Amount {
         if affix.contains(['-', '−', '(']) {
             return Err(wrong("is negative"));
         }
-        let currency = currency_code(&affix);
+        let currency = currency::read(&affix);
         if currency.is_none() && !affix.is_empty() {
-            return Err(wrong("is not a number"));
+            return Err(wrong("is not a number in one currency"));
         }
         let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
         let exponent = exponent.parse::<i16>().map_err(|_| wrong("is not a number"))?.into();

@@ -1,10 +1,11 @@
 //! Reads price sheets as spreadsheets save them, and amounts as people write them. What is ambiguous is refused.
 
 mod amount;
+pub(crate) mod currency;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use amount::{currency_code, read_amount};
+pub(crate) use amount::read_amount;
 
 use crate::{PriceSheet, Resource};
 use amount::Amount;
@@ -14,6 +15,12 @@ const DELIMITERS: [u8; 4] = *b",;\t|";
 /// Titles of columns as [`letters`] gives them. An earlier one is preferred.
 const RESOURCE_TITLES: [&str; 3] = ["resource", "item", "metric"];
 const PRICE_SYNONYMS: [&str; 3] = ["unitprice", "priceperunit", "rate"];
+const UNIT_TITLES: [&str; 7] = ["unit", "units", "per", "uom", "unitofmeasure", "pricingunit", "billingunit"];
+/// Words that make a cell a unit, whatever the title of its column.
+const UNIT_WORDS: &str = "sec second min minute h hr hour hourly day daily week weekly mo month monthly yr year yearly annual \
+                          annually byte kb kib mb mib gb gib tb tib k thousand million billion";
+/// Words that may accompany them.
+const UNIT_FILLERS: &str = "per a an price billed core cpu vcpu node instance request usd eur gbp";
 
 /// The cells of a line, trimmed, with its number.
 struct Row {
@@ -42,7 +49,8 @@ impl Columns {
     fn of_header(row: &Row) -> Option<Columns> {
         let find = |name: &str| row.cells.iter().position(|cell| letters(cell) == name);
         let currency_in = |title: &str| {
-            currency_code(&title.to_lowercase().strip_prefix("price")?.replace(" in ", "").replace(['(', ')', '_'], ""))
+            let title = title.to_lowercase().replace(" in ", "").replace(['(', ')', '[', ']', '_', ' '], "");
+            PRICE_SYNONYMS.iter().chain(&["price"]).find_map(|name| currency::read(title.strip_prefix(name)?))
         };
         let with_currency = || row.cells.iter().enumerate().find_map(|(at, cell)| Some((at, Some(currency_in(cell)?))));
         let any = |names: &[&str]| names.iter().find_map(|name| find(name));
@@ -50,7 +58,7 @@ impl Columns {
             Some(at) => (at, currency_in(row.cell(at))),
             None => with_currency().or_else(|| Some((any(&PRICE_SYNONYMS)?, None)))?,
         };
-        let (resource, unit, currency) = (any(&RESOURCE_TITLES)?, any(&["unit", "per"]), find("currency"));
+        let (resource, unit, currency) = (any(&RESOURCE_TITLES)?, any(&UNIT_TITLES), find("currency"));
         Some(Columns { resource, price, unit, currency, price_currency, count: row.cells.len() })
     }
 }
@@ -67,7 +75,7 @@ pub(crate) fn read_sheet(text: &str) -> Result<(PriceSheet, Option<String>), Str
         })
         .ok_or("the sheet has no header with the columns `resource` and `price`")?;
 
-    let mut currencies = BTreeSet::from_iter(columns.price_currency.clone());
+    let mut currencies = Vec::from_iter(columns.price_currency.clone());
     let mut entries = Vec::new();
     let is_total = |row: &Row| letters(row.cell(columns.resource)) == "total";
     for row in rows.iter().filter(|row| Columns::of_header(row).is_none() && !is_total(row)) {
@@ -76,9 +84,12 @@ pub(crate) fn read_sheet(text: &str) -> Result<(PriceSheet, Option<String>), Str
         currencies.extend(amount.currency.clone());
         entries.push((row.line, resource, amount));
     }
-    if currencies.len() > 1 {
-        return Err(format!("the sheet mixes the currencies {}", Vec::from_iter(currencies).join(" and ")));
-    }
+    let currency = currencies.iter().try_fold(None::<String>, |known, next| {
+        let known = known.as_ref().unwrap_or(next);
+        currency::common(known, next)
+            .map(Some)
+            .ok_or_else(|| format!("the sheet mixes the currencies {known} and {next}"))
+    })?;
 
     // Commas between cells imply decimal points, unless a quoted amount has a comma too.
     let implies_points = delimiter == b',' && rows.iter().all(|row| !row.cell(columns.price).contains(','));
@@ -94,7 +105,7 @@ pub(crate) fn read_sheet(text: &str) -> Result<(PriceSheet, Option<String>), Str
     if sheet.0.is_empty() {
         return Err("the sheet has no prices below its header".to_owned());
     }
-    Ok((sheet, currencies.pop_first()))
+    Ok((sheet, currency))
 }
 
 /// The rows that are neither empty nor comments.
@@ -124,16 +135,19 @@ fn read_row(row: &Row, columns: &Columns, delimiter: u8) -> Result<(Resource, Am
     if row.cells.iter().skip(columns.count).any(|cell| !cell.is_empty()) {
         return Err("it has more cells than the header".to_owned());
     }
-    let unit = columns.unit.map_or("", |column| row.cell(column));
-    if !unit.is_empty() && !is_unit_of(resource, unit) {
+    let titled = columns.unit.map(|column| row.cell(column)).filter(|unit| !unit.is_empty());
+    let others = (0..columns.count).filter(|at| ![columns.resource, columns.price].contains(at)).map(|at| row.cell(at));
+    // A monthly billing period contradicts only an hourly price.
+    let is_billing_period = |cell: &str| resource != Resource::Cpu && is_unit_of(Resource::Node, cell);
+    let untitled = others.filter(|cell| looks_like_unit(cell) && !is_billing_period(cell));
+    if let Some(unit) = titled.into_iter().chain(untitled).find(|unit| !is_unit_of(resource, unit)) {
         return Err(format!("{} is priced per {}, not {unit:?}; convert the price", resource.name(), resource.unit()));
     }
     let mut amount = Amount::parse(price)?;
     if let Some(text) = columns.currency.map(|column| row.cell(column)).filter(|text| !text.is_empty()) {
-        let code = currency_code(text).ok_or_else(|| format!("{text:?} is not a currency such as EUR"))?;
-        if amount.currency.replace(code.clone()).is_some_and(|written| written != code) {
-            return Err(format!("{price:?} is not in {code}"));
-        }
+        let code = currency::read(text).ok_or_else(|| format!("{text:?} is not a currency such as EUR"))?;
+        let common = currency::common(amount.currency.as_ref().unwrap_or(&code), &code);
+        amount.currency = Some(common.ok_or_else(|| format!("{price:?} is not in {code}"))?);
     }
     Ok((resource, amount))
 }
@@ -156,12 +170,21 @@ fn resource_named(name: &str) -> Option<Resource> {
     })
 }
 
+fn looks_like_unit(cell: &str) -> bool {
+    let cell = cell.to_lowercase();
+    let words: Vec<_> = cell.split(|c: char| !c.is_alphabetic()).filter(|word| !word.is_empty()).collect();
+    let is_in = |list: &str, word: &str| list.split(' ').any(|known| known == word.trim_end_matches('s'));
+    words.iter().any(|word| is_in(UNIT_WORDS, word))
+        && words.iter().all(|word| is_in(UNIT_WORDS, word) || is_in(UNIT_FILLERS, word))
+}
+
 fn is_unit_of(resource: Resource, unit: &str) -> bool {
     let unit = letters(unit).replace("per", "");
     let synonyms: &[&str] = match resource {
         Resource::Requests => &["millionrequests", "1m", "1000000"],
-        Resource::Cpu => &["hour", "corehours", "cpuhour", "vcpuhour"],
-        Resource::Node => &["nodemonth"],
+        Resource::Cpu => &["hour", "hours", "hourly", "hr", "hrs", "corehours", "cpuhour", "vcpuhour"],
+        Resource::Node => &["nodemonth", "monthly", "months", "mo"],
+        Resource::Storage => &["gibmo", "gibmonths"],
         _ => &[],
     };
     unit == letters(resource.unit()) || synonyms.contains(&unit.as_str())

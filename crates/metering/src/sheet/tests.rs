@@ -15,9 +15,9 @@ fn the_forms_of_spreadsheets_give_the_same_prices() {
     for text in [
         "resource,price\nrequests,0.2\nnode,1250",
         "\u{feff}Prices 2026;;\r\n;;\r\nResource;Price;Unit\r\nRequests;0,20;per million\r\nNode;1.250;month\r\n;;\r\n",
-        "Item,Unit price ($)\nrequests,0.2\nnode,1250\nTotal,1250.2",
+        "Item,Unit price\nrequests,0.2\nnode,1250\nTotal,1250.2",
         "sep=;\nprice;note;resource\n2E-01;cheap;requests\n1 250,00;;node\n",
-        "resource\tprice\rrequests\t$0.20\rnode\t1,250.00\r",
+        "resource\tprice\rrequests\t0.20\rnode\t1,250.00\r",
         "# list prices\n\"resource\", \"price\"\n\nrequests,\"0,2\"\nnode, 1'250\n",
     ] {
         assert_eq!(read(text), "requests=0.20 node=1250.00", "{text:?}");
@@ -31,6 +31,7 @@ fn the_currency_may_stand_in_a_cell_a_column_or_the_header() {
         "resource,price,currency\ncpu,3,eur",
         "resource,Price (EUR)\ncpu,3",
         "resource,Price (€)\ncpu,3",
+        "resource,Unit price [€]\ncpu,3",
     ] {
         assert_eq!(read(text), "cpu=3.00 EUR", "{text:?}");
     }
@@ -54,6 +55,13 @@ fn errors_name_the_line_and_the_value() {
         ("resource,price\nram,1", "line 2: \"ram\" is not a resource"),
         ("resource,price\ncpu,1\nCPU,2", "line 3: cpu has a price already"),
         ("resource,price,unit\nstorage,1,TB-month", "priced per GiB-month"),
+        ("resource,price,units\nnode,0.1,hour", "priced per month"),
+        ("resource,price,Basis\nnode,0.1,USD per hour", "priced per month"),
+        ("resource,price,unit,period\nstorage,1,GiB-month,hourly", "priced per GiB-month"),
+        ("resource,price (EUR)\ncpu,$0.20", "mixes the currencies EUR and $"),
+        ("resource,Unit price ($)\ncpu,1 €", "mixes the currencies $ and EUR"),
+        ("resource,price,currency\ncpu,$0.20,EUR", "is not in EUR"),
+        ("resource,price\ncpu,$0.20 EUR", "in one currency"),
         ("resource,price\ncpu,1 EUR\nnode,£2", "mixes the currencies EUR and GBP"),
     ] {
         assert!(read(text).contains(cause), "{text:?}: {}", read(text));

@@ -1,15 +1,15 @@
 //! `polder backup`: starts and watches the cluster's backup jobs, and inspects what they wrote.
 
 mod inspect;
+mod request;
 
 use crate::admin::{Failure, Output, call, call_all};
-use crate::cli::{BackupArgs, BackupCommand, EXIT_FAILED, JobArgs};
+use crate::cli::{BackupArgs, BackupCommand, EXIT_FAILED};
 use crate::progress::Progress;
 use crate::table::{align, row, span};
 use ::backup::show_time;
 use api::{BackupJob, BackupSchedule, BackupState, Client, StartBackup};
 use indicatif::BinaryBytes;
-use remote::Destination;
 use serde_json::json;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -26,12 +26,14 @@ pub fn run(args: BackupArgs) -> Result<ExitCode, Failure> {
     let BackupArgs { connection, json, command } = args;
     let source = |from: Option<String>| from.map_or_else(|| latest_destination(&connection.client()?), Ok);
     let (output, is_well) = match command {
-        BackupCommand::Create(job) => (start(&connection.client()?, job, None)?, true),
-        BackupCommand::Schedule { job, full_every, keep } => {
-            let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-            let schedule = BackupSchedule { full_every_ms: ms(full_every), keep_ms: ms(keep) };
-            (start(&connection.client()?, job, Some(schedule))?, true)
+        BackupCommand::Create { to, job } => {
+            (start(&connection.client()?, &request::single(&to, &job)?, job.no_wait)?, true)
         }
+        BackupCommand::Schedule(args) => {
+            let client = connection.client()?;
+            (start(&client, &request::schedule(&crate::admin::map(&client)?, &args)?, args.job.no_wait)?, true)
+        }
+        BackupCommand::Restore(args) => return crate::restore::run(&args),
         BackupCommand::Status => status(&connection.client()?)?,
         BackupCommand::Stop { id } => (stop(&connection.client()?, id)?, true),
         BackupCommand::List { from } => inspect::list(&source(from)?)?,
@@ -49,25 +51,10 @@ fn latest_destination(client: &Client) -> Result<String, Failure> {
     latest.map(|job| job.destination).ok_or_else(none)
 }
 
-fn start(client: &Client, args: JobArgs, schedule: Option<BackupSchedule>) -> Result<Output, Failure> {
-    let destination = Destination::parse(&args.to).map_err(|why| Failure::usage(format!("--to: {why}")))?;
-    let subject_keys = args.subject_keys.as_deref().map(Destination::parse).transpose();
-    let subject_keys = subject_keys.map_err(|why| Failure::usage(format!("--subject-keys: {why}")))?;
-    let absolute = |path: &std::path::Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let request = StartBackup {
-        destination: destination.to_string(),
-        namespaces: args.namespaces,
-        key: args.master_key.map(|url| remote::master_key::resolve_paths(&url, absolute)),
-        encrypt: args.no_encryption.then_some(false),
-        compress: Some(!args.no_compression),
-        rate: args.rate,
-        schedule,
-        subject_keys: subject_keys.map(|place| place.to_string()),
-        region: args.region,
-    };
-    let started = call(client, |client| client.start_backup(&request))?;
-    let job = if args.detach { started } else { watch(client, started)? };
-    let hint = if args.detach { "`polder backup status` shows its progress.\n" } else { "" };
+fn start(client: &Client, request: &StartBackup, no_wait: bool) -> Result<Output, Failure> {
+    let started = call(client, |client| client.start_backup(request))?;
+    let job = if no_wait { started } else { watch(client, started)? };
+    let hint = if no_wait { "`polder backup status` shows its progress.\n" } else { "" };
     Ok(Output { text: describe(&job) + hint, json: json!(job) })
 }
 
@@ -135,6 +122,7 @@ fn describe(job: &BackupJob) -> String {
         let [every, keep] = [full_every_ms, keep_ms].map(|ms| span(Duration::from_millis(ms)));
         row([&"  policy", &format!("a full backup every {every}, restorable for {keep}")])
     }));
+    rows.extend(job.rate.map(|rate| row([&"  rate", &format!("{}/s", BinaryBytes(rate))])));
     let window = job.restorable_from_ms.zip(job.restorable_until_ms);
     rows.extend(window.map(|window| row([&"  restorable", &show_window(window)])));
     let encryption = if job.encrypted { "encrypted" } else { "not encrypted" };

@@ -4,10 +4,11 @@ mod target;
 mod text;
 
 use crate::admin::{Failure, Output};
-use crate::cli::{BenchArgs, BenchWorkload, EXIT_FAILED, EXIT_INCOMPLETE, EXIT_INTERRUPTED, QUICK_BUILD_NOTICE};
+use crate::cli::{BenchArgs, BenchWorkload, EXIT_FAILED, EXIT_INCOMPLETE, EXIT_INTERRUPTED};
 use crate::progress::Progress;
 use bench::{Cleanup, Control, Outcome, Phase, Plan, Report, Target};
 use serde_json::{Value, json};
+use server::QUICK_BUILD_NOTICE;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -10,6 +10,8 @@ use indicatif::{HumanBytes, HumanCount};
 use std::io::ErrorKind;
 use stdx::escape;
 
+/// In a shorter run, one pause near the end looks like a rate that is too high.
+const CONCLUSIVE_SECONDS: f64 = 10.0;
 const LOG_IN: &str = "log in with --profile, --cert, --login or --token-file";
 const CHECK_LOGIN: &str = "check the user and the password or token";
 const LIST_NAMESPACES: &str = "`polder namespace list` shows the namespaces and their layouts";
@@ -95,8 +97,14 @@ fn result_row(name: &str, series: &Series) -> Vec<String> {
 /// Whether an open loop kept its rate.
 fn verdict(rate: &RateReport, plan: &Plan, report: &Report) -> Vec<String> {
     let (wanted, achieved) = (HumanCount(rate.per_second), HumanCount(report.total.per_second.round() as u64));
+    let is_too_short = report.seconds < CONCLUSIVE_SECONDS && rate.unsent == 0 && report.errors.is_empty();
     let mut lines = vec![if rate.sustained {
         format!("The rate of {wanted}/s was sustained.")
+    } else if is_too_short {
+        format!(
+            "The run was too short to confirm {wanted}/s: every request succeeded, but the last ones were late.\n\
+             Use a --duration of {CONCLUSIVE_SECONDS}s or more to tell a pause from saturation."
+        )
     } else {
         format!("The rate of {wanted}/s was NOT sustained: {achieved}/s succeeded.")
     }];
@@ -107,7 +115,7 @@ fn verdict(rate: &RateReport, plan: &Plan, report: &Report) -> Vec<String> {
     if rate.unsent > 0 {
         lines.push(format!("Due and never sent, so in no percentile: {}.", plural(rate.unsent, "request")));
     }
-    if !rate.sustained && report.errors.is_empty() && !report.is_generator_saturated() {
+    if !rate.sustained && !is_too_short && report.errors.is_empty() && !report.is_generator_saturated() {
         lines.push(format!(
             "Either the cluster is saturated, or {} in flight are too few: try more --clients or a deeper --pipeline.",
             plural(plan.clients * plan.pipeline, "request")

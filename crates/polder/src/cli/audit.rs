@@ -43,8 +43,8 @@ pub enum AuditCommand {
     Tail {
         #[command(flatten)]
         filter: FilterArgs,
-        /// How many
-        #[arg(short = 'n', long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(..=i64::from(api::AUDIT_PAGE_MAX)))]
+        /// The number of records
+        #[arg(short = 'n', long = "limit", alias = "lines", value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(..=i64::from(api::AUDIT_PAGE_MAX)))]
         lines: u32,
         /// Keep printing new records
         #[arg(short, long)]
@@ -67,7 +67,7 @@ pub enum AuditCommand {
         /// Exports in JSON Lines, oldest first, or - for standard input [default: the log of the running cluster]
         #[arg(value_name = "FILE", value_parser = path())]
         files: Vec<PathBuf>,
-        /// What `polder audit key` printed, or a file that holds it
+        /// The key from `polder audit key`, or a file that holds it
         #[arg(long, value_name = "KEY")]
         public_key: String,
         /// A file of checkpoints that were kept elsewhere (may be repeated)

@@ -1,7 +1,8 @@
 //! The command line of `polder backup`.
 
-use super::ConnectionArgs;
-use super::values::{byte_count, duration};
+use super::quota::{Limit, size};
+use super::values::duration;
+use super::{ConnectionArgs, RestoreArgs};
 use clap::{Args, Subcommand};
 use std::time::Duration;
 
@@ -18,19 +19,18 @@ pub struct BackupArgs {
 
 #[derive(Subcommand, Debug)]
 pub enum BackupCommand {
-    /// Take one backup; it goes on in the cluster if this command is interrupted
-    Create(JobArgs),
-    /// Take full backups regularly and archive the log, so that any time can be restored; replaces the running schedule
-    Schedule {
+    /// Take one backup; it continues in the cluster if this command is interrupted
+    Create {
+        /// A folder that all nodes share, or s3://BUCKET/PREFIX[?endpoint=URL&region=NAME&credentials=FILE]
+        #[arg(long, value_name = "URL")]
+        to: String,
         #[command(flatten)]
         job: JobArgs,
-        /// The time between full backups
-        #[arg(long, alias = "every", value_name = "DURATION", value_parser = duration, default_value = "1d")]
-        full_every: Duration,
-        /// How far back every time stays restorable
-        #[arg(long, alias = "retention", value_name = "DURATION", value_parser = duration, default_value = "7d")]
-        keep: Duration,
     },
+    /// Start or change continuous backups; omitted options keep their values, and defaults apply only to a new schedule
+    Schedule(ScheduleArgs),
+    /// Restore a backup to a point in time, into a new cluster or into a new namespace
+    Restore(Box<RestoreArgs>),
     /// Show the running and the recent jobs; exits with 1 if a running one has a problem
     Status,
     /// Stop a backup or the schedule; what it has written stays
@@ -56,10 +56,31 @@ pub enum BackupCommand {
 }
 
 #[derive(Args, Debug)]
-pub struct JobArgs {
-    /// A folder that all nodes share, or s3://BUCKET/PREFIX[?endpoint=URL&region=NAME&credentials=FILE]
+pub struct ScheduleArgs {
+    /// A folder that all nodes share, or s3://BUCKET/PREFIX[?endpoint=URL&region=NAME&credentials=FILE]; a new schedule needs it
     #[arg(long, value_name = "URL")]
-    pub to: String,
+    pub to: Option<String>,
+    /// The time between full backups [default: 1d]
+    #[arg(long, alias = "every", value_name = "DURATION", value_parser = duration)]
+    pub full_every: Option<Duration>,
+    /// How far back every time stays restorable [default: 7d]
+    #[arg(long, alias = "retention", value_name = "DURATION", value_parser = duration)]
+    pub keep: Option<Duration>,
+    #[command(flatten)]
+    pub job: JobArgs,
+    /// Undo an earlier --namespace
+    #[arg(long, conflicts_with = "namespaces")]
+    pub all_namespaces: bool,
+    /// Encrypt with the nodes' own master keys; undoes --no-encryption and --master-key
+    #[arg(long, conflicts_with_all = ["master_key", "no_encryption"])]
+    pub encryption: bool,
+    /// Undo an earlier --no-compression
+    #[arg(long, conflicts_with = "no_compression")]
+    pub compression: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct JobArgs {
     /// Only this namespace (may be repeated) [default: all]
     #[arg(long = "namespace", value_name = "NAME", value_delimiter = ',')]
     pub namespaces: Vec<String>,
@@ -79,14 +100,10 @@ pub struct JobArgs {
     /// Do not compress
     #[arg(long)]
     pub no_compression: bool,
-    /// Read at most this much per second, such as 50MiB [default: no limit, but pauses while clients are busy]
-    #[arg(long, value_name = "SIZE", value_parser = rate)]
-    pub rate: Option<u64>,
+    /// Read at most this much per second, such as 50MiB, or `none` [default: no limit, but pauses while clients are busy]
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    pub rate: Option<Limit>,
     /// Return once the job has started
-    #[arg(long, alias = "no-wait")]
-    pub detach: bool,
-}
-
-fn rate(text: &str) -> Result<u64, String> {
-    byte_count(text.trim().trim_end_matches("/s"))
+    #[arg(long, alias = "detach")]
+    pub no_wait: bool,
 }

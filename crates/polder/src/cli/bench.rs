@@ -1,7 +1,7 @@
 //! The flags of `polder bench`. Their limits are checked by `bench::Plan`.
 
 use super::ConnectionArgs;
-use super::values::{byte_count, duration};
+use super::values::{byte_count, seconds};
 use clap::{Args, ValueEnum};
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", default_value = "10k", value_parser = count, help_heading = WORKLOAD)]
     pub keys: u64,
     /// The size of each value, such as 128 or 4KiB
-    #[arg(long, value_name = "BYTES", default_value = "128", value_parser = byte_count, help_heading = WORKLOAD)]
+    #[arg(long, value_name = "SIZE", default_value = "128", value_parser = byte_count, help_heading = WORKLOAD)]
     pub value_size: u64,
     /// The start of every key; a random run ID follows it
     #[arg(long, value_name = "TEXT", default_value = "polder-bench:", help_heading = WORKLOAD)]
@@ -63,13 +63,13 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", value_parser = count, help_heading = LOAD)]
     pub rate: Option<u64>,
     /// How long to measure
-    #[arg(long, visible_alias = "seconds", value_name = "TIME", default_value = "10s", value_parser = time, help_heading = LOAD)]
+    #[arg(long, alias = "seconds", value_name = "DURATION", default_value = "10s", value_parser = seconds, help_heading = LOAD)]
     pub duration: Duration,
     /// How long the load runs before it is measured
-    #[arg(long, alias = "warm-up", value_name = "TIME", default_value = "2s", value_parser = time, help_heading = LOAD)]
+    #[arg(long, alias = "warm-up", value_name = "DURATION", default_value = "2s", value_parser = seconds, help_heading = LOAD)]
     pub warmup: Duration,
     /// Count a request as failed after this long without a reply
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = time, help_heading = LOAD)]
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = seconds, help_heading = LOAD)]
     pub timeout: Duration,
     /// Threads of the load generator [default: half the cores, at most 4]
     #[arg(long, value_name = "N", value_parser = count, help_heading = LOAD)]
@@ -110,12 +110,6 @@ fn percent(text: &str) -> Result<u64, String> {
     text.trim().trim_end_matches('%').parse().map_err(|_| "write a whole number from 0 to 100".to_owned())
 }
 
-/// A duration. A bare number is seconds.
-fn time(text: &str) -> Result<Duration, String> {
-    let text = text.trim();
-    if text.parse::<f64>().is_ok() { duration(&format!("{text}s")) } else { duration(text) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -124,7 +118,7 @@ mod tests {
     fn numbers_and_times_are_read_as_people_write_them() {
         assert_eq!(["7", "20k", "1M", "10_000"].map(|text| count(text).unwrap()), [7, 20_000, 1_000_000, 10_000]);
         assert!(["", "k", "-1", "1.5", "5m"].iter().all(|text| count(text).is_err()));
-        assert_eq!(["0", "0.5", "2m"].map(|text| time(text).unwrap().as_millis()), [0, 500, 120_000]);
+        assert_eq!(["0", "0.5", "2m"].map(|text| seconds(text).unwrap().as_millis()), [0, 500, 120_000]);
         assert_eq!(percent("90%"), Ok(90));
     }
 }

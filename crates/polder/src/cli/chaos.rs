@@ -1,7 +1,7 @@
 //! The arguments of `polder chaos`.
 
 use super::connection::ConnectionArgs;
-use super::values::{HttpAddress, duration, path};
+use super::values::{HttpAddress, path, seconds};
 use clap::{ArgGroup, Args};
 use server::config::Address;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ const KUBERNETES: &str = "With --kubernetes";
 const COMPARISON: &str = "Other systems";
 
 const EXAMPLES: &str = "Examples:
-  polder chaos --local --seconds 60 --html report.html
+  polder chaos --local --duration 1m --html report.html
   polder chaos --profile dev --compose polder
   polder chaos --profile staging --kubernetes polder --kube-namespace shop
   polder chaos --profile staging --commands faults.toml
@@ -30,7 +30,7 @@ Exit codes: 0 passed · 10 failed · 11 undecided · 130 interrupted · 1 nothin
 #[command(group(ArgGroup::new("driver").required(true)), after_help = EXAMPLES)]
 pub struct ChaosArgs {
     /// How long the clients run, up to 30m; longer only to finish a fault, or to run each planned kind once
-    #[arg(long, value_name = "TIME", default_value = "60", value_parser = chaos_duration)]
+    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value = "1m", value_parser = chaos_duration)]
     pub seconds: Duration,
     /// Only these workloads: register, counter, set, append, queue, bank (transactions), lock, coordination (etcd's API and watches)
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = workload)]
@@ -82,11 +82,11 @@ pub struct ChaosArgs {
     /// Only these faults [default: all]
     #[arg(long, value_name = "NAME", value_delimiter = ',', help_heading = FAULTS, value_parser = name)]
     pub faults: Vec<String>,
-    /// How long each fault lasts [default: 3 to 5]
-    #[arg(long, value_name = "TIME", help_heading = FAULTS, value_parser = chaos_duration)]
+    /// How long each fault lasts [default: 3s to 5s]
+    #[arg(long = "fault-duration", alias = "fault-seconds", value_name = "DURATION", help_heading = FAULTS, value_parser = chaos_duration)]
     pub fault_seconds: Option<Duration>,
     /// Stop if the cluster is not healthy this long after a fault was undone
-    #[arg(long, value_name = "TIME", default_value = "2m", help_heading = FAULTS, value_parser = chaos_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "2m", help_heading = FAULTS, value_parser = chaos_duration)]
     pub recovery_timeout: Duration,
 
     /// The kubeconfig context [default: the current one]
@@ -121,8 +121,7 @@ pub struct ChaosArgs {
 
 /// The duration of a run, a fault or a timeout. A bare number is seconds.
 pub fn chaos_duration(text: &str) -> Result<Duration, String> {
-    let text = text.trim();
-    let duration = if text.parse::<f64>().is_ok() { duration(&format!("{text}s"))? } else { duration(text)? };
+    let duration = seconds(text)?;
     if (DURATION_MIN..=RUN_MAX).contains(&duration) { Ok(duration) } else { Err("write 100ms to 30m".to_owned()) }
 }
 

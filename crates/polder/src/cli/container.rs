@@ -20,7 +20,7 @@ pub struct ContainerArgs {
     #[arg(long, value_name = "HOSTS", env = "POLDER_EXTRA_HOSTS")]
     pub extra_hosts: Vec<String>,
     /// How long the node's certificate is valid; it is renewed after two thirds of that [default: 730d]
-    #[arg(long, value_name = "TIME", env = "POLDER_CERTIFICATE_LIFETIME", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", env = "POLDER_CERTIFICATE_LIFETIME", value_parser = duration)]
     pub certificate_lifetime: Option<Duration>,
     #[command(flatten)]
     pub config: ConfigArgs,
@@ -67,7 +67,7 @@ pub struct HealthArgs {
     #[arg(long)]
     pub live: bool,
     /// How long to wait for the answer
-    #[arg(long, value_name = "TIME", default_value = "3s", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = duration)]
     pub timeout: Duration,
     /// The volume of `polder container`, whose node is not ready while it sets the default user's password
     #[arg(long, value_name = "DIR", env = "POLDER_VOLUME", default_value = "/var/lib/polder", value_parser = path())]

@@ -1,7 +1,9 @@
 //! The command line of `polder cost`.
 
 use super::ConnectionArgs;
-use super::values::{byte_count, duration, path};
+use super::calendar::month;
+use super::time::lookback;
+use super::values::{byte_count, path};
 use api::Month;
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
@@ -26,17 +28,17 @@ pub enum CostCommand {
     Disable,
     /// Show a month's usage and cost by namespace and user
     Report {
-        /// The month in UTC, such as 2026-03 [default: this one]
-        #[arg(long)]
+        /// The month in UTC, such as 2026-03 or "Mar 2026" [default: this one]
+        #[arg(long, value_parser = month)]
         month: Option<Month>,
         #[command(flatten)]
         listing: CostListingArgs,
     },
     /// List the hourly records
     Usage {
-        /// How far back
-        #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = duration)]
-        last: Duration,
+        /// From this time on, such as 7d, yesterday or 2026-03-01
+        #[arg(long, alias = "last", value_name = "TIME", default_value = "24h", value_parser = lookback, allow_hyphen_values = true)]
+        since: Duration,
         #[command(flatten)]
         listing: CostListingArgs,
     },
@@ -45,8 +47,8 @@ pub enum CostCommand {
         /// A CSV file with the columns `resource` and `price`
         #[arg(value_parser = path(), conflicts_with = "remove")]
         file: Option<PathBuf>,
-        /// The first month in which the sheet holds [default: this one]
-        #[arg(long)]
+        /// The first month to which the sheet applies [default: this one]
+        #[arg(long, value_parser = month)]
         month: Option<Month>,
         #[command(flatten)]
         edit: CostEditArgs,
@@ -56,8 +58,8 @@ pub enum CostCommand {
         /// What the cluster cost in the month
         #[arg(allow_negative_numbers = true, requires = "month", conflicts_with = "remove")]
         amount: Option<String>,
-        /// The month, such as 2026-03
-        #[arg(long, required_if_eq("remove", "true"))]
+        /// The month, such as 2026-03 or "Mar 2026"
+        #[arg(long, required_if_eq("remove", "true"), value_parser = month)]
         month: Option<Month>,
         #[command(flatten)]
         edit: CostEditArgs,
@@ -67,7 +69,7 @@ pub enum CostCommand {
         /// The namespace
         #[arg(required_if_eq("remove", "true"))]
         namespace: Option<String>,
-        /// What it may cost in a month
+        /// Its monthly budget
         #[arg(allow_negative_numbers = true, conflicts_with = "remove")]
         amount: Option<String>,
         #[command(flatten)]
@@ -75,9 +77,9 @@ pub enum CostCommand {
     },
     /// Suggest savings, each with its evidence
     Advise {
-        /// How far back to look [default: 7d]
-        #[arg(long, value_name = "DURATION", value_parser = duration)]
-        last: Option<Duration>,
+        /// Consider the usage from this time on [default: 7d]
+        #[arg(long, alias = "last", value_name = "TIME", value_parser = lookback, allow_hyphen_values = true)]
+        since: Option<Duration>,
         /// Ignore smaller prefixes, and less traffic between zones in a month [default: 100MiB]
         #[arg(long, value_name = "SIZE", value_parser = byte_count)]
         min_size: Option<u64>,
@@ -89,7 +91,7 @@ pub struct CostListingArgs {
     /// Only this namespace
     #[arg(long, value_name = "NAME")]
     pub namespace: Option<String>,
-    /// The form of the output
+    /// The output format
     #[arg(long, value_enum, default_value_t = CostFormat::Table)]
     pub format: CostFormat,
 }

@@ -1,7 +1,7 @@
 //! The command line of `polder encryption`.
 
 use super::ConnectionArgs;
-use super::values::path;
+use super::values::{node_id, path};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -42,13 +42,9 @@ pub enum EncryptionCommand {
 #[derive(Args, Debug)]
 pub struct EncryptionScope {
     /// Only these nodes, such as 2 or n1,n3 [default: all nodes with data]
-    #[arg(long = "node", value_name = "NODE", value_delimiter = ',', value_parser = node)]
+    #[arg(long = "node", value_name = "NODE", value_delimiter = ',', value_parser = node_id)]
     pub nodes: Vec<u64>,
     /// Wait until all files are rewritten, and show the progress
     #[arg(long)]
     pub wait: bool,
-}
-
-fn node(text: &str) -> Result<u64, &'static str> {
-    text.trim().trim_start_matches(['n', 'N']).parse().map_err(|_| "write a node's number, such as 2 or n2")
 }

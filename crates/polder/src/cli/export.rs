@@ -14,7 +14,7 @@ pub struct ExportArgs {
     /// The namespace to export; without it, the one that the port and the login select
     #[arg(long, value_name = "NAME")]
     pub namespace: Option<String>,
-    /// What will load the file: any, any-7.2, redis, valkey, or a release such as valkey-9.1. Hash fields that expire need redis (7.4 or later) or
+    /// The server that will load the file: any, any-7.2, redis, valkey, or a release such as valkey-9.1. Hash fields that expire need redis (7.4 or later) or
     /// valkey (9 or later)
     #[arg(long, value_name = "SERVER", default_value_t = RdbTarget::default())]
     pub target: RdbTarget,

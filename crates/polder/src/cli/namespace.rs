@@ -2,11 +2,13 @@
 
 use super::ConnectionArgs;
 use super::quota::{LIMIT_FLAGS, LimitArgs};
+use super::values::duration;
 use api::Layout;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
 use server::Consistency;
 use std::ffi::OsString;
+use std::time::Duration;
 
 #[derive(Args, Debug)]
 pub struct NamespaceArgs {
@@ -25,7 +27,7 @@ pub enum NamespaceCommand {
     Create {
         /// Lower-case letters, digits, - and _
         name: String,
-        /// How it lays out its keys; this cannot be changed later
+        /// The protocol and sharding; this cannot be changed later
         #[arg(long, value_parser = layout(), ignore_case = true)]
         layout: Layout,
         /// Number of shards, for the sharded layout [default: 16]
@@ -41,8 +43,9 @@ pub enum NamespaceCommand {
         /// The namespace
         name: String,
     },
-    /// Change a namespace or its quota; settings that are not named stay as they are
-    #[command(group = ArgGroup::new("change").required(true).multiple(true).args(["replicas", "regions", "anywhere", "consistency", "port"]).args(LIMIT_FLAGS))]
+    /// Change a namespace; omitted options keep their values. `polder quota set` changes its limits
+    #[command(group = ArgGroup::new("change").required(true).multiple(true).args(["replicas", "regions", "anywhere", "consistency", "port", "history", "revisions"]).args(LIMIT_FLAGS))]
+    #[command(override_usage = "polder namespace set [OPTIONS] <NAME>")]
     Set {
         /// The namespace
         name: String,
@@ -58,7 +61,7 @@ pub enum NamespaceCommand {
     Delete {
         /// The namespace
         name: String,
-        /// Its data cannot be brought back
+        /// Confirm that its data is deleted permanently
         #[arg(long, required = true)]
         accept_data_loss: bool,
     },
@@ -78,15 +81,45 @@ pub struct SettingsArgs {
     /// A port that serves only this namespace, or `none`; nodes that share a host take consecutive ports
     #[arg(long, value_name = "PORT", value_parser = port)]
     pub port: Option<u16>,
+    #[command(flatten)]
+    pub history: HistoryArgs,
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub struct HistoryArgs {
+    /// For the etcd layout: compact revisions older than this; 0 turns that off. A new namespace has 1h
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub history: Option<Duration>,
+    /// For the etcd layout: keep only this many revisions, compacting 1,000 at a time; 0 turns that off, as in a new namespace
+    #[arg(long, value_name = "N")]
+    pub revisions: Option<u64>,
+}
+
+impl HistoryArgs {
+    /// Whether either flag was given.
+    pub fn is_given(&self) -> bool {
+        self.history.is_some() || self.revisions.is_some()
+    }
+
+    /// `--history` in milliseconds.
+    pub fn ms(&self) -> Option<u64> {
+        self.history.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+    }
+}
+
+/// `namespace set` accepts the flags of `polder quota set` for compatibility.
+pub fn hide_quota_flags(set: clap::Command) -> clap::Command {
+    set.mut_args(|arg| if LIMIT_FLAGS.contains(&arg.get_id().as_str()) { arg.hide(true) } else { arg })
 }
 
 fn layout() -> impl TypedValueParser<Value = Layout> {
     let layouts = [
         PossibleValue::new("single").help("One shard, for Redis clients"),
         PossibleValue::new("sharded").help("Several shards, for Redis Cluster clients"),
-        PossibleValue::new("coordination").help("One shard, for etcd clients"),
+        PossibleValue::new("etcd").alias("coordination").help("One shard, for etcd clients"),
     ];
-    PossibleValuesParser::new(layouts).try_map(|name| name.to_lowercase().parse::<Layout>())
+    PossibleValuesParser::new(layouts)
+        .try_map(|name| name.to_lowercase().replace("etcd", "coordination").parse::<Layout>())
 }
 
 fn consistency(text: &str) -> Result<String, String> {

@@ -2,7 +2,7 @@
 
 use super::ConnectionArgs;
 use super::time::time;
-use super::values::{duration, path};
+use super::values::{duration, node_id, path};
 use api::{EVENTS_MAX, EventSeverity, LogLevel};
 use clap::{ArgGroup, Args, Subcommand};
 use std::path::PathBuf;
@@ -51,12 +51,12 @@ pub enum AlertsCommand {
         /// The rule, or `all`
         rule: String,
         /// Only the alerts about this node
-        #[arg(long, value_name = "N", value_parser = node_number)]
+        #[arg(long, value_name = "NODE", value_parser = node_id)]
         node: Option<u64>,
-        /// How long
+        /// How long the silence lasts
         #[arg(long = "for", value_name = "DURATION", value_parser = whole_seconds, default_value = "1h")]
         duration: Duration,
-        /// Why
+        /// The reason
         #[arg(long, value_name = "TEXT")]
         comment: Option<String>,
     },
@@ -79,7 +79,7 @@ pub struct EventsArgs {
     /// Before this time
     #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true, conflicts_with = "follow")]
     pub until: Option<u64>,
-    /// Only the newest so many [default: 100, or 2000 with --since]
+    /// Show at most this many events, the newest ones [default: 100, or 2000 with --since]
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u32).range(..=i64::from(EVENTS_MAX)))]
     pub limit: Option<u32>,
     /// At least this severity: info, warning or error
@@ -89,7 +89,7 @@ pub struct EventsArgs {
     #[arg(long = "kind", value_name = "NAME", value_delimiter = ',')]
     pub kinds: Vec<String>,
     /// Only the events of this node
-    #[arg(long, value_name = "N", value_parser = node_number)]
+    #[arg(long, value_name = "NODE", value_parser = node_id)]
     pub node: Option<u64>,
     /// Keep printing new events
     #[arg(short, long)]
@@ -107,7 +107,7 @@ pub struct LogLevelArgs {
     #[arg(value_name = "LEVEL", value_parser = log_level)]
     pub level: Option<LogLevel>,
     /// Only on this node [default: all]
-    #[arg(long, value_name = "N", value_parser = node_number)]
+    #[arg(long, value_name = "NODE", value_parser = node_id)]
     pub node: Option<u64>,
     /// Return to the previous level after this time, such as 10m [default: when the node restarts]
     #[arg(long = "for", value_name = "DURATION", value_parser = whole_seconds, requires = "level")]
@@ -140,10 +140,6 @@ pub enum DebugCommand {
 
 fn whole_seconds(text: &str) -> Result<Duration, String> {
     Some(duration(text)?).filter(|time| time.subsec_nanos() == 0).ok_or_else(|| "write whole seconds".to_owned())
-}
-
-fn node_number(text: &str) -> Result<u64, String> {
-    text.trim().trim_start_matches('n').parse().map_err(|_| "write a node's number, such as 3 or n3".to_owned())
 }
 
 fn severity(text: &str) -> Result<EventSeverity, String> {

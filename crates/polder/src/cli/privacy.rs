@@ -30,7 +30,7 @@ pub enum PrivacyCommand {
     Untag(TagArgs),
     /// Print all keys and sessions of a subject as JSON
     Export {
-        /// The subject, as it stands in keys
+        /// The subject, as it appears in keys
         subject: String,
     },
     #[command(flatten)]
@@ -85,7 +85,7 @@ pub enum RetentionCommand {
     /// List the retention rules (the default)
     List,
     /// Delete matching keys after this time; for existing keys it starts now
-    #[command(visible_alias = "add")]
+    #[command(alias = "add")]
     Set {
         /// The namespace
         namespace: String,
@@ -125,11 +125,11 @@ pub enum HoldCommand {
 pub enum ErasureCommand {
     /// Erase subjects from all replicas and backups, and wait for their certificates. This cannot be undone
     Erase {
-        /// The subjects, as they stand in keys; at most 1,000
+        /// The subjects, as they appear in keys; at most 1,000
         #[arg(required = true, value_name = "SUBJECT")]
         subjects: Vec<String>,
-        /// Return once the erasures are recorded; they go on in the cluster
-        #[arg(long)]
+        /// Return once the erasures are recorded; they continue in the cluster
+        #[arg(long, alias = "detach")]
         no_wait: bool,
     },
     /// List erasures and what they wait for, or print a certificate

@@ -24,7 +24,7 @@ pub struct QuotaArgs {
 pub enum QuotaCommand {
     /// List every limit and its use (the default)
     List,
-    /// Change a quota; limits that are not named stay as they are, and `none` removes one
+    /// Change a quota; omitted limits keep their values, and `none` removes one
     #[command(group = ArgGroup::new("change").required(true).multiple(true).args(LIMIT_FLAGS))]
     Set {
         /// Whose quota it is
@@ -66,7 +66,7 @@ pub enum Switch {
 
 /// A limit, or `None` for `none`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Limit(Option<u64>);
+pub struct Limit(pub Option<u64>);
 
 #[derive(Args, Debug)]
 pub struct LimitArgs {
@@ -144,7 +144,8 @@ fn percent(text: &str) -> Result<Limit, String> {
     })
 }
 
-fn size(text: &str) -> Result<Limit, String> {
+/// A size, a size per second, or `none`.
+pub fn size(text: &str) -> Result<Limit, String> {
     limit(text, |text| parse_size(text).map_err(|why| format!("it {why}")))
 }
 

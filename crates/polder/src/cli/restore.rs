@@ -8,10 +8,6 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, FromArgMatches};
 use restore::Selection;
 use std::time::Duration;
 
-const EXAMPLES: &str = "Examples:
-  polder restore --from s3://backups/prod                              everything, into a new cluster
-  polder restore --from /mnt/backups --at '10m ago' --namespace default --as rescued";
-
 /// The flags that only a restore takes, and not `--list` or `--cancel`.
 const RESTORING: [&str; 11] = [
     "at",
@@ -28,7 +24,7 @@ const RESTORING: [&str; 11] = [
 ];
 
 #[derive(Args, Debug)]
-#[command(after_help = EXAMPLES, group = ArgGroup::new("action").required(true))]
+#[command(group = ArgGroup::new("action").required(true))]
 pub struct RestoreArgs {
     /// The backup: a folder, or a URL such as s3://bucket/prefix. This command reads it, not the cluster
     #[arg(long, value_name = "URL", group = "action")]
@@ -60,7 +56,7 @@ pub struct RestoreArgs {
     /// Show what would be restored, and change nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// How long this command and the cluster wait for each other before they give the restore up
+    /// Abort the restore if this command and the cluster lose contact for this long
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = timeout)]
     pub timeout: Duration,
     /// List the running restores

@@ -60,7 +60,7 @@ pub enum ServiceCommand {
         /// The node; needed if several nodes have the ID
         #[arg(long, value_name = "NODE", group = "subject")]
         node: Option<String>,
-        /// Why
+        /// The reason
         #[arg(long, value_name = "TEXT", conflicts_with = "end")]
         reason: Option<String>,
         /// End the maintenance

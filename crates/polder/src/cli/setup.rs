@@ -13,7 +13,7 @@ pub struct InitArgs {
     /// The machines, one for each node, by the name or IP address that clients and the other nodes use; HOST:PORT sets a node's Redis port
     #[arg(long, value_name = "HOSTS", required = true, num_args = 1..)]
     pub hosts: Vec<String>,
-    /// Where the folders go; it must be new or empty
+    /// The output directory, with a folder for each machine; it must be new or empty
     #[arg(long, value_name = "DIR", default_value = "polder-cluster", value_parser = path())]
     pub out: PathBuf,
     /// The name of the cluster
@@ -32,7 +32,7 @@ pub struct InitArgs {
     #[arg(long, value_name = "DIR", value_parser = absolute_path)]
     pub data_dir: Option<String>,
     /// How long the certificates of the nodes and of root are valid [default: 730d and 365d]
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub lifetime: Option<Duration>,
     /// Give the CA's key to no node; a node that joins later then needs a certificate from `polder cert node`
     #[arg(long)]
@@ -86,7 +86,7 @@ pub enum CertCommand {
     /// Create a CA: ca.crt and ca.key
     Ca {
         /// How long it is valid, such as 365d [default: 3650d]
-        #[arg(long, value_name = "TIME", value_parser = duration)]
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
         lifetime: Option<Duration>,
         /// Replace a CA that is there; the certificates that it signed stop working wherever ca.crt is replaced
         #[arg(long)]
@@ -127,9 +127,9 @@ pub struct IssueArgs {
     #[arg(long, value_name = "DIR", value_parser = path())]
     pub out: Option<PathBuf>,
     /// How long it is valid, such as 90d [default: 730d for a node, 365d for a client]
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub lifetime: Option<Duration>,
-    /// Replace files that are there
+    /// Overwrite existing files
     #[arg(long)]
     pub force: bool,
 }
@@ -145,7 +145,7 @@ pub struct ProfileArgs {
 
 #[derive(Subcommand, Debug)]
 pub enum ProfileCommand {
-    /// Store a profile: a copy of a profile's folder, or what the flags say, or both
+    /// Store a profile from a profile's folder, from flags, or from both
     Add {
         /// Letters, digits, - and _
         name: String,

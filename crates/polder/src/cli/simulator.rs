@@ -9,7 +9,7 @@ const NOT_COSTS: [&str; 5] = ["seed", "seeds", "seconds", "regressions", "speed"
 
 #[derive(Args, Debug)]
 pub struct SimArgs {
-    /// Replay the history of this seed (decimal, or hexadecimal after 0x) and tell the story of its failure
+    /// Replay this seed (decimal, or hexadecimal after 0x), and print the events that led to a failure
     #[arg(long, value_name = "SEED", value_parser = seed, conflicts_with_all = ["first", "seeds", "seconds"])]
     pub seed: Option<u64>,
     /// The first seed of a batch [default: a fresh one]
@@ -18,13 +18,13 @@ pub struct SimArgs {
     /// How many seeds
     #[arg(long, value_name = "N", required_unless_present_any = ["seed", "seconds", "regressions", "speed", "costs"])]
     pub seeds: Option<u64>,
-    /// Begin no further seed after so many seconds, or after a duration such as 10m
-    #[arg(long, value_name = "N", value_parser = seconds)]
+    /// Start no new seed after this time, such as 10m; a bare number is seconds
+    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", value_parser = seconds)]
     pub seconds: Option<Duration>,
-    /// Run so many seeds at a time, each in a thread of its own
+    /// The number of seeds to run in parallel
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub threads: u16,
-    /// Go on with the other seeds when one fails
+    /// Continue with the other seeds when one fails
     #[arg(long)]
     pub keep_going: bool,
     /// Fail if the checker leaves any history undecided, instead of tolerating one seed in 200

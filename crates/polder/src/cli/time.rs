@@ -1,8 +1,11 @@
-//! Points in time as people write them, for the flags of `polder audit` and `polder restore`.
+//! Points in time as people write them, for every flag that takes one.
 
+use super::calendar;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{Span, Timestamp, Zoned};
+use server::config::{QuantityError, parse_duration};
+use std::time::Duration;
 
 const HINT: &str = "write a time such as \"10m ago\", 14:05, \"2026-03-01 14:05\", \"2026-03-01 14:05 Europe/Berlin\", \
                     2026-03-01T14:05:00Z, or seconds since 1970";
@@ -27,6 +30,15 @@ pub fn exact_time(text: &str) -> Result<u64, String> {
     parse(text, &Zoned::now(), Ambiguity::Refuse).map(milliseconds)
 }
 
+/// How long ago a time was.
+pub fn lookback(text: &str) -> Result<Duration, String> {
+    parse_duration(text).or_else(|_| {
+        let now = Zoned::now();
+        let elapsed = now.timestamp().duration_since(parse(text, &now, Ambiguity::Guess)?);
+        elapsed.try_into().map_err(|_| "it is in the future".to_owned())
+    })
+}
+
 fn milliseconds(time: Timestamp) -> u64 {
     u64::try_from(time.as_millisecond()).unwrap_or(0)
 }
@@ -34,16 +46,17 @@ fn milliseconds(time: Timestamp) -> u64 {
 /// A time without a zone is in that of `now`, and a duration counts back from it.
 fn parse(text: &str, now: &Zoned, ambiguity: Ambiguity) -> Result<Timestamp, String> {
     let text = text.trim_start_matches('\u{feff}').split_whitespace().collect::<Vec<_>>().join(" ");
-    if let Some(time) = unix_time(&text).or_else(|| text.parse().ok()).or_else(|| relative(&text, now)) {
+    if let Some(time) = unix_time(&text).or_else(|| text.parse().ok()).or(relative(&text, now)?) {
         return Ok(time);
     }
+    let text = calendar::normalize(&text)?;
     let (local, zone) = split_zone(&text);
     let named = zone.map(|name| (name, zone_named(name)));
     let now = match &named {
         Some((_, Some(zone))) => now.with_time_zone(zone.clone()),
         _ => now.clone(),
     };
-    if let Some(time) = relative(local, &now).filter(|_| matches!(named, Some((_, Some(_))))) {
+    if let Some(time) = relative(local, &now)?.filter(|_| matches!(named, Some((_, Some(_))))) {
         return Ok(time);
     }
     let local = local_time(local, now.date()).ok_or(HINT)?;
@@ -84,13 +97,23 @@ fn unix_time(text: &str) -> Option<Timestamp> {
     Timestamp::from_millisecond(digits.parse().ok()?).ok()
 }
 
-/// `now`, or a duration before it.
-fn relative(text: &str, now: &Zoned) -> Option<Timestamp> {
-    let lower = text.to_lowercase();
-    // A span can be written like a time of day.
-    let span =
-        if lower == "now" { Span::new() } else { lower.parse::<Span>().ok().filter(|_| !is_time_of_day(text))? };
-    now.checked_sub(span.abs()).ok().map(|time| time.timestamp())
+/// `now`, or a duration before it: `1h`, `-1h`, `1h ago` or `now-1h`. Whole days, months and years follow the calendar.
+fn relative(text: &str, now: &Zoned) -> Result<Option<Timestamp>, String> {
+    let text = match text.split_at_checked(3).filter(|(word, _)| word.eq_ignore_ascii_case("now")) {
+        Some((_, "")) => return Ok(Some(now.timestamp())),
+        Some((_, rest)) if rest.trim_start().starts_with('-') => rest,
+        // A span can be written like a time of day.
+        _ if is_time_of_day(text) => return Ok(None),
+        _ => text,
+    };
+    let text = text.trim_start_matches(['-', '+', ' ']);
+    let time = match (parse_duration(text.trim_end_matches(" ago")), text.to_lowercase().parse::<Span>()) {
+        (Err(why @ QuantityError::MinutesOrMonths), _) => return Err(format!("it {why}")),
+        (_, Ok(span)) => now.checked_sub(span.abs()),
+        (Ok(duration), _) => now.checked_sub(duration),
+        _ => return Ok(None),
+    };
+    Ok(time.ok().map(|time| time.timestamp()))
 }
 
 fn is_time_of_day(text: &str) -> bool {
@@ -158,6 +181,19 @@ mod tests {
             ("-90m", "2026-03-10T08:30:00Z"),
             (" 10m  ago\r\n", "2026-03-10T09:50:00Z"),
             ("3 days ago", "2026-03-07T10:00:00Z"),
+            ("now-1h", "2026-03-10T09:00:00Z"),
+            ("Now - 1.5d", "2026-03-08T22:00:00Z"),
+            ("6 months", "2025-09-10T10:00:00Z"),
+            ("PT1M", "2026-03-10T09:59:00Z"),
+            ("2:05 PM", "2026-03-10T12:05:00Z"),
+            ("12:05\u{202f}a.m. UTC", "2026-03-10T00:05:00Z"),
+            ("yesterday 12pm", "2026-03-09T10:00:00Z"),
+            ("2026/12/28 14:05", "2026-12-28T12:05:00Z"),
+            ("Mon Dec 28 14:05:09 UTC 2026", "2026-12-28T14:05:09Z"),
+            ("Tue Dec  1 02:05:09 PM -03 2026", "2026-12-01T17:05:09Z"),
+            ("Mon, 28 Dec 2026 14:05:09 +0100", "2026-12-28T13:05:09Z"),
+            ("December 1, 2026 at 2 PM", "2026-12-01T12:00:00Z"),
+            ("Dec 1 2026", "2026-11-30T22:00:00Z"),
             ("Yesterday", "2026-03-08T22:00:00Z"),
             ("yesterday 14:05", "2026-03-09T12:05:00Z"),
             ("today UTC", "2026-03-10T00:00:00Z"),
@@ -184,6 +220,22 @@ mod tests {
             ["", "5", "31.01.2026", "2026-02-30", "14:05 PST", "14:05 Mars/Olympus", "14:05 +é1", "5 ago", "25:00"]
         {
             assert!(parse(text, &now, Ambiguity::Guess).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn ambiguous_and_contradictory_times_name_their_cause() {
+        for (text, cause) in [
+            ("1M", "ambiguous unit"),
+            ("now-1M", "ambiguous unit"),
+            ("1M ago UTC", "ambiguous unit"),
+            ("01/02/2026 14:05", "order of day and month"),
+            ("Tue Dec 28 2026", "is a Monday"),
+            ("Dec 28 14:05", "day and year"),
+            ("Feb 30 2026", "no day 30"),
+            ("now+1h", "write a time"),
+        ] {
+            assert!(time(text).is_err_and(|why| why.contains(cause)), "{text}: {:?}", time(text));
         }
     }
 

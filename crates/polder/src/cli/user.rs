@@ -112,7 +112,7 @@ pub enum TokenCommand {
         #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         label: String,
         /// How long it is valid, such as 12h or 90d [default: it does not expire]
-        #[arg(long, value_name = "TIME", value_parser = duration)]
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
         ttl: Option<Duration>,
     },
     /// List the tokens of all users, or of one
@@ -173,7 +173,7 @@ pub enum RoleCommand {
         /// The role
         name: String,
     },
-    /// Replace a role's namespaces, rules or rights; open connections follow
+    /// Change a role, also for open connections; omitted options keep their values, but --rules without --access replaces all rules
     #[command(group = ArgGroup::new("change").required(true).multiple(true).args(["namespaces", "access", "rules", "rights", "no_rights"]))]
     Set {
         /// The role
@@ -193,7 +193,7 @@ pub enum RoleCommand {
 
 #[derive(Args, Debug)]
 pub struct GrantArgs {
-    /// A namespace in which the role's rules hold, or * for all (may be repeated)
+    /// A namespace to which the role's rules apply, or * for all (may be repeated)
     #[arg(long = "namespace", value_name = "NAME", value_delimiter = ',')]
     pub namespaces: Vec<String>,
     /// Allow the commands of the built-in role reader or writer

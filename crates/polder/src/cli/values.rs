@@ -24,9 +24,25 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     config::parse_duration(text).map_err(|why| format!("it {why}; write a time with its unit, such as 30m"))
 }
 
-/// A duration for a flag whose name gives a bare number its unit.
+/// The duration of a test run, or of a part of it. A bare number is seconds.
 pub fn seconds(text: &str) -> Result<Duration, String> {
-    text.parse().map(Duration::from_secs).or_else(|_| duration(text))
+    let text = text.trim();
+    if text.parse::<f64>().is_ok() { duration(&format!("{text}s")) } else { duration(text) }
+}
+
+/// Bytes per second, with or without `/s`.
+pub fn byte_rate(text: &str) -> Result<u64, String> {
+    byte_count(text.trim().trim_end_matches("/s"))
+}
+
+/// `n3` as commands print it, or `3`.
+pub fn node_id(text: &str) -> Result<u64, &'static str> {
+    text.trim().trim_start_matches(['n', 'N']).parse().map_err(|_| "write a node's number, such as 3 or n3")
+}
+
+/// `s3` as commands print it, or `3`.
+pub fn shard_id(text: &str) -> Result<u32, &'static str> {
+    text.trim().trim_start_matches(['s', 'S']).parse().map_err(|_| "write a shard's number, such as 3 or s3")
 }
 
 /// A node's HTTP port, as written in a flag or a profile.

@@ -31,12 +31,12 @@ pub fn run(args: CostArgs) -> Result<ExitCode, Failure> {
         CostCommand::Enable => switch(&client, true)?,
         CostCommand::Disable => switch(&client, false)?,
         CostCommand::Report { month, listing } => report(&client, month, listing)?,
-        CostCommand::Usage { last, listing } => usage(&client, last, listing)?,
+        CostCommand::Usage { since, listing } => usage(&client, since, listing)?,
         CostCommand::Prices { file, month, edit } => prices(&client, file.as_deref(), month, edit)?,
         CostCommand::Bill { amount, month, edit } => bill(&client, amount, month, edit)?,
         CostCommand::Budget { namespace, amount, edit } => budget(&client, namespace, amount, edit)?,
-        CostCommand::Advise { last, min_size } => {
-            let window_seconds = last.map(|last| u32::try_from(last.as_secs()).unwrap_or(u32::MAX));
+        CostCommand::Advise { since, min_size } => {
+            let window_seconds = since.map(|since| u32::try_from(since.as_secs()).unwrap_or(u32::MAX));
             let advice = call(&client, |client| client.advice(&AdviceQuery { window_seconds, min_bytes: min_size }))?;
             Output { text: text::advice(&advice), json: json!(advice) }
         }
@@ -63,8 +63,8 @@ fn report(client: &Client, month: Option<Month>, listing: CostListingArgs) -> Re
     Ok(Output { text, json: json!(report) })
 }
 
-fn usage(client: &Client, last: Duration, listing: CostListingArgs) -> Result<Output, Failure> {
-    let from_ms = now().0.saturating_sub(u64::try_from(last.as_millis()).unwrap_or(u64::MAX));
+fn usage(client: &Client, since: Duration, listing: CostListingArgs) -> Result<Output, Failure> {
+    let from_ms = now().0.saturating_sub(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
     let query = UsageQuery { from_ms: Some(from_ms), until_ms: None, namespace: listing.namespace };
     let list = call(client, |client| client.usage(&query))?;
     let text = if listing.format == CostFormat::Csv { csv::usage(&list) } else { text::usage(&list) };

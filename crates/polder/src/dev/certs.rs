@@ -1,10 +1,10 @@
 //! The certificates of a secure development cluster. All nodes share one, as they share a machine.
 
-use super::layout::local;
+use super::layout::{is_running, local};
 use crate::admin::Failure;
 use crate::cert::{self, CA_CERT, CA_KEY, CRL, validity, write_public};
-use crate::cli::HttpAddress;
-use server::config::LOCAL_HOSTS;
+use crate::cli::{ConnectionSettings, DEV_DATA, HttpAddress};
+use server::config::{Address, LOCAL_HOSTS};
 use std::path::Path;
 use tls::issue::{self, Authority, Existing};
 
@@ -33,6 +33,18 @@ pub fn prepare(dir: &Path, http_ports: impl Iterator<Item = u16>) -> Result<(), 
         dir,
         http_ports.map(|port| HttpAddress { address: local(port), tls: Some(true) }).collect(),
     )
+}
+
+/// Root's profile, if a secure development cluster is running in the working directory or in its default data directory.
+///
+/// The user has not chosen this file, so it may name only loopback addresses, and no password or token file.
+pub fn profile() -> Option<ConnectionSettings> {
+    let dir = [DEV_DATA, "."].map(Path::new).into_iter().find(|dir| is_running(dir))?;
+    let profile = crate::profile::read(&dir.join(DIRECTORY)).ok()?;
+    let is_local =
+        |http: &HttpAddress| Address::parse(&http.address).is_ok_and(|a| a.host.is_some_and(|host| host.is_loopback()));
+    let is_local = profile.http.iter().all(is_local);
+    is_local.then_some(ConnectionSettings { login: None, password_file: None, token_file: None, ..profile })
 }
 
 /// The tables of a node's configuration, which is in a folder beside the certificates.

@@ -400,6 +400,11 @@ fn refuse_what_is_not_ours(dir: &Path, shown: &str) -> Result<(), DevError> {
     Ok(())
 }
 
+/// Whether a development cluster is running in this directory.
+pub fn is_running(dir: &Path) -> bool {
+    File::open(dir.join(LOCK)).is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
 fn lock(dir: &Path, shown: &str) -> Result<File, DevError> {
     let path = dir.join(LOCK);
     let open = File::options().create(true).truncate(false).read(true).write(true).open(&path);

@@ -23,6 +23,8 @@ mod supervisor;
 mod tail;
 mod view;
 
+pub use certs::profile;
+
 use crate::cli::{DevArgs, EXIT_FAILED, EXIT_USAGE};
 use layout::Layout;
 use std::fmt;

@@ -96,7 +96,7 @@ impl Supervisor {
         }
         let mut screen = Screen::new();
         screen.say(&view::greeting(&layout));
-        if let Some(notice) = crate::cli::QUICK_BUILD_NOTICE {
+        if let Some(notice) = server::QUICK_BUILD_NOTICE {
             screen.say(notice);
         }
         let scaler = policy.map(|policy| scaler::begin(client.clone(), policy)).transpose();

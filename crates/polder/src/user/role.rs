@@ -13,7 +13,7 @@ pub fn run(args: RoleArgs) -> Result<ExitCode, Failure> {
     let client = &args.connection.client()?;
     let output = match args.command {
         RoleCommand::Create { name, grants } => {
-            let rules = rules(client, &grants)?;
+            let rules = rules(client, &grants, &[])?;
             if grants.namespaces.is_empty() && !rules.is_empty() {
                 return Err(Failure::usage(
                     "say where the role holds: --namespace NAME, or --namespace '*'".to_owned(),
@@ -30,7 +30,9 @@ pub fn run(args: RoleArgs) -> Result<ExitCode, Failure> {
         RoleCommand::Set { name, grants, no_rights } => {
             let has_rules = grants.access.is_some() || !grants.rules.is_empty();
             let request = UpdateRole {
-                rules: has_rules.then(|| rules(client, &grants)).transpose()?,
+                rules: has_rules
+                    .then(|| rules(client, &grants, &call(client, |client| client.role(&name))?.rules))
+                    .transpose()?,
                 rights: Some(grants.rights).filter(|rights| no_rights || !rights.is_empty()),
                 namespaces: Some(grants.namespaces).filter(|names| !names.is_empty()),
             };
@@ -45,23 +47,43 @@ pub fn run(args: RoleArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The rules that `--access`, `--keys`, `--channels` and `--rules` stand for.
-fn rules(client: &Client, grants: &GrantArgs) -> Result<Vec<String>, Failure> {
-    let mut rules = Vec::new();
-    if let Some(access) = grants.access {
-        let (model, sign) = if access == DataAccess::Read { ("reader", "%R~") } else { ("writer", "~") };
-        let all = ["*".to_owned()];
-        let keys = if grants.keys.is_empty() { &all[..] } else { &grants.keys };
-        let channels = if grants.keys.is_empty() && grants.channels.is_empty() { &all[..] } else { &grants.channels };
-        rules.extend(keys.iter().map(|pattern| format!("{sign}{pattern}")));
-        rules.extend(channels.iter().map(|pattern| format!("&{pattern}")));
-        let model = call(client, |client| client.role(model))?;
-        rules.extend(model.rules.into_iter().filter(|rule| rule.starts_with(['+', '-'])));
-        if access == DataAccess::Write && !grants.keys.is_empty() {
-            // A function runs with the permissions of its caller, who may have more keys.
-            rules.extend(["load", "delete", "flush", "restore"].map(|name| format!("-function|{name}")));
-        }
+/// The rules that `--access`, `--keys` and `--channels` stand for. Omitted flags keep their part of the `current` rules.
+fn access_rules(
+    client: &Client,
+    access: DataAccess,
+    grants: &GrantArgs,
+    current: &[String],
+) -> Result<Vec<String>, Failure> {
+    let given_or_current = |given: &[String], prefixes: &[&str]| {
+        let patterns = current.iter().filter_map(|rule| prefixes.iter().find_map(|prefix| rule.strip_prefix(prefix)));
+        if given.is_empty() { patterns.map(str::to_owned).collect() } else { given.to_vec() }
+    };
+    let mut keys = given_or_current(&grants.keys, &["~", "%R~", "%W~"]);
+    let mut channels = given_or_current(&grants.channels, &["&"]);
+    if keys.is_empty() && !current.iter().any(|rule| rule.starts_with(['&', '('])) {
+        keys.push("*".to_owned());
+        channels.extend(channels.is_empty().then(|| "*".to_owned()));
     }
+    let built_in = |name| call(client, |client| client.role(name)).map(|role| role.rules);
+    let (reader, writer) = (built_in("reader")?, built_in("writer")?);
+    let (model, sign) = if access == DataAccess::Read { (&reader, "%R~") } else { (&writer, "~") };
+    let mut rules: Vec<_> = keys.iter().map(|pattern| format!("{sign}{pattern}")).collect();
+    rules.extend(channels.iter().map(|pattern| format!("&{pattern}")));
+    rules.extend(model.iter().filter(|rule| rule.starts_with(['+', '-'])).cloned());
+    if access == DataAccess::Write && (keys != ["*"] || !grants.keys.is_empty()) {
+        // A function runs with the permissions of its caller, who may have more keys.
+        rules.extend(["load", "delete", "flush", "restore"].map(|name| format!("-function|{name}")));
+    }
+    // The access level replaces the granted commands. Selectors, and commands that `--rules` has denied, stay.
+    let is_custom = |rule: &&String| *rule != "-@all" && !reader.contains(rule) && !writer.contains(rule);
+    let kept = current.iter().filter(|rule| grants.rules.is_empty() && rule.starts_with(['-', '('])).filter(is_custom);
+    rules.extend(kept.cloned());
+    Ok(rules)
+}
+
+/// The rules of `--access`, followed by those of `--rules`.
+fn rules(client: &Client, grants: &GrantArgs, current: &[String]) -> Result<Vec<String>, Failure> {
+    let mut rules = grants.access.map_or(Ok(Vec::new()), |access| access_rules(client, access, grants, current))?;
     // A selector stays one rule.
     let mut in_selector = false;
     for word in grants.rules.iter().flat_map(|text| text.split_whitespace()) {

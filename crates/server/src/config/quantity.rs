@@ -24,7 +24,7 @@ pub enum QuantityError {
     #[error("has the unknown unit {0:?}")]
     Unit(String),
     /// `M` is minutes in some programs and months in others.
-    #[error("has the ambiguous unit \"M\" (minutes are \"m\", and there is no unit for months)")]
+    #[error("has the ambiguous unit \"M\" (minutes are \"m\", and months are \"mo\")")]
     MinutesOrMonths,
     /// It would be rounded to zero, which turns many settings off.
     #[error("is less than one {0}")]
@@ -55,6 +55,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 /// In milliseconds, largest first.
 const DURATION_UNITS: &[Unit] = &[
     (365 * DAY_MS, &["y", "year", "years"]),
+    (30 * DAY_MS, &["mo", "month", "months"]),
     (7 * DAY_MS, &["w", "week", "weeks"]),
     (DAY_MS, &["d", "day", "days"]),
     (3_600_000, &["h", "hr", "hrs", "hour", "hours"]),
@@ -211,6 +212,7 @@ mod tests {
             ("1h0m0s", 3_600_000),
             ("30d", 30 * DAY_MS),
             ("2w", 14 * DAY_MS),
+            ("6 months", 180 * DAY_MS),
             ("1y", 365 * DAY_MS),
         ] {
             let duration = Duration::from_millis(ms);
@@ -225,7 +227,7 @@ mod tests {
             ("00:30", QuantityError::NoUnit),
             ("-5s", QuantityError::Negative),
             ("1M", QuantityError::MinutesOrMonths),
-            ("1 month", QuantityError::Unit("month".into())),
+            ("1 moon", QuantityError::Unit("moon".into())),
             ("0.1ms", QuantityError::TooSmall("millisecond")),
             ("18446744073709551615ms1ms", QuantityError::TooLarge),
         ] {

@@ -46,6 +46,9 @@ pub fn run(mut config: Config) -> Result<(), StartError> {
     let data_dir = (!config.is_gateway()).then(|| tracing::field::display(config.data_dir.display()));
     let (version, pid, node, cluster) = (crate::admin::VERSION, std::process::id(), config.node.0, &config.cluster);
     tracing::info!(event = "starting", version, pid, node, %cluster, data_dir, "Polder is starting");
+    if let Some(notice) = crate::QUICK_BUILD_NOTICE {
+        tracing::info!("{notice}");
+    }
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }

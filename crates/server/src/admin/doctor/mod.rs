@@ -6,13 +6,14 @@ mod topology;
 
 use super::{VERSION, reasons};
 use crate::node::Node;
-use api::Severity::{Critical, Warning};
+use api::Severity::{Critical, Info, Warning};
 use api::{Finding, Findings};
 
 /// Runs every check.
 pub async fn findings(node: &Node) -> Findings {
     let (config, map) = (node.config.clone(), node.shared.table().map.clone());
     let mut findings = security::of_settings(&config);
+    findings.extend(quick_build());
     findings.extend(security::of_users(node));
     findings.extend(security::of_certificates(node));
     findings.extend(security::of_keyspaces(node, &map).await);
@@ -54,10 +55,16 @@ fn backups(node: &Node) -> Vec<Finding> {
         ));
     }
     if !job.encrypted && !node.master_keys().is_empty() {
-        let (what, remedy) = ("the node is encrypted, but its backups are not", "run `polder backup schedule` again");
+        let (what, remedy) =
+            ("the node is encrypted, but its backups are not", "run `polder backup schedule --encryption`");
         findings.push(Finding::of_node(Warning, "backup-not-encrypted", what, remedy));
     }
     findings
+}
+
+fn quick_build() -> Option<Finding> {
+    let (what, remedy) = ("the node runs the quick build, which is several times slower", "build with --release");
+    crate::QUICK_BUILD_NOTICE.map(|_| Finding::of_node(Info, "quick-build", what, remedy))
 }
 
 /// `a, b, c and 4 more`.

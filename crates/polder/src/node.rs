@@ -1,0 +1,99 @@
+//! `polder node`: lists, shows, drains and removes the nodes of a cluster.
+
+use crate::admin::{Failure, Output, call, submit};
+use crate::cli::{NodeArgs, NodeCommand, OneNode};
+use crate::cluster::names;
+use crate::table::{align, row};
+use api::{Client, Command, NodeStatus, ShardStatus, Status};
+use serde_json::{Value, json};
+use std::process::ExitCode;
+
+/// Runs the command.
+pub fn run(args: NodeArgs) -> Result<ExitCode, Failure> {
+    execute(&args.connection.client()?, args.command.unwrap_or(NodeCommand::List))?.print(args.json);
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Carries out a subcommand.
+pub fn execute(client: &Client, command: NodeCommand) -> Result<Output, Failure> {
+    let change = |command, text: String| submit(client, &command).map(|()| Output::done(text));
+    match command {
+        NodeCommand::List => Ok(list(&status(client)?)),
+        NodeCommand::Show(OneNode { id }) => show(&status(client)?, id),
+        NodeCommand::Drain(OneNode { id }) => change(
+            Command::Drain { node: id },
+            format!("n{id} is being drained. `polder cluster plan` shows the progress.\n"),
+        ),
+        NodeCommand::Undrain(OneNode { id }) => {
+            change(Command::Undrain { node: id }, format!("n{id} can hold replicas again.\n"))
+        }
+        NodeCommand::Remove(OneNode { id }) => {
+            change(Command::RemoveNode { node: id }, format!("n{id} is removed from the cluster.\n"))
+        }
+    }
+}
+
+fn status(client: &Client) -> Result<Status, Failure> {
+    Some(call(client, Client::status)?).filter(|status| !status.waiting).ok_or_else(|| {
+        Failure::failed(format!("{} is waiting for its peers; `polder status` shows why", client.address()))
+    })
+}
+
+fn list(status: &Status) -> Output {
+    let mut rows = vec![row([&"node", &"state", &"role", &"region", &"zone", &"replicas", &"leads", &"http"])];
+    for node in &status.nodes {
+        let [state, role, region, zone] = [&node.state, &node.role, &node.region, &node.zone].map(|text| or_dash(text));
+        let (replicas, leads) = (hosted(status, node.id).count(), led(status, node.id).count());
+        rows.push(row([&format!("n{}", node.id), &state, &role, &region, &zone, &replicas, &leads, &node.http]));
+    }
+    let nodes: Value = status.nodes.iter().map(|node| to_json(status, node)).collect();
+    Output { text: align(&rows).join("\n") + "\n", json: json!({ "nodes": nodes }) }
+}
+
+fn show(status: &Status, id: u64) -> Result<Output, Failure> {
+    let unknown = || Failure::usage(format!("there is no node {id}; `polder node list` shows the nodes"));
+    let node = status.nodes.iter().find(|node| node.id == id).ok_or_else(unknown)?;
+    let name = format!("n{id}");
+    let fields = [
+        ("node", &name),
+        ("state", &node.state),
+        ("role", &node.role),
+        ("region", &node.region),
+        ("zone", &node.zone),
+        ("redis", &node.redis),
+        ("redis cluster", &node.redis_cluster),
+        ("etcd", &node.etcd),
+        ("http", &node.http),
+        ("peer", &node.peer),
+    ];
+    let fields = fields.into_iter().chain(node.link_error.iter().map(|error| ("link error", error)));
+    let mut lines = align(&fields.map(|(name, value)| row([&name, &or_dash(value)])).collect::<Vec<_>>());
+    lines.extend(crate::status::explain(node));
+    let mut shards = vec![row([&"shard", &"namespace", &"leader", &"replicas"])];
+    shards.extend(hosted(status, id).map(|shard| {
+        let leader = shard.leader().map_or_else(|| "unknown".to_owned(), |id| format!("n{id}"));
+        row([&format!("s{}", shard.id), &shard.namespace, &leader, &names('n', &shard.replicas)])
+    }));
+    let replicas =
+        if shards.len() > 1 { align(&shards).join("\n") } else { "No replicas are placed on it.".to_owned() };
+    Ok(Output { text: format!("{}\n\n{replicas}\n", lines.join("\n")), json: to_json(status, node) })
+}
+
+fn to_json(status: &Status, node: &NodeStatus) -> Value {
+    let mut json = json!(node);
+    json["shards"] = hosted(status, node.id).map(|shard| shard.id).collect();
+    json["leads"] = led(status, node.id).map(|shard| shard.id).collect();
+    json
+}
+
+fn hosted(status: &Status, node: u64) -> impl Iterator<Item = &ShardStatus> {
+    status.shards.iter().filter(move |shard| shard.replicas.contains(&node))
+}
+
+fn led(status: &Status, node: u64) -> impl Iterator<Item = &ShardStatus> {
+    status.shards.iter().filter(move |shard| shard.leader() == Some(node))
+}
+
+fn or_dash(text: &str) -> &str {
+    if text.is_empty() { "-" } else { text }
+}
